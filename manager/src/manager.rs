@@ -16,7 +16,7 @@ mod ticks;
 
 pub use bootstrap::{Founding, FoundingError, FoundingRequest, found};
 pub use member::{RecordError, forget};
-pub use place::JoinPlaceError;
+pub use place::RaftJoinError;
 pub use recovery::{Recovery, RecoveryError, read_backup, renew_backup, write_backup};
 pub use system::{RandomIds, SystemClock};
 
@@ -111,7 +111,7 @@ pub enum ManagerError {
     Found(#[source] ProposeError),
     /// No manager gave this node a place.
     #[error("failed to join the managers' Raft group")]
-    Place(#[from] JoinPlaceError),
+    Place(#[from] RaftJoinError),
 }
 
 /// Starts managers.

@@ -34,12 +34,12 @@ pub const BUILDER_LABEL: &str = "shoal.builder";
 /// The first frame of [`crate::rpc::Method::Images`], from a node to the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ImageRequest {
-    /// The node's images. Another list follows at each change. The answers are [`Orders`].
-    Announce(Vec<Holding>),
-    /// Resolves a name to an image. The answer is an `Option<Naming>`.
+    /// The node's images. Another list follows at each change. The answers are [`ImageDirectives`].
+    Announce(Vec<HeldImage>),
+    /// Resolves a name to an image. The answer is an `Option<NameClaims>`.
     Resolve(Reference),
-    /// Repeated while the node gets an image. The answer is a [`Guide`].
-    Want(Want),
+    /// Repeated while the node gets an image. The answer is a [`DownloadPlan`].
+    Download(DownloadState),
     /// May `peer` have this image, which has these tags on the asking node? The answer is a `bool`.
     Permit {
         peer: NodeId,
@@ -53,14 +53,14 @@ pub enum ImageRequest {
     /// The other nodes that this one shares build steps with. The answer is a `Vec<Source>`.
     Builders,
     /// What the services need of these images of the node, and of its volumes. The answer is [`Needs`].
-    Needs(Vec<Holding>),
+    Needs(Vec<HeldImage>),
     /// A manager asks whether the images of a service would survive the loss of a node. The answer is a [`SecondCopy`].
     SecondCopy(ServiceId),
 }
 
 /// An image on a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Holding {
+pub struct HeldImage {
     pub pin: Pin,
     /// Further digests under which the node can serve it.
     pub aliases: Vec<Digest>,
@@ -76,7 +76,7 @@ pub struct Holding {
     pub essence: Option<Digest>,
 }
 
-impl Holding {
+impl HeldImage {
     /// Every digest that stands for it.
     pub fn digests(&self) -> impl Iterator<Item = &Digest> {
         std::iter::once(&self.pin.digest).chain(&self.aliases)
@@ -111,14 +111,14 @@ pub enum Provenance {
 
 /// The best claims to a name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Naming {
+pub struct NameClaims {
     pub rank: Rank,
     /// One for each content, with the name of a node that has it. More than one is a dispute.
     /// Those of trusted nodes come first, the newest at their head.
     pub claims: Vec<(String, Pin)>,
-    /// The last of their [`Holding::named_at`].
+    /// The last of their [`HeldImage::named_at`].
     pub newest: Timestamp,
-    /// The [`Holding::essence`] of the only claim.
+    /// The [`HeldImage::essence`] of the only claim.
     pub essence: Option<Digest>,
 }
 
@@ -134,7 +134,7 @@ pub enum Rank {
 
 /// The state of a node that is getting an image.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Want {
+pub struct DownloadState {
     pub image: Digest,
     /// As the task has it.
     pub name: Reference,
@@ -156,7 +156,7 @@ pub enum RegistryUse {
 
 /// Where a node gets an image.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Guide {
+pub struct DownloadPlan {
     pub sources: Vec<Source>,
     /// It is this node's turn at the registry.
     pub fetch: bool,
@@ -180,7 +180,7 @@ pub struct Source {
 
 /// The leader's periodic word to a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Orders {
+pub struct ImageDirectives {
     /// Borrowed images that the cluster can do without on this node, by [`Pin::digest`].
     pub idle: Vec<(Digest, Need)>,
     /// Images of services that only one node has. This node is to get a copy.
@@ -238,7 +238,7 @@ pub enum PeerRequest {
     Documents(Digest),
     /// The answers are lists of the pieces that the node has of these blobs, as it gets them: `Vec<(Piece, PieceHash)>`.
     Watch { image: Digest, blobs: Vec<Digest> },
-    /// One piece, while a watch is open. The answer is a [`Turn`].
+    /// One piece, while a watch is open. The answer is a [`PieceReply`].
     Piece {
         image: Digest,
         blob: Digest,
@@ -270,7 +270,7 @@ pub struct Piece {
 
 /// The answer to a request for a piece.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Turn {
+pub enum PieceReply {
     /// Its bytes follow, outside of any frame. The caller ends its side once it has them.
     Granted,
     /// Another node is getting it, and will relay it.

@@ -233,7 +233,7 @@ pub struct Attachment {
 
 /// A container's request to join an attachable network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AttachmentWish {
+pub struct AttachmentRequest {
     /// Name or id of the network.
     pub network: String,
     /// A fixed address; `None`: any.

@@ -266,7 +266,7 @@ impl TaskStatus {
     pub const AWAITING_FILES: &str = "waiting for its secrets and configs";
 
     /// It has neither crashed nor left the rotation so far. If it is not ready, it is still starting.
-    pub fn is_untroubled(&self) -> bool {
+    pub fn has_had_no_fault(&self) -> bool {
         !self.has_flapped() && !self.exits.iter().any(ExitRecord::is_crash)
     }
 

@@ -2,7 +2,7 @@
 
 use crate::eligibility::{EligibilityCache, NodeBits};
 use crate::node::uncommitted;
-use crate::node::{NodeEntry, PortHolder, Seat};
+use crate::node::{Candidate, NodeEntry, PortHolder};
 use crate::request::{TaskRequest, host_ports};
 use crate::task_map::TaskMap;
 use crate::volumes::Volumes;
@@ -226,25 +226,29 @@ impl Cluster {
     }
 
     /// The input for filters.
-    pub(crate) fn seat(&self, service_id: ServiceId, index: u32) -> Seat<'_> {
-        self.seat_with(self.service_use(service_id), index)
+    pub(crate) fn candidate(&self, service_id: ServiceId, index: u32) -> Candidate<'_> {
+        self.candidate_with(self.service_use(service_id), index)
     }
 
-    /// As [`Self::seat`], for many nodes of one service.
-    pub(crate) fn seat_with(&self, service_use: &BTreeMap<u32, u32>, index: u32) -> Seat<'_> {
-        Seat {
+    /// As [`Self::candidate`], for many nodes of one service.
+    pub(crate) fn candidate_with(
+        &self,
+        service_use: &BTreeMap<u32, u32>,
+        index: u32,
+    ) -> Candidate<'_> {
+        Candidate {
             node: self.node(index),
             service_tasks: service_use.get(&index).copied().unwrap_or(0),
         }
     }
 
     /// The seats of all nodes of the cluster, in id order.
-    pub(crate) fn seats(&self, service_id: ServiceId) -> impl Iterator<Item = Seat<'_>> {
+    pub(crate) fn candidates(&self, service_id: ServiceId) -> impl Iterator<Item = Candidate<'_>> {
         let service_use = self.service_use(service_id);
         self.index
             .values()
-            .map(|&index| self.seat_with(service_use, index))
-            .filter(|seat| seat.node.node().is_some())
+            .map(|&index| self.candidate_with(service_use, index))
+            .filter(|candidate| candidate.node.node().is_some())
     }
 
     /// The least loaded of the nodes that satisfy `placement` and that `accept` takes; gives up after `looks_max`

@@ -38,7 +38,7 @@ pub(crate) struct PortHolder {
 
 /// The input for filters: a node and the service's use of it.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Seat<'a> {
+pub(crate) struct Candidate<'a> {
     pub(crate) node: &'a NodeEntry,
     /// Tasks of the service that should run there.
     pub(crate) service_tasks: u32,

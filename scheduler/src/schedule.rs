@@ -3,7 +3,7 @@
 use crate::cluster::Cluster;
 use crate::eligibility::NodeBits;
 use crate::filter::Filters;
-use crate::node::{NodeEntry, Seat};
+use crate::node::{Candidate, NodeEntry};
 use crate::request::{Plan, TaskRequest};
 use crate::spread::{Rank, Ranking};
 use shoal_model::control::NodeRefusal;
@@ -49,8 +49,8 @@ pub fn schedule(cluster: &mut Cluster, requests: &[TaskRequest], now: Timestamp)
 /// The first refusal; an unknown node refuses as not ready.
 pub fn fits(cluster: &Cluster, node_id: NodeId, request: &TaskRequest) -> Result<(), Refusal> {
     let unknown = NodeEntry::new(node_id);
-    let seat = seat_of(cluster, node_id, request, &unknown);
-    let refusals = Filters::new(cluster, request).refusals_of(seat);
+    let candidate = candidate_of(cluster, node_id, request, &unknown);
+    let refusals = Filters::new(cluster, request).refusals_of(candidate);
     refusals.into_iter().next().map_or(Ok(()), Err)
 }
 
@@ -58,8 +58,8 @@ pub fn fits(cluster: &Cluster, node_id: NodeId, request: &TaskRequest) -> Result
 pub fn eligible(cluster: &Cluster, node_id: NodeId, request: &TaskRequest) -> bool {
     cluster
         .node_by_id(node_id)
-        .map(|(index, _)| cluster.seat(request.service_id, index))
-        .is_some_and(|seat| Filters::new(cluster, request).eligible(seat))
+        .map(|(index, _)| cluster.candidate(request.service_id, index))
+        .is_some_and(|candidate| Filters::new(cluster, request).eligible(candidate))
 }
 
 /// Every node of the cluster with everything that keeps it from taking the request; a node that could take it has no
@@ -67,26 +67,26 @@ pub fn eligible(cluster: &Cluster, node_id: NodeId, request: &TaskRequest) -> bo
 pub fn explain(cluster: &Cluster, request: &TaskRequest) -> Vec<NodeRefusal> {
     let filters = Filters::new(cluster, request);
     cluster
-        .seats(request.service_id)
-        .filter(|seat| request.node_id.is_none_or(|wanted| wanted == seat.node.id))
-        .map(|seat| NodeRefusal {
-            node_id: seat.node.id,
-            node_name: seat.node.name(),
-            refusals: filters.refusals_of(seat),
+        .candidates(request.service_id)
+        .filter(|candidate| request.node_id.is_none_or(|wanted| wanted == candidate.node.id))
+        .map(|candidate| NodeRefusal {
+            node_id: candidate.node.id,
+            node_name: candidate.node.name(),
+            refusals: filters.refusals_of(candidate),
         })
         .collect()
 }
 
 /// The seat of a node that may not be known.
-fn seat_of<'a>(
+fn candidate_of<'a>(
     cluster: &'a Cluster,
     node_id: NodeId,
     request: &TaskRequest,
     unknown: &'a NodeEntry,
-) -> Seat<'a> {
+) -> Candidate<'a> {
     match cluster.node_by_id(node_id) {
-        Some((index, _)) => cluster.seat(request.service_id, index),
-        None => Seat { node: unknown, service_tasks: 0 },
+        Some((index, _)) => cluster.candidate(request.service_id, index),
+        None => Candidate { node: unknown, service_tasks: 0 },
     }
 }
 
@@ -142,8 +142,13 @@ fn place_pinned(
     let filters = Filters::new(cluster, request);
     let able = nodes.iter().filter_map(|&node_id| {
         let (index, node) = cluster.node_by_id(node_id)?;
-        let seat = cluster.seat(request.service_id, index);
-        filters.admits(seat).then_some((seat.service_tasks, node.wanted_tasks, node_id, index))
+        let candidate = cluster.candidate(request.service_id, index);
+        filters.admits(candidate).then_some((
+            candidate.service_tasks,
+            node.wanted_tasks,
+            node_id,
+            index,
+        ))
     });
     if let Some((.., node_id, index)) = able.min() {
         cluster.place(request, index);
@@ -161,7 +166,8 @@ fn refuse_group(cluster: &Cluster, group: &[&TaskRequest]) -> Vec<(TaskId, Vec<R
                 Some([node_id, ..]) => refuse_pinned(cluster, request, *node_id),
                 Some([]) | None => shared
                     .get_or_insert_with(|| {
-                        Filters::new(cluster, request).aggregate(cluster.seats(request.service_id))
+                        Filters::new(cluster, request)
+                            .aggregate(cluster.candidates(request.service_id))
                     })
                     .clone(),
             };
@@ -173,11 +179,11 @@ fn refuse_group(cluster: &Cluster, group: &[&TaskRequest]) -> Vec<(TaskId, Vec<R
 fn refuse_pinned(cluster: &Cluster, request: &TaskRequest, node_id: NodeId) -> Vec<Refusal> {
     let filters = Filters::new(cluster, request);
     let unknown = NodeEntry::new(node_id);
-    let mut refusals = filters.refusals_of(seat_of(cluster, node_id, request, &unknown));
+    let mut refusals = filters.refusals_of(candidate_of(cluster, node_id, request, &unknown));
     if request.node_id.is_none() {
         // The user must look at the node that has the data, so its refusals come first.
         refusals.retain(|refusal| refusal.filter != RefusalKind::Volume);
-        refusals.extend(filters.volume_refusal(cluster.seats(request.service_id)));
+        refusals.extend(filters.volume_refusal(cluster.candidates(request.service_id)));
     }
     refusals
 }
@@ -208,8 +214,10 @@ fn walk(
     let filters = Filters::new(cluster, first);
     for (placed, request) in group.iter().enumerate() {
         let accept = |cluster: &Cluster, index: u32| {
-            let seat = cluster.seat(request.service_id, index);
-            seat.service_tasks == 0 && !scope.failing.contains(&seat.node.id) && filters.room(seat)
+            let candidate = cluster.candidate(request.service_id, index);
+            candidate.service_tasks == 0
+                && !scope.failing.contains(&candidate.node.id)
+                && filters.room(candidate)
         };
         let placement = &first.spec.placement;
         let best = cluster.least_loaded(placement, &scope.eligible, WALK_NODES_MAX, accept);
@@ -240,9 +248,9 @@ fn rank(
         };
         placements.push((request.task_id, best.node_id));
         cluster.place(request, best.index);
-        let seat = cluster.seat(first.service_id, best.index);
-        let fits = filters.room(seat);
-        ranking.took(fits.then(|| scope.rank(seat, best.index)));
+        let candidate = cluster.candidate(first.service_id, best.index);
+        let fits = filters.room(candidate);
+        ranking.took(fits.then(|| scope.rank(candidate, best.index)));
     }
 }
 
@@ -255,13 +263,14 @@ fn ranked(
 ) -> Ranking {
     let mut ranking = Ranking::new(&request.spec.placement.spread);
     let service_use = cluster.service_use(request.service_id);
-    let candidate = |index: u32| {
-        let seat = cluster.seat_with(service_use, index);
-        (seat.node.takes_tasks() && filters.room(seat)).then(|| scope.rank(seat, index))
+    let rank_if_fits = |index: u32| {
+        let candidate = cluster.candidate_with(service_use, index);
+        (candidate.node.takes_tasks() && filters.room(candidate))
+            .then(|| scope.rank(candidate, index))
     };
     if ranking.is_flat() {
         for index in scope.eligible.ones() {
-            if let (Some(node), Some(rank)) = (cluster.node(index).node(), candidate(index)) {
+            if let (Some(node), Some(rank)) = (cluster.node(index).node(), rank_if_fits(index)) {
                 ranking.add(node, 0, Some(rank));
             }
         }
@@ -269,8 +278,8 @@ fn ranked(
         // Tasks on nodes that take no more weigh in their branches too.
         for (index, entry) in cluster.known_nodes() {
             if let Some(node) = entry.node() {
-                let rank = scope.eligible.contains(index).then(|| candidate(index));
-                let tasks = cluster.seat_with(service_use, index).service_tasks;
+                let rank = scope.eligible.contains(index).then(|| rank_if_fits(index));
+                let tasks = cluster.candidate_with(service_use, index).service_tasks;
                 ranking.add(node, tasks, rank.flatten());
             }
         }
@@ -280,12 +289,12 @@ fn ranked(
 }
 
 impl Scope {
-    fn rank(&self, seat: Seat<'_>, index: u32) -> Rank {
+    fn rank(&self, candidate: Candidate<'_>, index: u32) -> Rank {
         Rank {
-            failing: self.failing.contains(&seat.node.id),
-            service_tasks: seat.service_tasks,
-            tasks: seat.node.wanted_tasks,
-            node_id: seat.node.id,
+            failing: self.failing.contains(&candidate.node.id),
+            service_tasks: candidate.service_tasks,
+            tasks: candidate.node.wanted_tasks,
+            node_id: candidate.node.id,
             index,
         }
     }

@@ -77,8 +77,8 @@ fn harmful(method: Method, own: &Identity, victim: NodeId) -> Vec<Vec<u8>> {
         }
         Method::Attach => {
             let container_id: ContainerId = "f".repeat(64).parse().unwrap();
-            let (name, wishes) = ("x".repeat(1 << 20), Vec::new());
-            let attach = ControlRequest::from(AttachContainer { container_id, name, wishes });
+            let (name, attachments) = ("x".repeat(1 << 20), Vec::new());
+            let attach = ControlRequest::from(AttachContainer { container_id, name, attachments });
             vec![frames!(remove), frames!(attach)]
         }
         Method::Images => {

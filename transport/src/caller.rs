@@ -1,7 +1,7 @@
 //! The one place where a call is checked against the access table.
 
-use crate::allowance::{Allowance, Budget, Standing};
 use crate::identity::PeerIdentity;
+use crate::limits::{Budget, CallLimits, Permissions};
 use crate::rpc::RpcHandler;
 use crate::stream::RpcStream;
 use shoal_model::NodeRole;
@@ -30,7 +30,7 @@ impl std::fmt::Debug for Caller {
 impl Caller {
     /// A caller of `handler` that has shown a certificate with `identity`, or none.
     pub fn new(handler: Arc<dyn RpcHandler>, identity: Option<PeerIdentity>) -> Self {
-        let (own_budget, worker_budget) = (Budget::of_stranger(), OnceLock::new());
+        let (own_budget, worker_budget) = (Budget::of_unauthenticated(), OnceLock::new());
         Self(Arc::new(Inner { handler, identity, own_budget, worker_budget }))
     }
 
@@ -64,17 +64,17 @@ impl Caller {
     /// Makes `stream` check the caller's rights, budget and deadlines for each frame that arrives.
     pub fn guard(&self, method: Method, stream: RpcStream) -> RpcStream {
         let caller = self.clone();
-        let allowance = Allowance::for_request(method.access(), move || caller.standing());
-        stream.with_allowance(Some(allowance))
+        let limits = CallLimits::for_request(method.access(), move || caller.permissions());
+        stream.with_limits(Some(limits))
     }
 
-    fn standing(&self) -> Standing {
+    fn permissions(&self) -> Permissions {
         let rights = self.rights();
         let budget = match rights {
             Access::Open | Access::Certificate => Some(&self.0.own_budget),
             Access::Node => Some(self.0.worker_budget.get_or_init(Budget::of_worker)),
             Access::Manager | Access::Member => None,
         };
-        Standing { rights, budget: budget.cloned() }
+        Permissions { rights, budget: budget.cloned() }
     }
 }

@@ -6,8 +6,8 @@
 //! living peer answers keep-alives more often than that) the next call dials a new connection, which fails after
 //! [`EndpointOptions::dial_timeout`]; and streams that wait for the peer end after [`EndpointOptions::idle_timeout`].
 
-use crate::allowance::{Allowance, Budget};
 use crate::identity::{Identity, IdentityHandle};
+use crate::limits::{Budget, CallLimits};
 use crate::pool::{Link, Pool};
 use crate::rpc::{Connector, Expect, RpcHandler, TransportError};
 use crate::server::{
@@ -446,8 +446,8 @@ impl Connector for Endpoint {
             match link.connection.open_bi().await {
                 Ok((send, recv)) => {
                     let stream = RpcStream::caller(Box::new(recv), Box::new(send), method);
-                    let allowance = link.budget.map(Allowance::for_answers);
-                    return Ok(stream.with_allowance(allowance));
+                    let limits = link.budget.map(CallLimits::for_answers);
+                    return Ok(stream.with_limits(limits));
                 }
                 Err(err) => {
                     self.0.pool.forget(addr, &link);

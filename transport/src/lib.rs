@@ -12,7 +12,6 @@
 //! [`websocket`] is the framing of an attached client of the API.
 #![forbid(unsafe_code)]
 
-pub mod allowance;
 pub mod ca;
 mod caller;
 pub mod endpoint;
@@ -21,16 +20,17 @@ pub mod files;
 pub mod identity;
 pub mod import;
 pub mod join;
+pub mod limits;
 mod pool;
 pub mod renewal;
 mod root_key;
 pub mod rpc;
 mod server;
-mod strangers;
 pub mod stream;
 mod tls;
 pub mod token;
 pub mod tunnel;
+mod unauthenticated;
 pub mod websocket;
 mod workers;
 mod x509;

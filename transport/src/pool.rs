@@ -1,7 +1,7 @@
 //! Outgoing connections: one per address, dialled by one caller at a time.
 
-use crate::allowance::Budget;
 use crate::identity::{Identity, PeerIdentity};
+use crate::limits::Budget;
 use crate::rpc::TransportError;
 use quinn::Connection;
 use std::collections::HashMap;

@@ -3,8 +3,8 @@
 use crate::caller::Caller;
 use crate::identity::{Identity, IdentityHandle, PeerIdentity};
 use crate::rpc::{Peer, RpcHandler};
-use crate::strangers::Strangers;
 use crate::stream::{Refused, RpcStream, StreamError, read_header};
+use crate::unauthenticated::Unauthenticated;
 use crate::workers::{Holder, Workers};
 use futures_util::FutureExt as _;
 use quinn::{Connection, Incoming, RecvStream, SendStream, VarInt};
@@ -23,7 +23,7 @@ use tracing::{debug, info, warn};
 const CONNECTIONS_MAX: usize = 16_384;
 
 /// Maximum number of connections of peers without a certificate, and again of those whose key is not a node's.
-const STRANGERS_MAX: usize = 64;
+const UNAUTHENTICATED_PEERS_MAX: usize = 64;
 
 /// With this many concurrent handshakes or more, a caller must prove that it can receive at its address.
 const HANDSHAKES_WITHOUT_RETRY_MAX: usize = 256;
@@ -35,11 +35,11 @@ const HANDSHAKES_MAX: usize = 2_048;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A peer that is not a node wants one certificate, or one answer.
-const STRANGER_LIFE: Duration = Duration::from_secs(30);
+const UNAUTHENTICATED_LIFETIME: Duration = Duration::from_secs(30);
 
 /// The connection of a peer that has lost rights stays open this long, so that it can be told, and renew its
 /// certificate. No frame is taken meanwhile that needs those rights.
-const FAREWELL: Duration = Duration::from_millis(200);
+const REVOCATION_GRACE: Duration = Duration::from_millis(200);
 
 /// Streams at a time of a peer that is not known to be a node.
 pub(crate) const ANONYMOUS_STREAMS_MAX: u32 = 2;
@@ -79,20 +79,20 @@ pub(crate) struct Server {
     worker_limits: PeerLimits,
     tracker: TaskTracker,
     connections: AtomicUsize,
-    handshakes: Strangers,
-    anonymous: Strangers,
+    handshakes: Unauthenticated,
+    anonymous: Unauthenticated,
     /// Peers with a certificate whose key is not a node's, or is not known here yet.
-    unknown: Strangers,
+    unknown: Unauthenticated,
     workers: Workers,
-    evictions: Tally,
-    refusals: Tally,
+    evictions: ThrottledCounter,
+    refusals: ThrottledCounter,
 }
 
 /// Counts an event that peers can cause at will, so that they cannot fill the log.
 #[derive(Default)]
-struct Tally(Mutex<(u64, Option<Instant>)>);
+struct ThrottledCounter(Mutex<(u64, Option<Instant>)>);
 
-impl Tally {
+impl ThrottledCounter {
     /// Counts one event. Returns the total so far if a log line is due.
     fn count(&self) -> Option<u64> {
         let (total, reported) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -134,12 +134,12 @@ impl Server {
             worker_limits,
             tracker,
             connections: AtomicUsize::new(0),
-            handshakes: Strangers::default(),
-            anonymous: Strangers::default(),
-            unknown: Strangers::default(),
+            handshakes: Unauthenticated::default(),
+            anonymous: Unauthenticated::default(),
+            unknown: Unauthenticated::default(),
             workers: Workers::default(),
-            evictions: Tally::default(),
-            refusals: Tally::default(),
+            evictions: ThrottledCounter::default(),
+            refusals: ThrottledCounter::default(),
         }
     }
 
@@ -212,7 +212,7 @@ impl Server {
             tokio::select! {
                 biased;
                 now = changed => if now < rights {
-                    return drop(tokio::time::timeout(FAREWELL, self.streams(connection, caller, &|| ())).await);
+                    return drop(tokio::time::timeout(REVOCATION_GRACE, self.streams(connection, caller, &|| ())).await);
                 },
                 () = self.serve_as(rights, connection, caller, &mut is_greeted) => return,
             }
@@ -242,22 +242,23 @@ impl Server {
                     true => Holder::Key(identity.public_key_digest),
                     false => Holder::Address(canonical(connection.remote_address()).ip()),
                 };
-                let seat = self.workers.enter(holder, connection.stable_id());
-                caller.share_budget(&seat.budget);
+                let guard = self.workers.enter(holder, connection.stable_id());
+                caller.share_budget(&guard.budget);
                 self.worker_limits.apply(connection);
-                seat.evicted.run_until_cancelled(streams(is_greeted, &|| ())).await
+                guard.evicted.run_until_cancelled(streams(is_greeted, &|| ())).await
             }
             (Access::Open | Access::Certificate | Access::Node, identity) => {
-                let strangers = if identity.is_some() { &self.unknown } else { &self.anonymous };
-                let place = strangers.enter(canonical(connection.remote_address()).ip());
-                if let Some(ip) = strangers.evict_beyond(STRANGERS_MAX)
+                let unauthenticated =
+                    if identity.is_some() { &self.unknown } else { &self.anonymous };
+                let place = unauthenticated.enter(canonical(connection.remote_address()).ip());
+                if let Some(ip) = unauthenticated.evict_beyond(UNAUTHENTICATED_PEERS_MAX)
                     && let Some(total) = self.evictions.count()
                 {
                     warn!(%ip, total, "too many peers that are not nodes; closing those of the busiest address");
                 }
                 let note_call = || place.note_call();
                 let served = place.evicted.run_until_cancelled(streams(is_greeted, &note_call));
-                tokio::time::timeout(STRANGER_LIFE, served).await.ok().flatten()
+                tokio::time::timeout(UNAUTHENTICATED_LIFETIME, served).await.ok().flatten()
             }
         };
         let addr = connection.remote_address();

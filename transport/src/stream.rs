@@ -3,7 +3,7 @@
 //! A frame is `length (u32, little endian) | value in the codec's envelope`. The same code runs over QUIC in
 //! production and over simulated TCP in the simulation.
 
-use crate::allowance::{Allowance, Excess, FRAME_BYTES_MAX};
+use crate::limits::{CallLimits, FRAME_BYTES_MAX, LimitError};
 use bytes::{Buf, BytesMut};
 use serde::{Serialize, de::DeserializeOwned};
 use shoal_model::codec::{self, CodecError};
@@ -86,7 +86,7 @@ pub enum StreamError {
     Refused(#[from] Refused),
     /// The peer has gone beyond what it is allowed.
     #[error(transparent)]
-    Excess(#[from] Excess),
+    LimitError(#[from] LimitError),
     /// The connection is gone, or the peer has let go of the stream.
     #[error("the connection was lost")]
     Lost(#[source] io::Error),
@@ -123,7 +123,7 @@ pub struct RpcReceiver {
     read: ReadHalf,
     buffer: BytesMut,
     /// `None`: the answers of a manager.
-    allowance: Option<Allowance>,
+    limits: Option<CallLimits>,
 }
 
 /// One call: frames both ways.
@@ -143,7 +143,7 @@ impl RpcStream {
     pub fn new(read: ReadHalf, write: WriteHalf) -> Self {
         Self {
             sender: RpcSender { write, buffer: Vec::new(), interrupted: false },
-            receiver: RpcReceiver { read, buffer: BytesMut::new(), allowance: None },
+            receiver: RpcReceiver { read, buffer: BytesMut::new(), limits: None },
         }
     }
 
@@ -167,8 +167,8 @@ impl RpcStream {
         Ok((method, Self::new(read, write)))
     }
 
-    pub(crate) fn with_allowance(mut self, allowance: Option<Allowance>) -> Self {
-        self.receiver.allowance = allowance;
+    pub(crate) fn with_limits(mut self, limits: Option<CallLimits>) -> Self {
+        self.receiver.limits = limits;
         self
     }
 
@@ -324,9 +324,10 @@ impl RpcReceiver {
             return Ok(None);
         };
         let frame = &self.buffer[..bytes];
-        let value = match &mut self.allowance {
-            Some(allowance) => allowance
-                .decode(|room| codec::decode_within(room, frame).map_err(StreamError::Decode)),
+        let value = match &mut self.limits {
+            Some(limits) => {
+                limits.decode(|room| codec::decode_within(room, frame).map_err(StreamError::Decode))
+            }
             None => codec::decode(frame).map_err(StreamError::Decode),
         };
         self.buffer.advance(bytes);
@@ -346,10 +347,10 @@ impl RpcReceiver {
             // The buffer grows with the data received, never with a length field's claim.
             let arrived = self.buffer.len();
             self.buffer.reserve(arrived.clamp(READ_BYTES_MIN, READ_BYTES_MAX));
-            let deadline = self.allowance.as_mut().and_then(|it| it.deadline(arrived > 0));
+            let deadline = self.limits.as_mut().and_then(|it| it.deadline(arrived > 0));
             let read = self.read.read_buf(&mut self.buffer);
             let read = match deadline {
-                Some(at) => timeout_at(at, read).await.map_err(|_| Excess::Deadline)?,
+                Some(at) => timeout_at(at, read).await.map_err(|_| LimitError::Deadline)?,
                 None => read.await,
             };
             if read.map_err(StreamError::from_io)? == 0 {
@@ -364,12 +365,12 @@ impl RpcReceiver {
             return Ok(None);
         };
         let bytes = u32::from_le_bytes(*length) as usize;
-        let bytes_max = self.allowance.as_ref().map_or(FRAME_BYTES_MAX, Allowance::frame_bytes_max);
+        let bytes_max = self.limits.as_ref().map_or(FRAME_BYTES_MAX, CallLimits::frame_bytes_max);
         if bytes > bytes_max {
             return Err(StreamError::FrameTooLarge { bytes, bytes_max });
         }
-        if let Some(allowance) = &mut self.allowance {
-            allowance.announce(bytes)?;
+        if let Some(limits) = &mut self.limits {
+            limits.announce(bytes)?;
         }
         if self.buffer.len() < LENGTH_BYTES + bytes {
             return Ok(None);
@@ -382,7 +383,7 @@ impl RpcReceiver {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::allowance::Standing;
+    use crate::limits::Permissions;
     use futures_util::FutureExt;
     use shoal_model::rpc::Access;
 
@@ -439,11 +440,11 @@ mod tests {
     async fn neither_a_request_nor_the_rest_of_a_frame_is_awaited_for_ever() {
         for sent in [&[][..], &[9], &[9, 0, 0, 0, 1]] {
             let (stream, (_read, mut write)) = pair();
-            let standing = || Standing { rights: Access::Member, budget: None };
-            let allowance = Allowance::for_request(Access::Open, standing);
+            let permissions = || Permissions { rights: Access::Member, budget: None };
+            let limits = CallLimits::for_request(Access::Open, permissions);
             write.write_all(sent).await.unwrap();
-            let err = stream.with_allowance(Some(allowance)).recv::<()>().await.unwrap_err();
-            assert!(matches!(err, StreamError::Excess(Excess::Deadline)), "{err}");
+            let err = stream.with_limits(Some(limits)).recv::<()>().await.unwrap_err();
+            assert!(matches!(err, StreamError::LimitError(LimitError::Deadline)), "{err}");
         }
     }
 

@@ -124,11 +124,11 @@ async fn deliver(
     while let Some(data) = queued.recv().await {
         if data.is_empty() {
             let ended = sink.shutdown().await;
-            tell(to_peer, &TAKEN.to_be_bytes()).await;
+            write_frame(to_peer, &TAKEN.to_be_bytes()).await;
             return ended;
         }
         sink.write_all(&data).await?;
-        tell(to_peer, &TAKEN.to_be_bytes()).await;
+        write_frame(to_peer, &TAKEN.to_be_bytes()).await;
     }
     Err(io::ErrorKind::UnexpectedEof.into())
 }
@@ -143,7 +143,7 @@ async fn send(
         window.acquire().await.map_err(io::Error::other)?.forget();
         let length = source.read(&mut frame[HEAD_BYTES..]).await?;
         frame[..HEAD_BYTES].copy_from_slice(&(length as u32).to_be_bytes());
-        tell(to_peer, &frame[..HEAD_BYTES + length]).await;
+        write_frame(to_peer, &frame[..HEAD_BYTES + length]).await;
         if length == 0 {
             return Ok(());
         }
@@ -151,7 +151,7 @@ async fn send(
 }
 
 /// A peer that is gone is noticed by [`receive`], once it has read what that peer has left.
-async fn tell(to_peer: &Mutex<WriteHalf<Carrier>>, frame: &[u8]) {
+async fn write_frame(to_peer: &Mutex<WriteHalf<Carrier>>, frame: &[u8]) {
     let mut to_peer = to_peer.lock().await;
     if to_peer.write_all(frame).await.is_ok() {
         drop(to_peer.flush().await);

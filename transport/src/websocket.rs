@@ -23,7 +23,7 @@ const PONG: u8 = 10;
 
 /// Why a connection is closed.
 #[derive(Clone, Copy)]
-pub enum Closure {
+pub enum CloseReason {
     Normal = 1000,
     ProtocolError = 1002,
     TooBig = 1009,
@@ -61,7 +61,7 @@ impl WebSocket {
     }
 
     /// Queues the last frame.
-    pub fn close(&mut self, why: Closure) {
+    pub fn close(&mut self, why: CloseReason) {
         if !std::mem::replace(&mut self.closed, true) {
             self.queue(CLOSE, &(why as u16).to_be_bytes());
         }
@@ -80,8 +80,8 @@ impl WebSocket {
                     self.queue(PONG, &payload)
                 }
                 Ok((PONG, _)) => {}
-                Ok((CLOSE, _)) => self.close(Closure::Normal),
-                Ok(_) => self.close(Closure::ProtocolError),
+                Ok((CLOSE, _)) => self.close(CloseReason::Normal),
+                Ok(_) => self.close(CloseReason::ProtocolError),
                 Err(why) => self.close(why),
             }
         }
@@ -89,17 +89,17 @@ impl WebSocket {
     }
 
     /// The kind and payload of the next frame, once all of it is here.
-    fn next_frame(&mut self) -> Option<Result<(u8, Vec<u8>), Closure>> {
+    fn next_frame(&mut self) -> Option<Result<(u8, Vec<u8>), CloseReason>> {
         let mut rest = &self.received[..];
         let [first, second] = rest.try_get_u16().ok()?.to_be_bytes();
         let len = match second.checked_sub(MASKED) {
-            None => return Some(Err(Closure::ProtocolError)),
+            None => return Some(Err(CloseReason::ProtocolError)),
             Some(126) => rest.try_get_u16().ok()?.into(),
             Some(127) => usize::try_from(rest.try_get_u64().ok()?).unwrap_or(usize::MAX),
             Some(len) => len.into(),
         };
         if len > FRAME_BYTES_MAX {
-            return Some(Err(Closure::TooBig));
+            return Some(Err(CloseReason::TooBig));
         }
         let mask = rest.try_get_u32().ok()?.to_be_bytes();
         let (payload, rest) = rest.split_at_checked(len)?;

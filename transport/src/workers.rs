@@ -1,6 +1,6 @@
 //! Counts each worker's connections, so that more connections do not give it more memory.
 
-use crate::allowance::Budget;
+use crate::limits::Budget;
 use shoal_model::node::KeyDigest;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
@@ -36,7 +36,7 @@ struct Account {
 }
 
 /// Frees its place when dropped.
-pub(crate) struct Seat<'a> {
+pub(crate) struct ConnectionGuard<'a> {
     all: &'a Workers,
     holder: Holder,
     connection_id: usize,
@@ -46,7 +46,7 @@ pub(crate) struct Seat<'a> {
 
 impl Workers {
     /// Seats a new connection, and evicts the oldest if the worker has too many.
-    pub(crate) fn enter(&self, holder: Holder, connection_id: usize) -> Seat<'_> {
+    pub(crate) fn enter(&self, holder: Holder, connection_id: usize) -> ConnectionGuard<'_> {
         let mut accounts = self.lock();
         let new = || Account { budget: Budget::of_worker(), connections: VecDeque::new() };
         let Account { budget, connections } = accounts.entry(holder).or_insert_with(new);
@@ -57,7 +57,7 @@ impl Workers {
         {
             oldest.cancel();
         }
-        Seat { all: self, holder, connection_id, budget: budget.clone(), evicted }
+        ConnectionGuard { all: self, holder, connection_id, budget: budget.clone(), evicted }
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Holder, Account>> {
@@ -65,7 +65,7 @@ impl Workers {
     }
 }
 
-impl Drop for Seat<'_> {
+impl Drop for ConnectionGuard<'_> {
     fn drop(&mut self) {
         let mut accounts = self.all.lock();
         if let Some(account) = accounts.get_mut(&self.holder) {

@@ -94,7 +94,9 @@ pub fn receive(mut packets: Packets, sink: &mut Sink<'_>) -> io::Result<u64> {
             let next = next?;
             if next.size > 0 {
                 contents.packets.send(PacketType::PacketReq, Packet { id, ..Packet::default() })?;
-                contents.asked.insert(id, Asked { room: next.size, ..Asked::default() });
+                contents
+                    .asked
+                    .insert(id, RequestedFile { room: next.size, ..RequestedFile::default() });
             }
             ahead_bytes += next.size;
             ahead.push_back((next, id));
@@ -114,11 +116,11 @@ pub fn receive(mut packets: Packets, sink: &mut Sink<'_>) -> io::Result<u64> {
 /// The sender interleaves the files that were asked for.
 struct Contents {
     packets: Packets,
-    asked: BTreeMap<u32, Asked>,
+    asked: BTreeMap<u32, RequestedFile>,
 }
 
 #[derive(Default)]
-struct Asked {
+struct RequestedFile {
     waiting: bytes::BytesMut,
     /// Bytes that are still to come. If the file has grown since it was listed, the extra bytes are left out.
     room: u64,

@@ -27,7 +27,7 @@ const UNUSABLE: [(Ipv4Net, &str); 5] = [
 ];
 
 /// Something that has addresses already.
-struct Taken {
+struct UsedRange {
     net: IpNet,
     holder: String,
     /// Only a worker says so, and it claims too much to be believed. It is avoided as long as there is other room.
@@ -48,14 +48,14 @@ pub fn choose(
         return placeholder(state, &taken);
     }
     taken.extend(state.nodes().flat_map(|node| taken_by_host(node, cluster)));
-    let (wanted_ipv4, wanted_ipv6) = wishes(spec)?;
+    let (wanted_ipv4, wanted_ipv6) = requested_subnets(spec)?;
     let (ipv4, gateway, range) = match wanted_ipv4 {
-        Some((subnet, wish)) => {
+        Some((subnet, requested)) => {
             refuse_overlap(&taken, subnet.into())?;
-            user_ipv4(subnet, wish)?
+            user_ipv4(subnet, requested)?
         }
         None => {
-            let free = |taken: &[Taken]| from_pools(state, &cluster.spec, spec.ingress, taken);
+            let free = |taken: &[UsedRange]| from_pools(state, &cluster.spec, spec.ingress, taken);
             let subnet = free(&taken).or_else(|_| {
                 taken.retain(|it| !it.is_doubtful);
                 free(&taken)
@@ -66,10 +66,10 @@ pub fn choose(
     let mut subnets = Subnets { ipv4, gateway, range, ipv6: None, gateway_ipv6: None };
     if spec.ipv6 {
         let gateway = match wanted_ipv6 {
-            Some((subnet, wish)) => {
+            Some((subnet, requested)) => {
                 refuse_overlap(&taken, subnet.into())?;
                 subnets.ipv6 = Some(subnet);
-                user_ipv6(ipv4, subnet, wish)?
+                user_ipv6(ipv4, subnet, requested)?
             }
             None => {
                 subnets.ipv6 = Some(free_ipv6(cluster, &taken)?);
@@ -82,7 +82,7 @@ pub fn choose(
 }
 
 /// The nodes choose the subnets of such a network. In the store it has one address that nobody can use.
-fn placeholder(state: &State, taken: &[Taken]) -> Result<Subnets, AllocationError> {
+fn placeholder(state: &State, taken: &[UsedRange]) -> Result<Subnets, AllocationError> {
     let [.., (reserved, _)] = UNUSABLE;
     let ipv4 = first_free(reserved, 32, taken).ok_or_else(|| AllocationError::NoSubnet {
         pools: reserved.to_string(),
@@ -92,11 +92,13 @@ fn placeholder(state: &State, taken: &[Taken]) -> Result<Subnets, AllocationErro
     Ok(Subnets { ipv4, gateway: ipv4.addr(), range: ipv4, ipv6: None, gateway_ipv6: None })
 }
 
-type Ipv4Wish<'a> = Option<(Ipv4Net, &'a IpamConfig)>;
-type Ipv6Wish<'a> = Option<(Ipv6Net, &'a IpamConfig)>;
+type Ipv4Request<'a> = Option<(Ipv4Net, &'a IpamConfig)>;
+type Ipv6Request<'a> = Option<(Ipv6Net, &'a IpamConfig)>;
 
 /// The user's request, by family: at most one subnet of each.
-fn wishes(spec: &NetworkSpec) -> Result<(Ipv4Wish<'_>, Ipv6Wish<'_>), AllocationError> {
+fn requested_subnets(
+    spec: &NetworkSpec,
+) -> Result<(Ipv4Request<'_>, Ipv6Request<'_>), AllocationError> {
     let (mut ipv4, mut ipv6) = (None, None);
     for (place, config) in spec.ipam.iter().enumerate() {
         let field = format!("IPAM.Config[{place}].Subnet");
@@ -133,8 +135,8 @@ fn wishes(spec: &NetworkSpec) -> Result<(Ipv4Wish<'_>, Ipv6Wish<'_>), Allocation
 }
 
 /// The subnets of the mesh and of all networks.
-fn taken_by_cluster(state: &State, cluster: &Cluster) -> Vec<Taken> {
-    let of = |net, holder| Taken { net, holder, is_doubtful: false };
+fn taken_by_cluster(state: &State, cluster: &Cluster) -> Vec<UsedRange> {
+    let of = |net, holder| UsedRange { net, holder, is_doubtful: false };
     let mesh = || "the mesh between the nodes".to_owned();
     let mut all = vec![
         of(cluster.spec.mesh_pool.into(), mesh()),
@@ -154,7 +156,7 @@ fn taken_by_cluster(state: &State, cluster: &Cluster) -> Vec<Taken> {
 
 /// The networks of a node's machine. A worker is believed for half of the pools at most, its narrowest networks first,
 /// so that it can't use them up.
-fn taken_by_host(node: &Node, cluster: &Cluster) -> Vec<Taken> {
+fn taken_by_host(node: &Node, cluster: &Cluster) -> Vec<UsedRange> {
     let local = node.description.iter().flat_map(|it| &it.local_networks);
     // A default route is not one of the node's own networks.
     let local = local.filter(|net| net.prefix_len() > 0).take(MACHINE_NETWORKS_MAX);
@@ -173,12 +175,12 @@ fn taken_by_host(node: &Node, cluster: &Cluster) -> Vec<Taken> {
         // The cluster's IPv6 prefix is random, so no real network lies in it.
         let is_too_much = (more > 0 && blocked > room.div_ceil(2))
             || overlap(net, mesh::cluster_prefix(cluster.id).into());
-        all.push(Taken { net, holder: holder.clone(), is_doubtful: is_worker && is_too_much });
+        all.push(UsedRange { net, holder: holder.clone(), is_doubtful: is_worker && is_too_much });
     }
     // Even then the subnet around the address that the leader sees stays free, or the node would be cut off.
     let seen =
         node.status.addr.parse::<IpAddr>().ok().filter(|_| all.iter().any(|it| it.is_doubtful));
-    all.extend(seen.map(|ip| Taken { net: ip.into(), holder, is_doubtful: false }));
+    all.extend(seen.map(|ip| UsedRange { net: ip.into(), holder, is_doubtful: false }));
     all
 }
 
@@ -186,7 +188,7 @@ fn overlap(one: IpNet, other: IpNet) -> bool {
     one.contains(&other) || other.contains(&one)
 }
 
-fn refuse_overlap(taken: &[Taken], subnet: IpNet) -> Result<(), AllocationError> {
+fn refuse_overlap(taken: &[UsedRange], subnet: IpNet) -> Result<(), AllocationError> {
     match taken.iter().find(|taken| !taken.is_doubtful && overlap(taken.net, subnet)) {
         Some(taken) => {
             Err(AllocationError::Overlap { subnet, other: taken.net, holder: taken.holder.clone() })
@@ -201,7 +203,7 @@ fn first_host(subnet: Ipv4Net) -> Ipv4Addr {
 
 fn user_ipv4(
     subnet: Ipv4Net,
-    wish: &IpamConfig,
+    requested: &IpamConfig,
 ) -> Result<(Ipv4Net, Ipv4Addr, Ipv4Net), AllocationError> {
     let invalid = |field: &str, problem: String| {
         AllocationError::invalid(format!("IPAM.Config.{field}"), problem)
@@ -217,7 +219,7 @@ fn user_ipv4(
     if let Some((net, name)) = unusable {
         return Err(invalid("Subnet", format!("{subnet} meets {net} ({name})")));
     }
-    let gateway = match wish.gateway {
+    let gateway = match requested.gateway {
         None => first_host(subnet),
         Some(IpAddr::V4(gateway)) if is_host(subnet, gateway) => gateway,
         Some(gateway) => {
@@ -227,7 +229,7 @@ fn user_ipv4(
             ));
         }
     };
-    let range = match wish.ip_range {
+    let range = match requested.ip_range {
         None => subnet,
         Some(IpNet::V4(range)) if subnet.contains(&range) => range.trunc(),
         Some(range) => {
@@ -249,7 +251,7 @@ fn is_host(subnet: Ipv4Net, address: Ipv4Addr) -> bool {
 fn user_ipv6(
     ipv4: Ipv4Net,
     subnet: Ipv6Net,
-    wish: &IpamConfig,
+    requested: &IpamConfig,
 ) -> Result<Option<Ipv6Addr>, AllocationError> {
     let longest = 96 + ipv4.prefix_len();
     let problem = if subnet.prefix_len() > longest {
@@ -268,7 +270,7 @@ fn user_ipv6(
     if let Some(problem) = problem {
         return Err(AllocationError::invalid("IPAM.Config.Subnet", problem));
     }
-    if let Some(range) = wish.ip_range {
+    if let Some(range) = requested.ip_range {
         return Err(AllocationError::invalid(
             "IPAM.Config.IPRange",
             format!(
@@ -277,7 +279,7 @@ fn user_ipv6(
             ),
         ));
     }
-    match wish.gateway {
+    match requested.gateway {
         None => Ok(None),
         Some(IpAddr::V6(gateway)) if subnet.contains(&gateway) && gateway != subnet.network() => {
             Ok(Some(gateway))
@@ -294,7 +296,7 @@ fn from_pools(
     state: &State,
     spec: &ClusterSpec,
     ingress: bool,
-    taken: &[Taken],
+    taken: &[UsedRange],
 ) -> Result<Ipv4Net, AllocationError> {
     for pool in &spec.address_pools {
         // In pools of the user's own, every subnet has the size that was asked for, as in Docker.
@@ -315,7 +317,7 @@ fn from_pools(
     })
 }
 
-fn first_free(pool: Ipv4Net, prefix_len: u8, taken: &[Taken]) -> Option<Ipv4Net> {
+fn first_free(pool: Ipv4Net, prefix_len: u8, taken: &[UsedRange]) -> Option<Ipv4Net> {
     let mut stretches: Vec<(u32, u32)> = taken
         .iter()
         .filter_map(|taken| match taken.net {
@@ -327,7 +329,7 @@ fn first_free(pool: Ipv4Net, prefix_len: u8, taken: &[Taken]) -> Option<Ipv4Net>
     super::blocks::lowest_free(pool.trunc(), prefix_len, stretches.into_iter())
 }
 
-fn free_ipv6(cluster: &Cluster, taken: &[Taken]) -> Result<Ipv6Net, AllocationError> {
+fn free_ipv6(cluster: &Cluster, taken: &[UsedRange]) -> Result<Ipv6Net, AllocationError> {
     let prefix = IpNet::from(mesh::cluster_prefix(cluster.id));
     let taken = taken.iter().filter(|it| !it.is_doubtful && overlap(it.net, prefix));
     let taken: Vec<_> = taken.collect();

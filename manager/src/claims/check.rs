@@ -4,8 +4,8 @@ use super::text::is_printable;
 use super::{description, holdings, status};
 use crate::store::State;
 use shoal_model::control::request::AttachContainer;
-use shoal_model::images::{Holding, ImageRequest, Want};
-use shoal_model::network::AttachmentWish;
+use shoal_model::images::{DownloadState, HeldImage, ImageRequest};
+use shoal_model::network::AttachmentRequest;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::session::{NodeMessage, NodeVolumes, STATUSES_PER_MESSAGE_MAX};
 use shoal_model::{NodeId, TaskId, TaskStatus, Timestamp};
@@ -108,7 +108,7 @@ impl Claim for NodeMessage {
     }
 }
 
-impl Claim for Vec<Holding> {
+impl Claim for Vec<HeldImage> {
     fn bounded(self, reporter: Reporter<'_>) -> Result<Self, RpcError> {
         let count = self.len();
         let kept = holdings::bounded(self);
@@ -126,9 +126,9 @@ impl Claim for ImageRequest {
         Ok(match self {
             Self::Announce(list) => Self::Announce(list.bounded(reporter)?),
             Self::Needs(list) => Self::Needs(list.bounded(reporter)?),
-            Self::Want(Want { image, name, registry, starved, mut dropped }) => {
+            Self::Download(DownloadState { image, name, registry, starved, mut dropped }) => {
                 dropped.truncate(ENTRIES_MAX);
-                Self::Want(Want { image, name, registry, starved, dropped })
+                Self::Download(DownloadState { image, name, registry, starved, dropped })
             }
             Self::Permit { peer, image, mut tags, key } => {
                 tags.truncate(ENTRIES_MAX);
@@ -142,9 +142,9 @@ impl Claim for ImageRequest {
 impl Claim for AttachContainer {
     /// The control API goes on to check the networks and aliases as it does those of a service.
     fn bounded(self, Reporter { state, node_id, now: _ }: Reporter<'_>) -> Result<Self, RpcError> {
-        let Self { container_id, name, wishes } = &self;
+        let Self { container_id, name, attachments } = &self;
         let is_name = |name: &str| is_printable(name, NAME_BYTES_MAX);
-        if !is_name(name) || !wishes.iter().all(|wish| is_name(&wish.network)) {
+        if !is_name(name) || !attachments.iter().all(|it| is_name(&it.network)) {
             return Err(invalid(format!(
                 "the name of a container or network must have at most {NAME_BYTES_MAX} bytes and \
                  no control characters"
@@ -152,12 +152,13 @@ impl Claim for AttachContainer {
         }
         let others = state.attachments_of(node_id).filter(|it| it.container_id != *container_id);
         let stored = others.flat_map(|it| &it.endpoints).map(|endpoint| &endpoint.aliases);
-        let wished = wishes.iter().map(|AttachmentWish { network: _, ipv4: _, aliases }| aliases);
+        let requested =
+            attachments.iter().map(|AttachmentRequest { network: _, ipv4: _, aliases }| aliases);
         let bytes_of = |aliases: &Vec<String>| {
             let each = aliases.iter().map(|alias| size_of::<String>() + alias.len());
             ATTACHMENT_BYTES_MIN + each.sum::<usize>()
         };
-        if stored.chain(wished).map(bytes_of).sum::<usize>() > ATTACHMENTS_BYTES_MAX {
+        if stored.chain(requested).map(bytes_of).sum::<usize>() > ATTACHMENTS_BYTES_MAX {
             let message = format!(
                 "the containers of node `{}` have too many addresses and aliases in overlay \
                  networks: remove or disconnect some",

@@ -49,7 +49,7 @@ pub(super) fn bounded(reported: NodeDescription, state: &State) -> NodeDescripti
         disk_shortage,
         corrections: _,
     } = reported;
-    let mut notes = Notes::default();
+    let mut notes = Corrections::default();
     let is_usable = |addr: &SocketAddr| is_of_machine(state, addr.ip());
     let mut description = NodeDescription {
         hostname: notes.fix("host name", &hostname, |it| plain_hostname(it)),
@@ -84,9 +84,9 @@ pub(super) fn bounded(reported: NodeDescription, state: &State) -> NodeDescripti
 
 /// The names of the fields that were changed.
 #[derive(Default)]
-struct Notes(Vec<&'static str>);
+struct Corrections(Vec<&'static str>);
 
-impl Notes {
+impl Corrections {
     fn fix<T: PartialEq>(&mut self, field: &'static str, value: &T, rule: impl Fn(&T) -> T) -> T {
         let kept = rule(value);
         if kept != *value {

@@ -1,7 +1,7 @@
 //! The bounds of a node's list of images.
 
 use super::text::printable;
-use shoal_model::images::{HOLDINGS_MAX, Holding, NAMES_PER_IMAGE_MAX, Pin};
+use shoal_model::images::{HOLDINGS_MAX, HeldImage, NAMES_PER_IMAGE_MAX, Pin};
 use shoal_model::spec::Platform;
 
 /// Bytes that one node's list may take in the leader's memory. [`HOLDINGS_MAX`] ordinary images fit.
@@ -15,9 +15,9 @@ const NAME_BYTES_MIN: usize = 256;
 const WORD_BYTES_MAX: usize = 128;
 
 /// The beginning of the list that fits, with each image bounded.
-pub(super) fn bounded(list: Vec<Holding>) -> Vec<Holding> {
+pub(super) fn bounded(list: Vec<HeldImage>) -> Vec<HeldImage> {
     let mut bytes = 0;
-    let fits = |held: &Holding| {
+    let fits = |held: &HeldImage| {
         let names = held.names.iter().map(|(name, _)| name.registry().len() + name.path().len());
         bytes += names.map(|text| NAME_BYTES_MIN + text).sum::<usize>();
         bytes += held.digests().count() * DIGEST_BYTES;
@@ -26,12 +26,12 @@ pub(super) fn bounded(list: Vec<Holding>) -> Vec<Holding> {
     exact(list.into_iter().take(HOLDINGS_MAX).map(holding).take_while(fits).collect(), HOLDINGS_MAX)
 }
 
-fn holding(reported: Holding) -> Holding {
-    let Holding { pin, aliases, names, home_made, borrowed, named_at, essence } = reported;
+fn holding(reported: HeldImage) -> HeldImage {
+    let HeldImage { pin, aliases, names, home_made, borrowed, named_at, essence } = reported;
     let Pin { digest, media_type, bytes, platform: Platform { os, architecture } } = pin;
     let word = |text: String| printable(&text, WORD_BYTES_MAX);
     let platform = Platform { os: word(os), architecture: word(architecture) };
-    Holding {
+    HeldImage {
         // Docker's clients read the size as a signed number.
         pin: Pin {
             digest,

@@ -4,7 +4,7 @@ use super::budget::{WRITE_BURST_BYTES, WRITE_BYTES_PER_S};
 use super::{Budgets, Lane, Reporter};
 use crate::store::State;
 use shoal_model::digest::Digest;
-use shoal_model::images::{HOLDINGS_MAX, Holding, NAMES_PER_IMAGE_MAX, Pin, Provenance};
+use shoal_model::images::{HOLDINGS_MAX, HeldImage, NAMES_PER_IMAGE_MAX, Pin, Provenance};
 use shoal_model::reference::Reference;
 use shoal_model::spec::Platform;
 use shoal_model::{NodeId, Timestamp};
@@ -12,15 +12,15 @@ use std::time::Duration;
 
 const NODE: NodeId = NodeId::from_bits(1);
 
-fn checked(list: Vec<Holding>) -> Vec<Holding> {
+fn checked(list: Vec<HeldImage>) -> Vec<HeldImage> {
     let reporter = Reporter { state: &State::new(), node_id: NODE, now: Timestamp(1) };
     reporter.check(list).unwrap().into_inner()
 }
 
-fn holding() -> Holding {
+fn holding() -> HeldImage {
     let digest = Digest::from_sha256([1; 32]);
     let name = Reference::parse("registry.example.org/shop/web").unwrap();
-    Holding {
+    HeldImage {
         aliases: vec![digest.clone()],
         names: vec![
             (name.with_digest(digest.clone()), Provenance::Pulled),

@@ -283,7 +283,7 @@ fn attachment(
     node_id: NodeId,
     request: &Checked<AttachContainer>,
 ) -> Result<(Vec<StoreAction>, Attachment), Failure> {
-    validate::attachment(&request.name, &request.wishes)?;
+    validate::attachment(&request.name, &request.attachments)?;
     let node = state.node(node_id).ok_or_else(|| Failure::not_found("node", node_id))?;
     if node.mesh.is_none() {
         let message = format!(
@@ -295,10 +295,10 @@ fn attachment(
     let stored = state.attachment(request.container_id);
     stored.map_or(Ok(()), |stored| own_container(stored, node_id))?;
     let mut addresses = Addresses::new(state);
-    let mut endpoints = Vec::with_capacity(request.wishes.len());
+    let mut endpoints = Vec::with_capacity(request.attachments.len());
     let mut seen = BTreeSet::new();
-    for wish in &request.wishes {
-        let network = attachable(state, &wish.network)?;
+    for requested in &request.attachments {
+        let network = attachable(state, &requested.network)?;
         if !seen.insert(network.id) {
             return Err(Failure::invalid(format!(
                 "network `{}` is specified twice",
@@ -309,9 +309,10 @@ fn attachment(
             let mut all = stored.endpoints.iter();
             all.find(|endpoint| endpoint.network_id == network.id)
         });
-        let had = had.filter(|had| wish.ipv4.is_none_or(|wanted| wanted == had.ipv4));
-        let place = NetworkAttachment { network_id: network.id, aliases: wish.aliases.clone() };
-        let mut endpoint = match (had, wish.ipv4) {
+        let had = had.filter(|had| requested.ipv4.is_none_or(|wanted| wanted == had.ipv4));
+        let place =
+            NetworkAttachment { network_id: network.id, aliases: requested.aliases.clone() };
+        let mut endpoint = match (had, requested.ipv4) {
             (Some(had), _) => had.clone(),
             (None, Some(wanted)) => addresses.fixed(&place, node_id, wanted)?,
             (None, None) => {

@@ -121,7 +121,7 @@ fn messages(
     changes: impl Iterator<Item = AssignmentChange>,
     mut sequence: u64,
 ) -> Vec<AssignmentsMessage> {
-    let mut weights = Weights::default();
+    let mut weights = SpecSizes::default();
     let mut pieces = vec![Vec::new()];
     let mut bytes = 0;
     for change in changes {
@@ -158,9 +158,9 @@ fn messages(
 
 /// Encoded sizes, each spec measured once: the tasks of a service share it.
 #[derive(Default)]
-struct Weights(BTreeMap<*const TaskSpec, usize>);
+struct SpecSizes(BTreeMap<*const TaskSpec, usize>);
 
-impl Weights {
+impl SpecSizes {
     fn of(&mut self, change: &AssignmentChange) -> usize {
         match change {
             AssignmentChange::UpdateTask(task) => {

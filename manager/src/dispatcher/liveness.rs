@@ -24,15 +24,15 @@ const LATENESS_FORGIVEN_ALL: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct Liveness {
     /// Base for nodes that were not heard yet.
-    started: Heard,
-    nodes: BTreeMap<NodeId, Heard>,
+    started: LastContact,
+    nodes: BTreeMap<NodeId, LastContact>,
     last_look: Instant,
     /// Sum of all lateness so far.
     deaf: Duration,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Heard {
+struct LastContact {
     at: Instant,
     deaf: Duration,
 }
@@ -41,7 +41,7 @@ impl Liveness {
     /// Starts when the leader starts: every node has a full down limit from here.
     pub fn new(now: Instant) -> Self {
         Self {
-            started: Heard { at: now, deaf: Duration::ZERO },
+            started: LastContact { at: now, deaf: Duration::ZERO },
             nodes: BTreeMap::new(),
             last_look: now,
             deaf: Duration::ZERO,
@@ -51,7 +51,7 @@ impl Liveness {
     /// The node gave a sign of life.
     pub fn heard(&mut self, node_id: NodeId, now: Instant) {
         let deaf = self.deaf;
-        self.nodes.insert(node_id, Heard { at: now, deaf });
+        self.nodes.insert(node_id, LastContact { at: now, deaf });
     }
 
     /// The node said good-bye or was removed.
@@ -65,7 +65,7 @@ impl Liveness {
         self.last_look = now;
         if late >= LATENESS_FORGIVEN_ALL {
             let deaf = self.deaf;
-            self.started = Heard { at: now, deaf };
+            self.started = LastContact { at: now, deaf };
             self.nodes.clear();
         } else if late > LATENESS_IGNORED {
             self.deaf += late;
@@ -83,7 +83,7 @@ impl Liveness {
         self.nodes.contains_key(&node_id)
     }
 
-    fn since(&self, heard: Heard, now: Instant) -> Duration {
+    fn since(&self, heard: LastContact, now: Instant) -> Duration {
         now.saturating_duration_since(heard.at).saturating_sub(self.deaf.saturating_sub(heard.deaf))
     }
 }

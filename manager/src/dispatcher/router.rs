@@ -62,7 +62,7 @@ fn route(term: &Term, batch: &ChangeBatch, known: &mut Vec<ManagerPeer>) {
                     live.liveness.forget(node_id);
                 }
                 if let Some(session) = live.sessions.get(&node_id) {
-                    tell_node(&session.outbox, before, after);
+                    notify_node(&session.outbox, before, after);
                 }
                 list_may_differ |=
                     before.map(|node| &node.manager) != after.map(|node| &node.manager);
@@ -97,7 +97,7 @@ fn route(term: &Term, batch: &ChangeBatch, known: &mut Vec<ManagerPeer>) {
     resend_drained(&term.live, &drained);
 }
 
-fn tell_node(outbox: &Outbox, before: Option<&Arc<Node>>, after: Option<&Arc<Node>>) {
+fn notify_node(outbox: &Outbox, before: Option<&Arc<Node>>, after: Option<&Arc<Node>>) {
     match after {
         None => outbox.close("the node was removed from the cluster".to_owned()),
         Some(after) => {

@@ -34,7 +34,7 @@ pub(super) async fn run(term: &Term) {
         let state = term.context.store.view();
         let mut live = lock(&term.live);
         live.liveness.look(now);
-        let look = Look::new(&state, &live.liveness, now);
+        let look = LivenessCheck::new(&state, &live.liveness, now);
         let outage = mass_silence.observe(look.census(), now);
         let actions = look.verdicts(outage, &mut reported);
         if !actions.is_empty() {
@@ -59,14 +59,14 @@ enum Verdict {
 }
 
 /// One look at all nodes.
-struct Look<'a> {
+struct LivenessCheck<'a> {
     state: &'a State,
     liveness: &'a Liveness,
     now: Instant,
     down_limit: Duration,
 }
 
-impl<'a> Look<'a> {
+impl<'a> LivenessCheck<'a> {
     fn new(state: &'a State, liveness: &'a Liveness, now: Instant) -> Self {
         let default = || ClusterSpec::default().down_limit_ms;
         let limit_ms = state.cluster().map_or_else(default, |cluster| cluster.spec.down_limit_ms);

@@ -2,7 +2,7 @@
 
 use crate::store::{State, role_now};
 use shoal_model::digest::Digest;
-use shoal_model::images::{BUILDER_LABEL, Holding};
+use shoal_model::images::{BUILDER_LABEL, HeldImage};
 use shoal_model::reference::Reference;
 use shoal_model::{NodeId, NodeRole};
 use std::collections::BTreeMap;
@@ -11,13 +11,13 @@ use std::sync::Arc;
 #[derive(Default)]
 pub(super) struct Catalogue {
     /// With the ticket of the stream that brought the list.
-    lists: BTreeMap<NodeId, (u128, Vec<Arc<Holding>>)>,
-    holders: BTreeMap<Digest, BTreeMap<NodeId, Arc<Holding>>>,
+    lists: BTreeMap<NodeId, (u128, Vec<Arc<HeldImage>>)>,
+    holders: BTreeMap<Digest, BTreeMap<NodeId, Arc<HeldImage>>>,
 }
 
 impl Catalogue {
     /// Replaces the list of a node.
-    pub(super) fn put(&mut self, node: NodeId, ticket: u128, list: Vec<Holding>) {
+    pub(super) fn put(&mut self, node: NodeId, ticket: u128, list: Vec<HeldImage>) {
         self.remove(node);
         let list: Vec<_> = list.into_iter().map(Arc::new).collect();
         for held in &list {
@@ -51,12 +51,12 @@ impl Catalogue {
         self.lists.contains_key(&node)
     }
 
-    pub(super) fn list(&self, node: NodeId) -> &[Arc<Holding>] {
+    pub(super) fn list(&self, node: NodeId) -> &[Arc<HeldImage>] {
         self.lists.get(&node).map_or(&[], |(_, list)| list)
     }
 
     /// In the order of node ids.
-    pub(super) fn holders(&self, image: &Digest) -> impl Iterator<Item = (NodeId, &Holding)> {
+    pub(super) fn holders(&self, image: &Digest) -> impl Iterator<Item = (NodeId, &HeldImage)> {
         self.holders.get(image).into_iter().flatten().map(|(node, held)| (*node, &**held))
     }
 }

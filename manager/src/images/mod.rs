@@ -4,10 +4,10 @@
 //! of an image passes through here. A node's word is never trusted for more than its own role allows.
 
 mod catalogue;
+mod downloads;
 mod names;
 mod needs;
 mod orders;
-mod swarms;
 #[cfg(test)]
 mod tests;
 
@@ -16,14 +16,17 @@ use crate::consensus::Leadership;
 use crate::context::Context;
 use crate::store::State;
 use catalogue::Catalogue;
-use shoal_model::images::{Guide, Holding, ImageRequest, Naming, Needs, Orders, SecondCopy, Want};
+use downloads::Downloads;
+use shoal_model::images::{
+    DownloadPlan, DownloadState, HeldImage, ImageDirectives, ImageRequest, NameClaims, Needs,
+    SecondCopy,
+};
 use shoal_model::reference::Reference;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::{NodeId, NodeState, ServiceId};
 use shoal_transport::{RpcStream, StreamError};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
-use swarms::Swarms;
 use tokio::time::Instant;
 
 /// How long a new leader waits for the lists of all nodes.
@@ -45,7 +48,7 @@ struct Term {
     number: u64,
     began: Instant,
     catalogue: Catalogue,
-    swarms: Swarms,
+    downloads: Downloads,
 }
 
 impl Tracker {
@@ -68,18 +71,18 @@ impl Tracker {
         match request {
             ImageRequest::Announce(holdings) => self.listen(caller, holdings, stream).await,
             ImageRequest::Resolve(name) => stream.reply(&self.resolve(caller, &name).await).await,
-            ImageRequest::Want(want) => stream.reply(&self.guide(caller, &want)).await,
+            ImageRequest::Download(want) => stream.reply(&self.guide(caller, &want)).await,
             ImageRequest::Permit { peer, image, tags, key } => {
                 let permit = self.with(|term, state, now_ms| {
                     let own_key = state.node(peer).map(|node| node.public_key_digest);
                     let is_genuine = key.is_none() || key == own_key;
-                    Ok(is_genuine && term.swarms.permits(state, peer, &image, &tags, now_ms))
+                    Ok(is_genuine && term.downloads.permits(state, peer, &image, &tags, now_ms))
                 });
                 stream.reply(&permit).await
             }
             ImageRequest::Builders => {
                 let builders = self
-                    .with(|term, state, _| Ok(swarms::builders(state, &term.catalogue, caller)));
+                    .with(|term, state, _| Ok(downloads::builders(state, &term.catalogue, caller)));
                 stream.reply(&builders).await
             }
             ImageRequest::Needs(held) => stream.reply(&self.needs(caller, &held).await).await,
@@ -88,7 +91,7 @@ impl Tracker {
                 let released = self.with(|term, state, now_ms| {
                     require_sharing(state)?;
                     require(catalogue::is_manager(state, caller))?;
-                    term.swarms.release(image, now_ms);
+                    term.downloads.release(image, now_ms);
                     Ok(())
                 });
                 stream.reply(&released).await
@@ -116,13 +119,17 @@ impl Tracker {
             number,
             began: Instant::now(),
             catalogue: Catalogue::default(),
-            swarms: Swarms::default(),
+            downloads: Downloads::default(),
         });
         let now_ms = u64::try_from(term.began.elapsed().as_millis()).unwrap_or(u64::MAX);
         act(term, &self.context.store.view(), now_ms)
     }
 
-    async fn resolve(&self, caller: NodeId, name: &Reference) -> Result<Option<Naming>, RpcError> {
+    async fn resolve(
+        &self,
+        caller: NodeId,
+        name: &Reference,
+    ) -> Result<Option<NameClaims>, RpcError> {
         loop {
             let answer = self.with(|term, state, now_ms| {
                 require_sharing(state)?;
@@ -141,7 +148,7 @@ impl Tracker {
     }
 
     /// The node removes what is not in the answer, so a leader that has been replaced must not give one.
-    async fn needs(&self, caller: NodeId, held: &[Holding]) -> Result<Needs, RpcError> {
+    async fn needs(&self, caller: NodeId, held: &[HeldImage]) -> Result<Needs, RpcError> {
         let confirmed = self.context.consensus.read_barrier().await;
         confirmed.map_err(|err| RpcError::new(ErrorCode::NotLeader, err.to_string()))?;
         let state = self.context.store.view();
@@ -152,22 +159,24 @@ impl Tracker {
     fn second_copy(&self, caller: NodeId, id: ServiceId) -> Result<SecondCopy, RpcError> {
         self.with(|term, state, now_ms| {
             require(catalogue::is_manager(state, caller))?;
-            term.swarms.expire(now_ms);
+            term.downloads.expire(now_ms);
             Ok(match state.service(id).filter(|_| require_sharing(state).is_ok()) {
                 None => SecondCopy::Done,
                 Some(_) if !term.is_settled(state, now_ms) => SecondCopy::Unknown,
-                Some(service) => orders::second_copy(state, &term.catalogue, &term.swarms, service),
+                Some(service) => {
+                    orders::second_copy(state, &term.catalogue, &term.downloads, service)
+                }
             })
         })
     }
 
-    fn guide(&self, caller: NodeId, want: &Want) -> Result<Guide, RpcError> {
+    fn guide(&self, caller: NodeId, want: &DownloadState) -> Result<DownloadPlan, RpcError> {
         self.with(|term, state, now_ms| {
             require_sharing(state)?;
             let name = std::slice::from_ref(&want.name);
-            require(term.swarms.permits(state, caller, &want.image, name, now_ms))?;
+            require(term.downloads.permits(state, caller, &want.image, name, now_ms))?;
             let settled = term.is_settled(state, now_ms);
-            term.swarms.guide((state, &term.catalogue), caller, want, settled, now_ms)
+            term.downloads.guide((state, &term.catalogue), caller, want, settled, now_ms)
         })
     }
 
@@ -175,7 +184,7 @@ impl Tracker {
     async fn listen(
         &self,
         caller: NodeId,
-        first: Vec<Holding>,
+        first: Vec<HeldImage>,
         mut stream: RpcStream,
     ) -> Result<(), StreamError> {
         let mut leadership = self.context.consensus.leadership();
@@ -191,10 +200,10 @@ impl Tracker {
         let (mut next, mut earliest) = (Instant::now(), Instant::now());
         let ended = loop {
             if let Err(error) = outcome {
-                break stream.reply::<Orders>(&Err(error)).await;
+                break stream.reply::<ImageDirectives>(&Err(error)).await;
             }
             tokio::select! {
-                list = stream.recv::<Vec<Holding>>() => match list {
+                list = stream.recv::<Vec<HeldImage>>() => match list {
                     Ok(Some(list)) => (outcome, next) = (self.check(caller, list).and_then(put), earliest),
                     end => break end.map(drop),
                 },
@@ -229,15 +238,20 @@ impl Term {
                 .all(|node| node.status.state == NodeState::Down || self.catalogue.knows(node.id))
     }
 
-    fn orders(&mut self, state: &State, node: NodeId, now_ms: u64) -> Result<Orders, RpcError> {
+    fn orders(
+        &mut self,
+        state: &State,
+        node: NodeId,
+        now_ms: u64,
+    ) -> Result<ImageDirectives, RpcError> {
         require(state.node(node).is_some())?;
-        self.swarms.expire(now_ms);
+        self.downloads.expire(now_ms);
         let orders = match self.is_settled(state, now_ms) && require_sharing(state).is_ok() {
-            true => orders::orders(state, &self.catalogue, &self.swarms, node),
-            false => Orders::default(),
+            true => orders::orders(state, &self.catalogue, &self.downloads, node),
+            false => ImageDirectives::default(),
         };
         let held = self.catalogue.list(node).iter().map(|held| &**held);
-        Ok(Orders { needs: Some(needs::needs(state, node, held)), ..orders })
+        Ok(ImageDirectives { needs: Some(needs::needs(state, node, held)), ..orders })
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::catalogue::{Catalogue, architecture, is_manager, is_trusted};
 use crate::store::State;
-use shoal_model::images::{Holding, MANAGERS_ONLY_LABEL, Naming, Pin, Provenance, Rank};
+use shoal_model::images::{HeldImage, MANAGERS_ONLY_LABEL, NameClaims, Pin, Provenance, Rank};
 use shoal_model::reference::Reference;
 use shoal_model::{NodeId, Timestamp};
 use std::cmp::Reverse;
@@ -14,7 +14,7 @@ const CLAIMS_MAX: usize = 5;
 struct Claim<'a> {
     rank: Rank,
     node: NodeId,
-    held: &'a Holding,
+    held: &'a HeldImage,
     at: Timestamp,
     /// Its node is a manager or a builder. Any other could take every name by lying about the time.
     is_trusted: bool,
@@ -41,14 +41,14 @@ pub(super) fn resolve(
     catalogue: &Catalogue,
     caller: NodeId,
     name: &Reference,
-) -> Option<Naming> {
+) -> Option<NameClaims> {
     if let Some(digest) = name.digest() {
         let holders = catalogue.holders(digest).filter(|(_, held)| !held.is_pulled_from(name));
         // The pin names the platform, which decides where tasks may run.
         let (node, held) = holders.min_by_key(|(node, _)| !is_trusted(state, *node))?;
         let pin = Pin { digest: digest.clone(), ..held.pin.clone() };
         let claims = vec![(state.node_name(node), pin)];
-        return Some(Naming {
+        return Some(NameClaims {
             rank: Rank::Copy,
             claims,
             newest: Timestamp::default(),
@@ -106,5 +106,5 @@ pub(super) fn resolve(
         }
     }
     let essence = found.first()?.held.essence.clone().filter(|_| claims.len() == 1);
-    Some(Naming { rank, claims, newest, essence })
+    Some(NameClaims { rank, claims, newest, essence })
 }

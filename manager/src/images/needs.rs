@@ -1,7 +1,7 @@
 //! What a local clean-up on a node must leave alone. Pure.
 
 use crate::store::State;
-use shoal_model::images::{Holding, Needs};
+use shoal_model::images::{HeldImage, Needs};
 use shoal_model::reference::Reference;
 use shoal_model::{NodeId, ServiceId, ServiceMode};
 use std::collections::BTreeSet;
@@ -10,9 +10,9 @@ use std::collections::BTreeSet;
 pub(super) fn needs<'a>(
     state: &State,
     node: NodeId,
-    held: impl Iterator<Item = &'a Holding> + Clone,
+    held: impl Iterator<Item = &'a HeldImage> + Clone,
 ) -> Needs {
-    let digests: BTreeSet<_> = held.clone().flat_map(Holding::digests).collect();
+    let digests: BTreeSet<_> = held.clone().flat_map(HeldImage::digests).collect();
     let names: BTreeSet<_> = held.flat_map(|it| &it.names).map(|(name, _)| name).collect();
     let is_held =
         |image: &Reference| image.digest().map_or(names.contains(image), |it| digests.contains(it));

@@ -1,10 +1,10 @@
 //! Which copies the cluster can do without, and which it lacks. Pure.
 
 use super::catalogue::{Catalogue, architecture, is_manager, task_images};
-use super::swarms::Swarms;
+use super::downloads::Downloads;
 use crate::store::State;
 use shoal_model::digest::Digest;
-use shoal_model::images::{CopyProgress, Holding, Need, Orders, SecondCopy};
+use shoal_model::images::{CopyProgress, HeldImage, ImageDirectives, Need, SecondCopy};
 use shoal_model::reference::Reference;
 use shoal_model::{NodeId, NodeState, Service};
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,18 +15,18 @@ const COPIES_MIN: usize = 2;
 pub(super) fn orders(
     state: &State,
     catalogue: &Catalogue,
-    swarms: &Swarms,
+    downloads: &Downloads,
     node: NodeId,
-) -> Orders {
+) -> ImageDirectives {
     let borrowed: Vec<_> = catalogue.list(node).iter().filter(|held| held.borrowed).collect();
     let manages = is_manager(state, node);
     if borrowed.is_empty() && !manages {
-        return Orders::default();
+        return ImageDirectives::default();
     }
     let needs = needs(state);
     let running: BTreeSet<_> =
         task_images(state, node).filter_map(|it| it.digest().cloned()).collect();
-    let mut orders = Orders::default();
+    let mut orders = ImageDirectives::default();
     for held in borrowed.into_iter().filter(|held| !held.digests().any(|it| running.contains(it))) {
         let needed = held.digests().filter_map(|digest| Some((needs.get(digest)?.0, digest))).max();
         let (need, digest) = needed.unwrap_or((Need::Nothing, &held.pin.digest));
@@ -36,7 +36,7 @@ pub(super) fn orders(
     }
     let machine = architecture(state, node);
     for (digest, (need, name)) in needs.into_iter().filter(|_| manages) {
-        let is_due = need == Need::Present && !swarms.is_moving(&digest, machine);
+        let is_due = need == Need::Present && !downloads.is_moving(&digest, machine);
         let holder = only_holder(catalogue, &digest, machine).filter(|_| is_due);
         if holder.and_then(|holder| spare_keeper(state, catalogue, holder, machine)) == Some(node) {
             orders.spares.push(name);
@@ -49,7 +49,7 @@ pub(super) fn orders(
 pub(super) fn second_copy(
     state: &State,
     catalogue: &Catalogue,
-    swarms: &Swarms,
+    downloads: &Downloads,
     service: &Service,
 ) -> SecondCopy {
     let managers = state.nodes().filter(|node| is_manager(state, node.id)).count();
@@ -63,7 +63,7 @@ pub(super) fn second_copy(
                 continue;
             }
             let progress = match spare_keeper(state, catalogue, holder, machine) {
-                _ if swarms.is_moving(digest, machine) => CopyProgress::Transferring,
+                _ if downloads.is_moving(digest, machine) => CopyProgress::Transferring,
                 Some(_) => CopyProgress::Ordered,
                 None => CopyProgress::Impossible,
             };
@@ -116,7 +116,7 @@ fn needs(state: &State) -> BTreeMap<Digest, (Need, Reference)> {
 fn keepers(
     state: &State,
     catalogue: &Catalogue,
-    (digest, held): (&Digest, &Holding),
+    (digest, held): (&Digest, &HeldImage),
     need: Need,
 ) -> Vec<NodeId> {
     let count = match need {

@@ -1,13 +1,14 @@
 //! Tables for names, guides and orders. Nodes 1 and 2 are managers, 3 to 5 are workers.
 
 use super::catalogue::Catalogue;
-use super::swarms::Swarms;
+use super::downloads::Downloads;
 use super::{names, orders};
 use crate::store::State;
 use shoal_model::command::{Command, Object, Outcome, StoreAction};
 use shoal_model::digest::Digest;
 use shoal_model::images::{
-    BUILDER_LABEL, Holding, MANAGERS_ONLY_LABEL, Need, Pin, Provenance, Rank, RegistryUse, Want,
+    BUILDER_LABEL, DownloadState, HeldImage, MANAGERS_ONLY_LABEL, Need, Pin, Provenance, Rank,
+    RegistryUse,
 };
 use shoal_model::reference::Reference;
 use shoal_model::spec::Platform;
@@ -77,7 +78,7 @@ fn catalogue(holdings: &str) -> Catalogue {
                 _ => Provenance::Copied,
             };
             let name = if borrowed { web().with_digest(digest.clone()) } else { web() };
-            Holding {
+            HeldImage {
                 pin: Pin {
                     digest,
                     media_type: String::new(),
@@ -146,15 +147,21 @@ fn a_plain_worker_can_not_put_the_builders_image_out_of_the_running() {
 #[test]
 fn a_plain_worker_can_not_pass_a_trusted_image_off_as_pulled_or_as_newer() {
     let (state, registry) = (cluster(""), RegistryUse::Unable);
-    let want = Want { image: digest(b'p'), name: web(), registry, starved: false, dropped: vec![] };
+    let want = DownloadState {
+        image: digest(b'p'),
+        name: web(),
+        registry,
+        starved: false,
+        dropped: vec![],
+    };
     for (holdings, expected) in [("2pM 4pp", true), ("4pM", true), ("4pp", false), ("2pP", false)] {
         let known = (&state, &catalogue(holdings));
-        let guide = Swarms::default().guide(known, node(1), &want, true, 0).unwrap();
+        let guide = Downloads::default().guide(known, node(1), &want, true, 0).unwrap();
         assert_eq!(guide.home_made, expected, "{holdings}");
     }
     let mut catalogue = catalogue("2aM1");
-    let held = Holding::clone(&catalogue.list(node(2))[0]);
-    let lie = Holding { named_at: vec![Timestamp(i64::MAX)], essence: None, ..held.clone() };
+    let held = HeldImage::clone(&catalogue.list(node(2))[0]);
+    let lie = HeldImage { named_at: vec![Timestamp(i64::MAX)], essence: None, ..held.clone() };
     catalogue.put(node(4), 0, vec![lie]);
     let naming = names::resolve(&state, &catalogue, node(1), &web()).unwrap();
     assert_eq!(naming.newest, held.named_at[0]);
@@ -172,15 +179,15 @@ fn the_callers_platform_comes_first_but_never_before_trust() {
 #[test]
 fn build_steps_are_shared_among_managers_and_labelled_workers() {
     let count = |label, number| {
-        super::swarms::builders(&cluster(label), &catalogue(""), node(number)).len()
+        super::downloads::builders(&cluster(label), &catalogue(""), node(number)).len()
     };
     assert_eq!([count("", 1), count("", 3), count(BUILDER_LABEL, 3)], [1, 0, 4]);
 }
 
 #[test]
 fn worker_may_have_only_what_it_runs_or_what_was_released() {
-    let (state, mut swarms) = (cluster(""), Swarms::default());
-    swarms.release(digest(b'r'), 0);
+    let (state, mut downloads) = (cluster(""), Downloads::default());
+    downloads.release(digest(b'r'), 0);
     for (number, letter, now_ms, expected) in [
         (3, b'p', 0, true),
         (3, b'o', 0, false),
@@ -190,7 +197,7 @@ fn worker_may_have_only_what_it_runs_or_what_was_released() {
         (4, b'r', 60_000, false),
         (9, b'r', 0, false),
     ] {
-        let found = swarms.permits(&state, node(number), &digest(letter), &[web()], now_ms);
+        let found = downloads.permits(&state, node(number), &digest(letter), &[web()], now_ms);
         assert_eq!(found, expected, "{number} {} {now_ms}", letter as char);
     }
 }
@@ -199,13 +206,15 @@ fn worker_may_have_only_what_it_runs_or_what_was_released() {
 fn one_node_at_a_time_is_sent_to_the_registry() {
     use RegistryUse::{Able, Fetching, Unable};
     let play = |holdings, steps: &[(u64, u8, RegistryUse, &str, bool)]| {
-        let (state, catalogue, mut swarms) = (cluster(""), catalogue(holdings), Swarms::default());
-        for (now_ms, number, registry, trouble, expected) in steps.iter().copied() {
-            let dropped = Vec::from_iter((trouble == "dropped 1").then(|| node(1)));
-            let starved = trouble == "starved";
-            let want = Want { image: digest(b'p'), name: web(), registry, starved, dropped };
-            let settled = trouble != "new leader";
-            let guide = swarms.guide((&state, &catalogue), node(number), &want, settled, now_ms);
+        let (state, catalogue, mut downloads) =
+            (cluster(""), catalogue(holdings), Downloads::default());
+        for (now_ms, number, registry, fault, expected) in steps.iter().copied() {
+            let dropped = Vec::from_iter((fault == "dropped 1").then(|| node(1)));
+            let starved = fault == "starved";
+            let want =
+                DownloadState { image: digest(b'p'), name: web(), registry, starved, dropped };
+            let settled = fault != "new leader";
+            let guide = downloads.guide((&state, &catalogue), node(number), &want, settled, now_ms);
             assert_eq!(guide.unwrap().fetch, expected, "{holdings}: node {number} at {now_ms}");
         }
     };
@@ -231,9 +240,10 @@ fn one_node_at_a_time_is_sent_to_the_registry() {
 #[test]
 fn cluster_keeps_two_copies_for_a_service_and_the_last_of_a_home_made_image() {
     let check = |holdings, idle: &[(u8, Need)], spares: &[u8]| {
-        let (state, catalogue, swarms) = (cluster(""), catalogue(holdings), Swarms::default());
-        let all =
-            [1, 2, 3, 4, 5].map(|it| (it, orders::orders(&state, &catalogue, &swarms, node(it))));
+        let (state, catalogue, downloads) =
+            (cluster(""), catalogue(holdings), Downloads::default());
+        let all = [1, 2, 3, 4, 5]
+            .map(|it| (it, orders::orders(&state, &catalogue, &downloads, node(it))));
         let found =
             all.iter().flat_map(|(it, orders)| orders.idle.iter().map(|idle| (*it, idle.1)));
         assert_eq!(found.collect::<Vec<_>>(), idle, "{holdings}");
@@ -269,7 +279,7 @@ fn a_second_copy_is_awaited_only_for_a_home_made_image_that_can_get_one() {
     let state = cluster("");
     let check = |catalogue: &Catalogue| {
         let service = state.services().next().unwrap();
-        match orders::second_copy(&state, catalogue, &Swarms::default(), service) {
+        match orders::second_copy(&state, catalogue, &Downloads::default(), service) {
             SecondCopy::Missing { progress, .. } => Some(progress),
             SecondCopy::Done | SecondCopy::Unknown => None,
         }

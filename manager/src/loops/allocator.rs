@@ -39,12 +39,12 @@ pub struct AllocatorLoop {
     /// When the first of them has rested.
     due: Option<Duration>,
     /// Nodes that have left, kept until no more traffic is sent to them.
-    gone: BTreeMap<NodeId, Gone>,
+    gone: BTreeMap<NodeId, DepartedNode>,
 }
 
 /// A node that has left.
 #[derive(Debug, Clone, Copy)]
-struct Gone {
+struct DepartedNode {
     /// The store's version in which it was missed.
     version: Version,
     /// When that was, by the loop's own clock, once the loop has looked.
@@ -94,7 +94,7 @@ impl AllocatorLoop {
     }
 
     fn node_left(&mut self, id: NodeId, mesh: Option<Ipv4Addr>, state: &State) {
-        self.gone.entry(id).or_insert(Gone { version: state.version(), since: None, mesh });
+        self.gone.entry(id).or_insert(DepartedNode { version: state.version(), since: None, mesh });
     }
 
     /// Addresses in the mesh, each given out once.

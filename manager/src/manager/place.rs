@@ -26,7 +26,7 @@ const ROUND_PAUSE: Duration = Duration::from_millis(200);
 
 /// Why this node did not get a place.
 #[derive(Debug, thiserror::Error)]
-pub enum JoinPlaceError {
+pub enum RaftJoinError {
     /// No manager is known.
     #[error("no known manager to request Raft membership from")]
     NobodyKnown,
@@ -54,10 +54,10 @@ pub(super) async fn ask(
     managers: &[ManagerPeer],
     advertise: SocketAddr,
     wait_max: Duration,
-) -> Result<RaftNodeId, JoinPlaceError> {
+) -> Result<RaftNodeId, RaftJoinError> {
     let deadline = Instant::now() + wait_max;
     let request = RaftJoinRequest { addr: advertise };
-    let mut last = JoinPlaceError::NobodyKnown;
+    let mut last = RaftJoinError::NobodyKnown;
     loop {
         for peer in managers {
             let expect = Expect::exactly(peer);
@@ -66,8 +66,8 @@ pub(super) async fn ask(
                 call(connector, addr, expect, Method::RaftJoin, &request, ASK_DEADLINE).await;
             match answer {
                 Ok(response) => return Ok(response.raft_id),
-                Err(err) if is_final(&err) => return Err(JoinPlaceError::Refused { addr, err }),
-                Err(err) => last = JoinPlaceError::TimedOut { addr, err },
+                Err(err) if is_final(&err) => return Err(RaftJoinError::Refused { addr, err }),
+                Err(err) => last = RaftJoinError::TimedOut { addr, err },
             }
         }
         if managers.is_empty() || Instant::now() >= deadline {

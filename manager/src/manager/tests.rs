@@ -11,7 +11,9 @@ use shoal_model::control::request::{
     GetService, ListNodes, RemoveNode, UpdateNode,
 };
 use shoal_model::control::{ControlRequest, ControlResponse, NodeView, Request, Response};
-use shoal_model::network::{AttachmentWish, NetworkSpec, WireGuardBackend, WireGuardDescription};
+use shoal_model::network::{
+    AttachmentRequest, NetworkSpec, WireGuardBackend, WireGuardDescription,
+};
 use shoal_model::rpc::{Access, ErrorCode, Method, RpcError};
 use shoal_model::session::ManagerPeer;
 use shoal_model::{
@@ -390,7 +392,7 @@ async fn a_worker_gets_addresses_for_its_containers_from_any_manager() {
     let request = AttachContainer {
         container_id,
         name: "shell".to_owned(),
-        wishes: vec![AttachmentWish {
+        attachments: vec![AttachmentRequest {
             network: "backend".to_owned(),
             ipv4: None,
             aliases: Vec::new(),

@@ -1,6 +1,6 @@
 //! One node's feed: sends its updates and receives its acknowledgements.
 
-use super::term::{Changed, FeedTerm, Parcel, Update};
+use super::term::{Changed, FeedBatch, FeedTerm, Update};
 use shoal_model::NodeId;
 use shoal_model::netstate::{
     NET_CHANGES_PER_MESSAGE_MAX, NetFeedMessage, NetFeedRequest, NetUpdate,
@@ -79,10 +79,10 @@ impl Active {
                     None => return Ok(()),
                 },
                 () = self.due(wake) => {
-                    let Some(parcel) = self.term.parcel(self.node_id, self.id) else {
+                    let Some(batch) = self.term.next_batch(self.node_id, self.id) else {
                         return Ok(());
                     };
-                    self.send_parcel(parcel).await?;
+                    self.send_batch(batch).await?;
                 }
                 () = cancel.cancelled() => return Ok(()),
             }
@@ -98,17 +98,17 @@ impl Active {
         wake.notified().await;
     }
 
-    async fn send_parcel(&mut self, parcel: Parcel) -> Result<(), FeedError> {
-        if let Some(update) = parcel.update {
+    async fn send_batch(&mut self, batch: FeedBatch) -> Result<(), FeedError> {
+        if let Some(update) = batch.update {
             for message in messages(&update) {
                 self.send(&NetFeedMessage::Update(message)).await?;
             }
             self.update_sent_at = Some(Instant::now());
         }
-        if let Some(version) = parcel.confirmed {
+        if let Some(version) = batch.confirmed {
             self.send(&NetFeedMessage::Confirmed { version }).await?;
         }
-        if parcel.rotate_key {
+        if batch.rotate_key {
             self.send(&NetFeedMessage::RotateKey).await?;
         }
         Ok(())

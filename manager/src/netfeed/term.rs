@@ -84,7 +84,7 @@ struct Pending {
 }
 
 /// The next item that a stream sends.
-pub(super) struct Parcel {
+pub(super) struct FeedBatch {
     pub(super) update: Option<Update>,
     pub(super) confirmed: Option<Version>,
     pub(super) rotate_key: bool,
@@ -280,7 +280,7 @@ impl FeedTerm {
         };
         tokio::select! {
             () = follow => {}
-            () = self.tell_confirmed() => {}
+            () = self.emit_confirmed() => {}
         }
     }
 
@@ -360,7 +360,7 @@ impl FeedTerm {
     }
 
     /// The feed's next parcel; `None`: a newer feed has taken its place, or the node was removed.
-    pub(super) fn parcel(&self, node_id: NodeId, id: u64) -> Option<Parcel> {
+    pub(super) fn next_batch(&self, node_id: NodeId, id: u64) -> Option<FeedBatch> {
         let mut inner = self.lock();
         let inner = &mut *inner;
         let feed = inner.feeds.get_mut(&node_id).filter(|feed| feed.id == id)?;
@@ -384,7 +384,7 @@ impl FeedTerm {
                     .collect(),
             })
         };
-        Some(Parcel { update, confirmed: pending.confirmed, rotate_key: pending.rotate_key })
+        Some(FeedBatch { update, confirmed: pending.confirmed, rotate_key: pending.rotate_key })
     }
 
     /// The node has applied a version. False: a newer feed has taken the place of this one.
@@ -460,7 +460,7 @@ impl FeedTerm {
     }
 
     /// Notifies each node, once per update, when all nodes have that version.
-    async fn tell_confirmed(&self) {
+    async fn emit_confirmed(&self) {
         let mut progress = self.progress();
         loop {
             progress.borrow_and_update();

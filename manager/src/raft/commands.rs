@@ -19,7 +19,7 @@ pub(crate) struct Commands {
 impl Commands {
     /// Copies commands into one piece.
     pub(crate) fn gather<'a>(commands: impl Iterator<Item = &'a [u8]> + Clone) -> Self {
-        let mut gathered = Gathered {
+        let mut gathered = CommandBuffer {
             bytes: Vec::with_capacity(commands.clone().map(<[u8]>::len).sum()),
             ends: Vec::new(),
         };
@@ -60,12 +60,12 @@ impl From<Bytes> for Commands {
 }
 
 #[derive(Default)]
-struct Gathered {
+struct CommandBuffer {
     bytes: Vec<u8>,
     ends: Vec<usize>,
 }
 
-impl Gathered {
+impl CommandBuffer {
     fn push(&mut self, command: &[u8]) {
         self.bytes.extend_from_slice(command);
         self.ends.push(self.bytes.len());
@@ -108,7 +108,7 @@ impl<'de> Deserialize<'de> for Commands {
             }
 
             fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Commands, A::Error> {
-                let mut gathered = Gathered::default();
+                let mut gathered = CommandBuffer::default();
                 while let Some(()) = seq.next_element_seed(Next(&mut gathered))? {}
                 Ok(gathered.finish())
             }
@@ -119,7 +119,7 @@ impl<'de> Deserialize<'de> for Commands {
 }
 
 /// Reads one command behind the others.
-struct Next<'a>(&'a mut Gathered);
+struct Next<'a>(&'a mut CommandBuffer);
 
 impl<'de> DeserializeSeed<'de> for Next<'_> {
     type Value = ();

@@ -167,13 +167,13 @@ fn command_bytes(entry: &Entry) -> usize {
 
 /// State that a new segment starts with, kept beside the writer.
 #[derive(Debug, Clone, Copy, Default)]
-struct Carried {
+struct SegmentPreamble {
     vote: Option<Vote>,
     committed: Option<LogId>,
     purged: Option<LogId>,
 }
 
-impl Carried {
+impl SegmentPreamble {
     fn of(image: &LogImage) -> Self {
         Self { vote: image.vote, committed: image.committed, purged: image.purged }
     }
@@ -205,7 +205,7 @@ pub(crate) struct Journal {
     number: u64,
     /// Size of a segment, unless one frame needs more.
     segment_bytes: u64,
-    carried: Carried,
+    carried: SegmentPreamble,
     /// Highest entry index in each segment that is still there; `None` without entries.
     segments: BTreeMap<u64, Option<u64>>,
 }
@@ -221,7 +221,7 @@ impl Journal {
     ) -> Result<(Self, LogImage), LogError> {
         let read = read_segments(&*disk, directory, key)?;
         let image = LogImage::replay(&read)?;
-        let carried = Carried::of(&image);
+        let carried = SegmentPreamble::of(&image);
         let (number, first) = match read.last() {
             None => (0, vec![carried.record()]),
             Some(last) if last.end() <= segment_bytes / 2 => {
@@ -323,7 +323,7 @@ impl ReadSegment {
     }
 
     /// The same segment without the records that `carried` and later steps have made obsolete.
-    fn rewritten(&self, carried: &Carried) -> Vec<Record> {
+    fn rewritten(&self, carried: &SegmentPreamble) -> Vec<Record> {
         let purged = carried.purged.map(|purged| purged.index);
         let is_needed = |record: &&Record| match record {
             Record::Entry(entry) => Some(entry.log_id().index) > purged,

@@ -44,7 +44,7 @@ pub(crate) fn is_alone(metrics: &RaftMetrics<TypeConfig>) -> bool {
 }
 
 /// The last snapshot that was asked for.
-struct Asked {
+struct RequestedSnapshot {
     /// Last entry in it.
     index: u64,
     at: Instant,
@@ -163,7 +163,11 @@ impl Watcher {
         follower(None)
     }
 
-    async fn snapshot_if_due(&self, metrics: &RaftMetrics<TypeConfig>, asked: &mut Option<Asked>) {
+    async fn snapshot_if_due(
+        &self,
+        metrics: &RaftMetrics<TypeConfig>,
+        asked: &mut Option<RequestedSnapshot>,
+    ) {
         let Some(applied) = metrics.last_applied.map(|id| id.index) else {
             return;
         };
@@ -178,7 +182,7 @@ impl Watcher {
         let due = (rested && entries >= self.snapshot_interval.load(Ordering::Relaxed))
             || self.log.image().bytes_behind(covered) >= bytes_max;
         if due {
-            *asked = Some(Asked { index: applied, at: Instant::now() });
+            *asked = Some(RequestedSnapshot { index: applied, at: Instant::now() });
             if let Err(err) = self.raft.trigger().snapshot().await {
                 tracing::debug!(%err, "no snapshot: Raft has stopped");
             }

@@ -31,21 +31,21 @@ const WARNING_PERIOD: Duration = Duration::from_secs(60);
 pub(crate) struct Roster {
     raft: Raft,
     log: Arc<Mutex<LogImage>>,
-    outside: Mutex<Outside>,
+    outside: Mutex<ExternalKnowledge>,
     trusted: watch::Sender<Vec<ManagerPeer>>,
     doubt: Notify,
 }
 
 /// What is known from other sources than this member's log.
 #[derive(Default)]
-struct Outside {
+struct ExternalKnowledge {
     /// The node's list of managers.
     listed: Vec<ManagerPeer>,
-    heard: Option<Heard>,
+    heard: Option<NewerMembership>,
 }
 
 /// The members according to a newer log.
-struct Heard {
+struct NewerMembership {
     /// The manager that has that log.
     from: NodeId,
     /// The last entry of that log.
@@ -98,7 +98,7 @@ impl Roster {
     }
 
     /// The managers whose word counts: those of the node's list, and those of this member's log once that names it.
-    fn witnesses(&self, outside: &Outside) -> BTreeSet<ManagerPeer> {
+    fn witnesses(&self, outside: &ExternalKnowledge) -> BTreeSet<ManagerPeer> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let own = Some(&metrics.membership_config).filter(|it| it.get_node(&metrics.id).is_some());
@@ -159,13 +159,13 @@ impl Roster {
         let (last, own_last) = (wire::log_id_from_wire(last), last_entry(&self.log));
         let mut outside = self.outside();
         if last > own_last.max(outside.heard.as_ref().map(|heard| heard.last)) {
-            outside.heard = last.map(|last| Heard { from, last, members });
+            outside.heard = last.map(|last| NewerMembership { from, last, members });
             drop(outside);
             self.update();
         }
     }
 
-    fn outside(&self) -> MutexGuard<'_, Outside> {
+    fn outside(&self) -> MutexGuard<'_, ExternalKnowledge> {
         self.outside.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -38,7 +38,7 @@ pub(crate) enum Done {
 }
 
 impl Done {
-    fn tell(self, result: io::Result<()>) {
+    fn notify(self, result: io::Result<()>) {
         match self {
             Self::Flushed(callback) => callback.io_completed(result),
             Self::Waiter(waiter) => {
@@ -110,7 +110,7 @@ impl Writer {
             fill(&mut batch, first, &mut queue);
             // A stalled disk may block the write as well as the sync.
             let result = syncs.measure(|| self.write(&batch).and_then(|()| self.journal.sync()));
-            self.tell(&mut batch, result);
+            self.notify(&mut batch, result);
         }
         self.finish();
     }
@@ -122,7 +122,7 @@ impl Writer {
             let written = self.write(&batch);
             tokio::time::sleep(sync_time).await;
             let result = written.and_then(|()| self.journal.sync());
-            self.tell(&mut batch, result);
+            self.notify(&mut batch, result);
         }
         self.finish();
     }
@@ -136,7 +136,7 @@ impl Writer {
         self.journal.write(&records)
     }
 
-    fn tell(&mut self, batch: &mut Vec<Job>, result: io::Result<()>) {
+    fn notify(&mut self, batch: &mut Vec<Job>, result: io::Result<()>) {
         let mut result = result;
         if result.is_ok() && batch.iter().any(|job| matches!(job.done, Done::DeletePurged)) {
             result = self.journal.delete_purged();
@@ -153,7 +153,7 @@ impl Writer {
                 Ok(()) => Ok(()),
                 Err(err) => Err(io::Error::new(err.kind(), err.to_string())),
             };
-            job.done.tell(answer);
+            job.done.notify(answer);
         }
     }
 

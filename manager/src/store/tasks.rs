@@ -57,7 +57,7 @@ pub(super) fn advances(stored: &TaskStatus, report: &TaskStatus) -> bool {
     let is_pulling =
         report.state == TaskState::Preparing && report.pulled_bytes > stored.pulled_bytes;
     let is_further = report.state > stored.state || (report.ready && !stored.ready);
-    (is_pulling || is_further) && !report.state.is_terminal() && report.is_untroubled()
+    (is_pulling || is_further) && !report.state.is_terminal() && report.has_had_no_fault()
 }
 
 pub(super) const fn slot_of(task: &Task) -> SlotKey {

@@ -5,7 +5,7 @@ use super::progress::{Deployed, ServiceProgress, StackView};
 use super::response::Response;
 use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, ServiceView};
 use crate::cluster::Redacted;
-use crate::network::{Attachment, AttachmentWish, NetworkSpec};
+use crate::network::{Attachment, AttachmentRequest, NetworkSpec};
 use crate::node::NodeSpec;
 use crate::secret::{SecretKind, SecretSpec};
 use crate::stack::{DeployOptions, Item};
@@ -157,7 +157,7 @@ requests! {
     AttachContainer {
         container_id: ContainerId,
         name: String,
-        wishes: Vec<AttachmentWish>,
+        attachments: Vec<AttachmentRequest>,
     } -> Attachment;
     /// The container of the calling node has left all of its networks: its interfaces are gone.
     DetachContainer(ContainerId) -> ();

@@ -17,7 +17,7 @@ use hyper::upgrade::OnUpgrade;
 use nix::sys::socket::{Shutdown, shutdown};
 use serde::{Deserialize, Serialize};
 use shoal_engine::{AttachStreams, Input};
-use shoal_transport::websocket::{self, Closure, WebSocket};
+use shoal_transport::websocket::{self, CloseReason, WebSocket};
 use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
@@ -163,7 +163,7 @@ impl Session {
             let AttachStreams { stdin, output, .. } = &mut self.streams;
             let is_over = websocket.closed || self.keys.are_typed();
             if is_over && stdin.is_none() {
-                websocket.close(Closure::Normal);
+                websocket.close(CloseReason::Normal);
                 return writer.write_all_buf(&mut websocket.unsent).await;
             }
             let input = async {
@@ -181,7 +181,7 @@ impl Session {
             tokio::select! {
                 sent = writer.write_all_buf(&mut websocket.unsent), if queued > 0 => sent?,
                 len = input, if queued < UNSENT_BYTES_MAX => match len {
-                    0 => websocket.close(Closure::Normal),
+                    0 => websocket.close(CloseReason::Normal),
                     len => self.typed(&buffer[..len]),
                 },
                 // Output is read to the last, or a program could wait for it while its input waits for the program.
@@ -189,7 +189,7 @@ impl Session {
                     Some(chunk) => websocket.send(&chunk.map_err(std::io::Error::other)?.bytes),
                     None => {
                         *stdin = None;
-                        websocket.close(Closure::Normal);
+                        websocket.close(CloseReason::Normal);
                     }
                 },
             }

@@ -2,7 +2,7 @@
 
 use super::rule::{Filter, names};
 use crate::constraint::{Constraint, ConstraintError, Key, Operator, parse};
-use crate::node::{NodeEntry, Seat};
+use crate::node::{Candidate, NodeEntry};
 use shoal_model::task::RefusalKind;
 
 pub(super) struct ConstraintFilter<'a> {
@@ -21,8 +21,8 @@ impl Filter for ConstraintFilter<'_> {
         RefusalKind::Constraint
     }
 
-    fn admits(&self, seat: Seat<'_>) -> bool {
-        let entry = seat.node;
+    fn admits(&self, candidate: Candidate<'_>) -> bool {
+        let entry = candidate.node;
         if self.texts.is_empty() {
             return true;
         }

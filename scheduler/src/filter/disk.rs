@@ -2,7 +2,7 @@
 
 use super::rule::{Filter, names};
 use crate::cluster::Cluster;
-use crate::node::{NodeEntry, Seat};
+use crate::node::{Candidate, NodeEntry};
 use crate::request::TaskRequest;
 use shoal_model::NodeId;
 use shoal_model::node::DiskShortage;
@@ -26,8 +26,8 @@ impl Filter for DiskFilter {
         RefusalKind::Disk
     }
 
-    fn admits(&self, seat: Seat<'_>) -> bool {
-        seat.node.disk_shortage().is_none() || self.exempt.contains(&seat.node.id)
+    fn admits(&self, candidate: Candidate<'_>) -> bool {
+        candidate.node.disk_shortage().is_none() || self.exempt.contains(&candidate.node.id)
     }
 
     fn explain(&self, refused: &[&NodeEntry]) -> (String, String) {

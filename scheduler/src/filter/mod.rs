@@ -15,7 +15,7 @@ mod volume;
 pub(crate) use rule::Filter;
 
 use crate::cluster::Cluster;
-use crate::node::{NodeEntry, Seat};
+use crate::node::{Candidate, NodeEntry};
 use crate::request::TaskRequest;
 use constraints::ConstraintFilter;
 use disk::DiskFilter;
@@ -61,12 +61,12 @@ impl<'a> Filters<'a> {
     /// The filters whose answer changes with what runs on the node. The others are answered by the eligibility bits,
     /// the set of nodes that take tasks, and the home of the slot. Any task of a group may get this node, so a shortage of
     /// disk has no exceptions here.
-    pub(crate) fn room(&self, seat: Seat<'_>) -> bool {
-        seat.node.disk_shortage().is_none()
-            && self.network.admits(seat)
-            && self.resources.admits(seat)
-            && self.ports.admits(seat)
-            && self.replicas.admits(seat)
+    pub(crate) fn room(&self, candidate: Candidate<'_>) -> bool {
+        candidate.node.disk_shortage().is_none()
+            && self.network.admits(candidate)
+            && self.resources.admits(candidate)
+            && self.ports.admits(candidate)
+            && self.replicas.admits(candidate)
     }
 
     fn all(&self) -> [&dyn Filter; 9] {
@@ -83,43 +83,46 @@ impl<'a> Filters<'a> {
         ]
     }
 
-    pub(crate) fn admits(&self, seat: Seat<'_>) -> bool {
-        self.all().iter().all(|filter| filter.admits(seat))
+    pub(crate) fn admits(&self, candidate: Candidate<'_>) -> bool {
+        self.all().iter().all(|filter| filter.admits(candidate))
     }
 
     /// Whether the properties of the node alone (not its load, not its state) allow the task.
-    pub(crate) fn eligible(&self, seat: Seat<'_>) -> bool {
-        self.platform.admits(seat) && self.constraints.admits(seat)
+    pub(crate) fn eligible(&self, candidate: Candidate<'_>) -> bool {
+        self.platform.admits(candidate) && self.constraints.admits(candidate)
     }
 
     /// Every filter that refuses this one node.
-    pub(crate) fn refusals_of(&self, seat: Seat<'_>) -> Vec<Refusal> {
+    pub(crate) fn refusals_of(&self, candidate: Candidate<'_>) -> Vec<Refusal> {
         self.all()
             .iter()
-            .filter(|filter| !filter.admits(seat))
-            .map(|filter| refusal(*filter, &[seat.node]))
+            .filter(|filter| !filter.admits(candidate))
+            .map(|filter| refusal(*filter, &[candidate.node]))
             .collect()
     }
 
     /// The refusal of the nodes that lack the task's data, whatever else speaks against them.
     pub(crate) fn volume_refusal<'n>(
         &self,
-        seats: impl Iterator<Item = Seat<'n>>,
+        candidates: impl Iterator<Item = Candidate<'n>>,
     ) -> Option<Refusal> {
-        let refused = seats.filter(|seat| !self.volume.admits(*seat));
-        let nodes: Vec<_> = refused.map(|seat| seat.node).collect();
+        let refused = candidates.filter(|candidate| !self.volume.admits(*candidate));
+        let nodes: Vec<_> = refused.map(|candidate| candidate.node).collect();
         (!nodes.is_empty()).then(|| refusal(&self.volume, &nodes))
     }
 
     /// One refusal per filter over all nodes; a node counts for the first filter that refuses it.
-    pub(crate) fn aggregate<'n>(&self, seats: impl Iterator<Item = Seat<'n>>) -> Vec<Refusal> {
+    pub(crate) fn aggregate<'n>(
+        &self,
+        candidates: impl Iterator<Item = Candidate<'n>>,
+    ) -> Vec<Refusal> {
         let filters = self.all();
         let mut refused: [Vec<&NodeEntry>; 9] = Default::default();
         let mut any = false;
-        for seat in seats {
+        for candidate in candidates {
             any = true;
-            if let Some(first) = filters.iter().position(|filter| !filter.admits(seat)) {
-                refused[first].push(seat.node);
+            if let Some(first) = filters.iter().position(|filter| !filter.admits(candidate)) {
+                refused[first].push(candidate.node);
             }
         }
         if !any {

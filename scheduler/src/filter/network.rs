@@ -1,7 +1,7 @@
 //! The node is part of the mesh, if the task needs an address in a network across hosts.
 
 use super::rule::{Filter, names};
-use crate::node::{NodeEntry, Seat};
+use crate::node::{Candidate, NodeEntry};
 use shoal_model::task::RefusalKind;
 
 pub(super) struct NetworkFilter {
@@ -19,8 +19,8 @@ impl Filter for NetworkFilter {
         RefusalKind::Network
     }
 
-    fn admits(&self, seat: Seat<'_>) -> bool {
-        !self.needed || seat.node.is_in_mesh()
+    fn admits(&self, candidate: Candidate<'_>) -> bool {
+        !self.needed || candidate.node.is_in_mesh()
     }
 
     fn explain(&self, refused: &[&NodeEntry]) -> (String, String) {

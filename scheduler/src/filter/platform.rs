@@ -1,7 +1,7 @@
 //! The image has a variant for the node's platform.
 
 use super::rule::{Filter, count};
-use crate::node::{NodeEntry, Seat};
+use crate::node::{Candidate, NodeEntry};
 use shoal_model::Node;
 use shoal_model::platform::placement_architecture;
 use shoal_model::spec::Platform;
@@ -38,8 +38,8 @@ impl Filter for PlatformFilter<'_> {
         RefusalKind::Platform
     }
 
-    fn admits(&self, seat: Seat<'_>) -> bool {
-        let node = seat.node;
+    fn admits(&self, candidate: Candidate<'_>) -> bool {
+        let node = candidate.node;
         match node.node() {
             Some(node) => platform_matches(self.platforms, node),
             None => self.platforms.is_empty(),

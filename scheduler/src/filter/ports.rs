@@ -1,7 +1,7 @@
 //! The host ports of the task are free on the node.
 
 use super::rule::{Filter, count, names};
-use crate::node::{NodeEntry, Seat};
+use crate::node::{Candidate, NodeEntry};
 use shoal_model::spec::Protocol;
 use shoal_model::task::RefusalKind;
 use std::collections::BTreeSet;
@@ -21,8 +21,8 @@ impl Filter for PortFilter<'_> {
         RefusalKind::HostPort
     }
 
-    fn admits(&self, seat: Seat<'_>) -> bool {
-        let node = seat.node;
+    fn admits(&self, candidate: Candidate<'_>) -> bool {
+        let node = candidate.node;
         self.ports.iter().all(|port| !node.ports.contains_key(port))
     }
 

@@ -1,24 +1,24 @@
 //! The node is heard of and takes tasks.
 
 use super::rule::{Filter, names};
-use crate::node::{NodeEntry, Seat};
+use crate::node::{Candidate, NodeEntry};
 use shoal_model::task::RefusalKind;
 use shoal_model::{Availability, NodeState};
 
 pub(super) struct ReadyFilter;
 
 /// Conditions that keep a node from taking tasks, in reporting order.
-const STANDINGS: [(&str, Standing); 6] = [
-    ("down", Standing::Down),
-    ("disconnected", Standing::Disconnected),
-    ("not heard from yet", Standing::Unknown),
-    ("drained", Standing::Drained),
-    ("paused", Standing::Paused),
-    ("removed", Standing::Removed),
+const STANDINGS: [(&str, NodeCondition); 6] = [
+    ("down", NodeCondition::Down),
+    ("disconnected", NodeCondition::Disconnected),
+    ("not heard from yet", NodeCondition::Unknown),
+    ("drained", NodeCondition::Drained),
+    ("paused", NodeCondition::Paused),
+    ("removed", NodeCondition::Removed),
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Standing {
+enum NodeCondition {
     Down,
     Disconnected,
     Unknown,
@@ -28,19 +28,19 @@ enum Standing {
     Ready,
 }
 
-fn standing(entry: &NodeEntry) -> Standing {
+fn condition(entry: &NodeEntry) -> NodeCondition {
     let Some(node) = entry.node() else {
-        return Standing::Removed;
+        return NodeCondition::Removed;
     };
     match (node.spec.availability, node.status.state) {
-        (Availability::Drain, _) => Standing::Drained,
-        (Availability::Active | Availability::Pause, NodeState::Down) => Standing::Down,
+        (Availability::Drain, _) => NodeCondition::Drained,
+        (Availability::Active | Availability::Pause, NodeState::Down) => NodeCondition::Down,
         (Availability::Active | Availability::Pause, NodeState::Disconnected) => {
-            Standing::Disconnected
+            NodeCondition::Disconnected
         }
-        (Availability::Active | Availability::Pause, NodeState::Unknown) => Standing::Unknown,
-        (Availability::Pause, NodeState::Ready) => Standing::Paused,
-        (Availability::Active, NodeState::Ready) => Standing::Ready,
+        (Availability::Active | Availability::Pause, NodeState::Unknown) => NodeCondition::Unknown,
+        (Availability::Pause, NodeState::Ready) => NodeCondition::Paused,
+        (Availability::Active, NodeState::Ready) => NodeCondition::Ready,
     }
 }
 
@@ -49,13 +49,14 @@ impl Filter for ReadyFilter {
         RefusalKind::Ready
     }
 
-    fn admits(&self, seat: Seat<'_>) -> bool {
-        seat.node.takes_tasks()
+    fn admits(&self, candidate: Candidate<'_>) -> bool {
+        candidate.node.takes_tasks()
     }
 
     fn explain(&self, refused: &[&NodeEntry]) -> (String, String) {
-        let of =
-            |wanted: Standing| refused.iter().copied().filter(move |node| standing(node) == wanted);
+        let of = |wanted: NodeCondition| {
+            refused.iter().copied().filter(move |node| condition(node) == wanted)
+        };
         let reason = STANDINGS
             .iter()
             .filter_map(|&(word, kind)| {
@@ -68,8 +69,9 @@ impl Filter for ReadyFilter {
             })
             .collect::<Vec<_>>()
             .join("; ");
-        let held =
-            |node: &&NodeEntry| matches!(standing(node), Standing::Drained | Standing::Paused);
+        let held = |node: &&NodeEntry| {
+            matches!(condition(node), NodeCondition::Drained | NodeCondition::Paused)
+        };
         let fix = match refused.iter().copied().find(held) {
             Some(node) => format!(
                 "run `shoal node update --availability active {}`, or add a node",

@@ -1,7 +1,7 @@
 //! The node has fewer tasks of the service than `--replicas-max-per-node`.
 
 use super::rule::{Filter, count};
-use crate::node::{NodeEntry, Seat};
+use crate::node::{Candidate, NodeEntry};
 use shoal_model::task::RefusalKind;
 
 pub(super) struct ReplicasFilter {
@@ -19,8 +19,8 @@ impl Filter for ReplicasFilter {
         RefusalKind::MaxReplicas
     }
 
-    fn admits(&self, seat: Seat<'_>) -> bool {
-        self.max_per_node == 0 || u64::from(seat.service_tasks) < self.max_per_node
+    fn admits(&self, candidate: Candidate<'_>) -> bool {
+        self.max_per_node == 0 || u64::from(candidate.service_tasks) < self.max_per_node
     }
 
     fn explain(&self, refused: &[&NodeEntry]) -> (String, String) {

@@ -1,7 +1,7 @@
 //! The node has enough unreserved CPU, memory and generic resources.
 
 use super::rule::{Filter, count};
-use crate::node::{NodeEntry, Seat};
+use crate::node::{Candidate, NodeEntry};
 use shoal_model::resources::generic_needs;
 use shoal_model::task::RefusalKind;
 use shoal_model::{Resources, TaskSpec};
@@ -26,8 +26,8 @@ impl Filter for ResourceFilter {
         RefusalKind::Resources
     }
 
-    fn admits(&self, seat: Seat<'_>) -> bool {
-        let node = seat.node;
+    fn admits(&self, candidate: Candidate<'_>) -> bool {
+        let node = candidate.node;
         if self.generic.iter().any(|(kind, wanted)| node.free_generic(kind) < *wanted) {
             return false;
         }

@@ -1,6 +1,6 @@
 //! The interface that every filter implements, and the wording that their refusals share.
 
-use crate::node::{NodeEntry, Seat};
+use crate::node::{Candidate, NodeEntry};
 use shoal_model::task::RefusalKind;
 
 /// Names that a refusal lists before it says "and n more".
@@ -10,7 +10,7 @@ pub(super) const NAMES_MAX: usize = 3;
 pub(crate) trait Filter {
     fn kind(&self) -> RefusalKind;
     /// Whether the node may take the task.
-    fn admits(&self, seat: Seat<'_>) -> bool;
+    fn admits(&self, candidate: Candidate<'_>) -> bool;
     /// Reason and fix for the nodes that it refused; never called with none.
     fn explain(&self, refused: &[&NodeEntry]) -> (String, String);
 }

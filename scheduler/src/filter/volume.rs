@@ -2,7 +2,7 @@
 
 use super::rule::{Filter, names};
 use crate::cluster::Cluster;
-use crate::node::{NodeEntry, Seat};
+use crate::node::{Candidate, NodeEntry};
 use crate::request::TaskRequest;
 use crate::volumes::Home;
 use shoal_model::task::RefusalKind;
@@ -32,8 +32,8 @@ impl Filter for VolumeFilter<'_> {
         RefusalKind::Volume
     }
 
-    fn admits(&self, seat: Seat<'_>) -> bool {
-        self.homes.iter().all(|(home, _)| home.nodes.contains(&seat.node.id))
+    fn admits(&self, candidate: Candidate<'_>) -> bool {
+        self.homes.iter().all(|(home, _)| home.nodes.contains(&candidate.node.id))
     }
 
     fn explain(&self, refused: &[&NodeEntry]) -> (String, String) {

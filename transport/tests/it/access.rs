@@ -3,7 +3,7 @@
 use crate::fixture::{Cluster, DEADLINE, LIFE, Manager, ask, client, loopback, now};
 use shoal_model::rpc::{Access, Method, RpcError};
 use shoal_model::{NodeId, NodeRole, Timestamp};
-use shoal_transport::allowance::WORKER_FRAME_BYTES_MAX;
+use shoal_transport::limits::WORKER_FRAME_BYTES_MAX;
 use shoal_transport::stream::Refused;
 use shoal_transport::{
     CallError, Connector, Endpoint, EndpointOptions, Expect, IdentityHandle, NodeKey, StreamError,
@@ -97,8 +97,8 @@ async fn a_worker_has_one_budget_for_all_of_its_connections() {
 #[tokio::test]
 async fn certificates_of_another_cluster_are_refused() {
     let manager = Manager::start();
-    let stranger = Cluster::new(2).identity(20, NodeRole::Manager);
-    check_no_connection(ask(&client(Some(stranger)), manager.addr, Method::Control).await);
+    let outsider = Cluster::new(2).identity(20, NodeRole::Manager);
+    check_no_connection(ask(&client(Some(outsider)), manager.addr, Method::Control).await);
     assert_eq!(manager.served(), 0);
 }
 
@@ -108,17 +108,17 @@ async fn another_cluster_with_the_same_root_is_refused() {
     let root = manager.cluster.root.clone();
     let authority = shoal_transport::ca::Authority::load(&root).unwrap();
     let twin = Cluster { root, authority, ..Cluster::new(2) };
-    let stranger = client(Some(twin.identity(20, NodeRole::Manager)));
-    check_no_connection(ask(&stranger, manager.addr, Method::Control).await);
+    let outsider = client(Some(twin.identity(20, NodeRole::Manager)));
+    check_no_connection(ask(&outsider, manager.addr, Method::Control).await);
     assert_eq!(manager.served(), 0);
 }
 
 #[tokio::test]
 async fn a_certificate_that_the_root_did_not_sign_is_no_identity() {
     let manager = Manager::start();
-    let stranger = Cluster::new(1);
+    let outsider = Cluster::new(1);
     let key = NodeKey::generate().unwrap();
-    let forged = stranger.identity_at(key.clone(), 20, NodeRole::Manager, now());
+    let forged = outsider.identity_at(key.clone(), 20, NodeRole::Manager, now());
     let result = shoal_transport::Identity::new(
         key,
         forged.certificate_der().to_vec(),

@@ -11,7 +11,7 @@ use shoal_model::control::request::{
 };
 use shoal_model::control::{ControlRequest, ForwardedRequest, NetworkView, Response};
 use shoal_model::network::{
-    Attachment, AttachmentWish, IpamConfig, MeshAddress, NetworkAttachment, NetworkSpec,
+    Attachment, AttachmentRequest, IpamConfig, MeshAddress, NetworkAttachment, NetworkSpec,
 };
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::spec::{PortConfig, PublishMode};
@@ -49,8 +49,8 @@ fn in_network(name: &str, network_id: NetworkId) -> ServiceSpec {
     spec
 }
 
-fn wish(network: &str, ipv4: Option<&str>) -> AttachmentWish {
-    AttachmentWish {
+fn joining(network: &str, ipv4: Option<&str>) -> AttachmentRequest {
+    AttachmentRequest {
         network: network.to_owned(),
         ipv4: ipv4.map(|text| text.parse().unwrap()),
         aliases: Vec::new(),
@@ -120,10 +120,13 @@ impl World {
         &self,
         caller: NodeId,
         container_id: ContainerId,
-        wishes: &[AttachmentWish],
+        attachments: &[AttachmentRequest],
     ) -> Result<Attachment, RpcError> {
-        let request =
-            AttachContainer { container_id, name: "shell".to_owned(), wishes: wishes.to_vec() };
+        let request = AttachContainer {
+            container_id,
+            name: "shell".to_owned(),
+            attachments: attachments.to_vec(),
+        };
         let attachment = self.ask_as(caller, request).await?;
         assert_eq!(check_invariants(&self.store.view()), []);
         Ok(attachment)
@@ -133,10 +136,12 @@ impl World {
 #[tokio::test(start_paused = true)]
 async fn a_workers_attachments_are_bounded_in_text_rate_and_size() {
     let world = World::with_network().await;
-    let (name, wishes) = ("\x1b[2J".to_owned(), vec![wish("backend", None)]);
-    let escape = world.ask_as(WORKER, AttachContainer { container_id: CONTAINER, name, wishes });
+    let (name, attachments) = ("\x1b[2J".to_owned(), vec![joining("backend", None)]);
+    let escape =
+        world.ask_as(WORKER, AttachContainer { container_id: CONTAINER, name, attachments });
     refused(escape.await, ErrorCode::InvalidArgument, "control characters");
-    let fat = [AttachmentWish { aliases: vec!["x".repeat(253); 100], ..wish("backend", None) }];
+    let fat =
+        [AttachmentRequest { aliases: vec!["x".repeat(253); 100], ..joining("backend", None) }];
     for (code, text) in
         [(ErrorCode::Unavailable, "faster"), (ErrorCode::ResourceExhausted, "too many")]
     {
@@ -179,7 +184,7 @@ async fn networks_are_made_once_listed_and_removed() {
     let listed = world.ask(ListNetworks).await.unwrap();
     assert_eq!(listed.len(), 1, "{listed:?}");
     // An unused lease does not keep it.
-    world.attach(WORKER, CONTAINER, &[wish("backend", None)]).await.unwrap();
+    world.attach(WORKER, CONTAINER, &[joining("backend", None)]).await.unwrap();
     let remove = || RemoveNetwork(BACKEND);
     refused(
         world.ask(remove()).await,
@@ -270,24 +275,25 @@ async fn the_ingress_network_takes_no_service_and_stays_away_once_removed() {
 #[tokio::test]
 async fn a_container_gets_its_addresses_once_and_gives_them_back() {
     let world = World::with_network().await;
-    let first = world.attach(WORKER, CONTAINER, &[wish("backend", None)]).await.unwrap();
+    let first = world.attach(WORKER, CONTAINER, &[joining("backend", None)]).await.unwrap();
     assert_eq!(first.node_id, WORKER);
     let by_id = BACKEND.to_string();
     for name in ["backend", by_id.as_str(), &by_id[..25]] {
-        let again = world.attach(WORKER, CONTAINER, &[wish(name, None)]).await;
+        let again = world.attach(WORKER, CONTAINER, &[joining(name, None)]).await;
         assert_eq!(again.unwrap(), first);
     }
     let fixed = ContainerId::from_bytes([8; 32]);
     let taken = first.endpoints[0].ipv4.to_string();
     refused(
-        world.attach(WORKER, fixed, &[wish("backend", Some(&taken))]).await,
+        world.attach(WORKER, fixed, &[joining("backend", Some(&taken))]).await,
         ErrorCode::AlreadyExists,
         "is in use by container `shell`",
     );
-    let given = world.attach(WORKER, fixed, &[wish("backend", Some("10.1.0.200"))]).await.unwrap();
+    let given =
+        world.attach(WORKER, fixed, &[joining("backend", Some("10.1.0.200"))]).await.unwrap();
     assert_eq!(given.endpoints[0].ipv4.to_string(), "10.1.0.200");
     refused(
-        world.attach(MANAGER, fixed, &[wish("backend", None)]).await,
+        world.attach(MANAGER, fixed, &[joining("backend", None)]).await,
         ErrorCode::PermissionDenied,
         "belongs to node",
     );
@@ -304,13 +310,13 @@ async fn a_container_changes_its_networks() {
     let world = World::with_network().await;
     let other = NetworkId::from_bits(101);
     world.create_network(other, network("other", "10.2.0.0/24")).await.unwrap();
-    let first = world.attach(WORKER, CONTAINER, &[wish("backend", None)]).await.unwrap();
-    let both = [wish("other", None), wish("backend", None)];
+    let first = world.attach(WORKER, CONTAINER, &[joining("backend", None)]).await.unwrap();
+    let both = [joining("other", None), joining("backend", None)];
     let second = world.attach(WORKER, CONTAINER, &both).await.unwrap();
     assert_eq!(second.endpoints[1], first.endpoints[0]);
     let third = world.attach(WORKER, CONTAINER, &both[..1]).await.unwrap();
     assert_eq!(third.endpoints, second.endpoints[..1]);
-    let twice = [wish("other", None), wish("other", None)];
+    let twice = [joining("other", None), joining("other", None)];
     refused(
         world.attach(WORKER, CONTAINER, &twice).await,
         ErrorCode::InvalidArgument,
@@ -328,13 +334,13 @@ async fn what_can_t_be_attached_is_refused_with_the_reason() {
         ("nothing", ErrorCode::NotFound, "network `nothing` does not exist"),
         ("services-only", ErrorCode::FailedPrecondition, "is not attachable"),
     ] {
-        refused(world.attach(WORKER, CONTAINER, &[wish(name, None)]).await, code, text);
+        refused(world.attach(WORKER, CONTAINER, &[joining(name, None)]).await, code, text);
     }
     let outside = NodeId::from_bits(3);
     let bare = StoreAction::Create(Object::Node(Box::new(node(outside, NodeRole::Worker))));
     world.applied_by_consensus(vec![bare]).await;
     refused(
-        world.attach(outside, CONTAINER, &[wish("backend", None)]).await,
+        world.attach(outside, CONTAINER, &[joining("backend", None)]).await,
         ErrorCode::Unavailable,
         "node `n3` has no address in the mesh yet",
     );
@@ -352,7 +358,7 @@ async fn whoever_was_slower_decides_again() {
         let failure = ProposeError::Rejected(stale.clone());
         world.consensus.fail_next(failure, Applied::No);
     }
-    let attached = world.attach(WORKER, CONTAINER, &[wish("backend", None)]).await;
+    let attached = world.attach(WORKER, CONTAINER, &[joining("backend", None)]).await;
     assert!(attached.is_ok(), "{attached:?}");
 }
 
@@ -368,7 +374,7 @@ async fn a_worker_may_ask_through_another_manager_for_its_own_containers_only() 
     let attach = AttachContainer {
         container_id: CONTAINER,
         name: "shell".to_owned(),
-        wishes: vec![wish("backend", None)],
+        attachments: vec![joining("backend", None)],
     };
     let answer =
         world.api.answer_forwarded(NodeId::from_bits(1), forwarded(attach.into())).await.unwrap();

@@ -2,7 +2,7 @@
 
 use super::{Invalid, ensure, labels, list_bound, names, no_nul};
 use shoal_model::network::{
-    ALIAS_CHARS_MAX, AttachmentWish, ENDPOINT_INTERFACE_NAME, INGRESS_NETWORK, MTU_MAX, MTU_MIN,
+    ALIAS_CHARS_MAX, AttachmentRequest, ENDPOINT_INTERFACE_NAME, INGRESS_NETWORK, MTU_MAX, MTU_MIN,
     NetworkSpec, endpoint_sysctls, is_alias,
 };
 use shoal_model::spec::NodeNetwork;
@@ -105,17 +105,17 @@ fn driver_options(field: &str, options: &Labels) -> Result<(), Invalid> {
 ///
 /// # Errors
 /// [`Invalid`] with the first field that is wrong.
-pub fn attachment(name: &str, wishes: &[AttachmentWish]) -> Result<(), Invalid> {
+pub fn attachment(name: &str, attachments: &[AttachmentRequest]) -> Result<(), Invalid> {
     ensure(
         !name.is_empty() && name.len() <= CONTAINER_NAME_CHARS_MAX && !name.contains('\0'),
         "Name",
         || format!("`{}` is not a valid container name", name.escape_debug()),
     )?;
-    ensure(!wishes.is_empty(), "NetworkingConfig", || {
+    ensure(!attachments.is_empty(), "NetworkingConfig", || {
         "at least one network is required".to_owned()
     })?;
-    bound("NetworkingConfig", wishes.len())?;
-    wishes.iter().try_for_each(|wish| aliases("NetworkingConfig.Aliases", &wish.aliases))
+    bound("NetworkingConfig", attachments.len())?;
+    attachments.iter().try_for_each(|it| aliases("NetworkingConfig.Aliases", &it.aliases))
 }
 
 fn bound(field: &str, count: usize) -> Result<(), Invalid> {

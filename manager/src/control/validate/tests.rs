@@ -1,7 +1,7 @@
 //! Tables of specs and their refusals.
 
 use super::{attachment, cluster, image_reference, network, service, service_name, volume_name};
-use shoal_model::network::{AttachmentWish, NetworkAttachment, NetworkSpec};
+use shoal_model::network::{AttachmentRequest, NetworkAttachment, NetworkSpec};
 use shoal_model::spec::{
     EndpointMode, Healthcheck, Mount, MountKind, PortConfig, PublishMode, Ulimit,
 };
@@ -257,12 +257,16 @@ fn networks_of_containers_are_checked() {
     check("`TaskTemplate.Networks[1].Target`", set(vec![place(&[]), place(&[])]));
     check("`TaskTemplate.Networks[0].Aliases`: `a b`", set(vec![place(&["a b"])]));
     check("`TaskTemplate.Networks`: 33 networks", set(vec![place(&[]); 33]));
-    let wish =
-        |name: &str| AttachmentWish { network: name.to_owned(), ipv4: None, aliases: Vec::new() };
-    let told =
-        |name: &str, wishes: &[AttachmentWish]| attachment(name, wishes).unwrap_err().to_string();
-    assert!(attachment("c", &[wish("a")]).is_ok());
-    assert!(told("", &[wish("a")]).starts_with("`Name`"));
+    let attachment_request = |name: &str| AttachmentRequest {
+        network: name.to_owned(),
+        ipv4: None,
+        aliases: Vec::new(),
+    };
+    let told = |name: &str, attachments: &[AttachmentRequest]| {
+        attachment(name, attachments).unwrap_err().to_string()
+    };
+    assert!(attachment("c", &[attachment_request("a")]).is_ok());
+    assert!(told("", &[attachment_request("a")]).starts_with("`Name`"));
     assert!(told("c", &[]).starts_with("`NetworkingConfig`: at least one network"));
 }
 

@@ -3,9 +3,9 @@
 //! One write of the service marks a time as handled and begins its run. The store refuses that write if the service has
 //! changed, so no two leaders can act on the same time.
 
-use super::new_task::Maker;
+use super::inputs::{Inputs, NodePresence, is_wanted};
+use super::new_task::TaskFactory;
 use super::places::{end, is_live};
-use super::scene::{Hearing, Scene, is_wanted};
 use crate::loops::runner::Pass;
 use crate::store::holds_node;
 use shoal_model::command::{Object, StoreAction};
@@ -18,27 +18,28 @@ use std::time::Duration;
 const CLOCK_SETBACK_MAX: Duration = Duration::from_secs(3_600);
 
 /// `fill` plans the tasks of the current run.
-pub(super) fn plan(scene: &Scene<'_>, schedule: &Schedule, fill: impl FnOnce() -> Pass) -> Pass {
-    let now = scene.now.wall;
+pub(super) fn plan(inputs: &Inputs<'_>, schedule: &Schedule, fill: impl FnOnce() -> Pass) -> Pass {
+    let now = inputs.now.wall;
     let mut pass = Pass::default();
-    let mut runs = scene.service.runs.clone();
+    let mut runs = inputs.service.runs.clone();
     let is_running = runs.find(RunState::Running).is_some();
-    let maker = Maker::new(scene);
+    let factory = TaskFactory::new(inputs);
     // It may wait for a node that only the old spec asks for, and the run would never end.
     let waits_outdated = |task: &Task| {
-        is_live(task) && task.status.state < TaskState::Assigned && maker.would_differ(task)
+        is_live(task) && task.status.state < TaskState::Assigned && factory.would_differ(task)
     };
     // The tasks of earlier runs stay as history, for their logs.
     let is_over = |task: &Task| match is_running {
-        true if task.spec_version < scene.service.spec_version => is_wanted(task),
+        true if task.spec_version < inputs.service.spec_version => is_wanted(task),
         true => waits_outdated(task),
         false => is_live(task),
     };
-    let ends = tasks(scene).filter(|task| is_over(task)).map(|task| end(task, TaskState::Shutdown));
+    let ends =
+        tasks(inputs).filter(|task| is_over(task)).map(|task| end(task, TaskState::Shutdown));
     pass.actions.extend(ends);
-    if is_running && pass.actions.is_empty() && !awaits_earlier_run(scene, &mut pass) {
+    if is_running && pass.actions.is_empty() && !awaits_earlier_run(inputs, &mut pass) {
         pass = fill();
-        if let Some(outcome) = outcome(scene, &mut pass) {
+        if let Some(outcome) = outcome(inputs, &mut pass) {
             runs.advance(RunState::Running, outcome, now);
         }
     }
@@ -56,10 +57,10 @@ pub(super) fn plan(scene: &Scene<'_>, schedule: &Schedule, fill: impl FnOnce() -
     }
     let is_free = runs.find(RunState::Running).is_none() || schedule.overlap == Overlap::Replace;
     let begins = is_free && runs.find(RunState::Waiting).is_some();
-    if begins || runs != scene.service.runs {
-        let mut service = Service { runs, ..scene.service.clone() };
+    if begins || runs != inputs.service.runs {
+        let mut service = Service { runs, ..inputs.service.clone() };
         if begins {
-            begin(scene, &mut service);
+            begin(inputs, &mut service);
             pass.actions.clear();
         }
         pass.actions.push(StoreAction::Update(Object::Service(Box::new(service))));
@@ -67,49 +68,50 @@ pub(super) fn plan(scene: &Scene<'_>, schedule: &Schedule, fill: impl FnOnce() -
     pass
 }
 
-fn begin(scene: &Scene<'_>, service: &mut Service) {
-    let now = scene.now.wall;
+fn begin(inputs: &Inputs<'_>, service: &mut Service) {
+    let now = inputs.now.wall;
     service.runs.advance(RunState::Running, RunState::Replaced, now);
     service.runs.advance(RunState::Waiting, RunState::Running, now);
     service.spec_version += 1;
     service.rerun_at = Some(now);
     for used in &mut service.spec.task.container.secrets {
-        used.revision = scene.state.secret(used.id).map_or(used.revision, |it| it.newest.number);
+        used.revision = inputs.state.secret(used.id).map_or(used.revision, |it| it.newest.number);
     }
 }
 
-fn tasks<'a>(scene: &Scene<'a>) -> impl Iterator<Item = &'a Task> + use<'a> {
-    scene.state.tasks_by_service(scene.service.id).map(|task| &**task)
+fn tasks<'a>(inputs: &Inputs<'a>) -> impl Iterator<Item = &'a Task> + use<'a> {
+    inputs.state.tasks_by_service(inputs.service.id).map(|task| &**task)
 }
 
 /// Runs never overlap, in whatever slots.
-fn awaits_earlier_run(scene: &Scene<'_>, pass: &mut Pass) -> bool {
-    let mut earlier = tasks(scene).filter(|task| task.spec_version < scene.service.spec_version);
-    earlier.any(|task| holds_node(task) && is_heard_of(scene, task, pass))
+fn awaits_earlier_run(inputs: &Inputs<'_>, pass: &mut Pass) -> bool {
+    let mut earlier = tasks(inputs).filter(|task| task.spec_version < inputs.service.spec_version);
+    earlier.any(|task| holds_node(task) && is_heard_of(inputs, task, pass))
 }
 
-fn is_heard_of(scene: &Scene<'_>, task: &Task, pass: &mut Pass) -> bool {
-    let hearing = scene.silence.of(task);
-    if let Hearing::Awaited(wait) = hearing {
+fn is_heard_of(inputs: &Inputs<'_>, task: &Task, pass: &mut Pass) -> bool {
+    let presence = inputs.down_nodes.of(task);
+    if let NodePresence::Awaited(wait) = presence {
         pass.wake_after(wait);
     }
-    hearing != Hearing::Lost
+    presence != NodePresence::Lost
 }
 
 /// How the current run has ended, if it has. A lost node fails the run of a global job and does not hold up the next.
-fn outcome(scene: &Scene<'_>, pass: &mut Pass) -> Option<RunState> {
-    let own = || tasks(scene).filter(|task| task.spec_version == scene.service.spec_version);
+fn outcome(inputs: &Inputs<'_>, pass: &mut Pass) -> Option<RunState> {
+    let own = || tasks(inputs).filter(|task| task.spec_version == inputs.service.spec_version);
     let is_open = |task: &Task| is_live(task) || holds_node(task);
-    if !pass.actions.is_empty() || own().any(|task| is_open(task) && is_heard_of(scene, task, pass))
+    if !pass.actions.is_empty()
+        || own().any(|task| is_open(task) && is_heard_of(inputs, task, pass))
     {
         return None;
     }
     let wanted = || own().filter(|task| is_wanted(task));
-    let places = match scene.service.spec.mode {
+    let places = match inputs.service.spec.mode {
         ServiceMode::Replicated { replicas } => replicas,
         // After a change of leaders, nodes take no tasks until they have reported.
         ServiceMode::Global
-            if scene.state.nodes().any(|it| it.status.state == NodeState::Unknown) =>
+            if inputs.state.nodes().any(|it| it.status.state == NodeState::Unknown) =>
         {
             return None;
         }

@@ -1,8 +1,8 @@
 //! When an update has made no progress for too long. See docs/reference/updates.md.
 
+use super::inputs::{Inputs, is_wanted};
 use super::places::{is_current, is_live, is_serving};
 use super::progress::{Obstacle, Progress, Stage, Step, obstacle};
-use super::scene::{Scene, is_wanted};
 use shoal_model::service::UpdateStatus;
 use shoal_model::{Task, TaskState};
 use std::time::Duration;
@@ -12,12 +12,12 @@ const DEFAULT: Duration = Duration::from_secs(600);
 
 /// The time that is left without further progress. `None`: the update has no deadline.
 pub(super) fn left(
-    scene: &Scene<'_>,
+    inputs: &Inputs<'_>,
     progress: &Progress<'_>,
     status: &UpdateStatus,
 ) -> Option<Duration> {
-    let service = scene.service;
-    let mut allowed = limit(scene, progress)?;
+    let service = inputs.service;
+    let mut allowed = limit(inputs, progress)?;
     let has_result =
         |step: &Step<'_>| step.new.is_some_and(is_serving) || !step.failures.is_empty();
     if progress.steps.iter().any(has_result) {
@@ -25,7 +25,7 @@ pub(super) fn left(
     }
     // Progress is the end of an old task, a place's first failure, or a step of a new task. None of them can repeat
     // for ever, since a place that keeps failing is left out.
-    let tasks = scene.state.tasks_by_service(service.id).map(|task| &**task);
+    let tasks = inputs.state.tasks_by_service(service.id).map(|task| &**task);
     let retired = tasks.filter(|task| !is_wanted(task) && task.spec_version < service.spec_version);
     let failed = progress.steps.iter().filter_map(|step| step.failures.first().copied());
     let hopeful = progress.steps.iter().filter(|step| step.stage != Stage::Failed);
@@ -33,12 +33,12 @@ pub(super) fn left(
     let ended = retired.chain(failed).map(|task| task.meta.updated_at);
     let last = ended.chain(advanced).fold(status.started_at, Ord::max);
     // Time without a leader is not the update's fault, nor is a jump of the clock.
-    Some(allowed.saturating_sub(scene.now.wall.since(last).min(scene.steady_for?)))
+    Some(allowed.saturating_sub(inputs.now.wall.since(last).min(inputs.steady_for?)))
 }
 
 /// The user's deadline, or else the default plus the time that the specs grant to a stop and to a start.
-fn limit(scene: &Scene<'_>, progress: &Progress<'_>) -> Option<Duration> {
-    let spec = &scene.service.spec;
+fn limit(inputs: &Inputs<'_>, progress: &Progress<'_>) -> Option<Duration> {
+    let spec = &inputs.service.spec;
     if let Some(ms) = spec.update_deadline_ms {
         return (ms > 0).then(|| Duration::from_millis(ms));
     }
@@ -54,26 +54,26 @@ fn limit(scene: &Scene<'_>, progress: &Progress<'_>) -> Option<Duration> {
 
 /// A new task that the default deadline must not stop. It may be a database that replays its log or migrates its files,
 /// which looks the same from outside as a version that never becomes ready.
-pub(super) fn spared<'a>(scene: &Scene<'_>, progress: &Progress<'a>) -> Option<&'a Task> {
+pub(super) fn spared<'a>(inputs: &Inputs<'_>, progress: &Progress<'a>) -> Option<&'a Task> {
     let is_starting = |task: &Task| {
         let status = &task.status;
         is_live(task)
             && status.state >= TaskState::Starting
             && !status.ready
-            && status.is_untroubled()
+            && status.has_had_no_fault()
     };
     // A place is absent while its node is silent, and the task may be recovering all the same.
     let unfailed =
         progress.at(&[Stage::Moving, Stage::Absent]).filter(|step| step.failures.is_empty());
     let tasks = unfailed.flat_map(|step| step.tasks.live()).map(|task| &**task);
-    let mut new = tasks.filter(|task| is_current(scene.state, scene.service, task));
+    let mut new = tasks.filter(|task| is_current(inputs.state, inputs.service, task));
     new.find(|task| is_starting(task) && task.spec.writes_data())
-        .filter(|_| scene.service.spec.update_deadline_ms.is_none())
+        .filter(|_| inputs.service.spec.update_deadline_ms.is_none())
 }
 
 /// The reason for the status of an update whose deadline has passed.
-pub(super) fn why_late(scene: &Scene<'_>, progress: &Progress<'_>) -> String {
-    let deadline = limit(scene, progress).unwrap_or_default();
+pub(super) fn why_late(inputs: &Inputs<'_>, progress: &Progress<'_>) -> String {
+    let deadline = limit(inputs, progress).unwrap_or_default();
     let with_error = |task: &Task, what: &str| {
         let refusal = task.status.refusals.first().map(|refusal| &refusal.reason);
         match refusal.unwrap_or(&task.status.err).as_str() {
@@ -81,7 +81,7 @@ pub(super) fn why_late(scene: &Scene<'_>, progress: &Progress<'_>) -> String {
             err => format!(": `{}` {what}: {err}", task.name()),
         }
     };
-    let cause = match obstacle(scene.state, scene.service, scene.now.wall) {
+    let cause = match obstacle(inputs.state, inputs.service, inputs.now.wall) {
         Some(Obstacle::Stuck(task)) => with_error(task, "is stuck"),
         Some(Obstacle::Starting(task)) => with_error(task, "is not serving"),
         Some(Obstacle::OnProbation(_)) | None => String::new(),

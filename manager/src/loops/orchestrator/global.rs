@@ -1,21 +1,21 @@
 //! Global services: one task on every node that fits.
 
-use super::new_task::Maker;
+use super::inputs::{Inputs, Place};
+use super::new_task::TaskFactory;
 use super::places::{Occupancy, end, places};
-use super::scene::{Place, Scene};
 use crate::loops::enforcer::placement_admits;
 use crate::loops::runner::Pass;
 use shoal_model::{Node, TaskState};
 
 /// Settles the task of every node, and gives one to each node that fits and has none.
-pub(super) fn plan(scene: &Scene<'_>) -> Pass {
+pub(super) fn plan(inputs: &Inputs<'_>) -> Pass {
     let mut pass = Pass::default();
-    let placement = &scene.service.spec.task.placement;
-    let places = places(scene.state, scene.service);
+    let placement = &inputs.service.spec.task.placement;
+    let places = places(inputs.state, inputs.service);
     let mut vacant = Vec::new();
     for (place, tasks) in &places {
         let node = match place {
-            Place::Node(id) => scene.state.node(*id),
+            Place::Node(id) => inputs.state.node(*id),
             Place::Slot(_) => None,
         };
         if !node.is_some_and(|node| placement_admits(node, placement)) {
@@ -26,26 +26,26 @@ pub(super) fn plan(scene: &Scene<'_>) -> Pass {
             pass.actions.extend(ends);
             continue;
         }
-        match tasks.settle(scene, &mut pass) {
+        match tasks.settle(inputs, &mut pass) {
             Occupancy::Vacant(not_before) => vacant.push((*place, not_before)),
             Occupancy::Gone => vacant.push((*place, None)),
             Occupancy::Taken | Occupancy::Leaving | Occupancy::Closing => {}
         }
     }
     let takes = |node: &Node| node.takes_tasks() && placement_admits(node, placement);
-    let new = scene
+    let new = inputs
         .state
         .nodes()
         .map(|node| (Place::Node(node.id), node))
         .filter(|(place, node)| !places.contains_key(place) && takes(node))
         .map(|(place, _)| (place, None));
-    let maker = Maker::new(scene);
+    let factory = TaskFactory::new(inputs);
     let refill = vacant.into_iter().filter(|(place, _)| match place {
-        Place::Node(id) => scene.state.node(*id).is_some_and(|node| takes(node)),
+        Place::Node(id) => inputs.state.node(*id).is_some_and(|node| takes(node)),
         Place::Slot(_) => false,
     });
     for (place, not_before) in refill.chain(new) {
-        pass.actions.extend(maker.create(place, not_before));
+        pass.actions.extend(factory.create(place, not_before));
     }
     pass
 }

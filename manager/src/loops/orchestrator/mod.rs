@@ -7,6 +7,7 @@
 mod cron;
 mod deadline;
 mod global;
+mod inputs;
 mod job;
 mod new_task;
 mod oversized;
@@ -14,14 +15,13 @@ mod places;
 mod progress;
 mod replicated;
 mod restart;
-mod scene;
 mod updater;
 
 use super::runner::{FULL_PASS_PERIOD, Moment, Pass, Reconciler};
 use crate::consensus::IdSource;
 use crate::store::{Change, Entity, State};
+use inputs::{DownNodes, Inputs};
 pub(crate) use progress::{ATTEMPTS_PER_PLACE, Obstacle, obstacle};
-use scene::{Scene, Silence};
 use shoal_model::{Node, NodeId, Service, ServiceId, ServiceMode};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -59,32 +59,32 @@ pub fn plan_service(
         // The reaper takes the tasks away.
         return Pass::default();
     }
-    let scene = Scene {
+    let inputs = Inputs {
         state,
         service,
         now,
         steady_for,
         ids,
-        silence: Silence::new(state, service, now.wall, down_for),
+        down_nodes: DownNodes::new(state, service, now.wall, down_for),
     };
-    if let Some(pass) = oversized::plan(&scene) {
+    if let Some(pass) = oversized::plan(&inputs) {
         return pass;
     }
     let fill = || match service.spec.mode {
-        ServiceMode::Replicated { replicas } => replicated::plan(&scene, replicas),
-        ServiceMode::Global => global::plan(&scene),
+        ServiceMode::Replicated { replicas } => replicated::plan(&inputs, replicas),
+        ServiceMode::Global => global::plan(&inputs),
     };
     if let Some(schedule) = &service.spec.schedule {
-        return cron::plan(&scene, schedule, fill);
+        return cron::plan(&inputs, schedule, fill);
     }
-    let ends = service.spec.job.map(|_| job::end_earlier_runs(&scene)).unwrap_or_default();
+    let ends = service.spec.job.map(|_| job::end_earlier_runs(&inputs)).unwrap_or_default();
     if !ends.is_empty() {
         return Pass { actions: ends, wake_after: None };
     }
     let mut pass = fill();
     // An update only advances from a settled state; the decisions above show up in the next pass.
     if pass.actions.is_empty() && service.spec.job.is_none() {
-        updater::plan(&scene, &mut pass);
+        updater::plan(&inputs, &mut pass);
     }
     pass
 }

@@ -1,6 +1,6 @@
 //! A new task of a service.
 
-use super::scene::{Place, Scene};
+use super::inputs::{Inputs, Place};
 use crate::expansion::container_of;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::spec::RestartCondition;
@@ -8,18 +8,18 @@ use shoal_model::{Meta, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp
 use std::sync::Arc;
 
 /// Makes tasks that share one copy of the spec.
-pub(crate) struct Maker<'a> {
-    scene: &'a Scene<'a>,
+pub(crate) struct TaskFactory<'a> {
+    inputs: &'a Inputs<'a>,
     spec: Arc<TaskSpec>,
 }
 
-impl<'a> Maker<'a> {
-    pub(crate) fn new(scene: &'a Scene<'a>) -> Self {
-        let mut spec = scene.service.spec.task.clone();
-        if scene.service.spec.job.is_some() && spec.restart.condition == RestartCondition::Any {
+impl<'a> TaskFactory<'a> {
+    pub(crate) fn new(inputs: &'a Inputs<'a>) -> Self {
+        let mut spec = inputs.service.spec.task.clone();
+        if inputs.service.spec.job.is_some() && spec.restart.condition == RestartCondition::Any {
             spec.restart.condition = RestartCondition::OnFailure;
         }
-        Self { scene, spec: Arc::new(spec) }
+        Self { inputs, spec: Arc::new(spec) }
     }
 
     /// The creation of a task in `place`; nothing is left to allocate, so that it is pending at once. `None`: the
@@ -43,7 +43,7 @@ impl<'a> Maker<'a> {
 
     /// A task that is made now would have another spec than `task`, which is not assigned yet.
     pub(crate) fn would_differ(&self, task: &Task) -> bool {
-        let Ok(made) = container_of(self.scene.state, self.scene.service, task) else {
+        let Ok(made) = container_of(self.inputs.state, self.inputs.service, task) else {
             return true;
         };
         let container = made.unwrap_or_else(|| self.spec.container.clone());
@@ -57,7 +57,7 @@ impl<'a> Maker<'a> {
         not_before: Option<Timestamp>,
     ) -> Option<StoreAction> {
         let mut task = self.unfilled(place, desired, not_before);
-        if let Some(container) = container_of(self.scene.state, self.scene.service, &task).ok()? {
+        if let Some(container) = container_of(self.inputs.state, self.inputs.service, &task).ok()? {
             task.spec = Arc::new(TaskSpec { container, ..TaskSpec::clone(&task.spec) });
         }
         Some(StoreAction::Create(Object::Task(Box::new(task))))
@@ -70,8 +70,8 @@ impl<'a> Maker<'a> {
         desired: TaskState,
         not_before: Option<Timestamp>,
     ) -> Task {
-        let service = self.scene.service;
-        let now = self.scene.now.wall;
+        let service = self.inputs.service;
+        let now = self.inputs.now.wall;
         let updating =
             service.update_status.as_ref().is_some_and(|update| update.state.is_moving());
         let node_id = match place {
@@ -79,7 +79,7 @@ impl<'a> Maker<'a> {
             Place::Node(node_id) => Some(node_id),
         };
         Task {
-            id: TaskId::from_bits(self.scene.ids.bits()),
+            id: TaskId::from_bits(self.inputs.ids.bits()),
             meta: Meta::default(),
             service_id: service.id,
             service_name: service.spec.name.clone(),

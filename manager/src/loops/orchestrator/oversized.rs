@@ -2,8 +2,8 @@
 //!
 //! Such a service is marked as failed and gets no new task until its spec changes. Its running tasks are left alone.
 
-use super::new_task::Maker;
-use super::scene::{Place, Scene};
+use super::inputs::{Inputs, Place};
+use super::new_task::TaskFactory;
 use super::updater::with_status;
 use crate::expansion;
 use crate::loops::runner::Pass;
@@ -12,9 +12,9 @@ use shoal_model::service::{UpdateState, UpdateStatus};
 use shoal_model::{Service, ServiceMode, TaskState, TaskStatus};
 
 /// Sets or clears the mark. `None`: the service is fine, and is planned as usual.
-pub(super) fn plan(scene: &Scene<'_>) -> Option<Pass> {
-    let service = scene.service;
-    let Err(why) = expansion::own_bytes(scene.state, &service.spec) else {
+pub(super) fn plan(inputs: &Inputs<'_>) -> Option<Pass> {
+    let service = inputs.service;
+    let Err(why) = expansion::own_bytes(inputs.state, &service.spec) else {
         // The updater replaces the mark of other services, but never looks at a job.
         let is_marked_job = service.spec.job.is_some() && service.update_status.is_some();
         return is_marked_job.then(|| {
@@ -29,19 +29,19 @@ pub(super) fn plan(scene: &Scene<'_>) -> Option<Pass> {
         let paused = UpdateStatus {
             state: UpdateState::Paused,
             message,
-            ..UpdateStatus::updating(scene.now.wall)
+            ..UpdateStatus::updating(inputs.now.wall)
         };
         pass.actions.push(with_status(service, paused));
-        pass.actions.extend(rejected_task(scene, why));
+        pass.actions.extend(rejected_task(inputs, why));
     }
     Some(pass)
 }
 
 /// A task that shows the reason in `svc ps`. It is never wanted, so no node gets it.
-fn rejected_task(scene: &Scene<'_>, err: String) -> [StoreAction; 2] {
-    let slot = u64::from(scene.service.spec.mode != ServiceMode::Global);
-    let task = Maker::new(scene).unfilled(Place::Slot(slot), TaskState::Shutdown, None);
-    let (task_id, at) = (task.id, scene.now.wall);
+fn rejected_task(inputs: &Inputs<'_>, err: String) -> [StoreAction; 2] {
+    let slot = u64::from(inputs.service.spec.mode != ServiceMode::Global);
+    let task = TaskFactory::new(inputs).unfilled(Place::Slot(slot), TaskState::Shutdown, None);
+    let (task_id, at) = (task.id, inputs.now.wall);
     let status = TaskStatus { state: TaskState::Rejected, at, err, ..TaskStatus::default() };
     [
         StoreAction::Create(Object::Task(Box::new(task))),

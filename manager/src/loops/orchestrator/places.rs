@@ -1,8 +1,8 @@
 //! The places of a service and what becomes of the tasks in them.
 
-use super::new_task::Maker;
+use super::inputs::{Inputs, NodePresence, Place, is_wanted};
+use super::new_task::TaskFactory;
 use super::restart::{self, Verdict};
-use super::scene::{Hearing, Place, Scene, is_wanted};
 use crate::expansion::container_of;
 use crate::loops::runner::Pass;
 use crate::store::{State, holds_node};
@@ -125,20 +125,20 @@ impl<'a> PlaceTasks<'a> {
     }
 
     /// Ends the tasks that must end here, and returns the resulting state of the place.
-    pub(crate) fn settle(&self, scene: &Scene<'_>, pass: &mut Pass) -> Occupancy {
+    pub(crate) fn settle(&self, inputs: &Inputs<'_>, pass: &mut Pass) -> Occupancy {
         let (stranded, others): (Vec<_>, Vec<_>) =
-            self.live().partition(|task| self.is_stranded(scene, task));
-        let ended = drop_doubles(scene, &others, pass);
+            self.live().partition(|task| self.is_stranded(inputs, task));
+        let ended = drop_doubles(inputs, &others, pass);
         let kept: Vec<_> = others.into_iter().filter(|task| !ended.contains(&task.id)).collect();
         let mut stays = !stranded.is_empty();
         let mut not_before = None;
         for task in self.wanted().filter(|task| task.status.state.is_terminal()) {
             // The task may have finished while its node was down. Its standby must not do the same work again.
             let is_standby = |other: &Task| {
-                other.desired == TaskState::Ready && is_current(scene.state, scene.service, task)
+                other.desired == TaskState::Ready && is_current(inputs.state, inputs.service, task)
             };
             let replaced = kept.iter().chain(&stranded).any(|other| !is_standby(other));
-            match restart::judge(scene, &self.tasks, task) {
+            match restart::judge(inputs, &self.tasks, task) {
                 Verdict::Stay if replaced => pass.actions.push(end(task, TaskState::Shutdown)),
                 Verdict::Stay => {
                     pass.actions
@@ -153,30 +153,30 @@ impl<'a> PlaceTasks<'a> {
         }
         let mut fences = false;
         for task in &kept {
-            match self.hearing(scene, task) {
-                Hearing::Present => stays = true,
-                Hearing::Awaited(wait) => {
+            match self.presence(inputs, task) {
+                NodePresence::Present => stays = true,
+                NodePresence::Awaited(wait) => {
                     pass.wake_after(wait);
                     stays = true;
                 }
-                Hearing::Lost => {
+                NodePresence::Lost => {
                     pass.actions.push(end(task, TaskState::Shutdown));
                     fences |= task.on_partition == OnPartition::Stop;
                 }
             }
         }
-        self.hand_over(scene, &stranded, &kept, pass);
+        self.hand_over(inputs, &stranded, &kept, pass);
         if fences && !stays {
             // The node may be back at any moment. The next task is made only once the store shows both that this one is
             // unwanted and that its node is still down, so that the node can't get a lease to start it again.
             return Occupancy::Leaving;
         }
         if stays {
-            self.start_prepared(scene, pass);
+            self.start_prepared(inputs, pass);
             return Occupancy::Taken;
         }
         let removed = self.tasks.iter().all(|task| task.desired == TaskState::Remove);
-        match (removed, self.is_blocked(scene, pass)) {
+        match (removed, self.is_blocked(inputs, pass)) {
             (true, true) => Occupancy::Closing,
             (true, false) => Occupancy::Gone,
             (false, true) => Occupancy::Leaving,
@@ -188,7 +188,7 @@ impl<'a> PlaceTasks<'a> {
     /// before that, they have never stopped. `others` are the other live tasks.
     fn hand_over(
         &self,
-        scene: &Scene<'_>,
+        inputs: &Inputs<'_>,
         stranded: &[&Arc<Task>],
         others: &[&Arc<Task>],
         pass: &mut Pass,
@@ -198,52 +198,53 @@ impl<'a> PlaceTasks<'a> {
         };
         // A standby that its node has rejected already counts too. The restart policy then decides about the next one.
         let is_placed = |task: &Task| {
-            task.status.state >= TaskState::Assigned && scene.silence.of(task) == Hearing::Present
+            task.status.state >= TaskState::Assigned
+                && inputs.down_nodes.of(task) == NodePresence::Present
         };
         if self.wanted().any(|task| is_placed(task)) {
             pass.actions.extend(stranded.iter().map(|task| end(task, TaskState::Shutdown)));
         } else if others.is_empty() {
             // A standby only gets ready. If the node returns and is given the standby too, the two never run together.
-            pass.actions.extend(Maker::new(scene).prepare(Place::Slot(first.slot), None));
+            pass.actions.extend(TaskFactory::new(inputs).prepare(Place::Slot(first.slot), None));
         }
     }
 
     /// A task that was prepared beside another one starts when that one has stopped.
-    fn start_prepared(&self, scene: &Scene<'_>, pass: &mut Pass) {
+    fn start_prepared(&self, inputs: &Inputs<'_>, pass: &mut Pass) {
         let mut live = self.live();
         let (Some(task), None) = (live.next(), live.next()) else {
             return;
         };
-        if task.desired == TaskState::Ready && !self.is_blocked(scene, pass) {
+        if task.desired == TaskState::Ready && !self.is_blocked(inputs, pass) {
             pass.actions
                 .push(StoreAction::SetDesired { task_id: task.id, desired: TaskState::Running });
         }
     }
 
     /// Whether the task is due to be replaced, but may well be running on its silent node.
-    fn is_stranded(&self, scene: &Scene<'_>, task: &Task) -> bool {
+    fn is_stranded(&self, inputs: &Inputs<'_>, task: &Task) -> bool {
         task.desired == TaskState::Running
             && task.on_partition == OnPartition::Keep
-            && task.node_id.is_some_and(|id| scene.state.node(id).is_some())
-            && self.hearing(scene, task) == Hearing::Lost
+            && task.node_id.is_some_and(|id| inputs.state.node(id).is_some())
+            && self.presence(inputs, task) == NodePresence::Lost
     }
 
     /// Tasks of a global service wait for their node: there is nowhere else to go.
-    fn hearing(&self, scene: &Scene<'_>, task: &Task) -> Hearing {
-        match scene.service.spec.mode {
-            ServiceMode::Global => Hearing::Present,
-            ServiceMode::Replicated { .. } => scene.silence.of(task),
+    fn presence(&self, inputs: &Inputs<'_>, task: &Task) -> NodePresence {
+        match inputs.service.spec.mode {
+            ServiceMode::Global => NodePresence::Present,
+            ServiceMode::Replicated { .. } => inputs.down_nodes.of(task),
         }
     }
 
     /// Whether an unwanted task may still be running, so that a new one would be a duplicate.
-    fn is_blocked(&self, scene: &Scene<'_>, pass: &mut Pass) -> bool {
+    fn is_blocked(&self, inputs: &Inputs<'_>, pass: &mut Pass) -> bool {
         let mut blocked = false;
         for task in self.tasks.iter().filter(|task| holds_node(task)) {
-            match scene.silence.of(task) {
-                Hearing::Lost => {}
-                Hearing::Present => blocked |= !is_wanted(task),
-                Hearing::Awaited(wait) => {
+            match inputs.down_nodes.of(task) {
+                NodePresence::Lost => {}
+                NodePresence::Present => blocked |= !is_wanted(task),
+                NodePresence::Awaited(wait) => {
                     pass.wake_after(wait);
                     blocked = true;
                 }
@@ -255,19 +256,19 @@ impl<'a> PlaceTasks<'a> {
 
 /// Keeps one of the `live` tasks, and during an update also the old one until the new one has proved itself. Returns
 /// the tasks that it ends.
-fn drop_doubles(scene: &Scene<'_>, live: &[&Arc<Task>], pass: &mut Pass) -> Vec<TaskId> {
+fn drop_doubles(inputs: &Inputs<'_>, live: &[&Arc<Task>], pass: &mut Pass) -> Vec<TaskId> {
     let live = || live.iter().copied();
     let Some(best) = live().max_by_key(|task| standing(task)) else {
         return Vec::new();
     };
     let generation = |task: &Task| {
-        if is_current(scene.state, scene.service, task) { u64::MAX } else { task.spec_version }
+        if is_current(inputs.state, inputs.service, task) { u64::MAX } else { task.spec_version }
     };
     let newest_generation = live().map(|task| generation(task)).max();
     let is_new = |task: &Task| Some(generation(task)) == newest_generation;
     let newest = live().filter(|task| is_new(task)).max_by_key(|task| standing(task));
     let left =
-        newest.and_then(|task| probation_left(scene.state, scene.service, task, scene.now.wall));
+        newest.and_then(|task| probation_left(inputs.state, inputs.service, task, inputs.now.wall));
     let keeps_both = left != Some(Duration::ZERO);
     // The oldest, because a later one is from an interrupted update and has not proved itself either.
     let old = live().find(|task| !is_new(task) && is_serving(task)).unwrap_or(best);

@@ -1,8 +1,8 @@
 //! How far each place of a service is in an update. The updater acts on this, and `svc explain` reports it.
 
+use super::inputs::{Place, is_wanted};
 use super::places::{PlaceTasks, is_current, is_live, is_serving, places, probation_left};
 use super::restart::ended_badly;
-use super::scene::{Place, is_wanted};
 use crate::store::{State, check_fit, holds_node};
 use shoal_model::spec::{FailureAction, NodeNetwork, OnPartition};
 use shoal_model::task::RefusalKind;

@@ -1,22 +1,22 @@
 //! Replicated services: as many taken slots as replicas.
 
-use super::new_task::Maker;
+use super::inputs::{Inputs, Place};
+use super::new_task::TaskFactory;
 use super::places::{Occupancy, PlaceTasks, end, places};
-use super::scene::{Place, Scene};
 use crate::loops::runner::Pass;
 use crate::netfeed::in_rotation;
 use shoal_model::{NodeId, Task, TaskState, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Settles every slot, then takes slots away or fills them.
-pub(super) fn plan(scene: &Scene<'_>, replicas: u64) -> Pass {
+pub(super) fn plan(inputs: &Inputs<'_>, replicas: u64) -> Pass {
     let mut pass = Pass::default();
-    let places = places(scene.state, scene.service);
+    let places = places(inputs.state, inputs.service);
     let mut taken: BTreeMap<u64, &PlaceTasks<'_>> = BTreeMap::new();
-    let mut holes = Holes::default();
+    let mut holes = VacantSlots::default();
     for (place, tasks) in &places {
         let slot = place.slot();
-        match tasks.settle(scene, &mut pass) {
+        match tasks.settle(inputs, &mut pass) {
             Occupancy::Taken => {
                 taken.insert(slot, tasks);
             }
@@ -34,13 +34,13 @@ pub(super) fn plan(scene: &Scene<'_>, replicas: u64) -> Pass {
     }
     let count = taken.len() as u64;
     if count > replicas {
-        shrink(scene, &taken, count - replicas, &mut pass);
+        shrink(inputs, &taken, count - replicas, &mut pass);
     } else {
-        let room = scene.service.spec.job.map_or(u64::MAX, |job| {
+        let room = inputs.service.spec.job.map_or(u64::MAX, |job| {
             let active = taken.values().filter(|place| place.best().is_some()).count();
             job.max_concurrent.saturating_sub((active + holes.closing.len()) as u64)
         });
-        fill(scene, &taken, holes, room.min(replicas - count), &mut pass);
+        fill(inputs, &taken, holes, room.min(replicas - count), &mut pass);
     }
     pass
 }
@@ -48,7 +48,7 @@ pub(super) fn plan(scene: &Scene<'_>, replicas: u64) -> Pass {
 /// Takes `surplus` slots away: first those that are not serving, then from the nodes with most of them, then the
 /// highest.
 fn shrink(
-    scene: &Scene<'_>,
+    inputs: &Inputs<'_>,
     taken: &BTreeMap<u64, &PlaceTasks<'_>>,
     surplus: u64,
     pass: &mut Pass,
@@ -59,7 +59,7 @@ fn shrink(
         let best = place.best();
         let node = per_node.entry(best.and_then(|task| task.node_id)).or_default();
         *node += 1;
-        candidates.push((best.is_some_and(|task| in_rotation(scene.state, task)), *node, slot));
+        candidates.push((best.is_some_and(|task| in_rotation(inputs.state, task)), *node, slot));
     }
     candidates.sort_by_key(|&(serving, nth, slot)| (serving, std::cmp::Reverse((nth, slot))));
     let surplus = usize::try_from(surplus).unwrap_or(usize::MAX);
@@ -82,7 +82,7 @@ enum Start {
 
 /// Slots without a task.
 #[derive(Debug, Default)]
-struct Holes {
+struct VacantSlots {
     /// They lost their task and want a new one.
     vacant: BTreeMap<u64, Start>,
     /// They were scaled away, and something may still run there.
@@ -91,17 +91,17 @@ struct Holes {
 
 /// Fills `missing` slots: those that lost their task first, for their volumes; then the lowest free numbers.
 fn fill(
-    scene: &Scene<'_>,
+    inputs: &Inputs<'_>,
     taken: &BTreeMap<u64, &PlaceTasks<'_>>,
-    holes: Holes,
+    holes: VacantSlots,
     missing: u64,
     pass: &mut Pass,
 ) {
     if missing == 0 {
         return;
     }
-    let maker = Maker::new(scene);
-    let Holes { vacant, closing } = holes;
+    let factory = TaskFactory::new(inputs);
+    let VacantSlots { vacant, closing } = holes;
     let known: BTreeSet<u64> = taken.keys().chain(vacant.keys()).copied().collect();
     let free = (1..).filter(|slot| !known.contains(slot)).map(|slot| {
         let blocked = closing.contains(&slot);
@@ -111,7 +111,7 @@ fn fill(
     for (slot, start) in vacant.into_iter().chain(free).take(missing) {
         // A slot whose old task still stops is waited for; no other slot takes its place.
         if let Start::At(not_before) = start {
-            pass.actions.extend(maker.create(Place::Slot(slot), not_before));
+            pass.actions.extend(factory.create(Place::Slot(slot), not_before));
         }
     }
 }

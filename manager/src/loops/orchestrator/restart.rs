@@ -4,7 +4,7 @@
 //! the budget, or never could start it. This module decides whether another task, perhaps on another node, is worth
 //! trying.
 
-use super::scene::{Scene, is_wanted};
+use super::inputs::{Inputs, is_wanted};
 use shoal_model::spec::RestartCondition;
 use shoal_model::{Task, TaskState, Timestamp};
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub(crate) enum Verdict {
 }
 
 /// Decides about `task`, which ended without being asked to. `place` holds the tasks of its place, oldest first.
-pub(crate) fn judge(scene: &Scene<'_>, place: &[&Arc<Task>], task: &Task) -> Verdict {
+pub(crate) fn judge(inputs: &Inputs<'_>, place: &[&Arc<Task>], task: &Task) -> Verdict {
     let policy = &task.spec.restart;
     let again = match (task.status.state, policy.condition) {
         // Not the task's fault: its node is gone.
@@ -35,22 +35,22 @@ pub(crate) fn judge(scene: &Scene<'_>, place: &[&Arc<Task>], task: &Task) -> Ver
         (TaskState::Complete | TaskState::Shutdown, RestartCondition::OnFailure) => false,
         (_, RestartCondition::OnFailure | RestartCondition::Any) => true,
     };
-    if !again || is_spent(scene, place, task) {
+    if !again || is_spent(inputs, place, task) {
         return Verdict::Stay;
     }
     let wait =
         policy.delay_ns.map_or(Duration::ZERO, Duration::from_nanos).max(back_off(place, task));
-    Verdict::Replace((!wait.is_zero()).then(|| scene.now.wall.plus(wait)))
+    Verdict::Replace((!wait.is_zero()).then(|| inputs.now.wall.plus(wait)))
 }
 
 /// The explicit number of attempts within the window is used up, counting local repairs and replacements.
-fn is_spent(scene: &Scene<'_>, place: &[&Arc<Task>], task: &Task) -> bool {
+fn is_spent(inputs: &Inputs<'_>, place: &[&Arc<Task>], task: &Task) -> bool {
     let policy = &task.spec.restart;
     let Some(max_attempts) = policy.attempts_max() else {
         return false;
     };
     let window = policy.window_ns.filter(|&ns| ns != 0).map(Duration::from_nanos);
-    let counts = |at: Timestamp| window.is_none_or(|window| scene.now.wall.since(at) < window);
+    let counts = |at: Timestamp| window.is_none_or(|window| inputs.now.wall.since(at) < window);
     let attempts: u64 = ended_alike(place, task)
         .filter(|other| counts(other.status.at))
         .map(|other| u64::from(other.status.restarts) + u64::from(other.id != task.id))

@@ -5,11 +5,11 @@
 //! place counts against the parallelism until the new task has passed its health check or its probation.
 
 use super::deadline;
-use super::new_task::Maker;
+use super::inputs::{Inputs, is_wanted};
+use super::new_task::TaskFactory;
 use super::places::{end, is_current, is_live, probation_left};
 use super::progress::{Progress, Stage, Step};
 use super::restart::{Verdict, judge};
-use super::scene::{Scene, is_wanted};
 use crate::allocator::{self, AllocationError};
 use crate::loops::runner::Pass;
 use shoal_model::command::{Object, StoreAction};
@@ -28,28 +28,28 @@ const IN_FLIGHT: [Stage; 3] = [Stage::Moving, Stage::Overlapping, Stage::Displac
 const QUEUED: [Stage; 3] = [Stage::Preparing, Stage::Prepared, Stage::Cramped];
 
 /// Takes the next step of the update of a settled service, if there is one to take.
-pub(super) fn plan(scene: &Scene<'_>, pass: &mut Pass) {
-    let service = scene.service;
+pub(super) fn plan(inputs: &Inputs<'_>, pass: &mut Pass) {
+    let service = inputs.service;
     let status = service.update_status.as_ref();
-    let mut tasks = scene.state.tasks_by_service(service.id);
-    let has_old = tasks.any(|task| is_wanted(task) && !is_current(scene.state, service, task));
+    let mut tasks = inputs.state.tasks_by_service(service.id);
+    let has_old = tasks.any(|task| is_wanted(task) && !is_current(inputs.state, service, task));
     if !has_old && !status.is_some_and(|status| status.state.is_moving()) {
         return;
     }
-    let progress = Progress::of(scene.state, service, scene.now.wall);
+    let progress = Progress::of(inputs.state, service, inputs.now.wall);
     let new = progress.steps.iter().filter_map(|step| step.new);
     new.flat_map(|task| {
-        [probation_left(scene.state, service, task, scene.now.wall), progress.window_left(task)]
+        [probation_left(inputs.state, service, task, inputs.now.wall), progress.window_left(task)]
     })
     .flatten()
     .filter(|left| !left.is_zero())
     .for_each(|left| pass.wake_after(left));
     match status {
-        Some(status) if status.state.is_moving() => advance(scene, &progress, status, pass),
+        Some(status) if status.state.is_moving() => advance(inputs, &progress, status, pass),
         Some(status)
             if status.awaits_start
                 && !status.held
-                && deadline::spared(scene, &progress).is_none() =>
+                && deadline::spared(inputs, &progress).is_none() =>
         {
             pass.actions.push(with_status(service, after_slow_start(status)));
         }
@@ -68,27 +68,27 @@ pub(super) fn plan(scene: &Scene<'_>, pass: &mut Pass) {
                         || !matches!(step.stage, Stage::Absent | Stage::Done | Stage::Failed))
             };
             if progress.steps.iter().any(is_due) {
-                pass.actions.push(with_status(service, UpdateStatus::updating(scene.now.wall)));
+                pass.actions.push(with_status(service, UpdateStatus::updating(inputs.now.wall)));
             }
         }
     }
 }
 
-fn advance(scene: &Scene<'_>, progress: &Progress<'_>, status: &UpdateStatus, pass: &mut Pass) {
-    let config = scene.service.rollout();
+fn advance(inputs: &Inputs<'_>, progress: &Progress<'_>, status: &UpdateStatus, pass: &mut Pass) {
+    let config = inputs.service.rollout();
     let failed = progress.steps.iter().filter(|step| !step.failures.is_empty()).count() as u64;
     let tolerated = progress.steps.len() as u64 * u64::from(config.max_failure_permille) / 1_000;
     if failed > tolerated && config.failure_action != FailureAction::Continue {
-        pass.actions.extend(fail(scene, status, &why_failed(progress).unwrap_or_default()));
+        pass.actions.extend(fail(inputs, status, &why_failed(progress).unwrap_or_default()));
         return;
     }
     if is_exhausted(progress) {
-        finish(scene, progress, status, pass);
+        finish(inputs, progress, status, pass);
         return;
     }
-    match deadline::left(scene, progress, status) {
+    match deadline::left(inputs, progress, status) {
         Some(Duration::ZERO) => {
-            pass.actions.extend(miss_deadline(scene, progress, status));
+            pass.actions.extend(miss_deadline(inputs, progress, status));
             return;
         }
         Some(left) => pass.wake_after(left),
@@ -103,7 +103,7 @@ fn advance(scene: &Scene<'_>, progress: &Progress<'_>, status: &UpdateStatus, pa
         // The places of a batch are not ready at the same moment. The delay holds back only the next batch.
         let in_batch = progress.begun() % at_once;
         room = room.min(at_once - in_batch);
-        if let Some(wait) = delay_left(scene, progress) {
+        if let Some(wait) = delay_left(inputs, progress) {
             pass.wake_after(wait);
             room = if in_batch == 0 { 0 } else { room.min(progress.late()) };
         }
@@ -112,14 +112,14 @@ fn advance(scene: &Scene<'_>, progress: &Progress<'_>, status: &UpdateStatus, pa
     let queued = progress.at(&QUEUED).filter(|step| Some(step.place) != last_good).count()
         + progress.at(&[Stage::Blocked]).skip(BLOCKED_SKIPPED_MAX).count();
     // Stop-first pulls the images of the next batch early. With start-first that would take this batch's spare room.
-    let batch = if scene.service.starts_first() { room } else { at_once };
+    let batch = if inputs.service.starts_first() { room } else { at_once };
     let mut ahead = batch.saturating_sub(queued);
     room = switch_over(progress, room, pass);
     for step in progress.at(&[Stage::Outdated]) {
         let mut placed = progress.placed(step);
         if placed.any(|task| is_live(task) && task.status.state == TaskState::Running) {
             if take(&mut ahead) {
-                pass.actions.extend(successor(scene, step));
+                pass.actions.extend(successor(inputs, step));
             }
         } else if let Some(standby) = progress.outdated_standby(step) {
             // The stranded task stays until a standby of the new version is ready to take over.
@@ -162,42 +162,42 @@ fn stop_old(step: &Step<'_>, pass: &mut Pass) {
     pass.actions.extend(step.old.iter().map(|task| end(task, TaskState::Shutdown)));
 }
 
-fn successor(scene: &Scene<'_>, step: &Step<'_>) -> Option<StoreAction> {
-    let not_before = match step.failures.last().map(|task| judge(scene, &step.tasks.tasks, task)) {
+fn successor(inputs: &Inputs<'_>, step: &Step<'_>) -> Option<StoreAction> {
+    let not_before = match step.failures.last().map(|task| judge(inputs, &step.tasks.tasks, task)) {
         Some(Verdict::Replace(at)) => at,
         Some(Verdict::Stay) | None => None,
     };
-    Maker::new(scene).prepare(step.place, not_before)
+    TaskFactory::new(inputs).prepare(step.place, not_before)
 }
 
 /// The rest of `--update-delay` after the last batch.
-fn delay_left(scene: &Scene<'_>, progress: &Progress<'_>) -> Option<Duration> {
-    let delay = Duration::from_nanos(scene.service.rollout().delay_ns);
+fn delay_left(inputs: &Inputs<'_>, progress: &Progress<'_>) -> Option<Duration> {
+    let delay = Duration::from_nanos(inputs.service.rollout().delay_ns);
     // A task that crashes or flaps again and again must not restart the delay each time.
     let started = progress.at(&[Stage::Moving, Stage::Overlapping, Stage::Done]);
     let started = started.filter_map(|step| step.new).filter(|task| task.status.restarts == 0);
     let started = started.filter(|task| !task.status.has_flapped());
     let failed = progress.steps.iter().filter_map(|step| step.failures.first().copied());
     let last = started.chain(failed).map(|task| task.meta.updated_at).max()?;
-    let passed = scene.now.wall.since(last);
+    let passed = inputs.now.wall.since(last);
     (passed < delay).then(|| delay - passed)
 }
 
 /// Fails an update whose deadline has passed, or pauses it for as long as a task with data is still starting.
 fn miss_deadline(
-    scene: &Scene<'_>,
+    inputs: &Inputs<'_>,
     progress: &Progress<'_>,
     status: &UpdateStatus,
 ) -> Vec<StoreAction> {
-    let why = deadline::why_late(scene, progress);
-    let Some(task) = deadline::spared(scene, progress) else {
-        return fail(scene, status, &why);
+    let why = deadline::why_late(inputs, progress);
+    let Some(task) = deadline::spared(inputs, progress) else {
+        return fail(inputs, status, &why);
     };
     let why = format!(
         "{why}; `{}` may be recovering its data, so it is not stopped, and the update goes on once it is ready",
         task.name()
     );
-    vec![paused(scene.service, &UpdateStatus { awaits_start: true, ..status.clone() }, &why)]
+    vec![paused(inputs.service, &UpdateStatus { awaits_start: true, ..status.clone() }, &why)]
 }
 
 /// Ends the pause for a slow start. The update keeps its starting time, so that a failure of that task counts.
@@ -220,8 +220,8 @@ fn is_exhausted(progress: &Progress<'_>) -> bool {
 }
 
 /// Ends the update once the monitor windows are over. They are measured by the managers' clock: a node's may differ.
-fn finish(scene: &Scene<'_>, progress: &Progress<'_>, status: &UpdateStatus, pass: &mut Pass) {
-    let now = scene.now.wall;
+fn finish(inputs: &Inputs<'_>, progress: &Progress<'_>, status: &UpdateStatus, pass: &mut Pass) {
+    let now = inputs.now.wall;
     let done = progress.at(&[Stage::Done]).filter_map(|step| step.new);
     let ends = done
         .filter(|task| task.status.restarts == 0 && !task.status.has_flapped())
@@ -235,7 +235,7 @@ fn finish(scene: &Scene<'_>, progress: &Progress<'_>, status: &UpdateStatus, pas
     let (state, message) = match why_failed(progress) {
         Some(why) if kept > 0 => {
             let why = format!("{why}; kept {} of the old version", count(kept));
-            pass.actions.push(paused(scene.service, status, &why));
+            pass.actions.push(paused(inputs.service, status, &why));
             return;
         }
         // A rollback keeps its reason.
@@ -244,7 +244,7 @@ fn finish(scene: &Scene<'_>, progress: &Progress<'_>, status: &UpdateStatus, pas
         None => (UpdateState::Completed, "update completed".to_owned()),
     };
     let status = UpdateStatus { state, completed_at: Some(now), message, ..*status };
-    pass.actions.push(with_status(scene.service, status));
+    pass.actions.push(with_status(inputs.service, status));
 }
 
 fn why_failed(progress: &Progress<'_>) -> Option<String> {
@@ -260,19 +260,19 @@ fn count(tasks: usize) -> String {
     if tasks == 1 { "1 task".to_owned() } else { format!("{tasks} tasks") }
 }
 
-fn fail(scene: &Scene<'_>, status: &UpdateStatus, why: &str) -> Vec<StoreAction> {
-    let service = scene.service;
+fn fail(inputs: &Inputs<'_>, status: &UpdateStatus, why: &str) -> Vec<StoreAction> {
+    let service = inputs.service;
     // A rollback already targets the last spec that is known to work.
     let rolls_back =
         service.rollout().failure_action == FailureAction::Rollback && !status.state.is_rollback();
     let fallback = service.fallback_spec();
-    let missing = fallback.as_ref().and_then(|spec| scene.state.missing_secret(spec));
+    let missing = fallback.as_ref().and_then(|spec| inputs.state.missing_secret(spec));
     if let Some(used) = missing.filter(|_| rolls_back) {
         let why = format!("{why}, and can't roll back: {} `{}` was removed", used.kind, used.name);
         return vec![paused(service, status, &why)];
     }
     match &fallback {
-        Some(previous) if rolls_back => rolled_back(scene, previous, why).unwrap_or_else(|err| {
+        Some(previous) if rolls_back => rolled_back(inputs, previous, why).unwrap_or_else(|err| {
             vec![paused(service, status, &format!("{why}, and can't roll back: {err}"))]
         }),
         Some(_) | None => vec![paused(service, status, why)],
@@ -290,17 +290,17 @@ fn paused(service: &Service, status: &UpdateStatus, why: &str) -> StoreAction {
 
 /// The service with an earlier spec, and with the addresses and ports that this spec needs.
 fn rolled_back(
-    scene: &Scene<'_>,
+    inputs: &Inputs<'_>,
     previous: &ServiceSpec,
     why: &str,
 ) -> Result<Vec<StoreAction>, AllocationError> {
-    let mut service = scene.service.clone();
-    service.set_spec(previous.clone(), true, scene.now.wall);
-    let mut actions = allocator::service::fill(scene.state, &mut service)?;
+    let mut service = inputs.service.clone();
+    service.set_spec(previous.clone(), true, inputs.now.wall);
+    let mut actions = allocator::service::fill(inputs.state, &mut service)?;
     service.previous_spec = None;
     service.spec_version += 1;
     let message = format!("update rolled back: {why}");
-    service.update_status = Some(UpdateStatus::rolling_back(scene.now.wall, message));
+    service.update_status = Some(UpdateStatus::rolling_back(inputs.now.wall, message));
     actions.push(StoreAction::Update(Object::Service(Box::new(service))));
     Ok(actions)
 }

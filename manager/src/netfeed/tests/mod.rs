@@ -3,7 +3,7 @@
 mod world;
 
 use super::stream::messages;
-use super::term::{Changed, FeedTerm, Parcel, Update};
+use super::term::{Changed, FeedBatch, FeedTerm, Update};
 use super::{Leases, view};
 use crate::store::{State, Watcher};
 use proptest::prelude::*;
@@ -76,8 +76,8 @@ impl Scene {
     /// Takes a node's pending updates, as messages would deliver them. Returns the version to acknowledge.
     fn receive(&mut self, number: u128) -> Option<Version> {
         let follower = self.followers.get_mut(&number).unwrap();
-        let parcel: Parcel = self.term.parcel(node_id(number), follower.id).unwrap();
-        let update = parcel.update?;
+        let batch: FeedBatch = self.term.next_batch(node_id(number), follower.id).unwrap();
+        let update = batch.update?;
         let version = update.version;
         let mut first = true;
         for changes in update.changes.chunks(3) {
@@ -314,7 +314,7 @@ fn a_node_without_a_lease_is_not_waited_for_and_one_that_reconnects_is() {
     assert!(scene.term.confirmed() < version);
     let id = scene.followers[&1].id;
     scene.open(1);
-    assert!(scene.term.parcel(node_id(1), id).is_none(), "the old feed ends");
+    assert!(scene.term.next_batch(node_id(1), id).is_none(), "the old feed ends");
     assert!(!scene.term.applied(node_id(1), id, version));
     assert!(scene.term.confirmed() < version);
     scene.settle(1);
@@ -340,7 +340,7 @@ fn a_removed_node_is_told_nothing_more_and_its_key_goes_everywhere() {
     scene.settle(1);
     assert!(!scene.told(1).nodes.contains_key(&node_id(3)));
     let id = scene.followers[&3].id;
-    assert!(scene.term.parcel(node_id(3), id).is_none());
+    assert!(scene.term.next_batch(node_id(3), id).is_none());
 }
 
 #[test]
@@ -350,8 +350,8 @@ fn changes_of_one_record_are_one() {
         scene.world.ok(vec![world::set_state(1, NodeState::Ready, key)]);
         scene.follow();
     }
-    let parcel = scene.term.parcel(node_id(1), scene.followers[&1].id).unwrap();
-    let update = parcel.update.unwrap();
+    let batch = scene.term.next_batch(node_id(1), scene.followers[&1].id).unwrap();
+    let update = batch.update.unwrap();
     assert!(!update.complete);
     assert_eq!(update.changes.len(), 1);
 }
@@ -548,7 +548,7 @@ fn feed_that_opens_as_a_leader_begins_is_told_the_whole_state() {
     let store = scene.world.store.clone();
     let next = FeedTerm::new(store, scene.live.clone(), CancellationToken::new());
     let (id, _) = next.open(node_id(1));
-    let update = next.parcel(node_id(1), id).unwrap().update.unwrap();
+    let update = next.next_batch(node_id(1), id).unwrap().update.unwrap();
     assert_eq!(update.version, scene.world.store.view().version());
     assert!(!update.changes.is_empty());
 }

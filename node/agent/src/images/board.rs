@@ -4,7 +4,7 @@
 //! announce the same hash. So a wrong piece convicts its sender, and a wrong blob convicts the voucher.
 
 use shoal_model::NodeId;
-use shoal_model::images::{Piece, PieceHash, Turn, scatter};
+use shoal_model::images::{Piece, PieceHash, PieceReply, scatter};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Open requests, in all and with one node.
@@ -109,16 +109,16 @@ impl Board {
     }
 
     /// A request has ended. `None`: without an answer.
-    pub(super) fn answered(&mut self, ask: Ask, turn: Option<Turn>, now_ms: u64) {
+    pub(super) fn answered(&mut self, ask: Ask, turn: Option<PieceReply>, now_ms: u64) {
         if let Some(peer) = self.peers.get_mut(&ask.peer) {
             peer.asked = peer.asked.saturating_sub(1);
             match turn {
-                Some(Turn::Granted | Turn::Taken) => {}
-                Some(Turn::Full) => peer.paused_until_ms = now_ms + FULL_PAUSE_MS,
+                Some(PieceReply::Granted | PieceReply::Taken) => {}
+                Some(PieceReply::Full) => peer.paused_until_ms = now_ms + FULL_PAUSE_MS,
                 None => peer.paused_until_ms = now_ms + FAILED_PAUSE_MS,
             }
         }
-        if turn == Some(Turn::Granted) {
+        if turn == Some(PieceReply::Granted) {
             self.got(ask.piece);
         } else if let Some(slot) = self.offered.get_mut(&ask.piece) {
             slot.asked = false;

@@ -6,7 +6,7 @@ use shoal_engine::EngineHandle;
 use shoal_image::Removal;
 use shoal_model::digest::Digest;
 use shoal_model::error::chain;
-use shoal_model::images::{Holding, ImageRequest, Need, Orders};
+use shoal_model::images::{HeldImage, ImageDirectives, ImageRequest, Need};
 use shoal_model::rpc::{Method, RpcError};
 use shoal_model::session::ManagerPeer;
 use shoal_transport::Expect;
@@ -41,7 +41,7 @@ impl Keeper {
     }
 
     /// Keeps a stream to the current leader, and passes its orders on. Never returns.
-    pub(super) async fn announce(&self, link: &Link, orders: &watch::Sender<Orders>) {
+    pub(super) async fn announce(&self, link: &Link, orders: &watch::Sender<ImageDirectives>) {
         let mut pause = SEARCH_PAUSE_FIRST;
         loop {
             let managers = (link.managers)();
@@ -66,7 +66,7 @@ impl Keeper {
         &self,
         link: &Link,
         manager: &ManagerPeer,
-        orders: &watch::Sender<Orders>,
+        orders: &watch::Sender<ImageDirectives>,
     ) -> Result<(), RpcError> {
         let broken = |err| unavailable(chain(&err));
         let opened = link.calls.open(manager.addr, Expect::listed(manager), Method::Images).await;
@@ -86,7 +86,7 @@ impl Keeper {
                 }
                 // The leader answers every list with a new order.
                 () = self.outdated.notified() => stream.send(&told).await.map_err(broken)?,
-                heard = stream.recv::<Result<Orders, RpcError>>() => {
+                heard = stream.recv::<Result<ImageDirectives, RpcError>>() => {
                     let Some(heard) = heard.map_err(broken)? else { return Ok(()) };
                     orders.send_replace(heard?);
                 }
@@ -94,7 +94,7 @@ impl Keeper {
         }
     }
 
-    pub(super) async fn holdings(&self) -> Result<Vec<Holding>, RpcError> {
+    pub(super) async fn holdings(&self) -> Result<Vec<HeldImage>, RpcError> {
         let store = self.engine.image_store().clone();
         blocking(move || store.holdings()).await
     }

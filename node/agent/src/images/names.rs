@@ -4,7 +4,7 @@ use super::link::{Link, blocking};
 use super::policy::{Silence, stands, supersedes, undisputed};
 use super::sources::registry_error;
 use shoal_image::{Distribution, ImageStore, PullError, RegistryAuth, RegistryError};
-use shoal_model::images::{Holding, ImageRequest, Naming, Pin, Rank};
+use shoal_model::images::{HeldImage, ImageRequest, NameClaims, Pin, Rank};
 use shoal_model::reference::Reference;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use std::time::Duration;
@@ -19,12 +19,12 @@ const RIVAL_WAIT_MAX: Duration = Duration::from_secs(1);
 pub(super) async fn made_here(
     store: &ImageStore,
     name: &Reference,
-) -> Result<Option<Holding>, RpcError> {
+) -> Result<Option<HeldImage>, RpcError> {
     let (store, name) = (store.clone(), name.clone());
     blocking(move || store.made_here(&name)).await
 }
 
-pub(super) async fn claims(link: &Link, name: &Reference) -> Result<Option<Naming>, RpcError> {
+pub(super) async fn claims(link: &Link, name: &Reference) -> Result<Option<NameClaims>, RpcError> {
     link.ask(ImageRequest::Resolve(name.clone())).await
 }
 
@@ -32,7 +32,7 @@ pub(super) async fn claims(link: &Link, name: &Reference) -> Result<Option<Namin
 pub(super) async fn newest(
     link: Option<Link>,
     name: &Reference,
-    own: Holding,
+    own: HeldImage,
 ) -> Result<Pin, RpcError> {
     let Some(link) = link else { return Ok(own.pin) };
     match tokio::time::timeout(RIVAL_WAIT_MAX, claims(&link, name)).await {
@@ -45,7 +45,7 @@ pub(super) async fn newest(
 pub(super) async fn decide(
     store: &ImageStore,
     name: &Reference,
-    naming: Option<Naming>,
+    naming: Option<NameClaims>,
     auth: Option<RegistryAuth>,
 ) -> Result<Distribution, RpcError> {
     let Some(naming) = naming else {
@@ -74,7 +74,7 @@ pub(super) async fn decide(
     pin(name, &naming).map(distribution)
 }
 
-pub(super) fn pin(name: &Reference, naming: &Naming) -> Result<Pin, RpcError> {
+pub(super) fn pin(name: &Reference, naming: &NameClaims) -> Result<Pin, RpcError> {
     undisputed(name, naming).map_err(|words| RpcError::new(ErrorCode::Conflict, words))
 }
 

@@ -3,7 +3,7 @@
 use crate::disk::{AgentDisk, DiskError, FileDisk};
 use shoal_model::codec;
 use shoal_model::error::chain;
-use shoal_model::images::{Needs, Orders};
+use shoal_model::images::{ImageDirectives, Needs};
 use shoal_model::rpc::{ErrorCode, RpcError};
 use std::path::Path;
 use tokio::sync::watch;
@@ -33,7 +33,7 @@ impl NeedsFile {
     }
 
     /// Saves the needs in each order that changes them. A failed write is tried again with the next order.
-    pub(super) async fn follow(&self, mut orders: watch::Receiver<Orders>) {
+    pub(super) async fn follow(&self, mut orders: watch::Receiver<ImageDirectives>) {
         let (mut saved, mut is_failing) = (None, false);
         while orders.changed().await.is_ok() {
             let needs = orders.borrow_and_update().needs.clone();

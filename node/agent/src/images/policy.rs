@@ -2,7 +2,8 @@
 
 use shoal_model::digest::Digest;
 use shoal_model::images::{
-    BUILDER_LABEL, Guide, Holding, Naming, Need, Pin, Rank, RegistryUse, STARVED_AFTER_MS,
+    BUILDER_LABEL, DownloadPlan, HeldImage, NameClaims, Need, Pin, Rank, RegistryUse,
+    STARVED_AFTER_MS,
 };
 use shoal_model::reference::Reference;
 use std::time::Duration;
@@ -43,7 +44,7 @@ pub(super) enum Course {
 }
 
 /// `guide` is `None` while no leader answers. `idle_ms` is the time since anything arrived.
-pub(super) fn course(guide: Option<&Guide>, registry: RegistryUse, idle_ms: u64) -> Course {
+pub(super) fn course(guide: Option<&DownloadPlan>, registry: RegistryUse, idle_ms: u64) -> Course {
     let patience_ms = if guide.is_some() { ABANDONED_AFTER_MS } else { STARVED_AFTER_MS };
     let is_alone = guide.is_some_and(|it| it.settled && !it.sources.iter().any(|it| it.origin));
     match registry {
@@ -79,14 +80,14 @@ pub(super) fn stands(rank: Rank, name: &Reference, silence: Silence) -> bool {
 }
 
 /// Whether the leader knows something newer than `own`, of which it may not have heard yet.
-pub(super) fn supersedes(naming: &Naming, own: &Holding) -> bool {
+pub(super) fn supersedes(naming: &NameClaims, own: &HeldImage) -> bool {
     naming.rank == Rank::MadeOnManager
         && naming.newest > own.named_at.first().copied().unwrap_or_default()
         && naming.essence != own.essence
 }
 
 /// The one image that is claimed, or the words for a dispute.
-pub(super) fn undisputed(name: &Reference, naming: &Naming) -> Result<Pin, String> {
+pub(super) fn undisputed(name: &Reference, naming: &NameClaims) -> Result<Pin, String> {
     if let [(_, pin)] = naming.claims.as_slice() {
         return Ok(pin.clone());
     }

@@ -7,7 +7,7 @@ use shoal_image::share::StepLookup;
 use shoal_image::{IMAGE_LAYERS_MAX, ImageStore};
 use shoal_model::digest::Digest;
 use shoal_model::error::chain;
-use shoal_model::images::{ImageRequest, PeerRequest, Piece, PieceHash, Turn};
+use shoal_model::images::{ImageRequest, PeerRequest, Piece, PieceHash, PieceReply};
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_transport::{PeerIdentity, RpcStream, StreamError};
 use std::collections::BTreeMap;
@@ -190,7 +190,7 @@ async fn send(
     let Ok(Ok(piece)) = blocking(move || stock.read(&blob, index, hash)).await else {
         return stream.reply::<()>(&Err(unavailable("the piece can't be read"))).await;
     };
-    stream.send(&Ok::<_, RpcError>(Turn::Granted)).await?;
+    stream.send(&Ok::<_, RpcError>(PieceReply::Granted)).await?;
     let (mut read, mut write) = stream.into_bytes().await?;
     write.write_all(&piece).await.map_err(StreamError::Lost)?;
     drop(piece);

@@ -11,7 +11,7 @@ use shoal_image::{LAYERS_AT_ONCE_MAX, PullError};
 use shoal_model::NodeId;
 use shoal_model::digest::Digest;
 use shoal_model::error::chain;
-use shoal_model::images::{PeerRequest, Piece, PieceHash, Source, TakeImage, Turn};
+use shoal_model::images::{PeerRequest, Piece, PieceHash, PieceReply, Source, TakeImage};
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_transport::ca::sha256;
 use shoal_transport::{Expect, RpcStream};
@@ -29,7 +29,7 @@ pub(super) enum News {
     /// A watch has ended.
     Gone(NodeId),
     /// `None`: there was no answer.
-    Answer(Ask, Option<Turn>),
+    Answer(Ask, Option<PieceReply>),
     /// The bytes do not have the hash that their sender announced.
     Lie(Ask),
     /// A piece has come from the registry.
@@ -147,7 +147,7 @@ impl Errand {
             None => News::Answer(ask, None),
             Some(Err(turn)) => News::Answer(ask, Some(turn)),
             Some(Ok(bytes)) => match self.keep(ask.piece, bytes, Some(ask.hash)).await {
-                Ok(true) => News::Answer(ask, Some(Turn::Granted)),
+                Ok(true) => News::Answer(ask, Some(PieceReply::Granted)),
                 Ok(false) => News::Lie(ask),
                 Err(error) => News::DiskFailed(error),
             },
@@ -155,14 +155,18 @@ impl Errand {
         self.tell(news).await;
     }
 
-    async fn receive(&self, place: Option<Address>, ask: Ask) -> Option<Result<Vec<u8>, Turn>> {
+    async fn receive(
+        &self,
+        place: Option<Address>,
+        ask: Ask,
+    ) -> Option<Result<Vec<u8>, PieceReply>> {
         let Ask { piece: Piece { blob, index }, hash, scarce, .. } = ask;
         let part = self.parts.get(usize::from(blob))?;
         let (image, blob) = (self.image.clone(), part.blob.clone());
         let request = PeerRequest::Piece { image, blob, index, hash, scarce };
         let mut stream = open(&self.link, &mut vec![place?], &request).await?;
         match answer(&mut stream).await? {
-            Turn::Granted => {}
+            PieceReply::Granted => {}
             turn => return Some(Err(turn)),
         }
         let (mut read, _write) = stream.into_bytes().await.ok()?;

@@ -13,7 +13,9 @@ use shoal_engine::{EngineHandle, Event, EventType};
 use shoal_image::share::{Step, StepLookup};
 use shoal_image::{Algorithm, Distribution, Layer, RegistryAuth};
 use shoal_model::digest::Digest;
-use shoal_model::images::{ImageRequest, Needs, Orders, Rank, SecondCopy, Source, TakeImage};
+use shoal_model::images::{
+    ImageDirectives, ImageRequest, Needs, Rank, SecondCopy, Source, TakeImage,
+};
 use shoal_model::reference::Reference;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_model::{NodeId, Opaque, ServiceId};
@@ -93,7 +95,7 @@ impl Spread {
     }
 
     async fn follow_leader(&self, link: &Link) {
-        let (keeper, orders) = (&self.0.keeper, watch::Sender::new(Orders::default()));
+        let (keeper, orders) = (&self.0.keeper, watch::Sender::new(ImageDirectives::default()));
         let (mut for_cleaning, mut for_spares) = (orders.subscribe(), orders.subscribe());
         let clean = async {
             while for_cleaning.changed().await.is_ok() {

@@ -5,7 +5,9 @@ use super::policy::{Course, Idle, Silence, course, stands, victim};
 use super::uploads::{Upload, Uploads};
 use shoal_model::NodeId;
 use shoal_model::digest::Digest;
-use shoal_model::images::{Guide, Need, PIECE_BYTES, Piece, Rank, RegistryUse, Source, Turn};
+use shoal_model::images::{
+    DownloadPlan, Need, PIECE_BYTES, Piece, PieceReply, Rank, RegistryUse, Source,
+};
 use std::time::Duration;
 
 /// Capitals are origins.
@@ -60,7 +62,7 @@ fn origin_steps_in_for_a_relay_that_does_not_deliver() {
     assert_eq!(asks(&mut board, 999), "");
     let ask = board.next(1_000).unwrap();
     assert_eq!(shown(ask), "A0");
-    board.answered(ask, Some(Turn::Granted), 1_000);
+    board.answered(ask, Some(PieceReply::Granted), 1_000);
     assert_eq!(asks(&mut board, 9_000), "");
 }
 
@@ -73,7 +75,7 @@ fn voucher_is_replaced_when_it_leaves_or_lags_and_the_first_takes_the_blame() {
 
     let mut lying = board("A0! B0");
     let ask = lying.next(0).unwrap();
-    lying.answered(ask, Some(Turn::Full), 0);
+    lying.answered(ask, Some(PieceReply::Full), 0);
     assert_eq!(lying.blocker(), Some(node('A')));
     lying.part_with(node('A'));
     assert_eq!(asks(&mut lying, 0), "B0");
@@ -85,22 +87,22 @@ fn scarce_pieces_go_out_once_and_bandwidth_is_bounded() {
         |peer, piece, ms: u64| Upload { peer: node(peer), hash: [piece; 32], began_us: ms * 1_000 };
     let mut uploads = Uploads::new(0);
     assert_eq!(uploads.admit(upload('a', 0, 0), true), Ok(0));
-    assert_eq!(uploads.admit(upload('b', 0, 0), true), Err(Turn::Taken));
+    assert_eq!(uploads.admit(upload('b', 0, 0), true), Err(PieceReply::Taken));
     uploads.end(upload('a', 0, 0));
     for piece in 1..=2 {
         assert_eq!(uploads.admit(upload('b', piece, 0), true), Ok(0));
     }
-    assert_eq!(uploads.admit(upload('c', 0, 0), true), Err(Turn::Taken));
+    assert_eq!(uploads.admit(upload('c', 0, 0), true), Err(PieceReply::Taken));
     for peer in 'h'..='u' {
         assert_eq!(uploads.admit(upload(peer, 0, 0), false), Ok(0));
     }
-    assert_eq!(uploads.admit(upload('g', 9, 0), true), Err(Turn::Full));
+    assert_eq!(uploads.admit(upload('g', 9, 0), true), Err(PieceReply::Full));
     // Uploads that never end do not block others for long.
     assert_eq!(uploads.admit(upload('g', 0, 1_500), true), Ok(0));
 
     let mut slow = Uploads::new(2 * PIECE_BYTES);
     let waits = [0, 1, 2, 3].map(|piece| slow.admit(upload('a', piece, 0), true));
-    assert_eq!(waits, [Ok(0), Ok(500_000), Ok(1_000_000), Err(Turn::Full)]);
+    assert_eq!(waits, [Ok(0), Ok(500_000), Ok(1_000_000), Err(PieceReply::Full)]);
 }
 
 #[test]
@@ -117,9 +119,10 @@ fn registry_is_the_last_resort() {
     use RegistryUse::{Able, Fetching, Unable};
     let source =
         Source { node_id: node('A'), addr: ([127, 0, 0, 1], 1).into(), origin: true, key: None };
-    let alone = Guide { settled: true, ..Guide::default() };
-    let served = Guide { sources: vec![source], ..alone.clone() };
-    let (sent, unsettled) = (Guide { fetch: true, ..alone.clone() }, Guide::default());
+    let alone = DownloadPlan { settled: true, ..DownloadPlan::default() };
+    let served = DownloadPlan { sources: vec![source], ..alone.clone() };
+    let (sent, unsettled) =
+        (DownloadPlan { fetch: true, ..alone.clone() }, DownloadPlan::default());
     for (guide, registry, idle_ms, expected) in [
         (Some(&sent), Able, 0, Course::Fetch),
         (Some(&sent), Fetching, 99_000, Course::Stay),

@@ -15,7 +15,9 @@ use shoal_image::share::{Intake, Naming, Outline, Shelf, TakeError, Upstream};
 use shoal_model::NodeId;
 use shoal_model::digest::Digest;
 use shoal_model::error::chain;
-use shoal_model::images::{Guide, ImageRequest, Piece, RegistryUse, STARVED_AFTER_MS, Turn, Want};
+use shoal_model::images::{
+    DownloadPlan, DownloadState, ImageRequest, Piece, PieceReply, RegistryUse, STARVED_AFTER_MS,
+};
 use shoal_model::reference::Reference;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use std::collections::BTreeMap;
@@ -78,7 +80,7 @@ pub(super) struct Transfer {
 }
 
 struct State {
-    guide: Option<Guide>,
+    guide: Option<DownloadPlan>,
     home_made: bool,
     registry: RegistryUse,
     upstream: Option<Arc<Upstream>>,
@@ -148,7 +150,7 @@ impl Transfer {
     async fn ask_leader(&self) -> Result<(), Failure> {
         let want = {
             let state = locked(&self.state);
-            Want {
+            DownloadState {
                 image: self.order.image.clone(),
                 name: self.order.name.clone(),
                 registry: state.registry,
@@ -156,14 +158,15 @@ impl Transfer {
                 dropped: state.dropped.clone(),
             }
         };
-        let guide = match self.link.ask(ImageRequest::Want(want)).await {
+        let guide = match self.link.ask(ImageRequest::Download(want)).await {
             Ok(guide) => Some(guide),
             Err(error) if error.code.is_retryable() => None,
             Err(error) if error.code == ErrorCode::PermissionDenied => return Err(error.into()),
             Err(error) => return Err(Failure::PullInstead(error)),
         };
         let mut state = locked(&self.state);
-        state.home_made = guide.as_ref().map_or(state.home_made, |guide: &Guide| guide.home_made);
+        state.home_made =
+            guide.as_ref().map_or(state.home_made, |guide: &DownloadPlan| guide.home_made);
         state.guide = guide;
         Ok(())
     }
@@ -426,7 +429,7 @@ impl Gathering<'_> {
             News::Gone(peer) => self.part_with(peer),
             News::Answer(ask, turn) => {
                 self.board.answered(ask, turn, now_ms);
-                if turn == Some(Turn::Granted) {
+                if turn == Some(PieceReply::Granted) {
                     self.count(ask.piece, |state| &mut state.from_peers);
                 }
             }

@@ -2,7 +2,7 @@
 
 use super::board::ASKED_PER_PEER_MAX;
 use shoal_model::NodeId;
-use shoal_model::images::{PIECE_BYTES, PieceHash, Turn};
+use shoal_model::images::{PIECE_BYTES, PieceHash, PieceReply};
 use std::collections::VecDeque;
 
 /// Uploads at a time. Each shares its receiver's link with others, so fewer leave an origin's link idle. More make
@@ -41,7 +41,7 @@ impl Uploads {
 
     /// Opens an upload, and returns the microseconds that it has to wait. An origin's bandwidth goes to the pieces that
     /// nobody has yet.
-    pub(super) fn admit(&mut self, new: Upload, scarce: bool) -> Result<u64, Turn> {
+    pub(super) fn admit(&mut self, new: Upload, scarce: bool) -> Result<u64, PieceReply> {
         let now_us = new.began_us;
         let is_fresh = |upload: &Upload| now_us < upload.began_us + MEMORY_MS * 1_000;
         while self.recent.pop_front_if(|upload| !is_fresh(upload)).is_some() {}
@@ -58,12 +58,12 @@ impl Uploads {
             || own >= 2 * ASKED_PER_PEER_MAX
             || wait_us > WAIT_MAX_US
         {
-            return Err(Turn::Full);
+            return Err(PieceReply::Full);
         }
         let is_same = |upload: &Upload| upload.hash == new.hash && upload.peer != new.peer;
         let is_busy = fresh.clone().count() >= UPLOADS_BESIDE_REPEAT_MAX;
         if scarce && (fresh.clone().any(is_same) || (is_busy && self.recent.iter().any(is_same))) {
-            return Err(Turn::Taken);
+            return Err(PieceReply::Taken);
         }
         self.open.push(new);
         self.recent.push_back(new);

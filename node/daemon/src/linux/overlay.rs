@@ -13,7 +13,7 @@ use shoal_model::control::request::{AttachContainer, DetachContainer};
 use shoal_model::control::{ControlRequest, Request, Response};
 use shoal_model::error::chain;
 use shoal_model::netstate::NetState;
-use shoal_model::network::{Attachment, AttachmentWish};
+use shoal_model::network::{Attachment, AttachmentRequest};
 use shoal_model::node::NodeDescription;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_model::{ContainerId, Version};
@@ -258,12 +258,12 @@ impl Attacher for Addresses {
         &self,
         container: ContainerId,
         name: &str,
-        wishes: &[AttachmentWish],
+        wishes: &[AttachmentRequest],
     ) -> Result<Attachment, RpcError> {
         let request = AttachContainer {
             container_id: container,
             name: name.to_owned(),
-            wishes: wishes.to_vec(),
+            attachments: wishes.to_vec(),
         };
         self.ask(request).await
     }

@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use shoal_model::ContainerId;
-use shoal_model::network::{Attachment, AttachmentWish};
+use shoal_model::network::{Attachment, AttachmentRequest};
 use shoal_model::rpc::RpcError;
 
 /// Asks the managers for addresses of containers that no service owns.
@@ -13,7 +13,7 @@ pub trait Attacher: Send + Sync + 'static {
         &self,
         container: ContainerId,
         name: &str,
-        wishes: &[AttachmentWish],
+        wishes: &[AttachmentRequest],
     ) -> Result<Attachment, RpcError>;
 
     /// The container's interfaces are gone: its addresses are free. An unknown container is fine.

@@ -167,7 +167,7 @@ impl Returns {
 mod tests {
     use super::*;
     use async_trait::async_trait;
-    use shoal_model::network::{Attachment, AttachmentWish};
+    use shoal_model::network::{Attachment, AttachmentRequest};
     use shoal_model::rpc::RpcError;
     use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -185,7 +185,7 @@ mod tests {
             &self,
             _: ContainerId,
             _: &str,
-            _: &[AttachmentWish],
+            _: &[AttachmentRequest],
         ) -> Result<Attachment, RpcError> {
             Err(RpcError::new(ErrorCode::Internal, "not asked for here"))
         }

@@ -10,7 +10,7 @@ use crate::error::{EngineError, ErrorKind, Result, chain};
 use crate::info::Endpoint as ShownEndpoint;
 use crate::options::EngineOptions;
 use shoal_model::ContainerId;
-use shoal_model::network::{AttachmentWish, Endpoint};
+use shoal_model::network::{AttachmentRequest, Endpoint};
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_overlay_net::{OverlayAttach, OverlayError, OverlayHandle, OverlayInterface};
 use shoal_spawn::JoinHandle;
@@ -149,7 +149,7 @@ impl Overlay {
         joined: &Joined,
         container: ContainerId,
         name: &str,
-        wishes: &[AttachmentWish],
+        wishes: &[AttachmentRequest],
     ) -> Result<Vec<Endpoint>> {
         self.returns.cancel(container).await?;
         match joined.attacher.attach(container, name, wishes).await {
@@ -212,7 +212,7 @@ fn overlay_error(err: &OverlayError) -> EngineError {
     EngineError::Network { action: "attach the container to its networks", reason: chain(err) }
 }
 
-fn attach_error(wishes: &[AttachmentWish], err: RpcError) -> EngineError {
+fn attach_error(wishes: &[AttachmentRequest], err: RpcError) -> EngineError {
     let names: Vec<&str> = wishes.iter().map(|wish| wish.network.as_str()).collect();
     let kind = match err.code {
         ErrorCode::NotFound => ErrorKind::NotFound,

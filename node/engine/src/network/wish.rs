@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use shoal_model::ContainerId;
-use shoal_model::network::{AttachmentWish, endpoint_sysctls};
+use shoal_model::network::{AttachmentRequest, endpoint_sysctls};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -58,8 +58,8 @@ impl NetworkWish {
     }
 
     /// The request to send to the managers, unless the network is local.
-    pub(crate) fn for_managers(&self) -> Option<AttachmentWish> {
-        self.local_id.is_none().then(|| AttachmentWish {
+    pub(crate) fn for_managers(&self) -> Option<AttachmentRequest> {
+        self.local_id.is_none().then(|| AttachmentRequest {
             network: self.network.clone(),
             ipv4: self.ipv4,
             aliases: self.aliases.clone(),

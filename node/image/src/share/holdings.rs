@@ -6,7 +6,7 @@ use crate::manifest::{DOCKER_MANIFEST, OCI_MANIFEST};
 use crate::store::{ImageStore, Inner};
 use shoal_model::digest::Digest;
 use shoal_model::hash::sha256;
-use shoal_model::images::{HOLDINGS_MAX, Holding, NAMES_PER_IMAGE_MAX, Pin, Provenance};
+use shoal_model::images::{HOLDINGS_MAX, HeldImage, NAMES_PER_IMAGE_MAX, Pin, Provenance};
 use shoal_model::reference::Reference;
 use shoal_model::spec::Platform;
 use std::collections::BTreeMap;
@@ -28,7 +28,7 @@ impl ImageStore {
     }
 
     /// The listed images. If there are too many, those without a name are left out first. Blocks.
-    pub fn holdings(&self) -> Vec<Holding> {
+    pub fn holdings(&self) -> Vec<HeldImage> {
         let index = self.inner.index();
         let mut names: BTreeMap<&Digest, Vec<&Reference>> = BTreeMap::new();
         for (name, id) in index.names.iter().chain(&index.digests) {
@@ -42,7 +42,7 @@ impl ImageStore {
     }
 
     /// The image with this tag, if the tag was given on this node. It is the first of the names. Blocks.
-    pub fn made_here(&self, name: &Reference) -> Option<Holding> {
+    pub fn made_here(&self, name: &Reference) -> Option<HeldImage> {
         let index = self.inner.index();
         let id = index.names.get(name)?;
         let digests = index.digests.iter().filter(|(_, image)| *image == id);
@@ -82,7 +82,7 @@ impl ImageStore {
 }
 
 impl Inner {
-    fn holding(&self, index: &Index, id: &Digest, names: &[&Reference]) -> Option<Holding> {
+    fn holding(&self, index: &Index, id: &Digest, names: &[&Reference]) -> Option<HeldImage> {
         let (record, config) = (index.images.get(id)?, self.config(id)?);
         let shared = index.notes.get(id).map(|notes| notes.shared.clone()).unwrap_or_default();
         let (digests, tags): (Vec<&Reference>, Vec<&Reference>) =
@@ -109,7 +109,7 @@ impl Inner {
         let named_at =
             some.clone().map(|name| index.named_at.get(*name).copied().unwrap_or_default());
         let essence = || sha256(format!("{}{}", config.json["config"], config.json["rootfs"]));
-        Some(Holding {
+        Some(HeldImage {
             named_at: named_at.collect(),
             essence: (!tags.is_empty()).then(essence),
             pin,

@@ -4,7 +4,9 @@ use super::catalogue::{Catalogue, architecture, is_manager, is_trusted, task_ima
 use crate::store::State;
 use shoal_model::NodeId;
 use shoal_model::digest::Digest;
-use shoal_model::images::{Guide, RegistryUse, STARVED_AFTER_MS, Source, Want, scatter};
+use shoal_model::images::{
+    DownloadPlan, DownloadState, RegistryUse, STARVED_AFTER_MS, Source, scatter,
+};
 use shoal_model::reference::Reference;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use std::collections::BTreeMap;
@@ -21,15 +23,15 @@ const BUILDERS_MAX: usize = 32;
 const WANTS_PER_NODE_MAX: usize = 256;
 
 #[derive(Default)]
-pub(super) struct Swarms {
+pub(super) struct Downloads {
     /// By image and architecture: an index stands for other blobs on each.
-    swarms: BTreeMap<(Digest, String), Swarm>,
+    downloads: BTreeMap<(Digest, String), Download>,
     /// Until when every node may have an image.
     released: BTreeMap<Digest, u64>,
 }
 
 #[derive(Default)]
-struct Swarm {
+struct Download {
     members: BTreeMap<NodeId, Member>,
     /// When a node was last sent to the registry.
     appointed_ms: Option<u64>,
@@ -40,7 +42,7 @@ struct Member {
     fetches: bool,
 }
 
-impl Swarms {
+impl Downloads {
     /// A worker may have the images of its tasks. `tags` are the image's, for tasks that have no digest.
     pub(super) fn permits(
         &self,
@@ -61,14 +63,14 @@ impl Swarms {
     }
 
     pub(super) fn is_moving(&self, image: &Digest, architecture: &str) -> bool {
-        self.swarms.contains_key(&(image.clone(), architecture.to_owned()))
+        self.downloads.contains_key(&(image.clone(), architecture.to_owned()))
     }
 
     pub(super) fn expire(&mut self, now_ms: u64) {
         self.released.retain(|_, until| now_ms < *until);
-        self.swarms.retain(|_, swarm| {
-            swarm.expire(now_ms);
-            !swarm.members.is_empty()
+        self.downloads.retain(|_, download| {
+            download.expire(now_ms);
+            !download.members.is_empty()
         });
     }
 
@@ -78,35 +80,35 @@ impl Swarms {
         &mut self,
         (state, catalogue): (&State, &Catalogue),
         node: NodeId,
-        want: &Want,
+        want: &DownloadState,
         settled: bool,
         now_ms: u64,
-    ) -> Result<Guide, RpcError> {
+    ) -> Result<DownloadPlan, RpcError> {
         let machine = architecture(state, node);
         let key = (want.image.clone(), machine.to_owned());
-        let wants = self.swarms.values().filter(|swarm| swarm.members.contains_key(&node));
-        if !self.swarms.contains_key(&key) && wants.count() >= WANTS_PER_NODE_MAX {
+        let wants = self.downloads.values().filter(|download| download.members.contains_key(&node));
+        if !self.downloads.contains_key(&key) && wants.count() >= WANTS_PER_NODE_MAX {
             let reason = format!("the node is getting {WANTS_PER_NODE_MAX} images already");
             return Err(RpcError::new(ErrorCode::ResourceExhausted, reason));
         }
         // A task without a digest gets the image only from nodes that know it by the same tag.
         let by_digest = self.permits(state, node, &want.image, &[], now_ms);
-        let swarm = self.swarms.entry(key).or_default();
-        swarm.expire(now_ms);
+        let download = self.downloads.entry(key).or_default();
+        download.expire(now_ms);
         let holders = catalogue.holders(&want.image);
         let holders = holders.filter(|(_, held)| held.pin.platform.architecture == machine);
         let holders =
             holders.filter(|(_, held)| by_digest || held.names.iter().any(|it| it.0 == want.name));
         let mut others: BTreeMap<_, _> =
-            swarm.members.iter().map(|(id, it)| (*id, it.fetches)).collect();
+            download.members.iter().map(|(id, it)| (*id, it.fetches)).collect();
         others.extend(holders.map(|(id, _)| (id, true)));
         others.remove(&node);
         for dropped in &want.dropped {
             others.remove(dropped);
         }
         let mut sources = choose(state, node, &others, true);
-        let is_due = swarm.appointed_ms.is_none_or(|at| now_ms >= at + STARVED_AFTER_MS);
-        let was_appointed = swarm.members.get(&node).is_some_and(|member| member.fetches);
+        let is_due = download.appointed_ms.is_none_or(|at| now_ms >= at + STARVED_AFTER_MS);
+        let was_appointed = download.members.get(&node).is_some_and(|member| member.fetches);
         let fetch = match want.registry {
             RegistryUse::Unable => false,
             RegistryUse::Fetching => true,
@@ -115,24 +117,29 @@ impl Swarms {
             }
         };
         if fetch && !was_appointed {
-            swarm.appointed_ms = Some(now_ms);
+            download.appointed_ms = Some(now_ms);
         }
-        swarm.members.insert(node, Member { heard_ms: now_ms, fetches: fetch });
+        download.members.insert(node, Member { heard_ms: now_ms, fetches: fetch });
         sources.extend(choose(state, node, &others, false));
-        Ok(Guide { sources, fetch, settled, home_made: is_home_made(state, catalogue, want) })
+        Ok(DownloadPlan {
+            sources,
+            fetch,
+            settled,
+            home_made: is_home_made(state, catalogue, want),
+        })
     }
 }
 
 /// Whether the image comes from no registry. A plain worker is not heard if a manager or a builder has the image: it
 /// could make a manager record its copy as pulled, and that would put the builders' newer images out of the running.
-fn is_home_made(state: &State, catalogue: &Catalogue, want: &Want) -> bool {
+fn is_home_made(state: &State, catalogue: &Catalogue, want: &DownloadState) -> bool {
     let holders = || catalogue.holders(&want.image);
     let has_trusted = holders().any(|(id, _)| is_trusted(state, id));
     let mut heard = holders().filter(|(id, _)| is_trusted(state, *id) == has_trusted).peekable();
     heard.peek().is_some() && heard.all(|(_, it)| !it.is_pulled_from(&want.name))
 }
 
-impl Swarm {
+impl Download {
     fn expire(&mut self, now_ms: u64) {
         self.members.retain(|_, member| now_ms < member.heard_ms + MEMBER_SILENCE_MAX_MS);
     }

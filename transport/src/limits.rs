@@ -19,7 +19,7 @@ pub const OPEN_FRAME_BYTES_MAX: usize = 64 << 10;
 const WORKER_BUDGET_BYTES: usize = 16 << 20;
 
 /// The same for one connection of a peer that is not a node.
-const STRANGER_BUDGET_BYTES: usize = 256 << 10;
+const UNAUTHENTICATED_BUDGET_BYTES: usize = 256 << 10;
 
 /// A call must begin to send its request within this time, and a short frame must be complete within it.
 const FRAME_TIMEOUT: Duration = Duration::from_secs(10);
@@ -41,8 +41,8 @@ impl Budget {
         Self::new(WORKER_BUDGET_BYTES)
     }
 
-    pub(crate) fn of_stranger() -> Self {
-        Self::new(STRANGER_BUDGET_BYTES)
+    pub(crate) fn of_unauthenticated() -> Self {
+        Self::new(UNAUTHENTICATED_BUDGET_BYTES)
     }
 
     fn new(bytes: usize) -> Self {
@@ -55,7 +55,7 @@ impl Budget {
 }
 
 /// What a peer may do at this moment.
-pub(crate) struct Standing {
+pub(crate) struct Permissions {
     pub(crate) rights: Access,
     /// `None` for a manager, which could do far worse than to use memory.
     pub(crate) budget: Option<Budget>,
@@ -63,7 +63,7 @@ pub(crate) struct Standing {
 
 /// Why a frame is not taken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Excess {
+pub enum LimitError {
     #[error("the peer has lost the right to this call")]
     Revoked,
     #[error("the peer's calls have used up its budget of memory")]
@@ -73,8 +73,8 @@ pub enum Excess {
 }
 
 /// The limits of one call, asked about for each frame.
-pub(crate) struct Allowance {
-    standing: Box<dyn Fn() -> Standing + Send + Sync>,
+pub(crate) struct CallLimits {
+    permissions: Box<dyn Fn() -> Permissions + Send + Sync>,
     needs: Access,
     /// For the arriving frame, or for the last value. The reader holds that value until it asks for the next one.
     held: Option<OwnedSemaphorePermit>,
@@ -83,20 +83,27 @@ pub(crate) struct Allowance {
     deadline: Option<Instant>,
 }
 
-impl Allowance {
+impl CallLimits {
     /// For a call that a peer has just opened.
     pub(crate) fn for_request(
         needs: Access,
-        standing: impl Fn() -> Standing + Send + Sync + 'static,
+        permissions: impl Fn() -> Permissions + Send + Sync + 'static,
     ) -> Self {
         let deadline = Some(Instant::now() + FRAME_TIMEOUT);
-        Self { standing: Box::new(standing), needs, held: None, is_announced: false, deadline }
+        Self {
+            permissions: Box::new(permissions),
+            needs,
+            held: None,
+            is_announced: false,
+            deadline,
+        }
     }
 
     /// For the answers of a worker. The caller decides how long it waits for the first one.
     pub(crate) fn for_answers(budget: Budget) -> Self {
-        let standing = move || Standing { rights: Access::Node, budget: Some(budget.clone()) };
-        Self { deadline: None, ..Self::for_request(Access::Node, standing) }
+        let permissions =
+            move || Permissions { rights: Access::Node, budget: Some(budget.clone()) };
+        Self { deadline: None, ..Self::for_request(Access::Node, permissions) }
     }
 
     /// When waiting for more bytes ends. `None` between two frames.
@@ -111,7 +118,7 @@ impl Allowance {
     }
 
     pub(crate) fn frame_bytes_max(&self) -> usize {
-        match (self.standing)().rights {
+        match (self.permissions)().rights {
             Access::Open | Access::Certificate => OPEN_FRAME_BYTES_MAX,
             Access::Node => WORKER_FRAME_BYTES_MAX,
             Access::Manager | Access::Member => FRAME_BYTES_MAX,
@@ -119,10 +126,10 @@ impl Allowance {
     }
 
     /// Pays for an arriving frame of `bytes`, once.
-    pub(crate) fn announce(&mut self, bytes: usize) -> Result<(), Excess> {
+    pub(crate) fn announce(&mut self, bytes: usize) -> Result<(), LimitError> {
         if !self.is_announced {
             self.held = None;
-            self.hold((self.standing)().budget, bytes)?;
+            self.hold((self.permissions)().budget, bytes)?;
             let extra = Duration::from_secs((bytes / SLOWEST_BYTES_PER_SECOND) as u64);
             self.deadline = Some(Instant::now() + FRAME_TIMEOUT + extra);
             self.is_announced = true;
@@ -131,14 +138,14 @@ impl Allowance {
     }
 
     /// Runs `decode` on a complete frame with the memory that is left, and pays for the bytes that it reports.
-    pub(crate) fn decode<T, E: From<Excess>>(
+    pub(crate) fn decode<T, E: From<LimitError>>(
         &mut self,
         decode: impl FnOnce(usize) -> Result<(T, usize), E>,
     ) -> Result<T, E> {
         (self.is_announced, self.deadline) = (false, None);
-        let Standing { rights, budget } = (self.standing)();
+        let Permissions { rights, budget } = (self.permissions)();
         if rights < self.needs {
-            return Err(Excess::Revoked.into());
+            return Err(LimitError::Revoked.into());
         }
         let Some(budget) = budget else {
             return decode(usize::MAX).map(|(value, _)| value);
@@ -149,8 +156,8 @@ impl Allowance {
         Ok(value)
     }
 
-    fn hold(&mut self, budget: Option<Budget>, bytes: usize) -> Result<(), Excess> {
-        self.held = budget.map(|it| it.take(bytes).ok_or(Excess::Budget)).transpose()?;
+    fn hold(&mut self, budget: Option<Budget>, bytes: usize) -> Result<(), LimitError> {
+        self.held = budget.map(|it| it.take(bytes).ok_or(LimitError::Budget)).transpose()?;
         Ok(())
     }
 }

@@ -9,14 +9,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Everything that a decision about a service may look at.
-pub(crate) struct Scene<'a> {
+pub(crate) struct Inputs<'a> {
     pub(crate) state: &'a State,
     pub(crate) service: &'a Service,
     pub(crate) now: Moment,
     /// For how long this leader has run without a stall or a jump of the wall clock. `None`: updates have no deadlines.
     pub(crate) steady_for: Option<Duration>,
     pub(crate) ids: &'a dyn IdSource,
-    pub(crate) silence: Silence<'a>,
+    pub(crate) down_nodes: DownNodes<'a>,
 }
 
 /// Where one task of a service belongs.
@@ -39,7 +39,7 @@ impl Place {
 }
 
 /// Information about the silent nodes.
-pub(crate) struct Silence<'a> {
+pub(crate) struct DownNodes<'a> {
     state: &'a State,
     down_for: &'a BTreeMap<NodeId, Duration>,
     /// From a node being declared down to its tasks being given up.
@@ -52,7 +52,7 @@ pub(crate) struct Silence<'a> {
 
 /// The assumed state of a task's node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Hearing {
+pub(crate) enum NodePresence {
     /// It is heard of, or may be again soon: its word counts.
     Present,
     /// It is down, but for this long the task is not replaced: the service gives the node more time, or the task is
@@ -62,7 +62,7 @@ pub(crate) enum Hearing {
     Lost,
 }
 
-impl<'a> Silence<'a> {
+impl<'a> DownNodes<'a> {
     pub(crate) fn new(
         state: &'a State,
         service: &Service,
@@ -87,15 +87,15 @@ impl<'a> Silence<'a> {
         }
     }
 
-    pub(crate) fn of(&self, task: &Task) -> Hearing {
+    pub(crate) fn of(&self, task: &Task) -> NodePresence {
         let Some(node_id) = task.node_id else {
-            return Hearing::Present;
+            return NodePresence::Present;
         };
         let Some(node) = self.state.node(node_id) else {
-            return Hearing::Lost;
+            return NodePresence::Lost;
         };
         if !node.is_down() {
-            return Hearing::Present;
+            return NodePresence::Present;
         }
         let down_for = self.down_for.get(&node_id).copied().unwrap_or_default();
         let wait = match (task.on_partition, node.status.state == NodeState::Disconnected) {
@@ -104,7 +104,7 @@ impl<'a> Silence<'a> {
             (OnPartition::Stop, false) => self.fence.max(self.grace),
             (OnPartition::Stop, true) => self.goodbye_fence,
         };
-        if down_for < wait { Hearing::Awaited(wait - down_for) } else { Hearing::Lost }
+        if down_for < wait { NodePresence::Awaited(wait - down_for) } else { NodePresence::Lost }
     }
 }
 

@@ -15,35 +15,35 @@ use tokio_util::sync::CancellationToken;
 const CALL_GRACE: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
-pub(crate) struct Strangers(Mutex<Table>);
+pub(crate) struct Unauthenticated(Mutex<Table>);
 
 #[derive(Default)]
 struct Table {
     /// By ticket, so the oldest comes first.
-    peers: BTreeMap<u64, Stranger>,
+    peers: BTreeMap<u64, Peer>,
     tickets: u64,
 }
 
-struct Stranger {
+struct Peer {
     ip: IpAddr,
     first_call: Option<Instant>,
     evicted: CancellationToken,
 }
 
 /// Frees its place when dropped.
-pub(crate) struct Place<'a> {
-    all: &'a Strangers,
+pub(crate) struct PeerGuard<'a> {
+    all: &'a Unauthenticated,
     ticket: u64,
     pub(crate) evicted: CancellationToken,
 }
 
-impl Strangers {
-    pub(crate) fn enter(&self, ip: IpAddr) -> Place<'_> {
+impl Unauthenticated {
+    pub(crate) fn enter(&self, ip: IpAddr) -> PeerGuard<'_> {
         let (ip, mut table) = (origin(ip), self.lock());
         table.tickets += 1;
         let (ticket, evicted) = (table.tickets, CancellationToken::new());
-        table.peers.insert(ticket, Stranger { ip, first_call: None, evicted: evicted.clone() });
-        Place { all: self, ticket, evicted }
+        table.peers.insert(ticket, Peer { ip, first_call: None, evicted: evicted.clone() });
+        PeerGuard { all: self, ticket, evicted }
     }
 
     pub(crate) fn count(&self) -> usize {
@@ -88,7 +88,7 @@ fn origin(ip: IpAddr) -> IpAddr {
     }
 }
 
-impl Place<'_> {
+impl PeerGuard<'_> {
     pub(crate) fn note_call(&self) {
         if let Some(peer) = self.all.lock().peers.get_mut(&self.ticket) {
             peer.first_call.get_or_insert_with(Instant::now);
@@ -96,7 +96,7 @@ impl Place<'_> {
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for PeerGuard<'_> {
     fn drop(&mut self) {
         self.all.lock().peers.remove(&self.ticket);
     }
@@ -112,16 +112,16 @@ mod tests {
 
     #[test]
     fn the_addresses_of_one_ipv6_network_count_as_one() {
-        let strangers = Strangers::default();
+        let unauthenticated = Unauthenticated::default();
         let ip = |network, host| IpAddr::from([0xfd00, 0, 0, network, 0, 0, 0, host]);
-        let _places: Vec<_> = (0..64).map(|host| strangers.enter(ip(1, host))).collect();
-        assert!(!strangers.has_room_for(ip(1, 99), 128));
-        assert!(strangers.has_room_for(ip(2, 1), 128));
+        let _places: Vec<_> = (0..64).map(|host| unauthenticated.enter(ip(1, host))).collect();
+        assert!(!unauthenticated.has_room_for(ip(1, 99), 128));
+        assert!(unauthenticated.has_room_for(ip(2, 1), 128));
     }
 
     #[test]
     fn the_busiest_address_loses_its_oldest_silent_peer() {
-        let all = Strangers::default();
+        let all = Unauthenticated::default();
         let places = [1, 2, 2, 2, 3].map(|host| all.enter(ip(host)));
         places[1].note_call();
         let evicted = || places.each_ref().map(|place| place.evicted.is_cancelled());
@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn one_address_gets_at_most_half_of_the_handshakes() {
-        let all = Strangers::default();
+        let all = Unauthenticated::default();
         let enter = || all.has_room_for(ip(1), 128).then(|| all.enter(ip(1)));
         let held: Vec<_> = std::iter::from_fn(enter).collect();
         assert_eq!(held.len(), 64);
