@@ -68,13 +68,13 @@ pub struct Member {
     /// Raft's own id.
     pub raft_id: RaftNodeId,
     pub node_id: NodeId,
-    /// Its control port.
+    /// The address of the member's control port.
     pub addr: SocketAddr,
     /// The key that it must show.
     pub key: Option<KeyDigest>,
     /// Counts for quorum; otherwise it only receives the log.
     pub voter: bool,
-    /// It is the leader, in this manager's view.
+    /// Whether this manager considers the member the leader.
     pub leader: bool,
     /// Responds to the leader. Only the leader has this information; other managers report only on themselves and the
     /// leader.
@@ -115,7 +115,7 @@ pub enum ProposeError {
     /// The membership can't change like this: the reason says what to do. Nothing was written.
     #[error("{reason}")]
     Membership {
-        /// In words for the user.
+        /// The reason, in words for the user.
         reason: String,
     },
     /// This manager has stopped. Nothing was written.

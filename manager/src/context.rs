@@ -18,7 +18,7 @@ pub struct Context {
     pub ids: Arc<dyn IdSource>,
     /// This manager's own certificate, which it shows to an external authority.
     pub identity: IdentityHandle,
-    /// They serve while the dispatcher does.
+    /// The feeds of network state to the nodes. They are served as long as the dispatcher runs.
     pub netfeeds: NetFeeds,
     /// How much each node may still make this manager write.
     pub budgets: Budgets,

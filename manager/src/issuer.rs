@@ -63,7 +63,7 @@ impl Issuer<'_> {
         Err(IssueError::External(failures.join("; ")))
     }
 
-    /// For a manager that recovers. It depends on no service if it has the key.
+    /// Issues a certificate for a manager that recovers. If the root's key is at hand, no external service is needed.
     pub(crate) async fn issue_in_need(
         self,
         subject: &Subject,

@@ -66,7 +66,7 @@ pub struct ManagerOptions {
     pub advertise: SocketAddr,
     /// How to begin.
     pub start: Start,
-    /// With the default ticks.
+    /// Raft's timing for a cluster with the default ticks.
     pub timing: Timing,
     /// Where Raft runs.
     pub placement: Placement,
@@ -109,7 +109,7 @@ pub enum ManagerError {
     /// The first entries could not be committed.
     #[error("failed to create the cluster")]
     Found(#[source] ProposeError),
-    /// No manager gave this node a place.
+    /// No manager admitted this node to Raft.
     #[error("failed to join the managers' Raft group")]
     Place(#[from] RaftJoinError),
 }

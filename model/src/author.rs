@@ -12,7 +12,7 @@ pub struct Author {
     pub user: String,
     /// The manager whose API took the request, as the leader has authenticated it.
     pub node_id: NodeId,
-    /// That node's name at the time.
+    /// The name that the node had at the time.
     pub node_name: String,
 }
 

@@ -76,7 +76,7 @@ pub struct ExternalCa {
 pub struct RaftTicks {
     /// About how long a leader may be silent before it is replaced.
     pub election: u32,
-    /// Between two signs of life of the leader.
+    /// The ticks between two heartbeats of the leader.
     pub heartbeat: u32,
 }
 
@@ -206,7 +206,7 @@ pub type UnlockKey = Redacted<[u8; 32]>;
 pub struct JoinSecret {
     /// 25 digits of base 36, 128 bits.
     pub secret: Redacted<String>,
-    /// After this it is refused.
+    /// The token is refused after this time.
     pub expires_at: Option<Timestamp>,
     /// Joins left; refused at zero.
     pub uses_left: Option<u64>,
@@ -248,9 +248,9 @@ const FORMER_MANAGERS_MAX: usize = 64;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FormerManager {
     pub node_id: NodeId,
-    /// Its name when it was demoted. The node may have been removed since.
+    /// The node's name when it was demoted. The node may have been removed since.
     pub name: String,
-    /// It had left Raft when the current [`RootRotation`] began, so it does not know the next root's key.
+    /// Whether the node had left Raft when the current [`RootRotation`] began, and so lacks the next root's key.
     pub is_being_shut_out: bool,
 }
 
@@ -270,7 +270,7 @@ impl FormerManager {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FormerFence {
     pub timeout_ms: u64,
-    /// By then the last task with that timeout has been killed.
+    /// By this time, the last task with the former timeout has been killed.
     pub until: Timestamp,
 }
 

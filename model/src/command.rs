@@ -47,7 +47,7 @@ pub enum StoreAction {
         node_id: NodeId,
         /// Ids for volumes that do not exist yet on that node, by name.
         new_volumes: Vec<(VolumeId, String)>,
-        /// Its addresses, each within a lease of the node. Refused when one is in use.
+        /// The task's addresses, each within a lease of the node. The action is refused if one is in use.
         endpoints: Vec<Endpoint>,
     },
     /// Moves the desired state of a task forward; a move back is ignored.
@@ -66,18 +66,18 @@ pub enum StoreAction {
         node_id: NodeId,
         /// The role that it now has.
         role: NodeRole,
-        /// Its membership in Raft.
+        /// The node's membership in Raft.
         manager: Option<ManagerStatus>,
     },
     /// The node announced a restart.
     SetNodeHold {
         node_id: NodeId,
-        /// Until when it is not declared down; `None` ends the hold.
+        /// The node is not declared down before this time. `None` ends the hold.
         until: Option<Timestamp>,
     },
     /// The node reports which volumes it has.
     SetVolumesMaterialized { node_id: NodeId, names: Vec<String> },
-    /// One use of a join token.
+    /// Counts one use of a join token.
     UseJoinToken { role: NodeRole },
     /// The node's addresses in the mesh; ignored when it has some, or is unknown.
     SetNodeMesh {

@@ -86,7 +86,7 @@ pub struct CertificateResponse {
     pub managers: Vec<crate::session::ManagerPeer>,
     /// See [`crate::ClusterSpec::data_path_port`].
     pub data_path_port: Option<u16>,
-    /// As [`crate::cluster::Trust::other_root_der`].
+    /// See [`crate::cluster::Trust::other_root_der`].
     pub other_root_der: Option<Vec<u8>>,
 }
 
@@ -100,7 +100,7 @@ pub struct RenewRequest {
 /// The request of a node that leaves for good ([`crate::rpc::Method::Leave`]).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LeaveRequest {
-    /// Its tasks are to move away: out of rotation, stopped within their grace, replaced elsewhere.
+    /// The node's tasks are taken out of rotation, stopped within their grace period and replaced elsewhere.
     Drain,
     /// Nothing of a task runs there any more.
     Gone,
@@ -131,9 +131,9 @@ pub struct LogsRequest {
     pub stdout: bool,
     /// Lines of standard error.
     pub stderr: bool,
-    /// Not before this time.
+    /// Lines before this time are left out.
     pub since: Option<Timestamp>,
-    /// Not after this time.
+    /// Lines after this time are left out.
     pub until: Option<Timestamp>,
     /// Only the last N lines of each container.
     pub tail: Option<u64>,
@@ -147,7 +147,7 @@ pub struct LogLine {
     pub task_id: TaskId,
     /// When it was written.
     pub at: Timestamp,
-    /// From standard error.
+    /// Whether the line comes from standard error.
     pub stderr: bool,
     /// The line with its line feed.
     pub data: Vec<u8>,

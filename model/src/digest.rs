@@ -45,7 +45,7 @@ pub struct Digest {
 /// Why a text is not a digest. The wording is Docker's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DigestError {
-    /// No `algorithm:hex` form.
+    /// The text does not have the form `algorithm:hex`.
     #[error("invalid checksum digest format")]
     Format,
     /// The hash has the wrong length for its algorithm.

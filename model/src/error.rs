@@ -18,7 +18,7 @@ pub fn chain(err: &dyn Error) -> String {
     text
 }
 
-/// The beginning of a stranger's text, on one line and without anything that a terminal would obey.
+/// Returns the beginning of an untrusted text, on one line and without control characters.
 pub fn printable(text: &str, chars_max: usize) -> String {
     let harmless = |letter: char| if letter.is_control() { ' ' } else { letter };
     text.trim().chars().take(chars_max).map(harmless).collect()

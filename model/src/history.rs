@@ -7,7 +7,8 @@ use std::sync::Arc;
 /// Earlier versions that a service keeps.
 const VERSIONS_MAX: usize = 10;
 
-/// Their encoded size, unless the last completed one alone is larger. Every write of the service carries them.
+/// Maximum encoded size of those versions, which every write of the service carries. The last completed version is kept
+/// even if it alone is larger.
 const BYTES_MAX: usize = 64 << 10;
 
 /// The versions of a spec. A change of the replicas or of the registry's credentials makes none.
@@ -32,7 +33,7 @@ pub struct SpecVersion {
     /// `None` if the cluster made it, as in an automatic rollback.
     pub author: Option<Arc<Author>>,
     pub rollout: Rollout,
-    /// Without credentials.
+    /// The spec, without its registry credentials.
     pub spec: Arc<ServiceSpec>,
 }
 
@@ -43,7 +44,7 @@ pub enum Rollout {
     Completed,
     Unfinished,
     Paused,
-    /// It was rolled back automatically.
+    /// The version was rolled back automatically.
     Failed,
 }
 

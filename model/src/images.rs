@@ -64,9 +64,9 @@ pub struct HeldImage {
     pub pin: Pin,
     /// Further digests under which the node can serve it.
     pub aliases: Vec<Digest>,
-    /// Those with a tag first.
+    /// The image's names and how each came to the node. Names with a tag come first.
     pub names: Vec<(Reference, Provenance)>,
-    /// No registry is known to have it.
+    /// Whether no registry is known to have the image.
     pub home_made: bool,
     /// The cluster brought it and it has no tag, so the cluster may remove it.
     pub borrowed: bool,
@@ -101,11 +101,11 @@ pub struct Pin {
 /// How a name came to a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Provenance {
-    /// By a build, commit, load, import or tag on this node.
+    /// The name was given by a build, commit, load, import or tag on this node.
     Made,
-    /// From a registry, perhaps through other nodes.
+    /// The name came from a registry, perhaps through other nodes.
     Pulled,
-    /// From the node that made it.
+    /// The name was copied from the node that made the image.
     Copied,
 }
 
@@ -136,7 +136,7 @@ pub enum Rank {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DownloadState {
     pub image: Digest,
-    /// As the task has it.
+    /// The image's name, as the task gives it.
     pub name: Reference,
     pub registry: RegistryUse,
     /// See [`STARVED_AFTER_MS`].
@@ -148,7 +148,7 @@ pub struct DownloadState {
 /// A node's relation to the registry of an image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RegistryUse {
-    /// It has failed there, or is not to go there.
+    /// The node has failed to get the image from the registry, or must not ask it.
     Unable,
     Able,
     Fetching,
@@ -158,7 +158,7 @@ pub enum RegistryUse {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DownloadPlan {
     pub sources: Vec<Source>,
-    /// It is this node's turn at the registry.
+    /// Whether this node is the one that is to fetch the image from the registry.
     pub fetch: bool,
     /// The leader has had time to hear from every node.
     pub settled: bool,
@@ -170,9 +170,9 @@ pub struct DownloadPlan {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Source {
     pub node_id: NodeId,
-    /// Its bulk port.
+    /// The address of the node's bulk port.
     pub addr: SocketAddr,
-    /// It has the whole image, or reads it from the registry. Other sources only relay.
+    /// Whether the node has the whole image or reads it from the registry. Other sources only relay pieces.
     pub origin: bool,
     /// The key that it must show.
     pub key: Option<KeyDigest>,
@@ -201,7 +201,7 @@ pub struct Needs {
 /// Whether a service's images that no registry has are on at least two nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SecondCopy {
-    /// They are, or a second copy would not help.
+    /// The images are on two nodes, or a second copy would not help.
     Done,
     /// The leader has not heard from all nodes yet.
     Unknown,
@@ -238,7 +238,7 @@ pub enum PeerRequest {
     Documents(Digest),
     /// The answers are lists of the pieces that the node has of these blobs, as it gets them: `Vec<(Piece, PieceHash)>`.
     Watch { image: Digest, blobs: Vec<Digest> },
-    /// One piece, while a watch is open. The answer is a [`PieceReply`].
+    /// Asks for one piece, while a watch is open. The answer is a [`PieceReply`].
     Piece {
         image: Digest,
         blob: Digest,
@@ -271,7 +271,7 @@ pub struct Piece {
 /// The answer to a request for a piece.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PieceReply {
-    /// Its bytes follow, outside of any frame. The caller ends its side once it has them.
+    /// The piece's bytes follow, outside of any frame. The caller closes its side once it has them.
     Granted,
     /// Another node is getting it, and will relay it.
     Taken,
@@ -283,7 +283,7 @@ pub enum PieceReply {
 /// that were missing there.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TakeImage {
-    /// With the tag that it is to have, if any.
+    /// The image's name, with the tag that it is to have, if any.
     pub name: Reference,
     pub image: Digest,
 }

@@ -11,7 +11,7 @@ pub struct MountOptions {
     pub submounts: Submounts,
     /// Create a bind's source if it is missing.
     pub create_source: bool,
-    /// For a tmpfs, such as `exec` or `uid=1`; see [`is_tmpfs_flag`].
+    /// The options of a tmpfs, such as `exec` or `uid=1`. See [`is_tmpfs_flag`].
     pub tmpfs_flags: Vec<String>,
     /// A hint for other systems than Linux.
     pub consistency: String,
@@ -35,13 +35,13 @@ pub fn is_tmpfs_flag(text: &str) -> bool {
 /// The treatment of mounts below a bind's source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Submounts {
-    /// They are read-only if the bind is.
+    /// Submounts are included, and are read-only if the bind is.
     #[default]
     Included,
     Excluded,
-    /// They stay writable in a read-only bind.
+    /// Submounts stay writable in a read-only bind.
     Writable,
-    /// The same as `Included` on every kernel that we run on.
+    /// This behaves like `Included` on every kernel that Shoal supports.
     ReadOnly,
 }
 
@@ -50,7 +50,7 @@ pub enum Submounts {
 pub struct ImageMount {
     pub image: String,
     pub target: String,
-    /// As the user gave it. The mount is never writable.
+    /// The flag as the user gave it. The mount is never writable, whatever it says.
     pub read_only: bool,
     /// The part of the image that is mounted; empty: all of it.
     pub subpath: String,

@@ -21,7 +21,7 @@ pub const GUARDED_PORT_MIN: u16 = 1_024;
 /// The label of a service or container with the name of its stack.
 pub const STACK_LABEL: &str = "com.docker.stack.namespace";
 
-/// From the node to the leader.
+/// A message of the network feed from the node to the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NetFeedRequest {
     /// Opens the stream.
@@ -33,7 +33,7 @@ pub enum NetFeedRequest {
     },
 }
 
-/// From the leader to the node.
+/// A message of the network feed from the leader to the node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NetFeedMessage {
     /// A new state.
@@ -47,7 +47,7 @@ pub enum NetFeedMessage {
 /// A change of a node's network state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetUpdate {
-    /// It replaces everything known before.
+    /// Whether this update replaces everything that the node knew before.
     pub complete: bool,
     /// The store's version that the state has after the last message of the update.
     pub version: Version,
@@ -57,7 +57,7 @@ pub struct NetUpdate {
     pub more: bool,
 }
 
-/// One change.
+/// A change of one record of the network state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NetChange {
     /// Adds or replaces.
@@ -102,7 +102,6 @@ pub enum NetRecord {
 }
 
 impl NetRecord {
-    /// Its key.
     pub const fn key(&self) -> NetKey {
         match self {
             Self::Node(node) => NetKey::Node(node.id),
@@ -155,11 +154,11 @@ pub struct NetNode {
     pub addrs: Vec<SocketAddr>,
     /// Every address that its machine has, and those that it appears with.
     pub machine_addrs: BTreeSet<IpAddr>,
-    /// Its addresses in the mesh.
+    /// The node's addresses in the mesh.
     pub mesh: crate::network::MeshAddress,
     /// Passes packets on between nodes that can't reach each other: it is a manager.
     pub relay: bool,
-    /// Its control port and its bulk port, which containers must not reach.
+    /// The node's control port and bulk port, which containers must not reach.
     pub daemon_ports: BTreeSet<u16>,
 }
 
@@ -170,7 +169,7 @@ pub struct NetDaemon {
     /// The addresses that the node reports. A receiver closes only the ports that it uses itself there, because a worker
     /// can name any address.
     pub machine_addrs: BTreeSet<IpAddr>,
-    /// Its control, bulk and WireGuard ports, at the addresses that are known to be its own.
+    /// The daemon's control, bulk and WireGuard ports, at the addresses that are known to be its own.
     pub sockets: BTreeSet<SocketAddr>,
 }
 
@@ -180,7 +179,7 @@ pub struct NetNetwork {
     pub id: NetworkId,
     pub name: String,
     pub subnets: Subnets,
-    /// No way out.
+    /// Whether traffic is kept from leaving the network.
     pub internal: bool,
     /// The network of published ports.
     pub ingress: bool,
@@ -205,9 +204,9 @@ pub struct NetService {
     pub mode: EndpointMode,
     /// Connections of one client go to one task for this many seconds; `None`: each on its own.
     pub sticky_s: Option<u32>,
-    /// Its networks, with its aliases there.
+    /// The service's networks, with its aliases in each.
     pub networks: Vec<NetworkAttachment>,
-    /// Its virtual addresses.
+    /// The service's virtual addresses.
     pub vips: Vec<ServiceVip>,
     /// Ports published on every node, with their numbers.
     pub ports: Vec<PortConfig>,
@@ -223,15 +222,15 @@ pub struct NetEndpoint {
     pub id: EndpointId,
     /// Where it runs.
     pub node_id: NodeId,
-    /// Its service and its slot (0 for a global service); `None` for a container of its own.
+    /// The task's service and slot (0 for a global service), or `None` for a standalone container.
     pub service: Option<(ServiceId, u64)>,
     /// `web.3`, or the container's name.
     pub name: String,
     pub endpoints: Vec<Endpoint>,
-    /// It takes new connections: it runs, is healthy, and is to stay.
+    /// Whether the endpoint takes new connections: its container runs, is healthy, and is not about to stop.
     pub in_rotation: bool,
-    /// It would be in rotation, but the managers don't hear its node. Other nodes may still reach it, so it takes
-    /// connections if nothing else of its service does.
+    /// Whether the endpoint is out of rotation only because the managers can't reach its node. Other nodes may still
+    /// reach it, so it takes connections if nothing else of its service does.
     pub last_resort: bool,
     /// The host name that a task answers to in its networks, at most 64 bytes; empty if it has none.
     pub hostname: String,

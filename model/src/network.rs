@@ -57,7 +57,7 @@ pub struct NetworkSpec {
     pub labels: Labels,
     /// Containers that no service owns may be attached to it.
     pub attachable: bool,
-    /// No way out of the network, and none in but by published ports.
+    /// Whether the network is isolated: no traffic leaves it, and none enters except through published ports.
     pub internal: bool,
     /// The built-in network of published ports.
     pub ingress: bool,
@@ -125,7 +125,7 @@ pub struct LocalAttachment {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IpamConfig {
     pub subnet: IpNet,
-    /// Its gateway; `None`: the first address.
+    /// The subnet's gateway. With `None`, it is the first address.
     pub gateway: Option<IpAddr>,
     /// Where addresses are given out from; `None`: the whole subnet.
     pub ip_range: Option<IpNet>,
@@ -189,7 +189,7 @@ pub struct AddressLease {
     pub blocks: BTreeSet<Ipv4Net>,
 }
 
-/// One end of a network: the addresses of a task or a container in it.
+/// The addresses of a task or a container in one network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Endpoint {
     pub network_id: NetworkId,
@@ -225,9 +225,9 @@ pub struct Attachment {
     pub meta: Meta,
     /// Where it is.
     pub node_id: NodeId,
-    /// Its name, which the networks' names know.
+    /// The container's name, which the DNS of its networks resolves.
     pub name: String,
-    /// Its addresses, one per network.
+    /// The container's addresses, one per network.
     pub endpoints: Vec<Endpoint>,
 }
 

@@ -54,7 +54,7 @@ pub enum Availability {
     Active,
     /// Keeps its tasks, takes no new ones.
     Pause,
-    /// Its tasks are moved away, it takes no new ones.
+    /// The node's tasks are moved away, and it takes no new ones.
     Drain,
 }
 
@@ -88,7 +88,7 @@ pub struct NodeDescription {
     pub hostname: String,
     /// `linux`.
     pub os: String,
-    /// In OCI notation: `amd64`, `arm64`.
+    /// The CPU architecture in OCI notation, such as `amd64` or `arm64`.
     pub architecture: String,
     /// The machine's capacity.
     pub resources: Resources,
@@ -102,7 +102,7 @@ pub struct NodeDescription {
     pub control_addr: Option<SocketAddr>,
     /// Where others reach the bulk port of this node.
     pub bulk_addr: Option<SocketAddr>,
-    /// Its part in the mesh; `None` while it has none.
+    /// The node's WireGuard settings, or `None` while it takes no part in the mesh.
     pub wireguard: Option<WireGuardDescription>,
     /// Networks that the machine reaches by routes of its own: no subnet of ours may overlap them.
     pub local_networks: Vec<IpNet>,
@@ -141,10 +141,10 @@ impl std::fmt::Display for DiskShortage {
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
 pub enum NodeState {
-    /// Not heard of since this leader leads, and the down limit has not passed.
+    /// The current leader has not heard from the node yet, and the down limit has not passed.
     #[default]
     Unknown,
-    /// Not heard of for longer than the down limit; its tasks are replaced.
+    /// The node has been silent for longer than the down limit. Its tasks are replaced.
     Down,
     /// Has a live session.
     Ready,
@@ -198,7 +198,7 @@ pub struct Node {
     pub manager: Option<ManagerStatus>,
     /// SHA-256 of its public key (SubjectPublicKeyInfo): a node is its key.
     pub public_key_digest: KeyDigest,
-    /// Its addresses in the mesh, assigned once it has reported its WireGuard key.
+    /// The node's addresses in the mesh, assigned once it has reported its WireGuard key.
     pub mesh: Option<MeshAddress>,
     /// Planned restart: until then the node is not declared down.
     pub hold_until: Option<Timestamp>,
@@ -241,7 +241,7 @@ impl Node {
         (!all.is_empty()).then(|| all.join("; "))
     }
 
-    /// It has been silent for the down limit, or has signed off. Its tasks may still be running.
+    /// Whether the node has been silent for the down limit, or has signed off. Its tasks may still be running.
     pub const fn is_down(&self) -> bool {
         matches!(self.status.state, NodeState::Down | NodeState::Disconnected)
     }

@@ -88,7 +88,7 @@ macro_rules! objects {
         }
 
         impl Object {
-            /// Its kind and its id.
+            /// Returns the object's kind and id.
             pub fn key(&self) -> ObjectKey {
                 match self {
                     $(Self::$kind(object) => object.key(),)*

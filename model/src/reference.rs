@@ -149,7 +149,7 @@ impl Reference {
         self.with_suffix(self.familiar_name())
     }
 
-    /// The same name with this digest and without a tag.
+    /// Returns the same name with this digest and without a tag.
     #[must_use]
     pub fn with_digest(&self, digest: Digest) -> Self {
         Self { tag: None, digest: Some(digest), ..self.clone() }

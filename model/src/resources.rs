@@ -63,7 +63,7 @@ pub fn generic_needs(reserved: &BTreeMap<String, u64>) -> BTreeMap<String, u64> 
     needs
 }
 
-/// One entry of [`generic_needs`], without making the map.
+/// Computes one entry of [`generic_needs`], without making the map.
 pub fn generic_need(reserved: &BTreeMap<String, u64>, key: &str) -> u64 {
     let named =
         reserved.keys().filter(|it| it.split_once('=').is_some_and(|(kind, _)| kind == key));

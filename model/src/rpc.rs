@@ -104,7 +104,8 @@ impl Method {
     pub const fn access(self) -> Access {
         match self {
             Self::Join | Self::Readmit => Access::Open,
-            // Their handlers look the key up, and tell a removed node so.
+            // A certificate is enough, because these handlers look up the key and tell a removed node that it is
+            // removed.
             Self::RenewCertificate | Self::Session => Access::Certificate,
             Self::Leave | Self::NetFeed | Self::Attach | Self::Images | Self::Pieces => {
                 Access::Node
@@ -148,13 +149,13 @@ pub enum ErrorCode {
     AlreadyExists,
     /// The object changed meanwhile: read again and retry.
     Conflict,
-    /// Not allowed now: for example a demotion that would lose quorum.
+    /// The request is not allowed in the current state, such as a demotion that would lose the quorum.
     FailedPrecondition,
     /// The caller's role or token does not allow it.
     PermissionDenied,
     /// A bound was met.
     ResourceExhausted,
-    /// No leader, no quorum, not reachable: try again later.
+    /// There is no leader or no quorum, or the peer is unreachable. The caller may try again later.
     Unavailable,
     /// This node is not the leader; the caller may find it.
     NotLeader,
@@ -164,7 +165,7 @@ pub enum ErrorCode {
 }
 
 impl ErrorCode {
-    /// The same call may succeed later without a change.
+    /// Whether the same call may succeed later without a change.
     pub const fn is_retryable(self) -> bool {
         match self {
             Self::Unavailable | Self::NotLeader | Self::OutcomeUnknown => true,

@@ -26,7 +26,7 @@ const CANDIDATES_MAX: usize = 5 * 24 * 60;
 /// When a job runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schedule {
-    /// As in a crontab, or `@every 90s`, or `@never`.
+    /// When the job runs: a crontab expression, `@every 90s` or `@never`.
     pub times: String,
     pub zone: Zone,
     pub overlap: Overlap,
@@ -37,7 +37,7 @@ pub struct Schedule {
 pub enum Overlap {
     #[default]
     Skip,
-    /// It waits, unless another one does.
+    /// The run waits, unless another run is already waiting.
     Queue,
     /// The last one is stopped.
     Replace,

@@ -18,7 +18,7 @@ pub enum SecretKind {
 /// How running tasks get a new version.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum OnChange {
-    /// By a rolling update of their services.
+    /// Their services get a rolling update.
     #[default]
     Restart,
     /// The file is rewritten, and then the container gets this signal.
@@ -38,7 +38,7 @@ pub struct SecretSpec {
     pub on_change: OnChange,
 }
 
-/// One version of the data.
+/// One version of a secret's data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Revision {
     /// Counts from 1.
@@ -53,7 +53,7 @@ pub struct Secret {
     pub meta: Meta,
     pub spec: SecretSpec,
     pub newest: Revision,
-    /// Those that a task or a rollback may need, oldest first.
+    /// The earlier revisions that a task or a rollback may need, oldest first.
     pub older: Vec<Revision>,
 }
 
@@ -63,7 +63,7 @@ pub struct SecretRef {
     pub kind: SecretKind,
     pub id: SecretId,
     pub name: String,
-    /// As the user wrote it, see [`Self::path`].
+    /// The target as the user wrote it. [`Self::path`] resolves it.
     pub target: String,
     pub uid: u32,
     pub gid: u32,
@@ -75,9 +75,9 @@ pub struct SecretRef {
 /// The file that a node receives for one [`SecretRef`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskFile {
-    /// With its placeholders filled in.
+    /// The file's content, with its placeholders filled in.
     pub content: Revision,
-    /// For a container that has an older revision.
+    /// The signal for a container that had an older revision of the file.
     pub signal: Option<String>,
 }
 

@@ -47,12 +47,12 @@ impl UpdateState {
         matches!(self, Self::Updating | Self::RollbackStarted)
     }
 
-    /// It waits for the user.
+    /// Whether the update waits for the user.
     pub const fn is_paused(self) -> bool {
         matches!(self, Self::Paused | Self::RollbackPaused)
     }
 
-    /// It restores the spec before an update, or has done so.
+    /// Whether the spec from before an update is being restored, or has been.
     pub const fn is_rollback(self) -> bool {
         matches!(self, Self::RollbackStarted | Self::RollbackPaused | Self::RollbackCompleted)
     }
@@ -111,9 +111,9 @@ pub struct Service {
     pub spec_version: u64,
     /// Progress of the last update, if there was one.
     pub update_status: Option<UpdateStatus>,
-    /// Its virtual addresses, one per network of its tasks; none with `dnsrr`.
+    /// The service's virtual addresses, one per network of its tasks. It has none with `dnsrr`.
     pub vips: Vec<ServiceVip>,
-    /// Its published ports, with the numbers that were chosen.
+    /// The published ports, with the numbers that were assigned.
     pub ports: Vec<PortConfig>,
     /// Being removed: tasks are stopped first, then the object goes.
     pub pending_delete: bool,
@@ -121,7 +121,7 @@ pub struct Service {
     pub rerun_at: Option<Timestamp>,
     /// Left out in lists of services.
     pub history: History,
-    /// Of a scheduled job. Left out in lists of services.
+    /// The runs of a scheduled job. Lists of services leave them out.
     pub runs: Runs,
 }
 
@@ -155,7 +155,7 @@ impl Service {
             && self.spec.effective_on_partition() == OnPartition::Keep
     }
 
-    /// It is a scheduled job between two runs.
+    /// Whether the service is a scheduled job between two runs.
     pub fn is_idle(&self) -> bool {
         self.spec.schedule.is_some() && self.runs.find(RunState::Running).is_none()
     }
@@ -208,7 +208,7 @@ impl Service {
         }
     }
 
-    /// Its spec, and those that a rollback or an abort would restore.
+    /// Returns the current spec, and the specs that a rollback or an abort would restore.
     pub fn specs(&self) -> impl Iterator<Item = &ServiceSpec> {
         std::iter::once(&self.spec)
             .chain(self.previous_spec.as_deref())

@@ -19,7 +19,7 @@ pub const CHANGES_PER_MESSAGE_MAX: usize = 500;
 /// The lease that [`ManagerMessage::Held`] grants. All versions must agree on it.
 pub const HELD_LEASE: std::time::Duration = std::time::Duration::from_secs(55);
 
-/// From the agent to the leader.
+/// A message of the session from the agent to the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NodeMessage {
     /// Opens the session.
@@ -60,14 +60,14 @@ pub enum NodeMessage {
 /// The named volumes of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct NodeVolumes {
-    /// Those that are there, sorted.
+    /// The volumes that exist on the node, sorted.
     pub present: Vec<String>,
     /// Those that the user has removed since the daemon started. Volumes missing for any other reason are not listed:
     /// an unmounted disk must not cause data loss.
     pub removed: Vec<String>,
 }
 
-/// From the leader to the agent.
+/// A message of the session from the leader to the agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ManagerMessage {
     /// The session is open. It is sent again when the fence timeout changes.
@@ -86,12 +86,12 @@ pub enum ManagerMessage {
     Assignments(AssignmentsMessage),
     /// Answers a heartbeat.
     HeartbeatAck {
-        /// Of the heartbeat.
+        /// The number of the heartbeat that is answered.
         sequence: u64,
     },
     /// The statuses of that batch are in the store.
     StatusesAck {
-        /// Of [`NodeMessage::Statuses`].
+        /// The number of the batch in [`NodeMessage::Statuses`].
         batch: u64,
     },
     /// The session is over, with the reason; reconnect.
@@ -110,7 +110,7 @@ pub enum ManagerMessage {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ManagerPeer {
     pub node_id: NodeId,
-    /// Its control port.
+    /// The address of the manager's control port.
     pub addr: SocketAddr,
     /// The key that it must show. `None`: its certificate is proof enough. Lists for nodes have keys only while there
     /// are [former managers](crate::Cluster::former_managers), so that otherwise nodes follow a restored backup to a new
@@ -148,7 +148,7 @@ pub enum AssignmentsKind {
     Incremental,
 }
 
-/// One change.
+/// One change of what is assigned to a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AssignmentChange {
     /// The node runs this task, or its desired state has changed.
@@ -158,7 +158,7 @@ pub enum AssignmentChange {
     /// Credentials for the registry of a task's image. They come before the task itself, and are never stored.
     RegistryAuth {
         task_id: TaskId,
-        /// As [`crate::ServiceSpec::registry_auth`].
+        /// See [`crate::ServiceSpec::registry_auth`].
         auth: Redacted<String>,
     },
     /// The secrets and configs of these tasks, which follow.

@@ -129,7 +129,7 @@ pub enum NodeNetwork {
 }
 
 impl NodeNetwork {
-    /// Its name, which is also its id in a service's spec.
+    /// Returns the network's name, which is also its id in a service's spec.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Host => "host",
@@ -189,14 +189,14 @@ pub struct ContainerSpec {
     pub no_new_privileges: bool,
     /// Secrets and configs.
     pub secrets: Vec<SecretRef>,
-    /// As `--security-opt`: `seccomp=…`, `apparmor=unconfined`, `label=disable`.
+    /// The values of `--security-opt`, such as `seccomp=…`, `apparmor=unconfined` or `label=disable`.
     pub security_options: Vec<String>,
     pub privileged: bool,
-    /// As `--device`; see [`crate::device::Device`].
+    /// The values of `--device`. See [`crate::device::Device`].
     pub devices: Vec<String>,
     /// Size of /dev/shm; zero: the node's default.
     pub shm_size_bytes: i64,
-    /// Its weight when containers compete for a node's CPUs; zero: 1024.
+    /// The container's weight when containers compete for a node's CPUs. Zero means 1024.
     pub cpu_shares: u16,
     pub image_mounts: Vec<crate::mount::ImageMount>,
 }
@@ -267,15 +267,15 @@ pub enum MountKind {
 pub struct Healthcheck {
     /// `["NONE"]`, `["CMD", …]`, `["CMD-SHELL", line]`; empty: inherit.
     pub test: Vec<String>,
-    /// Between two probes; default 30 s.
+    /// The time between two probes. The default is 30 s.
     pub interval_ns: u64,
-    /// Of one probe; default 30 s.
+    /// The time limit of one probe. The default is 30 s.
     pub timeout_ns: u64,
     /// Failures in a row that make it unhealthy; default 3.
     pub retries: u64,
     /// Failures do not count for this long after the start.
     pub start_period_ns: u64,
-    /// Between two probes in the start period; default 5 s.
+    /// The time between two probes in the start period. The default is 5 s.
     pub start_interval_ns: u64,
 }
 
@@ -437,9 +437,9 @@ impl Protocol {
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
 pub enum PublishMode {
-    /// On every node.
+    /// The port is published on every node.
     Ingress,
-    /// On the task's own node.
+    /// The port is published only on the task's own node.
     #[default]
     Host,
 }
@@ -519,7 +519,7 @@ impl RestartPolicy {
 }
 
 impl ContainerSpec {
-    /// Its own image, and then those that it mounts.
+    /// Returns the container's own image, and then the images that it mounts.
     pub fn images(&self) -> impl Iterator<Item = &String> {
         std::iter::once(&self.image).chain(self.image_mounts.iter().map(|mount| &mount.image))
     }
@@ -537,7 +537,7 @@ impl TaskSpec {
         self.readiness.is_some() || kind.is_some_and(|kind| kind != "NONE")
     }
 
-    /// It can change files that outlive it: those of a named volume or of the host.
+    /// Whether the task can change files that outlive it, in a named volume or on the host.
     pub fn writes_data(&self) -> bool {
         self.container.mounts.iter().any(|mount| match &mount.kind {
             MountKind::Volume { name, .. } => !name.is_empty() && !mount.read_only,

@@ -112,14 +112,14 @@ pub struct Member {
 /// How far a service has come in a deployment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Stage {
-    /// It keeps its old spec until its dependencies are ready.
+    /// The service keeps its old spec until its dependencies are ready.
     Waiting,
-    /// It has its new spec.
+    /// The service has its new spec.
     Released,
     Converged,
-    /// It got its new spec, and did not converge for this reason.
+    /// The service got its new spec, and did not converge for the given reason.
     Failed(String),
-    /// It keeps its old spec for this reason.
+    /// The service keeps its old spec for the given reason.
     Skipped(String),
 }
 
@@ -163,7 +163,7 @@ pub struct StackNetwork {
     /// The id in the specs of this version. If the network has another one by then, it is found by its name.
     pub id: NetworkId,
     pub spec: NetworkSpec,
-    /// It must exist already, and only its name counts.
+    /// Whether the network must exist already. If so, only its name counts.
     pub is_external: bool,
 }
 
@@ -178,12 +178,12 @@ pub struct StackSecret {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SecretData {
     New(Redacted<Vec<u8>>),
-    /// It became this revision of this secret.
+    /// The data was written as this revision of this secret.
     Written {
         id: SecretId,
         revision: u64,
     },
-    /// It is gone. The secret must exist, and keeps its data.
+    /// The data is no longer known. The secret must exist, and keeps the data that it has.
     Unknown,
     /// The secret is not the stack's. It must exist, and only its kind and name count.
     External,
@@ -192,7 +192,7 @@ pub enum SecretData {
 /// A service of the stack.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StackService {
-    /// It names secrets and configs by name. Without registry credentials, the service keeps those that it has.
+    /// Refers to secrets and configs by name. Without registry credentials, the service keeps those that it has.
     pub spec: ServiceSpec,
     /// The file gives no number, so a service that exists keeps its own.
     pub keeps_replicas: bool,
@@ -205,7 +205,7 @@ pub struct Dependency {
     /// The name of a service that comes earlier in the same version.
     pub service: String,
     pub condition: Condition,
-    /// Its failure keeps the dependent service from being released.
+    /// Whether a failure of this dependency keeps the dependent service from being released.
     pub required: bool,
     /// New tasks of it give the dependent service new tasks too.
     pub restart: bool,
@@ -247,7 +247,7 @@ impl Item {
         items
     }
 
-    /// Its encoded size. An item that can't be encoded counts as larger than any stack.
+    /// Returns the encoded size. An item that can't be encoded counts as larger than any stack.
     pub fn bytes(&self) -> u64 {
         codec::encode(self).map_or(STACK_BYTES_MAX + 1, |bytes| bytes.len() as u64)
     }

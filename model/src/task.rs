@@ -40,7 +40,7 @@ pub enum TaskState {
     Rejected,
     /// Desired only: stop, then delete the record.
     Remove,
-    /// Its node has been unreachable for so long that its fate will not be known.
+    /// The task's node has been unreachable for so long that the task's outcome will never be known.
     Orphaned,
 }
 
@@ -110,7 +110,7 @@ impl std::fmt::Display for TaskState {
     }
 }
 
-/// One end of a container of a task.
+/// A record of how one of a task's containers ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExitRecord {
     /// The container that ended.
@@ -133,9 +133,9 @@ pub enum ExitCause {
     Program,
     /// The kernel killed it for lack of memory.
     OutOfMemory,
-    /// Its node found it unhealthy or could not start it. [`ExitRecord::reason`] says which.
+    /// The node found the container unhealthy or could not start it. [`ExitRecord::reason`] says which.
     Faulty,
-    /// It was fenced, or its daemon or machine went down. The program is not to blame.
+    /// The container was fenced, or its daemon or machine went down. The program is not to blame.
     Interrupted,
 }
 
@@ -165,7 +165,7 @@ pub struct ContainerStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Refusal {
     pub filter: RefusalKind,
-    /// For example `insufficient memory on 3 nodes`.
+    /// The reason in words, such as `insufficient memory on 3 nodes`.
     pub reason: String,
     /// The change that would help: `free 200 MiB on node b, or lower --reserve-memory`.
     pub fix: String,
@@ -265,12 +265,12 @@ impl TaskStatus {
     /// The message of a task that can't start before a manager has sent its files. Frozen too.
     pub const AWAITING_FILES: &str = "waiting for its secrets and configs";
 
-    /// It has neither crashed nor left the rotation so far. If it is not ready, it is still starting.
+    /// Whether the task has neither crashed nor left the rotation. Such a task that is not ready is still starting.
     pub fn has_had_no_fault(&self) -> bool {
         !self.has_flapped() && !self.exits.iter().any(ExitRecord::is_crash)
     }
 
-    /// Its container has left the rotation before. So its monitor window is over, however new this status is.
+    /// Whether the container has left the rotation before. If so, its monitor window is over, however new the status.
     pub fn has_flapped(&self) -> bool {
         self.message == Self::UNREADY || self.message == Self::READY_AGAIN
     }
@@ -283,9 +283,9 @@ pub const EXITS_KEPT_MAX: usize = 5;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeAttachment {
     pub volume_id: VolumeId,
-    /// Its name on the node.
+    /// The volume's name on the node.
     pub name: String,
-    /// It has existed before: if the node does not find it, the task is rejected.
+    /// Whether the volume has existed before. If so, and the node does not find it, the task is rejected.
     pub must_exist: bool,
 }
 
@@ -299,7 +299,7 @@ pub struct Task {
     pub service_name: String,
     /// Slot from 1; 0 for a global service.
     pub slot: u64,
-    /// Its node: given by the scheduler, or by the orchestrator for a global service.
+    /// The task's node, chosen by the scheduler, or by the orchestrator for a global service.
     pub node_id: Option<NodeId>,
     /// A copy of the service's task spec at creation; shared between the tasks of one version.
     pub spec: Arc<TaskSpec>,
@@ -307,21 +307,21 @@ pub struct Task {
     pub spec_version: u64,
     /// Ports that it publishes.
     pub ports: Vec<PortConfig>,
-    /// Its node's behaviour when it has no managers.
+    /// What the node does with the task when it can't reach the managers.
     pub on_partition: OnPartition,
     /// Where managers push it.
     pub desired: TaskState,
     pub status: TaskStatus,
-    /// Its named volumes, filled in with the node.
+    /// The task's named volumes, filled in when it is assigned to a node.
     pub volumes: Vec<VolumeAttachment>,
-    /// Its addresses in networks across hosts, filled in with the node.
+    /// The task's addresses in networks across hosts, filled in when it is assigned to a node.
     pub endpoints: Vec<Endpoint>,
     /// How long an update watches the task once it serves. Until that is over, its first bad end is a failure of the
     /// update: there is no local repair.
     pub monitor_ns: Option<u64>,
-    /// Not started before this time: the delay of the restart policy.
+    /// The task does not start before this time. The restart policy's delay sets it.
     pub not_before: Option<Timestamp>,
-    /// Its service is a job, and [`Self::spec_version`] is the run.
+    /// Whether the task's service is a job. If so, [`Self::spec_version`] identifies the run.
     pub of_job: bool,
     /// Kind and name of its named generic resources, filled in with the node.
     pub named_resources: Vec<(String, String)>,

@@ -213,7 +213,7 @@ struct Budget(usize);
 impl Budget {
     /// Runs a text that is more than placeholders. Those of `.Node` stay as they are, for [`for_node`].
     ///
-    /// It takes all that it could spend, so that [`added_bytes`] holds whichever branch a task takes.
+    /// The budget is charged the most that the text could add, so [`added_bytes`] holds whichever branch a task takes.
     fn run(&mut self, text: &str, labels: &Labels, value: &Values<'_>) -> Result<String, String> {
         let labels = readable(labels, text.as_bytes());
         let mut allowed =

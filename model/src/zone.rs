@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// A time zone.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Zone {
-    /// As the user wrote it; empty: UTC.
+    /// The zone's name as the user wrote it. An empty name means UTC.
     pub name: String,
     pub rules: ZoneRules,
 }
@@ -16,7 +16,7 @@ pub struct Zone {
 pub enum ZoneRules {
     /// Only the name is known so far.
     Unknown,
-    /// In the form of POSIX's `TZ`, such as `CET-1CEST,M3.5.0,M10.5.0/3`.
+    /// A rule in the form of POSIX's `TZ`, such as `CET-1CEST,M3.5.0,M10.5.0/3`.
     Posix(String),
     /// The zone's file from tzdata (RFC 8536). The largest has about 4 KiB.
     Tzif(Vec<u8>),

@@ -29,7 +29,7 @@ struct TaskEntry {
     reserved: Resources,
     generic: Box<[(String, u64)]>,
     ports: Box<[(Protocol, u16)]>,
-    /// It should run, and so counts for the spread and for the replica limit.
+    /// Whether the task should run, and so counts for the spread and for the replica limit.
     wanted: bool,
 }
 
@@ -230,7 +230,7 @@ impl Cluster {
         self.candidate_with(self.service_use(service_id), index)
     }
 
-    /// As [`Self::candidate`], for many nodes of one service.
+    /// Works like [`Self::candidate`], but saves the lookup of the service when many nodes are examined.
     pub(crate) fn candidate_with(
         &self,
         service_use: &BTreeMap<u32, u32>,
@@ -242,7 +242,7 @@ impl Cluster {
         }
     }
 
-    /// The seats of all nodes of the cluster, in id order.
+    /// Returns every node of the cluster as a candidate for the service, in id order.
     pub(crate) fn candidates(&self, service_id: ServiceId) -> impl Iterator<Item = Candidate<'_>> {
         let service_use = self.service_use(service_id);
         self.index

@@ -23,7 +23,7 @@ pub enum ConstraintError {
     /// A key that no node has.
     #[error("constraint `{text}`: unknown key `{key}`; valid keys are {KEYS}")]
     UnknownKey { text: String, key: String },
-    /// No value, or a character that values do not have.
+    /// The value is missing, or has a character that is not allowed.
     #[error(
         "constraint `{text}`: `{value}` is not a valid value; use letters, digits and `:-_./ \
          *()?+[]\\^$|`"
@@ -142,7 +142,7 @@ impl Operator {
     }
 }
 
-/// One constraint.
+/// A placement constraint of a service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Constraint {
     pub key: Key,

@@ -12,7 +12,8 @@ pub(crate) struct NodeEntry {
     pub(crate) id: NodeId,
     /// `None`: only known from tasks that name it. It takes nothing.
     node: Option<Box<Node>>,
-    /// It takes tasks. This and the next two are copies out of `node`: a look at every node must not follow its pointer.
+    /// Whether the node takes tasks. This field and the next two are copied out of `node`, to keep scans of all nodes
+    /// fast.
     takes_tasks: bool,
     disk_shortage: Option<DiskShortage>,
     /// The machine's capacity; zero before its first session.
@@ -23,7 +24,7 @@ pub(crate) struct NodeEntry {
     pub(crate) reserved_generic: BTreeMap<String, u64>,
     /// Tasks that occupy it.
     pub(crate) tasks: u32,
-    /// Those of them that should keep running.
+    /// How many of those tasks should keep running.
     pub(crate) wanted_tasks: u32,
     /// Host ports with their holders.
     pub(crate) ports: BTreeMap<(Protocol, u16), Vec<PortHolder>>,

@@ -21,7 +21,7 @@ pub struct TaskRequest {
     pub spec: Arc<TaskSpec>,
     /// Ports that it occupies on its node.
     pub host_ports: Vec<(Protocol, u16)>,
-    /// It needs an address in a network across hosts.
+    /// Whether the task needs an address in a network across hosts.
     pub networked: bool,
     /// The node that an orchestrator has chosen already (global services).
     pub node_id: Option<NodeId>,
@@ -30,7 +30,7 @@ pub struct TaskRequest {
 }
 
 impl TaskRequest {
-    /// Its slot, the key of volume bindings.
+    /// Returns the task's slot, which is the key of volume bindings.
     pub fn slot_key(&self) -> SlotKey {
         SlotKey { service_id: self.service_id, slot: self.slot }
     }

@@ -77,7 +77,7 @@ pub fn explain(cluster: &Cluster, request: &TaskRequest) -> Vec<NodeRefusal> {
         .collect()
 }
 
-/// The seat of a node that may not be known.
+/// Returns a node as a candidate for the task, with `unknown` standing in for a node that the cluster does not know.
 fn candidate_of<'a>(
     cluster: &'a Cluster,
     node_id: NodeId,

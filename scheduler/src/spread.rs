@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 /// The rank of a node for one service; the smallest comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
-    /// It failed the service too often lately.
+    /// Whether the service's tasks have failed too often on the node lately.
     pub(crate) failing: bool,
     pub(crate) service_tasks: u32,
     pub(crate) tasks: u32,
@@ -21,7 +21,7 @@ pub(crate) struct Rank {
     pub(crate) index: u32,
 }
 
-/// One value of a preference, or the whole.
+/// The nodes that share one value of a spread preference or, at the root, all nodes.
 #[derive(Debug, Default)]
 struct Branch {
     /// Tasks of the service below it.

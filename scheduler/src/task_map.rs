@@ -47,7 +47,7 @@ impl<T> TaskMap<T> {
             }
             Err(place) => {
                 if list.is_empty() {
-                    // By itself a list begins with room for four.
+                    // Without this, the first insertion would allocate room for four entries.
                     list.reserve_exact(1);
                 }
                 list.insert(place, (id, value));

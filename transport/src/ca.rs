@@ -220,7 +220,7 @@ fn node_certificate(
 struct Issuer {
     name: Name,
     key: RootKey,
-    /// As in the root's certificate: OpenSSL finds an issuer by it.
+    /// The key identifier from the root's certificate, by which OpenSSL finds an issuer.
     identifier: Option<OctetString>,
 }
 

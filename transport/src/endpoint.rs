@@ -3,7 +3,7 @@
 //! How a lost peer is noticed: a restarted daemon answers packets of its former connections with a stateless reset,
 //! whose key derives from the node's key, so calls fail at once and the next one dials again. A host that is cut off
 //! sends nothing: callers have deadlines ([`crate::call`]); after [`EndpointOptions::silence_max`] without a packet (a
-//! living peer answers keep-alives more often than that) the next call dials a new connection, which fails after
+//! peer that is up answers keep-alives more often than that) the next call dials a new connection, which fails after
 //! [`EndpointOptions::dial_timeout`]; and streams that wait for the peer end after [`EndpointOptions::idle_timeout`].
 
 use crate::identity::{Identity, IdentityHandle};
@@ -79,7 +79,7 @@ pub struct EndpointOptions {
     pub stream_window_bytes: u32,
     /// For a manager's connection. Its window also applies to the answers to this node's own calls.
     pub manager: PeerLimits,
-    /// For a worker's connection.
+    /// The limits for a worker's connection.
     pub worker: PeerLimits,
     /// Makes stateless resets recognisable after a restart: [`crate::NodeKey::derive_secret`] with a label of this
     /// endpoint. Without it the secret derives from the identity at the start, else it is random.
@@ -87,7 +87,7 @@ pub struct EndpointOptions {
 }
 
 impl EndpointOptions {
-    /// For Raft, sessions and calls: small messages, quick to notice a dead peer.
+    /// Returns the options for Raft, sessions and calls: messages are small, and a dead peer is noticed quickly.
     pub fn control() -> Self {
         Self {
             idle_timeout: Duration::from_secs(2),
@@ -101,7 +101,7 @@ impl EndpointOptions {
         }
     }
 
-    /// For blobs, logs and volumes: few streams with much in flight.
+    /// Returns the options for blobs, logs and volumes: there are few streams, with much data in flight.
     pub fn bulk() -> Self {
         Self {
             idle_timeout: Duration::from_secs(10),
@@ -328,7 +328,7 @@ impl Endpoint {
             let (expected, found) = (Expect::AnyNode, Box::new(peer));
             return Err(TransportError::WrongPeer { addr, expected, found });
         }
-        // With a stranger's window, one answer that is not read would hold up all others.
+        // With the small window of an unauthenticated peer, one answer that is not read would hold up all others.
         connection.set_receive_window(VarInt::from_u32(self.0.options.manager.window_bytes));
         Ok(Link {
             budget: (peer.role == NodeRole::Worker).then(Budget::of_worker),

@@ -82,7 +82,7 @@ impl<'a> Url<'a> {
     }
 }
 
-/// One certificate that is wanted.
+/// A request for one certificate from an external authority.
 #[derive(Debug, Clone, Copy)]
 pub struct Order<'a> {
     pub subject: &'a Subject,

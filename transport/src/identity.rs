@@ -211,7 +211,7 @@ impl Identity {
         Self::trusting(key, certificate_der, Trust { root_der, other_root_der: None })
     }
 
-    /// As [`Self::new`], for a node that may accept a second root.
+    /// Works like [`Self::new`], for a node that may accept a second root.
     ///
     /// # Errors
     /// As [`Self::new`].
@@ -317,7 +317,7 @@ impl Identity {
         self.0.not_before.plus(BACKDATE)
     }
 
-    /// No peer accepts the certificate any more.
+    /// Whether the certificate has expired, so that no peer accepts it any more.
     pub fn is_expired(&self, now: Timestamp) -> bool {
         now > self.0.not_after
     }

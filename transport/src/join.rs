@@ -174,7 +174,7 @@ fn digests(identity: &Identity) -> Vec<[u8; 32]> {
     identity.roots().map(sha256).collect()
 }
 
-/// One step of a rotation always keeps a root that is `known`.
+/// Accepts a certificate only along with a root that is `known`. Each step of a root rotation keeps one.
 fn accept(
     addr: SocketAddr,
     key: &NodeKey,

@@ -18,7 +18,7 @@ pub const OPEN_FRAME_BYTES_MAX: usize = 64 << 10;
 /// Memory for all the frames of one worker, both those that are arriving and the decoded ones that are being worked on.
 const WORKER_BUDGET_BYTES: usize = 16 << 20;
 
-/// The same for one connection of a peer that is not a node.
+/// The memory budget for one connection of a peer that is not a node.
 const UNAUTHENTICATED_BUDGET_BYTES: usize = 256 << 10;
 
 /// A call must begin to send its request within this time, and a short frame must be complete within it.
@@ -84,7 +84,7 @@ pub(crate) struct CallLimits {
 }
 
 impl CallLimits {
-    /// For a call that a peer has just opened.
+    /// Creates the limits for a call that a peer has just opened.
     pub(crate) fn for_request(
         needs: Access,
         permissions: impl Fn() -> Permissions + Send + Sync + 'static,

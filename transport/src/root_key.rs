@@ -16,7 +16,7 @@ use x509_cert::spki::{AlgorithmIdentifierOwned, SubjectPublicKeyInfoOwned};
 
 /// The private key of a root.
 pub(crate) enum RootKey {
-    /// With the algorithm of its signatures.
+    /// An ECDSA key, with the algorithm of its signatures.
     Ecdsa(Box<EcdsaKeyPair>, ObjectIdentifier),
     Rsa(Box<RsaKeyPair>),
 }

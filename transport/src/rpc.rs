@@ -164,7 +164,7 @@ pub trait RpcHandler: Send + Sync + 'static {
 /// Why a unary call has no answer.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
-    /// No stream: nothing was executed.
+    /// No stream could be opened, so nothing was executed.
     #[error(transparent)]
     Transport(#[from] TransportError),
     /// The stream broke: it is unknown whether the call was executed.

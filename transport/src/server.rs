@@ -150,7 +150,7 @@ impl Server {
             let handshakes = self.handshakes.count();
             let connections = self.connections.load(Ordering::Relaxed);
             if !self.handshakes.has_room_for(ip, HANDSHAKES_MAX) || connections >= CONNECTIONS_MAX {
-                // No answer: the caller's retransmission is its retry.
+                // The packet is dropped without an answer. The caller retransmits it, which serves as its retry.
                 incoming.ignore();
             } else if handshakes >= HANDSHAKES_WITHOUT_RETRY_MAX && incoming.may_retry() {
                 if let Err(err) = incoming.retry() {
@@ -166,7 +166,7 @@ impl Server {
     async fn connection(self: Arc<Self>, incoming: Incoming) {
         let _counted = Counted::new(&self.connections);
         let addr = canonical(incoming.remote_address());
-        // Before the handshake, so that no change falls between the two.
+        // Subscribe before the handshake, so that no change of identity during the handshake is missed.
         let own = self.identity.subscribe();
         let trusted = own.borrow().clone();
         let Some(connection) = self.handshake(incoming, addr).await else {

@@ -113,7 +113,7 @@ impl StreamError {
 /// The sending half of a call.
 pub struct RpcSender {
     write: WriteHalf,
-    /// Not yet written: the header before the first frame.
+    /// The bytes that are not yet written, such as the header before the first frame.
     buffer: Vec<u8>,
     interrupted: bool,
 }
@@ -126,7 +126,7 @@ pub struct RpcReceiver {
     limits: Option<CallLimits>,
 }
 
-/// One call: frames both ways.
+/// The stream of one call, which carries frames in both directions.
 pub struct RpcStream {
     sender: RpcSender,
     receiver: RpcReceiver,

@@ -60,7 +60,7 @@ pub(crate) fn server(identity: &Identity) -> Result<ServerConfig, Error> {
     Ok(config)
 }
 
-/// For a node of the cluster that calls another one.
+/// Returns the TLS settings for a node of the cluster that calls another one.
 pub(crate) fn client(identity: &Identity) -> Result<ClientConfig, Error> {
     let trust = Trust::Root(roots(identity.roots())?);
     let config = client_builder(trust)?
@@ -74,7 +74,7 @@ pub(crate) fn anonymous_client(root_digest: [u8; 32]) -> Result<ClientConfig, Er
     Ok(finish_client(config))
 }
 
-/// For a web server whose certificate leads to `root_der`.
+/// Returns the TLS settings for calling a web server whose certificate leads to `root_der`.
 pub(crate) fn web_client(root_der: &[u8], own: Option<&Identity>) -> Result<ClientConfig, Error> {
     let builder = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()?

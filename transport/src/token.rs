@@ -18,7 +18,7 @@ const DIGEST_TEXT_LEN: usize = 50;
 /// Why a text is not a join token, in words for the user. The text itself is not repeated: it holds a secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ParseTokenError {
-    /// It is something else.
+    /// The text is not a join token.
     #[error(
         "the join token does not start with `SHTKN-`: copy the whole token that `shoal join-token` prints"
     )]

@@ -41,7 +41,7 @@ pub fn relay(plain: Plain<'_>, carrier: Carrier) -> BoxFuture<'_, io::Result<()>
         let (source, sink) = tokio::io::split(plain);
         let (from_peer, to_peer) = tokio::io::split(carrier);
         let (to_peer, window) = (Mutex::new(to_peer), Semaphore::new(WINDOW_FRAMES));
-        // The end needs a place too.
+        // The queue has one more slot than the window, for the frame that ends the stream.
         let (queue, queued) = mpsc::channel(WINDOW_FRAMES + 1);
         let mut receiving = pin!(receive(from_peer, queue, &window));
         let mut delivering = pin!(deliver(queued, sink, &to_peer));

@@ -19,7 +19,7 @@ pub(crate) struct Unauthenticated(Mutex<Table>);
 
 #[derive(Default)]
 struct Table {
-    /// By ticket, so the oldest comes first.
+    /// The peers by ticket, so the oldest comes first.
     peers: BTreeMap<u64, Peer>,
     tickets: u64,
 }

@@ -41,7 +41,7 @@ pub fn accept(headers: &HeaderMap) -> Option<String> {
     Some(base64::engine::general_purpose::STANDARD.encode(digest))
 }
 
-/// One connection.
+/// One WebSocket connection.
 #[derive(Default, Serialize, Deserialize)]
 pub struct WebSocket {
     /// The beginning of the client's next frame.

@@ -45,7 +45,7 @@ pub(crate) struct ConnectionGuard<'a> {
 }
 
 impl Workers {
-    /// Seats a new connection, and evicts the oldest if the worker has too many.
+    /// Registers a new connection, and evicts the worker's oldest if it has too many.
     pub(crate) fn enter(&self, holder: Holder, connection_id: usize) -> ConnectionGuard<'_> {
         let mut accounts = self.lock();
         let new = || Account { budget: Budget::of_worker(), connections: VecDeque::new() };

@@ -78,7 +78,7 @@ impl Status {
         Self::new(code::UNIMPLEMENTED, message)
     }
 
-    /// In the words of Go, which clients look for.
+    /// Uses Go's wording for a cancellation, because clients look for that text.
     pub fn cancelled() -> Self {
         Self::new(code::CANCELLED, "context canceled")
     }
@@ -198,7 +198,7 @@ async fn pump(stream: &mut SendStream<Bytes>, mut messages: mpsc::Receiver<Bytes
 
 /// The receiving half of a call.
 pub struct Incoming {
-    /// Until the head of a response has arrived.
+    /// The pending response, until its head has arrived.
     response: Option<ResponseFuture>,
     body: Option<RecvStream>,
     is_response: bool,
@@ -392,13 +392,13 @@ impl Channel {
             .header("content-type", "application/grpc")
             .header("te", "trailers");
         for (name, value) in headers {
-            // As bytes, because paths need not be ASCII.
+            // The value is passed as bytes, because paths need not be ASCII.
             request = request.header(*name, value.as_bytes());
         }
         let request = request.body(()).map_err(|err| Status::invalid(format!("{path}: {err}")))?;
         let (response, mut stream) = self.0.clone().ready().await?.send_request(request, false)?;
         let (output, messages) = mpsc::channel(1);
-        // Its failure shows in the response.
+        // If sending fails, the caller learns of it from the response.
         shoal_spawn::spawn(async move {
             pump(&mut stream, messages).await?;
             Ok::<_, Status>(stream.send_data(Bytes::new(), true)?)
@@ -407,7 +407,7 @@ impl Channel {
         Ok((Outgoing(output), Incoming { response, body: None, is_response: true, buffer }))
     }
 
-    /// One message each way.
+    /// Makes a call with one request message and one response message.
     pub async fn ask<M: Message + Default>(&self, path: &str, request: impl Message) -> Result<M> {
         let (output, mut input) = self.call(path, &[]).await?;
         // A refusal may come first, and says more.

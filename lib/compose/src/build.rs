@@ -8,7 +8,7 @@ use crate::stack::Build;
 use crate::{container, read};
 use shoal_wire::docker::value::Labels;
 
-/// Without `files`, secrets stay empty.
+/// Reads a service's `build` section. Without `files`, its secrets stay empty.
 pub(crate) fn build(
     node: &Node,
     image: &str,

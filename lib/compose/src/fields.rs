@@ -70,7 +70,7 @@ impl<'a> Fields<'a> {
         self.with(key, read).unwrap_or_default()
     }
 
-    /// One of `words`, unless the key is absent, empty or wrong.
+    /// Reads one of `words`. Returns `None` if the key is absent, empty or wrong.
     pub(crate) fn word<T: Copy + Display>(&mut self, key: &'static str, words: &[T]) -> Option<T> {
         self.read(key, |node| word(node, words))
     }
@@ -135,7 +135,7 @@ pub(crate) fn each<'a, T>(
 
 /// The entries of a section such as `volumes`, which services refer to by their keys.
 pub(crate) struct Section<'a, T> {
-    /// In the singular.
+    /// What an entry is called in messages, in the singular.
     kind: &'static str,
     /// `None` for one that is wrong.
     entries: BTreeMap<&'a str, Option<T>>,

@@ -1,4 +1,4 @@
-//! From files of the Compose Specification to the objects of a stack.
+//! Converts files of the Compose Specification to the objects of a stack.
 //!
 //! Pure: files and variables come in through [`Input`], and nothing here knows the cluster. `load` makes one tree of
 //! all files, and `convert` makes specs of that tree.

@@ -25,7 +25,7 @@ pub struct Input<'a> {
     pub dir: PathBuf,
     /// Later ones override earlier ones.
     pub files: &'a [PathBuf],
-    /// They take the place of `.env`.
+    /// The files to read variables from instead of `.env`.
     pub env_files: &'a [PathBuf],
     pub profiles: &'a [String],
     pub variables: BTreeMap<String, String>,
@@ -74,7 +74,7 @@ impl Project<'_> {
         yaml::write(&root, root.source.interpolated)
     }
 
-    /// One file that means the same, unless the files have errors.
+    /// Writes the project as one equivalent file, unless its files have errors.
     pub fn to_yaml(&self) -> Result<String> {
         self.report.verdict(Ok(yaml::write(&self.root, self.root.source.interpolated)))
     }
@@ -293,7 +293,7 @@ impl Loader<'_, '_> {
         }
         let Some(includes) = document.remove("include") else { return Ok(()) };
         includes.items()?.iter().try_for_each(|include| self.include(document, include))?;
-        // They were read with the variables of another project.
+        // The cached base files were read with the variables of an included project, so they can't be reused.
         self.bases.clear();
         Ok(())
     }

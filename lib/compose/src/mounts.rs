@@ -175,7 +175,7 @@ fn tmpfs(node: &Node) -> Result<Mount> {
 pub(crate) struct Declared<'a> {
     pub(crate) name: String,
     pub(crate) node: &'a Node,
-    /// Without its data. None for an external one.
+    /// The spec without its data, or `None` for an external secret or config.
     pub(crate) spec: Option<SecretSpec>,
 }
 

@@ -326,7 +326,7 @@ fn add_ports(all: &mut Ports, total: &mut usize, node: &Node, written: Written) 
     Ok(())
 }
 
-/// One item of `ports`.
+/// One item of `ports`, as the file gives it.
 struct Written {
     address: Option<IpAddr>,
     /// 0 lets the cluster choose.

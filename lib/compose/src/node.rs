@@ -24,14 +24,14 @@ pub(crate) type Entries = BTreeMap<String, Node>;
 /// A file, and what its paths and variables refer to.
 #[derive(Debug)]
 pub(crate) struct Source {
-    /// As messages show it.
+    /// The file's name, as messages show it.
     pub(crate) name: String,
     /// Absolute.
     pub(crate) dir: PathBuf,
     pub(crate) variables: Rc<Variables>,
-    /// Its variables are filled in.
+    /// Whether the variables in the file have been replaced by their values.
     pub(crate) interpolated: bool,
-    /// The same for all files of a project.
+    /// The report that all files of the project share.
     pub(crate) report: Rc<Report>,
 }
 

@@ -43,7 +43,7 @@ pub(crate) fn integer(node: &Node) -> Result<i64> {
     parsed(node, "a whole number", |text| text.parse().ok())
 }
 
-/// It fits an `i64`, as all numbers of Docker's API do.
+/// Reads a whole number of 0 or more that fits an `i64`, as all numbers of Docker's API do.
 pub(crate) fn count(node: &Node) -> Result<u64> {
     parsed(node, "a whole number of 0 or more", |text| text.parse::<i64>().ok()?.try_into().ok())
 }
@@ -54,7 +54,7 @@ pub(crate) fn ratio(node: &Node) -> Result<f64> {
     })
 }
 
-/// It fits an `i64`.
+/// Reads a duration whose nanoseconds fit an `i64`.
 pub(crate) fn duration(node: &Node) -> Result<Nanos> {
     parsed(node, "a duration such as 10s or 1m30s", shoal_units::parse_nanos)
 }
@@ -63,7 +63,7 @@ pub(crate) fn bytes(node: &Node) -> Result<i64> {
     parsed(node, "a size such as 64m or 1g", |text| shoal_units::parse_size(text)?.try_into().ok())
 }
 
-/// In billionths of a CPU.
+/// Reads a number of CPUs, and returns it in billionths of a CPU.
 pub(crate) fn cpus(node: &Node) -> Result<i64> {
     parsed(node, "a number of CPUs such as 0.5", shoal_units::parse_nano_cpus)
 }

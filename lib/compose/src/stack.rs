@@ -61,7 +61,7 @@ pub struct Service {
     pub name: String,
     /// `FILE:LINE`
     pub place: String,
-    /// Its secrets and configs have no ids yet. Shoal's own settings are in their fields, not in labels.
+    /// The spec's secrets and configs have no ids yet. Shoal's own settings are in their fields, not in labels.
     pub spec: ServiceSpec,
     pub dependencies: Vec<Dependency>,
     pub build: Option<Build>,

@@ -13,7 +13,7 @@ const NESTING_MAX: usize = 32;
 pub(crate) struct Interpolation<'a> {
     pub(crate) files: Files<'a>,
     pub(crate) report: Rc<Report>,
-    /// Those of the text that is being filled in.
+    /// The variables without a value in the text that is being filled in.
     unset: Vec<String>,
     /// Each is named once.
     warned: BTreeSet<String>,

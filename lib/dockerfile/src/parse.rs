@@ -51,12 +51,12 @@ pub struct Instruction {
     pub last_line: usize,
     /// The comments right above it, without `#`.
     pub comments: Vec<String>,
-    /// It is continued across an empty line.
+    /// Whether the instruction is continued across an empty line.
     pub has_empty_line: bool,
     pub keyword: Keyword,
-    /// Its lines, joined.
+    /// The instruction's lines, joined into one.
     pub text: String,
-    /// Without dashes and quotes: `from=base`.
+    /// The flags without dashes and quotes, such as `from=base`.
     pub flags: Vec<String>,
     /// For ENV and LABEL, names and values alternate. A command in shell form is one argument.
     pub args: Vec<String>,
@@ -68,7 +68,7 @@ pub struct Instruction {
 /// The lines that `<<NAME` introduces.
 #[derive(Debug, Clone)]
 pub struct Heredoc {
-    /// As written: `<<-"NAME"`.
+    /// The marker as it is written, such as `<<-"NAME"`.
     pub marker: String,
     pub name: String,
     pub content: String,

@@ -117,7 +117,7 @@ impl Client {
                 Err(silence) => break io::Error::other(silence),
             }
         };
-        // Without the query, which may be signed.
+        // The message leaves out the query, which may hold a signature.
         let place = format!("{method} {} at {}", url.path(), url.host_str().unwrap_or_default());
         Err(io::Error::other(FailedRequest { place, err }).into())
     }

@@ -26,7 +26,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Which certificates a server may present.
 pub enum Trust {
-    /// Those issued by the system's authorities or by these.
+    /// Certificates are trusted if the system's authorities or these authorities issued them.
     Authorities(Vec<CertificateDer<'static>>),
     /// Any: the server is on this machine, or was declared insecure.
     Anyone,

@@ -18,7 +18,7 @@ use url::Url;
 /// A file on a web server.
 pub struct Download {
     pub body: BoxStream<'static, io::Result<Bytes>>,
-    /// Its `Last-Modified`, if the server sent a valid one.
+    /// The `Last-Modified` header, if the server sent a valid one.
     pub modified: Option<SystemTime>,
 }
 

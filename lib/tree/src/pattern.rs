@@ -31,12 +31,12 @@ enum Part {
 }
 
 impl Glob {
-    /// For paths: only `**` matches a slash.
+    /// Parses a pattern for paths, in which only `**` matches a slash.
     pub fn for_paths(pattern: &str, budget: &Budget) -> io::Result<Self> {
         Self::parse(pattern, true, budget)
     }
 
-    /// As in a shell's `${NAME#PATTERN}`: a slash is a character like any other.
+    /// Parses a pattern as in a shell's `${NAME#PATTERN}`, where a slash is a character like any other.
     pub fn for_text(pattern: &str, budget: &Budget) -> io::Result<Self> {
         Self::parse(pattern, false, budget)
     }

@@ -75,7 +75,7 @@ pub enum UnpackError {
     /// A file is over its bound.
     #[error("entry `{path}` has {size} bytes, more than the limit of {limit}")]
     FileTooLarge { path: String, size: u64, limit: u64 },
-    /// No room is left.
+    /// The disk is full.
     #[error(
         "no space left on the disk of `{}` while writing entry `{path}`: remove images or enlarge the file system",
         root.display()

@@ -114,7 +114,7 @@ impl Node {
         Ok(())
     }
 
-    /// Its metadata, and the open file if it is a regular one.
+    /// Returns the node's metadata and, for a regular file, the open file.
     pub fn entry(&self, path: &[u8]) -> io::Result<(Entry, Option<File>)> {
         let (stat, kind) = (&self.stat, self.kind().ok_or(Errno::ENXIO)?);
         let mut entry = Entry::new(path, kind, stat.st_mode & 0o7777);

@@ -57,7 +57,7 @@ impl<'a> Addresses<'a> {
         Ok(given)
     }
 
-    /// That address for a container on `node`, if it is free.
+    /// Gives the requested address to a container on `node`, if it is free.
     ///
     /// # Errors
     /// See [`AllocationError`].
@@ -167,7 +167,7 @@ struct Draft {
     change: Change,
 }
 
-/// One network.
+/// The address allocation of one network.
 struct Book<'a> {
     state: &'a State,
     network: &'a Network,

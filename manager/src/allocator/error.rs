@@ -66,12 +66,12 @@ pub enum AllocationError {
         range: Ipv4Net,
         /// Assignable addresses in the range.
         usable: u64,
-        /// Of tasks and containers.
+        /// The number of addresses that tasks and containers hold.
         endpoints: u64,
         /// Nodes that have leases.
         nodes: usize,
         vips: u64,
-        /// In leases of nodes that were removed.
+        /// The number of addresses in leases of nodes that were removed.
         resting: u64,
     },
     /// The requested address is in use.
@@ -98,7 +98,7 @@ pub enum AllocationError {
         /// How it publishes it.
         how: &'static str,
     },
-    /// No port is left for those that leave the choice to us.
+    /// No port is left for a service that leaves the choice to the cluster.
     #[error(
         "`EndpointSpec.Ports`: all ports from {first} to {last} are published: choose a port \
          with `published=`"

@@ -58,7 +58,8 @@ pub(super) fn bounded(reported: NodeDescription, state: &State) -> NodeDescripti
         resources: notes.fix("CPUs and memory", &resources, |it| amounts(*it)),
         engine_version: notes.fix("version", &engine_version, |it| printable(it, WORD_BYTES_MAX)),
         engine_labels: notes.fix("engine labels", &engine_labels, labels),
-        // It is only compared. A low one gets the node refused, and the cluster goes by its lowest.
+        // The level needs no bound, because it is only compared: a node with too low a level is refused, and the
+        // cluster uses the lowest level of its nodes.
         feature_level_max,
         control_addr: notes.fix("advertised address", &control_addr, |it| it.filter(is_usable)),
         bulk_addr: notes.fix("bulk address", &bulk_addr, |it| it.filter(is_usable)),

@@ -199,7 +199,7 @@ fn rotate_root(
     }
     cluster.root_rotation = Some(RootRotation::Announcing(next));
     for former in &mut cluster.former_managers {
-        // One that is still in Raft is about to get the next key with the log.
+        // A former manager that is still in Raft is about to get the next key with the log.
         former.is_being_shut_out = state.node(former.node_id).is_none_or(|it| it.manager.is_none());
     }
     Ok(())

@@ -35,7 +35,7 @@ struct Series<'a> {
 }
 
 struct Crash<'a> {
-    /// By its node's clock.
+    /// When the crash happened, by the clock of the task's node.
     at: Timestamp,
     cause: ExitCause,
     exit_code: i32,

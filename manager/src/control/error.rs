@@ -23,7 +23,7 @@ pub(crate) enum Effect {
     None,
     /// Nothing happened; the leader changes, and another attempt may succeed.
     NoneYet,
-    /// It may have happened.
+    /// The request may or may not have taken effect.
     Unknown,
 }
 

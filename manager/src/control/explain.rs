@@ -308,7 +308,7 @@ fn activity(task: &Task) -> (&'static str, String) {
     (word, text.to_owned())
 }
 
-/// Its container has ended, and its node has not started the next one yet.
+/// Whether the task's container has ended, and its node has not started the next one yet.
 fn is_between_containers(task: &Task) -> bool {
     task.status.container.as_ref().is_some_and(|container| container.pid == 0)
 }

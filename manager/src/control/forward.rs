@@ -26,7 +26,7 @@ pub const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
 /// How long the leader may take for the first frame of an answer.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(20);
 
-/// Between two attempts when nothing has been heard of a new leader.
+/// The pause between two attempts while no new leader is known.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// The control API of this manager. Clones share it.

@@ -20,7 +20,7 @@ use shoal_transport::{RpcStream, StreamError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Longest wait for the tasks of a living node that is removed.
+/// How long the removal of a node that is up waits for its tasks to stop.
 const EMPTY_WAIT_MAX: Duration = Duration::from_secs(15);
 /// How often they are looked at meanwhile.
 const EMPTY_PERIOD: Duration = Duration::from_millis(50);
@@ -133,7 +133,8 @@ fn note_role(context: &Context, state: &State, node: &Node, role: NodeRole) -> O
         NodeRole::Manager => cluster.former_managers.retain(|former| former.node_id != node.id),
         NodeRole::Worker => {
             cluster.note_demotion(node.id, node.display_name());
-            // It has been able to read the token. For a member of Raft the role manager changes it, once it is out.
+            // The node could read the managers' join token, so the token is replaced. For a member of Raft, the role
+            // manager does this once the node has left Raft.
             if node.manager.is_none() {
                 cluster.manager_secret.secret = context.ids.secret();
             }

@@ -55,8 +55,8 @@ pub(super) fn outage(voters: &[Member], name: impl Fn(NodeId) -> String) -> Opti
 
 /// Why taking `node` out of Raft would lose quorum; `None`: it may go.
 ///
-/// The members that remain must be at least one, and a majority of them must answer now: a cluster with three
-/// managers of which one is dead may demote the dead one, not a living one.
+/// The members that remain must be at least one, and a majority of them must answer now: a cluster with three managers
+/// of which one is dead may demote the dead one, but not one that is up.
 pub(crate) fn loss(
     members: &[Member],
     node: NodeId,
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
     use shoal_model::RaftNodeId;
 
-    /// One letter per member: `u` up, `d` down, `l` a learner that is up.
+    /// Builds members from one letter each: `u` is up, `d` is down, and `l` is a learner that is up.
     fn members(text: &str) -> Vec<Member> {
         text.chars()
             .zip(1..)

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 /// What is known about the members of a deployment at one moment.
 pub(crate) struct Order<'a> {
-    /// In the order of the members.
+    /// The declared services, in the order of the deployment's members.
     pub(crate) services: Vec<&'a StackService>,
     /// For each member that is released and exists, its progress and whether its tasks have started.
     observed: Vec<Option<(ServiceProgress, bool)>>,
@@ -63,7 +63,7 @@ impl<'a> Order<'a> {
         open.map(|(dependency, _)| dependency.service.clone()).collect()
     }
 
-    /// One line about a member, for the user.
+    /// Describes a member's status in one line for the user.
     pub(crate) fn status(&self, stack: &Stack, index: usize, stage: &Stage) -> String {
         match stage {
             Stage::Waiting => {

@@ -32,7 +32,7 @@ pub(super) struct Backlog {
     description: Box<NodeDescription>,
     /// When to compare the description with the store; `None`: the store has all of it.
     describe_at: Option<Instant>,
-    /// They came with the description, and are written once.
+    /// The volumes that were reported with the description. They are written to the store once.
     volumes: Option<NodeVolumes>,
     hold: Option<Duration>,
     /// The number of a batch of statuses, and the rest of its actions.

@@ -43,7 +43,7 @@ pub(super) struct Gate {
 #[derive(Debug, Default)]
 struct Inner {
     held: BTreeMap<TaskId, Held>,
-    /// Those that were held for long enough, until they have stopped.
+    /// The tasks that were held for long enough. They stay here until they have stopped.
     released: BTreeSet<TaskId>,
 }
 
@@ -108,7 +108,7 @@ impl Gate {
             return false;
         }
         if is_away(state, task) {
-            // It may have been replaced: it must not be assigned to run once its node is back.
+            // The task may have been replaced, so it must not be told to run when its node comes back.
             lock(&self.inner).released.insert(task.id);
             return false;
         }

@@ -43,7 +43,7 @@ impl Leases for LeaseBook {
     }
 }
 
-/// For how long after its last heartbeat a node is waited for.
+/// Returns how long after its last heartbeat a node is still waited for.
 pub(super) fn lease(state: &State) -> Duration {
     let lease_ms = state
         .cluster()

@@ -54,7 +54,7 @@ impl Liveness {
         self.nodes.insert(node_id, LastContact { at: now, deaf });
     }
 
-    /// The node said good-bye or was removed.
+    /// Stops tracking a node that has signed off or was removed.
     pub fn forget(&mut self, node_id: NodeId) {
         self.nodes.remove(&node_id);
     }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// With fewer silent nodes it is as likely that they have really failed.
+/// With fewer silent nodes than this, it is just as likely that they have really failed.
 const SILENT_MIN: usize = 3;
 
 /// The longest time for which nothing is replaced.

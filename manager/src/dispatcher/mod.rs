@@ -1,8 +1,8 @@
 //! The dispatcher: streams assignments to each node, receives statuses, and detects silent nodes.
 //!
-//! It works on the leader only and keeps only the data that it received: sessions and heartbeats live in memory, and
-//! its decisions go into the store like every loop's. A closed connection means nothing by itself, because a daemon may
-//! come back; only silence for the down limit makes a node DOWN.
+//! The dispatcher runs on the leader only and keeps only the data that it received: sessions and heartbeats live in
+//! memory, and its decisions go into the store like every loop's. A closed connection means nothing by itself, because
+//! a daemon may come back; only silence for the down limit makes a node DOWN.
 //!
 //! * [`assignments`]: which tasks a node must know, pure.
 //! * `backlog`: a session's reports, until the node's write budget allows them.

@@ -45,7 +45,7 @@ fn route(term: &Term, batch: &ChangeBatch, known: &mut Vec<ManagerPeer>) {
                 {
                     drained.push((node_id, task_id));
                 }
-                // It is sent once the gate opens.
+                // The change of a task that the gate holds is sent later, when the gate releases it.
                 let held = task.is_some_and(|task| term.gate.holds(&state, task, now));
                 if !held
                     && let Some((node_id, task_id)) = node_concerned(change)

@@ -64,7 +64,7 @@ struct Active {
     sequence: u64,
     changes_sent_at: Option<Instant>,
     backlog: Backlog,
-    /// From the node's last description.
+    /// The roots that the node trusts, according to its last description.
     trust: Option<Trust>,
     /// The fence timeout that the node was last told.
     fence_timeout: Duration,

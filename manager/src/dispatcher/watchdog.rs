@@ -58,7 +58,7 @@ enum Verdict {
     Down,
 }
 
-/// One look at all nodes.
+/// One check of all nodes for missing heartbeats.
 struct LivenessCheck<'a> {
     state: &'a State,
     liveness: &'a Liveness,

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 #[derive(Default)]
 pub(super) struct Catalogue {
-    /// With the ticket of the stream that brought the list.
+    /// Each node's images, with the ticket of the stream that brought the list.
     lists: BTreeMap<NodeId, (u128, Vec<Arc<HeldImage>>)>,
     holders: BTreeMap<Digest, BTreeMap<NodeId, Arc<HeldImage>>>,
 }
@@ -55,7 +55,7 @@ impl Catalogue {
         self.lists.get(&node).map_or(&[], |(_, list)| list)
     }
 
-    /// In the order of node ids.
+    /// Returns the nodes that have the image, in the order of their ids.
     pub(super) fn holders(&self, image: &Digest) -> impl Iterator<Item = (NodeId, &HeldImage)> {
         self.holders.get(image).into_iter().flatten().map(|(node, held)| (*node, &**held))
     }

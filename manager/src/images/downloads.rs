@@ -24,9 +24,9 @@ const WANTS_PER_NODE_MAX: usize = 256;
 
 #[derive(Default)]
 pub(super) struct Downloads {
-    /// By image and architecture: an index stands for other blobs on each.
+    /// The downloads by image and architecture, because an index stands for different blobs on each architecture.
     downloads: BTreeMap<(Digest, String), Download>,
-    /// Until when every node may have an image.
+    /// For each released image, the time in milliseconds until which any node may get it.
     released: BTreeMap<Digest, u64>,
 }
 

@@ -1,7 +1,7 @@
 //! Tracks which node has which image, and tells nodes where to get one. See docs/explanations/images-in-a-cluster.md.
 //!
-//! It works on the leader and keeps nothing durable: a node's list lives as long as the stream that brought it. No byte
-//! of an image passes through here. A node's word is never trusted for more than its own role allows.
+//! This service runs on the leader and keeps nothing durable: a node's list lives as long as the stream that brought
+//! it. No byte of an image passes through here. A node's reports are trusted only as far as its role allows.
 
 mod catalogue;
 mod downloads;

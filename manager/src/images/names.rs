@@ -16,7 +16,7 @@ struct Claim<'a> {
     node: NodeId,
     held: &'a HeldImage,
     at: Timestamp,
-    /// Its node is a manager or a builder. Any other could take every name by lying about the time.
+    /// Whether the node is a manager or a builder. Other nodes could take any name by lying about the time.
     is_trusted: bool,
 }
 

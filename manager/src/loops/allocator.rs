@@ -49,7 +49,7 @@ struct DepartedNode {
     version: Version,
     /// When that was, by the loop's own clock, once the loop has looked.
     since: Option<Duration>,
-    /// Its address in the mesh.
+    /// The address that the node had in the mesh.
     mesh: Option<Ipv4Addr>,
 }
 
@@ -192,7 +192,7 @@ fn remove(lease: &AddressLease) -> StoreAction {
     }
 }
 
-/// It has a key, and no address yet.
+/// Whether the node has reported a WireGuard key but has no mesh address yet.
 fn wants_mesh(node: &Node) -> bool {
     let described = node.description.as_ref();
     node.mesh.is_none() && described.is_some_and(|it| it.wireguard.is_some())

@@ -89,7 +89,7 @@ struct Entry {
 
 /// Why a step is not in the entry.
 enum NotTaken {
-    /// It belongs into the next entry.
+    /// The step has to wait for the next entry.
     Later,
     Refused(String),
 }

@@ -1,7 +1,7 @@
 //! Takes tasks off nodes that no longer take them: drained ones, and those that no longer satisfy the constraints.
 //!
-//! It only ends tasks; the orchestrator makes their replacements. Tasks of nodes that can't be heard are not its
-//! business: a drain reaches them when they come back.
+//! The enforcer only ends tasks; the orchestrator makes their replacements. It leaves the tasks of unreachable nodes
+//! alone: a drain reaches them when they come back.
 
 use super::runner::{Moment, Pass, Reconciler};
 use crate::consensus::IdSource;

@@ -47,7 +47,7 @@ impl Pass {
 
 /// A loop without its I/O.
 pub(crate) trait Reconciler: Send + 'static {
-    /// For logs.
+    /// The loop's name in log lines.
     const NAME: &'static str;
 
     /// Each pass is one entry, which is never split.
@@ -61,7 +61,7 @@ pub(crate) trait Reconciler: Send + 'static {
     /// Changes were missed, or none were seen yet: everything must be looked at.
     fn reset(&mut self, state: &State);
 
-    /// One object changed; `state` is at least as new.
+    /// Records that one object changed. `state` is at least as new as the change.
     fn note(&mut self, change: &Change, state: &State);
 
     /// Plans for the changes noted since the last pass.

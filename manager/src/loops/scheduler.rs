@@ -362,7 +362,7 @@ impl Reconciler for SchedulerLoop {
             }
             (Some(Entity::Service(service)), None) => {
                 self.cluster.forget_service(service.id);
-                // Its virtual addresses are free.
+                // The removed service's virtual addresses are free again, and a waiting task may need them.
                 self.relevant |= !service.vips.is_empty();
             }
             // Addresses that a task waits for may be there now.

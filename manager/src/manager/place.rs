@@ -18,10 +18,10 @@ pub(super) const PLACE_WAIT_MAX: Duration = Duration::from_secs(30);
 /// How long one manager may take to answer.
 const ASK_DEADLINE: Duration = Duration::from_secs(5);
 
-/// Before each question whether a manager's place is still its own.
+/// The pause before each check of whether this manager is still a member of Raft.
 const PLACE_CHECK_PAUSE: Duration = Duration::from_secs(2);
 
-/// Between two rounds over all managers.
+/// The pause between two rounds of asking all managers.
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
 
 /// Why this node did not get a place.
@@ -30,7 +30,7 @@ pub enum RaftJoinError {
     /// No manager is known.
     #[error("no known manager to request Raft membership from")]
     NobodyKnown,
-    /// One that could decide refused.
+    /// A manager that was able to decide has refused.
     #[error("the manager at {addr} refused")]
     Refused {
         addr: SocketAddr,

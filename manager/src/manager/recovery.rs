@@ -124,7 +124,7 @@ pub fn renew_backup(
 /// A state with one manager, not written anywhere yet.
 #[derive(Debug)]
 pub struct Recovery {
-    /// That manager's certificate.
+    /// The certificate of the only manager.
     pub certificate: CertificateResponse,
     own: ManagerPeer,
     raft_id: RaftNodeId,

@@ -21,7 +21,7 @@ use std::sync::Arc;
 /// A group of records that a node can follow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Topic {
-    /// That node alone.
+    /// The records of this one node.
     Node(NodeId),
     /// All nodes in a network.
     Network(NetworkId),
@@ -44,9 +44,9 @@ pub struct Difference {
     pub key: NetKey,
     /// The current record; `None` if it is gone.
     pub record: Option<Arc<NetRecord>>,
-    /// Its previous topics.
+    /// The topics that the record belonged to before the change.
     pub before: BTreeSet<Topic>,
-    /// Its current topics.
+    /// The topics that the record belongs to now.
     pub after: BTreeSet<Topic>,
 }
 

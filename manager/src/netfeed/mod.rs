@@ -1,7 +1,7 @@
 //! The network feed: sends each node the network state that it needs, and tracks when a change is in force everywhere.
 //!
-//! It works on the leader only and keeps nothing durable: which version each node has applied lives in memory and dies
-//! with the term. A node whose lease is over is not waited for: it refuses by itself what it can't confirm.
+//! The feeds run on the leader only and keep nothing durable: which version each node has applied lives in memory and
+//! dies with the term. A node whose lease is over is not waited for: it refuses by itself what it can't confirm.
 //!
 //! * `records`: pure conversion of stored objects into records for nodes.
 //! * [`catalogue`]: all records with whom they concern, kept up to date change by change, pure.

@@ -168,7 +168,7 @@ fn task(state: &State, task: &Task) -> Option<NetEndpoint> {
 /// The task's host name, if other containers are to find it by that name.
 fn hostname<'t>(state: &State, task: &'t Task, node_id: NodeId) -> Option<&'t str> {
     let name = task.spec.container.hostname.as_str();
-    // Its replacement may need its peers to become ready, so they must not be sent to the lost node until then.
+    // A replacement may need its peers to become ready, so the name must stop pointing at the lost node at once.
     let is_replaced = task.desired > TaskState::Running && is_lost(state, node_id);
     // A worker that calls itself `api.example.com` must not get the traffic for that server.
     let may_be_forged = name.contains('.')

@@ -359,7 +359,7 @@ impl FeedTerm {
         self.progressed();
     }
 
-    /// The feed's next parcel; `None`: a newer feed has taken its place, or the node was removed.
+    /// Takes what the feed is to send next. Returns `None` if a newer feed has replaced it or the node was removed.
     pub(super) fn next_batch(&self, node_id: NodeId, id: u64) -> Option<FeedBatch> {
         let mut inner = self.lock();
         let inner = &mut *inner;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 /// Encoded [`shoal_model::command::Command`]s, applied in order. Clones share them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Commands {
-    /// One behind the other.
+    /// The encoded commands, one after the other.
     bytes: Bytes,
     /// Where each of them ends.
     ends: Arc<[usize]>,
@@ -80,7 +80,7 @@ impl CommandBuffer {
     }
 }
 
-/// As a sequence of byte strings.
+/// The commands are serialised as a sequence of byte strings.
 impl Serialize for Commands {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         /// A byte string; a slice would be a sequence of numbers.

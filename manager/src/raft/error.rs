@@ -81,7 +81,7 @@ impl LogError {
 pub enum StartError {
     #[error(transparent)]
     Key(#[from] KeyError),
-    /// No log, or no snapshot.
+    /// The log or the snapshot could not be opened.
     #[error(transparent)]
     Log(#[from] LogError),
     /// The timing is not possible.

@@ -56,7 +56,7 @@ const HAND_OVER_MAX: Duration = Duration::from_secs(1);
 type WriteResult =
     Result<ClientWriteResponse<TypeConfig>, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>;
 
-/// One member of Raft. Clones are the same member.
+/// A handle to the local member of Raft. Clones refer to the same member.
 #[derive(Clone)]
 pub struct RaftHandle {
     pub(crate) inner: Opaque<Inner>,
@@ -122,7 +122,7 @@ pub(crate) struct Inner {
     intake: Intake,
     reads: ReadRounds,
     writer_ended: Mutex<Option<oneshot::Receiver<()>>>,
-    /// One change of members at a time.
+    /// Held during a change of the members, so that only one runs at a time.
     pub(crate) changing_members: Mutex<()>,
 }
 

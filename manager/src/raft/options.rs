@@ -34,7 +34,7 @@ pub(crate) const SNAPSHOT_SPACING: Duration = Duration::from_secs(5);
 /// `election_max` is replaced; a leader that can't reach a majority for `election_max` takes no more writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
-    /// Between two signs of life of the leader.
+    /// The time between two heartbeats of the leader.
     pub heartbeat: Duration,
     /// Shortest random part of an election timeout.
     pub election_min: Duration,

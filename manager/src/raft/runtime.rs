@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Priority {
     Normal,
-    /// Before all ordinary work, so that a busy machine does not cause elections.
+    /// Raft runs ahead of all ordinary work, so that a busy machine does not cause elections.
     Realtime,
 }
 
@@ -72,7 +72,7 @@ impl RaftRuntime {
         })))
     }
 
-    /// For spawning onto the thread: bind the control port's endpoint there.
+    /// Returns a handle for spawning onto Raft's thread, where the control port's endpoint must be bound.
     pub fn handle(&self) -> &Handle {
         &self.0.handle
     }

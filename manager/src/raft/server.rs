@@ -43,7 +43,7 @@ pub(crate) enum ServeError {
     Membership(#[from] InvalidMembership),
     #[error("Raft has stopped: {0}")]
     Stopped(String),
-    /// Not a method of Raft.
+    /// The called method is not one of Raft's.
     #[error("method {0:?} is not a Raft method")]
     Method(Method),
 }

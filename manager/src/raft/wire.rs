@@ -1,7 +1,7 @@
 //! The forms that log records, snapshots and Raft's messages have on disk and on the wire.
 //!
-//! They are this crate's own, apart from the Raft library's types, so that an update of the library can't change a
-//! format. All of them go through [`shoal_model::codec`].
+//! These types are separate from the Raft library's types, so that an update of the library can't change a format. All
+//! of them go through [`shoal_model::codec`].
 
 use super::commands::Commands;
 use super::types::{
@@ -137,7 +137,6 @@ pub(crate) struct WireEntry {
 }
 
 impl WireEntry {
-    /// Its log id.
     pub(crate) fn log_id(&self) -> LogId {
         self.id.into()
     }

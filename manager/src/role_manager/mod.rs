@@ -1,7 +1,7 @@
 //! Moves nodes between worker and manager, in an order that never loses quorum.
 //!
-//! Promotion: the user's wish is in the node's spec; the node learns it on its session and renews its certificate; with
-//! the new role it asks for a place in Raft ([`RoleManager::raft_join`]); the leader makes it a learner, then a voter.
+//! Promotion: the requested role is in the node's spec; the node learns it on its session and renews its certificate;
+//! with the new role it asks to join Raft ([`RoleManager::raft_join`]); the leader makes it a learner, then a voter.
 //! Demotion: out of Raft first (a leader hands over before), then the worker's certificate. Every pass reads the store
 //! and the membership again and does the next step for each node: nothing is remembered between passes.
 
@@ -58,9 +58,9 @@ enum Step {
     HandOver,
     /// Take it out of Raft.
     Remove { raft_id: RaftNodeId, node_id: NodeId },
-    /// It is out: record that in the store, and it may have a worker's certificate.
+    /// The node has left Raft. Once the store records that, the node may get a worker's certificate.
     Forget { node_id: NodeId, role: NodeRole },
-    /// It has to go, but the remaining members would have no quorum.
+    /// The node has to leave Raft, but the remaining members would have no quorum.
     Wait { node_id: NodeId, reason: String },
     /// Every node supports this level.
     Raise(u32),

@@ -14,14 +14,14 @@ macro_rules! entities {
         }
 
         impl Entity {
-            /// Its kind and its id.
+            /// Returns the object's kind and id.
             pub fn key(&self) -> ObjectKey {
                 match self {
                     $(Self::$kind(object) => object.key(),)*
                 }
             }
 
-            /// Its version and its timestamps.
+            /// Returns the object's version and timestamps.
             pub fn meta(&self) -> &Meta {
                 match self {
                     $(Self::$kind(object) => object.meta(),)*
@@ -65,9 +65,9 @@ impl Entity {
 pub enum ChangeKind {
     /// The object is new.
     Created,
-    /// It was there before.
+    /// The object existed before the change.
     Updated,
-    /// It is gone.
+    /// The object no longer exists.
     Removed,
 }
 

@@ -123,7 +123,7 @@ impl Store {
 
     fn replace(&self, state: State) {
         let old = std::mem::replace(&mut *self.newest(), Arc::new(state));
-        // After the lock is released: freeing a whole state takes long.
+        // The old state is dropped after the lock is released, because freeing a whole state takes long.
         drop(old);
     }
 

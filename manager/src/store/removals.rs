@@ -48,7 +48,7 @@ pub(super) struct Removals {
 }
 
 impl Removals {
-    /// For a store that begins with a snapshot of this version.
+    /// Creates the list for a store that begins with a snapshot of this version.
     pub(super) const fn starting_at(version: Version) -> Self {
         Self { complete_after: version, kept: VecDeque::new() }
     }

@@ -1,4 +1,4 @@
-//! Since which version a node or service has had its spec.
+//! Tracks the version at which each node and service got its current spec.
 //!
 //! Every change of status gives an object a new version. A user who writes a spec has lost nothing by those changes,
 //! so the write is accepted. This is local knowledge and `apply` never reads it. Without it, as after a snapshot, only

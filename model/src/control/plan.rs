@@ -20,7 +20,7 @@ pub struct ServicePlan {
     pub serving_min: u64,
     /// How long the update waits for monitor windows and delays.
     pub waits_s: Option<u64>,
-    /// Of a scheduled job.
+    /// When the next run is due, if the service is a scheduled job.
     pub next_run: Option<Timestamp>,
     /// Why the service would not reach its spec.
     pub obstacle: Option<String>,
@@ -49,7 +49,7 @@ pub struct PlannedTask {
 pub enum TaskStep {
     Start,
     Stop,
-    /// By a task on the same node.
+    /// The task is replaced by one on the same node.
     Replace,
     Move,
     /// The new task finds no node.

@@ -32,7 +32,7 @@ pub enum Phase {
     /// All tasks are ready, but for too short a time to rule out a program that ends at once.
     Settling,
     Converged,
-    /// Its update has paused, for this reason.
+    /// The service's update has paused for the given reason.
     Paused(String),
     /// Tasks have failed and are not started again.
     Failed(String),
@@ -48,7 +48,7 @@ pub struct TaskFailure {
     pub name: String,
     pub error: String,
     pub at: Timestamp,
-    /// It happened after the last change of the service.
+    /// Whether the failure happened after the last change of the service.
     pub is_recent: bool,
     /// The task has a terminal, so its log has no frames.
     pub tty: bool,
@@ -60,7 +60,7 @@ pub struct StackView {
     /// Oldest first. The last is the current one.
     pub versions: Vec<StackVersion>,
     pub members: Vec<MemberView>,
-    /// As in [`crate::stack::Deployment`].
+    /// See the field of the same name in [`crate::stack::Deployment`].
     pub pruned: Vec<String>,
     pub error: Option<String>,
 }
@@ -73,7 +73,7 @@ pub struct MemberView {
     pub status: String,
     /// The dependencies that are still on their way.
     pub waits_for: Vec<String>,
-    /// Of a service that was released, has not converged, and exists.
+    /// The service's progress, if it was released, exists, and has not converged yet.
     pub progress: Option<ServiceProgress>,
 }
 

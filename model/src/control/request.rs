@@ -105,7 +105,7 @@ requests! {
     ListServices -> Vec<ServiceView>;
     GetService(ServiceId) -> ServiceView;
     CreateService {
-        /// Its id, made by the caller so that a repeated request makes one service.
+        /// The caller chooses the id, so that a repeated request creates only one service.
         id: ServiceId,
         spec: Box<ServiceSpec>,
     } -> ServiceId;
@@ -147,7 +147,7 @@ requests! {
     ListNetworks -> Vec<NetworkView>;
     GetNetwork(NetworkId) -> NetworkView;
     CreateNetwork {
-        /// Its id, made by the caller so that a repeated request makes one network.
+        /// The caller chooses the id, so that a repeated request creates only one network.
         id: NetworkId,
         spec: Box<NetworkSpec>,
     } -> NetworkId;
@@ -172,11 +172,11 @@ requests! {
     ListSecrets {
         /// Only this one.
         id: Option<SecretId>,
-        /// With the data of configs.
+        /// Whether the answer includes the data of configs.
         config_data: bool,
     } -> Vec<Secret>;
     CreateSecret {
-        /// Its id, made by the caller so that a repeated request makes one secret.
+        /// The caller chooses the id, so that a repeated request creates only one secret.
         id: SecretId,
         spec: Box<SecretSpec>,
         data: Redacted<Vec<u8>>,
@@ -197,13 +197,13 @@ requests! {
     PlanChanges {
         remove: Vec<ServiceId>,
         networks: Vec<CreateNetwork>,
-        /// One whose id exists gets this data.
+        /// The secrets to create. If a secret's id exists already, that secret gets the data.
         secrets: Vec<CreateSecret>,
-        /// One whose name exists gets this spec.
+        /// The services to create. If a service's name exists already, that service gets the spec.
         services: Vec<CreateService>,
         /// These get their previous specs.
         roll_back: Vec<ServiceId>,
-        /// They get the version with this number instead.
+        /// If set, the services in `roll_back` get the version with this number instead.
         roll_back_to: Option<u64>,
     } -> Vec<ServicePlan>;
     SteerService {

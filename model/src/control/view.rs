@@ -23,9 +23,9 @@ pub struct NetworkView {
 pub struct NodeNetworkView {
     pub node_id: NodeId,
     pub name: String,
-    /// Its addresses in the mesh.
+    /// The node's addresses in the mesh.
     pub mesh: Option<MeshAddress>,
-    /// As reported by the node.
+    /// The WireGuard settings that the node reported.
     pub wireguard: Option<WireGuardDescription>,
     /// The version that it has applied last; `None`: it has no feed.
     pub applied: Option<Version>,
@@ -73,7 +73,7 @@ pub struct TaskExplanation {
     pub task_id: TaskId,
     /// `web.3`.
     pub name: String,
-    /// Its state in a word, such as `pending` or `restarting`.
+    /// The task's state in one word, such as `pending` or `restarting`.
     pub state: String,
     /// The cause of the wait or failure.
     pub reason: String,
@@ -81,7 +81,7 @@ pub struct TaskExplanation {
     pub fix: String,
     /// Node by node, for a task without a node.
     pub nodes: Vec<NodeRefusal>,
-    /// It serves again, and is listed only for its earlier crashes.
+    /// Whether the task serves again, and is listed only for its earlier crashes.
     pub recovered: bool,
 }
 

@@ -31,10 +31,10 @@ pub enum WatchKind {
 /// Where a watch begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum WatchStart {
-    /// With the next change.
+    /// The watch begins with the next change.
     #[default]
     Now,
-    /// With all objects.
+    /// The watch begins with all existing objects.
     Snapshot,
     /// With the changes after a [`WatchEvent::Synced`] of any manager. If they are no longer known, with all objects.
     After(Version),

@@ -52,7 +52,7 @@ fn blob_path(digest: &str) -> Result<(Digest, PathBuf)> {
     Ok((digest, path))
 }
 
-/// A layout may come from a stranger: links end inside it, and only regular files are read.
+/// Opens a blob. The layout is untrusted, so links are resolved inside it, and only regular files are read.
 fn open_blob(dir: &Path, path: &Path) -> io::Result<std::fs::File> {
     let Some(node) = Root::open(dir)?.follow(path)?.filter(Node::is_file) else {
         let text = format!("`{}` is not a regular file inside `{}`", path.display(), dir.display());

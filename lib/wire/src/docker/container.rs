@@ -39,7 +39,7 @@ objects! {
         args_escaped: bool,
         network_disabled: bool,
         mac_address: String,
-        /// Before API 1.52 it is `null` when empty, and since then absent.
+        /// An empty list is `null` before API 1.52, and absent since then.
         on_build: Option<Option<Vec<String>>>,
         stop_signal: String,
         /// In seconds.
@@ -140,10 +140,10 @@ objects! {
         #[serde(rename = "SandboxID")]
         sandbox_id: String,
         sandbox_key: String,
-        /// By port, as in `80/tcp`. `None`: it is exposed, but not published.
+        /// The bindings by port, such as `80/tcp`. A port with `None` is exposed, but not published.
         ports: BTreeMap<String, Option<Vec<PortBinding>>>,
         networks: BTreeMap<String, EndpointSettings>,
-        /// Before API 1.52.
+        /// Present only before API 1.52.
         #[serde(flatten, skip_deserializing)]
         legacy: Option<LegacyNetworkSettings>,
     }
@@ -179,7 +179,7 @@ objects! {
     /// One row of `GET /containers/json`.
     pub struct ContainerSummary {
         id: String,
-        /// Its own name and those of links to it, each with a leading slash.
+        /// The container's own name and the names of links to it, each with a leading slash.
         names: Vec<String>,
         image: String,
         #[serde(rename = "ImageID")]
@@ -198,7 +198,7 @@ objects! {
         image_manifest_descriptor: Option<Descriptor>,
         size_rw: Option<i64>,
         size_root_fs: Option<i64>,
-        /// Since API 1.52.
+        /// Present since API 1.52.
         health: Option<Health>,
     }
 

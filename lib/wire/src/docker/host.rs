@@ -14,7 +14,7 @@ objects! {
         container_id_file: String,
         log_config: LogConfig,
         network_mode: String,
-        /// By port, as in `80/tcp`.
+        /// The bindings by port, such as `80/tcp`.
         port_bindings: BTreeMap<String, Vec<PortBinding>>,
         restart_policy: RestartPolicy,
         auto_remove: bool,

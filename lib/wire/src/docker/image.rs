@@ -23,7 +23,7 @@ objects! {
     } omitempty {
         descriptor: Option<Descriptor>,
         manifests: Option<Vec<Manifest>>,
-        /// Before API 1.44.
+        /// Present only before API 1.44.
         virtual_size: Option<i64>,
     }
 

@@ -71,7 +71,7 @@ objects! {
         peers: Option<Vec<Peer>>,
         /// By name, with `verbose`. Containers without a service are under the empty name.
         services: Option<BTreeMap<String, NetworkService>>,
-        /// Since API 1.52.
+        /// Present since API 1.52.
         status: Option<NetworkStatus>,
     }
 

@@ -34,7 +34,7 @@ objects! {
         mode: ServiceMode,
     } omitempty {
         update_config: Option<UpdateConfig>,
-        /// Without it, rollbacks go by `UpdateConfig`.
+        /// If this is absent, rollbacks follow `UpdateConfig`.
         rollback_config: Option<UpdateConfig>,
         /// The place of `TaskTemplate.Networks` before version 1.25.
         networks: Vec<NetworkAttachmentConfig>,
@@ -105,7 +105,7 @@ objects! {
     }
 
     pub struct Endpoint { spec: EndpointSpec } omitempty {
-        /// With the numbers that were assigned.
+        /// The published ports, with the numbers that were assigned.
         ports: Vec<PortConfig>,
         #[serde(rename = "VirtualIPs")]
         virtual_ips: Vec<VirtualIp>,

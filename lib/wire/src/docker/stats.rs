@@ -22,7 +22,7 @@ objects_named! {
         /// Only Windows fills it.
         storage_stats: BTreeMap<String, u64>,
     } omitempty {
-        /// By interface.
+        /// The counters of each network interface, by its name.
         networks: BTreeMap<String, NetworkStats>,
     }
 

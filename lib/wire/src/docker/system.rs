@@ -102,10 +102,10 @@ objects! {
         cdi_spec_dirs: Vec<String>,
         warnings: Option<Vec<String>>,
     } omitempty {
-        /// Before API 1.50, like the next field.
+        /// Present only before API 1.50, like the next field.
         bridge_nf_iptables: Option<bool>,
         bridge_nf_ip6tables: Option<bool>,
-        /// Since API 1.49.
+        /// Present since API 1.49.
         firewall_backend: Option<Firewall>,
         discovered_devices: Vec<Device>,
     }
@@ -134,7 +134,7 @@ objects! {
         #[serde(rename = "ID")]
         id: String,
     } omitempty {
-        /// Before API 1.49.
+        /// Present only before API 1.49.
         expected: Option<String>,
     }
 

@@ -6,7 +6,7 @@ use super::value::{Driver, Labels, Time, Version};
 use crate::define::{objects, words};
 
 words! {
-    /// In the order in which a task passes them.
+    /// The states of a task, in the order in which it passes them.
     pub enum TaskState {
         New = "new",
         Pending = "pending",

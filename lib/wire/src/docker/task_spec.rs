@@ -181,7 +181,7 @@ objects! {
     pub struct Placement {} omitempty {
         constraints: Vec<String>,
         preferences: Vec<PlacementPreference>,
-        /// On one node; zero: no limit.
+        /// The most replicas on one node. Zero means no limit.
         max_replicas: u64,
         platforms: Vec<Platform>,
     }

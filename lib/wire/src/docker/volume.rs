@@ -32,7 +32,7 @@ objects! {
     /// The space that a volume takes, and how many containers use it.
     pub struct VolumeUsage {
         ref_count: i64,
-        /// In bytes; -1 if it is not known.
+        /// The size in bytes, or -1 if it is not known.
         size: i64,
     }
 

@@ -10,7 +10,7 @@ pub const ERROR_CODE_HEADER: &str = "shoal-error-code";
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Error {
     pub code: ErrorCode,
-    /// A text for people. Its wording may change in any version.
+    /// A text for people, whose wording may change in any version.
     pub message: String,
 }
 

@@ -45,7 +45,7 @@ pub struct ImageQuery {
 #[serde(rename_all = "PascalCase")]
 pub struct Pushed {
     pub digest: String,
-    /// In the order of their names.
+    /// The result for each node, sorted by name.
     pub nodes: Vec<NodePush>,
 }
 
@@ -63,7 +63,7 @@ pub struct NodePush {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "State", rename_all = "snake_case", rename_all_fields = "PascalCase")]
 pub enum SecondCopy {
-    /// They would, or a second copy would not help.
+    /// The images would survive the loss of a node, or a second copy would not help.
     Done,
     /// The leader has not heard from all nodes yet.
     Unknown,

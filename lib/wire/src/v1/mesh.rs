@@ -14,7 +14,7 @@ pub const ROTATE_KEYS: Endpoint<(), RotateKeysQuery> =
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct MeshCheck {
-    /// In the order of their names.
+    /// The result for each node, sorted by name.
     pub nodes: Vec<NodeCheck>,
 }
 
@@ -25,7 +25,7 @@ pub struct NodeCheck {
     #[serde(rename = "ID")]
     pub id: String,
     pub name: String,
-    /// As `Status.State` of Docker's node.
+    /// The node's state, as in `Status.State` of Docker's API.
     pub state: String,
     /// The node's address in the mesh.
     #[serde(rename = "IPv4")]

@@ -39,7 +39,7 @@ pub struct PlanRequest {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct Plan {
-    /// In the order of their names.
+    /// The plan for each service, sorted by name.
     pub services: Vec<ServicePlan>,
     pub warnings: Vec<String>,
 }

@@ -30,7 +30,7 @@ objects! {
         desired_tasks: u64,
         /// Tasks that serve, or those of a job that have completed.
         ready_tasks: u64,
-        /// Such as `2 out of 3 tasks  [2 running, 1 starting]`.
+        /// One line for people, such as `2 out of 3 tasks  [2 running, 1 starting]`.
         summary: String,
         /// Why the last update was rolled back, once that rollback has ended.
         rolled_back: Option<String>,
@@ -42,7 +42,7 @@ objects! {
         /// The id under which `GET /tasks/{id}/logs` has the log of the failed container.
         #[serde(rename = "TaskID")]
         task_id: String,
-        /// Such as `web.3`.
+        /// The task's name, such as `web.3`.
         name: String,
         error: String,
         at: String,

@@ -65,7 +65,7 @@ pub struct Explanation {
 pub struct TaskExplanation {
     #[serde(rename = "TaskID")]
     pub task_id: String,
-    /// Such as `web.3`.
+    /// The task's name, such as `web.3`.
     pub name: String,
     /// A word such as `pending` or `restarting`.
     pub state: String,

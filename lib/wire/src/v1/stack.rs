@@ -127,7 +127,7 @@ objects! {
     /// A service of the stack.
     pub struct StackService {
         place: String,
-        /// It names networks, secrets and configs by name.
+        /// The service's spec, which refers to networks, secrets and configs by name.
         #[schemars(with = "DockerObject")]
         spec: ServiceSpec,
         depends_on: Vec<Dependency>,

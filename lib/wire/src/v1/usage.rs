@@ -17,7 +17,7 @@ pub struct NodeUsage {
     #[serde(rename = "ID")]
     pub id: String,
     pub name: String,
-    /// As `Status.State` of Docker's node.
+    /// The node's state, as in `Status.State` of Docker's API.
     pub state: String,
     pub reading: Option<Reading>,
     pub error: Option<String>,
@@ -54,7 +54,7 @@ pub struct ContainerUsage {
     /// Nanoseconds of CPU time.
     #[serde(rename = "CPUNs")]
     pub cpu_ns: u64,
-    /// Without the inactive file cache.
+    /// The memory in use, not counting the inactive file cache.
     pub memory_bytes: u64,
     pub memory_limit_bytes: u64,
     /// Received and sent.

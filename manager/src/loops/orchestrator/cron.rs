@@ -24,7 +24,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, schedule: &Schedule, fill: impl FnOnce()
     let mut runs = inputs.service.runs.clone();
     let is_running = runs.find(RunState::Running).is_some();
     let factory = TaskFactory::new(inputs);
-    // It may wait for a node that only the old spec asks for, and the run would never end.
+    // An unassigned task may be waiting for a node that only the old spec asks for, so the run would never end.
     let waits_outdated = |task: &Task| {
         is_live(task) && task.status.state < TaskState::Assigned && factory.would_differ(task)
     };

@@ -42,23 +42,23 @@ impl Place {
 pub(crate) struct DownNodes<'a> {
     state: &'a State,
     down_for: &'a BTreeMap<NodeId, Duration>,
-    /// From a node being declared down to its tasks being given up.
+    /// The time from a node being declared down to its tasks being given up.
     grace: Duration,
     /// From a node being declared down to the certainty that its `stop` tasks are dead.
     fence: Duration,
-    /// The same for a node that said good-bye: its lease may have been renewed just before.
+    /// Replaces `fence` for a node that signed off, because its lease may have been renewed just before.
     goodbye_fence: Duration,
 }
 
 /// The assumed state of a task's node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NodePresence {
-    /// It is heard of, or may be again soon: its word counts.
+    /// The node is reachable, or may be again soon, so its reports are believed.
     Present,
-    /// It is down, but for this long the task is not replaced: the service gives the node more time, or the task is
-    /// fenced and may still be running.
+    /// The node is down, but for this long the task is not replaced: the service gives the node more time, or the task
+    /// is fenced and may still be running.
     Awaited(Duration),
-    /// It is given up, and a replacement may start.
+    /// The node is given up, and a replacement for the task may start.
     Lost,
 }
 

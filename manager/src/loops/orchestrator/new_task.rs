@@ -32,7 +32,7 @@ impl<'a> TaskFactory<'a> {
         self.make(place, TaskState::Running, not_before)
     }
 
-    /// As [`Self::create`], but the task only gets ready to start.
+    /// Works like [`Self::create`], but the task only gets ready to start.
     pub(crate) fn prepare(
         &self,
         place: Place,

@@ -24,13 +24,13 @@ pub(crate) struct PlaceTasks<'a> {
 pub(crate) enum Occupancy {
     /// A task should run here (or has ended and must not be restarted).
     Taken,
-    /// It had a task and needs a new one, not started before that time.
+    /// The place had a task and needs a new one, which must not start before the given time.
     Vacant(Option<Timestamp>),
-    /// It had a task that is still stopping; a new one must wait for its end.
+    /// The place's last task is still stopping, and a new one must wait until it has ended.
     Leaving,
-    /// It was scaled away, and its last task is still stopping.
+    /// The place was scaled away, and its last task is still stopping.
     Closing,
-    /// It was scaled away.
+    /// The place was scaled away.
     Gone,
 }
 
@@ -61,7 +61,7 @@ fn standing(task: &Task) -> (bool, TaskState, Timestamp, TaskId) {
     (is_serving(task), task.status.state, task.meta.created_at, task.id)
 }
 
-/// In rotation: its place is served.
+/// Whether the task is in rotation: it is live, running and ready.
 pub(crate) fn is_serving(task: &Task) -> bool {
     is_live(task) && task.status.state == TaskState::Running && task.status.ready
 }

@@ -39,7 +39,7 @@ pub(super) enum Stage {
     Done,
 }
 
-/// One place in an update.
+/// The state of one place during an update.
 pub(super) struct Step<'a> {
     pub(super) place: Place,
     pub(super) tasks: PlaceTasks<'a>,
@@ -57,7 +57,7 @@ pub(super) struct Progress<'a> {
     service: &'a Service,
     now: Timestamp,
     started_at: Timestamp,
-    /// In the order of replacement: places with the least to lose come first.
+    /// The places in the order of replacement: those with the least to lose come first.
     pub(super) steps: Vec<Step<'a>>,
 }
 
@@ -160,7 +160,7 @@ impl<'a> Progress<'a> {
         step.new.is_some_and(|new| new.node_id.is_none()) && self.has_stranded_task(step)
     }
 
-    /// Such a task that was made before the update.
+    /// Returns a standby task (see `is_standby`) that was made before the update.
     pub(super) fn outdated_standby(&self, step: &Step<'a>) -> Option<&'a Task> {
         step.old.iter().copied().find(|old| old.node_id.is_none() && self.has_stranded_task(step))
     }
@@ -293,11 +293,11 @@ fn has_failed(task: &Task) -> bool {
 
 /// The new task that a running update is waiting for.
 pub(crate) enum Obstacle<'a> {
-    /// It has no node or keeps crashing: waiting will not help.
+    /// The task has no node or keeps crashing, so waiting will not help.
     Stuck(&'a Task),
-    /// It does not serve yet.
+    /// The task does not serve yet.
     Starting(&'a Task),
-    /// It serves, but not for long enough.
+    /// The task serves, but has not done so for long enough.
     OnProbation(&'a Task),
 }
 

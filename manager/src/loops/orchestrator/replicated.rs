@@ -76,16 +76,16 @@ fn shrink(
 enum Start {
     /// Yes, but the task waits for that time.
     At(Option<Timestamp>),
-    /// Not while its last task is still stopping.
+    /// No, because its last task is still stopping.
     Blocked,
 }
 
 /// Slots without a task.
 #[derive(Debug, Default)]
 struct VacantSlots {
-    /// They lost their task and want a new one.
+    /// The slots that lost their task and need a new one.
     vacant: BTreeMap<u64, Start>,
-    /// They were scaled away, and something may still run there.
+    /// The slots that were scaled away, in which a task may still be running.
     closing: BTreeSet<u64>,
 }
 

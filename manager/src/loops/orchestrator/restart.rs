@@ -19,9 +19,9 @@ const BACK_OFF_MAX: Duration = Duration::from_secs(60);
 /// The decision about an ended task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// It was the last one of its place.
+    /// The task is not replaced.
     Stay,
-    /// It gets a successor, not before that time.
+    /// The task gets a replacement, which must not start before the given time.
     Replace(Option<Timestamp>),
 }
 
@@ -29,7 +29,7 @@ pub(crate) enum Verdict {
 pub(crate) fn judge(inputs: &Inputs<'_>, place: &[&Arc<Task>], task: &Task) -> Verdict {
     let policy = &task.spec.restart;
     let again = match (task.status.state, policy.condition) {
-        // Not the task's fault: its node is gone.
+        // The task is not at fault, because its node is gone.
         (TaskState::Orphaned, _) => return Verdict::Replace(None),
         (_, RestartCondition::None) => false,
         (TaskState::Complete | TaskState::Shutdown, RestartCondition::OnFailure) => false,

@@ -24,7 +24,7 @@ impl Rules for Secret {
         let rolls =
             self.spec.on_change == OnChange::Restart && before.newest.number < self.newest.number;
         let is_behind = |service: &Service| {
-            // One that this very command has written was not overlooked.
+            // A service that this same command has written was not overlooked, so it does not count as behind.
             service.spec.job.is_none()
                 && service.spec.task.revision_of(self.id) < Some(self.newest.number)
                 && !transaction.has_touched(ObjectKey::Service(service.id))
