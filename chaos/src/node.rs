@@ -81,7 +81,7 @@ async fn administer(world: &World, number: u64, daemon: &Lifecycle) {
             note("join", daemon.join(options).await);
         }
         // With a sound disk, only the request for a place in Raft can fail.
-        if let Some(why) = local.manager_trouble
+        if let Some(why) = local.manager_fault
             && !why.contains(INJECTED)
             && !why.contains("failed to join the managers' Raft group")
         {

@@ -1,9 +1,9 @@
 //! The overlay network of one node: the handle that the daemon holds.
 
 mod choice;
-mod seats;
+mod members;
+mod path_mtus;
 mod types;
-mod ways;
 mod worker;
 
 pub use choice::WireGuardChoice;
@@ -50,7 +50,7 @@ impl OverlayHandle {
         exe: &'a Path,
     ) -> BoxFuture<'a, Result<bool, OverlayError>> {
         Box::pin(
-            async move { seats::remove_own(&worker::netlink()?, instance, run_root, exe).await },
+            async move { members::remove_own(&worker::netlink()?, instance, run_root, exe).await },
         )
     }
 

@@ -137,7 +137,7 @@ fn root_running_container_comes_into_networks_and_leaves_them() {
             reaches("the first network still", &inside, place, client).await;
         }
 
-        // While it does not run, its wishes change.
+        // While it does not run, its network requests change.
         test.shoal("worker1", "stop -t 0 box").await;
         test.shoal("worker1", "network disconnect one box").await;
         eventually("it is to be in the second network again", async || {

@@ -91,7 +91,7 @@ fn root_seven_members_share_a_network_namespace() {
     let script = r#"
         member 1; on 1 init --advertise-addr 127.0.0.1
         for n in 2 3 4 5 6 7; do member $n; done
-        # They race for seats and ports.
+        # They race for member indexes and ports.
         for n in 2 3 4 5 6 7; do
             role=worker; [ $n -gt 3 ] || role=manager
             on $n join --token $(on 1 join-token -q $role) --advertise-addr 127.0.0.1 127.0.0.1:2477 & joins[$n]=$!

@@ -3,7 +3,7 @@
 
 use shoal_engine::{
     ContainerConfig, Driver, EngineError, EngineHandle, ListFilter, Network, NetworkCreate,
-    NetworkMode, NetworkWish, Pool,
+    NetworkMode, NetworkRequest, Pool,
 };
 use shoal_model::Task;
 use shoal_model::error::chain;
@@ -31,10 +31,10 @@ impl LocalNetworks {
         for wanted in &task.spec.local_networks {
             make(engine, wanted).await?;
             let names = wanted.aliases.iter().chain([&task.service_name]);
-            config.networks.push(NetworkWish {
+            config.networks.push(NetworkRequest {
                 aliases: names.cloned().collect(),
                 driver_options: wanted.options.clone(),
-                ..NetworkWish::to(&wanted.name)
+                ..NetworkRequest::to(&wanted.name)
             });
         }
         Ok(Some(guard))
@@ -42,10 +42,10 @@ impl LocalNetworks {
 
     /// Removes those of the networks in `config` that no container names any more.
     pub(crate) async fn release(&self, engine: &EngineHandle, config: &ContainerConfig) {
-        for wish in &config.networks {
+        for request in &config.networks {
             let _guard = self.0.lock().await;
             let removed = async {
-                let found = engine.network_find(&wish.network)?;
+                let found = engine.network_find(&request.network)?;
                 if !found.is_some_and(|it| it.labels.contains_key(CLUSTER_NETWORK_LABEL)) {
                     return Ok(());
                 }
@@ -53,14 +53,14 @@ impl LocalNetworks {
                 if all
                     .iter()
                     .flat_map(|it| &it.config.networks)
-                    .any(|it| it.network == wish.network)
+                    .any(|it| it.network == request.network)
                 {
                     return Ok(());
                 }
-                engine.network_remove(&wish.network).await
+                engine.network_remove(&request.network).await
             };
             if let Err(err) = removed.await {
-                tracing::warn!(network = wish.network, err = %chain(&err), "failed to remove a network");
+                tracing::warn!(network = request.network, err = %chain(&err), "failed to remove a network");
             }
         }
     }

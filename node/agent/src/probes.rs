@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn liveness_spares_a_starting_program_and_ignores_trouble_of_the_node() {
+    fn liveness_spares_a_starting_program_and_ignores_faults_of_the_node() {
         check(ProbeKind::Liveness, false, "aaaab+", "....bb");
         check(ProbeKind::Liveness, false, "+ab", "..b");
         check(ProbeKind::Liveness, false, "+a+a?????", ".........");

@@ -564,13 +564,13 @@ async fn a_crash_is_repaired_without_managers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restarted_agent_keeps_its_tasks_and_removes_strangers_after_a_complete_set() {
+async fn a_restarted_agent_keeps_its_tasks_and_removes_unassigned_ones_after_a_complete_set() {
     let mut fixture = Fixture::new().await;
     let mut manager = fixture.session(vec![task()]).await;
     manager.until_state(ID, TaskState::Running).await;
     fixture.agent.shutdown().await;
-    let stranger = Task { id: TaskId::from_bits(9), ..task() };
-    let id = fixture.runtime.create(&stranger, 0, None).await.unwrap();
+    let unassigned = Task { id: TaskId::from_bits(9), ..task() };
+    let id = fixture.runtime.create(&unassigned, 0, None).await.unwrap();
     fixture.runtime.start(id).await.unwrap();
 
     let mut fixture = start(fixture.runtime, fixture.disk).await;
@@ -580,7 +580,7 @@ async fn a_restarted_agent_keeps_its_tasks_and_removes_strangers_after_a_complet
     while fixture.sessions.try_recv().is_ok() {}
     let mut manager = fixture.session(vec![task()]).await;
     let runtime = Arc::clone(&fixture.runtime);
-    manager.until("stranger removed", |_| runtime.len() == 1).await;
+    manager.until("unassigned removed", |_| runtime.len() == 1).await;
     manager.until_state(ID, TaskState::Running).await;
     assert_eq!(manager.statuses[&ID].restarts, 0, "the container was found");
 }

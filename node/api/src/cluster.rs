@@ -25,11 +25,11 @@ pub(crate) fn require_manager(api: &Api) -> ApiResult<()> {
     if local.control_available {
         return Ok(());
     }
-    let fault = match (&local.state, &local.manager_trouble) {
+    let fault = match (&local.state, &local.manager_fault) {
         (LocalState::Error(reason), _) => {
             Some(format!("this node is not an active member of its cluster: {reason}"))
         }
-        (_, Some(trouble)) => Some(format!("the manager of this node is not running: {trouble}")),
+        (_, Some(reason)) => Some(format!("the manager of this node is not running: {reason}")),
         _ => None,
     };
     if let Some(fault) = fault {

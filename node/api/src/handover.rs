@@ -10,7 +10,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use shoal_engine::parcel::{self, Parcel};
+use shoal_engine::fd_message::{self, FdMessage};
 use shoal_engine::{EngineHandle, OWN_PROGRAM};
 use std::convert::Infallible;
 use std::io::{self, IoSlice};
@@ -59,19 +59,21 @@ impl OpenStreams {
             // Execs come first: their output refers to them.
             let execs = self.engine.release_execs().await.into_iter().map(Box::new).map(Job::Exec);
             let jobs: Vec<Job> = execs.chain(streams).collect();
-            let mut parcels = Vec::new();
+            let mut fd_messages = Vec::new();
             for mut job in jobs {
                 job.suspend(&self.engine).await;
-                match Parcel::pack(&job) {
-                    Ok(parcel) => parcels.push(parcel),
+                match FdMessage::pack(&job) {
+                    Ok(fd_message) => fd_messages.push(fd_message),
                     Err(err) => tracing::error!(%err, "an open stream ends with the daemon"),
                 }
             }
-            if parcels.is_empty() {
+            if fd_messages.is_empty() {
                 return;
             }
-            match self.start_keeper(&parcels, run_root) {
-                Ok(()) => tracing::info!(count = parcels.len(), "open streams and execs carry on"),
+            match self.start_keeper(&fd_messages, run_root) {
+                Ok(()) => {
+                    tracing::info!(count = fd_messages.len(), "open streams and execs carry on")
+                }
                 Err(err) => {
                     tracing::error!(%err, "failed to start `shoal streams`; open streams end")
                 }
@@ -79,13 +81,13 @@ impl OpenStreams {
         })
     }
 
-    fn start_keeper(&self, parcels: &[Parcel], run_root: &Path) -> io::Result<()> {
+    fn start_keeper(&self, fd_messages: &[FdMessage], run_root: &Path) -> io::Result<()> {
         let log =
             std::fs::File::options().create(true).append(true).open(run_root.join("streams.log"));
         let mut command = Command::new(OWN_PROGRAM);
         command.arg0("shoal").args(["streams", "--"]).arg(&self.socket).env_clear();
         command.stdout(Stdio::null()).stderr(log.map_or_else(|_| Stdio::null(), Stdio::from));
-        parcel::send(parcels, command)
+        fd_message::send(fd_messages, command)
     }
 }
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
-use shoal_engine::{EngineHandle, KeptExec, KeptExecs, WaitCondition, parcel};
+use shoal_engine::{EngineHandle, KeptExec, KeptExecs, WaitCondition, fd_message};
 use std::io;
 use std::os::fd::AsFd as _;
 use std::os::unix::net::UnixStream as StdSocket;
@@ -30,8 +30,8 @@ const EXIT_UNKNOWN: i32 = 255;
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Job {
     Exec(Box<KeptExec>),
-    Session(#[serde(with = "parcel")] StdSocket, Box<Session>),
-    Response(#[serde(with = "parcel")] StdSocket, OpenResponse),
+    Session(#[serde(with = "fd_message")] StdSocket, Box<Session>),
+    Response(#[serde(with = "fd_message")] StdSocket, OpenResponse),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -48,13 +48,13 @@ pub(crate) struct OpenResponse {
 /// # Errors
 /// When the streams can't be taken over.
 pub fn streams_main(daemon: &Path) -> io::Result<()> {
-    // SAFETY: this hidden command is only started by `parcel::send`.
-    let parcels = unsafe { parcel::receive() }?;
+    // SAFETY: this hidden command is only started by `fd_message::send`.
+    let fd_messages = unsafe { fd_message::receive() }?;
     nix::sys::prctl::set_name(c"shoal")?;
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         let (mut execs, mut jobs) = (KeptExecs::default(), tokio::task::JoinSet::new());
-        for parcel in parcels {
-            match parcel.unpack::<Job>() {
+        for fd_message in fd_messages {
+            match fd_message.unpack::<Job>() {
                 Ok(job) => drop(jobs.spawn(job.resume(&mut execs, daemon.to_owned()).boxed())),
                 Err(err) => eprintln!("failed to take over a stream: {err}"),
             }

@@ -64,7 +64,7 @@ pub struct LocalNode {
     /// The manager runs in this daemon, so that control requests can be answered.
     pub control_available: bool,
     /// It should run a manager, and this is why it does not.
-    pub manager_trouble: Option<String>,
+    pub manager_fault: Option<String>,
     /// The address that others use for it.
     pub advertise_addr: Option<IpAddr>,
     /// The managers that it knows.

@@ -54,8 +54,8 @@ pub(crate) fn typed_for(version: ApiVersion, mut response: Response) -> Response
 pub(crate) fn json_stream_type(headers: &http::HeaderMap, version: ApiVersion) -> &'static str {
     let lists = headers.get_all(http::header::ACCEPT).iter().filter_map(|list| list.to_str().ok());
     let mut best = (0.0, if version.since(52) { JSON_STREAMS[0] } else { JSON });
-    for wish in lists.flat_map(|list| list.split(',')) {
-        let mut parts = wish.split(';').map(str::trim);
+    for media_range in lists.flat_map(|list| list.split(',')) {
+        let mut parts = media_range.split(';').map(str::trim);
         let known = parts.next().and_then(|name| JSON_STREAMS.into_iter().find(|it| *it == name));
         let weight = parts.find_map(|part| part.strip_prefix("q=")?.parse().ok()).unwrap_or(1.0);
         if let Some(known) = known.filter(|_| weight > best.0) {

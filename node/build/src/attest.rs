@@ -62,7 +62,7 @@ async fn scan(
 ) -> Result<Vec<Attestation>> {
     let step = job.plan.instructions.len() + 1;
     let instruction = format!("generating sbom using {generator}");
-    job.tell(step, StepEvent::Started { of: step, instruction }).await?;
+    job.emit(step, StepEvent::Started { of: step, instruction }).await?;
     let scanner = Stage { step, ..Stage::on(job.image(generator, None, step).await?) };
     let mut config = ContainerConfig {
         image: scanner.base.id.to_string(),
@@ -106,7 +106,7 @@ async fn scan(
     }
     outcome?;
     let all = blocking("read its statements", move || read_statements(&out)).await?;
-    job.tell(step, StepEvent::Finished(stage.files.id.clone())).await?;
+    job.emit(step, StepEvent::Finished(stage.files.id.clone())).await?;
     Ok(all)
 }
 

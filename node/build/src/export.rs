@@ -23,7 +23,7 @@ pub(crate) async fn export(
         match sent.await {
             Err(err) if to.ignores_errors => {
                 let text = format!("failed to export the cache: {}", chain(&err));
-                job.tell(last.step, StepEvent::Warning(text)).await?;
+                job.emit(last.step, StepEvent::Warning(text)).await?;
             }
             sent => descriptor = sent?.or(descriptor),
         }
@@ -53,7 +53,7 @@ async fn list(job: &Job<'_>, target: &Stage, stages: &[&Stage]) -> Result<Image>
     }
     if is_cut {
         let text = format!("only {IMAGE_LAYERS_MAX} layers are exported to the cache");
-        job.tell(target.step, StepEvent::Warning(text)).await?;
+        job.emit(target.step, StepEvent::Warning(text)).await?;
     }
     let mut config = target.base.machine();
     config[STEPS_FIELD] = serde_json::to_value(steps).unwrap_or_default();

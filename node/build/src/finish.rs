@@ -80,7 +80,7 @@ async fn finish(
     let (image, lease) = assembled.await.map_err(EngineError::from)?;
     leases.push(lease);
     if !options.unlisted {
-        job.engine.tell_of_new_image(&image, &options.names).await;
+        job.engine.emit_new_image_events(&image, &options.names).await;
     }
     Ok(Built { image, platforms, files, cache, _leases: leases })
 }
@@ -90,7 +90,7 @@ async fn target(job: &Job<'_>) -> Result<Stage> {
     let options = &job.options;
     if let Some(platform) = options.platform.clone().filter(|_| !options.more_platforms.is_empty())
     {
-        job.tell(0, StepEvent::Platform(platform)).await?;
+        job.emit(0, StepEvent::Platform(platform)).await?;
     }
     let mut stage = solve(job).await?;
     // As in BuildKit, `FROM --platform` does not decide what the result is for.
@@ -98,7 +98,7 @@ async fn target(job: &Job<'_>) -> Result<Stage> {
     stage.platform = options.platform.clone().filter(is_other);
     let unused: Vec<_> = job.plan.unused_args(options)?.into_iter().map(str::to_owned).collect();
     if !unused.is_empty() {
-        job.tell(stage.step, StepEvent::UnusedArgs(unused)).await?;
+        job.emit(stage.step, StepEvent::UnusedArgs(unused)).await?;
     }
     if !options.labels.is_empty() {
         let mut text = "LABEL".to_owned();
@@ -129,7 +129,7 @@ async fn image_of(job: &Job<'_>, stage: Stage, role: Role) -> Result<Image> {
         false => job.create(stage.configuration().into(), &stage.files.layers, None, role).await?,
     };
     if is_listed {
-        engine.tell_of_new_image(&image, &options.names).await;
+        engine.emit_new_image_events(&image, &options.names).await;
     }
     Ok(image)
 }

@@ -72,16 +72,20 @@ impl Job<'_> {
     }
 
     /// Waits for a slow client, and fails if it has left.
-    pub(crate) async fn tell(&self, step: usize, event: StepEvent) -> Result<()> {
+    pub(crate) async fn emit(&self, step: usize, event: StepEvent) -> Result<()> {
         self.unless_cancelled(self.progress.send(Progress { step, event }))
             .await?
             .map_err(|_| BuildError::Cancelled)
     }
 
     /// Passes on the news of a pull, until it ends or the client leaves.
-    async fn tell_pull(&self, step: usize, mut news: mpsc::Receiver<shoal_image::Progress>) {
+    async fn emit_pull_progress(
+        &self,
+        step: usize,
+        mut news: mpsc::Receiver<shoal_image::Progress>,
+    ) {
         while let Some(event) = news.recv().await
-            && self.tell(step, StepEvent::Pull(event)).await.is_ok()
+            && self.emit(step, StepEvent::Pull(event)).await.is_ok()
         {}
     }
 
@@ -245,7 +249,7 @@ impl Job<'_> {
         };
         let (sink, news) = mpsc::channel(1);
         let pull = self.engine.image_pull(name, platform, auth, sink);
-        let both = futures_util::future::join(pull, self.tell_pull(step, news));
+        let both = futures_util::future::join(pull, self.emit_pull_progress(step, news));
         Ok(self.unless_cancelled(both).await?.0?)
     }
 
@@ -259,7 +263,8 @@ impl Job<'_> {
         }
         self.options.attest.materials.add_image(name, &found, &remote.digest);
         let (sink, news) = ProgressSink::channel();
-        let both = futures_util::future::join(remote.fetch_all(sink), self.tell_pull(step, news));
+        let both =
+            futures_util::future::join(remote.fetch_all(sink), self.emit_pull_progress(step, news));
         let layers = self.unless_cancelled(both).await?.0.map_err(|err| invalid(chain(&err)))?;
         self.create(Value::clone(&remote.json), &layers, None, Role::Step).await
     }
@@ -336,7 +341,7 @@ impl Job<'_> {
             let own_key = if is_imported { miss.key.imported() } else { miss.key.clone() };
             self.remember(stage, (miss, own_key), found.created, files).await?;
         }
-        self.tell(stage.step, StepEvent::Cached).await.map(|()| None)
+        self.emit(stage.step, StepEvent::Cached).await.map(|()| None)
     }
 
     async fn find_imported(&self, key: &Digest, stage: &Stage) -> Result<Option<CachedStep>> {
@@ -371,7 +376,7 @@ impl Job<'_> {
                 .await?
             {
                 Ok(source) => sources.push(source),
-                Err(text) => self.tell(step, StepEvent::Warning(text)).await?,
+                Err(text) => self.emit(step, StepEvent::Warning(text)).await?,
             }
         }
         Ok(sources)
@@ -385,7 +390,7 @@ impl Job<'_> {
     ) -> Result<Option<CachedStep>> {
         match self.unless_cancelled(source.find(key, &stage.files.layers)).await? {
             Ok(found) => Ok(found),
-            Err(text) => self.tell(stage.step, StepEvent::Warning(text)).await.map(|()| None),
+            Err(text) => self.emit(stage.step, StepEvent::Warning(text)).await.map(|()| None),
         }
     }
 

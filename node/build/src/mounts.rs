@@ -202,7 +202,7 @@ async fn report_missing(
     if spec.required {
         Err(invalid(text))
     } else {
-        job.tell(stage.step, StepEvent::Warning(text)).await
+        job.emit(stage.step, StepEvent::Warning(text)).await
     }
 }
 

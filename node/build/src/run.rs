@@ -101,7 +101,7 @@ pub(crate) async fn run(
         job.cache.measure_mount(key).await?;
     }
     outcome?;
-    if keep { Ok(()) } else { job.tell(stage.step, StepEvent::Removed(id)).await }
+    if keep { Ok(()) } else { job.emit(stage.step, StepEvent::Removed(id)).await }
 }
 
 /// A here-document that stands alone is the script itself.
@@ -193,7 +193,7 @@ async fn execute(job: &Job<'_>, stage: &mut Stage, id: ContainerId, miss: Miss) 
 /// Starts a container and passes on its output. Fails unless it ends with 0.
 pub(crate) async fn follow(job: &Job<'_>, stage: &Stage, id: ContainerId) -> Result<()> {
     let (engine, name) = (job.engine, id.to_string());
-    job.tell(stage.step, StepEvent::Running(id)).await?;
+    job.emit(stage.step, StepEvent::Running(id)).await?;
     let streams =
         AttachOptions { stdout: true, stderr: true, stream: true, ..AttachOptions::default() };
     let mut output = engine.attach(&name, streams).await?.output;
@@ -214,7 +214,7 @@ pub(crate) async fn follow(job: &Job<'_>, stage: &Stage, id: ContainerId) -> Res
     while let Some(chunk) = job.unless_cancelled(output.next()).await?.transpose()? {
         tail.extend_from_slice(&chunk.bytes);
         tail.drain(..tail.len().saturating_sub(TAIL_BYTES_MAX));
-        job.tell(stage.step, StepEvent::Output(chunk)).await?;
+        job.emit(stage.step, StepEvent::Output(chunk)).await?;
     }
     let code = job.unless_cancelled(end).await?.exit_code;
     if code != 0 {

@@ -68,7 +68,7 @@ async fn build_stage(job: &Job<'_>, index: usize) -> Result<Stage> {
         let stage = next.map_err(|err| {
             located(&job.context.dockerfile_name, instruction.line, instruction, err)
         })?;
-        job.tell(step, StepEvent::Finished(stage.files.id.clone())).await?;
+        job.emit(step, StepEvent::Finished(stage.files.id.clone())).await?;
         current = Some(stage);
     }
     let stage = current.ok_or(BuildError::Cancelled)?;
@@ -76,7 +76,7 @@ async fn build_stage(job: &Job<'_>, index: usize) -> Result<Stage> {
         job.stage(extra).await?;
     }
     if index != plan.target {
-        job.tell(stage.step, StepEvent::StageFinished(stage.files.id.clone())).await?;
+        job.emit(stage.step, StepEvent::StageFinished(stage.files.id.clone())).await?;
     }
     Ok(stage)
 }
@@ -102,7 +102,7 @@ pub(crate) fn sources(instruction: &Instruction) -> Vec<String> {
 async fn announce(job: &Job<'_>, step: usize) -> Result<()> {
     let (of, instruction) =
         (job.plan.stages[job.plan.target].steps.end, job.plan.instructions[step - 1].text.clone());
-    job.tell(step, StepEvent::Started { of, instruction }).await
+    job.emit(step, StepEvent::Started { of, instruction }).await
 }
 
 fn located(file: &str, line: usize, instruction: &Instruction, err: BuildError) -> BuildError {
@@ -149,7 +149,7 @@ async fn from(job: &Job<'_>, index: usize, step: usize) -> Result<Stage> {
     for (number, text) in (1..).zip(triggers) {
         job.options.budget.keep(text.len())?;
         for trigger in Dockerfile::parse(&text)?.instructions {
-            job.tell(step, StepEvent::Trigger(trigger.text.clone())).await?;
+            job.emit(step, StepEvent::Trigger(trigger.text.clone())).await?;
             carry_out(job, &mut stage, &trigger, '\\')
                 .await
                 .map_err(|err| located("ONBUILD", number, &trigger, err))?;

@@ -2,7 +2,7 @@
 
 use crate::config::{ContainerConfig, ContainerPort, NetworkMode};
 use crate::event::Event;
-use crate::network::{Driver, Network, NetworkWish, PoolUsage};
+use crate::network::{Driver, Network, NetworkRequest, PoolUsage};
 use serde::{Deserialize, Serialize};
 use shoal_model::{ContainerId, Labels, Timestamp};
 use std::collections::BTreeMap;
@@ -215,7 +215,9 @@ pub struct Endpoint {
     pub host_link: String,
     /// Whether the endpoint can carry the default route without a gateway, as in ipvlan's layer 3 modes.
     pub routes_on_link: bool,
-    pub wish: NetworkWish,
+    /// What the container asked for in this network.
+    #[serde(rename = "wish")]
+    pub request: NetworkRequest,
 }
 
 /// A port that is published.

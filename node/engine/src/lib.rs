@@ -52,7 +52,7 @@ pub use limits::{Limit, has_cgroup_v2};
 pub use logging::driver::LOG_DRIVERS;
 pub use network::options::{AddressPool, BRIDGE_MTU_DEFAULT, NetworkOptions};
 pub use network::{
-    Attacher, Driver, Link, Mac, Network, NetworkCreate, NetworkWish, Pool, PoolUsage,
+    Attacher, Driver, Link, Mac, Network, NetworkCreate, NetworkRequest, Pool, PoolUsage,
 };
 pub use options::EngineOptions;
 pub use requests::{
@@ -60,7 +60,7 @@ pub use requests::{
     ListFilter, LogEntry, LogOptions, OutputChunk, PathStat, Pruned, RemoveOptions,
     STOP_TIMEOUT_DEFAULT, StdStream, VolumeCreate, WaitCondition, WaitResult,
 };
-pub use shoal_runtime::{EndWatch, parcel};
+pub use shoal_runtime::{EndWatch, fd_message};
 
 /// The running program, even after an upgrade has replaced its file. A daemon starts helpers of its own version only.
 pub const OWN_PROGRAM: &str = "/proc/self/exe";

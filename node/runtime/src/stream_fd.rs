@@ -1,6 +1,6 @@
 //! Non-blocking descriptors that can move to another process.
 
-use crate::parcel;
+use crate::fd_message;
 use nix::errno::Errno;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::io;
@@ -46,13 +46,13 @@ impl StreamFd {
 
 impl Serialize for StreamFd {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        parcel::serialize(self, serializer)
+        fd_message::serialize(self, serializer)
     }
 }
 
 impl<'de> Deserialize<'de> for StreamFd {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Self::new(parcel::deserialize(deserializer)?).map_err(serde::de::Error::custom)
+        Self::new(fd_message::deserialize(deserializer)?).map_err(serde::de::Error::custom)
     }
 }
 

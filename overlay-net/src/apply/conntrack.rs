@@ -2,7 +2,7 @@
 
 use crate::host_addresses::host_addresses;
 use crate::nft::{Attrs, attributes, request};
-use crate::plan::{Forget, Fronts};
+use crate::plan::{FlowTargets, StaleFlows};
 use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
@@ -63,7 +63,7 @@ fn address(bytes: &[u8]) -> Option<IpAddr> {
 
 /// `host` has the addresses of this machine.
 fn to_forget(
-    what: &Forget,
+    what: &StaleFlows,
     host: &BTreeSet<IpAddr>,
     [original, reply]: [Tuple; 2],
     mark: u32,
@@ -71,20 +71,20 @@ fn to_forget(
     let balanced = original.destination != reply.source;
     // A flow that only passes through may have a published port's number too. Its replies need the entry.
     let is_to_host = original.destination.is_loopback() || host.contains(&original.destination);
-    let is_to_new_front = what.new_vips.contains(&original.destination)
+    let is_to_new_target = what.new_vips.contains(&original.destination)
         || (is_to_host && what.new_udp_ports.contains(&original.destination_port));
     match original.protocol {
         TCP => balanced && what.gone.contains(&reply.source),
         UDP if balanced => {
-            let is_stray = |fronts: &Fronts| {
-                is_to_new_front && fronts.is_stray(original.destination, mark, reply.source)
+            let is_stray = |flow_targets: &FlowTargets| {
+                is_to_new_target && flow_targets.is_stray(original.destination, mark, reply.source)
             };
             what.gone.contains(&reply.source)
                 || what.resting.contains(&reply.source)
                 || what.first.as_ref().is_some_and(is_stray)
         }
         // Packets that went nowhere because there was no such front yet.
-        UDP => is_to_new_front,
+        UDP => is_to_new_target,
         _ => false,
     }
 }
@@ -105,13 +105,13 @@ pub(crate) struct Walk {
 }
 
 /// Forgets the connections that `what` selects. Blocks.
-pub(crate) fn forget(what: &Forget) -> io::Result<Walk> {
+pub(crate) fn forget(what: &StaleFlows) -> io::Result<Walk> {
     let (stale, has_udp_flows) = stale(what)?;
     Ok(Walk { forgotten: remove(stale)?, has_udp_flows })
 }
 
 /// Also returns [`Walk::has_udp_flows`].
-fn stale(what: &Forget) -> io::Result<(Vec<Stale>, bool)> {
+fn stale(what: &StaleFlows) -> io::Result<(Vec<Stale>, bool)> {
     let host = if what.new_udp_ports.is_empty() { BTreeSet::new() } else { host_addresses()? };
     let (mut found, mut has_udp_flows) = (Vec::new(), false);
     for connection in request(GET, 0, &Attrs::default(), true)? {
@@ -183,8 +183,10 @@ mod tests {
     fn root_connection_from_a_port_that_is_used_again_outlives_the_old_ones_backend() {
         let work = || {
             unshare(CloneFlags::CLONE_NEWNET).unwrap();
-            let what =
-                Forget { gone: BTreeSet::from(["10.1.0.5".parse().unwrap()]), ..Forget::default() };
+            let what = StaleFlows {
+                gone: BTreeSet::from(["10.1.0.5".parse().unwrap()]),
+                ..StaleFlows::default()
+            };
             begin("10.1.0.5");
             let (walked, _) = stale(&what).unwrap();
             assert_eq!(walked.len(), 1);
@@ -210,7 +212,7 @@ mod tests {
             for to in ["192.0.2.1", "127.0.0.53", "10.1.0.5", "198.51.100.8"] {
                 conntrack(&format!("-I -p udp -s 10.1.0.2 -d {to} --sport 4000 --dport 53 -t 60"));
             }
-            let what = Forget { new_udp_ports: BTreeSet::from([53]), ..Forget::default() };
+            let what = StaleFlows { new_udp_ports: BTreeSet::from([53]), ..StaleFlows::default() };
             assert_eq!(forget(&what).unwrap().forgotten, 2);
             let left = conntrack("-L");
             assert!(left.contains("10.1.0.5") && left.contains("198.51.100.8"), "{left}");
@@ -222,8 +224,10 @@ mod tests {
     fn root_connection_with_a_zone_for_its_first_direction_is_forgotten_too() {
         let work = || {
             unshare(CloneFlags::CLONE_NEWNET).unwrap();
-            let what =
-                Forget { gone: BTreeSet::from(["10.1.0.5".parse().unwrap()]), ..Forget::default() };
+            let what = StaleFlows {
+                gone: BTreeSet::from(["10.1.0.5".parse().unwrap()]),
+                ..StaleFlows::default()
+            };
             begin_with("--orig-zone 7", "10.1.0.5");
             begin_with("--orig-zone 8", "10.1.0.6");
             assert_eq!(forget(&what).unwrap().forgotten, 1);

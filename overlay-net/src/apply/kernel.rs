@@ -6,8 +6,8 @@ use super::rules::{Rule, rule_of};
 use super::settings;
 use crate::local::links::{delete, errno, index_of, link_error};
 use crate::plan::{
-    FdbEntry, LinkNames, Neighbour, PROTOCOL, Plan, Route, RouteTarget, Seat, TUNNEL_OVERHEAD,
-    TUNNEL_PORT, TUNNEL_VNI, tunnel_mac,
+    FdbEntry, LinkNames, MemberIndex, Neighbour, PROTOCOL, Plan, Route, RouteTarget,
+    TUNNEL_OVERHEAD, TUNNEL_PORT, TUNNEL_VNI, tunnel_mac,
 };
 use futures_util::TryStreamExt;
 use ipnet::IpNet;
@@ -30,7 +30,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 #[derive(Debug, Clone)]
 pub(super) struct Kernel {
     netlink: Handle,
-    seat: Seat,
+    member_index: MemberIndex,
     /// Link group of the cluster's links.
     pub(super) group: u32,
     /// Tells other daemons whose the mesh device and the tunnel are.
@@ -60,8 +60,13 @@ impl Devices {
 }
 
 impl Kernel {
-    pub(super) fn new(netlink: Handle, seat: Seat, group: u32, alias: String) -> Self {
-        Self { netlink, seat, group, alias }
+    pub(super) fn new(
+        netlink: Handle,
+        member_index: MemberIndex,
+        group: u32,
+        alias: String,
+    ) -> Self {
+        Self { netlink, member_index, group, alias }
     }
 
     pub(super) fn netlink(&self) -> &Handle {
@@ -85,7 +90,7 @@ impl Kernel {
         Ok(changes)
     }
 
-    /// Shows other daemons that the seat is taken.
+    /// Shows other daemons that the member index is taken.
     pub(super) async fn claim(&self, names: &LinkNames) -> Result<(), ApplyError> {
         self.stamp(names, &self.devices(&names.prefix).await?).await.map(drop)
     }
@@ -177,7 +182,7 @@ impl Kernel {
             None => {}
         }
         let message = LinkVxlan::new(name, TUNNEL_VNI)
-            .port(self.seat.tunnel_port())
+            .port(self.member_index.tunnel_port())
             .local(mesh.ipv4)
             .learning(false)
             .address(mac.to_vec())
@@ -335,7 +340,7 @@ impl Kernel {
                 .filter_map(|message| Some((route_of(&message, devices)?, message)))
                 .filter(|(route, _)| {
                     route.target != RouteTarget::Unreachable
-                        || route.metric == self.seat.unreachable_metric()
+                        || route.metric == self.member_index.unreachable_metric()
                 });
             now.extend(ours);
         }
@@ -390,7 +395,7 @@ impl Kernel {
                 .map_err(link_error("list", "routing rules"))?;
             let ours = found
                 .into_iter()
-                .filter_map(|message| Some((rule_of(&message, ipv6, self.seat)?, message)));
+                .filter_map(|message| Some((rule_of(&message, ipv6, self.member_index)?, message)));
             now.extend(ours);
         }
         let mut wanted: BTreeSet<Rule> = plan.rules.iter().map(|rule| Rule::Mark(*rule)).collect();
@@ -410,7 +415,7 @@ impl Kernel {
         }
         for rule in &difference.missing {
             let mut request = self.netlink.rule().add();
-            *request.message_mut() = rule.message(self.seat, &plan.names.mesh);
+            *request.message_mut() = rule.message(self.member_index, &plan.names.mesh);
             let added = request.execute().await;
             added.map_err(link_error("add", "a routing rule"))?;
         }

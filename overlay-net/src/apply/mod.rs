@@ -22,7 +22,7 @@ use crate::local::netns::connect;
 use crate::local::{InstanceTag, LocalNetError};
 use crate::metrics::Traffic;
 use crate::nft::{self, Batch, FAMILY_INET, Model};
-use crate::plan::{self, Attached, AttachedInterface, LinkNames, Plan, PlanInput, Seat};
+use crate::plan::{self, Attached, AttachedInterface, LinkNames, MemberIndex, Plan, PlanInput};
 use crate::ports::HostPort;
 use crate::probe::Outlook;
 use kernel::Kernel;
@@ -39,7 +39,7 @@ pub struct DataPlaneOptions {
     /// Marks its kernel objects.
     pub instance: InstanceTag,
     pub node_id: NodeId,
-    pub seat: Seat,
+    pub member_index: MemberIndex,
     /// Link group of the overlay links of the whole cluster.
     pub group: u32,
     /// The alias of the mesh device and the tunnel.
@@ -101,7 +101,7 @@ struct InForce {
     /// `None`: not known, so that the whole table is written.
     filter: Option<Model>,
     /// Where connections lead; `None` before the first plan.
-    fronts: Option<plan::Fronts>,
+    flow_targets: Option<plan::FlowTargets>,
     /// The counter of UDP flows before the last walk over the connections, if that walk found no such flow.
     idle_udp_count: Option<u64>,
 }
@@ -121,7 +121,12 @@ impl DataPlane {
         })?;
         let names = LinkNames::of(&options.instance);
         Ok(Self {
-            kernel: Kernel::new(netlink, options.seat, options.group, options.alias.clone()),
+            kernel: Kernel::new(
+                netlink,
+                options.member_index,
+                options.group,
+                options.alias.clone(),
+            ),
             options: Arc::new(options),
             names: Arc::new(names),
             in_force: Arc::default(),
@@ -133,7 +138,7 @@ impl DataPlane {
         &self.names
     }
 
-    /// Marks its devices, so that other daemons see that its seat is taken.
+    /// Marks its devices, so that other daemons see that its member index is taken.
     ///
     /// # Errors
     /// When the kernel refuses.
@@ -144,7 +149,7 @@ impl DataPlane {
     fn input<'a>(&'a self, view: &'a View, attached: &'a Attached) -> PlanInput<'a> {
         PlanInput {
             tag: &self.options.instance,
-            seat: self.options.seat,
+            member_index: self.options.member_index,
             group: self.options.group,
             siblings: &view.siblings,
             state: &view.state,
@@ -181,7 +186,7 @@ impl DataPlane {
         let filtered = self.apply_filter(&mut in_force, &plan).await;
         report.filter_changed = filtered?;
         report.link_changes = linked?;
-        let mut forget = plan.fronts.forgotten_since(in_force.fronts.as_ref());
+        let mut forget = plan.flow_targets.forgotten_since(in_force.flow_targets.as_ref());
         if !view.siblings.is_empty() {
             // A network that no longer concerns this node may still carry the connections of a sibling.
             let networks = before.state.networks.values();
@@ -190,7 +195,7 @@ impl DataPlane {
             }
         }
         // A flush that fails is not repeated: by then its addresses may belong to new tasks.
-        in_force.fronts = Some(plan.fronts);
+        in_force.flow_targets = Some(plan.flow_targets);
         report.connections_forgotten = self.forget(&mut in_force, forget).await?;
         Ok(report)
     }
@@ -199,7 +204,7 @@ impl DataPlane {
     async fn forget(
         &self,
         in_force: &mut InForce,
-        mut what: plan::Forget,
+        mut what: plan::StaleFlows,
     ) -> Result<usize, ApplyError> {
         if what.is_empty() {
             return Ok(0);

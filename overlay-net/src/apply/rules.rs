@@ -1,6 +1,6 @@
-//! The host's routing rules as netlink messages. A rule belongs to the seat that has its priority.
+//! The host's routing rules as netlink messages. A rule belongs to the member index that has its priority.
 
-use crate::plan::{MarkRule, OUTGOING_MARKS, PROTOCOL, Seat, Sender};
+use crate::plan::{MarkRule, MemberIndex, OUTGOING_MARKS, PROTOCOL, Sender};
 use ipnet::IpNet;
 use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::route::RouteProtocol;
@@ -15,13 +15,13 @@ pub(super) enum Rule {
     Mark(MarkRule),
     /// Where they go on.
     End { ipv6: bool },
-    /// Its packets take the seat's table.
+    /// Its packets take the member index's table.
     Sender(Sender),
 }
 
 impl Rule {
-    pub(super) fn message(self, seat: Seat, mesh_device: &str) -> RuleMessage {
-        let first = seat.mark_priority();
+    pub(super) fn message(self, member_index: MemberIndex, mesh_device: &str) -> RuleMessage {
+        let first = member_index.mark_priority();
         let mut message = RuleMessage::default();
         let (ipv6, priority) = match self {
             Self::Skip { ipv6 } => {
@@ -29,7 +29,7 @@ impl Rule {
                 message.header.action = RuleAction::Goto;
                 message.header.flags = RuleFlags::Invert;
                 message.attributes.extend([
-                    RuleAttribute::FwMark(seat.mark(value)),
+                    RuleAttribute::FwMark(member_index.mark(value)),
                     RuleAttribute::FwMask(mask),
                     RuleAttribute::Goto(first + 2),
                 ]);
@@ -57,8 +57,8 @@ impl Rule {
                     Sender::Mesh { ipv6 } => (ipv6, RuleAttribute::Iifname(mesh_device.to_owned())),
                 };
                 message.header.action = RuleAction::ToTable;
-                message.attributes.extend([selector, RuleAttribute::Table(seat.table())]);
-                (ipv6, seat.source_priority())
+                message.attributes.extend([selector, RuleAttribute::Table(member_index.table())]);
+                (ipv6, member_index.source_priority())
             }
         };
         message.header.family = if ipv6 { AddressFamily::Inet6 } else { AddressFamily::Inet };
@@ -70,20 +70,24 @@ impl Rule {
     }
 }
 
-pub(super) fn rule_of(message: &RuleMessage, ipv6: bool, seat: Seat) -> Option<Rule> {
+pub(super) fn rule_of(
+    message: &RuleMessage,
+    ipv6: bool,
+    member_index: MemberIndex,
+) -> Option<Rule> {
     let ours = RuleAttribute::Protocol(RouteProtocol::Other(PROTOCOL));
     if !message.attributes.contains(&ours) {
         return None;
     }
     let has_priority = |priority| message.attributes.contains(&RuleAttribute::Priority(priority));
-    if has_priority(seat.source_priority()) {
+    if has_priority(member_index.source_priority()) {
         let source = message.attributes.iter().find_map(|attribute| match attribute {
             RuleAttribute::Source(address) => IpNet::new(*address, message.header.src_len).ok(),
             _ => None,
         });
         return Some(Rule::Sender(source.map_or(Sender::Mesh { ipv6 }, Sender::Own)));
     }
-    if !(seat.mark_priority()..=seat.mark_priority() + 2).any(has_priority) {
+    if !(member_index.mark_priority()..=member_index.mark_priority() + 2).any(has_priority) {
         return None;
     }
     let mark = message.attributes.iter().find_map(|attribute| match attribute {

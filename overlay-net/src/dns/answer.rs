@@ -1,7 +1,7 @@
 //! Answers one query of one container, whether it came by UDP or by TCP.
 
 use super::local::LocalNames;
-use super::message::{self, Asker, Outcome, Reply, Transport};
+use super::message::{self, Outcome, Querier, Reply, Transport};
 use super::options::DnsOptions;
 use super::upstream::{HostResolvers, Upstreams};
 use super::zone::Zone;
@@ -135,8 +135,8 @@ impl Core {
         let Sources { cluster, local } = &view.sources;
         let networks = cluster.as_ref().map_or(&[][..], |container| &container.networks);
         let stack = zone.stacks.get(&served.id).map(String::as_str);
-        let asker = Asker { networks, local: local.as_ref(), stack };
-        let reply = message::reply_to(&zone, asker, packet, transport, &mut |addresses| {
+        let querier = Querier { networks, local: local.as_ref(), stack };
+        let reply = message::reply_to(&zone, querier, packet, transport, &mut |addresses| {
             addresses.shuffle(&mut rand::rng());
         });
         let counter = match &reply {

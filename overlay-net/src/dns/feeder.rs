@@ -61,10 +61,10 @@ impl Names {
             };
             let services = table.services_since((!is_new).then_some(&told.table));
             if !services.changes.is_empty() {
-                self.tell_if_known(NetdRequest::DnsServices(services)).await?;
+                self.send_if_known(NetdRequest::DnsServices(services)).await?;
             }
             if is_new || !update.changes.is_empty() {
-                self.netd.tell(NetdRequest::DnsTable(update)).await?;
+                self.netd.execute(NetdRequest::DnsTable(update)).await?;
             }
             if is_new {
                 self.open_all().await?;
@@ -85,7 +85,7 @@ impl Names {
     pub async fn open(&self, resolver: Resolver) -> Result<(), NetdError> {
         let id = resolver.0.id;
         self.containers().insert(id, resolver.clone());
-        let opened = self.tell_open(resolver).await;
+        let opened = self.send_open(resolver).await;
         if opened.is_err() {
             self.containers().remove(&id);
         }
@@ -98,7 +98,7 @@ impl Names {
     /// When netd does not answer. A netd that comes after it will not know the container.
     pub async fn close(&self, id: ContainerId) -> Result<(), NetdError> {
         self.containers().remove(&id);
-        self.netd.tell(NetdRequest::DnsClose(id)).await
+        self.netd.execute(NetdRequest::DnsClose(id)).await
     }
 
     /// Makes exactly `running` the containers that have a resolver: once after a start of the daemon.
@@ -113,7 +113,7 @@ impl Names {
         };
         for id in open.into_iter().map(|container| container.id) {
             if !self.containers().contains_key(&id) {
-                self.netd.tell(NetdRequest::DnsClose(id)).await?;
+                self.netd.execute(NetdRequest::DnsClose(id)).await?;
             }
         }
         self.open_all().await
@@ -139,7 +139,7 @@ impl Names {
             if !self.containers().contains_key(&id) {
                 continue;
             }
-            match self.tell_open(resolver).await {
+            match self.send_open(resolver).await {
                 Ok(()) => {}
                 Err(NetdError::Refused(err)) => {
                     tracing::warn!(container_id = %id, %err, "a container has no resolver");
@@ -148,25 +148,25 @@ impl Names {
             }
             // It was closed while it was opened: its sockets would keep the namespace.
             if !self.containers().contains_key(&id) {
-                self.netd.tell(NetdRequest::DnsClose(id)).await?;
+                self.netd.execute(NetdRequest::DnsClose(id)).await?;
             }
         }
         Ok(())
     }
 
-    async fn tell_open(&self, (container, stack): Resolver) -> Result<(), NetdError> {
+    async fn send_open(&self, (container, stack): Resolver) -> Result<(), NetdError> {
         if let Some(stack) = stack {
-            self.tell_if_known(NetdRequest::DnsStack(container.id, stack)).await?;
+            self.send_if_known(NetdRequest::DnsStack(container.id, stack)).await?;
         }
-        self.netd.tell(NetdRequest::DnsOpen(container)).await
+        self.netd.execute(NetdRequest::DnsOpen(container)).await
     }
 
     /// Sends a request that an older netd does not know. Such a netd must go on answering all other names.
-    async fn tell_if_known(&self, request: NetdRequest) -> Result<(), NetdError> {
+    async fn send_if_known(&self, request: NetdRequest) -> Result<(), NetdError> {
         if self.hang_ups.load(Ordering::Relaxed) >= HANG_UPS_MAX {
             return Ok(());
         }
-        match self.netd.tell(request).await {
+        match self.netd.execute(request).await {
             Ok(()) => self.hang_ups.store(0, Ordering::Relaxed),
             // If netd has really exited, the next one is told everything again.
             Err(NetdError::Lost) => {

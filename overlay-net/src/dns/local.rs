@@ -80,9 +80,9 @@ impl LocalZone {
     }
 
     /// Resolves a link's alias, a name, or `NAME.NETWORK`. Each family comes from the first network that has it.
-    pub(super) fn addresses(&self, asker: &LocalNames, name: &str) -> Option<Vec<IpAddr>> {
+    pub(super) fn addresses(&self, querier: &LocalNames, name: &str) -> Option<Vec<IpAddr>> {
         let mut found: Vec<IpAddr> = Vec::new();
-        for place in &asker.places {
+        for place in &querier.places {
             let linked = place
                 .links
                 .iter()
@@ -100,8 +100,8 @@ impl LocalZone {
         (!found.is_empty()).then_some(found)
     }
 
-    pub(super) fn name_of(&self, asker: &LocalNames, address: IpAddr) -> Option<String> {
-        asker
+    pub(super) fn name_of(&self, querier: &LocalNames, address: IpAddr) -> Option<String> {
+        querier
             .places
             .iter()
             .find_map(|place| self.by_address.get(&(place.network.clone(), address)).cloned())

@@ -43,7 +43,7 @@ pub(super) enum Reply {
 
 /// The networks of the container that asks. Local ones are searched first.
 #[derive(Clone, Copy)]
-pub(super) struct Asker<'a> {
+pub(super) struct Querier<'a> {
     pub(super) networks: &'a [NetworkId],
     pub(super) local: Option<&'a LocalNames>,
     pub(super) stack: Option<&'a str>,
@@ -52,7 +52,7 @@ pub(super) struct Asker<'a> {
 /// Decides about a container's packet. `shuffle` brings addresses into an order of chance.
 pub(super) fn reply_to(
     zone: &Zone,
-    asker: Asker<'_>,
+    querier: Querier<'_>,
     packet: &[u8],
     transport: Transport,
     shuffle: &mut dyn FnMut(&mut [Addresses]),
@@ -79,7 +79,7 @@ pub(super) fn reply_to(
     if let Some(refusal) = query.refusal() {
         return Reply::Answer(error(refusal), Outcome::Refused);
     }
-    match look_up(zone, asker, &query, shuffle) {
+    match look_up(zone, querier, &query, shuffle) {
         Found::Here(mut records) => {
             records.retain(|record| query.wants(record));
             let outcome = if records.is_empty() { Outcome::Empty } else { Outcome::Answered };
@@ -88,8 +88,8 @@ pub(super) fn reply_to(
         Found::Nowhere => Reply::Answer(error(ResponseCode::NxDomain), Outcome::Unknown),
         Found::NotOurs => {
             let failure = error(ResponseCode::ServFail);
-            match zone.sees_outside(asker.networks)
-                || asker.local.is_some_and(LocalNames::sees_outside)
+            match zone.sees_outside(querier.networks)
+                || querier.local.is_some_and(LocalNames::sees_outside)
             {
                 true => Reply::Forward { failure },
                 false => Reply::Answer(failure, Outcome::Refused),
@@ -101,11 +101,11 @@ pub(super) fn reply_to(
 /// The records of the query's name, of all types.
 fn look_up(
     zone: &Zone,
-    asker: Asker<'_>,
+    querier: Querier<'_>,
     query: &Query<'_>,
     shuffle: &mut dyn FnMut(&mut [Addresses]),
 ) -> Found<Vec<Record>> {
-    let Asker { networks, local, stack } = asker;
+    let Querier { networks, local, stack } = querier;
     if let Some(address) = query.reverse_address() {
         if let Some(name) = local.and_then(|local| zone.local.name_of(local, address)) {
             return Found::Here(Record::pointer(&name).into_iter().collect());
@@ -184,7 +184,7 @@ pub(super) fn fit_for_udp(question: &[u8], answer: Vec<u8>) -> Vec<u8> {
     cut(&answer).filter(|_| answer.len() > limit).unwrap_or(answer)
 }
 
-/// An answer from outside that is longer than its asker takes: header and question, and the sign to ask by TCP.
+/// An answer from outside that is longer than its querier takes: header and question, and the sign to ask by TCP.
 pub(super) fn cut(answer: &[u8]) -> Option<Vec<u8>> {
     let question = question_of(answer)?;
     let mut short = answer.get(..HEADER_BYTES + question.len())?.to_vec();

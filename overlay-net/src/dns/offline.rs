@@ -1,6 +1,6 @@
 //! The resolver's decisions without its sockets, for the fuzzer.
 
-use super::message::{self, Asker, Judged, Reply, Transport};
+use super::message::{self, Judged, Querier, Reply, Transport};
 use super::table::DnsTable;
 use super::zone::Zone;
 use shoal_model::NetworkId;
@@ -22,8 +22,8 @@ impl OfflineResolver {
 
     /// The answer to the UDP packet `question`, if it gets one. If it is forwarded, the server outside sends `upstream`.
     pub fn answer(&self, question: &[u8], upstream: &[u8]) -> Option<Vec<u8>> {
-        let asker = Asker { stack: None, networks: &self.networks, local: None };
-        match message::reply_to(&self.zone, asker, question, Transport::Udp, &mut |_| {}) {
+        let querier = Querier { stack: None, networks: &self.networks, local: None };
+        match message::reply_to(&self.zone, querier, question, Transport::Udp, &mut |_| {}) {
             Reply::Answer(answer, _) => Some(answer),
             Reply::Forward { failure } => Some(match message::judge(question, upstream) {
                 Judged::Good { .. } => message::fit_for_udp(question, upstream.to_vec()),

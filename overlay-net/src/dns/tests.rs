@@ -207,7 +207,7 @@ impl<'v> View<'v> {
         let zone = self.zone(&state(STATE));
         reply_to(
             &zone,
-            super::message::Asker { networks: &networks, local: None, stack: self.stack },
+            super::message::Querier { networks: &networks, local: None, stack: self.stack },
             packet,
             transport,
             &mut |addresses| addresses.sort(),
@@ -470,7 +470,7 @@ fn what_is_no_question_gets_no_answer_and_what_is_not_served_is_refused() {
     // The upper bits of BADVERS (16) precede the version, where the library does not look.
     let reply = reply_to(
         &Zone::default(),
-        super::message::Asker { networks: &[], local: None, stack: None },
+        super::message::Querier { networks: &[], local: None, stack: None },
         &newer,
         Transport::Udp,
         &mut |_| {},
@@ -497,7 +497,7 @@ fn an_answer_that_does_not_fit_is_cut_and_is_whole_by_tcp() {
         let networks = [network_id("backend")];
         match reply_to(
             &zone,
-            super::message::Asker { networks: &networks, local: None, stack: None },
+            super::message::Querier { networks: &networks, local: None, stack: None },
             &packet,
             transport,
             &mut |_| {},
@@ -579,7 +579,7 @@ proptest! {
                 let packet = packet(name, kind, None);
                 let ask = |zone: &Zone| {
                     let sort = &mut |addresses: &mut [super::Addresses]| addresses.sort();
-                    shown_code(&reply_to(zone, super::message::Asker { networks: &networks, local: None, stack: None }, &packet, Transport::Udp, sort))
+                    shown_code(&reply_to(zone, super::message::Querier { networks: &networks, local: None, stack: None }, &packet, Transport::Udp, sort))
                 };
                 prop_assert_eq!(ask(&zone), ask(&fresh), "{}", question);
             }

@@ -89,7 +89,7 @@ impl Zone {
     /// Resolves `name` for a container of `stack` in `networks`. The name is in lower case and without the final dot.
     ///
     /// The networks are searched in order, first for the whole name, then for `NAME.NETWORK`. Host names count only
-    /// after that, so that they never displace the name of a service or a container. Only a host name in the asker's own
+    /// after that, so that they never displace the name of a service or a container. Only a host name in the querier's own
     /// stack comes before the short names of other stacks.
     pub(super) fn addresses(
         &self,
@@ -142,7 +142,7 @@ impl<'z> Search<'z> {
         })
     }
 
-    /// The tasks of the asker's stack with this host name, if the name is otherwise only a short name in other stacks.
+    /// The tasks of the querier's stack with this host name, if the name is otherwise only a short name in other stacks.
     fn own_hostname(&self, name: &str) -> Option<Vec<Addresses>> {
         let is_short_in_other_stack = |owner: &NameOwner| {
             let stack = self.zone.services.get(owner).map_or("", |it| it.stack.as_str());
@@ -172,7 +172,7 @@ impl<'z> Search<'z> {
         })
     }
 
-    /// The owners of a name in `network`. If the asker's own stack has the name in any of the networks, others don't
+    /// The owners of a name in `network`. If the querier's own stack has the name in any of the networks, others don't
     /// count: `db` must never lead to the database of another stack. `holders` gives all owners of the name.
     fn visible(
         &self,
@@ -185,7 +185,7 @@ impl<'z> Search<'z> {
         shown.filter_map(|owner| network.owners.get_key_value(owner)).collect()
     }
 
-    /// Whether a service of the asker's stack is among the `holders` in any of the networks.
+    /// Whether a service of the querier's stack is among the `holders` in any of the networks.
     fn has_own(&self, holders: impl Fn(&'z Network) -> Option<&'z BTreeSet<NameOwner>>) -> bool {
         self.networks.iter().any(|&network| {
             let mut owners = holders(network).into_iter().flatten();

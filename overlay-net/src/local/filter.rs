@@ -6,7 +6,7 @@ use super::plan::{BridgeSpec, ContainerRules, HostPolicy, InstanceTag, Transport
 use super::{foreign, ruleset, sources};
 use crate::apply::conntrack;
 use crate::nft::{self, Batch, FAMILY_BRIDGE, Family, Model, NftError, Session, listing};
-use crate::plan::Forget;
+use crate::plan::StaleFlows;
 use shoal_model::error::chain;
 use std::collections::BTreeMap;
 
@@ -210,7 +210,7 @@ fn add(tables: &mut Tables, rules: &ContainerRules) {
 /// Lets a client that keeps sending from one port reach the current owner of a published UDP port. The kernel treats
 /// its datagrams as one connection, and picks the destination only once.
 fn forget_datagrams(rules: [&ContainerRules; 2]) {
-    let mut stale = Forget::default();
+    let mut stale = StaleFlows::default();
     for port in
         rules.iter().flat_map(|rules| &rules.ports).filter(|port| port.transport == Transport::Udp)
     {

@@ -48,10 +48,10 @@ impl InstanceTag {
         format!("s{}-br0", self.0)
     }
 
-    /// The host's end of the pair that has `seat`, a network and an address. The next holder of that address finds a
+    /// The host's end of the pair that has `key`, a network and an address. The next holder of that address finds a
     /// leftover link by this name. Links that are `apart` don't reach each other.
-    pub fn veth_name(&self, seat: &str, apart: bool) -> String {
-        let mut hash = fnv(seat.as_bytes());
+    pub fn veth_name(&self, key: &str, apart: bool) -> String {
+        let mut hash = fnv(key.as_bytes());
         let mut name = if apart { self.apart_prefix() } else { format!("s{}v", self.0) };
         name.extend((name.len()..15).map(|_| take_digit(&mut hash)));
         name

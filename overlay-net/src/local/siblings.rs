@@ -18,7 +18,7 @@ const TURN_PAUSE: Duration = Duration::from_millis(5);
 /// Bytes of a data root that fit into a link's alias.
 const HOME_BYTES_MAX: usize = 220;
 
-/// While it exists, no other daemon chooses a subnet or a seat.
+/// While it exists, no other daemon chooses a subnet or a member index.
 pub struct Turn {
     _lock: Option<Flock<File>>,
 }

@@ -137,12 +137,12 @@ impl Worker {
             self.announced_in = Some(plan.version);
         }
         self.plan = Some(plan);
-        self.tell().await?;
+        self.sync_device().await?;
         self.switch_if_known().await
     }
 
     /// Sends the device the changes since its last configuration.
-    async fn tell(&mut self) -> Result<(), MeshError> {
+    async fn sync_device(&mut self) -> Result<(), MeshError> {
         let Some(plan) = &self.plan else {
             return Ok(());
         };
@@ -253,7 +253,7 @@ impl Worker {
         self.remember_port(port).await?;
         self.describe();
         self.made.send_modify(|made| *made += 1);
-        self.tell().await
+        self.sync_device().await
     }
 
     async fn look_after(&mut self) {
@@ -263,7 +263,7 @@ impl Worker {
         let looked = match self.backend.status().await {
             Ok(status) => {
                 self.observe(&status);
-                self.tell().await
+                self.sync_device().await
             }
             Err(err) => Err(err),
         };

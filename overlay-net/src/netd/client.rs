@@ -136,7 +136,7 @@ impl Netd {
     ///
     /// # Errors
     /// As [`Netd::call`].
-    pub async fn tell(&self, request: NetdRequest) -> Result<(), NetdError> {
+    pub async fn execute(&self, request: NetdRequest) -> Result<(), NetdError> {
         match self.call(request).await? {
             NetdReply::Done => Ok(()),
             _ => Err(NetdError::Confused),
@@ -148,7 +148,7 @@ impl Netd {
     /// # Errors
     /// When it does not answer.
     pub async fn stop(&self) -> Result<(), NetdError> {
-        match self.tell(NetdRequest::Stop).await {
+        match self.execute(NetdRequest::Stop).await {
             // It exited before it could acknowledge the request.
             Err(NetdError::Lost | NetdError::Stopped) => Ok(()),
             other => other,

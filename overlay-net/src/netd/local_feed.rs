@@ -57,8 +57,8 @@ impl LocalFeed {
         }
         let netd = self.netd.read().await;
         let netd = netd.as_ref().ok_or(NetdError::Stopped)?;
-        match netd.tell(NetdRequest::Local(id, needs.clone())).await {
-            Err(NetdError::Lost) => netd.tell(NetdRequest::Local(id, needs)).await,
+        match netd.execute(NetdRequest::Local(id, needs.clone())).await {
+            Err(NetdError::Lost) => netd.execute(NetdRequest::Local(id, needs)).await,
             told => told,
         }
     }
@@ -102,7 +102,7 @@ impl LocalFeed {
         let mut requests = vec![NetdRequest::LocalOnly(wanted.keys().copied().collect())];
         requests.extend(wanted.into_iter().map(|(id, needs)| NetdRequest::Local(id, needs)));
         for request in requests {
-            let Err(err) = netd.tell(request).await else { continue };
+            let Err(err) = netd.execute(request).await else { continue };
             tracing::warn!(err = chain(&err), "a container lacks its resolver or its IPv6 ports");
             if !matches!(err, NetdError::Refused(_)) {
                 return;

@@ -4,11 +4,11 @@
 //! state, the suspects of the moment and the lease, and does the whole work, most of which is a no-op. Failures are
 //! retried.
 
-use super::seats::{self, Occupant};
+use super::members::{self, Occupant};
+use super::path_mtus::PathMtus;
 use super::types::{
     ATTACH_WAIT, OverlayAttach, OverlayAttached, OverlayError, OverlayInterface, OverlayOptions,
 };
-use super::ways::Ways;
 use crate::apply::{DataPlane, InterfaceSpec, View};
 use crate::check::{NodeNetCheck, PeerCheck, PeerPath};
 use crate::dns::{self, DnsContainer, Names};
@@ -59,7 +59,7 @@ struct Done {
     failure: Option<String>,
     /// Published ports that processes of the host have.
     taken_ports: Arc<BTreeSet<HostPort>>,
-    /// The ways that take smaller packets.
+    /// The paths that take smaller packets.
     narrow: Narrow,
     siblings: Arc<BTreeSet<NodeId>>,
 }
@@ -88,14 +88,14 @@ impl Worker {
     pub(super) async fn start(options: OverlayOptions) -> Result<Arc<Self>, OverlayError> {
         let netlink = netlink()?;
         let turn = Turn::take().await;
-        let seat = seats::take(&netlink, &options).await?;
+        let member_index = members::take(&netlink, &options).await?;
         let netd = Netd::start(NetdOptions {
             exe: options.exe.clone(),
             run_root: options.run_root.clone(),
             log: "info".to_owned(),
         });
         let netd = netd.await.map_err(OverlayError::Netd)?;
-        let forget_spare_port = seats::starts_afresh(&netlink, &options, seat).await;
+        let forget_spare_port = members::starts_afresh(&netlink, &options, member_index).await;
         let memory = Memory::open(&options.run_root, options.cluster_id, options.node_id).await;
         let recalled = memory.recall().await;
         let mesh = Mesh::start(MeshOptions {
@@ -110,7 +110,7 @@ impl Worker {
             memory: memory.clone(),
         });
         let mesh = mesh.await.map_err(OverlayError::Mesh)?;
-        let plane = DataPlane::open(seats::plane_options(&options, seat));
+        let plane = DataPlane::open(members::plane_options(&options, member_index));
         let plane = plane.map_err(OverlayError::Kernel)?;
         plane.claim().await.map_err(OverlayError::Kernel)?;
         drop(turn);
@@ -136,7 +136,7 @@ impl Worker {
             suspects: None,
             narrow: None,
             recalled,
-            ways: Ways::default(),
+            path_mtus: PathMtus::default(),
             told: false,
             claimed: None,
             crowded: false,
@@ -560,7 +560,7 @@ struct Rounds {
     narrow: Option<watch::Receiver<Narrow>>,
     /// The previous daemon's findings, until the prober takes them over.
     recalled: Learnt,
-    ways: Ways,
+    path_mtus: PathMtus,
     /// The running netd knows where to answer probes.
     told: bool,
     /// The ports that it keeps for the cluster.
@@ -589,7 +589,7 @@ impl Rounds {
             let probed = latest(&mut self.narrow, &self.recalled.narrow);
             let others = state.nodes.values();
             let others = others.filter(|node| node.id != worker.options.node_id);
-            let narrow = self.ways.narrow(others, &probed);
+            let narrow = self.path_mtus.narrow(others, &probed);
             let found = self.find_siblings(&worker, &state).await;
             let claimed = found.and(self.claim(&worker, &state, anew).await);
             let view = View {
@@ -657,13 +657,13 @@ impl Rounds {
         state: &NetState,
     ) -> Result<(), OverlayError> {
         // The state lacks the nodes that share no network with this one, and one of them may hold a port.
-        self.crowded =
-            !self.taken_ports.is_empty() || seats::may_have_siblings(state, worker.options.node_id);
+        self.crowded = !self.taken_ports.is_empty()
+            || members::may_have_siblings(state, worker.options.node_id);
         if !self.crowded {
             self.siblings.clear();
             return Ok(());
         }
-        self.siblings = seats::siblings(&worker.netlink, &worker.options).await?;
+        self.siblings = members::siblings(&worker.netlink, &worker.options).await?;
         if !self.taken_ports.is_empty() {
             // Its table would send clients to tasks that are long gone.
             for down in self.siblings.values().filter(|sibling| sibling.is_down()) {
@@ -755,7 +755,7 @@ impl Rounds {
             prober.set_peers(&peers);
         }
         if anew || before != address {
-            let told = worker.netd.tell(NetdRequest::Responder(address)).await;
+            let told = worker.netd.execute(NetdRequest::Responder(address)).await;
             told.map_err(OverlayError::Netd)?;
         }
         Ok(())

@@ -174,8 +174,8 @@ fn marks_of(
     for member in rotation {
         let node = input.state.nodes.get(&member.node_id);
         let mark = match node {
-            _ if input.is_here(member.node_id) => input.seat.mark(PUBLISHED),
-            Some(node) => input.seat.mark(OUTGOING) | marks::number(&node.mesh),
+            _ if input.is_here(member.node_id) => input.member_index.mark(PUBLISHED),
+            Some(node) => input.member_index.mark(OUTGOING) | marks::number(&node.mesh),
             // No way there is known yet.
             None => continue,
         };

@@ -6,7 +6,7 @@
 
 use super::input::{AttachedInterface, PlanInput};
 use super::marks::{INCOMING, INCOMING_TO_OUTGOING, KIND_MASK, OUTGOING, PUBLISHED_MASK};
-use super::seat::{Seat, TUNNEL_PORT};
+use super::member_index::{MemberIndex, TUNNEL_PORT};
 use super::{LinkNames, balance, marks, tunnel_mac};
 use crate::nft::keys::{Chains, Sets, UDP, joined, octets};
 use crate::nft::{
@@ -48,7 +48,7 @@ pub(super) fn filter(input: &PlanInput<'_>, names: &LinkNames) -> Model {
     define_sets(&mut sets);
     add_guard(input, names, &mut chains);
     add_nat(input, names, &mut chains);
-    add_marks(input.seat, names, &mut chains);
+    add_marks(input.member_index, names, &mut chains);
     add_forward(input, names, &mut chains);
     add_input(input, names, &mut chains);
     for network in input.state.networks.values() {
@@ -131,7 +131,7 @@ fn add_guard(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
     const RAW: i32 = -300;
     let mut guard = vec![
         Rule::default().input_starts(&names.container_prefix, true).goes_to("from_container"),
-        zone_of_door(&names.tunnel),
+        zone_of_entry_node(&names.tunnel),
     ];
     for device in [names.mesh.as_str(), names.tunnel.as_str(), "lo"] {
         guard.push(Rule::default().input_is(device).ends(Verdict::Accept));
@@ -165,7 +165,7 @@ fn to_udp_port(rule: Rule, port: u16) -> Rule {
 /// times. So each node that it may have entered by has a zone of its own, for the first direction only: the two are two
 /// connections, NAT sees that their answers would be alike, and gives the second one another port towards the task.
 /// Answers have no zone, and need none.
-fn zone_of_door(tunnel: &str) -> Rule {
+fn zone_of_entry_node(tunnel: &str) -> Rule {
     by_sender(Rule::default().input_is(tunnel))
         .with(Expr::lookup("tunnel_zones", REG0, Some(REG0)))
         .with(Expr::set_original_zone(REG0))
@@ -218,13 +218,13 @@ fn add_nat(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
     let at = (ChainKind::Nat, ChainHook::Prerouting, DNAT);
     let mut rules = vec![v4, v6, balance::to_published()];
     let mesh = input.own_node().map(|node| node.mesh);
-    if let Some(mesh) = mesh.filter(|_| !input.seat.is_first()) {
-        // Every node sends to the same port, where only the first seat's tunnel can listen.
+    if let Some(mesh) = mesh.filter(|_| !input.member_index.is_first()) {
+        // Every node sends to the same port, where only the first member index's tunnel can listen.
         let own = IpNet::from(IpAddr::V4(mesh.ipv4));
         let arriving = Rule::default().input_is(&names.mesh).address_within(Side::Destination, own);
         let moved = to_udp_port(arriving, TUNNEL_PORT)
             .with(Expr::load(REG0, &mesh.ipv4.octets()))
-            .with(Expr::load(REG4, &input.seat.tunnel_port().to_be_bytes()))
+            .with(Expr::load(REG4, &input.member_index.tunnel_port().to_be_bytes()))
             .with(Expr::nat(Nat::Destination, Family::V4, REG0, Some(REG4)));
         rules.insert(0, moved);
     }
@@ -299,18 +299,18 @@ fn source_rules(names: &LinkNames, mesh: Option<MeshAddress>, group: u32) -> Vec
 }
 
 /// Selects the path for packets of connections to published ports. The first packet is marked when its backend is chosen.
-fn add_marks(seat: Seat, names: &LinkNames, chains: &mut Chains) {
+fn add_marks(member_index: MemberIndex, names: &LinkNames, chains: &mut Chains) {
     const BEFORE_DNAT: i32 = -150;
     const AFTER_SNAT: i32 = 200;
     let incoming = by_sender(Rule::default().input_is(&names.tunnel).new_connection())
         .with(Expr::lookup("tunnel_ends", REG0, Some(REG0)))
         .with(Expr::set_connection_mark(REG0));
     let mut prerouting = vec![incoming];
-    prerouting.extend(outgoing_marks(seat));
+    prerouting.extend(outgoing_marks(member_index));
     let at = (ChainKind::Filter, ChainHook::Prerouting, BEFORE_DNAT);
     chains.base("mark", at, prerouting);
     let at = (ChainKind::Route, ChainHook::Output, BEFORE_DNAT);
-    chains.base("mark_local", at, outgoing_marks(seat));
+    chains.base("mark_local", at, outgoing_marks(member_index));
     // The mark would send the tunnel's own packet into the tunnel again.
     let unmark = Rule::default()
         .output_is(&names.tunnel)
@@ -322,15 +322,15 @@ fn add_marks(seat: Seat, names: &LinkNames, chains: &mut Chains) {
 
 /// Later packets take the same route as the first. They are marked before NAT, which looks up a route when it changes
 /// one of the host's own packets. For a client at 127.0.0.1, only the marked route exists.
-fn outgoing_marks(seat: Seat) -> Vec<Rule> {
+fn outgoing_marks(member_index: MemberIndex) -> Vec<Rule> {
     let onwards = Rule::default()
         .reply(false)
-        .connection_mark(KIND_MASK, seat.mark(OUTGOING))
+        .connection_mark(KIND_MASK, member_index.mark(OUTGOING))
         .with(Expr::connection_mark(REG0))
         .with(Expr::set_mark(REG0));
     let back = Rule::default()
         .reply(true)
-        .connection_mark(KIND_MASK, seat.mark(INCOMING))
+        .connection_mark(KIND_MASK, member_index.mark(INCOMING))
         .with(Expr::connection_mark(REG0))
         .with(Expr::mask(REG0, &INCOMING_TO_OUTGOING.to_ne_bytes()))
         .with(Expr::set_mark(REG0));
@@ -396,7 +396,7 @@ fn add_forward(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
     }
     rules.push(
         Rule::default()
-            .connection_mark(PUBLISHED_MASK, input.seat.mark(OUTGOING))
+            .connection_mark(PUBLISHED_MASK, input.member_index.mark(OUTGOING))
             .ends(Verdict::Accept),
     );
     for family in Family::BOTH {
@@ -436,7 +436,7 @@ fn add_input(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
         rules.push(to_mesh.count("mesh_address").ends(Verdict::Drop));
     }
     // The tunnel's port is open on every address of the host; only nodes may use it.
-    let forged = to_udp_port(Rule::default(), input.seat.tunnel_port());
+    let forged = to_udp_port(Rule::default(), input.member_index.tunnel_port());
     rules.push(forged.count("tunnel").ends(Verdict::Drop));
     rules.push(own_ports(from_sibling(input, names)));
     rules.push(from_sibling(input, names).ends(Verdict::Accept));
@@ -444,9 +444,9 @@ fn add_input(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
         let mesh = set("mesh", family);
         // Containers of other nodes have no business with this one.
         let subnets = set("subnets", family);
-        let strangers = Rule::default().input_is(&names.mesh);
-        let strangers = strangers.address_in_set(family, Side::Source, &subnets);
-        rules.push(strangers.count("mesh_address").ends(Verdict::Drop));
+        let from_containers = Rule::default().input_is(&names.mesh);
+        let from_containers = from_containers.address_in_set(family, Side::Source, &subnets);
+        rules.push(from_containers.count("mesh_address").ends(Verdict::Drop));
         // A node's mesh address is behind the mesh's device. A sender on any other link is an outsider, even a
         // container of a node that is not in the mesh.
         let around = Rule::default().input_is_not(&names.mesh).input_is_not("lo").address_in_set(
@@ -552,14 +552,15 @@ fn add_nodes(input: &PlanInput<'_>, sets: &mut Sets) {
     }
     for node in input.others() {
         let number = marks::number(&node.mesh);
-        let value = Value::Data((input.seat.mark(INCOMING) | number).to_ne_bytes().to_vec());
+        let value =
+            Value::Data((input.member_index.mark(INCOMING) | number).to_ne_bytes().to_vec());
         let mac = tunnel_mac(&node.mesh).to_vec();
         sets.put("tunnel_ends", Range::one(mac.clone()), Some(value));
         let zone = Value::Data(marks::zone(&node.mesh).to_ne_bytes().to_vec());
         sets.put("tunnel_zones", Range::one(mac), Some(zone));
         for address in &node.machine_addrs {
             let address = address.to_canonical();
-            let mark = (input.seat.mark(OUTGOING) | number).to_ne_bytes();
+            let mark = (input.member_index.mark(OUTGOING) | number).to_ne_bytes();
             let key = [octets(address), mark.to_vec()].concat();
             let set = format!("returning{}", Family::of(address).suffix());
             sets.put(&set, Range::one(key), None);

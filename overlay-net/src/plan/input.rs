@@ -1,6 +1,6 @@
 //! The input for computing a plan.
 
-use super::seat::Seat;
+use super::member_index::MemberIndex;
 use crate::local::InstanceTag;
 use crate::ports::HostPort;
 use crate::probe::Outlook;
@@ -36,7 +36,7 @@ pub type Attached = BTreeMap<ContainerId, Vec<AttachedInterface>>;
 pub struct PlanInput<'a> {
     /// Marks our kernel objects.
     pub tag: &'a InstanceTag,
-    pub seat: Seat,
+    pub member_index: MemberIndex,
     /// Link group of the overlay links of the whole cluster.
     pub group: u32,
     /// Nodes in the same network namespace. Their containers are reached without the mesh.

@@ -2,8 +2,8 @@
 
 use super::input::{AttachedInterface, PlanInput};
 use super::marks::{self, KIND_MASK, OUTGOING};
+use super::member_index::MemberIndex;
 use super::peers::{PeerPlan, own_addresses};
-use super::seat::Seat;
 use crate::local::InstanceTag;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use shoal_model::NodeId;
@@ -107,12 +107,12 @@ impl Route {
         way(self) == way(other) && self.target == other.target
     }
 
-    fn unreachable(destination: IpNet, seat: Seat) -> Self {
+    fn unreachable(destination: IpNet, member_index: MemberIndex) -> Self {
         Self {
             destination,
             target: RouteTarget::Unreachable,
             table: MAIN,
-            metric: seat.unreachable_metric(),
+            metric: member_index.unreachable_metric(),
             mtu: None,
         }
     }
@@ -183,8 +183,8 @@ pub(super) fn routing(
     for network in input.state.networks.values() {
         // Traffic to unassigned addresses must not leave the node by its default route.
         let subnets = &network.subnets;
-        plan.routes.insert(Route::unreachable(IpNet::V4(subnets.ipv4), input.seat));
-        let ipv6 = subnets.ipv6.map(|net| Route::unreachable(IpNet::V6(net), input.seat));
+        plan.routes.insert(Route::unreachable(IpNet::V4(subnets.ipv4), input.member_index));
+        let ipv6 = subnets.ipv6.map(|net| Route::unreachable(IpNet::V6(net), input.member_index));
         plan.routes.extend(ipv6);
     }
     for interface in input.interfaces() {
@@ -207,25 +207,25 @@ fn add_peers(
         let mtu = input.narrow.get(node).copied();
         for net in &peer.allowed_ips {
             let route = Route { mtu, ..Route::device(*net, &mesh_device) };
-            if input.seat.is_first() {
+            if input.member_index.is_first() {
                 plan.routes.insert(route);
                 continue;
             }
             // A socket that is not bound yet finds a node by the main table.
             if [peer.mesh.ipv4.into(), IpAddr::V6(peer.mesh.ipv6)].contains(&net.addr()) {
-                let metric = route.metric + u32::from(input.seat.0);
+                let metric = route.metric + u32::from(input.member_index.0);
                 plan.routes.insert(Route { metric, ..route.clone() });
             }
-            plan.routes.insert(Route { table: input.seat.table(), ..route });
+            plan.routes.insert(Route { table: input.member_index.table(), ..route });
         }
     }
-    if !input.seat.is_first() && !peers.is_empty() {
+    if !input.member_index.is_first() && !peers.is_empty() {
         plan.senders.extend(own_addresses(input).into_iter().map(Sender::Own));
         plan.senders.extend([false, true].map(|ipv6| Sender::Mesh { ipv6 }));
     }
     for node in input.others() {
         let mac = tunnel_mac(&node.mesh);
-        let mark = input.seat.mark(OUTGOING) | marks::number(&node.mesh);
+        let mark = input.member_index.mark(OUTGOING) | marks::number(&node.mesh);
         plan.fdb.insert(FdbEntry { mac, node: node.mesh.ipv4 });
         // A router of IPv6 must not have a route elsewhere; link-local addresses never have.
         let router_ipv6 =

@@ -1,5 +1,5 @@
 //! Marks, numbers and ports that the parts of the packet filter and the routes agree on. The marks are those of
-//! the first [seat](super::Seat).
+//! the first [member index](super::MemberIndex).
 
 use shoal_model::network::MeshAddress;
 

@@ -6,27 +6,27 @@
 
 mod balance;
 mod filter;
-mod fronts;
+mod flow_targets;
 mod input;
 mod links;
 mod marks;
+mod member_index;
 mod peers;
-mod seat;
 
-pub use fronts::{Forget, Fronts};
+pub use flow_targets::{FlowTargets, StaleFlows};
 pub use input::{Attached, AttachedInterface, PlanInput};
 pub use links::{
     CONTAINER_ROUTER_MAC, FdbEntry, LinkNames, MarkRule, Neighbour, Route, RouteTarget, Sender,
 };
+pub use member_index::{MEMBERS_MAX, MemberIndex, link_group};
 pub use peers::PeerPlan;
-pub use seat::{SEATS_MAX, Seat, link_group};
 
 pub(crate) use balance::UDP_FLOWS;
 pub(crate) use filter::endpoint_elements;
 pub(crate) use links::{OUTGOING_MARKS, PROTOCOL, container_mac, endpoint_links, tunnel_mac};
 pub(crate) use marks::TUNNEL_VNI;
+pub(crate) use member_index::{MARK_PRIORITY, TUNNEL_PORT, is_link_group};
 pub(crate) use peers::peers;
-pub(crate) use seat::{MARK_PRIORITY, TUNNEL_PORT, is_link_group};
 
 #[cfg(test)]
 mod tests;
@@ -61,7 +61,7 @@ pub struct Plan {
     pub routes: BTreeSet<Route>,
     /// Which marked packets take which of our routing tables.
     pub rules: BTreeSet<MarkRule>,
-    /// The senders whose packets use the seat's routing table.
+    /// The senders whose packets use the member index's routing table.
     pub senders: BTreeSet<Sender>,
     /// Permanent neighbours on our devices.
     pub neighbours: BTreeSet<Neighbour>,
@@ -69,7 +69,7 @@ pub struct Plan {
     pub fdb: BTreeSet<FdbEntry>,
     pub peers: BTreeMap<NodeId, PeerPlan>,
     /// Where connections lead.
-    pub fronts: Fronts,
+    pub flow_targets: FlowTargets,
     /// The packet filter.
     pub(crate) filter: nft::Model,
 }
@@ -98,7 +98,7 @@ pub fn plan(input: &PlanInput<'_>) -> Plan {
         neighbours,
         fdb,
         peers,
-        fronts: Fronts::of(input),
+        flow_targets: FlowTargets::of(input),
         filter: filter::filter(input, &names),
         names,
     }

@@ -130,7 +130,7 @@ fn planned(records: &[NetRecord], suspects: &BTreeSet<NodeId>) -> Plan {
     )]);
     plan(&PlanInput {
         tag: &InstanceTag::derive("tests"),
-        seat: Seat::default(),
+        member_index: MemberIndex::default(),
         group: 1,
         siblings: &BTreeSet::new(),
         state: &state,
@@ -193,7 +193,7 @@ proptest! {
         prop_assert_eq!(&first, &planned(&turned, &suspects));
         let nothing = first.filter.changes_to(&first.filter, crate::nft::FAMILY_INET, "t");
         prop_assert!(nothing.is_some_and(|batch| batch.is_empty()));
-        prop_assert!(first.fronts.forgotten_since(Some(&first.fronts)).is_empty());
+        prop_assert!(first.flow_targets.forgotten_since(Some(&first.flow_targets)).is_empty());
     }
 
     #[test]

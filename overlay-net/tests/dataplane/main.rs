@@ -4,7 +4,7 @@
 
 #[path = "../carrier/mod.rs"]
 mod carrier;
-mod doors;
+mod entry_nodes;
 mod restarts;
 mod scene;
 
@@ -137,18 +137,18 @@ fn a_published_port_of_any_host_leads_to_any_backend_which_sees_the_client() {
     let outsider = web.outsider();
     let own: [IpAddr; 2] = ["192.168.77.9".parse().unwrap(), "fd77::9".parse().unwrap()];
     for host in &web.hosts {
-        let doors = [IpAddr::V4(host.wire()), IpAddr::V6(host.wire6())];
-        for (door, own) in doors.into_iter().zip(own) {
+        let entries = [IpAddr::V4(host.wire()), IpAddr::V6(host.wire6())];
+        for (entry, own) in entries.into_iter().zip(own) {
             let heard = spread(
                 || {
-                    let (name, seen) = ask(&outsider, door, 80).unwrap();
-                    assert_eq!(seen, own, "through {door} to {name}");
+                    let (name, seen) = ask(&outsider, entry, 80).unwrap();
+                    assert_eq!(seen, own, "through {entry} to {name}");
                     name
                 },
                 30,
             );
             assert_eq!(heard.len(), 2, "{heard:?}");
-            let (_, seen) = ask_udp(&outsider, door, 80).unwrap();
+            let (_, seen) = ask_udp(&outsider, entry, 80).unwrap();
             assert_eq!(seen, own);
         }
     }
@@ -182,8 +182,8 @@ fn hosts_and_containers_reach_published_ports_too() {
     // Containers of another network, by either host.
     for host in [1, 2] {
         let client = web.client(2, host);
-        for door in &web.hosts {
-            assert_eq!(ask(&client.space, door.wire(), 80).unwrap().0, "web-2");
+        for entry in &web.hosts {
+            assert_eq!(ask(&client.space, entry.wire(), 80).unwrap().0, "web-2");
         }
     }
 }

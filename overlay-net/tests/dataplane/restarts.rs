@@ -75,8 +75,8 @@ fn datagrams_leave_a_backend_that_went_while_the_daemon_was_down() {
     let mut web = Web::new();
     web.set_rotation(2, false);
     let (outsider, client) = (web.outsider(), web.client(1, 1));
-    let door = (web.hosts[0].wire(), 80).into();
-    let sockets = [(&outsider, door), (&client.space, (vip()[0], 8080).into())]
+    let entry = (web.hosts[0].wire(), 80).into();
+    let sockets = [(&outsider, entry), (&client.space, (vip()[0], 8080).into())]
         .map(|(from, to)| inside(from.enter(), move || connected(to)).join().unwrap());
     let backends = || {
         sockets.each_ref().map(|socket| {
@@ -97,8 +97,8 @@ fn datagrams_leave_a_backend_that_went_while_the_daemon_was_down() {
 fn datagrams_leave_a_backend_whose_network_the_restarted_node_does_not_know() {
     let mut web = Web::new();
     web.set_rotation(1, false);
-    let (outsider, door) = (web.outsider(), (web.hosts[0].wire(), 80).into());
-    let socket = inside(outsider.enter(), move || connected(door)).join().unwrap();
+    let (outsider, entry) = (web.outsider(), (web.hosts[0].wire(), 80).into());
+    let socket = inside(outsider.enter(), move || connected(entry)).join().unwrap();
     socket.send(b"?").and_then(|_| socket.recv(&mut [0; 100])).unwrap();
     // What a node that only forwards the port is sent while the service has no task.
     web.state.endpoints.clear();

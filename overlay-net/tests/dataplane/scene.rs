@@ -344,7 +344,7 @@ fn open_plane(space: &Space, number: u8) -> DataPlane {
         DataPlane::open(DataPlaneOptions {
             instance: InstanceTag::derive(&format!("host-{number}")),
             node_id: node(number).id,
-            seat: Default::default(),
+            member_index: Default::default(),
             group: 0xe000_00e0,
             alias: String::new(),
             daemon_ports: BTreeSet::from([2377, 2378]),

@@ -198,7 +198,7 @@ impl Scene {
     pub(crate) fn flood(&self, container: &str, count: u16) -> usize {
         const WAITING_MAX: u16 = 100;
         let netns = self.path(container);
-        let asker = std::thread::spawn(move || {
+        let querier = std::thread::spawn(move || {
             setns(File::open(netns).unwrap(), CloneFlags::CLONE_NEWNET).unwrap();
             let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
             socket.connect("127.0.0.11:53").unwrap();
@@ -214,7 +214,7 @@ impl Scene {
             }
             failures
         });
-        asker.join().unwrap()
+        querier.join().unwrap()
     }
 
     /// Waits until `condition` holds.

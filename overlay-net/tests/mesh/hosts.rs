@@ -129,11 +129,11 @@ impl Scene {
     pub(crate) fn introduce(&mut self) {
         self.version += 1;
         for host in 0..self.hosts.len() {
-            self.tell(host, self.plan(host));
+            self.send_plan(host, self.plan(host));
         }
     }
 
-    pub(crate) fn tell(&self, host: usize, plan: MeshPlan) {
+    pub(crate) fn send_plan(&self, host: usize, plan: MeshPlan) {
         let mesh = self.hosts[host].mesh.clone();
         let done = self.hosts[host].run(async move { mesh.set_plan(plan).await });
         done.unwrap();

@@ -46,7 +46,7 @@ fn addresses_stay() {
     let more = (0..4_000).map(|number| IpAddr::V4(Ipv4Addr::from_bits(0x0ac8_0000 + number)));
     let mut plan = scene.plan(0);
     plan.peers.values_mut().next().unwrap().allowed.extend(more.map(IpNet::from));
-    scene.tell(0, plan.clone());
+    scene.send_plan(0, plan.clone());
     let (restarting, done) = mpsc::channel::<()>();
     let target = scene.hosts[1].mesh_ipv6();
     let sink = in_namespace(&scene.hosts[1].namespace, move || UdpSocket::bind((target, 0)));
@@ -62,9 +62,9 @@ fn addresses_stay() {
     });
     for _ in 0..3 {
         scene.hosts[0].restart_daemon();
-        scene.tell(0, plan.clone());
-        scene.tell(0, scene.plan(0));
-        scene.tell(0, plan.clone());
+        scene.send_plan(0, plan.clone());
+        scene.send_plan(0, scene.plan(0));
+        scene.send_plan(0, plan.clone());
     }
     drop(restarting);
     sender.join().unwrap();

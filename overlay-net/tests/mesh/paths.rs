@@ -25,7 +25,7 @@ fn second_address() {
             let nobody: SocketAddr = NOBODY.parse().unwrap();
             peer.endpoints.insert(0, nobody);
         }
-        scene.tell(host, plan.clone());
+        scene.send_plan(host, plan.clone());
         plan
     });
     let found = scene.reach(0, 1);
@@ -35,7 +35,7 @@ fn second_address() {
         // Returns once the old daemon has finished its current step.
         status(&scene, host, 1 - host);
         scene.hosts[host].restart_daemon();
-        scene.tell(host, plan);
+        scene.send_plan(host, plan);
         assert_eq!(status(&scene, host, 1 - host).endpoint, Some(scene.hosts[1 - host].outside()));
     }
 }
@@ -72,7 +72,7 @@ fn relay() {
         for (node, peer) in &mut plan.peers {
             peer.relay = *node == relay;
         }
-        scene.tell(host, plan.clone());
+        scene.send_plan(host, plan.clone());
         plan
     });
     let target = scene.hosts[2].mesh_ipv4();
@@ -80,7 +80,7 @@ fn relay() {
     assert_eq!(status(&scene, 0, 2).path, PeerPath::Relay(relay));
     // The next daemon stays with the relay.
     scene.hosts[0].restart_daemon();
-    scene.tell(0, plans[0].clone());
+    scene.send_plan(0, plans[0].clone());
     assert_eq!(status(&scene, 0, 2).path, PeerPath::Relay(relay));
     assert!(scene.pings(0, target.into()));
     // The direct way opens, and is taken again.

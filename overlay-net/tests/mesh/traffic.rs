@@ -74,7 +74,7 @@ fn removed() {
     scene.reach(1, 0);
     let mut plan = scene.plan(1);
     plan.peers.clear();
-    scene.tell(1, plan);
+    scene.send_plan(1, plan);
     // The other one does not know yet, and has a live session.
     assert!(!scene.pings(0, scene.hosts[1].mesh_ipv4().into()));
     // And back again.
@@ -87,7 +87,7 @@ fn withdrawn() {
     scene.introduce();
     let addresses = [scene.hosts[1].mesh_ipv4().into(), scene.hosts[1].mesh_ipv6().into()];
     for restart in [false, true] {
-        scene.tell(0, scene.plan(0));
+        scene.send_plan(0, scene.plan(0));
         scene.reach(0, 1);
         assert!(scene.pings(0, addresses[1]));
         let mut plan = scene.plan(0);
@@ -95,7 +95,7 @@ fn withdrawn() {
         if restart {
             scene.hosts[0].restart_daemon();
         }
-        scene.tell(0, plan);
+        scene.send_plan(0, plan);
         assert_eq!(addresses.map(|address| scene.pings(0, address)), [true, false]);
     }
 }

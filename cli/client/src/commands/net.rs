@@ -84,9 +84,9 @@ fn rows(answer: &MeshCheck) -> (Vec<Row>, bool) {
             good = false;
         }
         for peer in peers {
-            let trouble = trouble(peer, late);
-            good &= trouble.is_none();
-            rows.extend(pair(&check.name, peer, &names, &applied, trouble.unwrap_or("ok")));
+            let fault = fault(peer, late);
+            good &= fault.is_none();
+            rows.extend(pair(&check.name, peer, &names, &applied, fault.unwrap_or("ok")));
         }
     }
     (rows, good)
@@ -102,7 +102,7 @@ fn applied(check: &NodeCheck) -> (String, bool) {
     }
 }
 
-fn trouble(peer: &Peer, late: bool) -> Option<&'static str> {
+fn fault(peer: &Peer, late: bool) -> Option<&'static str> {
     let stale = |age: u64| age >= HANDSHAKE_AGE_MAX_MS;
     let lost = match peer.path {
         PeerPath::None => true,
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_of_trouble_is_bad() {
+    fn every_kind_of_fault_is_bad() {
         let (mut silent, mut suspect, mut old) = (peer("b"), peer("b"), peer("b"));
         silent.path = PeerPath::None;
         silent.handshake_age_ms = None;

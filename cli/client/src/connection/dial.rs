@@ -28,10 +28,10 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 /// An endpoint that was understood.
 pub(crate) struct Dialer {
     pub(crate) host: String,
-    way: Way,
+    way: Transport,
 }
 
-enum Way {
+enum Transport {
     Unix(String),
     Tcp {
         name: String,
@@ -50,12 +50,12 @@ impl Dialer {
             CliError::Usage(format!("`{host}` is not a valid daemon address: {expected}"))
         };
         let way = match host.split_once("://").unwrap_or(("tcp", host)) {
-            ("unix", path) => Way::Unix(path.to_owned()),
-            ("ssh", rest) => Way::Ssh(ssh_arguments(rest).ok_or_else(invalid)?),
+            ("unix", path) => Transport::Unix(path.to_owned()),
+            ("ssh", rest) => Transport::Ssh(ssh_arguments(rest).ok_or_else(invalid)?),
             ("tcp", rest) => {
                 let (name, port) = name_and_port(rest.trim_end_matches('/')).ok_or_else(invalid)?;
                 let tls = tls.as_ref().map(TlsFiles::config).transpose()?;
-                Way::Tcp {
+                Transport::Tcp {
                     name: if name.is_empty() { "localhost" } else { name }.to_owned(),
                     port: port.unwrap_or(if tls.is_some() { 2376 } else { 2375 }),
                     tls: tls.map(|mut config| {
@@ -74,7 +74,7 @@ impl Dialer {
         let opened = tokio::time::timeout(CONNECT_TIMEOUT, self.open()).await;
         opened.unwrap_or_else(|late| Err(late.into())).map_err(|err| {
             match (&self.way, err.kind()) {
-                (Way::Unix(_), io::ErrorKind::PermissionDenied) => {
+                (Transport::Unix(_), io::ErrorKind::PermissionDenied) => {
                     CliError::Denied { socket: self.host.clone() }
                 }
                 _ => CliError::Connect { socket: self.host.clone(), cause: err.to_string() },
@@ -84,9 +84,9 @@ impl Dialer {
 
     async fn open(&self) -> io::Result<Box<dyn Stream>> {
         match &self.way {
-            Way::Unix(path) => Ok(Box::new(UnixStream::connect(path).await?)),
-            Way::Ssh(arguments) => Ok(Box::new(through_ssh(arguments)?)),
-            Way::Tcp { name, port, tls } => {
+            Transport::Unix(path) => Ok(Box::new(UnixStream::connect(path).await?)),
+            Transport::Ssh(arguments) => Ok(Box::new(through_ssh(arguments)?)),
+            Transport::Tcp { name, port, tls } => {
                 let stream = TcpStream::connect((name.as_str(), *port)).await?;
                 stream.set_nodelay(true)?;
                 let Some(tls) = tls else { return Ok(Box::new(stream)) };

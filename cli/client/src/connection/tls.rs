@@ -46,7 +46,8 @@ impl TlsFiles {
             reason = "ring lacks post-quantum key exchange; it is the only provider that we link"
         )]
         let provider = rustls::crypto::ring::default_provider();
-        let anybody = Anybody(provider.signature_verification_algorithms.supported_schemes());
+        let anybody =
+            AcceptAnyServer(provider.signature_verification_algorithms.supported_schemes());
         let builder = ClientConfig::builder_with_provider(provider.into())
             .with_safe_default_protocol_versions()
             .expect("ring has cipher suites for the default versions of TLS");
@@ -80,11 +81,11 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
 
 /// `--tls` without `--tlsverify`. Any key is accepted, so a signature by it would prove nothing.
 #[derive(Debug)]
-struct Anybody(Vec<SignatureScheme>);
+struct AcceptAnyServer(Vec<SignatureScheme>);
 
 type Verdict<T> = std::result::Result<T, rustls::Error>;
 
-impl ServerCertVerifier for Anybody {
+impl ServerCertVerifier for AcceptAnyServer {
     fn verify_server_cert(
         &self,
         _: &CertificateDer,

@@ -307,8 +307,8 @@ mod tests {
         assert_eq!(ip(1), "10.6.0.9");
         assert_eq!(two.endpoints[0].1.aliases.clone().unwrap(), ["db"]);
         // The daemon rejects invalid combinations, with the messages that its users know.
-        let wishes = of_container(&own(&["bridge"]), None, &own(&["db"])).unwrap();
-        assert_eq!(wishes.endpoints[0].0, "bridge");
+        let parsed = of_container(&own(&["bridge"]), None, &own(&["db"])).unwrap();
+        assert_eq!(parsed.endpoints[0].0, "bridge");
 
         let both = of_container(&own(&["back", "bridge"]), None, &[]);
         assert!(both.err().unwrap().to_string().contains("cannot attach both"));

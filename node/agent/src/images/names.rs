@@ -63,7 +63,7 @@ pub(super) async fn decide(
                 let answers =
                     tokio::time::timeout(PROBE_WAIT_MAX, store.registry_answers(name)).await;
                 let silence =
-                    if answers == Ok(true) { Silence::Troubled } else { Silence::Unreachable };
+                    if answers == Ok(true) { Silence::Faulty } else { Silence::Unreachable };
                 (silence, RpcError::new(ErrorCode::Unavailable, reason))
             }
         };
@@ -88,6 +88,6 @@ fn silence(err: &PullError) -> Silence {
         PullError::Registry(RegistryError::UnknownImage { .. }) => Silence::Unknown,
         PullError::Registry(RegistryError::Denied { .. }) => Silence::Denied,
         PullError::Registry(RegistryError::Unreachable { .. }) => Silence::Unreachable,
-        _ => Silence::Troubled,
+        _ => Silence::Faulty,
     }
 }

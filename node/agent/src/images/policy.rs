@@ -63,14 +63,14 @@ pub(super) enum Silence {
     Denied,
     Unreachable,
     /// It is there, but fails or is busy.
-    Troubled,
+    Faulty,
 }
 
 /// Whether a claim of this rank counts, now that the registry has not resolved the name. A worker must not profit from the
 /// trouble of a registry. But Docker Hub denies whatever it lacks, and is out of reach for many clusters.
 pub(super) fn stands(rank: Rank, name: &Reference, silence: Silence) -> bool {
     match (rank, silence) {
-        (Rank::MadeOnWorker, Silence::Troubled) => false,
+        (Rank::MadeOnWorker, Silence::Faulty) => false,
         (Rank::MadeOnWorker, Silence::Denied | Silence::Unreachable) => {
             name.registry() == "docker.io"
         }

@@ -1,7 +1,7 @@
 //! Gives documents and pieces to the nodes that the leader permits.
 
 use super::link::{Link, PIECE_WAIT_MAX, blocking, locked, unavailable};
-use super::stock::Stock;
+use super::piece_store::PieceStore;
 use super::uploads::{Upload, Uploads};
 use shoal_image::share::StepLookup;
 use shoal_image::{IMAGE_LAYERS_MAX, ImageStore};
@@ -24,21 +24,21 @@ const PIECES_PER_FRAME_MAX: usize = 1024;
 const PERMITS_ASKED_MAX: usize = 16;
 
 /// The images that this node offers now.
-pub(super) struct Counter {
+pub(super) struct PieceServer {
     store: ImageStore,
-    stocks: Mutex<BTreeMap<Digest, Weak<Stock>>>,
+    piece_stores: Mutex<BTreeMap<Digest, Weak<PieceStore>>>,
     uploads: Mutex<Uploads>,
     opened: Instant,
     permits: Semaphore,
     pub(super) steps: std::sync::OnceLock<StepLookup>,
 }
 
-impl Counter {
+impl PieceServer {
     pub(super) fn new(store: ImageStore, bytes_per_second: u64) -> Self {
         let uploads = Mutex::new(Uploads::new(bytes_per_second));
         Self {
             store,
-            stocks: Mutex::default(),
+            piece_stores: Mutex::default(),
             uploads,
             opened: Instant::now(),
             permits: Semaphore::new(PERMITS_ASKED_MAX),
@@ -51,19 +51,22 @@ impl Counter {
         locked(&self.uploads).end_all();
     }
 
-    /// Offers an image for as long as `stock` is in use.
-    pub(super) fn display(&self, image: &Digest, stock: &Arc<Stock>) {
-        let mut stocks = locked(&self.stocks);
-        stocks.retain(|_, stock| stock.strong_count() > 0);
-        stocks.insert(image.clone(), Arc::downgrade(stock));
+    /// Offers an image for as long as `piece_store` is in use.
+    pub(super) fn offer(&self, image: &Digest, piece_store: &Arc<PieceStore>) {
+        let mut piece_stores = locked(&self.piece_stores);
+        piece_stores.retain(|_, piece_store| piece_store.strong_count() > 0);
+        piece_stores.insert(image.clone(), Arc::downgrade(piece_store));
     }
 
     fn now_us(&self) -> u64 {
         u64::try_from(self.opened.elapsed().as_micros()).unwrap_or_default()
     }
 
-    fn displayed(&self, image: &Digest) -> Option<Arc<Stock>> {
-        locked(&self.stocks).get(image)?.upgrade().filter(|stock| !stock.withdrawn.is_cancelled())
+    fn offered(&self, image: &Digest) -> Option<Arc<PieceStore>> {
+        locked(&self.piece_stores)
+            .get(image)?
+            .upgrade()
+            .filter(|piece_store| !piece_store.withdrawn.is_cancelled())
     }
 
     pub(super) async fn serve(
@@ -75,13 +78,15 @@ impl Counter {
         match stream.recv().await? {
             None => Ok(()),
             Some(PeerRequest::Documents(image)) => {
-                let stock = self.admit(link, caller, image).await;
-                stream.reply(&stock.map(|stock| stock.shelf.documents.clone())).await
+                let piece_store = self.admit(link, caller, image).await;
+                stream
+                    .reply(&piece_store.map(|piece_store| piece_store.inventory.documents.clone()))
+                    .await
             }
             Some(PeerRequest::Watch { image, mut blobs }) => {
                 blobs.truncate(IMAGE_LAYERS_MAX);
                 match self.admit(link, caller, image).await {
-                    Ok(stock) => self.watch(&stock, blobs, stream).await,
+                    Ok(piece_store) => self.watch(&piece_store, blobs, stream).await,
                     Err(error) => stream.reply::<()>(&Err(error)).await,
                 }
             }
@@ -92,18 +97,23 @@ impl Counter {
                     .await
             }
             Some(PeerRequest::Piece { image, blob, index, hash, scarce }) => {
-                let is_guest =
-                    |it: &Arc<Stock>| locked(&it.guests).contains(&caller.public_key_digest);
-                let stock = self.displayed(&image).filter(is_guest);
-                let Some(stock) = stock else { return stream.reply::<()>(&Err(refusal())).await };
+                let is_permitted = |it: &Arc<PieceStore>| {
+                    locked(&it.permitted_keys).contains(&caller.public_key_digest)
+                };
+                let piece_store = self.offered(&image).filter(is_permitted);
+                let Some(piece_store) = piece_store else {
+                    return stream.reply::<()>(&Err(refusal())).await;
+                };
                 let upload = Upload { peer: caller.node_id, hash, began_us: self.now_us() };
                 let admitted = locked(&self.uploads).admit(upload, scarce);
                 let wait_us = match admitted {
                     Ok(wait_us) => wait_us,
                     Err(turn) => return stream.reply(&Ok(turn)).await,
                 };
-                let sent =
-                    timeout(PIECE_WAIT_MAX, send(stock, (blob, index, hash), wait_us, stream));
+                let sent = timeout(
+                    PIECE_WAIT_MAX,
+                    send(piece_store, (blob, index, hash), wait_us, stream),
+                );
                 let sent = sent.await;
                 locked(&self.uploads).end(upload);
                 sent.unwrap_or(Err(StreamError::Truncated))
@@ -116,47 +126,49 @@ impl Counter {
         link: &Link,
         caller: &PeerIdentity,
         image: Digest,
-    ) -> Result<Arc<Stock>, RpcError> {
-        let stock = match self.displayed(&image) {
-            Some(stock) => stock,
+    ) -> Result<Arc<PieceStore>, RpcError> {
+        let piece_store = match self.offered(&image) {
+            Some(piece_store) => piece_store,
             None => {
                 let (store, digest) = (self.store.clone(), image.clone());
-                let shelf = blocking(move || store.shelf(&digest)).await?;
-                let shelf = shelf.map_err(|err| unavailable(chain(&err)))?.ok_or_else(refusal)?;
+                let inventory = blocking(move || store.inventory(&digest)).await?;
+                let inventory =
+                    inventory.map_err(|err| unavailable(chain(&err)))?.ok_or_else(refusal)?;
                 // Another call may have been faster.
-                let stock = self.displayed(&image).unwrap_or_else(|| Stock::new(shelf, &[]));
-                self.display(&image, &stock);
-                stock
+                let piece_store =
+                    self.offered(&image).unwrap_or_else(|| PieceStore::new(inventory, &[]));
+                self.offer(&image, &piece_store);
+                piece_store
             }
         };
-        let tags = stock.shelf.tags.clone();
+        let tags = piece_store.inventory.tags.clone();
         let _turn = self.permits.acquire().await;
         let (peer, key) = (caller.node_id, caller.public_key_digest);
         if !link.ask::<bool>(ImageRequest::Permit { peer, image, tags, key: Some(key) }).await? {
             return Err(refusal());
         }
-        locked(&stock.guests).insert(key);
-        Ok(stock)
+        locked(&piece_store.permitted_keys).insert(key);
+        Ok(piece_store)
     }
 
     /// Announces pieces until the caller ends its side.
     async fn watch(
         &self,
-        stock: &Arc<Stock>,
+        piece_store: &Arc<PieceStore>,
         blobs: Vec<Digest>,
         stream: RpcStream,
     ) -> Result<(), StreamError> {
         let wanted =
-            blobs.iter().zip(0_u8..).filter_map(|(it, at)| Some((stock.position(it)?, at)));
+            blobs.iter().zip(0_u8..).filter_map(|(it, at)| Some((piece_store.position(it)?, at)));
         let wanted: BTreeMap<_, _> = wanted.collect();
-        let (weak, store) = (Arc::downgrade(stock), self.store.clone());
+        let (weak, store) = (Arc::downgrade(piece_store), self.store.clone());
         shoal_spawn::spawn_blocking(move || {
-            if let Err(err) = Stock::hash(&weak, &store, &blobs) {
+            if let Err(err) = PieceStore::hash(&weak, &store, &blobs) {
                 tracing::debug!(%err, "a blob can't be offered");
             }
         });
         let (mut sender, mut receiver) = stream.split();
-        let (mut log, mut told) = (stock.log.subscribe(), 0);
+        let (mut log, mut told) = (piece_store.log.subscribe(), 0);
         let announce = async {
             while log.wait_for(|log| log.len() > told).await.is_ok() {
                 let news: Vec<_> =
@@ -172,14 +184,14 @@ impl Counter {
         tokio::select! {
             ended = announce => ended,
             ended = receiver.recv::<()>() => ended.map(drop),
-            () = stock.withdrawn.cancelled() => Ok(()),
+            () = piece_store.withdrawn.cancelled() => Ok(()),
         }
     }
 }
 
 /// Returns once the caller has the piece.
 async fn send(
-    stock: Arc<Stock>,
+    piece_store: Arc<PieceStore>,
     (blob, index, hash): (Digest, u32, PieceHash),
     wait_us: u64,
     mut stream: RpcStream,
@@ -187,7 +199,7 @@ async fn send(
     if wait_us > 0 {
         sleep(Duration::from_micros(wait_us)).await;
     }
-    let Ok(Ok(piece)) = blocking(move || stock.read(&blob, index, hash)).await else {
+    let Ok(Ok(piece)) = blocking(move || piece_store.read(&blob, index, hash)).await else {
         return stream.reply::<()>(&Err(unavailable("the piece can't be read"))).await;
     };
     stream.send(&Ok::<_, RpcError>(Turn::Granted)).await?;

@@ -2,7 +2,7 @@
 
 use super::board::Ask;
 use super::link::{Link, PIECE_WAIT_MAX, blocking, stopping, unavailable};
-use super::stock::{Stock, piece_bytes, pieces};
+use super::piece_store::{PieceStore, piece_bytes, pieces};
 use futures_util::FutureExt as _;
 use futures_util::{StreamExt, TryStreamExt};
 use shoal_engine::EngineHandle;
@@ -108,16 +108,16 @@ pub(super) async fn send_for(
 }
 
 /// State shared by the calls of one attempt.
-pub(super) struct Errand {
+pub(super) struct FetchContext {
     pub(super) link: Link,
     pub(super) image: Digest,
     pub(super) parts: Vec<Arc<Part>>,
-    pub(super) stock: Arc<Stock>,
+    pub(super) piece_store: Arc<PieceStore>,
     pub(super) news: mpsc::Sender<News>,
 }
 
-impl Errand {
-    async fn tell(&self, news: News) {
+impl FetchContext {
+    async fn emit(&self, news: News) {
         // Without a receiver the attempt is over, and this call is about to be dropped.
         drop(self.news.send(news).await);
     }
@@ -134,10 +134,10 @@ impl Errand {
         if let Some(mut stream) = open(&self.link, &mut places, &request).await {
             places.first().map(|place| found.get_or_init(|| *place));
             while let Some(offers) = answer(&mut stream).await {
-                self.tell(News::Offers(peer, offers)).await;
+                self.emit(News::Offers(peer, offers)).await;
             }
         }
-        self.tell(News::Gone(peer)).await;
+        self.emit(News::Gone(peer)).await;
     }
 
     /// Asks for a piece, checks it and keeps it.
@@ -152,7 +152,7 @@ impl Errand {
                 Err(error) => News::DiskFailed(error),
             },
         };
-        self.tell(news).await;
+        self.emit(news).await;
     }
 
     async fn receive(&self, place: Option<Address>, ask: Ask) -> Option<Result<Vec<u8>, Turn>> {
@@ -179,13 +179,13 @@ impl Errand {
         expected: Option<PieceHash>,
     ) -> Result<bool, RpcError> {
         let part = self.parts.get(usize::from(piece.blob)).cloned().ok_or_else(stopping)?;
-        let stock = Arc::clone(&self.stock);
+        let piece_store = Arc::clone(&self.piece_store);
         let kept = blocking(move || {
             let hash = sha256(&bytes);
             if expected.is_some_and(|expected| expected != hash) {
                 return Ok(false);
             }
-            stock.put(&part, piece.index, &bytes, hash).map(|()| true)
+            piece_store.put(&part, piece.index, &bytes, hash).map(|()| true)
         });
         kept.await?.map_err(|err| unavailable(chain(&err)))
     }
@@ -198,7 +198,7 @@ impl Errand {
         }
         let all = futures_util::stream::iter(blobs).buffer_unordered(LAYERS_AT_ONCE_MAX);
         if let Err(news) = all.try_collect::<()>().await {
-            self.tell(news).await;
+            self.emit(news).await;
         }
     }
 
@@ -222,7 +222,7 @@ impl Errand {
                     let (piece, rest) = (Piece { blob, index }, buffer.split_off(length));
                     let bytes = std::mem::replace(&mut buffer, rest);
                     self.keep(piece, bytes, None).await.map_err(News::DiskFailed)?;
-                    self.tell(News::Fetched(piece)).await;
+                    self.emit(News::Fetched(piece)).await;
                     index += 1;
                 }
                 if index == pieces(part.bytes) && !buffer.is_empty() {

@@ -5,7 +5,7 @@ use super::link::{Link, locked, stopping};
 use super::names;
 use super::needs::NeedsFile;
 use super::policy::SpreadOptions;
-use super::serve::Counter;
+use super::serve::PieceServer;
 use super::transfer::{Failure, Order, Transfer};
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, join_all};
@@ -39,7 +39,7 @@ pub struct Spread(Opaque<Inner>);
 
 struct Inner {
     engine: EngineHandle,
-    counter: Counter,
+    piece_server: PieceServer,
     keeper: Keeper,
     needs: NeedsFile,
     /// With the loop that talks to the leader.
@@ -64,7 +64,7 @@ impl Spread {
     /// Does nothing until it has a link.
     pub fn new(engine: EngineHandle, options: SpreadOptions, agent_folder: &Path) -> Self {
         Self(Opaque::new(Inner {
-            counter: Counter::new(engine.image_store().clone(), options.bytes_per_second),
+            piece_server: PieceServer::new(engine.image_store().clone(), options.bytes_per_second),
             keeper: Keeper::new(engine.clone(), options),
             needs: NeedsFile::new(agent_folder),
             engine,
@@ -78,7 +78,7 @@ impl Spread {
     pub fn attach(&self, link: Link) {
         let (this, own, mut work) = (self.clone(), link.clone(), JoinSet::new());
         work.spawn_on(async move { this.follow_leader(&own).await }.boxed(), &link.ordinary);
-        self.0.counter.reset();
+        self.0.piece_server.reset();
         *locked(&self.0.link) = Some((link, work));
     }
 
@@ -210,7 +210,7 @@ impl Spread {
         let transfer = shoal_spawn::spawn_on(&link.transfers.clone(), async move {
             let received_bytes = Arc::clone(&inner.received_bytes);
             let ended = Transfer::new(inner.engine.clone(), link, order.clone(), received_bytes);
-            let ended = ended.run(&inner.counter).await;
+            let ended = ended.run(&inner.piece_server).await;
             *last = ended.clone().err().map(|failure| (order, failure));
             if ended.is_ok() {
                 let event = Event::new(
@@ -307,7 +307,7 @@ impl Spread {
 
     /// From now on, other builders may have the steps that `lookup` finds.
     pub fn offer_steps(&self, lookup: StepLookup) {
-        self.0.counter.steps.get_or_init(|| lookup);
+        self.0.piece_server.steps.get_or_init(|| lookup);
     }
 
     /// Gets a build step from another node, with its layer on `below`.
@@ -338,7 +338,7 @@ impl Spread {
         Box::pin(async move {
             let Ok(link) = self.link() else { return Ok(()) };
             if method == Method::Pieces {
-                return self.0.counter.serve(&link, &peer, stream).await;
+                return self.0.piece_server.serve(&link, &peer, stream).await;
             }
             let Some(order) = stream.recv().await? else { return Ok(()) };
             stream.reply(&self.take(order).await).await

@@ -136,11 +136,11 @@ fn registry_is_the_last_resort() {
 }
 
 #[test]
-fn worker_does_not_profit_from_the_trouble_of_a_registry() {
+fn worker_does_not_profit_from_a_registry_fault() {
     for (name, silence, expected) in [
         ("web", Silence::Denied, true),
         ("web", Silence::Unreachable, true),
-        ("web", Silence::Troubled, false),
+        ("web", Silence::Faulty, false),
         ("r.example/web", Silence::Unknown, true),
         ("r.example/web", Silence::Denied, false),
         ("r.example/web", Silence::Unreachable, false),

@@ -2,16 +2,16 @@
 
 use super::board::Board;
 use super::link::{Link, blocking, locked, stopping, unavailable};
+use super::piece_store::{PieceStore, piece_bytes, pieces};
 use super::policy::{Course, course};
-use super::serve::Counter;
-use super::sources::{self, Address, Errand, News, addresses, registry_error};
-use super::stock::{Stock, piece_bytes, pieces};
+use super::serve::PieceServer;
+use super::sources::{self, Address, FetchContext, News, addresses, registry_error};
 use futures_util::FutureExt as _;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use shoal_engine::EngineHandle;
 use shoal_image::RegistryAuth;
-use shoal_image::share::{Intake, Naming, Outline, Shelf, TakeError, Upstream};
+use shoal_image::share::{Intake, Inventory, Naming, Outline, TakeError, Upstream};
 use shoal_model::NodeId;
 use shoal_model::digest::Digest;
 use shoal_model::error::chain;
@@ -115,10 +115,10 @@ impl Transfer {
     }
 
     /// Returns the bytes of layers that came.
-    pub(super) async fn run(self: &Arc<Self>, counter: &Counter) -> Result<u64, Failure> {
+    pub(super) async fn run(self: &Arc<Self>, piece_server: &PieceServer) -> Result<u64, Failure> {
         self.ask_leader().await?;
         let ended = tokio::select! {
-            ended = self.bring(counter) => ended,
+            ended = self.bring(piece_server) => ended,
             failure = self.keep_asking() => Err(failure),
         };
         if ended.is_err() {
@@ -191,10 +191,10 @@ impl Transfer {
         }
     }
 
-    async fn bring(self: &Arc<Self>, counter: &Counter) -> Result<(), Failure> {
+    async fn bring(self: &Arc<Self>, piece_server: &PieceServer) -> Result<(), Failure> {
         let (store, image) = (self.engine.image_store().clone(), self.order.image.clone());
         // An image that is here may still lack its tag.
-        let own = move || Outline::read(&image, &store.shelf(&image).ok()??.documents).ok()?;
+        let own = move || Outline::read(&image, &store.inventory(&image).ok()??.documents).ok()?;
         let outline = match blocking(own).await? {
             Some(outline) => outline,
             None => self.outline().await?,
@@ -203,7 +203,7 @@ impl Transfer {
         let intake = Arc::new(blocking(move || store.intake(outline)).await?);
         let mut failure = stopping();
         for _ in 0..ATTEMPTS_MAX {
-            let Some((voucher, error)) = self.attempt(counter, &intake).await? else {
+            let Some((voucher, error)) = self.attempt(piece_server, &intake).await? else {
                 return Ok(());
             };
             let Some(voucher) = voucher else { return Err(Failure::PullInstead(error)) };
@@ -287,39 +287,40 @@ impl Transfer {
         }
     }
 
-    async fn fetch(self: Arc<Self>, errand: Arc<Errand>) {
+    async fn fetch(self: Arc<Self>, context: Arc<FetchContext>) {
         if locked(&self.state).upstream.is_none() {
             self.open_upstream().await;
         }
         let upstream = locked(&self.state).upstream.clone();
         if let Some(upstream) = upstream {
-            errand.fetch(&upstream).await;
+            context.fetch(&upstream).await;
         }
     }
 
     /// Gets the blobs that are missing. `Some`: one of them was wrong, on the word of this node or else of the registry.
     async fn attempt(
         self: &Arc<Self>,
-        counter: &Counter,
+        piece_server: &PieceServer,
         intake: &Arc<Intake>,
     ) -> Result<Option<(Option<NodeId>, RpcError)>, Failure> {
         let own = Arc::clone(intake);
         let parts = blocking(move || own.parts()).await?.map_err(|err| unavailable(chain(&err)))?;
         let (outline, image) = (intake.outline(), self.order.image.clone());
-        let shelf = Shelf {
+        let inventory = Inventory {
             documents: outline.documents(),
             blobs: outline.layers().iter().map(|layer| layer.blob.clone()).collect(),
             tags: vec![self.order.name.clone()],
         };
-        let stock = Stock::new(shelf, &parts);
-        counter.display(&image, &stock);
-        let withdrawal = stock.withdrawn.clone().drop_guard();
+        let piece_store = PieceStore::new(inventory, &parts);
+        piece_server.offer(&image, &piece_store);
+        let withdrawal = piece_store.withdrawn.clone().drop_guard();
         let board = Board::new(parts.iter().map(|it| pieces(it.bytes)).collect(), rand::random());
         let (sender, news) = mpsc::channel(NEWS_MAX);
         let link = self.link.clone();
-        let errand = Arc::new(Errand { link, image, parts: parts.clone(), stock, news: sender });
+        let context =
+            Arc::new(FetchContext { link, image, parts: parts.clone(), piece_store, news: sender });
         let (watches, calls, began) = (BTreeMap::new(), JoinSet::new(), Instant::now());
-        let mut gathering = Gathering { transfer: self, errand, board, watches, calls, began };
+        let mut gathering = Gathering { transfer: self, context, board, watches, calls, began };
         let naming =
             Naming { name: self.order.name.clone(), home_made: locked(&self.state).home_made };
         let ended = tokio::select! {
@@ -368,7 +369,7 @@ impl State {
 /// The loop of one attempt. Its calls end with it.
 struct Gathering<'a> {
     transfer: &'a Arc<Transfer>,
-    errand: Arc<Errand>,
+    context: Arc<FetchContext>,
     board: Board,
     watches: BTreeMap<NodeId, Watch>,
     calls: JoinSet<()>,
@@ -402,7 +403,7 @@ impl Gathering<'_> {
                     Some(Watch::Open(_, place)) => place.get().copied(),
                     Some(Watch::Ended(_)) | None => None,
                 };
-                self.calls.spawn(Arc::clone(&self.errand).ask(place, ask).boxed());
+                self.calls.spawn(Arc::clone(&self.context).ask(place, ask).boxed());
             }
         }
     }
@@ -412,7 +413,7 @@ impl Gathering<'_> {
     }
 
     fn fetch(&mut self) {
-        self.calls.spawn(Arc::clone(self.transfer).fetch(Arc::clone(&self.errand)).boxed());
+        self.calls.spawn(Arc::clone(self.transfer).fetch(Arc::clone(&self.context)).boxed());
     }
 
     fn hear(&mut self, news: News) -> Result<(), Failure> {
@@ -452,11 +453,11 @@ impl Gathering<'_> {
         Ok(())
     }
 
-    fn count(&self, piece: Piece, counter: fn(&mut State) -> &mut u64) {
-        let blob = self.errand.parts.get(usize::from(piece.blob)).map_or(0, |part| part.bytes);
+    fn count(&self, piece: Piece, piece_server: fn(&mut State) -> &mut u64) {
+        let blob = self.context.parts.get(usize::from(piece.blob)).map_or(0, |part| part.bytes);
         let mut state = locked(&self.transfer.state);
         let bytes = piece_bytes(blob, piece.index) as u64;
-        *counter(&mut state) += bytes;
+        *piece_server(&mut state) += bytes;
         self.transfer.received_bytes.fetch_add(bytes, Ordering::Relaxed);
         state.fed = Instant::now();
         if state.from_peers + state.from_registry >= state.progress.1 + PROGRESS_BYTES_MIN {
@@ -502,7 +503,7 @@ impl Gathering<'_> {
                 None if source.origin || self.watches.len() < WATCHED_MAX => {
                     let (places, found) =
                         (addresses(&self.transfer.engine, source), Arc::default());
-                    let watch = Arc::clone(&self.errand).watch(peer, places, Arc::clone(&found));
+                    let watch = Arc::clone(&self.context).watch(peer, places, Arc::clone(&found));
                     self.watches.insert(peer, Watch::Open(self.calls.spawn(watch.boxed()), found));
                 }
                 Some(Watch::Ended(_)) | None => continue,

@@ -146,7 +146,7 @@ fn hostname(info: &ContainerInfo) -> String {
 pub(crate) fn config(info: &ContainerInfo, version: ApiVersion) -> wire::ContainerConfig {
     let config = &info.config;
     let member = |key: String| (key, wire::Empty {});
-    let mac = version.before(52).then(|| config.wishes().first()?.mac).flatten();
+    let mac = version.before(52).then(|| config.network_requests().first()?.mac).flatten();
     let on_build = non_empty(config.on_build.clone());
     wire::ContainerConfig {
         hostname: hostname(info),

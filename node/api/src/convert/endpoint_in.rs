@@ -3,13 +3,13 @@
 use super::network_in::parsed;
 use crate::body::Place;
 use crate::error::{ApiError, ApiResult};
-use shoal_engine::{ContainerPort, Mac, NetworkWish};
+use shoal_engine::{ContainerPort, Mac, NetworkRequest};
 use shoal_wire::docker::container::NetworkingConfig;
 use shoal_wire::docker::network::EndpointSettings;
 use std::net::IpAddr;
 
 /// Reads `NetworkingConfig`.
-pub(crate) fn endpoints(config: NetworkingConfig, at: &Place) -> ApiResult<Vec<NetworkWish>> {
+pub(crate) fn endpoints(config: NetworkingConfig, at: &Place) -> ApiResult<Vec<NetworkRequest>> {
     if config.endpoints_config.len() > 1 && at.version().before(44) {
         return Err(ApiError::bad_request(
             "Container cannot be created with multiple network endpoints before API 1.44: connect the others afterwards",
@@ -24,7 +24,7 @@ pub(crate) fn endpoint(
     network: &str,
     settings: EndpointSettings,
     at: &Place,
-) -> ApiResult<NetworkWish> {
+) -> ApiResult<NetworkRequest> {
     let (ipam, at_ipam) = (settings.ipam_config.unwrap_or_default(), at.field("IPAMConfig"));
     let mut preferred = Vec::<IpAddr>::new();
     preferred.extend(parsed::<IpAddr>(&settings.ip_address, at, "IPAddress", "an address")?);
@@ -40,7 +40,7 @@ pub(crate) fn endpoint(
         let wrong = |_| at_ipam.error("LinkLocalIPs", format!("`{text}` is not an address"));
         text.parse().map_err(wrong)
     });
-    Ok(NetworkWish {
+    Ok(NetworkRequest {
         link_local: link_local.collect::<ApiResult<_>>()?,
         ipv4: parsed(&ipam.ipv4_address, &at_ipam, "IPv4Address", "an IPv4 address")?,
         ipv6: parsed(&ipam.ipv6_address, &at_ipam, "IPv6Address", "an IPv6 address")?,
@@ -50,7 +50,7 @@ pub(crate) fn endpoint(
         links: settings.links.unwrap_or_default(),
         driver_options: settings.driver_opts.unwrap_or_default(),
         gateway_priority: settings.gw_priority,
-        ..NetworkWish::to(network)
+        ..NetworkRequest::to(network)
     })
 }
 

@@ -3,7 +3,7 @@
 use super::network_out::{endpoint_id, text};
 use crate::version::ApiVersion;
 use shoal_engine::info::Endpoint;
-use shoal_engine::{ContainerInfo, NetworkWish};
+use shoal_engine::{ContainerInfo, NetworkRequest};
 use shoal_wire::docker::container::{LegacyNetworkSettings, NetworkSettings};
 use shoal_wire::docker::host::PortBinding;
 use shoal_wire::docker::network::{EndpointIpam, EndpointSettings};
@@ -44,16 +44,19 @@ pub(crate) fn networks(
     if !info.network.endpoints.is_empty() {
         return info.network.endpoints.iter().map(write).collect();
     }
-    let wishes =
-        info.config.wishes().into_iter().chain(info.config.sole_network().map(NetworkWish::to));
-    wishes
-        .map(|wish| {
+    let requests = info
+        .config
+        .network_requests()
+        .into_iter()
+        .chain(info.config.sole_network().map(NetworkRequest::to));
+    requests
+        .map(|request| {
             write(&Endpoint {
-                network: wish.network.clone(),
-                network_id: wish.local_id.clone().unwrap_or_default(),
-                aliases: wish.aliases.clone(),
-                mac: text(wish.mac),
-                wish,
+                network: request.network.clone(),
+                network_id: request.local_id.clone().unwrap_or_default(),
+                aliases: request.aliases.clone(),
+                mac: text(request.mac),
+                request,
                 ..Endpoint::default()
             })
         })
@@ -81,7 +84,7 @@ fn ports(info: &ContainerInfo) -> BTreeMap<String, Option<Vec<PortBinding>>> {
 }
 
 fn endpoint(info: &ContainerInfo, end: &Endpoint, version: ApiVersion) -> EndpointSettings {
-    let wish = &end.wish;
+    let request = &end.request;
     let mut aliases = end.aliases.clone();
     if version.before(45) {
         aliases.extend(
@@ -91,15 +94,15 @@ fn endpoint(info: &ContainerInfo, end: &Endpoint, version: ApiVersion) -> Endpoi
     let live = !info.network.endpoints.is_empty() && !end.network_id.is_empty();
     EndpointSettings {
         ipam_config: non_empty(EndpointIpam {
-            ipv4_address: text(wish.ipv4),
-            ipv6_address: text(wish.ipv6),
-            link_local_ips: wish.link_local.iter().map(ToString::to_string).collect(),
+            ipv4_address: text(request.ipv4),
+            ipv6_address: text(request.ipv6),
+            link_local_ips: request.link_local.iter().map(ToString::to_string).collect(),
         }),
-        links: non_empty(wish.links.clone()),
+        links: non_empty(request.links.clone()),
         aliases: non_empty(aliases),
         mac_address: end.mac.clone(),
-        driver_opts: non_empty(wish.driver_options.clone()),
-        gw_priority: wish.gateway_priority,
+        driver_opts: non_empty(request.driver_options.clone()),
+        gw_priority: request.gateway_priority,
         network_id: end.network_id.clone(),
         endpoint_id: text(live.then(|| endpoint_id(&info.id.to_string(), &end.network_id))),
         gateway: text(end.gateway),

@@ -125,7 +125,7 @@ pub(crate) fn swarm(local: &LocalNode) -> wire::SwarmInfo {
         control_available: local.control_available,
         error: match &local.state {
             crate::LocalState::Error(text) => text.clone(),
-            _ => local.manager_trouble.clone().unwrap_or_default(),
+            _ => local.manager_fault.clone().unwrap_or_default(),
         },
         remote_managers: non_empty(managers.collect()),
         ..wire::SwarmInfo::default()

@@ -345,7 +345,7 @@ fn a_task_shows_its_networks_with_their_prefixes() {
 }
 
 #[test]
-fn a_container_names_networks_of_the_cluster_with_its_wishes() {
+fn a_container_names_networks_of_the_cluster_with_its_requests() {
     // The body that `docker run --network back --ip 10.0.5.9 --network-alias x --network front` sends.
     let body = json!({
         "Image": "a",
@@ -357,16 +357,16 @@ fn a_container_names_networks_of_the_cluster_with_its_wishes() {
     });
     let config = read(&body, container_in::container_config).unwrap();
     assert_eq!(config.host.network_mode, NetworkMode::Named("back".into()));
-    let wish = |network: &str, ipv4, aliases| shoal_engine::NetworkWish {
+    let request = |network: &str, ipv4, aliases| shoal_engine::NetworkRequest {
         ipv4,
         aliases,
-        ..shoal_engine::NetworkWish::to(network)
+        ..shoal_engine::NetworkRequest::to(network)
     };
     assert_eq!(
         config.networks,
         [
-            wish("back", Some([10, 0, 5, 9].into()), vec!["x".to_owned()]),
-            wish("front", None, Vec::new()),
+            request("back", Some([10, 0, 5, 9].into()), vec!["x".to_owned()]),
+            request("front", None, Vec::new()),
         ]
     );
 }

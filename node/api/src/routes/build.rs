@@ -384,7 +384,7 @@ async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
 pub(super) async fn prune_cache(api: &Api, params: &Params) -> ApiResult<Vec<CacheUsage>> {
     let (select, keep_bytes) = (selection(params)?, bytes_to_keep(api, params).await?);
     let removed = api.builder.prune(PruneOptions { select: &select, keep_bytes }).await?;
-    api.engine.tell_of_prune(EventType::Builder, own_bytes(&removed)).await;
+    api.engine.emit_prune_event(EventType::Builder, own_bytes(&removed)).await;
     Ok(removed)
 }
 

@@ -15,11 +15,11 @@ use http::{HeaderMap, Method, StatusCode};
 use shoal_engine::{ContainerInfo, ErrorKind, ListFilter};
 use shoal_image::{Image, Reference, Removal, Removed};
 use shoal_model::Timestamp;
+use shoal_tree::Glob;
+use shoal_tree::budget::Budget;
 use shoal_wire::docker::image::{Descriptor, Manifest};
 use shoal_wire::docker::usage::{PruneReport, Pruned};
 use shoal_wire::go::non_empty;
-use shoal_tree::Glob;
-use shoal_tree::budget::Budget;
 use std::collections::BTreeMap;
 
 pub(super) fn routes() -> Vec<Route> {
@@ -258,7 +258,7 @@ async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
         Removed::Untagged(_) => None,
     });
     let reclaimed: u64 = freed.sum();
-    api.engine.tell_of_prune(shoal_engine::EventType::Image, reclaimed).await;
+    api.engine.emit_prune_event(shoal_engine::EventType::Image, reclaimed).await;
     let deleted = Pruned::Images(non_empty(image_out::removed(&steps)));
     Ok(Json(PruneReport { deleted, space_reclaimed: Some(reclaimed) }).into_response())
 }

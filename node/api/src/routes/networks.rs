@@ -338,11 +338,12 @@ async fn connect(
     Path(id): Path<String>,
     Typed(body, at): Typed<wire::NetworkConnect>,
 ) -> ApiResult {
-    let mut wish = endpoint_in::endpoint(&id, body.endpoint_config, &at.field("EndpointConfig"))?;
+    let mut request =
+        endpoint_in::endpoint(&id, body.endpoint_config, &at.field("EndpointConfig"))?;
     if let Some(name) = called(&api, &id).await?.into_iter().next() {
-        wish.network = name;
+        request.network = name;
     }
-    api.engine.network_connect(&body.container, wish).await?;
+    api.engine.network_connect(&body.container, request).await?;
     Ok(StatusCode::OK.into_response())
 }
 

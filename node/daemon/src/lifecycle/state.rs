@@ -140,7 +140,7 @@ impl Member {
             cluster_id: Some(self.cluster_id),
             role: self.certified_role(),
             control_available: matches!(role, Role::Manager(_)),
-            manager_trouble: match role {
+            manager_fault: match role {
                 Role::FailedManager(why) => Some(why.clone()),
                 Role::Worker | Role::Manager(_) => None,
             },

@@ -40,7 +40,7 @@ pub(super) async fn give_way(bulk: Endpoint, port: watch::Sender<u16>) -> io::Re
     let path = name(bulk.local_addr().port())?;
     drop(SocketFile(path.clone()));
     let (listener, _file) = (tokio::net::UnixListener::bind(&path)?, SocketFile(path));
-    let _asker = listener.accept().await?;
+    let _client = listener.accept().await?;
     port.send_replace(bulk.move_away()?);
     tracing::info!(port = *port.borrow(), "the bulk port made way for another daemon");
     Ok(())

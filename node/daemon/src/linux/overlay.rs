@@ -17,7 +17,7 @@ use shoal_model::network::{Attachment, AttachmentWish};
 use shoal_model::node::NodeDescription;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_model::{ContainerId, Version};
-use shoal_overlay_net::plan::SEATS_MAX;
+use shoal_overlay_net::plan::MEMBERS_MAX;
 use shoal_overlay_net::{
     InstanceTag, LocalNet, LocalNetError, OverlayError, OverlayHandle, OverlayOptions,
     WireGuardChoice,
@@ -70,7 +70,7 @@ impl OverlaySettings {
             wireguard: self.wireguard,
             wireguard_port: self.wireguard_port.unwrap_or_else(|| beside_docker(mesh.port())),
             advertise: mesh.ip(),
-            spare_ports: if self.wireguard_port.is_some() { 0 } else { SEATS_MAX.into() },
+            spare_ports: if self.wireguard_port.is_some() { 0 } else { MEMBERS_MAX.into() },
             daemon_ports,
         }
     }

@@ -162,6 +162,6 @@ async fn a_manager_that_does_not_start_stays_active_and_needs_force_to_leave() {
     let host = Host::founded().await.restart(&["raft/member"]).await;
     let local = host.node.local();
     assert_eq!((local.state, local.control_available), (LocalState::Active, false));
-    assert!(local.manager_trouble.unwrap().contains("raft/member"));
+    assert!(local.manager_fault.unwrap().contains("raft/member"));
     assert_eq!(host.node.leave(false).await.unwrap_err().code, ErrorCode::FailedPrecondition);
 }

@@ -23,7 +23,7 @@ use std::str::FromStr;
 use crate::config::mount::ContainerMount;
 use crate::config::owner::Owner;
 use crate::error::EngineError;
-use crate::network::{Link, Mac, NetworkWish};
+use crate::network::{Link, Mac, NetworkRequest};
 
 /// A port of a container: `80/tcp`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -454,8 +454,8 @@ pub struct ContainerConfig {
     /// The container's addresses in networks of the cluster, given out by the managers, for tasks. With any, the container is in
     /// these networks and not on the default bridge.
     pub endpoints: Vec<Endpoint>,
-    /// The networks that it names. [`Self::wishes`] adds the one that its mode implies.
-    pub networks: Vec<NetworkWish>,
+    /// The networks that it names. [`Self::network_requests`] adds the one that its mode implies.
+    pub networks: Vec<NetworkRequest>,
     /// Mode `bridge` implies nothing: the container has left that network, or it is among `networks`.
     pub off_default_bridge: bool,
     /// Whether the container has the mode `none`, but has left that network and may join others.

@@ -8,7 +8,7 @@ use crate::env::Env;
 use crate::error::{EngineError, Result};
 use crate::event::{Event, EventType};
 use crate::network::lease::Linked;
-use crate::network::{Lease, Link, NetworkWish, Wiring, hosts, request};
+use crate::network::{Lease, Link, NetworkRequest, Wiring, hosts, request};
 use crate::oci::NetworkNamespace;
 use shoal_model::ContainerId;
 use std::sync::Arc;
@@ -47,7 +47,7 @@ pub(super) async fn warnings(env: &Env, config: &ContainerConfig) -> Vec<String>
     let mut warnings: Vec<_> = unexposed
         .map(|port| format!("port {port} is not published: it is not in `ExposedPorts`"))
         .collect();
-    if !config.port_wishes().is_empty() && !config.wishes().is_empty() {
+    if !config.port_requests().is_empty() && !config.network_requests().is_empty() {
         warnings.extend(env.networks.firewall_warnings().await);
     }
     warnings
@@ -93,7 +93,7 @@ pub(super) async fn links(
 ) -> Result<Vec<Linked>> {
     let mut found = Vec::new();
     for link in &record.config.host.links {
-        if !record.config.wishes().iter().any(NetworkWish::is_default_bridge) {
+        if !record.config.network_requests().iter().any(NetworkRequest::is_default_bridge) {
             break;
         }
         let child = match linked_container(env, link).await {

@@ -11,7 +11,7 @@ use crate::env::Env;
 use crate::error::{EngineError, ErrorKind, Result, chain};
 use crate::images::rootfs::Layers;
 use crate::info::{MountPoint, MountPointKind};
-use crate::network::NetworkWish;
+use crate::network::NetworkRequest;
 use crate::network::etc_files;
 use crate::volume::mounts::{self, MountRequest};
 use crate::volume::{EnsureVolume, RemoveVolume, UnuseVolumes, UseVolumes};
@@ -95,7 +95,7 @@ fn host_name() -> Result<String> {
     Ok(name.to_string_lossy().into_owned())
 }
 
-/// The network mode, and the wishes that come with it.
+/// The network mode, and the requests that come with it.
 async fn network_mode(env: &Arc<Env>, config: &mut ContainerConfig) -> Result<NetworkMode> {
     super::connect::settle(env, config).await?;
     let mode = resolve_network(env, &config.host.network_mode).await?;
@@ -443,13 +443,13 @@ fn warnings(config: &ContainerConfig) -> Vec<String> {
     if matches!(mode, NetworkMode::Bridge | NetworkMode::Named(_)) {
         return warnings;
     }
-    let any = |is_set: fn(&NetworkWish) -> bool| config.networks.iter().any(is_set);
+    let any = |is_set: fn(&NetworkRequest) -> bool| config.networks.iter().any(is_set);
     for (is_set, what) in [
         (!config.host.port_bindings.is_empty() || config.host.publish_all_ports, "Published ports"),
-        (any(|wish| wish.mac.is_some()), "MAC addresses"),
-        (any(|wish| !wish.link_local.is_empty()), "Link-local addresses"),
-        (any(|wish| !wish.links.is_empty()), "Links"),
-        (any(|wish| !wish.driver_options.is_empty()), "Driver options"),
+        (any(|request| request.mac.is_some()), "MAC addresses"),
+        (any(|request| !request.link_local.is_empty()), "Link-local addresses"),
+        (any(|request| !request.links.is_empty()), "Links"),
+        (any(|request| !request.driver_options.is_empty()), "Driver options"),
     ] {
         warnings
             .extend(is_set.then(|| format!("{what} are discarded when using {mode} network mode")));

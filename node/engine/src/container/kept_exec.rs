@@ -12,7 +12,7 @@ use crate::requests::ExecConfig;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
-use shoal_runtime::{ExecHandle, StreamFd, parcel};
+use shoal_runtime::{ExecHandle, StreamFd, fd_message};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
@@ -105,7 +105,7 @@ fn socket_path(dir: &File, id: &str) -> String {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Listener(#[serde(with = "parcel")] UnixListener);
+pub(crate) struct Listener(#[serde(with = "fd_message")] UnixListener);
 
 /// A running exec that its engine has let go.
 #[derive(Debug, Serialize, Deserialize)]

@@ -1,7 +1,7 @@
 //! Networks and links that come and go while a container exists.
 //!
 //! A running container gets an address before its interface, and gives it back after it. When a step fails, the others
-//! are undone. Of one that does not run, only the wishes change.
+//! are undone. Of one that does not run, only the requests change.
 
 use super::actor::ContainerActor;
 use super::connect::{self, wiring};
@@ -14,13 +14,13 @@ use crate::env::Env;
 use crate::error::{EngineError, ErrorKind, Result};
 use crate::info::{ContainerStatus, Endpoint};
 use crate::network::etc_files;
-use crate::network::{Lease, NetworkWish, request};
+use crate::network::{Lease, NetworkRequest, request};
 use actix::{ActorFutureExt as _, AtomicResponse, Handler, WrapFuture as _};
 use std::sync::Arc;
 
 /// A user's change.
 pub(crate) enum ChangeNetworks {
-    Connect(Box<NetworkWish>),
+    Connect(Box<NetworkRequest>),
     Disconnect {
         /// The network's name, its id, and the user's input.
         names: Vec<String>,
@@ -52,7 +52,7 @@ impl Handler<ChangeNetworks> for ContainerActor {
     fn handle(&mut self, message: ChangeNetworks, _: &mut Self::Context) -> Answer {
         let mut change = self.no_change();
         let planned = self.changeable().and_then(|()| match message {
-            ChangeNetworks::Connect(wish) => change.connect(*wish),
+            ChangeNetworks::Connect(request) => change.connect(*request),
             ChangeNetworks::Disconnect { names, force } => change.disconnect(&names, force),
             ChangeNetworks::Unlink(alias) => change.unlink(&alias),
         });
@@ -118,7 +118,7 @@ impl Change {
         Arc::make_mut(&mut self.record.config)
     }
 
-    fn connect(&mut self, wish: NetworkWish) -> Result<()> {
+    fn connect(&mut self, request: NetworkRequest) -> Result<()> {
         let name = &self.before.name;
         let apart = match &self.record.network_mode {
             _ if self.record.config.network_disabled => Some("it was created without a network"),
@@ -130,10 +130,10 @@ impl Change {
             ),
             NetworkMode::None | NetworkMode::Bridge | NetworkMode::Named(_) => None,
         };
-        let mut wishes = self.record.config.wishes();
+        let mut requests = self.record.config.network_requests();
         if self.record.network_mode == NetworkMode::None
-            && wish.network == "none"
-            && wishes.is_empty()
+            && request.network == "none"
+            && requests.is_empty()
         {
             self.config().off_none = false;
             return Ok(());
@@ -141,19 +141,19 @@ impl Change {
         if let Some(reason) = apart {
             return Err(EngineError::invalid(format!("network for container {name}"), reason));
         }
-        request::find_local(&self.env.networks, &self.env.overlay, &wish.network)?;
-        let wish = request::resolve(&self.env.networks, &self.env.overlay, wish)?;
-        match self.find(std::slice::from_ref(&wish.network)) {
+        request::find_local(&self.env.networks, &self.env.overlay, &request.network)?;
+        let request = request::resolve(&self.env.networks, &self.env.overlay, request)?;
+        match self.find(std::slice::from_ref(&request.network)) {
             Some(_) if self.lease.is_some() => {
                 return Err(forbidden(format!(
                     "container {name} is already attached to network {0}: endpoint with name {name} already exists in network {0}",
-                    wish.network
+                    request.network
                 )));
             }
-            Some((place, _)) => wishes[place] = wish,
-            None => wishes.push(wish),
+            Some((place, _)) => requests[place] = request,
+            None => requests.push(request),
         }
-        self.config().set_wishes(wishes);
+        self.config().set_network_requests(requests);
         Ok(())
     }
 
@@ -179,9 +179,9 @@ impl Change {
             }
             return Ok(());
         };
-        let mut wishes = self.record.config.wishes();
-        wishes.remove(place);
-        self.config().set_wishes(wishes);
+        let mut requests = self.record.config.network_requests();
+        requests.remove(place);
+        self.config().set_network_requests(requests);
         if let Some(lease) = &mut self.lease {
             lease.endpoints.retain(|other| Some(other) != end.as_ref());
         }
@@ -196,20 +196,20 @@ impl Change {
         }
     }
 
-    /// The place of a network among the wishes, and the endpoint there. Overlays are in the same order in both.
+    /// The place of a network among the requests, and the endpoint there. Overlays are in the same order in both.
     fn find(&self, names: &[String]) -> Option<(usize, Option<Endpoint>)> {
         let lease = &self.state.lease;
         let mut overlays = lease.overlay();
-        self.record.config.wishes().iter().enumerate().find_map(|(place, wish)| {
-            let end = match wish.local_id {
-                Some(_) => lease.local().find(|end| end.network == wish.network),
+        self.record.config.network_requests().iter().enumerate().find_map(|(place, request)| {
+            let end = match request.local_id {
+                Some(_) => lease.local().find(|end| end.network == request.network),
                 None => overlays.next(),
             };
             let mut known = end
                 .into_iter()
                 .flat_map(|end| [&end.network, &end.network_id])
-                .chain([&wish.network])
-                .chain(&wish.local_id);
+                .chain([&request.network])
+                .chain(&request.local_id);
             known.any(|name| names.contains(name)).then(|| (place, end.cloned()))
         })
     }
@@ -258,8 +258,8 @@ impl Change {
 
     /// Whether the managers would give the new addresses that the next start needs.
     async fn try_out(&self) -> Result<()> {
-        let is_new = |wish: &NetworkWish| {
-            wish.local_id.is_none() && !self.before.config.networks.contains(wish)
+        let is_new = |request: &NetworkRequest| {
+            request.local_id.is_none() && !self.before.config.networks.contains(request)
         };
         if !self.record.config.networks.iter().any(is_new) {
             return Ok(());
@@ -269,19 +269,19 @@ impl Change {
         asked
     }
 
-    /// The managers are to know these wishes, or nothing of the container.
+    /// The managers are to know these requests, or nothing of the container.
     async fn sync_with_managers(&self, record: &ContainerRecord) -> Result<()> {
         let overlay = &self.env.overlay;
-        let wishes: Vec<_> =
-            record.config.networks.iter().filter_map(NetworkWish::for_managers).collect();
-        if wishes.is_empty() {
+        let requests: Vec<_> =
+            record.config.networks.iter().filter_map(NetworkRequest::for_managers).collect();
+        if requests.is_empty() {
             return overlay.returns.add(record.id).await;
         }
-        overlay.ask(&overlay.ready().await?, record.id, &record.name, &wishes).await.map(drop)
+        overlay.ask(&overlay.ready().await?, record.id, &record.name, &requests).await.map(drop)
     }
 
-    /// After a crash between the two files a wish may lack its endpoint, which `disconnect` or a restart mends. An
-    /// endpoint never lacks its wish.
+    /// After a crash between the two files a request may lack its endpoint, which `disconnect` or a restart mends. An
+    /// endpoint never lacks its request.
     async fn save(&self, lease: &Lease) -> Result<()> {
         let dir = self.dir.clone();
         let record = (self.record != *self.before).then(|| self.record.clone());

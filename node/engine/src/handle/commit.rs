@@ -114,7 +114,7 @@ impl EngineHandle {
         };
         let (made, ()) = tokio::join!(self.image_store().create(new, "a commit"), thaw);
         let (image, _) = made?;
-        self.tell_of_new_image(&image, commit.name.as_slice()).await;
+        self.emit_new_image_events(&image, commit.name.as_slice()).await;
         let event = info
             .event("commit")
             .with("comment", commit.comment)
@@ -129,10 +129,10 @@ impl EngineHandle {
     }
 
     /// Publishes the events of a new image.
-    pub async fn tell_of_new_image(&self, image: &Image, names: &[Reference]) {
-        self.tell_of_image(image, "create", None).await;
+    pub async fn emit_new_image_events(&self, image: &Image, names: &[Reference]) {
+        self.emit_image_event(image, "create", None).await;
         for name in names {
-            self.tell_of_image(image, "tag", Some(name)).await;
+            self.emit_image_event(image, "tag", Some(name)).await;
         }
     }
 
@@ -150,7 +150,7 @@ impl EngineHandle {
                 _ => image_error(ErrorKind::InvalidArgument)(&err),
             })?;
         for image in &images {
-            self.tell_of_image(image, "save", None).await;
+            self.emit_image_event(image, "save", None).await;
         }
         Ok((images, into_stream(tar)))
     }

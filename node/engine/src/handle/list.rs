@@ -129,9 +129,12 @@ fn matches_key(info: &ContainerInfo, key: &str, values: &[String], known: &Known
         }),
         "network" => any(&|value| {
             info.network_mode.to_string() == *value
-                || info.config.networks.iter().any(|wish| {
-                    wish.network == *value
-                        || wish.local_id.as_ref().is_some_and(|id| id.starts_with(value.as_str()))
+                || info.config.networks.iter().any(|request| {
+                    request.network == *value
+                        || request
+                            .local_id
+                            .as_ref()
+                            .is_some_and(|id| id.starts_with(value.as_str()))
                 })
                 || info.network.endpoints.iter().any(|endpoint| {
                     endpoint.network == *value || endpoint.network_id.starts_with(value.as_str())
@@ -235,9 +238,9 @@ fn port_range(text: &str) -> Option<(std::ops::RangeInclusive<u16>, &str)> {
 
 /// Every one of `key` or `key=value` holds.
 pub(crate) fn labels_match(labels: &Labels, wanted: &[String]) -> bool {
-    wanted.iter().all(|wish| match wish.split_once('=') {
+    wanted.iter().all(|request| match request.split_once('=') {
         Some((key, value)) => labels.get(key).is_some_and(|known| known == value),
-        None => labels.contains_key(wish),
+        None => labels.contains_key(request),
     })
 }
 

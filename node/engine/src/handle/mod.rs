@@ -234,7 +234,7 @@ impl EngineHandle {
         let renamed = entry.address.send(Rename(reserved.clone())).await?;
         let free = if renamed.is_ok() { old } else { reserved };
         self.engine.supervisor.send(FreeName(free)).await?;
-        if renamed.is_ok() && !entry.info().config.wishes().is_empty() {
+        if renamed.is_ok() && !entry.info().config.network_requests().is_empty() {
             // Its neighbours find it by the new name.
             entry.address.send(Rewire).await??;
         }
@@ -517,7 +517,7 @@ impl EngineHandle {
                 Err(err) => return Err(err),
             }
         }
-        self.tell_of_prune(EventType::Container, pruned.reclaimed_bytes).await;
+        self.emit_prune_event(EventType::Container, pruned.reclaimed_bytes).await;
         Ok(pruned)
     }
 }

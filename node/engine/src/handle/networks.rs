@@ -6,7 +6,7 @@ use crate::error::{EngineError, Result};
 use crate::event::{Event, EventType};
 use crate::handle::EngineHandle;
 use crate::info::{Endpoint, NetworkInfo};
-use crate::network::{Network, NetworkCreate, NetworkWish, request};
+use crate::network::{Network, NetworkCreate, NetworkRequest, request};
 use shoal_model::ContainerId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -107,8 +107,8 @@ impl EngineHandle {
     ///
     /// # Errors
     /// When it can't be there, or gets no address.
-    pub async fn network_connect(&self, name: &str, wish: NetworkWish) -> Result<()> {
-        self.change_networks(name, "connect", ChangeNetworks::Connect(Box::new(wish))).await
+    pub async fn network_connect(&self, name: &str, request: NetworkRequest) -> Result<()> {
+        self.change_networks(name, "connect", ChangeNetworks::Connect(Box::new(request))).await
     }
 
     /// Takes a container out of the network that has any of `names`. With `force` also when no manager takes the

@@ -169,7 +169,7 @@ impl EngineHandle {
 
     async fn loaded(&self, images: Vec<LoadedImage>) -> Result<Vec<LoadedImage>> {
         for loaded in &images {
-            self.tell_of_image(&loaded.image, "load", loaded.names.first()).await;
+            self.emit_image_event(&loaded.image, "load", loaded.names.first()).await;
         }
         Ok(images)
     }
@@ -184,7 +184,7 @@ impl EngineHandle {
         import: shoal_image::Import,
     ) -> Result<Image> {
         let image = self.image_store().import(tar, import).await?;
-        self.tell_of_image(&image, "import", None).await;
+        self.emit_image_event(&image, "import", None).await;
         Ok(image)
     }
 
@@ -197,7 +197,7 @@ impl EngineHandle {
         let target = images::new_tag(new_name)?;
         let tagged = self.image_store().tag(&image.id, &target).await;
         tagged.map_err(|err| image_error(ErrorKind::InvalidArgument)(&err))?;
-        self.tell_of_image(&image, "tag", Some(&target)).await;
+        self.emit_image_event(&image, "tag", Some(&target)).await;
         Ok(())
     }
 
@@ -240,20 +240,20 @@ impl EngineHandle {
                 Removed::Deleted(id) => ("delete", before.iter().find(|image| image.id == *id)),
             };
             if let Some(image) = image {
-                self.tell_of_image(image, action, None).await;
+                self.emit_image_event(image, action, None).await;
             }
         }
         Ok(removed)
     }
 
     /// Publishes the event of a prune.
-    pub async fn tell_of_prune(&self, kind: crate::event::EventType, reclaimed_bytes: u64) {
+    pub async fn emit_prune_event(&self, kind: crate::event::EventType, reclaimed_bytes: u64) {
         let event = Event::new(kind, "prune", "", crate::clock::now());
         self.engine.env.publish(event.with("reclaimed", reclaimed_bytes.to_string())).await;
     }
 
     /// Publishes an event about an image.
-    pub async fn tell_of_image(&self, image: &Image, action: &str, name: Option<&Reference>) {
+    pub async fn emit_image_event(&self, image: &Image, action: &str, name: Option<&Reference>) {
         self.engine.env.publish(image_event(image, action, name)).await;
     }
 

@@ -2,10 +2,10 @@
 
 use super::catalogue::Catalogue;
 use super::lease::Lease;
+use super::network_request::{DEFAULT_NETWORK, Mac, NetworkRequest};
 use super::networks::failed;
 use super::object::{Driver, ICC, INTERFACE_PREFIX, Network, Pool};
 use super::wiring::Wiring;
-use super::wish::{DEFAULT_NETWORK, Mac, NetworkWish};
 use crate::error::{EngineError, ErrorKind, Result};
 use crate::info::Endpoint;
 use shoal_model::network::ENDPOINT_INTERFACE_NAME;
@@ -26,8 +26,8 @@ impl Wiring<'_> {
 
     /// Adds the places that the configuration asks for and `lease` lacks, and brings all names up to date.
     pub(crate) async fn allocate(&self, lease: &mut Lease) -> Result<()> {
-        let wishes = self.config.wishes();
-        let remote: Vec<_> = wishes.iter().filter_map(NetworkWish::for_managers).collect();
+        let requests = self.config.network_requests();
+        let remote: Vec<_> = requests.iter().filter_map(NetworkRequest::for_managers).collect();
         let mut given = self.config.endpoints.clone();
         if remote.len() > lease.overlay().count() {
             let joined = self.overlay.ready().await?;
@@ -45,17 +45,17 @@ impl Wiring<'_> {
             );
         }
         let mut given = given.into_iter();
-        for wish in wishes {
-            if wish.local_id.is_none() {
+        for request in requests {
+            if request.local_id.is_none() {
                 lease
                     .endpoints
-                    .extend(given.next().and_then(|end| self.in_cluster(lease, end, wish)));
-            } else if !lease.local().any(|end| end.network == wish.network) {
-                lease.endpoints.extend(self.in_local(lease, wish)?);
+                    .extend(given.next().and_then(|end| self.in_cluster(lease, end, request)));
+            } else if !lease.local().any(|end| end.network == request.network) {
+                lease.endpoints.extend(self.in_local(lease, request)?);
             }
         }
         for end in given {
-            lease.endpoints.extend(self.in_cluster(lease, end, NetworkWish::default()));
+            lease.endpoints.extend(self.in_cluster(lease, end, NetworkRequest::default()));
         }
         for end in &mut lease.endpoints {
             end.dns_names = self.dns_names(end);
@@ -90,7 +90,7 @@ impl Wiring<'_> {
         &self,
         lease: &Lease,
         given: ClusterEndpoint,
-        wish: NetworkWish,
+        request: NetworkRequest,
     ) -> Option<Endpoint> {
         let network_id = given.network_id.to_string();
         let is_new = !lease.overlay().any(|end| end.network_id == network_id);
@@ -101,22 +101,23 @@ impl Wiring<'_> {
             ipv6: given.ipv6,
             aliases: given.aliases,
             interface: self.free_interface(lease, "eth"),
-            wish,
+            request,
             ..Endpoint::default()
         })
     }
 
     /// `None` if the daemon runs without a default bridge.
-    fn in_local(&self, lease: &Lease, wish: NetworkWish) -> Result<Option<Endpoint>> {
+    fn in_local(&self, lease: &Lease, request: NetworkRequest) -> Result<Option<Endpoint>> {
         let mut catalogue = self.networks.catalogue();
-        let Some(network) = catalogue.wished(&wish).filter(|network| !network.config_only) else {
-            return if wish.is_default_bridge() {
+        let Some(network) = catalogue.requested(&request).filter(|network| !network.config_only)
+        else {
+            return if request.is_default_bridge() {
                 Ok(None)
             } else {
-                Err(EngineError::NoNetwork { name: wish.network })
+                Err(EngineError::NoNetwork { name: request.network })
             };
         };
-        let interface = wish.driver_options.get(ENDPOINT_INTERFACE_NAME).cloned();
+        let interface = request.driver_options.get(ENDPOINT_INTERFACE_NAME).cloned();
         let interface = interface.unwrap_or_else(|| {
             self.free_interface(lease, network.option(INTERFACE_PREFIX).unwrap_or("eth"))
         });
@@ -132,17 +133,17 @@ impl Wiring<'_> {
             network: network.name.clone(),
             network_id: network.id.clone(),
             driver: network.driver,
-            aliases: wish.aliases.clone(),
+            aliases: request.aliases.clone(),
             interface,
             routes_on_link,
-            wish,
+            request,
             ..Endpoint::default()
         };
         for ipv6 in [false, true] {
             if !network.has_family(ipv6) || (ipv6 && self.disables_ipv6(&end)) {
                 continue;
             }
-            let (address, pool) = self.choose_address(&catalogue, &network, &end.wish, ipv6)?;
+            let (address, pool) = self.choose_address(&catalogue, &network, &end.request, ipv6)?;
             match address {
                 IpAddr::V4(address) => {
                     (end.address, end.prefix_len) = (Some(address), pool.subnet.prefix_len())
@@ -160,7 +161,8 @@ impl Wiring<'_> {
         if network.driver != Driver::Ipvlan {
             let mut random: [u8; 6] = rand::random();
             random[0] = 0x06;
-            end.mac = end.wish.mac.unwrap_or(Mac(end.address.map_or(random, mac_of))).to_string();
+            end.mac =
+                end.request.mac.unwrap_or(Mac(end.address.map_or(random, mac_of))).to_string();
         }
         let owner = end
             .addresses()
@@ -176,12 +178,12 @@ impl Wiring<'_> {
         &self,
         catalogue: &Catalogue,
         network: &'n Network,
-        wish: &NetworkWish,
+        request: &NetworkRequest,
         ipv6: bool,
     ) -> Result<(IpAddr, &'n Pool)> {
         let (ipam, name) = (&catalogue.ipam, &network.name);
         let mut pools = network.pools.iter().filter(|pool| pool.is_ipv6() == ipv6);
-        let fixed = if ipv6 { wish.ipv6.map(IpAddr::V6) } else { wish.ipv4.map(IpAddr::V4) };
+        let fixed = if ipv6 { request.ipv6.map(IpAddr::V6) } else { request.ipv4.map(IpAddr::V4) };
         let refused = |kind, reason: String| {
             EngineError::refused(kind, format!("failed to set up container networking: {reason}"))
         };
@@ -190,7 +192,7 @@ impl Wiring<'_> {
                 let usable = |address: &IpAddr| {
                     pool.range.unwrap_or(pool.subnet).contains(address) && ipam.is_free(*address)
                 };
-                let preferred = wish.preferred.iter().copied().find(usable);
+                let preferred = request.preferred.iter().copied().find(usable);
                 Some((preferred.or_else(|| ipam.choose(pool, self.id, Instant::now()))?, pool))
             });
             let version = if ipv6 { 6 } else { 4 };
@@ -216,18 +218,18 @@ impl Wiring<'_> {
     }
 
     fn disables_ipv6(&self, end: &Endpoint) -> bool {
-        let own = end.wish.sysctls("").unwrap_or_default();
+        let own = end.request.sysctls("").unwrap_or_default();
         own.iter().any(|(path, value)| path.ends_with("/disable_ipv6") && value == "1")
             || ["all", "default", &end.interface].iter().any(|scope| self.ipv6_is_off(scope))
     }
 
-    /// The lowest number that no interface has, and that no wish names.
+    /// The lowest number that no interface has, and that no request names.
     fn free_interface(&self, lease: &Lease, prefix: &str) -> String {
         let named = self
             .config
             .networks
             .iter()
-            .filter_map(|wish| wish.driver_options.get(ENDPOINT_INTERFACE_NAME));
+            .filter_map(|request| request.driver_options.get(ENDPOINT_INTERFACE_NAME));
         let used: Vec<_> = lease.endpoints.iter().map(|end| &end.interface).chain(named).collect();
         (0..=used.len())
             .map(|number| format!("{prefix}{number}"))

@@ -1,8 +1,8 @@
 //! Which local networks there are, and who is in them. Pure bookkeeping.
 
 use super::ipam::Ipam;
+use super::network_request::NetworkRequest;
 use super::object::{Network, Pool};
-use super::wish::NetworkWish;
 use crate::error::{EngineError, Result};
 use crate::info::Endpoint;
 use shoal_model::ContainerId;
@@ -45,8 +45,11 @@ impl Catalogue {
         self.networks.values().find(|network| network.name == name)
     }
 
-    pub(super) fn wished(&self, wish: &NetworkWish) -> Option<Arc<Network>> {
-        self.networks.get(wish.local_id.as_ref()?).or_else(|| self.named(&wish.network)).cloned()
+    pub(super) fn requested(&self, request: &NetworkRequest) -> Option<Arc<Network>> {
+        self.networks
+            .get(request.local_id.as_ref()?)
+            .or_else(|| self.named(&request.network))
+            .cloned()
     }
 
     pub(super) fn pools(&self) -> impl Iterator<Item = &Pool> {
@@ -88,6 +91,6 @@ impl Catalogue {
         for address in endpoint.addresses() {
             self.ipam.release(address, container, Instant::now());
         }
-        self.misleading.extend(endpoint.address.filter(|_| endpoint.wish.mac.is_some()));
+        self.misleading.extend(endpoint.address.filter(|_| endpoint.request.mac.is_some()));
     }
 }

@@ -1,7 +1,7 @@
 //! The network resources of a running container: a list of attachments, and its published ports.
 
+use super::network_request::{DEFAULT_NETWORK, NetworkRequest};
 use super::object::Driver;
-use super::wish::{DEFAULT_NETWORK, NetworkWish};
 use crate::config::ContainerPort;
 use crate::info::{Endpoint, PublishedPort};
 use ipnet::IpNet;
@@ -62,7 +62,7 @@ impl Lease {
         all.sort_by_key(|end| {
             let local = (end.driver != Driver::Overlay)
                 .then(|| (Reverse(end.addresses().count()), &end.network));
-            (Reverse(end.wish.gateway_priority), local.is_none(), local)
+            (Reverse(end.request.gateway_priority), local.is_none(), local)
         });
         all
     }
@@ -105,8 +105,8 @@ impl Endpoint {
     pub(super) fn is_plain(&self) -> bool {
         self.address.is_some()
             && self.ipv6.is_none()
-            && self.wish.mac.is_none()
-            && self.wish.link_local.is_empty()
+            && self.request.mac.is_none()
+            && self.request.link_local.is_empty()
     }
 
     /// For an overlay: the endpoint as the managers assigned it, and its interface number.
@@ -181,7 +181,7 @@ impl From<Stored> for Lease {
             true => Endpoint {
                 interface: "eth0".to_owned(),
                 host_link: stored.host_link.unwrap_or_default(),
-                wish: NetworkWish::default_bridge(),
+                request: NetworkRequest::default_bridge(),
                 ..end
             },
             false => end,

@@ -12,6 +12,7 @@ mod give_back;
 pub(crate) mod hosts;
 mod ipam;
 pub(crate) mod lease;
+mod network_request;
 mod networks;
 mod object;
 pub(crate) mod options;
@@ -21,13 +22,12 @@ pub(crate) mod request;
 mod restore;
 mod subnets;
 mod wiring;
-mod wish;
 
 pub use attacher::Attacher;
 pub use definition::NetworkCreate;
 pub use ipam::PoolUsage;
+pub use network_request::{Link, Mac, NetworkRequest};
 pub use object::{Driver, Network, Pool};
-pub use wish::{Link, Mac, NetworkWish};
 
 pub(crate) use lease::Lease;
 pub(crate) use networks::Networks;

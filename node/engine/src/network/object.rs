@@ -1,6 +1,6 @@
 //! A local network as it is stored, and what its options mean.
 
-use super::wish::DEFAULT_NETWORK;
+use super::network_request::DEFAULT_NETWORK;
 use crate::error::{EngineError, Result};
 use crate::network::options::BRIDGE_MTU_DEFAULT;
 use ipnet::IpNet;

@@ -2,9 +2,9 @@
 //! and of netd.
 
 use super::lease::Lease;
+use super::network_request::{DEFAULT_NETWORK, Link, Mac};
 use super::object::{Driver, HOST_BINDING, ICC};
 use super::wiring::{Wiring, not_wired};
-use super::wish::{DEFAULT_NETWORK, Link, Mac};
 use crate::config::{ContainerConfig, ContainerPort, PortBinding};
 use crate::error::{EngineError, Result};
 use crate::info::{Endpoint, PublishedPort};
@@ -27,15 +27,15 @@ struct Target {
 
 impl ContainerConfig {
     /// Everything that is to be published. Fixed host ports come first, so that no chosen one is in their way.
-    pub(crate) fn port_wishes(&self) -> Vec<(ContainerPort, PortBinding)> {
+    pub(crate) fn port_requests(&self) -> Vec<(ContainerPort, PortBinding)> {
         let host = &self.host;
-        let mut wishes = Vec::new();
+        let mut requests = Vec::new();
         for (port, bindings) in host
             .port_bindings
             .iter()
             .filter(|(port, _)| !host.publish_exposed_only || self.exposed_ports.contains(port))
         {
-            wishes.extend(
+            requests.extend(
                 bindings
                     .iter()
                     .copied()
@@ -47,11 +47,11 @@ impl ContainerConfig {
             .exposed_ports
             .iter()
             .filter(|port| host.publish_all_ports && !host.port_bindings.contains_key(port));
-        wishes.extend(unbound.map(|port| (*port, PortBinding::default())));
-        wishes.sort_by_key(|(_, binding)| {
+        requests.extend(unbound.map(|port| (*port, PortBinding::default())));
+        requests.sort_by_key(|(_, binding)| {
             (binding.host_ports.0 == 0, binding.host_ports.0 != binding.host_ports.1)
         });
-        wishes
+        requests
     }
 }
 
@@ -61,7 +61,7 @@ impl Wiring<'_> {
         new.ports.clear();
         let (targets, id) = (self.targets(new), self.id.to_string());
         let mut earlier = old.ports.clone();
-        for (container, binding) in self.config.port_wishes() {
+        for (container, binding) in self.config.port_requests() {
             let target = |host: &IpAddr| targets[usize::from(host.is_ipv6())];
             let hosts = self
                 .host_addresses(container, binding, targets)
@@ -197,7 +197,7 @@ impl Wiring<'_> {
             {
                 let addresses = bridged()
                     .flat_map(Endpoint::addresses)
-                    .chain(end.wish.link_local.clone())
+                    .chain(end.request.link_local.clone())
                     .collect();
                 rules.senders.push(Sender { host_link: end.host_link.clone(), mac, addresses });
             }
@@ -241,7 +241,7 @@ impl Wiring<'_> {
     }
 
     fn place(&self, end: &Endpoint) -> LocalPlace {
-        let links = end.wish.links.iter().map(|text| Link::parse(&text.to_lowercase()));
+        let links = end.request.links.iter().map(|text| Link::parse(&text.to_lowercase()));
         LocalPlace {
             network: end.network.clone(),
             internal: !self.network_of(end).is_ok_and(|network| !network.is_closed()),

@@ -1,10 +1,10 @@
 //! Checks the network settings of a new container, and finds the networks that it names.
 
+use super::network_request::{DEFAULT_NETWORK, NetworkRequest};
 use super::networks::Networks;
 use super::object::{Driver, Network, is_link_name};
 use super::overlay::Overlay;
 use super::subnets::is_link_local;
-use super::wish::{DEFAULT_NETWORK, NetworkWish};
 use crate::config::{ContainerConfig, NetworkMode};
 use crate::error::{EngineError, ErrorKind, Result};
 use shoal_model::network::ENDPOINT_INTERFACE_NAME;
@@ -15,12 +15,12 @@ const ID_PREFIX_MIN: usize = 6;
 
 impl ContainerConfig {
     /// The networks that the container joins at its next start, unless it is a task with networks of its own.
-    pub fn wishes(&self) -> Vec<NetworkWish> {
+    pub fn network_requests(&self) -> Vec<NetworkRequest> {
         let implied = self.host.network_mode == NetworkMode::Bridge
             && self.endpoints.is_empty()
             && !self.off_default_bridge;
         let all = implied
-            .then(NetworkWish::default_bridge)
+            .then(NetworkRequest::default_bridge)
             .into_iter()
             .chain(self.networks.iter().cloned());
         all.filter(|_| !self.network_disabled).collect()
@@ -36,20 +36,20 @@ impl ContainerConfig {
     }
 
     /// The default bridge without settings stays implied, as older versions expect.
-    pub(crate) fn set_wishes(&mut self, mut wishes: Vec<NetworkWish>) {
+    pub(crate) fn set_network_requests(&mut self, mut requests: Vec<NetworkRequest>) {
         let by_mode = self.host.network_mode == NetworkMode::Bridge;
-        let implied = by_mode && wishes.first() == Some(&NetworkWish::default_bridge());
+        let implied = by_mode && requests.first() == Some(&NetworkRequest::default_bridge());
         self.off_default_bridge = by_mode && !implied;
-        self.networks = wishes.split_off(usize::from(implied));
+        self.networks = requests.split_off(usize::from(implied));
     }
 
     /// Each start asks the managers for addresses.
     pub(crate) fn needs_managers(&self) -> bool {
-        self.networks.iter().any(|wish| wish.local_id.is_none())
+        self.networks.iter().any(|request| request.local_id.is_none())
     }
 }
 
-/// Completes the wishes of a new container. That of its network mode comes first.
+/// Completes the requests of a new container. That of its network mode comes first.
 pub(crate) fn settle(
     networks: &Networks,
     overlay: &Overlay,
@@ -66,8 +66,8 @@ pub(crate) fn settle(
         *mode = NetworkMode::parse(&network.name);
     }
     if !matches!(mode, NetworkMode::Bridge | NetworkMode::Named(_)) {
-        let is_of_mode = |wish: &NetworkWish| {
-            wish.network == "default" || NetworkMode::parse(&wish.network) == *mode
+        let is_of_mode = |request: &NetworkRequest| {
+            request.network == "default" || NetworkMode::parse(&request.network) == *mode
         };
         let (own, others): (Vec<_>, Vec<_>) = given.into_iter().partition(is_of_mode);
         if let Some(reason) = own.iter().find_map(predefined_objection) {
@@ -76,24 +76,26 @@ pub(crate) fn settle(
         return check_conflicts(config, &others);
     }
     if !config.endpoints.is_empty() {
-        let resolved = given.into_iter().map(|wish| resolve(networks, overlay, wish));
+        let resolved = given.into_iter().map(|request| resolve(networks, overlay, request));
         config.networks = resolved.collect::<Result<_>>()?;
         return Ok(());
     }
-    let first = resolve(networks, overlay, NetworkWish::to(&mode.to_string()))?;
-    let mut wishes: Vec<NetworkWish> = Vec::new();
-    for wish in given {
-        let wish = resolve(networks, overlay, wish)?;
-        wishes.retain(|known| known.network != wish.network);
-        wishes.insert(if wish.network == first.network { 0 } else { wishes.len() }, wish);
+    let first = resolve(networks, overlay, NetworkRequest::to(&mode.to_string()))?;
+    let mut requests: Vec<NetworkRequest> = Vec::new();
+    for request in given {
+        let request = resolve(networks, overlay, request)?;
+        requests.retain(|known| known.network != request.network);
+        requests.insert(if request.network == first.network { 0 } else { requests.len() }, request);
     }
     // Clients that name networks but no mode don't mean the default bridge as well.
-    if wishes.first().is_none_or(|wish| wish.network != first.network && !first.is_default_bridge())
+    if requests
+        .first()
+        .is_none_or(|request| request.network != first.network && !first.is_default_bridge())
     {
-        wishes.insert(0, first);
+        requests.insert(0, first);
     }
-    let on_default = wishes.iter().any(NetworkWish::is_default_bridge);
-    let main = &mut wishes[0];
+    let on_default = requests.iter().any(NetworkRequest::is_default_bridge);
+    let main = &mut requests[0];
     if let Some(mac) = config.mac.take() {
         if *main.mac.get_or_insert(mac) != mac {
             return Err(EngineError::invalid(
@@ -109,24 +111,24 @@ pub(crate) fn settle(
         *main = resolve(networks, overlay, main.clone())?;
     }
     config.host.links.retain(|_| on_default);
-    config.set_wishes(wishes);
+    config.set_network_requests(requests);
     Ok(())
 }
 
-/// Finds the wish's network, and checks that it can grant the wish.
+/// Finds the request's network, and checks that it can grant the request.
 pub(crate) fn resolve(
     networks: &Networks,
     overlay: &Overlay,
-    mut wish: NetworkWish,
-) -> Result<NetworkWish> {
-    if wish.network == "default" {
-        DEFAULT_NETWORK.clone_into(&mut wish.network);
+    mut request: NetworkRequest,
+) -> Result<NetworkRequest> {
+    if request.network == "default" {
+        DEFAULT_NETWORK.clone_into(&mut request.network);
     }
     // The start looks for it again. Clients take "not found" from `create` for a missing image, and pull it.
-    let missing = || Some(Network { name: wish.network.clone(), ..Network::default() }.into());
-    let network = match find_local(networks, overlay, &wish.network) {
+    let missing = || Some(Network { name: request.network.clone(), ..Network::default() }.into());
+    let network = match find_local(networks, overlay, &request.network) {
         Err(EngineError::NoNetwork { .. }) => missing(),
-        Ok(None) if wish.is_default_bridge() => missing(),
+        Ok(None) if request.is_default_bridge() => missing(),
         found => found?,
     };
     let objection = match &network {
@@ -137,16 +139,16 @@ pub(crate) fn resolve(
             ));
         }
         Some(network) => {
-            wish.network.clone_from(&network.name);
-            wish.local_id =
+            request.network.clone_from(&network.name);
+            request.local_id =
                 Some(if network.is_predefined() { String::new() } else { network.id.clone() });
-            local_objection(network, &wish)
+            local_objection(network, &request)
         }
-        None => cluster_objection(&wish),
+        None => cluster_objection(&request),
     };
     match objection {
-        Some(reason) => Err(invalid_endpoint(&wish.network, &reason)),
-        None => Ok(wish),
+        Some(reason) => Err(invalid_endpoint(&request.network, &reason)),
+        None => Ok(request),
     }
 }
 
@@ -158,10 +160,10 @@ fn invalid_endpoint(network: &str, reason: &str) -> EngineError {
 }
 
 /// The settings that only a user-defined network can grant.
-fn predefined_objection(wish: &NetworkWish) -> Option<&'static str> {
-    if wish.ipv4.is_some() || wish.ipv6.is_some() {
+fn predefined_objection(request: &NetworkRequest) -> Option<&'static str> {
+    if request.ipv4.is_some() || request.ipv6.is_some() {
         Some("user specified IP address is supported on user defined networks only")
-    } else if !wish.aliases.is_empty() {
+    } else if !request.aliases.is_empty() {
         Some("network-scoped aliases are only supported for user-defined networks")
     } else {
         None
@@ -181,44 +183,46 @@ pub(crate) fn find_local(
     Ok(found.ok().filter(|network| network.name == text || text.len() >= ID_PREFIX_MIN))
 }
 
-fn local_objection(network: &Network, wish: &NetworkWish) -> Option<String> {
-    let mut fixed = wish.ipv4.map(IpAddr::V4).into_iter().chain(wish.ipv6.map(IpAddr::V6));
+fn local_objection(network: &Network, request: &NetworkRequest) -> Option<String> {
+    let mut fixed = request.ipv4.map(IpAddr::V4).into_iter().chain(request.ipv6.map(IpAddr::V6));
     Some(if matches!(network.driver, Driver::Host | Driver::Null) {
         format!(
             "cannot connect container to {0} network: it must be created with `--network {0}`, and no other",
             network.name
         )
-    } else if let Some(reason) = predefined_objection(wish).filter(|_| network.is_predefined()) {
+    } else if let Some(reason) = predefined_objection(request).filter(|_| network.is_predefined()) {
         reason.to_owned()
     } else if let Some(address) = fixed.find(|address| {
         !network.id.is_empty() && !network.pools.iter().any(|pool| pool.subnet.contains(address))
     }) {
         format!("no configured subnet contains IP address {address}")
-    } else if let Some(address) = wish.link_local.iter().find(|address| !is_link_local(**address)) {
+    } else if let Some(address) =
+        request.link_local.iter().find(|address| !is_link_local(**address))
+    {
         format!("invalid link-local IP address: {address}")
-    } else if wish.mac.is_some() && network.driver == Driver::Ipvlan {
+    } else if request.mac.is_some() && network.driver == Driver::Ipvlan {
         "ipvlan interfaces do not support custom mac address assignment".to_owned()
-    } else if let Some(mac) = wish.mac.filter(|mac| mac.0[0] & 1 == 1 || mac.0 == [0; 6]) {
+    } else if let Some(mac) = request.mac.filter(|mac| mac.0[0] & 1 == 1 || mac.0 == [0; 6]) {
         format!("invalid MAC address {mac}: it is not a unicast address")
     } else if let Some(name) =
-        wish.driver_options.get(ENDPOINT_INTERFACE_NAME).filter(|name| !is_link_name(name))
+        request.driver_options.get(ENDPOINT_INTERFACE_NAME).filter(|name| !is_link_name(name))
     {
         format!("`{name}` is not an interface name")
     } else {
-        let entry = wish.sysctls("").err()?;
+        let entry = request.sysctls("").err()?;
         format!(
             "unrecognised network interface sysctl '{entry}'; represent 'net.X.Y.ethN.Z=V' as 'net.X.Y.IFNAME.Z=V', 'X' must be 'ipv4', 'ipv6' or 'mpls'"
         )
     })
 }
 
-fn cluster_objection(wish: &NetworkWish) -> Option<String> {
+fn cluster_objection(request: &NetworkRequest) -> Option<String> {
     let fields = [
-        ("IPv6Address", wish.ipv6.is_some()),
-        ("LinkLocalIPs", !wish.link_local.is_empty()),
-        ("MacAddress", wish.mac.is_some()),
-        ("Links", !wish.links.is_empty()),
-        ("DriverOpts", !wish.driver_options.is_empty()),
+        ("IPv6Address", request.ipv6.is_some()),
+        ("LinkLocalIPs", !request.link_local.is_empty()),
+        ("MacAddress", request.mac.is_some()),
+        ("Links", !request.links.is_empty()),
+        ("DriverOpts", !request.driver_options.is_empty()),
     ];
     let (field, _) = fields.into_iter().find(|(_, set)| *set)?;
     Some(format!(
@@ -227,7 +231,7 @@ fn cluster_objection(wish: &NetworkWish) -> Option<String> {
 }
 
 /// Checks for conflicting settings in a container that has no networks of its own.
-fn check_conflicts(config: &ContainerConfig, others: &[NetworkWish]) -> Result<()> {
+fn check_conflicts(config: &ContainerConfig, others: &[NetworkRequest]) -> Result<()> {
     let host = &config.host;
     let shared = matches!(host.network_mode, NetworkMode::Container(_));
     let conflicts = [

@@ -1,10 +1,10 @@
 //! Brings a container from one lease to another. A start, `connect`, `disconnect` and their undoing are all that.
 
 use super::lease::Lease;
+use super::network_request::{DEFAULT_NETWORK, Mac};
 use super::networks::{Networks, failed};
 use super::object::{Driver, Network};
 use super::overlay::{self, Overlay};
-use super::wish::{DEFAULT_NETWORK, Mac};
 use crate::config::ContainerConfig;
 use crate::error::{EngineError, Result, chain};
 use crate::info::{Endpoint, NetworkSettings};
@@ -336,7 +336,7 @@ impl Wiring<'_> {
 
     fn attach_spec(&self, network: &Network, end: &Endpoint) -> AttachSpec {
         let link_local =
-            end.wish.link_local.iter().map(|address| {
+            end.request.link_local.iter().map(|address| {
                 IpNet::new_assert(*address, if address.is_ipv4() { 16 } else { 64 })
             });
         AttachSpec {
@@ -347,7 +347,7 @@ impl Wiring<'_> {
             mac: end.mac.parse().ok().map(|Mac(mac)| mac),
             addresses: end.net(false).into_iter().chain(end.net(true)).chain(link_local).collect(),
             mtu: network.mtu(),
-            sysctls: end.wish.sysctls(&end.interface).unwrap_or_default(),
+            sysctls: end.request.sysctls(&end.interface).unwrap_or_default(),
             announce: !end.is_plain() || end.driver != Driver::Bridge,
         }
     }

@@ -102,9 +102,9 @@ pub(crate) fn busybox_tar(files: &[(&str, &[u8])]) -> Vec<u8> {
 }
 
 /// Removes the leftovers of an engine test, even one that failed: processes, namespaces, links, rules, control groups.
-pub(crate) struct Leavings(pub(crate) EngineOptions);
+pub(crate) struct Leftovers(pub(crate) EngineOptions);
 
-impl Drop for Leavings {
+impl Drop for Leftovers {
     fn drop(&mut self) {
         let options = self.0.clone();
         let sweep = std::thread::spawn(move || {

@@ -1,6 +1,6 @@
 //! Engines of tests, and the image that they run.
 
-use crate::shared::{self, Leavings, busybox_tar};
+use crate::shared::{self, Leftovers, busybox_tar};
 use futures_util::StreamExt as _;
 use shoal_engine::{
     AttachOptions, ContainerConfig, ContainerInfo, EngineHandle, EngineOptions, LogOptions,
@@ -17,7 +17,7 @@ pub(crate) const ALL_STREAMS: AttachOptions =
 /// The directories of one engine, removed at the end.
 pub(crate) struct Site {
     /// Goes before the directory, which says where its containers are.
-    _leavings: Leavings,
+    _leavings: Leftovers,
     dir: tempfile::TempDir,
     subnet: u8,
 }
@@ -28,7 +28,7 @@ impl Site {
     pub(crate) fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let subnet = NEXT_SUBNET.fetch_add(1, Ordering::Relaxed);
-        Self { _leavings: Leavings(options(dir.path(), subnet)), dir, subnet }
+        Self { _leavings: Leftovers(options(dir.path(), subnet)), dir, subnet }
     }
 
     pub(crate) fn path(&self) -> &Path {

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 /// The parts of an image that is in the store.
 #[derive(Debug)]
-pub struct Shelf {
+pub struct Inventory {
     pub documents: Vec<Vec<u8>>,
     /// The blobs of its layers.
     pub blobs: Vec<Digest>,
@@ -55,7 +55,7 @@ impl ImageStore {
     ///
     /// # Errors
     /// A document can't be read.
-    pub fn shelf(&self, image: &Digest) -> Result<Option<Shelf>, ContentError> {
+    pub fn inventory(&self, image: &Digest) -> Result<Option<Inventory>, ContentError> {
         let index = self.inner.index();
         let Some((id, record)) = index.pinned(image).and_then(|id| index.images.get_key_value(id))
         else {
@@ -64,7 +64,7 @@ impl ImageStore {
         let documents = [id, &record.manifest].into_iter().chain(index.indexes(id));
         let documents = documents.map(|digest| self.inner.content.read_document(digest));
         let tags = index.names.iter().filter(|(_, image)| *image == id);
-        Ok(Some(Shelf {
+        Ok(Some(Inventory {
             documents: documents.collect::<Result<_, _>>()?,
             blobs: record.layers.iter().map(|layer| layer.blob.clone()).collect(),
             tags: tags.map(|(name, _)| name.clone()).collect(),

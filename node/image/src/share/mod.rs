@@ -7,7 +7,7 @@ mod outline;
 mod step;
 mod take;
 
-pub use holdings::Shelf;
+pub use holdings::Inventory;
 pub use outline::{Outline, Upstream};
 pub use step::{Step, StepLookup};
 pub use take::{Intake, Naming, Part, TakeError};

@@ -18,7 +18,7 @@ pub struct Cursor {
     path: PathBuf,
     tail: Option<u64>,
     /// The file that is read, then newer ones.
-    #[serde(with = "crate::parcel::files")]
+    #[serde(with = "crate::fd_message::files")]
     files: VecDeque<File>,
     /// The first of `files`, once reading it has begun.
     current: Option<FileId>,

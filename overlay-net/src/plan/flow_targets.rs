@@ -2,7 +2,7 @@
 
 use super::input::PlanInput;
 use super::marks::{OUTGOING, PUBLISHED_MASK};
-use super::seat::{SEATS_MAX, Seat};
+use super::member_index::{MEMBERS_MAX, MemberIndex};
 use shoal_model::network::Subnets;
 use shoal_model::spec::{Protocol, PublishMode};
 use std::collections::BTreeSet;
@@ -10,7 +10,7 @@ use std::net::IpAddr;
 
 /// The backends that accept connections, and the addresses and ports that clients connect to.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Fronts {
+pub struct FlowTargets {
     /// Addresses of all endpoints, whether they take new connections or not.
     pub endpoints: BTreeSet<IpAddr>,
     /// Addresses of those that take new connections.
@@ -22,7 +22,7 @@ pub struct Fronts {
 
 /// Tracked connections that lead to the wrong place.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Forget {
+pub struct StaleFlows {
     /// Backends that do not exist any more: nothing can come of their connections.
     pub gone: BTreeSet<IpAddr>,
     /// Backends that take no new connections: datagrams find another one, TCP connections may come to their end.
@@ -31,11 +31,11 @@ pub struct Forget {
     pub new_vips: BTreeSet<IpAddr>,
     /// UDP ports of this host that were not published before. After a restart, these are all published ones.
     pub new_udp_ports: BTreeSet<u16>,
-    /// Set when the fronts before are not known. Flows to these ones then go if their backend is not in rotation.
-    pub first: Option<Fronts>,
+    /// Set when the targets before are not known. Flows to these ones then go if their backend is not in rotation.
+    pub first: Option<FlowTargets>,
 }
 
-impl Forget {
+impl StaleFlows {
     /// Whether there is nothing to forget.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
@@ -52,13 +52,13 @@ impl Forget {
     }
 }
 
-impl Fronts {
+impl FlowTargets {
     pub(super) fn of(input: &PlanInput<'_>) -> Self {
-        let mut fronts = Self::default();
+        let mut flow_targets = Self::default();
         for member in input.state.endpoints.values() {
             for endpoint in &member.endpoints {
-                fronts.endpoints.insert(IpAddr::V4(endpoint.ipv4));
-                fronts.endpoints.extend(endpoint.ipv6.map(IpAddr::V6));
+                flow_targets.endpoints.insert(IpAddr::V4(endpoint.ipv4));
+                flow_targets.endpoints.extend(endpoint.ipv6.map(IpAddr::V6));
             }
         }
         let members = super::balance::members(input.state);
@@ -66,32 +66,32 @@ impl Fronts {
             let all = members.get(&service.id).into_iter().flatten().copied();
             for member in input.outlook.rotation(service.on_partition, all) {
                 for endpoint in &member.endpoints {
-                    fronts.rotation.insert(IpAddr::V4(endpoint.ipv4));
-                    fronts.rotation.extend(endpoint.ipv6.map(IpAddr::V6));
+                    flow_targets.rotation.insert(IpAddr::V4(endpoint.ipv4));
+                    flow_targets.rotation.extend(endpoint.ipv6.map(IpAddr::V6));
                 }
             }
             for vip in &service.vips {
-                fronts.vips.insert(IpAddr::V4(vip.ipv4));
-                fronts.vips.extend(vip.ipv6.map(IpAddr::V6));
+                flow_targets.vips.insert(IpAddr::V4(vip.ipv4));
+                flow_targets.vips.extend(vip.ipv6.map(IpAddr::V6));
             }
             let udp = service
                 .ports
                 .iter()
                 .filter(|port| port.mode == PublishMode::Ingress && port.protocol == Protocol::Udp)
                 .filter(|port| !super::balance::is_taken(input, port));
-            fronts.udp_ports.extend(udp.map(|port| port.published));
+            flow_targets.udp_ports.extend(udp.map(|port| port.published));
         }
-        fronts
+        flow_targets
     }
 
     /// The connections to forget when `self` follows `before`.
-    pub fn forgotten_since(&self, before: Option<&Self>) -> Forget {
+    pub fn forgotten_since(&self, before: Option<&Self>) -> StaleFlows {
         let nothing = Self::default();
         let old = before.unwrap_or(&nothing);
         let without = |old: &BTreeSet<IpAddr>, new: &BTreeSet<IpAddr>| {
             old.difference(new).copied().collect::<BTreeSet<_>>()
         };
-        Forget {
+        StaleFlows {
             gone: without(&old.endpoints, &self.endpoints),
             resting: without(&old.rotation, &self.rotation),
             new_vips: without(&self.vips, &old.vips),
@@ -104,9 +104,9 @@ impl Fronts {
     /// Whether a connection with this destination and mark was balanced here, to a backend that is now out of rotation.
     /// The backend's address can't tell: a node that only forwards a port does not know the networks behind it.
     pub(crate) fn is_stray(&self, destination: IpAddr, mark: u32, backend: IpAddr) -> bool {
-        // By any seat: this one may have taken over the port.
-        let is_published =
-            (0..SEATS_MAX).any(|seat| mark & PUBLISHED_MASK == Seat(seat).mark(OUTGOING));
+        // By any member index: this one may have taken over the port.
+        let is_published = (0..MEMBERS_MAX)
+            .any(|member_index| mark & PUBLISHED_MASK == MemberIndex(member_index).mark(OUTGOING));
         let is_ours = is_published || self.vips.contains(&destination);
         is_ours && !self.rotation.contains(&backend)
     }

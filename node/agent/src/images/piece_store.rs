@@ -1,7 +1,7 @@
 //! The pieces that this node has of one image: blobs of the store, and blobs that are still arriving.
 
 use super::link::locked;
-use shoal_image::share::{Part, Shelf};
+use shoal_image::share::{Inventory, Part};
 use shoal_image::{ContentError, ImageStore};
 use shoal_model::digest::Digest;
 use shoal_model::images::{PIECE_BYTES, PieceHash};
@@ -16,14 +16,14 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// It lives while a transfer fills it or a node watches it.
-pub(super) struct Stock {
-    pub(super) shelf: Shelf,
-    /// Every piece in the order of its arrival: the position of its blob on the shelf, its index and its hash.
+pub(super) struct PieceStore {
+    pub(super) inventory: Inventory,
+    /// Every piece in the order of its arrival: the position of its blob on the inventory, its index and its hash.
     pub(super) log: watch::Sender<Vec<(usize, u32, PieceHash)>>,
     /// The transfer has failed.
     pub(super) withdrawn: CancellationToken,
     /// The nodes that the leader has permitted.
-    pub(super) guests: Mutex<BTreeSet<KeyDigest>>,
+    pub(super) permitted_keys: Mutex<BTreeSet<KeyDigest>>,
     blobs: Mutex<BTreeMap<usize, Blob>>,
     writing: Mutex<()>,
 }
@@ -39,19 +39,20 @@ enum Body {
     Arriving(Arc<Part>),
 }
 
-impl Stock {
-    pub(super) fn new(shelf: Shelf, parts: &[Arc<Part>]) -> Arc<Self> {
-        let (log, withdrawn, guests, blobs, writing) = Default::default();
-        let stock = Self { shelf, log, withdrawn, guests, blobs, writing };
+impl PieceStore {
+    pub(super) fn new(inventory: Inventory, parts: &[Arc<Part>]) -> Arc<Self> {
+        let (log, withdrawn, permitted_keys, blobs, writing) = Default::default();
+        let piece_store = Self { inventory, log, withdrawn, permitted_keys, blobs, writing };
         for part in parts {
             let blob = Blob { body: Body::Arriving(Arc::clone(part)), hashes: BTreeMap::new() };
-            locked(&stock.blobs).extend(stock.position(&part.blob).map(|at| (at, blob)));
+            locked(&piece_store.blobs)
+                .extend(piece_store.position(&part.blob).map(|at| (at, blob)));
         }
-        Arc::new(stock)
+        Arc::new(piece_store)
     }
 
     pub(super) fn position(&self, blob: &Digest) -> Option<usize> {
-        self.shelf.blobs.iter().position(|own| own == blob)
+        self.inventory.blobs.iter().position(|own| own == blob)
     }
 
     /// Stores a piece, unless it is already here: data that was unpacked or passed on must not change. Blocks.
@@ -91,10 +92,14 @@ impl Stock {
         body.ok_or(io::ErrorKind::NotFound)?.read(index)
     }
 
-    /// Adds the pieces of blobs that the store has. Blocks, but not for longer than the stock is in use.
-    pub(super) fn hash(stock: &Weak<Self>, store: &ImageStore, blobs: &[Digest]) -> io::Result<()> {
+    /// Adds the pieces of blobs that the store has. Blocks, but not for longer than the piece store is in use.
+    pub(super) fn hash(
+        piece_store: &Weak<Self>,
+        store: &ImageStore,
+        blobs: &[Digest],
+    ) -> io::Result<()> {
         for digest in blobs {
-            let Some(own) = stock.upgrade() else { break };
+            let Some(own) = piece_store.upgrade() else { break };
             let position = own.position(digest);
             let Some(at) = position.filter(|at| !locked(&own.blobs).contains_key(at)) else {
                 continue;
@@ -108,7 +113,7 @@ impl Stock {
             };
             drop(own);
             for index in 0..pieces(bytes) {
-                let Some(own) = stock.upgrade() else { break };
+                let Some(own) = piece_store.upgrade() else { break };
                 own.note(at, index, sha256(&body.read(index)?));
             }
         }

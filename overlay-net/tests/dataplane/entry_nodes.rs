@@ -25,7 +25,7 @@ const CLOSED: u16 = 81;
 const END: &str = "end";
 
 /// Three hosts; the first one has the only task.
-struct Doors {
+struct EntryNodes {
     _wire: Wire,
     _router: Space,
     hosts: [Host; 3],
@@ -33,7 +33,7 @@ struct Doors {
     client: Space,
 }
 
-impl Doors {
+impl EntryNodes {
     fn new() -> Self {
         let (wire, hosts, router) = three_hosts();
         let mut state = state_of(&[1, 2, 3]);
@@ -151,10 +151,10 @@ trait Talk {
 struct Stream(BufReader<TcpStream>, SocketAddr);
 
 impl Stream {
-    fn open(own_port: u16, door: SocketAddr) -> Self {
-        let fd = dial(SockType::Stream, own_port, door)
-            .unwrap_or_else(|err| panic!("no connection through {door}: {err}"));
-        Self(BufReader::new(TcpStream::from(fd)), door)
+    fn open(own_port: u16, entry: SocketAddr) -> Self {
+        let fd = dial(SockType::Stream, own_port, entry)
+            .unwrap_or_else(|err| panic!("no connection through {entry}: {err}"));
+        Self(BufReader::new(TcpStream::from(fd)), entry)
     }
 }
 
@@ -173,9 +173,9 @@ impl Talk for Stream {
 struct Datagrams(UdpSocket, SocketAddr);
 
 impl Datagrams {
-    fn open(own_port: u16, door: SocketAddr) -> Self {
-        let fd = dial(SockType::Datagram, own_port, door).unwrap();
-        Self(UdpSocket::from(fd), door)
+    fn open(own_port: u16, entry: SocketAddr) -> Self {
+        let fd = dial(SockType::Datagram, own_port, entry).unwrap();
+        Self(UdpSocket::from(fd), entry)
     }
 }
 
@@ -214,20 +214,20 @@ fn all_talk(mut all: Vec<Box<dyn Talk>>, own: SocketAddr) {
 const ORDERS: [&[usize]; 4] = [&[1, 2], &[1, 2, 0], &[0, 1, 2], &[2, 0, 1]];
 
 #[test]
-fn one_port_of_a_client_enters_by_several_doors_at_once() {
-    let doors = Doors::new();
+fn one_port_of_a_client_enters_by_several_nodes_at_once() {
+    let entries = EntryNodes::new();
     for (number, order) in (0..).zip(ORDERS) {
-        for (own, doors_at) in doors.at(order, OPEN) {
+        for (own, addresses) in entries.at(order, OPEN) {
             let own = SocketAddr::new(own, 5_000 + number);
-            let client = doors.client.enter();
+            let client = entries.client.enter();
             let work = move || {
-                let streams = doors_at.iter().map(|door| {
-                    let one: Box<dyn Talk> = Box::new(Stream::open(own.port(), *door));
+                let streams = addresses.iter().map(|entry| {
+                    let one: Box<dyn Talk> = Box::new(Stream::open(own.port(), *entry));
                     one
                 });
                 all_talk(streams.collect(), own);
-                let datagrams = doors_at.iter().map(|door| {
-                    let one: Box<dyn Talk> = Box::new(Datagrams::open(own.port(), *door));
+                let datagrams = addresses.iter().map(|entry| {
+                    let one: Box<dyn Talk> = Box::new(Datagrams::open(own.port(), *entry));
                     one
                 });
                 all_talk(datagrams.collect(), own);
@@ -238,18 +238,18 @@ fn one_port_of_a_client_enters_by_several_doors_at_once() {
 }
 
 #[test]
-fn one_port_of_a_client_enters_by_another_door_soon_after() {
-    let doors = Doors::new();
-    for (own, doors_at) in doors.at(&[1, 2, 0], OPEN) {
-        let client = doors.client.enter();
+fn one_port_of_a_client_enters_by_another_node_soon_after() {
+    let entries = EntryNodes::new();
+    for (own, addresses) in entries.at(&[1, 2, 0], OPEN) {
+        let client = entries.client.enter();
         let work = move || {
-            for door in doors_at {
-                let mut stream = Stream::open(6_000, door);
+            for entry in addresses {
+                let mut stream = Stream::open(6_000, entry);
                 // The server's end waits for any packets of this connection that are still in flight.
                 assert_eq!(exchange(&mut stream, END).ip(), own);
                 let mut rest = String::new();
                 assert_eq!(stream.0.read_line(&mut rest).unwrap(), 0);
-                assert_eq!(repeated_syns(), 0, "through {door}");
+                assert_eq!(repeated_syns(), 0, "through {entry}");
             }
         };
         inside(client, work).join().unwrap();
@@ -266,22 +266,22 @@ fn repeated_syns() -> u64 {
 }
 
 #[test]
-fn errors_come_back_through_the_door_of_each_client() {
-    let doors = Doors::new();
+fn errors_come_back_through_the_entry_node_of_each_client() {
+    let entries = EntryNodes::new();
     for order in [[1, 2, 0], [0, 2, 1]] {
         let own_port = 7_000 + order[0] as u16;
-        for (_, doors_at) in doors.at(&order, CLOSED) {
-            let client = doors.client.enter();
+        for (_, addresses) in entries.at(&order, CLOSED) {
+            let client = entries.client.enter();
             let work = move || {
                 let sockets: Vec<UdpSocket> =
-                    doors_at.iter().map(|door| Datagrams::open(own_port, *door).0).collect();
+                    addresses.iter().map(|entry| Datagrams::open(own_port, *entry).0).collect();
                 for socket in &sockets {
                     socket.send(b"?").unwrap();
                 }
-                for (socket, door) in sockets.iter().zip(&doors_at) {
+                for (socket, entry) in sockets.iter().zip(&addresses) {
                     let err = socket.recv(&mut [0; 10]).unwrap_err();
                     let refused = err.kind() == io::ErrorKind::ConnectionRefused;
-                    assert!(refused, "through {door}: {err}");
+                    assert!(refused, "through {entry}: {err}");
                 }
             };
             inside(client, work).join().unwrap();

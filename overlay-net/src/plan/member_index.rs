@@ -3,9 +3,9 @@
 use shoal_model::ClusterId;
 
 /// Maximum number of members in one network namespace.
-pub const SEATS_MAX: u8 = 32;
+pub const MEMBERS_MAX: u8 = 32;
 
-/// Where the rules of the first seat stand: before everything but the table of local addresses.
+/// Where the rules of the first member index stand: before everything but the table of local addresses.
 pub(crate) const MARK_PRIORITY: u32 = 21_300;
 
 /// UDP port that tunnels send to, within the mesh. Not the usual one of VXLAN, so that others' tunnels are none of our
@@ -15,7 +15,7 @@ pub(crate) const TUNNEL_PORT: u16 = 21_328;
 /// Metric of the routes that reject traffic to addresses that no host has: after any other route.
 const UNREACHABLE_METRIC: u32 = 4_278_198_272;
 
-/// Priorities of rules that each seat has for its marks.
+/// Priorities of rules that each member index has for its marks.
 const MARK_PRIORITIES: u32 = 4;
 
 /// The group of a local network's link is its container's address. These bits make a multicast address in either byte
@@ -25,14 +25,14 @@ const GROUP_MASK: u32 = 0xf000_00f0;
 
 /// A member's number in its network namespace. It is local: other nodes can't see it. A member that is alone has 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub struct Seat(pub u8);
+pub struct MemberIndex(pub u8);
 
-impl Seat {
+impl MemberIndex {
     pub(crate) const fn is_first(self) -> bool {
         self.0 == 0
     }
 
-    /// A kind of mark as this seat uses it. The two bits below are those of the kinds.
+    /// A kind of mark as this member index uses it. The two bits below are those of the kinds.
     pub(crate) const fn mark(self, kind: u32) -> u32 {
         kind + ((self.0 as u32) << 18)
     }
@@ -42,12 +42,12 @@ impl Seat {
         MARK_PRIORITY + MARK_PRIORITIES * self.0 as u32
     }
 
-    /// Its rules for sources. They follow the marks of all seats, since any of them may serve a published port.
+    /// Its rules for sources. They follow the marks of all members, since any of them may serve a published port.
     pub(crate) const fn source_priority(self) -> u32 {
-        Self(SEATS_MAX).mark_priority() + self.0 as u32
+        Self(MEMBERS_MAX).mark_priority() + self.0 as u32
     }
 
-    /// The routing table with its ways to other nodes. The first seat uses the main one.
+    /// The routing table with its ways to other nodes. The first member index uses the main one.
     pub(crate) const fn table(self) -> u32 {
         0x530f_0000 + self.0 as u32
     }

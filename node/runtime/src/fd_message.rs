@@ -18,12 +18,12 @@ thread_local! {
 
 /// An encoded value, and copies of its descriptors.
 #[derive(Debug)]
-pub struct Parcel {
+pub struct FdMessage {
     bytes: Vec<u8>,
     fds: Vec<OwnedFd>,
 }
 
-impl Parcel {
+impl FdMessage {
     /// # Errors
     /// When descriptors run out.
     pub fn pack(value: &impl Serialize) -> io::Result<Self> {
@@ -50,10 +50,11 @@ impl Parcel {
 ///
 /// # Errors
 /// When it can't be started, or exits early.
-pub fn send(parcels: &[Parcel], mut command: Command) -> io::Result<()> {
-    let numbers = |parcel: &Parcel| parcel.fds.iter().map(|fd| fd.as_raw_fd()).collect::<Vec<_>>();
-    let inherited: Vec<RawFd> = parcels.iter().flat_map(numbers).collect();
-    // SAFETY: the closure only makes system calls, on descriptors that `parcels` keeps open.
+pub fn send(fd_messages: &[FdMessage], mut command: Command) -> io::Result<()> {
+    let numbers =
+        |fd_message: &FdMessage| fd_message.fds.iter().map(|fd| fd.as_raw_fd()).collect::<Vec<_>>();
+    let inherited: Vec<RawFd> = fd_messages.iter().flat_map(numbers).collect();
+    // SAFETY: the closure only makes system calls, on descriptors that `fd_messages` keeps open.
     unsafe {
         command.pre_exec(move || {
             for fd in &inherited {
@@ -65,25 +66,25 @@ pub fn send(parcels: &[Parcel], mut command: Command) -> io::Result<()> {
     }
     let mut input =
         command.stdin(Stdio::piped()).spawn()?.stdin.ok_or(io::ErrorKind::BrokenPipe)?;
-    for parcel in parcels {
+    for fd_message in fd_messages {
         let mut head = Vec::new();
-        plain::encode_into(&(numbers(parcel), parcel.bytes.len()), &mut head)
+        plain::encode_into(&(numbers(fd_message), fd_message.bytes.len()), &mut head)
             .map_err(io::Error::other)?;
         input.write_all(&head)?;
-        input.write_all(&parcel.bytes)?;
+        input.write_all(&fd_message.bytes)?;
     }
     Ok(())
 }
 
-/// Reads the parcels from standard input.
+/// Reads the messages from standard input.
 ///
 /// # Errors
 /// When the input is incomplete.
 ///
 /// # Safety
 /// [`send`] must have started this process.
-pub unsafe fn receive() -> io::Result<Vec<Parcel>> {
-    let (mut input, mut parcels) = (Vec::new(), Vec::new());
+pub unsafe fn receive() -> io::Result<Vec<FdMessage>> {
+    let (mut input, mut fd_messages) = (Vec::new(), Vec::new());
     io::stdin().read_to_end(&mut input)?;
     let mut rest = &input[..];
     while !rest.is_empty() {
@@ -92,13 +93,13 @@ pub unsafe fn receive() -> io::Result<Vec<Parcel>> {
         let (bytes, after) = after.split_at_checked(length).ok_or(io::ErrorKind::UnexpectedEof)?;
         // SAFETY: `send` left each of these descriptors open for us, and names it once.
         let fds = numbers.into_iter().map(|fd| unsafe { OwnedFd::from_raw_fd(fd) }).collect();
-        parcels.push(Parcel { bytes: bytes.to_vec(), fds });
+        fd_messages.push(FdMessage { bytes: bytes.to_vec(), fds });
         rest = after;
     }
-    Ok(parcels)
+    Ok(fd_messages)
 }
 
-/// For `#[serde(with = "parcel")]` on a field that is a descriptor.
+/// For `#[serde(with = "fd_message")]` on a field that is a descriptor.
 ///
 /// # Errors
 /// When descriptors run out.
@@ -111,7 +112,7 @@ pub fn serialize<S: Serializer>(fd: &impl AsFd, serializer: S) -> Result<S::Ok, 
 /// The counterpart of [`serialize`].
 ///
 /// # Errors
-/// Outside of [`Parcel::unpack`].
+/// Outside of [`FdMessage::unpack`].
 pub fn deserialize<'de, D: Deserializer<'de>, T>(deserializer: D) -> Result<T, D::Error>
 where
     T: TryFrom<OwnedFd, Error: std::fmt::Display>,

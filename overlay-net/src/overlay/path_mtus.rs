@@ -22,9 +22,9 @@ const ASK_AGAIN: Duration = Duration::from_secs(30);
 
 /// The machine's answers, by address.
 #[derive(Debug, Default)]
-pub(super) struct Ways(BTreeMap<SocketAddr, (Instant, u32)>);
+pub(super) struct PathMtus(BTreeMap<SocketAddr, (Instant, u32)>);
 
-impl Ways {
+impl PathMtus {
     /// The ways to `nodes` that take less than the mesh's device.
     pub(super) fn narrow<'a>(
         &mut self,
@@ -76,6 +76,6 @@ mod tests {
         let at = "127.0.0.1:9".parse().unwrap();
         assert!(first_hop(at).unwrap() > 1_500);
         assert!(first_hop("[::1]:9".parse().unwrap()).unwrap() > 1_500);
-        assert_eq!(Ways::default().first_hop(at, Instant::now()), MESH_MTU);
+        assert_eq!(PathMtus::default().first_hop(at, Instant::now()), MESH_MTU);
     }
 }

@@ -11,7 +11,7 @@ pub(super) const DEFAULT_NETWORK: &str = "bridge";
 /// One network of a container. Older versions read the first three fields, as a network of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct NetworkWish {
+pub struct NetworkRequest {
     /// Name or id. The engine turns that of a local network into its name.
     pub network: String,
     pub ipv4: Option<Ipv4Addr>,
@@ -43,7 +43,7 @@ pub struct Link {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mac(pub [u8; 6]);
 
-impl NetworkWish {
+impl NetworkRequest {
     /// A network without any settings.
     pub fn to(network: &str) -> Self {
         Self { network: network.to_owned(), ..Self::default() }

@@ -1,4 +1,4 @@
-//! Members that share a network namespace: each takes a seat, finds the others, and clears up after those that are gone.
+//! Members that share a network namespace: each takes a member index, finds the others, and clears up after those that are gone.
 //!
 //! They share no file. The alias of a member's mesh device and tunnel says who it is.
 
@@ -8,7 +8,7 @@ use crate::local::links::{self, Link};
 use crate::local::{InstanceTag, is_down};
 use crate::netd::{self, Netd, NetdError, NetdOptions, NetdRequest};
 use crate::nft::{self, Batch, FAMILY_INET};
-use crate::plan::{LinkNames, SEATS_MAX, Seat, link_group};
+use crate::plan::{LinkNames, MEMBERS_MAX, MemberIndex, link_group};
 use crate::ports::PortClaims;
 use rtnetlink::Handle;
 use rtnetlink::packet_route::link::InfoKind;
@@ -26,7 +26,7 @@ const PATH_BYTES_MAX: usize = 105;
 pub(super) struct Occupant {
     tag: InstanceTag,
     group: u32,
-    seat: Seat,
+    member_index: MemberIndex,
     /// Older versions report neither their node id nor their roots.
     node_id: Option<NodeId>,
     data_root: Option<PathBuf>,
@@ -34,27 +34,30 @@ pub(super) struct Occupant {
 }
 
 /// The alias of a member's devices.
-fn alias(options: &OverlayOptions, seat: Seat) -> String {
+fn alias(options: &OverlayOptions, member_index: MemberIndex) -> String {
     let [data_root, run_root] = [&options.data_root, &options.run_root].map(|path| {
         let fits = |text: &&str| text.len() <= PATH_BYTES_MAX && !text.contains('|');
         path.to_str().filter(|text| text.starts_with('/')).filter(fits).unwrap_or_default()
     });
-    format!("shoal-seat|{}|{}|{data_root}|{run_root}", seat.0, options.node_id)
+    format!("shoal-seat|{}|{}|{data_root}|{run_root}", member_index.0, options.node_id)
 }
 
 impl Occupant {
     fn of(link: &Link, own_run_root: &Path) -> Option<Self> {
         let tag = InstanceTag::parse(link.name.strip_prefix('s')?.strip_suffix(['w', 'x'])?)?;
-        let (group, seat) = (link.group, Seat::default());
-        let older = Self { tag, group, seat, node_id: None, data_root: None, run_root: None };
+        let (group, member_index) = (link.group, MemberIndex::default());
+        let older =
+            Self { tag, group, member_index, node_id: None, data_root: None, run_root: None };
         let words: Vec<_> = link.alias.split('|').collect();
-        let ["shoal-seat", seat, node_id, data_root, run_root] = words[..] else {
+        let ["shoal-seat", member_index, node_id, data_root, run_root] = words[..] else {
             let is_tunnel = link.kind == Some(InfoKind::Vxlan) && link.mac.starts_with(&[2, 0x53]);
             return is_tunnel.then_some(older);
         };
         let path = |text: &str| (!text.is_empty()).then(|| PathBuf::from(text));
         Some(Self {
-            seat: Seat(seat.parse().ok().filter(|seat| *seat < SEATS_MAX)?),
+            member_index: MemberIndex(
+                member_index.parse().ok().filter(|member_index| *member_index < MEMBERS_MAX)?,
+            ),
             node_id: node_id.parse().ok(),
             data_root: path(data_root),
             // The same path is another folder, in another mount namespace.
@@ -101,12 +104,12 @@ impl Occupant {
         });
         let flushed = flushed.await.map_err(|_| OverlayError::Stopped)?;
         flushed.map_err(|err| OverlayError::Kernel(ApplyError::Filter(err)))?;
-        let released = self.tell_netd(exe, [NetdRequest::Ports(PortClaims::new())]).await;
+        let released = self.send_to_netd(exe, [NetdRequest::Ports(PortClaims::new())]).await;
         released.map_err(OverlayError::Netd)
     }
 
     /// Does nothing unless its netd runs.
-    async fn tell_netd<const N: usize>(
+    async fn send_to_netd<const N: usize>(
         &self,
         exe: &Path,
         requests: [NetdRequest; N],
@@ -136,7 +139,7 @@ impl Occupant {
             NetdRequest::Responder(None),
             NetdRequest::RemoveDevice,
         ];
-        if let Err(err) = self.tell_netd(&own.exe, requests).await {
+        if let Err(err) = self.send_to_netd(&own.exe, requests).await {
             tracing::warn!(err = %chain(&err), "its netd may still hold ports");
         }
         self.remove_from_kernel(netlink).await
@@ -146,11 +149,11 @@ impl Occupant {
         if let Some(run_root) = &self.run_root {
             crate::memory::remove(run_root).await;
         }
-        // Only the tag and the seat say which objects are removed.
+        // Only the tag and the member index say which objects are removed.
         let plane = DataPlane::open(DataPlaneOptions {
             instance: self.tag.clone(),
             node_id: NodeId::MIN,
-            seat: self.seat,
+            member_index: self.member_index,
             group: self.group,
             alias: String::new(),
             daemon_ports: BTreeSet::new(),
@@ -182,13 +185,16 @@ pub(super) async fn remove_own(
         .iter()
         .filter_map(|link| Occupant::of(link, run_root))
         .partition(|it| it.tag == *instance);
-    // Routing rules belong to a seat. If no link names ours, a free seat spares those of the other members.
-    let free = (0..SEATS_MAX).map(Seat).find(|seat| others.iter().all(|it| it.seat != *seat));
-    let seat = own.iter().max_by_key(|it| it.node_id.is_some()).map(|it| it.seat).or(free);
+    // Routing rules belong to a member index. If no link names ours, a free member index spares those of the other members.
+    let free = (0..MEMBERS_MAX)
+        .map(MemberIndex)
+        .find(|member_index| others.iter().all(|it| it.member_index != *member_index));
+    let member_index =
+        own.iter().max_by_key(|it| it.node_id.is_some()).map(|it| it.member_index).or(free);
     let own = Occupant {
         tag: instance.clone(),
         group: 0,
-        seat: seat.unwrap_or_default(),
+        member_index: member_index.unwrap_or_default(),
         node_id: None,
         data_root: None,
         run_root: Some(run_root.to_owned()),
@@ -201,20 +207,26 @@ pub(super) async fn remove_own(
     removed.map_err(OverlayError::Kernel).and(stopped.map_err(OverlayError::Netd)).map(|()| true)
 }
 
-pub(super) fn plane_options(options: &OverlayOptions, seat: Seat) -> DataPlaneOptions {
+pub(super) fn plane_options(
+    options: &OverlayOptions,
+    member_index: MemberIndex,
+) -> DataPlaneOptions {
     DataPlaneOptions {
         instance: options.instance.clone(),
         node_id: options.node_id,
-        seat,
+        member_index,
         group: link_group(options.cluster_id),
-        alias: alias(options, seat),
+        alias: alias(options, member_index),
         daemon_ports: options.daemon_ports.clone(),
         mesh_mtu: crate::mesh::MESH_MTU,
     }
 }
 
-/// The member's seat from before its restart, or else the lowest free one. The caller must have the namespace's turn.
-pub(super) async fn take(netlink: &Handle, options: &OverlayOptions) -> Result<Seat, OverlayError> {
+/// The member's member index from before its restart, or else the lowest free one. The caller must have the namespace's turn.
+pub(super) async fn take(
+    netlink: &Handle,
+    options: &OverlayOptions,
+) -> Result<MemberIndex, OverlayError> {
     let all = links::all(netlink).await.map_err(|err| OverlayError::Kernel(err.into()))?;
     let mut occupants: Vec<_> =
         all.iter().filter_map(|link| Occupant::of(link, &options.run_root)).collect();
@@ -223,7 +235,7 @@ pub(super) async fn take(netlink: &Handle, options: &OverlayOptions) -> Result<S
     let occupants: BTreeMap<_, _> =
         occupants.into_iter().map(|it| (it.tag.as_str().to_owned(), it)).collect();
     if let Some(own) = occupants.get(options.instance.as_str()) {
-        return Ok(own.seat);
+        return Ok(own.member_index);
     }
     let mut taken = BTreeSet::new();
     for other in occupants.values() {
@@ -231,7 +243,7 @@ pub(super) async fn take(netlink: &Handle, options: &OverlayOptions) -> Result<S
         if other.is_abandoned(&all, is_sibling) {
             other.remove(netlink, options).await.map_err(OverlayError::Kernel)?;
         } else if is_sibling {
-            taken.insert(other.seat);
+            taken.insert(other.member_index);
         } else {
             let whose = other.data_root.as_ref().map(|root| format!(" (`{}`)", root.display()));
             let reason = format!(
@@ -242,16 +254,22 @@ pub(super) async fn take(netlink: &Handle, options: &OverlayOptions) -> Result<S
             return Err(OverlayError::Unavailable { reason });
         }
     }
-    (0..SEATS_MAX).map(Seat).find(|seat| !taken.contains(seat)).ok_or_else(|| {
-        let reason = format!("this network namespace has {SEATS_MAX} members, the maximum");
-        OverlayError::Unavailable { reason }
-    })
+    (0..MEMBERS_MAX).map(MemberIndex).find(|member_index| !taken.contains(member_index)).ok_or_else(
+        || {
+            let reason = format!("this network namespace has {MEMBERS_MAX} members, the maximum");
+            OverlayError::Unavailable { reason }
+        },
+    )
 }
 
-/// Whether the member has the first seat, and no mesh device that outlived its daemon.
-pub(super) async fn starts_afresh(netlink: &Handle, options: &OverlayOptions, seat: Seat) -> bool {
+/// Whether the member has the first member index, and no mesh device that outlived its daemon.
+pub(super) async fn starts_afresh(
+    netlink: &Handle,
+    options: &OverlayOptions,
+    member_index: MemberIndex,
+) -> bool {
     let mesh = LinkNames::of(&options.instance).mesh;
-    seat.0 == 0 && matches!(links::index_of(netlink, &mesh).await, Ok(None))
+    member_index.0 == 0 && matches!(links::index_of(netlink, &mesh).await, Ok(None))
 }
 
 /// Whether another node advertises an address of this machine. Only then is it worth looking for siblings.
@@ -279,7 +297,7 @@ pub(super) async fn siblings(
 
 #[cfg(test)]
 mod tests {
-    use super::{InstanceTag, Link, LinkNames, NodeId, Occupant, Seat};
+    use super::{InstanceTag, Link, LinkNames, MemberIndex, NodeId, Occupant};
 
     #[test]
     fn an_overlay_is_cleared_away_only_when_its_daemon_is_surely_gone() {
@@ -303,7 +321,7 @@ mod tests {
             let occupant = Occupant {
                 tag: tag.clone(),
                 group: 0,
-                seat: Seat::default(),
+                member_index: MemberIndex::default(),
                 node_id: roots.map(|_| NodeId::from_bits(1)),
                 data_root: roots.map(|(data, _)| data.into()),
                 run_root: roots.map(|(_, run)| run.into()),
