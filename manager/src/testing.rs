@@ -91,11 +91,6 @@ impl LocalConsensus {
         self.leadership.send_replace(leadership);
     }
 
-    /// Changes the membership.
-    pub fn set_members(&self, members: Vec<Member>) {
-        *lock(&self.members) = members;
-    }
-
     /// The next proposal that has no failure yet fails with `error`.
     pub fn fail_next(&self, error: ProposeError, applied: Applied) {
         lock(&self.failures).push_back((error, applied));

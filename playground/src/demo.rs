@@ -327,9 +327,11 @@ async fn write_one(cluster: &Cluster, on: &str, name: &str) -> Result<(), Playgr
     wait_until_async(&format!("service `{name}` is accepted"), STEP_MAX, async || {
         match cluster.host(on)?.shoal(args).await {
             Ok(_) => Ok(Ok(())),
-            // An earlier try may have been applied although its answer was lost.
-            Err(PlaygroundError::Command { stderr, .. }) if stderr.contains("in use") => Ok(Ok(())),
-            Err(error @ PlaygroundError::Command { .. }) => Ok(Err(error.to_string())),
+            Err(error @ PlaygroundError::Command { .. }) => {
+                // An earlier try may have been applied although its answer was lost.
+                let found = cluster.host(on)?.shoal(["svc", "inspect", name]).await;
+                Ok(found.map(drop).map_err(|_| error.to_string()))
+            }
             Err(error) => Err(error),
         }
     })

@@ -4,9 +4,8 @@ use crate::flags::on_host;
 use crate::harness::{TestCluster, with_cluster};
 use shoal_playground::DaemonOptions;
 
-async fn restart_daemon(test: &mut TestCluster, meanwhile: &str) {
+async fn restart_daemon(test: &mut TestCluster) {
     test.cluster_mut().host_mut("manager1").unwrap().kill_daemon().await.unwrap();
-    on_host(test, meanwhile).await;
     let host = test.cluster_mut().host_mut("manager1").unwrap();
     host.start_daemon(&DaemonOptions { args: Vec::new() }).await.unwrap();
 }
@@ -34,7 +33,7 @@ END
 }
 
 #[test]
-fn root_labels_make_no_task_and_the_tasks_of_an_older_daemon_stay() {
+fn root_labels_make_no_task() {
     let before = r#"
         shoal svc create -q --no-resolve-image --stop-signal KILL --name db busybox sleep 1000
         shoal ps -q >real; shoal info -f '{{.DockerRootDir}}' >root
@@ -51,17 +50,12 @@ fn root_labels_make_no_task_and_the_tasks_of_an_older_daemon_stay() {
         is "$(xargs <all)" shoal ps -q
         is $(cat real) shoal ps -qf is-task=true
         is $(cat real) shoal svc exec db hostname"#;
-    let forget_owners = r#"
-        sed -Ei 's/,"owner":("User"|\{[^}]*\})//' $(cat root)/containers/*/container.json
-        no_match '"owner"' $(cat root)/containers/*/container.json"#;
     with_cluster(1, 0, async |test| {
         test.allow_slow_restarts().await;
         on_host(test, before).await;
-        for meanwhile in ["", forget_owners] {
-            restart_daemon(test, meanwhile).await;
-            test.wait_ready(1).await;
-            on_host(test, after).await;
-        }
+        restart_daemon(test).await;
+        test.wait_ready(1).await;
+        on_host(test, after).await;
     });
 }
 

@@ -46,6 +46,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "shoal-overlay-net",
             "shoal-transport",
             "shoal-model",
+            "shoal-units",
         ],
     ),
     ("shoal-agent", &["shoal-engine", "shoal-image", "shoal-transport", "shoal-model"]),
@@ -59,6 +60,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "shoal-http",
             "shoal-tree",
             "shoal-model",
+            "shoal-units",
         ],
     ),
     (
@@ -90,6 +92,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "shoal-overlay-net",
             "shoal-transport",
             "shoal-model",
+            "shoal-units",
         ],
     ),
     // Neither the engine nor the manager, or each change in them would compile the client again.

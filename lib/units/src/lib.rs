@@ -51,6 +51,26 @@ pub fn parse_size(text: &str) -> Option<u64> {
     (bytes < i64::MAX as f64).then_some(bytes as u64)
 }
 
+/// Docker's wording of a span of time: `About a minute`, `3 hours`.
+pub fn human_duration(span: Duration) -> String {
+    let seconds = span.as_secs();
+    let minutes = seconds / 60;
+    let hours = (span.as_secs_f64() / 3600.0).round() as u64;
+    match () {
+        () if seconds < 1 => "Less than a second".to_owned(),
+        () if seconds == 1 => "1 second".to_owned(),
+        () if seconds < 60 => format!("{seconds} seconds"),
+        () if minutes == 1 => "About a minute".to_owned(),
+        () if minutes < 60 => format!("{minutes} minutes"),
+        () if hours == 1 => "About an hour".to_owned(),
+        () if hours < 48 => format!("{hours} hours"),
+        () if hours < 24 * 7 * 2 => format!("{} days", hours / 24),
+        () if hours < 24 * 30 * 2 => format!("{} weeks", hours / 24 / 7),
+        () if hours < 24 * 365 * 2 => format!("{} months", hours / 24 / 30),
+        () => format!("{} years", hours / 24 / 365),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -63,6 +83,25 @@ mod tests {
         }
         for text in ["", "m", "-1", "1x", "9999p"] {
             assert_eq!(parse_size(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn spans_are_worded_as_docker_words_them() {
+        for (seconds, text) in [
+            (0, "Less than a second"),
+            (1, "1 second"),
+            (59, "59 seconds"),
+            (61, "About a minute"),
+            (3_599, "59 minutes"),
+            (3_600, "About an hour"),
+            (7_300, "2 hours"),
+            (3 * 24 * 3600, "3 days"),
+            (15 * 24 * 3600, "2 weeks"),
+            (70 * 24 * 3600, "2 months"),
+            (800 * 24 * 3600, "2 years"),
+        ] {
+            assert_eq!(human_duration(Duration::from_secs(seconds)), text);
         }
     }
 }

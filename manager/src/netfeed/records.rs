@@ -5,7 +5,6 @@ use shoal_model::netstate::{
     EndpointId, GUARDED_PORT_MIN, NetDaemon, NetEndpoint, NetKey, NetLease, NetNetwork, NetNode,
     NetRecord, NetService, STACK_LABEL,
 };
-use shoal_model::node::MACHINE_ADDRESSES_MAX;
 use shoal_model::spec::PublishMode;
 use shoal_model::{
     AddressLease, Attachment, Network, Node, NodeDescription, NodeId, NodeRole, NodeState, Service,
@@ -95,8 +94,7 @@ fn node(node: &Node) -> Option<NetNode> {
 
 /// The addresses that the node reports, and the one that the leader sees.
 fn machine_addrs(node: &Node, description: &NodeDescription) -> BTreeSet<IpAddr> {
-    // The store may hold a longer list from a version that did not bound it.
-    let local = description.local_addresses.iter().copied().take(MACHINE_ADDRESSES_MAX);
+    let local = description.local_addresses.iter().copied();
     let advertised = description.control_addr.map(|addr| addr.ip());
     let all = local.chain(advertised).chain(description.data_path_addr);
     all.chain(node.status.addr.parse().ok()).filter(|ip| !ip.is_unspecified()).collect()

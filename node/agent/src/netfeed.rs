@@ -8,6 +8,7 @@ use crate::disk::AgentDisk;
 use crate::lease::Lease;
 use crate::network::{AgentNetwork, NetworkSink, SinkError, keep, kept};
 use crate::presence::SessionState;
+use crate::session::until;
 use shoal_model::Version;
 use shoal_model::netstate::{NetFeedMessage, NetFeedRequest, NetState, NetUpdate};
 use shoal_model::rpc::Method;
@@ -211,13 +212,6 @@ type Applying<'a> = Pin<Box<dyn Future<Output = Result<Version, SinkError>> + Se
 async fn finished(applying: &mut Option<Applying<'_>>) -> Result<Version, SinkError> {
     match applying {
         Some(applying) => applying.await,
-        None => std::future::pending().await,
-    }
-}
-
-async fn until(at: Option<Instant>) {
-    match at {
-        Some(at) => tokio::time::sleep_until(at).await,
         None => std::future::pending().await,
     }
 }

@@ -38,9 +38,6 @@ const LISTEN_WAIT_MAX: Duration = Duration::from_secs(1);
 const PULL_REPORT_PERIOD_MIN: Duration = Duration::from_secs(1);
 const PULL_REPORT_PERIOD_MAX: Duration = Duration::from_secs(10);
 
-/// Begins the error of a task that its readiness probe keeps out of rotation.
-const NOT_READY: &str = "not ready: ";
-
 /// The reason of an exit that fencing caused.
 const FENCED: &str = "stopped because this node lost contact with the managers";
 
@@ -132,6 +129,8 @@ pub(crate) struct Driver {
     assignment: watch::Receiver<Assignment>,
     renewals: watch::Receiver<Option<Grant>>,
     status: TaskStatus,
+    /// Why the container is not ready, while `status.err` says so.
+    unready: Option<String>,
     /// When it was first in rotation.
     served_since: Option<Instant>,
     /// An earlier daemon has seen its monitor window end.
@@ -157,6 +156,8 @@ impl Driver {
     ) -> (Self, Vec<ContainerId>) {
         let id = assignment.borrow().task.id;
         found.sort_by_key(|found| found.created);
+        let was_running = status.container.as_ref().is_some_and(|container| container.pid != 0);
+        let was_unready = was_running && !status.ready && !status.state.is_terminal();
         // The first container is not a restart.
         let made = status.restarts.saturating_add(u32::from(!found.is_empty()));
         let newest = found.pop();
@@ -167,6 +168,7 @@ impl Driver {
             renewals: shared.lease.subscribe(),
             // A task that was restarted here had passed its monitor window, or had none.
             is_past_window: status.restarts > 0 || status.has_flapped(),
+            unready: was_unready.then(String::new),
             served_since: served_since(&status, shared.clock.now()),
             shared,
             id,
@@ -352,7 +354,7 @@ impl Driver {
         self.status.at = self.shared.clock.now();
         self.status.message = message.to_owned();
         if let Some(err) = err {
-            self.status.err = err;
+            (self.status.err, self.unready) = (err, None);
         }
         self.publish();
     }
@@ -477,7 +479,10 @@ impl Driver {
         self.status.ready = unready.is_none();
         match unready {
             Some(reason) if reason.is_empty() => {}
-            Some(reason) => self.status.err = format!("{NOT_READY}{reason}"),
+            Some(reason) => {
+                self.status.err = format!("not ready: {reason}");
+                self.unready = Some(reason);
+            }
             None => {
                 self.forget_unreadiness();
                 self.served_since.get_or_insert_with(Instant::now);
@@ -486,7 +491,7 @@ impl Driver {
     }
 
     fn forget_unreadiness(&mut self) {
-        if self.status.err.starts_with(NOT_READY) {
+        if self.unready.take().is_some() {
             self.status.err.clear();
         }
     }
@@ -532,7 +537,7 @@ impl Driver {
                 } else if was_ready && self.is_monitored(task) {
                     // Without probes it is the health check that has failed, and the next look stops the container.
                     if task.spec.probes().next().is_some() {
-                        let why = self.status.err.trim_start_matches(NOT_READY);
+                        let why = self.unready.as_deref().unwrap_or_default();
                         let reason = format!("lost readiness during the update: {why}");
                         return self.give_up(task, id, reason).await;
                     }
@@ -715,7 +720,7 @@ impl Driver {
             RuntimeError::Rejected { .. }
             | RuntimeError::Start { .. }
             | RuntimeError::Unavailable { .. } => {
-                self.status.err = reason;
+                (self.status.err, self.unready) = (reason, None);
                 self.publish();
                 let factor = 1u32.checked_shl(self.failures - 1).unwrap_or(u32::MAX);
                 let delay = RETRY_DELAY_MIN.saturating_mul(factor).min(RETRY_DELAY_MAX);

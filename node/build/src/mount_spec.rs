@@ -2,7 +2,8 @@
 
 use crate::error::{Result, invalid};
 use shoal_dockerfile::Scope;
-use shoal_engine::{parse_bool, parse_size};
+use shoal_engine::parse_bool;
+use shoal_units::parse_size;
 
 #[derive(Clone, Copy, Default, PartialEq)]
 pub(crate) enum MountType {

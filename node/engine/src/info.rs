@@ -174,14 +174,10 @@ pub struct MountPoint {
     /// A missing source directory is made (the short form of a bind).
     pub create_source: bool,
     /// The part of `source` that is mounted; empty: all of it.
-    #[serde(default)]
     pub subpath: String,
-    #[serde(default)]
     pub submounts: crate::config::mount::Submounts,
     /// The volume is a file system that is mounted on `source` only while it is in use.
-    #[serde(default)]
     pub has_device: bool,
-    #[serde(default)]
     pub image_id: String,
 }
 

@@ -31,7 +31,6 @@ pub use config::mount::{ContainerMount, MountOptions, MountSource, Submounts};
 pub use config::owner::Owner;
 pub use config::policy::Policy;
 pub use config::security::{Security, parse_bool};
-pub use config::size::parse_size;
 pub use config::{BlockRule, DeviceRequest, IpcSharing};
 pub use config::{
     ContainerConfig, ContainerPort, DeviceMapping, Fencing, HostConfig, LogConfig, NamespaceMode,

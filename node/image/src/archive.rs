@@ -27,7 +27,6 @@ use shoal_tree::unpack::clean;
 use shoal_tree::{Kind, TarError, TarReader};
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read};
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::io::AsyncRead;
 
@@ -152,24 +151,6 @@ impl ImageStore {
         self.finish_load(found, hold, &progress).await
     }
 
-    /// Loads all images of an OCI layout directory.
-    ///
-    /// # Errors
-    /// [`LoadError`].
-    pub async fn load_layout(
-        &self,
-        dir: &Path,
-        progress: ProgressSink,
-    ) -> Result<Vec<LoadedImage>, LoadError> {
-        let (inner, dir) = (Arc::clone(&self.inner), dir.to_owned());
-        let found = shoal_spawn::spawn_blocking(move || {
-            let spool = Spool::read_layout(&inner.content, &dir)?;
-            spool.images(&inner, &[])
-        });
-        let (found, hold) = found.await??;
-        self.finish_load(found, hold, &progress).await
-    }
-
     async fn finish_load(
         &self,
         found: Vec<Found>,
@@ -280,43 +261,6 @@ impl Spool {
             if parts.len() > ARCHIVE_FILES_MAX {
                 return Err(LoadError::TooManyFiles);
             }
-        }
-        Ok(Self { content: Arc::clone(content), parts, published: BTreeMap::new() })
-    }
-
-    fn read_layout(content: &Arc<Content>, dir: &Path) -> Result<Self, LoadError> {
-        let mut names = vec![PathBuf::from("index.json")];
-        for algorithm in ["sha256", "sha512"] {
-            let sub = Path::new("blobs").join(algorithm);
-            let Ok(entries) = std::fs::read_dir(dir.join(&sub)) else {
-                continue;
-            };
-            for entry in entries {
-                let entry = entry.map_err(|err| ContentError::io("list", dir.join(&sub), err))?;
-                names.push(sub.join(entry.file_name()));
-                if names.len() > ARCHIVE_FILES_MAX {
-                    return Err(LoadError::TooManyFiles);
-                }
-            }
-        }
-        let mut parts = BTreeMap::new();
-        for name in names {
-            let path = dir.join(&name);
-            let fail = |err| ContentError::io("read", &path, err);
-            if !path.metadata().map_err(fail)?.is_file() {
-                return Err(fail(std::io::Error::other("not a regular file")).into());
-            }
-            let mut file = std::fs::File::open(&path).map_err(fail)?;
-            let key = name.as_os_str().as_encoded_bytes().to_vec();
-            let mut stage = content.stage_blob(algorithm_of(&key))?;
-            let mut buffer = vec![0; crate::content::READ_BYTES];
-            loop {
-                match file.read(&mut buffer).map_err(fail)? {
-                    0 => break,
-                    count => stage.write(&buffer[..count])?,
-                }
-            }
-            parts.insert(key, Part::File(stage.finish().closed()));
         }
         Ok(Self { content: Arc::clone(content), parts, published: BTreeMap::new() })
     }

@@ -202,7 +202,6 @@ impl ImageStore {
     pub fn variants(&self, image: &Image) -> Result<Variants, ContentError> {
         let (content, index) = (&self.inner.content, self.inner.index());
         let origin = index.origin(&image.id).filter(|origin| origin.top != image.manifest);
-        // An older version does not keep the index.
         if let Some(top) = origin.and_then(|origin| Stored::read(content, &origin.top).ok())
             && let Ok(ImageIndex { manifests, .. }) = serde_json::from_slice(&top.bytes)
             && manifests.len() <= VARIANTS_MAX

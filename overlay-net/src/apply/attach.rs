@@ -160,7 +160,7 @@ fn routes_inside(spec: &InterfaceSpec, gateway: IpAddr, net: IpNet) -> Vec<Route
         route(net, by_router()),
     ];
     if spec.default_route {
-        routes.push(route(sources::everywhere(gateway), by_router()));
+        routes.push(route(crate::plan::everywhere(gateway), by_router()));
     }
     routes
 }

@@ -95,7 +95,7 @@ impl Kernel {
         self.stamp(names, &self.devices(&names.prefix).await?).await.map(drop)
     }
 
-    /// Gives group and alias to the links that lack them: new devices, and those of an older version.
+    /// Gives group and alias to the links that lack them.
     async fn stamp(&self, names: &LinkNames, devices: &Devices) -> Result<usize, ApplyError> {
         let mut changes = 0;
         for (name, device) in &devices.by_name {

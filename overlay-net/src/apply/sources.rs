@@ -14,15 +14,15 @@ use super::interface::InterfaceSpec;
 use super::kernel::{add_route, gone_is_fine};
 use crate::local::LocalNetError;
 use crate::local::links::{errno, index_of, link_error};
-use crate::plan::{MARK_PRIORITY, PROTOCOL, Route, RouteTarget};
+use crate::plan::{MARK_PRIORITY, PROTOCOL, Route, RouteTarget, everywhere};
 use futures_util::TryStreamExt;
-use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use ipnet::IpNet;
 use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::route::RouteProtocol;
 use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 use rtnetlink::{Handle, IpVersion};
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 
 /// The table of an interface: this and its index.
 const TABLES: u32 = 0x5310_0000;
@@ -36,14 +36,6 @@ struct Back {
     from: IpAddr,
     to: Option<IpNet>,
     table: u32,
-}
-
-/// Everything, in the family of an address.
-pub(super) fn everywhere(family: IpAddr) -> IpNet {
-    match family {
-        IpAddr::V4(_) => IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::UNSPECIFIED, 0)),
-        IpAddr::V6(_) => IpNet::V6(Ipv6Net::new_assert(Ipv6Addr::UNSPECIFIED, 0)),
-    }
 }
 
 /// Gives each address its way back. Again, it changes nothing.
@@ -191,8 +183,10 @@ impl Back {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ipnet::Ipv4Net;
     use shoal_model::NetworkId;
     use shoal_model::network::{Endpoint, Subnets};
+    use std::net::Ipv4Addr;
 
     fn interface(number: u8, default_route: bool) -> InterfaceSpec {
         InterfaceSpec {

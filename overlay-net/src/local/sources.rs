@@ -81,7 +81,7 @@ fn source_rules(tag: &InstanceTag) -> Vec<Rule> {
     let [_, links] = tag.local_prefixes();
     let mut rules = vec![
         Rule::default().input_starts(&links, false).ends(Verdict::Accept),
-        // Routers have no group, nor have containers that an older version started.
+        // Routers have no group.
         Rule::default().input_group(0).ends(Verdict::Accept),
     ];
     for (protocol, sender) in PROTOCOLS {

@@ -27,7 +27,7 @@ pub(super) struct Occupant {
     tag: InstanceTag,
     group: u32,
     member_index: MemberIndex,
-    /// Older versions report neither their node id nor their roots.
+    /// `None`, like the roots, while its tunnel has no alias yet.
     node_id: Option<NodeId>,
     data_root: Option<PathBuf>,
     run_root: Option<PathBuf>,
@@ -46,12 +46,12 @@ impl Occupant {
     fn of(link: &Link, own_run_root: &Path) -> Option<Self> {
         let tag = InstanceTag::parse(link.name.strip_prefix('s')?.strip_suffix(['w', 'x'])?)?;
         let (group, member_index) = (link.group, MemberIndex::default());
-        let older =
+        let unnamed =
             Self { tag, group, member_index, node_id: None, data_root: None, run_root: None };
         let words: Vec<_> = link.alias.split('|').collect();
         let ["shoal-seat", member_index, node_id, data_root, run_root] = words[..] else {
             let is_tunnel = link.kind == Some(InfoKind::Vxlan) && link.mac.starts_with(&[2, 0x53]);
-            return is_tunnel.then_some(older);
+            return is_tunnel.then_some(unnamed);
         };
         let path = |text: &str| (!text.is_empty()).then(|| PathBuf::from(text));
         Some(Self {
@@ -62,7 +62,7 @@ impl Occupant {
             data_root: path(data_root),
             // The same path is another folder, in another mount namespace.
             run_root: path(run_root).filter(|root| root != own_run_root),
-            ..older
+            ..unnamed
         })
     }
 
@@ -77,10 +77,6 @@ impl Occupant {
         }
         let names = LinkNames::of(&self.tag);
         let is_idle = !all.iter().any(|link| link.name.starts_with(&names.container_prefix));
-        if self.node_id.is_none() {
-            // An older daemon takes no lock, so it always seems down. While it runs it has a mesh device.
-            return is_idle && !all.iter().any(|link| link.name == names.mesh);
-        }
         let missing = |root: &PathBuf| matches!(root.try_exists(), Ok(false));
         let lacks_data = self.data_root.as_ref().is_some_and(missing);
         if is_idle {
@@ -305,9 +301,8 @@ mod tests {
         let names = LinkNames::of(&tag);
         let (mesh, container) = (names.mesh.as_str(), format!("{}1", names.container_prefix));
         let (here, gone) = ("/", "/no/such/root");
-        // Its data root and run root, which an older version does not report; its link; whether it is in our cluster.
+        // Its data root and run root, if its alias names them; its link; whether it is in our cluster.
         for (roots, link, is_sibling, expected) in [
-            (None, mesh, false, false),
             (None, container.as_str(), false, false),
             (None, "lo", false, true),
             (Some((here, here)), mesh, true, false),

@@ -261,7 +261,8 @@ pub(crate) fn endpoint_links(interface: &AttachedInterface) -> (Vec<Route>, Vec<
         .unzip()
 }
 
-fn everywhere(family: IpAddr) -> IpNet {
+/// The network of all addresses in the family of `family`.
+pub(crate) fn everywhere(family: IpAddr) -> IpNet {
     match family {
         IpAddr::V4(_) => IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::UNSPECIFIED, 0)),
         IpAddr::V6(_) => IpNet::V6(Ipv6Net::new_assert(Ipv6Addr::UNSPECIFIED, 0)),

@@ -23,7 +23,9 @@ pub use peers::PeerPlan;
 
 pub(crate) use balance::UDP_FLOWS;
 pub(crate) use filter::endpoint_elements;
-pub(crate) use links::{OUTGOING_MARKS, PROTOCOL, container_mac, endpoint_links, tunnel_mac};
+pub(crate) use links::{
+    OUTGOING_MARKS, PROTOCOL, container_mac, endpoint_links, everywhere, tunnel_mac,
+};
 pub(crate) use marks::TUNNEL_VNI;
 pub(crate) use member_index::{MARK_PRIORITY, TUNNEL_PORT, is_link_group};
 pub(crate) use peers::peers;

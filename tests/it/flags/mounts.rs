@@ -34,8 +34,6 @@ fn root_volume_with_a_device_is_mounted_while_in_use_and_keeps_its_files() {
         idle box -v memory:/v
         shoal exec box touch /v/kept
         mkdir data; shoal volume create -o type=none -o o=bind -o device=$PWD/data bound
-        # By this name an older version would find the volume, and delete through its mount.
-        test ! -e $(shoal volume inspect -f '{{.Mountpoint}}' bound)/../volume.json
         shoal create --name still -v bound:/etc busybox true
         echo copied > file; shoal cp file still:/etc
         has root: cat data/passwd data/file

@@ -9,8 +9,6 @@ use super::labels::{
 use crate::define::{objects, words};
 use ipnet::{IpNet, Ipv4Net};
 
-/// Begins the label of each setting.
-pub const LABEL_PREFIX: &str = "shoal.";
 /// A parameter of the routes that list and inspect services, secrets, configs and the cluster. With it, the answer has
 /// the settings in their fields instead of in labels.
 pub const AS_FIELDS: &str = "shoalFields";

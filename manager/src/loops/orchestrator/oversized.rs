@@ -1,4 +1,4 @@
-//! Services whose tasks would be too large to make. Validation refuses them, but an older manager may have stored one.
+//! Services whose tasks would be too large to make. Validation refuses them, but a global one grows with the cluster.
 //!
 //! Such a service is marked as failed and gets no new task until its spec changes. Its running tasks are left alone.
 

@@ -254,7 +254,8 @@ async fn found(searching: &mut Option<Searching>) -> Open {
     }
 }
 
-async fn until(at: Option<Instant>) {
+/// Sleeps until `at`, or for ever without one.
+pub(crate) async fn until(at: Option<Instant>) {
     match at {
         Some(at) => tokio::time::sleep_until(at).await,
         None => std::future::pending().await,

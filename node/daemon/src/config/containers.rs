@@ -70,7 +70,7 @@ fn ulimit(options: &mut DaemonOptions, text: &str) -> Outcome {
 }
 
 fn shm_size(options: &mut DaemonOptions, text: &str) -> Outcome {
-    let bytes = shoal_engine::parse_size(text).ok_or("expected a size such as 64m")?;
+    let bytes = shoal_units::parse_size(text).ok_or("expected a size such as 64m")?;
     options.engine.containers.shm_size_bytes = bytes.cast_signed();
     Ok(())
 }

@@ -135,7 +135,7 @@ fn run_root(options: &mut DaemonOptions, text: &str) -> Outcome {
 }
 
 fn upload_rate(options: &mut DaemonOptions, text: &str) -> Outcome {
-    let rate = shoal_engine::parse_size(text).filter(|rate| *rate == 0 || *rate >= 1 << 20);
+    let rate = shoal_units::parse_size(text).filter(|rate| *rate == 0 || *rate >= 1 << 20);
     options.spread.bytes_per_second = rate.ok_or("expected 0, or a size of at least 1MiB")?;
     Ok(())
 }

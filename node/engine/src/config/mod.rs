@@ -8,7 +8,6 @@ pub(crate) mod owner;
 pub(crate) mod policy;
 pub(crate) mod security;
 pub(crate) mod signal;
-pub(crate) mod size;
 
 use serde::{Deserialize, Serialize};
 use shoal_model::Labels;
@@ -84,7 +83,6 @@ pub struct PortBinding {
     /// First and last host port that may be taken; `(0, 0)`: any free one.
     pub host_ports: (u16, u16),
     /// 0.0.0.0 was asked for. Otherwise it stands for no address, which includes IPv6.
-    #[serde(default)]
     pub ipv4_only: bool,
 }
 
@@ -355,7 +353,7 @@ pub struct HostConfig {
     pub masked_paths: Option<Vec<String>>,
     /// Read-only paths; `None`: the default ones.
     pub readonly_paths: Option<Vec<String>>,
-    /// `None` in a request: the daemon's default. In an older record: others may join.
+    /// `None` in a request: the daemon's default.
     pub ipc_sharing: Option<IpcSharing>,
     /// For the OCI configuration, where hooks read them.
     pub annotations: BTreeMap<String, String>,
@@ -467,7 +465,6 @@ pub struct ContainerConfig {
     pub host: HostConfig,
     /// Killed at a deadline that must be renewed; for tasks with `--on-partition stop`.
     pub fencing: Option<Fencing>,
-    #[serde(default = "Owner::unrecorded")]
     pub owner: Owner,
 }
 

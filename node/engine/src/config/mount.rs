@@ -1,4 +1,4 @@
-//! A mount in the long form, as the user requests it. Its JSON extends that of a service's mount.
+//! A mount in the long form, as the user requests it.
 
 use serde::{Deserialize, Serialize};
 use shoal_model::mount::ImageMount;
@@ -11,13 +11,11 @@ pub struct ContainerMount {
     pub kind: MountSource,
     pub target: String,
     pub read_only: bool,
-    #[serde(default)]
     pub options: MountOptions,
 }
 
 /// The source of a mount.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(untagged)]
 pub enum MountSource {
     /// A bind, a volume or a tmpfs.
     Common(MountKind),
@@ -43,25 +41,5 @@ impl ContainerMount {
     pub fn all_of(spec: &shoal_model::ContainerSpec) -> Vec<Self> {
         let images = spec.image_mounts.iter().cloned().map(Self::from);
         spec.mounts.iter().cloned().map(Self::from).chain(images).collect()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use serde_json::{from_value, json};
-
-    #[test]
-    fn older_records_are_read_and_the_reverse() {
-        let kind = MountKind::Tmpfs { size_bytes: 1, mode: 2 };
-        let old = Mount {
-            kind,
-            target: "/x".to_owned(),
-            read_only: true,
-            options: MountOptions::default(),
-        };
-        let new = ContainerMount::from(old.clone());
-        assert_eq!(from_value::<ContainerMount>(json!(old)).unwrap(), new);
-        assert_eq!(from_value::<Mount>(json!(new)).unwrap(), old);
     }
 }

@@ -35,12 +35,7 @@ pub(crate) fn prepare(
     record: &ContainerRecord,
     dir: &ContainerDir,
 ) -> Result<LogConfig> {
-    let mut config = record.config.host.log.clone();
-    // Older versions had one driver, and left the defaults out of the record.
-    if config.driver.is_empty() {
-        config.driver = "json-file".to_owned();
-        config = config.with_defaults(options);
-    }
+    let config = &record.config.host.log;
     let Some((driver, path)) = config.parse()?.zip(path(options, record, dir)) else {
         return Ok(LogConfig::None);
     };
@@ -56,7 +51,7 @@ pub(crate) fn prepare(
     };
     let mut subject = driver.selection.describe(subject, &record.config)?;
     if let Some(queue) = queue(options, record) {
-        queue.prepare(&config, &driver, &subject)?;
+        queue.prepare(config, &driver, &subject)?;
     } else if driver.selection.tag.is_some() {
         subject.attributes.insert("tag".to_owned(), subject.tag);
     }

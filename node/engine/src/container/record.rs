@@ -93,7 +93,6 @@ pub(crate) struct StateRecord {
     pub(crate) exit_code: i32,
     pub(crate) error: String,
     pub(crate) oom_killed: bool,
-    #[serde(default = "assume_interrupted")]
     pub(crate) interrupted: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) fenced: bool,
@@ -109,11 +108,6 @@ pub(crate) struct StateRecord {
     #[serde(skip)]
     pub(crate) decides_boot: bool,
     pub(crate) lease: Lease,
-}
-
-/// For the records of older versions, whose agents assumed the same.
-const fn assume_interrupted() -> bool {
-    true
 }
 
 impl StateRecord {
@@ -216,17 +210,5 @@ mod tests {
             [false, true]
         );
         assert!(state.was_halted(false, Timestamp(4)), "the clock went back");
-    }
-
-    #[test]
-    fn only_a_state_that_does_not_say_is_assumed_to_be_interrupted() {
-        let temporary = tempfile::tempdir().unwrap();
-        let dir = ContainerDir::at(temporary.path().to_owned());
-        let read = || disk::read_record::<StateRecord>(&dir.state_path()).unwrap().unwrap();
-        let old = r#"{"version":1,"record":{"phase":"Exited","exit_code":137}}"#;
-        std::fs::write(dir.state_path(), old).unwrap();
-        assert!(read().interrupted);
-        dir.write_state(&StateRecord::default(), Durability::Cached).unwrap();
-        assert!(!read().interrupted);
     }
 }

@@ -6,7 +6,6 @@ use super::record::{ContainerDir, ContainerRecord, Phase, StateRecord};
 use super::salvage::known_fields;
 use super::{quarantine, removal, restart};
 use crate::config::RestartPolicy;
-use crate::config::owner::Owner;
 use crate::disk::{self, Durability};
 use crate::env::Env;
 use crate::error::{EngineError, ErrorKind, Result, chain};
@@ -236,8 +235,7 @@ async fn recover_one(env: &Arc<Env>, name: &str, path: PathBuf) -> Result<Option
     let existing = ShimHandle::attach_existing(&dir.bundle())
         .await
         .map_err(|err| super::start::runtime_error("find the shim of", id)(&err))?;
-    let (mut record, mut state) = read_records(&dir, id, matches!(existing, Existing::Alive(_)))?;
-    infer_owner(env, &mut record);
+    let (record, mut state) = read_records(&dir, id, matches!(existing, Existing::Alive(_)))?;
     let before = state.phase;
     let shim = settle(env, &record, existing, &mut state).await;
     if shim.is_none()
@@ -281,16 +279,6 @@ async fn recover_one(env: &Arc<Env>, name: &str, path: PathBuf) -> Result<Option
     Ok(Some(Found { parts, start }))
 }
 
-fn infer_owner(env: &Env, record: &mut ContainerRecord) {
-    if record.config.owner == Owner::Unrecorded {
-        let image = env.image(&record.image_id).ok();
-        let labels = image.as_ref().and_then(|image| image.config.labels_of_config());
-        let claimed = labels.and_then(|it| it.get(shoal_model::reach::TASK_ID_LABEL));
-        let owner = Owner::infer(&record.name, &record.config.labels, claimed.map(String::as_str));
-        Arc::make_mut(&mut record.config).owner = owner;
-    }
-}
-
 /// A container with a living shim is recovered whatever its records look like.
 fn read_records(
     dir: &ContainerDir,
@@ -324,10 +312,7 @@ fn salvage_record(dir: &ContainerDir, id: ContainerId, reason: String) -> Contai
         name: format!("unreadable_{}", id.short()),
         created: crate::clock::now(),
         image_id: String::new(),
-        config: Arc::new(crate::config::ContainerConfig {
-            owner: Owner::Unrecorded,
-            ..Default::default()
-        }),
+        config: Arc::default(),
         path: String::new(),
         args: Vec::new(),
         mounts: Arc::default(),

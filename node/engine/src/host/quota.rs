@@ -56,7 +56,7 @@ pub(crate) fn layer_bytes(host: &HostConfig) -> Result<Option<u64>> {
 
 /// Reads `512m`, `1.5G`, `10GiB`.
 pub(crate) fn parse_size(text: &str) -> Result<u64> {
-    crate::parse_size(text).ok_or_else(|| EngineError::invalid("size", format!("'{text}'")))
+    shoal_units::parse_size(text).ok_or_else(|| EngineError::invalid("size", format!("'{text}'")))
 }
 
 /// Limits what is created in the empty directories from now on, all together. Blocks.

@@ -45,7 +45,7 @@ impl Options {
     pub(super) fn size(&mut self, key: &str) -> Result<Option<u64>> {
         self.read(key, "a size such as 10m", &|text| match text {
             "-1" => Some(u64::MAX),
-            _ => crate::config::size::parse_size(text).filter(|bytes| *bytes > 0),
+            _ => shoal_units::parse_size(text).filter(|bytes| *bytes > 0),
         })
     }
 

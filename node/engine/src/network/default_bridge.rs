@@ -13,11 +13,11 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use shoal_model::Timestamp;
 use shoal_overlay_net::local::{DOCKER0, Turn};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 
-/// `networks.json`, which older versions read too.
+/// The content of `networks.json`.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 struct Record {
     bridge: BridgeRecord,
@@ -29,17 +29,10 @@ struct Record {
 struct BridgeRecord {
     id: String,
     created: Timestamp,
-    subnet: Subnet,
-    gateway: IpAddr,
+    /// The bridge's IPv4 address; `None` until one is chosen.
+    ipv4: Option<IpNet>,
     /// The bridge's IPv6 address.
     ipv6: Option<IpNet>,
-}
-
-#[derive(Clone, PartialEq, Serialize, Deserialize)]
-struct Subnet {
-    network: IpAddr,
-    /// Zero: none was chosen yet.
-    prefix_len: u8,
 }
 
 /// The owner of the default bridge's link.
@@ -55,19 +48,14 @@ enum Owner {
 impl BridgeRecord {
     /// The bridge's address in a family.
     fn address(&self, ipv6: bool) -> Option<IpNet> {
-        if ipv6 {
-            self.ipv6
-        } else {
-            IpNet::new(self.gateway, self.subnet.prefix_len).ok().filter(|net| net.prefix_len() > 0)
-        }
+        if ipv6 { self.ipv6 } else { self.ipv4 }
     }
 
     fn set_address(&mut self, address: IpNet) {
         if address.addr().is_ipv6() {
             self.ipv6 = Some(address);
         } else {
-            self.subnet = Subnet { network: address.network(), prefix_len: address.prefix_len() };
-            self.gateway = address.addr();
+            self.ipv4 = Some(address);
         }
     }
 }
@@ -298,18 +286,11 @@ fn read(path: &Path) -> Result<Option<Record>> {
 
 /// With the default bridge as a running container knows it.
 fn fresh(running: Option<&Endpoint>) -> Record {
-    let nowhere = Ipv4Addr::UNSPECIFIED.into();
     let id = running
         .map(|end| end.network_id.clone())
         .filter(|id| !id.is_empty())
         .unwrap_or_else(hex_id);
-    let mut bridge = BridgeRecord {
-        id,
-        created: crate::clock::now(),
-        subnet: Subnet { network: nowhere, prefix_len: 0 },
-        gateway: nowhere,
-        ipv6: None,
-    };
+    let mut bridge = BridgeRecord { id, created: crate::clock::now(), ipv4: None, ipv6: None };
     for ipv6 in [false, true] {
         if let Some(address) =
             running.and_then(|end| IpNet::new(end.router(ipv6)?, end.net(ipv6)?.prefix_len()).ok())

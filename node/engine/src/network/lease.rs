@@ -1,6 +1,6 @@
 //! The network resources of a running container: a list of attachments, and its published ports.
 
-use super::network_request::{DEFAULT_NETWORK, NetworkRequest};
+use super::network_request::DEFAULT_NETWORK;
 use super::object::Driver;
 use crate::config::ContainerPort;
 use crate::info::{Endpoint, PublishedPort};
@@ -8,14 +8,13 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use shoal_model::ContainerId;
 use shoal_model::network::Endpoint as ClusterEndpoint;
-use shoal_overlay_net::Transport;
 use std::cmp::Reverse;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
 /// Acquired when a container starts, and released when it exits.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "Stored", into = "Stored")]
+#[serde(default)]
 pub(crate) struct Lease {
     pub(crate) endpoints: Vec<Endpoint>,
     /// This node asked the managers for addresses, and has to give them back.
@@ -118,134 +117,5 @@ impl Endpoint {
             aliases: self.aliases.clone(),
         };
         Some((given, self.interface.strip_prefix("eth")?.parse().ok()?))
-    }
-}
-
-/// A lease on disk. The default bridge and the overlays stand where older versions look for them.
-#[derive(Default, Serialize, Deserialize)]
-#[serde(default)]
-struct Stored {
-    endpoint: Option<Endpoint>,
-    host_link: Option<String>,
-    overlay: Option<StoredOverlay>,
-    others: Vec<Endpoint>,
-    ports: Vec<PublishedPort>,
-    /// Each with its place among all ports. Older versions would not start with one of these in `ports`.
-    other_ports: Vec<(usize, PublishedPort)>,
-    netns: Option<PathBuf>,
-    links: Vec<Linked>,
-}
-
-#[derive(Default, Serialize, Deserialize)]
-#[serde(default)]
-struct StoredOverlay {
-    endpoints: Vec<ClusterEndpoint>,
-    shown: Vec<Endpoint>,
-    asked: bool,
-    interfaces: Vec<u16>,
-}
-
-impl From<Lease> for Stored {
-    fn from(lease: Lease) -> Self {
-        let (endpoints, interfaces) = lease.overlay().filter_map(Endpoint::in_cluster).unzip();
-        let overlay = StoredOverlay {
-            endpoints,
-            interfaces,
-            shown: lease.overlay().cloned().collect(),
-            asked: lease.asked,
-        };
-        let (mut default, others): (Vec<_>, _) =
-            lease.local().cloned().partition(|end| end.network == DEFAULT_NETWORK);
-        let is_known = |port: &PublishedPort| {
-            port.host_ip.is_ipv4()
-                && port.host_port != 0
-                && port.container.protocol != Transport::Sctp
-        };
-        let ports = || lease.ports.iter().copied();
-        Self {
-            host_link: default.last().map(|end| end.host_link.clone()),
-            endpoint: default.pop(),
-            overlay: Some(overlay).filter(|overlay| overlay.asked || !overlay.shown.is_empty()),
-            others,
-            ports: ports().filter(is_known).collect(),
-            other_ports: ports().enumerate().filter(|(_, port)| !is_known(port)).collect(),
-            netns: lease.netns,
-            links: lease.links,
-        }
-    }
-}
-
-impl From<Stored> for Lease {
-    fn from(stored: Stored) -> Self {
-        let default = stored.endpoint.map(|end| match end.interface.is_empty() {
-            true => Endpoint {
-                interface: "eth0".to_owned(),
-                host_link: stored.host_link.unwrap_or_default(),
-                request: NetworkRequest::default_bridge(),
-                ..end
-            },
-            false => end,
-        });
-        let overlay = stored.overlay.unwrap_or_default();
-        let shown = overlay.shown.into_iter().enumerate().map(|(place, end)| {
-            let number = overlay.interfaces.get(place).map_or(place, |number| usize::from(*number));
-            Endpoint { driver: Driver::Overlay, interface: format!("eth{number}"), ..end }
-        });
-        let endpoints = default.into_iter().chain(stored.others).chain(shown).collect();
-        let mut ports = stored.ports;
-        for (place, port) in stored.other_ports {
-            ports.insert(place.min(ports.len()), port);
-        }
-        Self { endpoints, asked: overlay.asked, ports, netns: stored.netns, links: stored.links }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use serde_json::json;
-
-    #[test]
-    fn an_older_version_sees_only_ports_that_it_can_publish() {
-        let port = |ip: &str, protocol| PublishedPort {
-            container: ContainerPort { port: 80, protocol },
-            host_ip: ip.parse().unwrap(),
-            host_port: 80,
-        };
-        let known = port("0.0.0.0", Transport::Tcp);
-        let ports = vec![port("::", Transport::Tcp), known, port("0.0.0.0", Transport::Sctp)];
-        let lease = Lease { ports, ..Lease::default() };
-        let stored = Stored::from(lease.clone());
-        assert_eq!(stored.ports, [known]);
-        assert_eq!(Lease::from(stored), lease);
-    }
-
-    #[test]
-    fn a_lease_of_an_older_version_is_read_and_stays_readable_for_it() {
-        let id = shoal_model::NetworkId::from_bits(7);
-        let old = json!({
-            "endpoint": { "network": "bridge", "address": "172.17.0.2" },
-            "host_link": "veth",
-            "overlay": {
-                "endpoints": [{ "network_id": id, "ipv4": "10.0.1.2", "ipv6": null, "aliases": [] }],
-                "shown": [{ "network": "back", "network_id": id.to_string(), "address": "10.0.1.2" }],
-                "asked": true,
-                "interfaces": [2],
-            },
-        });
-        let lease: Lease = serde_json::from_str(&old.to_string()).unwrap();
-        let seen: Vec<_> =
-            lease.endpoints.iter().map(|end| (end.driver, &*end.interface)).collect();
-        assert_eq!(seen, [(Driver::Bridge, "eth0"), (Driver::Overlay, "eth2")]);
-        let new = json!(lease);
-        for field in [
-            "/endpoint/address",
-            "/host_link",
-            "/overlay/endpoints",
-            "/overlay/asked",
-            "/overlay/interfaces",
-        ] {
-            assert_eq!(new.pointer(field), old.pointer(field), "{field}");
-        }
     }
 }

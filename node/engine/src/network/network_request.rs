@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 pub(super) const DEFAULT_NETWORK: &str = "bridge";
 
-/// One network of a container. Older versions read the first three fields, as a network of the cluster.
+/// One network of a container.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NetworkRequest {

@@ -35,7 +35,7 @@ impl ContainerConfig {
         }
     }
 
-    /// The default bridge without settings stays implied, as older versions expect.
+    /// The default bridge without settings is not stored, because the network mode implies it.
     pub(crate) fn set_network_requests(&mut self, mut requests: Vec<NetworkRequest>) {
         let by_mode = self.host.network_mode == NetworkMode::Bridge;
         let implied = by_mode && requests.first() == Some(&NetworkRequest::default_bridge());

@@ -24,8 +24,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 const RECORD_FILE: &str = "volume.json";
-/// Older versions must not find a volume with a device: removing it, they would delete the device's files.
-const DEVICE_RECORD_FILE: &str = "device.json";
 
 /// The record of a volume.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,9 +67,7 @@ impl VolumeDir {
             if is_leftover(&entry) {
                 continue;
             }
-            let read =
-                |name| disk::read_record::<VolumeRecord>(&entry.path().join(name)).transpose();
-            match read(RECORD_FILE).or_else(|| read(DEVICE_RECORD_FILE)).transpose() {
+            match disk::read_record::<VolumeRecord>(&entry.path().join(RECORD_FILE)) {
                 Ok(Some(record)) => drop(found.insert(record.name.clone(), record)),
                 Ok(None) => {
                     tracing::warn!(path = %entry.path().display(), "a volume directory has no record")
@@ -95,8 +91,7 @@ impl VolumeDir {
                 crate::host::quota::limit(&[&half], bytes)?;
             }
             disk::create_dir_all(&half.join("_data"), 0o755)?;
-            let file = if has_device(&record.options) { DEVICE_RECORD_FILE } else { RECORD_FILE };
-            disk::write_record(&half.join(file), record, Durability::Synced)?;
+            disk::write_record(&half.join(RECORD_FILE), record, Durability::Synced)?;
             let path = self.0.join(&record.name);
             fs::rename(&half, &path).map_err(EngineError::disk("create", &path))?;
             disk::sync_dir(&self.0)

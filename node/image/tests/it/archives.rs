@@ -25,18 +25,7 @@ async fn docker_and_oci_archives_give_the_same_image() {
     }
     let oci_store = Fixture::new();
     let from_oci = load(&oci_store, gzip(&oci.finish())).await;
-    let dir = tempfile::tempdir().unwrap();
-    for (name, content) in oci_layout("web:1", &layers) {
-        let path = dir.path().join(name);
-        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-        std::fs::write(path, content).unwrap();
-    }
-    let layout_store = Fixture::new();
-    let from_layout =
-        layout_store.store.load_layout(dir.path(), ProgressSink::none()).await.unwrap();
-    for (fixture, loaded) in
-        [(&docker, from_docker), (&oci_store, from_oci), (&layout_store, from_layout)]
-    {
+    for (fixture, loaded) in [(&docker, from_docker), (&oci_store, from_oci)] {
         assert_eq!(loaded.len(), 1);
         let image = fixture.store.resolve("web:1").unwrap();
         assert_eq!(image.id, sha256(crate::fixture::config(&layers)));
