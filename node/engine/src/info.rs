@@ -2,7 +2,7 @@
 
 use crate::config::{ContainerConfig, ContainerPort, NetworkMode};
 use crate::event::Event;
-use crate::network::{Driver, Network, NetworkWish, PoolUsage};
+use crate::network::{Driver, Network, NetworkRequest, PoolUsage};
 use serde::{Deserialize, Serialize};
 use shoal_model::{ContainerId, Labels, Timestamp};
 use std::collections::BTreeMap;
@@ -174,14 +174,10 @@ pub struct MountPoint {
     /// A missing source directory is made (the short form of a bind).
     pub create_source: bool,
     /// The part of `source` that is mounted; empty: all of it.
-    #[serde(default)]
     pub subpath: String,
-    #[serde(default)]
     pub submounts: crate::config::mount::Submounts,
     /// The volume is a file system that is mounted on `source` only while it is in use.
-    #[serde(default)]
     pub has_device: bool,
-    #[serde(default)]
     pub image_id: String,
 }
 
@@ -215,7 +211,9 @@ pub struct Endpoint {
     pub host_link: String,
     /// Whether the endpoint can carry the default route without a gateway, as in ipvlan's layer 3 modes.
     pub routes_on_link: bool,
-    pub wish: NetworkWish,
+    /// What the container asked for in this network.
+    #[serde(rename = "wish")]
+    pub request: NetworkRequest,
 }
 
 /// A port that is published.

@@ -258,7 +258,7 @@ async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
         Removed::Untagged(_) => None,
     });
     let reclaimed: u64 = freed.sum();
-    api.engine.tell_of_prune(shoal_engine::EventType::Image, reclaimed).await;
+    api.engine.emit_prune_event(shoal_engine::EventType::Image, reclaimed).await;
     let deleted = Pruned::Images(non_empty(image_out::removed(&steps)));
     Ok(Json(PruneReport { deleted, space_reclaimed: Some(reclaimed) }).into_response())
 }
