@@ -16,7 +16,7 @@ mod ticks;
 
 pub use bootstrap::{Founding, FoundingError, FoundingRequest, found};
 pub use member::{RecordError, forget};
-pub use place::JoinPlaceError;
+pub use place::RaftJoinError;
 pub use recovery::{Recovery, RecoveryError, read_backup, renew_backup, write_backup};
 pub use system::{RandomIds, SystemClock};
 
@@ -66,7 +66,7 @@ pub struct ManagerOptions {
     pub advertise: SocketAddr,
     /// How to begin.
     pub start: Start,
-    /// With the default ticks.
+    /// Raft's timing for a cluster with the default ticks.
     pub timing: Timing,
     /// Where Raft runs.
     pub placement: Placement,
@@ -109,9 +109,9 @@ pub enum ManagerError {
     /// The first entries could not be committed.
     #[error("failed to create the cluster")]
     Found(#[source] ProposeError),
-    /// No manager gave this node a place.
+    /// No manager admitted this node to Raft.
     #[error("failed to join the managers' Raft group")]
-    Place(#[from] JoinPlaceError),
+    Place(#[from] RaftJoinError),
 }
 
 /// Starts managers.

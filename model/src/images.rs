@@ -34,12 +34,12 @@ pub const BUILDER_LABEL: &str = "shoal.builder";
 /// The first frame of [`crate::rpc::Method::Images`], from a node to the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ImageRequest {
-    /// The node's images. Another list follows at each change. The answers are [`Orders`].
-    Announce(Vec<Holding>),
-    /// Resolves a name to an image. The answer is an `Option<Naming>`.
+    /// The node's images. Another list follows at each change. The answers are [`ImageDirectives`].
+    Announce(Vec<HeldImage>),
+    /// Resolves a name to an image. The answer is an `Option<NameClaims>`.
     Resolve(Reference),
-    /// Repeated while the node gets an image. The answer is a [`Guide`].
-    Want(Want),
+    /// Repeated while the node gets an image. The answer is a [`DownloadPlan`].
+    Download(DownloadState),
     /// May `peer` have this image, which has these tags on the asking node? The answer is a `bool`.
     Permit {
         peer: NodeId,
@@ -53,20 +53,20 @@ pub enum ImageRequest {
     /// The other nodes that this one shares build steps with. The answer is a `Vec<Source>`.
     Builders,
     /// What the services need of these images of the node, and of its volumes. The answer is [`Needs`].
-    Needs(Vec<Holding>),
+    Needs(Vec<HeldImage>),
     /// A manager asks whether the images of a service would survive the loss of a node. The answer is a [`SecondCopy`].
     SecondCopy(ServiceId),
 }
 
 /// An image on a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Holding {
+pub struct HeldImage {
     pub pin: Pin,
     /// Further digests under which the node can serve it.
     pub aliases: Vec<Digest>,
-    /// Those with a tag first.
+    /// The image's names and how each came to the node. Names with a tag come first.
     pub names: Vec<(Reference, Provenance)>,
-    /// No registry is known to have it.
+    /// Whether no registry is known to have the image.
     pub home_made: bool,
     /// The cluster brought it and it has no tag, so the cluster may remove it.
     pub borrowed: bool,
@@ -76,7 +76,7 @@ pub struct Holding {
     pub essence: Option<Digest>,
 }
 
-impl Holding {
+impl HeldImage {
     /// Every digest that stands for it.
     pub fn digests(&self) -> impl Iterator<Item = &Digest> {
         std::iter::once(&self.pin.digest).chain(&self.aliases)
@@ -101,24 +101,24 @@ pub struct Pin {
 /// How a name came to a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Provenance {
-    /// By a build, commit, load, import or tag on this node.
+    /// The name was given by a build, commit, load, import or tag on this node.
     Made,
-    /// From a registry, perhaps through other nodes.
+    /// The name came from a registry, perhaps through other nodes.
     Pulled,
-    /// From the node that made it.
+    /// The name was copied from the node that made the image.
     Copied,
 }
 
 /// The best claims to a name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Naming {
+pub struct NameClaims {
     pub rank: Rank,
     /// One for each content, with the name of a node that has it. More than one is a dispute.
     /// Those of trusted nodes come first, the newest at their head.
     pub claims: Vec<(String, Pin)>,
-    /// The last of their [`Holding::named_at`].
+    /// The last of their [`HeldImage::named_at`].
     pub newest: Timestamp,
-    /// The [`Holding::essence`] of the only claim.
+    /// The [`HeldImage::essence`] of the only claim.
     pub essence: Option<Digest>,
 }
 
@@ -134,9 +134,9 @@ pub enum Rank {
 
 /// The state of a node that is getting an image.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Want {
+pub struct DownloadState {
     pub image: Digest,
-    /// As the task has it.
+    /// The image's name, as the task gives it.
     pub name: Reference,
     pub registry: RegistryUse,
     /// See [`STARVED_AFTER_MS`].
@@ -148,7 +148,7 @@ pub struct Want {
 /// A node's relation to the registry of an image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RegistryUse {
-    /// It has failed there, or is not to go there.
+    /// The node has failed to get the image from the registry, or must not ask it.
     Unable,
     Able,
     Fetching,
@@ -156,9 +156,9 @@ pub enum RegistryUse {
 
 /// Where a node gets an image.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Guide {
+pub struct DownloadPlan {
     pub sources: Vec<Source>,
-    /// It is this node's turn at the registry.
+    /// Whether this node is the one that is to fetch the image from the registry.
     pub fetch: bool,
     /// The leader has had time to hear from every node.
     pub settled: bool,
@@ -170,9 +170,9 @@ pub struct Guide {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Source {
     pub node_id: NodeId,
-    /// Its bulk port.
+    /// The address of the node's bulk port.
     pub addr: SocketAddr,
-    /// It has the whole image, or reads it from the registry. Other sources only relay.
+    /// Whether the node has the whole image or reads it from the registry. Other sources only relay pieces.
     pub origin: bool,
     /// The key that it must show.
     pub key: Option<KeyDigest>,
@@ -180,7 +180,7 @@ pub struct Source {
 
 /// The leader's periodic word to a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Orders {
+pub struct ImageDirectives {
     /// Borrowed images that the cluster can do without on this node, by [`Pin::digest`].
     pub idle: Vec<(Digest, Need)>,
     /// Images of services that only one node has. This node is to get a copy.
@@ -201,7 +201,7 @@ pub struct Needs {
 /// Whether a service's images that no registry has are on at least two nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SecondCopy {
-    /// They are, or a second copy would not help.
+    /// The images are on two nodes, or a second copy would not help.
     Done,
     /// The leader has not heard from all nodes yet.
     Unknown,
@@ -238,7 +238,7 @@ pub enum PeerRequest {
     Documents(Digest),
     /// The answers are lists of the pieces that the node has of these blobs, as it gets them: `Vec<(Piece, PieceHash)>`.
     Watch { image: Digest, blobs: Vec<Digest> },
-    /// One piece, while a watch is open. The answer is a [`Turn`].
+    /// Asks for one piece, while a watch is open. The answer is a [`PieceReply`].
     Piece {
         image: Digest,
         blob: Digest,
@@ -270,8 +270,8 @@ pub struct Piece {
 
 /// The answer to a request for a piece.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Turn {
-    /// Its bytes follow, outside of any frame. The caller ends its side once it has them.
+pub enum PieceReply {
+    /// The piece's bytes follow, outside of any frame. The caller closes its side once it has them.
     Granted,
     /// Another node is getting it, and will relay it.
     Taken,
@@ -283,7 +283,7 @@ pub enum Turn {
 /// that were missing there.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TakeImage {
-    /// With the tag that it is to have, if any.
+    /// The image's name, with the tag that it is to have, if any.
     pub name: Reference,
     pub image: Digest,
 }

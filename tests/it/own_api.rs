@@ -1,6 +1,6 @@
 //! `/shoal/v1` on real daemons: its answers fit its OpenAPI document, a watch resumes, and changes name their author.
 
-use crate::harness::{Test, eventually, with_cluster, with_hosts};
+use crate::harness::{TestCluster, eventually, with_cluster, with_hosts};
 use crate::registry::{REGISTRY, Registry, Users, noise_layer};
 use crate::socket::{request, request_at};
 use serde_json::Value;
@@ -84,7 +84,7 @@ fn root_every_json_answer_fits_the_openapi_document() {
 }
 
 /// Errors of `/shoal/v1` have a code, and those of Docker's API only a message.
-fn errors_have_codes(test: &Test) {
+fn errors_have_codes(test: &TestCluster) {
         let worker = test.cluster().host("worker1").unwrap().socket();
         for ((status, text), expected) in [
             (request(test, "GET /shoal/v1/services/none/runs", ""), (404, ErrorCode::NotFound)),

@@ -2,7 +2,7 @@
 
 use super::board::Ask;
 use super::link::{Link, PIECE_WAIT_MAX, blocking, stopping, unavailable};
-use super::stock::{Stock, piece_bytes, pieces};
+use super::piece_store::{PieceStore, piece_bytes, pieces};
 use futures_util::FutureExt as _;
 use futures_util::{StreamExt, TryStreamExt};
 use shoal_engine::EngineHandle;
@@ -11,7 +11,7 @@ use shoal_image::{LAYERS_AT_ONCE_MAX, PullError};
 use shoal_model::NodeId;
 use shoal_model::digest::Digest;
 use shoal_model::error::chain;
-use shoal_model::images::{PeerRequest, Piece, PieceHash, Source, TakeImage, Turn};
+use shoal_model::images::{PeerRequest, Piece, PieceHash, PieceReply, Source, TakeImage};
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_transport::ca::sha256;
 use shoal_transport::{Expect, RpcStream};
@@ -29,7 +29,7 @@ pub(super) enum News {
     /// A watch has ended.
     Gone(NodeId),
     /// `None`: there was no answer.
-    Answer(Ask, Option<Turn>),
+    Answer(Ask, Option<PieceReply>),
     /// The bytes do not have the hash that their sender announced.
     Lie(Ask),
     /// A piece has come from the registry.
@@ -108,16 +108,16 @@ pub(super) async fn send_for(
 }
 
 /// State shared by the calls of one attempt.
-pub(super) struct Errand {
+pub(super) struct FetchContext {
     pub(super) link: Link,
     pub(super) image: Digest,
     pub(super) parts: Vec<Arc<Part>>,
-    pub(super) stock: Arc<Stock>,
+    pub(super) piece_store: Arc<PieceStore>,
     pub(super) news: mpsc::Sender<News>,
 }
 
-impl Errand {
-    async fn tell(&self, news: News) {
+impl FetchContext {
+    async fn emit(&self, news: News) {
         // Without a receiver the attempt is over, and this call is about to be dropped.
         drop(self.news.send(news).await);
     }
@@ -134,10 +134,10 @@ impl Errand {
         if let Some(mut stream) = open(&self.link, &mut places, &request).await {
             places.first().map(|place| found.get_or_init(|| *place));
             while let Some(offers) = answer(&mut stream).await {
-                self.tell(News::Offers(peer, offers)).await;
+                self.emit(News::Offers(peer, offers)).await;
             }
         }
-        self.tell(News::Gone(peer)).await;
+        self.emit(News::Gone(peer)).await;
     }
 
     /// Asks for a piece, checks it and keeps it.
@@ -147,22 +147,26 @@ impl Errand {
             None => News::Answer(ask, None),
             Some(Err(turn)) => News::Answer(ask, Some(turn)),
             Some(Ok(bytes)) => match self.keep(ask.piece, bytes, Some(ask.hash)).await {
-                Ok(true) => News::Answer(ask, Some(Turn::Granted)),
+                Ok(true) => News::Answer(ask, Some(PieceReply::Granted)),
                 Ok(false) => News::Lie(ask),
                 Err(error) => News::DiskFailed(error),
             },
         };
-        self.tell(news).await;
+        self.emit(news).await;
     }
 
-    async fn receive(&self, place: Option<Address>, ask: Ask) -> Option<Result<Vec<u8>, Turn>> {
+    async fn receive(
+        &self,
+        place: Option<Address>,
+        ask: Ask,
+    ) -> Option<Result<Vec<u8>, PieceReply>> {
         let Ask { piece: Piece { blob, index }, hash, scarce, .. } = ask;
         let part = self.parts.get(usize::from(blob))?;
         let (image, blob) = (self.image.clone(), part.blob.clone());
         let request = PeerRequest::Piece { image, blob, index, hash, scarce };
         let mut stream = open(&self.link, &mut vec![place?], &request).await?;
         match answer(&mut stream).await? {
-            Turn::Granted => {}
+            PieceReply::Granted => {}
             turn => return Some(Err(turn)),
         }
         let (mut read, _write) = stream.into_bytes().await.ok()?;
@@ -179,13 +183,13 @@ impl Errand {
         expected: Option<PieceHash>,
     ) -> Result<bool, RpcError> {
         let part = self.parts.get(usize::from(piece.blob)).cloned().ok_or_else(stopping)?;
-        let stock = Arc::clone(&self.stock);
+        let piece_store = Arc::clone(&self.piece_store);
         let kept = blocking(move || {
             let hash = sha256(&bytes);
             if expected.is_some_and(|expected| expected != hash) {
                 return Ok(false);
             }
-            stock.put(&part, piece.index, &bytes, hash).map(|()| true)
+            piece_store.put(&part, piece.index, &bytes, hash).map(|()| true)
         });
         kept.await?.map_err(|err| unavailable(chain(&err)))
     }
@@ -198,7 +202,7 @@ impl Errand {
         }
         let all = futures_util::stream::iter(blobs).buffer_unordered(LAYERS_AT_ONCE_MAX);
         if let Err(news) = all.try_collect::<()>().await {
-            self.tell(news).await;
+            self.emit(news).await;
         }
     }
 
@@ -222,7 +226,7 @@ impl Errand {
                     let (piece, rest) = (Piece { blob, index }, buffer.split_off(length));
                     let bytes = std::mem::replace(&mut buffer, rest);
                     self.keep(piece, bytes, None).await.map_err(News::DiskFailed)?;
-                    self.tell(News::Fetched(piece)).await;
+                    self.emit(News::Fetched(piece)).await;
                     index += 1;
                 }
                 if index == pieces(part.bytes) && !buffer.is_empty() {
