@@ -18,9 +18,9 @@ pub trait WallClock: Send + Sync + 'static {
     fn now(&self) -> Timestamp;
 }
 
-/// Where new ids come from. Simulation injects a seeded one.
+/// The source of new ids. The simulation injects a seeded one.
 pub trait IdSource: Send + Sync + 'static {
-    /// 128 fresh bits.
+    /// Returns 128 random bits.
     fn bits(&self) -> u128;
 
     /// The secret half of a join token: 128 bits as 25 digits of base 36.
@@ -70,9 +70,9 @@ pub struct Member {
     pub node_id: NodeId,
     /// The address of the member's control port.
     pub addr: SocketAddr,
-    /// The key that it must show.
+    /// The key that the member must present.
     pub key: Option<KeyDigest>,
-    /// Counts for quorum; otherwise it only receives the log.
+    /// Whether the member counts for the quorum. Otherwise it only receives the log.
     pub voter: bool,
     /// Whether this manager considers the member the leader.
     pub leader: bool,
@@ -127,7 +127,7 @@ pub enum ProposeError {
     /// The entry went out, and whether it will be committed can't be known here: read before trying again.
     #[error("the outcome of the change is unknown: {reason}")]
     Unknown {
-        /// The event that intervened.
+        /// What interrupted the proposal.
         reason: String,
     },
 }

@@ -10,7 +10,7 @@ use shoal_transport::ca::{Authority, CaError, SigningRequest, Subject};
 use shoal_transport::external::{self, Order};
 use std::time::Duration;
 
-/// How long a service has before the next one is asked too.
+/// How long an external authority has to answer before the next one is asked too.
 const HEAD_START: Duration = Duration::from_millis(500);
 /// No service waits for more head starts, so the last answer comes within a renewal's five seconds.
 const HEAD_STARTS_MAX: u32 = 3;

@@ -59,7 +59,7 @@ const SHUTDOWN_WAIT_MAX: Duration = Duration::from_secs(5);
 pub struct ManagerOptions {
     /// Own directory: log, snapshots, the record of the place in Raft.
     pub data_dir: PathBuf,
-    /// Encrypts them.
+    /// The key that encrypts the Raft files.
     pub key: RaftKey,
     pub node_id: NodeId,
     /// Where others reach this node's control port.
@@ -73,9 +73,9 @@ pub struct ManagerOptions {
     /// Seam: streams to other nodes.
     pub connector: Arc<dyn Connector>,
     pub disk: Arc<dyn Disk>,
-    /// Seam: wall-clock time.
+    /// The wall clock, which tests replace.
     pub clock: Arc<dyn WallClock>,
-    /// Seam: ids and secrets.
+    /// The source of ids and secrets, which tests replace.
     pub ids: Arc<dyn IdSource>,
     /// Seam: decides election timeouts.
     pub seed: u64,
@@ -232,7 +232,7 @@ async fn start_raft(
     .map_err(ManagerError::Raft)
 }
 
-/// A running manager. Clones are the same one.
+/// A handle to a running manager. Clones refer to the same manager.
 #[derive(Clone)]
 pub struct ManagerHandle {
     parts: Opaque<Parts>,

@@ -46,7 +46,7 @@ pub struct ClusterSpec {
     pub force_rotate: u64,
     /// Services that sign certificates instead of the managers, tried in order.
     pub external_cas: Vec<ExternalCa>,
-    /// A manager reads them when it starts.
+    /// Raft's timing. A manager reads it when it starts.
     pub raft_ticks: RaftTicks,
     /// Snapshots that each manager keeps beside its newest one.
     pub old_snapshots_kept: u64,
@@ -104,7 +104,7 @@ pub const LEASE_MARGIN_MS: u64 = 1_000;
 /// The [`ClusterSpec::data_path_port`] that a new cluster gets, as in Docker.
 pub const DEFAULT_DATA_PATH_PORT: u16 = 4_789;
 
-/// The limit of the history of tasks that keeps all of them.
+/// The value of the task history limit that keeps all tasks.
 pub const TASK_HISTORY_ALL: u64 = u64::MAX;
 
 /// Default of [`ClusterSpec::address_pools`], as in Docker.
@@ -221,9 +221,9 @@ pub struct Cluster {
     pub spec: ClusterSpec,
     /// The certificate authority.
     pub root_ca: RootCa,
-    /// Lets workers join.
+    /// The secret that lets workers join.
     pub worker_secret: JoinSecret,
-    /// Lets managers join.
+    /// The secret that lets managers join.
     pub manager_secret: JoinSecret,
     /// Raft ids given out so far; the next manager gets the next one.
     pub last_raft_id: u64,

@@ -40,7 +40,7 @@ pub enum StoreAction {
     },
     /// Binds a task to a node. Refused when the task has changed, or the node no longer takes tasks.
     Assign {
-        /// The task, PENDING.
+        /// The task, which must be `PENDING`.
         task_id: TaskId,
         /// Version of the task that the plan was computed from.
         version: Version,

@@ -113,7 +113,7 @@ pub struct RaftJoinRequest {
     pub addr: SocketAddr,
 }
 
-/// The new member's place.
+/// The answer to a request to join Raft.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaftJoinResponse {
     pub raft_id: crate::RaftNodeId,

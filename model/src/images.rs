@@ -62,7 +62,7 @@ pub enum ImageRequest {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeldImage {
     pub pin: Pin,
-    /// Further digests under which the node can serve it.
+    /// Further digests under which the node can serve the image.
     pub aliases: Vec<Digest>,
     /// The image's names and how each came to the node. Names with a tag come first.
     pub names: Vec<(Reference, Provenance)>,
@@ -77,7 +77,7 @@ pub struct HeldImage {
 }
 
 impl HeldImage {
-    /// Every digest that stands for it.
+    /// Returns every digest that identifies the image.
     pub fn digests(&self) -> impl Iterator<Item = &Digest> {
         std::iter::once(&self.pin.digest).chain(&self.aliases)
     }
@@ -116,7 +116,7 @@ pub struct NameClaims {
     /// One for each content, with the name of a node that has it. More than one is a dispute.
     /// Those of trusted nodes come first, the newest at their head.
     pub claims: Vec<(String, Pin)>,
-    /// The last of their [`HeldImage::named_at`].
+    /// The latest [`HeldImage::named_at`] among the claims.
     pub newest: Timestamp,
     /// The [`HeldImage::essence`] of the only claim.
     pub essence: Option<Digest>,
@@ -141,7 +141,7 @@ pub struct DownloadState {
     pub registry: RegistryUse,
     /// See [`STARVED_AFTER_MS`].
     pub starved: bool,
-    /// The nodes that have sent it wrong data.
+    /// The nodes that have sent this node wrong data.
     pub dropped: Vec<NodeId>,
 }
 
@@ -162,7 +162,7 @@ pub struct DownloadPlan {
     pub fetch: bool,
     /// The leader has had time to hear from every node.
     pub settled: bool,
-    /// Nodes have the image, and none of them from the registry.
+    /// Whether nodes have the image, and none of them got it from the registry.
     pub home_made: bool,
 }
 
@@ -174,11 +174,11 @@ pub struct Source {
     pub addr: SocketAddr,
     /// Whether the node has the whole image or reads it from the registry. Other sources only relay pieces.
     pub origin: bool,
-    /// The key that it must show.
+    /// The key that the node must present.
     pub key: Option<KeyDigest>,
 }
 
-/// The leader's periodic word to a node.
+/// The instructions about images that the leader sends to a node periodically.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImageDirectives {
     /// Borrowed images that the cluster can do without on this node, by [`Pin::digest`].
@@ -223,7 +223,7 @@ pub enum CopyProgress {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Need {
     Nothing,
-    /// A rollback would use it.
+    /// A rollback would use the image.
     Previous,
     Present,
 }
@@ -244,7 +244,7 @@ pub enum PeerRequest {
         blob: Digest,
         index: u32,
         hash: PieceHash,
-        /// The caller knows no relay that has it.
+        /// Whether the caller knows of no relay that has the piece.
         scarce: bool,
     },
     /// The build step with this key. The answer is an `Option<BuiltStep>`. If the caller then sends `()`, the blob of the
@@ -273,9 +273,9 @@ pub struct Piece {
 pub enum PieceReply {
     /// The piece's bytes follow, outside of any frame. The caller closes its side once it has them.
     Granted,
-    /// Another node is getting it, and will relay it.
+    /// Another node is getting the piece, and will relay it.
     Taken,
-    /// The node sends all that it can.
+    /// The node is already uploading as much as it can.
     Full,
 }
 

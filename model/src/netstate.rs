@@ -150,7 +150,7 @@ pub struct NetNode {
     pub public_key: [u8; 32],
     /// WireGuard key that will be in use next.
     pub next_key: Option<[u8; 32]>,
-    /// Where its WireGuard listens, the likeliest first.
+    /// The addresses at which the node's WireGuard listens, the likeliest first.
     pub addrs: Vec<SocketAddr>,
     /// Every address that its machine has, and those that it appears with.
     pub machine_addrs: BTreeSet<IpAddr>,
@@ -200,7 +200,7 @@ pub struct NetLease {
 pub struct NetService {
     pub id: ServiceId,
     pub name: String,
-    /// How its name resolves.
+    /// How the service's name resolves.
     pub mode: EndpointMode,
     /// Connections of one client go to one task for this many seconds; `None`: each on its own.
     pub sticky_s: Option<u32>,
@@ -220,7 +220,7 @@ pub struct NetService {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetEndpoint {
     pub id: EndpointId,
-    /// Where it runs.
+    /// The node that the container runs on.
     pub node_id: NodeId,
     /// The task's service and slot (0 for a global service), or `None` for a standalone container.
     pub service: Option<(ServiceId, u64)>,

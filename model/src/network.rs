@@ -101,7 +101,7 @@ pub struct LocalDefinition {
     pub driver: LocalDriver,
     /// The network on each node that has the subnets and options; empty: they are here.
     pub config_from: String,
-    /// Each with its reserved addresses, by name.
+    /// The address pools, each with its reserved addresses by name.
     pub pools: Vec<(IpamConfig, BTreeMap<String, IpAddr>)>,
     pub options: Labels,
     pub internal: bool,
@@ -223,7 +223,7 @@ pub struct ServiceVip {
 pub struct Attachment {
     pub container_id: ContainerId,
     pub meta: Meta,
-    /// Where it is.
+    /// The node that the container is on.
     pub node_id: NodeId,
     /// The container's name, which the DNS of its networks resolves.
     pub name: String,

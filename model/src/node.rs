@@ -1,4 +1,4 @@
-//! Machines.
+//! The nodes of a cluster.
 
 use crate::cluster::Trust;
 use crate::network::{MeshAddress, WireGuardDescription};
@@ -109,7 +109,7 @@ pub struct NodeDescription {
     /// Every address that the machine may speak to others from, or be spoken to at.
     pub local_addresses: Vec<IpAddr>,
     pub generic_resources: GenericResources,
-    /// The roots that it has on its disk.
+    /// The root certificates that the node has on its disk.
     pub trust: Option<Trust>,
     /// Where others reach its WireGuard, if not at the address of its control port.
     pub data_path_addr: Option<IpAddr>,
@@ -173,7 +173,7 @@ pub struct NodeStatus {
     pub addr: String,
 }
 
-/// The manager part of a node that is one.
+/// The Raft membership of a node that is a manager.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ManagerStatus {
     /// Raft's own id.
@@ -230,7 +230,7 @@ impl Node {
         }
     }
 
-    /// What its disk is nearly out of, by its last report.
+    /// Returns what the node's disk is nearly out of, according to its last report.
     pub fn disk_shortage(&self) -> Option<DiskShortage> {
         self.description.as_ref()?.disk_shortage
     }

@@ -77,7 +77,7 @@ impl ProbeKind {
 }
 
 impl Probe {
-    /// When it runs as a probe of that kind.
+    /// Returns when the probe runs, using the defaults of the given kind.
     pub fn schedule(&self, kind: ProbeKind) -> Schedule {
         let (interval_ms, timeout_ms, retries, start_period_ms) = match kind {
             ProbeKind::Readiness => (2_000, 2_000, 2, 0),

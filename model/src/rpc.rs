@@ -153,7 +153,7 @@ pub enum ErrorCode {
     FailedPrecondition,
     /// The caller's role or token does not allow it.
     PermissionDenied,
-    /// A bound was met.
+    /// A limit was reached.
     ResourceExhausted,
     /// There is no leader or no quorum, or the peer is unreachable. The caller may try again later.
     Unavailable,
@@ -181,7 +181,7 @@ impl ErrorCode {
     }
 }
 
-/// A failed call, as it travels.
+/// The error of a failed call, as it is sent over the wire.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct RpcError {

@@ -39,14 +39,14 @@ pub enum Overlap {
     Skip,
     /// The run waits, unless another run is already waiting.
     Queue,
-    /// The last one is stopped.
+    /// The previous run is stopped.
     Replace,
 }
 
 /// The managers' state of a scheduled job.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Runs {
-    /// Every time up to this one has been dealt with.
+    /// Every scheduled time up to this one has been dealt with.
     pub handled_until: Timestamp,
     /// Oldest first. At most one is waiting, and at most one is running.
     pub log: Vec<Run>,

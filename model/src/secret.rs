@@ -8,7 +8,7 @@ use std::fmt;
 /// Maximum bytes of all files of one task. They travel in one message.
 pub const TASK_FILES_BYTES_MAX: usize = 4 << 20;
 
-/// Each kind has names of its own.
+/// Secrets and configs have separate namespaces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum SecretKind {
     Secret,

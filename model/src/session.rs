@@ -153,7 +153,7 @@ pub enum AssignmentsKind {
 pub enum AssignmentChange {
     /// The node runs this task, or its desired state has changed.
     UpdateTask(Box<Task>),
-    /// The record is gone: stop it if it runs, and forget it.
+    /// The task's record is gone. The node stops the task if it runs, and forgets it.
     RemoveTask(TaskId),
     /// Credentials for the registry of a task's image. They come before the task itself, and are never stored.
     RegistryAuth {

@@ -86,7 +86,7 @@ impl Default for ServiceMode {
 /// The policy for tasks on a node that is cut off from the managers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum OnPartition {
-    /// [Fenced](crate::fence), so that a slot never runs twice.
+    /// The task is [fenced](crate::fence), so that a slot never runs twice.
     Stop,
     /// Run on; a replacement may run beside it until the partition heals.
     Keep,
@@ -162,9 +162,9 @@ pub struct ContainerSpec {
     /// `user[:group]`; empty: the image's.
     pub user: String,
     pub groups: Vec<String>,
-    /// Run an init as process 1 that reaps.
+    /// Whether an init runs as process 1 and reaps zombies.
     pub init: Option<bool>,
-    /// Give it a terminal.
+    /// Whether the container gets a terminal.
     pub tty: bool,
     pub open_stdin: bool,
     pub read_only: bool,
@@ -373,7 +373,7 @@ pub struct UpdateConfig {
     pub monitor_ns: u64,
     /// Thousandths of the tasks that may fail.
     pub max_failure_permille: u32,
-    /// Which goes first.
+    /// Whether the old task stops or the new one starts first.
     pub order: UpdateOrder,
 }
 
@@ -526,7 +526,7 @@ impl ContainerSpec {
 }
 
 impl TaskSpec {
-    /// The revision that it pins, if it uses the secret.
+    /// Returns the revision of the secret that the spec pins, if it uses the secret.
     pub fn revision_of(&self, id: SecretId) -> Option<u64> {
         self.container.secrets.iter().find(|used| used.id == id).map(|used| used.revision)
     }

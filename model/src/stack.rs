@@ -51,7 +51,7 @@ pub struct StackVersion {
     /// How many parts it has, and their encoded size.
     pub parts: u32,
     pub bytes: u64,
-    /// The version that it is a rollback to.
+    /// The version that this one restores, if it is a rollback.
     pub restores: Option<u64>,
     pub state: DeploymentState,
 }
@@ -76,7 +76,7 @@ pub struct Deployment {
     pub started_at: Timestamp,
     /// The leader writes in this user's name.
     pub author: Option<Arc<Author>>,
-    /// Each comes after those that it depends on.
+    /// The services, each after those that it depends on.
     pub members: Vec<Member>,
     /// Services that are still to be pruned.
     pub obsolete: Vec<ServiceId>,
@@ -207,7 +207,7 @@ pub struct Dependency {
     pub condition: Condition,
     /// Whether a failure of this dependency keeps the dependent service from being released.
     pub required: bool,
-    /// New tasks of it give the dependent service new tasks too.
+    /// Whether new tasks of the dependency give the dependent service new tasks too.
     pub restart: bool,
 }
 

@@ -20,11 +20,11 @@ pub enum TaskState {
     Pending,
     /// Bound to a node by the scheduler.
     Assigned,
-    /// The agent has it.
+    /// The agent has accepted the task.
     Accepted,
     /// Image and mounts are being made ready.
     Preparing,
-    /// Could be started.
+    /// The task is prepared and could be started.
     Ready,
     /// The container is starting.
     Starting,
@@ -32,11 +32,11 @@ pub enum TaskState {
     Running,
     /// Ended by itself with success.
     Complete,
-    /// Ended because it was asked to.
+    /// The task ended because it was asked to.
     Shutdown,
     /// Ended by itself with an error.
     Failed,
-    /// Never started: its node could not make it.
+    /// The task never started, because its node could not create it.
     Rejected,
     /// Desired only: stop, then delete the record.
     Remove,
@@ -131,7 +131,7 @@ pub enum ExitCause {
     Unknown,
     /// The program exited, or died of a signal.
     Program,
-    /// The kernel killed it for lack of memory.
+    /// The kernel killed the container for lack of memory.
     OutOfMemory,
     /// The node found the container unhealthy or could not start it. [`ExitRecord::reason`] says which.
     Faulty,
@@ -169,7 +169,7 @@ pub struct Refusal {
     pub reason: String,
     /// The change that would help: `free 200 MiB on node b, or lower --reserve-memory`.
     pub fix: String,
-    /// How many nodes it refused.
+    /// How many nodes the filter refused.
     pub nodes: u32,
 }
 
@@ -242,7 +242,7 @@ pub struct TaskStatus {
     pub err: String,
     /// In rotation: it runs, and passes its readiness probe or else its health check.
     pub ready: bool,
-    /// Local repairs so far.
+    /// How often the node has restarted the task's container.
     pub restarts: u32,
     /// The last ends, newest last, at most [`EXITS_KEPT_MAX`].
     pub exits: Vec<ExitRecord>,
@@ -250,7 +250,7 @@ pub struct TaskStatus {
     pub container: Option<ContainerStatus>,
     /// Host ports in use, with the numbers that were chosen.
     pub ports: Vec<PortConfig>,
-    /// Why it has no node; empty once it has one.
+    /// Why the task has no node. The list is empty once it has one.
     pub refusals: Vec<Refusal>,
     /// Bytes of images that its node has received while the task was being prepared. Only its growth matters: it tells
     /// a slow pull from one that is stuck.
@@ -279,7 +279,7 @@ impl TaskStatus {
 /// Maximum number of exits that a status carries. The node keeps as many ended containers of a task, for their logs.
 pub const EXITS_KEPT_MAX: usize = 5;
 
-/// A volume that a task gets, with its home.
+/// A volume that a task mounts on its node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeAttachment {
     pub volume_id: VolumeId,
@@ -303,13 +303,13 @@ pub struct Task {
     pub node_id: Option<NodeId>,
     /// A copy of the service's task spec at creation; shared between the tasks of one version.
     pub spec: Arc<TaskSpec>,
-    /// [`crate::Service::spec_version`] that it was made from.
+    /// The [`crate::Service::spec_version`] that the task was made from.
     pub spec_version: u64,
     /// Ports that it publishes.
     pub ports: Vec<PortConfig>,
     /// What the node does with the task when it can't reach the managers.
     pub on_partition: OnPartition,
-    /// Where managers push it.
+    /// The state that the managers want the task to reach.
     pub desired: TaskState,
     pub status: TaskStatus,
     /// The task's named volumes, filled in when it is assigned to a node.
@@ -344,7 +344,7 @@ impl Task {
             || self.ports.iter().any(|port| port.mode == PublishMode::Ingress)
     }
 
-    /// Occupies its node: assigned and not yet known to have ended.
+    /// Whether the task is assigned to a node and not yet known to have ended.
     pub fn occupies_node(&self) -> bool {
         self.node_id.is_some() && !self.status.state.is_terminal()
     }

@@ -54,11 +54,11 @@ pub struct Volume {
 /// Why a slot that is not bound yet belongs to an existing volume, the strongest reason first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Claim {
-    /// A slot of the same name has used it.
+    /// A slot of the same name has used the volume.
     SameSlot,
-    /// A slot of another service is bound to it.
+    /// A slot of another service is bound to the volume.
     InUse,
-    /// A slot of a removed service has used it.
+    /// A slot of a removed service has used the volume.
     LeftBehind,
     /// No slot is known to have used it, as with the volumes of a global service.
     SameName,

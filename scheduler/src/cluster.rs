@@ -119,7 +119,7 @@ impl Cluster {
         }
     }
 
-    /// A task was deleted.
+    /// Records that a task was deleted.
     pub fn remove_task(&mut self, task: &Task) {
         let Some(service) = self.services.get_mut(&task.service_id) else {
             return;
@@ -169,12 +169,12 @@ impl Cluster {
         self.volumes.upsert(volume.clone());
     }
 
-    /// A volume was forgotten.
+    /// Records that a volume was removed.
     pub fn remove_volume(&mut self, volume: &Volume) {
         self.volumes.remove(&volume.name, volume.node_id);
     }
 
-    /// A service is gone: its failures are forgotten.
+    /// Forgets the failures of a service that is gone.
     pub fn forget_service(&mut self, id: ServiceId) {
         let keys: Vec<_> = self.failure_range(id).map(|(&key, _)| key).collect();
         for key in keys {
@@ -182,7 +182,7 @@ impl Cluster {
         }
     }
 
-    /// Tasks that occupy a node.
+    /// Returns the number of tasks that occupy a node.
     pub fn placed_tasks(&self) -> usize {
         self.placed_tasks
     }
@@ -225,7 +225,7 @@ impl Cluster {
         self.services.get(&service_id).map_or(&NOTHING, |service| &service.wanted)
     }
 
-    /// The input for filters.
+    /// Returns one node as a candidate for the service, which is what filters examine.
     pub(crate) fn candidate(&self, service_id: ServiceId, index: u32) -> Candidate<'_> {
         self.candidate_with(self.service_use(service_id), index)
     }

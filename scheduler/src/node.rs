@@ -10,7 +10,7 @@ use std::sync::Arc;
 #[derive(Debug, Clone)]
 pub(crate) struct NodeEntry {
     pub(crate) id: NodeId,
-    /// `None`: only known from tasks that name it. It takes nothing.
+    /// `None` for a node that is only known from tasks that name it. Such a node takes no tasks.
     node: Option<Box<Node>>,
     /// Whether the node takes tasks. This field and the next two are copied out of `node`, to keep scans of all nodes
     /// fast.
@@ -22,7 +22,7 @@ pub(crate) struct NodeEntry {
     pub(crate) reserved: Resources,
     /// Units of generic resources that its tasks reserve, by kind.
     pub(crate) reserved_generic: BTreeMap<String, u64>,
-    /// Tasks that occupy it.
+    /// The number of tasks that occupy the node.
     pub(crate) tasks: u32,
     /// How many of those tasks should keep running.
     pub(crate) wanted_tasks: u32,

@@ -275,7 +275,7 @@ fn ranked(
             }
         }
     } else {
-        // Tasks on nodes that take no more weigh in their branches too.
+        // Tasks on nodes that take no more tasks still count in their branches.
         for (index, entry) in cluster.known_nodes() {
             if let Some(node) = entry.node() {
                 let rank = scope.eligible.contains(index).then(|| rank_if_fits(index));

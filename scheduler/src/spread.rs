@@ -17,14 +17,14 @@ pub(crate) struct Rank {
     pub(crate) service_tasks: u32,
     pub(crate) tasks: u32,
     pub(crate) node_id: NodeId,
-    /// Where the node is found; ids are unique, so it never decides.
+    /// The node's index in the cluster. It never decides the order, because ids are unique.
     pub(crate) index: u32,
 }
 
 /// The nodes that share one value of a spread preference or, at the root, all nodes.
 #[derive(Debug, Default)]
 struct Branch {
-    /// Tasks of the service below it.
+    /// The number of the service's tasks in this branch.
     tasks: u64,
     /// Children by value.
     children: BTreeMap<String, usize>,

@@ -8,7 +8,7 @@ use shoal_model::NodeRole;
 use shoal_model::rpc::{Access, Method};
 use std::sync::{Arc, OnceLock};
 
-/// The peer of one incoming connection. Clones are the same one.
+/// The peer of one incoming connection. Clones refer to the same peer.
 #[derive(Clone)]
 pub struct Caller(Arc<Inner>);
 

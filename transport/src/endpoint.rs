@@ -148,7 +148,7 @@ struct Inner {
     identity: IdentityHandle,
     options: EndpointOptions,
     transport: Arc<TransportConfig>,
-    /// Client settings for the identity beside it.
+    /// The client's TLS settings, with the identity that they were made for.
     client: Mutex<Option<(Identity, ClientConfig)>>,
     pool: Pool,
     tracker: TaskTracker,
@@ -542,10 +542,10 @@ fn transport_config(options: &EndpointOptions) -> Result<TransportConfig, BindEr
         .max_idle_timeout(Some(idle))
         .keep_alive_interval(Some(options.keep_alive))
         .initial_rtt(INITIAL_RTT)
-        // Raised for nodes.
+        // These limits are raised once the peer is known to be a node.
         .max_concurrent_bidi_streams(VarInt::from_u32(ANONYMOUS_STREAMS_MAX))
         .receive_window(VarInt::from_u32(ANONYMOUS_WINDOW_BYTES))
-        // The greeting.
+        // The only unidirectional stream carries the greeting.
         .max_concurrent_uni_streams(VarInt::from_u32(1))
         .stream_receive_window(VarInt::from_u32(options.stream_window_bytes))
         .datagram_receive_buffer_size(None)

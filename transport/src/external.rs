@@ -89,7 +89,7 @@ pub struct Order<'a> {
     pub request: &'a SigningRequest,
     /// The root that must sign it. The service's own certificate must lead to it too.
     pub root_der: &'a [u8],
-    /// Shown to the service.
+    /// The identity that is presented to the authority.
     pub caller: Option<&'a Identity>,
     pub now: Timestamp,
 }

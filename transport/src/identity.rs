@@ -257,7 +257,6 @@ impl Identity {
         Self::trusting(key, response.certificate_der.clone(), trust)
     }
 
-    /// The key.
     pub fn key(&self) -> &NodeKey {
         &self.0.key
     }
@@ -267,7 +266,6 @@ impl Identity {
         &self.0.peer
     }
 
-    /// The node's id.
     pub fn node_id(&self) -> NodeId {
         self.0.peer.node_id
     }
@@ -277,7 +275,6 @@ impl Identity {
         self.0.peer.role
     }
 
-    /// The cluster.
     pub fn cluster_id(&self) -> ClusterId {
         self.0.peer.cluster_id
     }
@@ -297,7 +294,7 @@ impl Identity {
         &self.0.trust
     }
 
-    /// DER of each of them, its own first.
+    /// Returns the DER of each trusted root, starting with the node's own.
     pub(crate) fn roots(&self) -> impl Iterator<Item = &[u8]> {
         std::iter::once(self.root_der()).chain(self.0.trust.other_root_der.as_deref())
     }
@@ -322,7 +319,7 @@ impl Identity {
         now > self.0.not_after
     }
 
-    /// The very same identity, not only an equal one.
+    /// Whether both are clones of one identity, rather than merely equal.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }

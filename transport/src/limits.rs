@@ -72,7 +72,7 @@ pub enum LimitError {
     Deadline,
 }
 
-/// The limits of one call, asked about for each frame.
+/// The limits of one call, which are checked for each frame.
 pub(crate) struct CallLimits {
     permissions: Box<dyn Fn() -> Permissions + Send + Sync>,
     needs: Access,

@@ -21,7 +21,7 @@ pub(crate) struct Link {
     pub(crate) peer: PeerIdentity,
     /// The identity of this node that the peer was shown.
     pub(crate) shown: Identity,
-    /// The memory for its answers, if it is a worker.
+    /// The memory budget for the peer's answers, if it is a worker.
     pub(crate) budget: Option<Budget>,
 }
 

@@ -24,7 +24,7 @@ const RENEWAL_PERIOD_MIN: Duration = Duration::from_secs(60);
 /// The earliest part of a certificate's life at which it is renewed.
 const RENEW_FROM: f64 = 0.5;
 
-/// The latest.
+/// The latest point in a certificate's lifetime at which renewal begins, as a fraction.
 const RENEW_UNTIL: f64 = 0.8;
 
 /// Asks a running renewal loop for a new certificate at once: the node's role has changed.
@@ -37,7 +37,7 @@ impl RenewalHandle {
         Self::default()
     }
 
-    /// Renew now. Requests that come before the loop looks are one.
+    /// Asks for a renewal now. Requests that arrive before the loop wakes up are merged.
     pub fn renew_now(&self) {
         self.0.notify_one();
     }
@@ -47,7 +47,7 @@ impl RenewalHandle {
 #[derive(Debug)]
 pub struct RenewalContext<C, R> {
     pub identity: IdentityHandle,
-    /// Where it is stored.
+    /// Where the identity is stored.
     pub files: IdentityFiles,
     /// Wakes the loop.
     pub handle: RenewalHandle,

@@ -36,7 +36,7 @@ impl Expect {
         if manager.key.is_some() { Self::exactly(manager) } else { Self::AnyManager }
     }
 
-    /// Whether `peer` is the one.
+    /// Whether `peer` is the expected one.
     pub fn admits(self, peer: &PeerIdentity) -> bool {
         match self {
             Self::AnyManager => peer.role == NodeRole::Manager,
@@ -98,7 +98,7 @@ pub enum TransportError {
     #[error("{addr} did not answer within {} ms", limit.as_millis())]
     TimedOut {
         addr: SocketAddr,
-        /// How long it was waited for.
+        /// How long the caller waited.
         limit: Duration,
     },
     /// An unexpected peer answered.
@@ -177,11 +177,11 @@ pub enum CallError {
     /// The peer answered with an error.
     #[error(transparent)]
     Remote(#[from] RpcError),
-    /// It is unknown whether the call was executed.
+    /// The deadline passed, so it is unknown whether the call was executed.
     #[error("{addr} did not answer the call within {} ms", deadline.as_millis())]
     TimedOut {
         addr: SocketAddr,
-        /// How long it was waited for.
+        /// How long the caller waited.
         deadline: Duration,
     },
 }

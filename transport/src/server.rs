@@ -41,10 +41,10 @@ const UNAUTHENTICATED_LIFETIME: Duration = Duration::from_secs(30);
 /// certificate. No frame is taken meanwhile that needs those rights.
 const REVOCATION_GRACE: Duration = Duration::from_millis(200);
 
-/// Streams at a time of a peer that is not known to be a node.
+/// Maximum number of concurrent streams of a peer that is not known to be a node.
 pub(crate) const ANONYMOUS_STREAMS_MAX: u32 = 2;
 
-/// Bytes in flight from such a peer.
+/// Maximum bytes in flight from such a peer.
 pub(crate) const ANONYMOUS_WINDOW_BYTES: u32 = 64 << 10;
 
 /// A stream appears with its first bytes, and these are its header.

@@ -72,7 +72,7 @@ pub enum StreamError {
     /// The peer sent a message that this side can't decode.
     #[error("failed to decode a frame")]
     Decode(#[source] CodecError),
-    /// Over the bound.
+    /// A frame is larger than the limit.
     #[error("the frame is {bytes} bytes; at most {bytes_max} are allowed")]
     FrameTooLarge { bytes: usize, bytes_max: usize },
     /// The stream ended inside a frame, or before the frame that had to come.

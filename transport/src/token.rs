@@ -23,7 +23,7 @@ pub enum ParseTokenError {
         "the join token does not start with `SHTKN-`: copy the whole token that `shoal join-token` prints"
     )]
     NotAToken,
-    /// A later format.
+    /// The token has a newer format.
     #[error(
         "the join token has a format that this version does not support: use the same version as \
          the cluster"

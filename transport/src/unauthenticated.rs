@@ -30,7 +30,7 @@ struct Peer {
     evicted: CancellationToken,
 }
 
-/// Frees its place when dropped.
+/// Counts as one unauthenticated peer until it is dropped.
 pub(crate) struct PeerGuard<'a> {
     all: &'a Unauthenticated,
     ticket: u64,

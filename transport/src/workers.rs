@@ -35,7 +35,7 @@ struct Account {
     connections: VecDeque<(usize, CancellationToken)>,
 }
 
-/// Frees its place when dropped.
+/// Counts as one of a worker's connections until it is dropped.
 pub(crate) struct ConnectionGuard<'a> {
     all: &'a Workers,
     holder: Holder,

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 /// Whether a file must survive a power cut.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Durability {
-    /// Synced, and its directory too.
+    /// The file and its directory are both synced to the disk.
     Synced,
     /// Survives the process, not the machine: for data that a reboot makes worthless anyway.
     Cached,

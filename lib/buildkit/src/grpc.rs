@@ -150,7 +150,7 @@ impl From<Status> for io::Error {
     }
 }
 
-/// Empty if it is absent.
+/// Returns a header's value, or an empty text if it is absent.
 pub fn header<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }
@@ -237,7 +237,7 @@ impl Incoming {
         if self.buffer.is_empty() { Ok(None) } else { Err(Malformed.into()) }
     }
 
-    /// A message that must come.
+    /// Receives the next message, and fails if the call ends without one.
     pub async fn one<M: Message + Default>(&mut self) -> Result<M> {
         self.next().await?.ok_or_else(|| Status::invalid("the call ended before its message"))
     }
@@ -294,7 +294,7 @@ pub async fn bridge(
     });
     tokio::select! {
         ended = &mut inwards => ended,
-        // A caller that has no more to say still gets its answers.
+        // A caller that has finished sending still gets its answers.
         ended = outwards => if is_response { inwards.await } else { ended },
     }
 }

@@ -135,7 +135,7 @@ pub(crate) fn ulimits(node: &Node) -> Result<Vec<Ulimit>> {
     Ok(node.entries()?.into_iter().filter_map(|entry| entry.1.reported(one(entry))).collect())
 }
 
-/// Spelled as Docker's client spells them.
+/// Returns the capabilities, spelled as Docker's client spells them.
 fn capabilities(nodes: &[Node]) -> BTreeSet<String> {
     let all = BTreeSet::from_iter(each(nodes, |node| {
         let name = node.text()?.to_ascii_uppercase();

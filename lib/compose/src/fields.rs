@@ -137,7 +137,7 @@ pub(crate) fn each<'a, T>(
 pub(crate) struct Section<'a, T> {
     /// What an entry is called in messages, in the singular.
     kind: &'static str,
-    /// `None` for one that is wrong.
+    /// The entries by key. An entry that has an error is `None`.
     entries: BTreeMap<&'a str, Option<T>>,
 }
 

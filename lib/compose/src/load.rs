@@ -23,7 +23,7 @@ const SECTIONS: [&str; 5] = ["services", "networks", "volumes", "secrets", "conf
 pub struct Input<'a> {
     /// The working directory.
     pub dir: PathBuf,
-    /// Later ones override earlier ones.
+    /// The Compose files. Later ones override earlier ones.
     pub files: &'a [PathBuf],
     /// The files to read variables from instead of `.env`.
     pub env_files: &'a [PathBuf],
@@ -187,7 +187,7 @@ impl Loader<'_, '_> {
         }
     }
 
-    /// `outer`, and the defaults that the env files give.
+    /// Returns `outer` together with the defaults that the env files give.
     fn variables(
         &mut self,
         dir: &Path,
@@ -199,7 +199,7 @@ impl Loader<'_, '_> {
             let checked =
                 if given.is_empty() { (self.input.check_link)(dir, path) } else { Ok(()) };
             match checked.and_then(|()| self.fill.files.text(path)) {
-                // A folder of that name is a virtual environment of Python.
+                // A folder named `.env` is usually a Python virtual environment, and is no error.
                 Err(err) if given.is_empty() && is_absent(&err) => {}
                 text => {
                     let text = text.map_err(|err| unreadable(*by, path, err))?;

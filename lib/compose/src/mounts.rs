@@ -155,7 +155,7 @@ fn tmpfs(node: &Node) -> Result<Mount> {
     let tmpfs = &mut mount.tmpfs_options;
     for option in options.split_terminator(',') {
         match option.split_once('=').unwrap_or((option, "")) {
-            // Every tmpfs has these.
+            // Every tmpfs has these options anyway.
             ("rw" | "noexec" | "nosuid" | "nodev" | "defaults", "") => {}
             ("ro", "") => mount.read_only = true,
             ("size", size) if !size.ends_with('%') => {

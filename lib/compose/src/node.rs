@@ -26,7 +26,7 @@ pub(crate) type Entries = BTreeMap<String, Node>;
 pub(crate) struct Source {
     /// The file's name, as messages show it.
     pub(crate) name: String,
-    /// Absolute.
+    /// The absolute directory that relative paths start from.
     pub(crate) dir: PathBuf,
     pub(crate) variables: Rc<Variables>,
     /// Whether the variables in the file have been replaced by their values.

@@ -17,7 +17,7 @@ type Message = (String, usize, String);
 #[derive(Debug, Default)]
 pub(crate) struct Report {
     errors: RefCell<BTreeSet<Message>>,
-    /// Also counts repeated ones.
+    /// The number of errors, including repeated ones.
     error_count: Cell<usize>,
     warnings: RefCell<BTreeSet<Message>>,
 }

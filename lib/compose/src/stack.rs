@@ -15,11 +15,11 @@ pub const LABEL_IMAGE: &str = "com.docker.stack.image";
 #[derive(Debug, Default)]
 pub struct Stack {
     pub name: String,
-    /// Only the ones that a service is attached to.
+    /// The networks that at least one service is attached to.
     pub networks: Vec<Network>,
     /// Secrets and configs.
     pub secrets: Vec<Secret>,
-    /// Each comes after those that it depends on.
+    /// The services, each after those that it depends on.
     pub services: Vec<Service>,
     /// The names of the services that no chosen profile enables.
     pub disabled: Vec<String>,
@@ -31,9 +31,9 @@ pub struct Stack {
 #[derive(Debug, Clone)]
 pub struct Network {
     pub name: String,
-    /// `FILE:LINE`
+    /// Where the network is declared, as `FILE:LINE`.
     pub place: String,
-    /// None for an external one.
+    /// The spec, or `None` for an external network.
     pub spec: Option<NetworkCreate>,
 }
 
@@ -49,9 +49,9 @@ impl Network {
 pub struct Secret {
     pub kind: SecretKind,
     pub name: String,
-    /// `FILE:LINE`
+    /// Where the secret is declared, as `FILE:LINE`.
     pub place: String,
-    /// None for an external one.
+    /// The spec, or `None` for an external secret.
     pub spec: Option<SecretSpec>,
 }
 
@@ -59,7 +59,7 @@ pub struct Secret {
 #[derive(Debug)]
 pub struct Service {
     pub name: String,
-    /// `FILE:LINE`
+    /// Where the service is declared, as `FILE:LINE`.
     pub place: String,
     /// The spec's secrets and configs have no ids yet. Shoal's own settings are in their fields, not in labels.
     pub spec: ServiceSpec,

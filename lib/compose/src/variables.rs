@@ -15,14 +15,14 @@ pub(crate) struct Interpolation<'a> {
     pub(crate) report: Rc<Report>,
     /// The variables without a value in the text that is being filled in.
     unset: Vec<String>,
-    /// Each is named once.
+    /// The variables that were already warned of, so that each is named only once.
     warned: BTreeSet<String>,
 }
 
 type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 type Filled = std::result::Result<String, Problem>;
 
-/// An error that has no place yet.
+/// An error that has no file and line yet.
 #[derive(thiserror::Error, Debug)]
 enum Problem {
     #[error("{0}")]

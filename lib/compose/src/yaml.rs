@@ -8,7 +8,7 @@ use saphyr_parser::{Event, Parser, ScalarStyle};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// Everything that walks the tree is recursive.
+/// Maximum nesting depth. It bounds the stack, because everything that walks the tree is recursive.
 const DEPTH_MAX: usize = 64;
 
 /// A list or mapping that has not ended yet. The keys and values of a mapping alternate.

@@ -9,7 +9,7 @@ pub struct InstructionError(pub String);
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("dockerfile parse error on line {line}: {reason}")]
 pub struct SyntaxError {
-    /// Counted from one.
+    /// The line number, counted from one.
     pub line: usize,
     pub reason: InstructionError,
 }

@@ -19,7 +19,7 @@ pub type Variables = BTreeMap<String, String>;
 pub struct Scope {
     pub variables: Variables,
     pub escape: char,
-    /// Every expansion draws on it.
+    /// The budget that every expansion is charged to.
     pub budget: Budget,
 }
 

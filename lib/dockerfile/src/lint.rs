@@ -17,7 +17,7 @@ const FINDINGS_MAX: usize = 1000;
 const REPORT_LINES_MAX: usize = 40;
 /// No rule needs more of a variable's value.
 const VALUE_CHARS_MAX: usize = 256;
-/// Off unless `# check=experimental=…` names it.
+/// The rule that is off unless `# check=experimental=…` names it.
 const EXPERIMENTAL: &str = "InvalidDefinitionDescription";
 const SECRET_WORDS: &str =
     "apikey auth credential credentials key password pword passwd secret token";
@@ -42,7 +42,7 @@ pub struct Surroundings {
     /// The configurations of base images, by name. On other bases, any variable may be defined.
     pub bases: BTreeMap<String, Value>,
     pub ignored: IgnoreRules,
-    /// The rules draw on it.
+    /// The budget that the rules are charged to.
     pub budget: Budget,
 }
 

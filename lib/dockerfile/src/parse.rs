@@ -45,9 +45,9 @@ pub enum Keyword {
 /// One instruction.
 #[derive(Debug, Clone)]
 pub struct Instruction {
-    /// Where it starts, counted from one.
+    /// The line on which the instruction starts, counted from one.
     pub line: usize,
-    /// Where it ends, without its here-documents.
+    /// The line on which the instruction ends, not counting its here-documents.
     pub last_line: usize,
     /// The comments right above it, without `#`.
     pub comments: Vec<String>,

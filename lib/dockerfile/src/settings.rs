@@ -12,7 +12,7 @@ use shoal_tree::budget::{Budget, ENTRY_BYTES};
 use shoal_tree::normal;
 use std::path::Path;
 
-/// Ports in one EXPOSE: all, of all three protocols.
+/// Maximum number of ports in one EXPOSE: every port of all three protocols.
 const PORTS_MAX: usize = 3 << 16;
 
 /// The `config` object of an image. It stays JSON, so that unknown fields reach the images built on it.

@@ -71,18 +71,18 @@ impl Budget {
         }
     }
 
-    /// Pays for computing.
+    /// Charges the budget for computation.
     pub fn spend(&self, steps: usize) -> Result<(), BudgetError> {
         self.0.steps.fetch_add(steps.min(STEPS_MAX + 1), Ordering::Relaxed);
         self.check()
     }
 
-    /// Pays for a copy that is dropped again soon.
+    /// Charges the budget for a copy that is dropped again soon.
     pub fn copy(&self, bytes: usize) -> Result<(), BudgetError> {
         self.spend(bytes / BYTES_PER_STEP)
     }
 
-    /// Pays for memory that may stay in use until the end.
+    /// Charges the budget for memory that may stay in use until the end.
     pub fn keep(&self, bytes: usize) -> Result<(), BudgetError> {
         self.0.bytes.fetch_add(bytes.min(BYTES_MAX + 1), Ordering::Relaxed);
         self.check()

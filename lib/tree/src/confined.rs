@@ -15,14 +15,14 @@ use std::rc::Rc;
 /// Maximum bytes of directory paths that wait for their times: 24 MiB.
 pub const DIRECTORY_PATHS_BYTES_MAX: usize = 24 << 20;
 
-/// The tree.
+/// A directory tree that is being written.
 pub(crate) struct Confined {
     root: Root,
     /// The directory of the last entry: archives list a directory's files in a row.
     last: Option<(Vec<u8>, Rc<OwnedFd>)>,
     /// Directories that the archive used without listing them before.
     implicit: BTreeSet<Vec<u8>>,
-    /// Bytes of their paths.
+    /// The total length of the paths of the implicit directories.
     implicit_bytes: usize,
 }
 
@@ -91,7 +91,7 @@ impl Confined {
         match stat(dir, name)? {
             None if err.raw_os_error() == Some(libc::ENOENT) => {
                 mkdirat(dir, name, Mode::from_bits_truncate(0o755))?;
-                // A single entry can bring two thousand of them.
+                // A single entry with a deep path can create two thousand implicit directories.
                 self.implicit_bytes += prefix.len();
                 if self.implicit_bytes > DIRECTORY_PATHS_BYTES_MAX {
                     return Err(io::Error::other(format!(

@@ -15,7 +15,7 @@ pub(crate) struct Filter<R> {
     program: &'static str,
     source: R,
     child: Child,
-    /// `None` once the program has all that it wants.
+    /// The program's standard input, or `None` once the program takes no more.
     input: Option<ChildStdin>,
     output: ChildStdout,
 }
@@ -24,7 +24,7 @@ impl<R: BufRead> Filter<R> {
     pub(crate) fn start(program: &'static str, source: R) -> io::Result<Self> {
         let mut command = Command::new(program);
         command.arg("-dc").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
-        // Every process of its user can read its environment.
+        // The environment is cleared, because every process of the program's user could read it.
         command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
         // SAFETY: the closure only makes a system call.
         unsafe { command.pre_exec(|| Ok(nix::sys::prctl::set_no_new_privs()?)) };

@@ -65,10 +65,10 @@ pub enum UnpackError {
     /// A hard link to something that the layer does not have.
     #[error("entry `{path}` is a hard link to `{target}`, which the layer does not have")]
     LinkTarget { path: String, target: String },
-    /// A bound was met.
+    /// A limit was reached.
     #[error("the layer has more {what} than the limit of {limit}")]
     Limit {
-        /// Counted in what.
+        /// What the limit counts.
         what: &'static str,
         limit: u64,
     },

@@ -14,7 +14,7 @@ use std::os::unix::ffi::OsStringExt as _;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 
-/// Directories below each other; deeper ones are refused.
+/// Maximum depth of nested directories. Deeper ones are refused.
 const DEPTH_MAX: usize = 256;
 /// Smaller holes are packed as zeros: they depend on the file system, and not every reader knows sparse entries.
 const HOLE_BYTES_MIN: i64 = 64 << 20;

@@ -66,7 +66,7 @@ impl<W: Write> TarWriter<W> {
     }
 }
 
-/// Names that don't fit are added to `pax`.
+/// Builds the tar header of an entry. Names that don't fit are added to `pax`.
 fn header(entry: &Entry, pax: &mut Vec<u8>) -> io::Result<tar::Header> {
     let mut header = tar::Header::new_ustar();
     header.set_entry_type(match entry.kind {
@@ -120,7 +120,7 @@ fn spawn_writer(fill: Fill) -> mpsc::Receiver<io::Result<Bytes>> {
         let mut tar = TarWriter(BufWriter::with_capacity(PIECE_BYTES, Pieces(sender.clone())));
         if let Err(err) = fill(&mut |entry, data| tar.put(entry, data)).and_then(|()| tar.finish())
         {
-            // A reader that has left wants no error either.
+            // If the reader has gone, nobody needs the error either.
             drop(sender.blocking_send(Err(err)));
         }
     });

@@ -161,7 +161,7 @@ enum Change {
 /// The planned state of a lease.
 #[derive(Debug, Clone, Default)]
 struct Draft {
-    /// Version of the stored one.
+    /// The metadata of the stored lease, if there is one.
     stored: Option<Meta>,
     blocks: BTreeSet<Ipv4Net>,
     change: Change,
@@ -190,7 +190,7 @@ struct Book<'a> {
 #[derive(Debug, Clone, Default)]
 struct Occupied {
     stretches: BTreeSet<(u32, u32)>,
-    /// How many addresses they have.
+    /// How many addresses the stretches hold.
     addresses: u64,
 }
 

@@ -16,7 +16,7 @@ pub enum AllocationError {
         /// The value, what is wrong with it, and what would be right.
         problem: String,
     },
-    /// The subnet meets addresses that are in use.
+    /// The subnet overlaps addresses that are in use.
     #[error("subnet {subnet} overlaps {other} of {holder}: choose another, or leave it out")]
     Overlap {
         /// The requested subnet.
@@ -93,9 +93,9 @@ pub enum AllocationError {
     PortTaken {
         port: u16,
         protocol: &'static str,
-        /// The other service.
+        /// The service that has the port already.
         holder: String,
-        /// How it publishes it.
+        /// How that service publishes the port.
         how: &'static str,
     },
     /// No port is left for a service that leaves the choice to the cluster.
@@ -112,13 +112,13 @@ pub enum AllocationError {
     #[error("all addresses of the mesh ({pool}) are in use by {nodes} nodes")]
     NoMeshAddress {
         pool: Ipv4Net,
-        /// Nodes that have one.
+        /// The number of nodes that have an address in the mesh.
         nodes: usize,
     },
 }
 
 impl AllocationError {
-    /// The kind of answer that it makes.
+    /// Returns the error code that the caller gets.
     pub const fn code(&self) -> ErrorCode {
         match self {
             Self::Invalid { .. } | Self::BadAddress { .. } => ErrorCode::InvalidArgument,

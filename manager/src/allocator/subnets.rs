@@ -26,7 +26,7 @@ const UNUSABLE: [(Ipv4Net, &str); 5] = [
     (Ipv4Net::new_assert(Ipv4Addr::new(240, 0, 0, 0), 4), "reserved"),
 ];
 
-/// Something that has addresses already.
+/// An address range that is in use already.
 struct UsedRange {
     net: IpNet,
     holder: String,
@@ -291,7 +291,7 @@ fn user_ipv6(
     }
 }
 
-/// The first subnet of the pools that meets nothing.
+/// Returns the first subnet of the pools that overlaps nothing.
 fn from_pools(
     state: &State,
     spec: &ClusterSpec,

@@ -14,7 +14,7 @@ const NAME_BYTES_MIN: usize = 256;
 /// Bytes of a media type, an operating system or an architecture.
 const WORD_BYTES_MAX: usize = 128;
 
-/// The beginning of the list that fits, with each image bounded.
+/// Returns as much of the list as fits the limit, with each image bounded.
 pub(super) fn bounded(list: Vec<HeldImage>) -> Vec<HeldImage> {
     let mut bytes = 0;
     let fits = |held: &HeldImage| {

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 /// How long nodes may take to make new keys.
 const KEYS_WAIT: Duration = Duration::from_secs(10);
-/// How often it is looked whether they have.
+/// How often the leader checks whether the nodes have their new keys.
 const KEYS_PERIOD: Duration = Duration::from_millis(50);
 /// The request is resent to a node that has not created a key within this time.
 const TOLD_AGAIN_AFTER: Duration = Duration::from_secs(3);

@@ -15,7 +15,7 @@ pub(super) trait Handler: Request {
 #[derive(Clone, Copy)]
 pub(super) struct Call<'a> {
     pub(super) context: &'a Context,
-    /// Holds every write that was acknowledged before the request.
+    /// A view of the store that holds every write acknowledged before the request.
     pub(super) state: &'a State,
     pub(super) caller: NodeId,
     /// An earlier attempt may have taken effect, so finding that effect is success.

@@ -108,7 +108,7 @@ impl Handler for AttachContainer {
         context.budgets.admit(caller, Lane::Attachments, &*request)?;
         let attachment =
             context.propose_decided(state, |state| attachment(state, caller, &request)).await?;
-        // The stored one has its version.
+        // The answer is the stored attachment, because only that has its version.
         let view = context.store.view();
         let stored = view.attachment(request.container_id);
         let attachment = stored.map_or(attachment, |stored| Attachment::clone(stored));

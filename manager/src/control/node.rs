@@ -22,7 +22,7 @@ use tokio::time::Instant;
 
 /// How long the removal of a node that is up waits for its tasks to stop.
 const EMPTY_WAIT_MAX: Duration = Duration::from_secs(15);
-/// How often they are looked at meanwhile.
+/// How often the tasks are checked during that wait.
 const EMPTY_PERIOD: Duration = Duration::from_millis(50);
 
 impl Handler for ListNodes {
@@ -246,7 +246,7 @@ fn orphan_tasks(state: &State, node_id: NodeId, now: Timestamp, reason: &str) ->
     live.flat_map(|task| orphan(task, now, reason)).collect()
 }
 
-/// Gives up a task without its node's report.
+/// Marks a task as orphaned, without waiting for its node's report.
 pub(super) fn orphan(task: &Task, now: Timestamp, reason: &str) -> [StoreAction; 2] {
     let status = TaskStatus {
         state: TaskState::Orphaned,

@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 /// An update takes a few rounds for each batch, and each round looks at all tasks of the service.
 const FORECAST_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Tasks of one service that a plan lists.
+/// Maximum number of tasks of one service that a plan lists.
 const TASKS_LISTED_MAX: usize = 1_000;
 
 impl Handler for PlanChanges {

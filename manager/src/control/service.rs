@@ -336,7 +336,7 @@ pub(super) fn previous_spec(stored: &Service) -> Result<ServiceSpec, Failure> {
     })
 }
 
-/// A service keeps its name and its mode.
+/// Checks that an update changes neither the service's name nor its mode.
 fn check_change(old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Failure> {
     if old.name != new.name {
         return Err(Failure::invalid(format!(

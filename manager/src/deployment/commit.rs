@@ -24,7 +24,7 @@ const ITEMS_MAX: usize = 20_000;
 /// always stays.
 const EARLIER_VERSIONS_MAX: usize = 10;
 
-/// Errors that one refusal lists.
+/// Maximum number of errors that one refusal lists.
 const ERRORS_MAX: usize = 20;
 
 /// The stack once the version counts. `request` has its id, its options, and the deployment that it follows.
@@ -216,7 +216,7 @@ fn check_shape(steps: &Steps<'_>, version: &StackVersion) -> Result<(), Failure>
     })
 }
 
-/// Goes on after an error, so that one run names several.
+/// Checks every item, and goes on after an error so that one run reports several.
 fn each(
     steps: &Steps<'_>,
     mut check: impl FnMut(&Item) -> Result<(), Failure>,

@@ -16,7 +16,7 @@ use shoal_model::{Labels, NetworkId, SecretId, Service, ServiceId, ServiceSpec, 
 
 pub(crate) type Decision = Result<Vec<StoreAction>, Failure>;
 
-/// One version of the stack `name`.
+/// Computes the actions that deploy one version of the stack `name`.
 pub(crate) struct Steps<'a> {
     pub(crate) name: &'a str,
     pub(crate) items: Vec<&'a Item>,
@@ -36,7 +36,7 @@ impl<'a> Steps<'a> {
         self.items.iter().filter_map(|item| item.service()).collect()
     }
 
-    /// A network that exists stays as it is.
+    /// Decides what to do for a network of the stack. A network that exists stays as it is.
     pub(crate) fn network(&self, state: &State, wanted: &StackNetwork) -> Decision {
         let name = &wanted.spec.name;
         let Some(found) = state.network_by_name(name) else {
@@ -173,7 +173,7 @@ impl<'a> Steps<'a> {
         spec
     }
 
-    /// An object that is not the stack's is never taken over.
+    /// Checks that an existing object belongs to this stack, because others are never taken over.
     fn check_owner(&self, name: &str, labels: &Labels) -> Result<(), Failure> {
         if is_of(self.name, labels) {
             return Ok(());

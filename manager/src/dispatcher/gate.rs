@@ -50,11 +50,11 @@ struct Inner {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Held {
     node_id: NodeId,
-    /// The networks' version in which it takes no new connections.
+    /// The version of the network state from which the task takes no new connections.
     version: Version,
     /// Every lease of now is over then.
     until: Instant,
-    /// How long earlier DNS answers may lead to it.
+    /// How long cached DNS answers may still lead to the task.
     rest: Duration,
     /// No new traffic is directed to the task; earlier DNS answers may be used until this time.
     rests_until: Option<Instant>,
@@ -96,7 +96,7 @@ struct Opened {
 }
 
 impl Gate {
-    /// A gate of a manager that leads from `now` on.
+    /// Creates the gate of a manager that leads from `now` on.
     pub(super) fn new(now: Instant) -> Self {
         Self { inner: Mutex::default(), wake: Notify::new(), alone_from: now + CONFIRMED_FOR }
     }

@@ -23,7 +23,7 @@ const LATENESS_FORGIVEN_ALL: Duration = Duration::from_secs(1);
 /// lateness. So silence is counted in attentive time: that lateness is subtracted.
 #[derive(Debug)]
 pub struct Liveness {
-    /// Base for nodes that were not heard yet.
+    /// The contact time that is assumed for nodes that have not been heard yet.
     started: LastContact,
     nodes: BTreeMap<NodeId, LastContact>,
     last_look: Instant,

@@ -1,4 +1,4 @@
-//! Locking without poison.
+//! Locks a mutex, ignoring poisoning.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

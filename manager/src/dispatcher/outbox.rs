@@ -26,7 +26,7 @@ pub(super) struct Pending {
     pub(super) role: bool,
     /// Batches of statuses that are in the store.
     pub(super) acks: Vec<u64>,
-    /// The session is over.
+    /// Why the session is over, if it is.
     pub(super) closed: Option<String>,
 }
 

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Everything of one leadership. Ends with it.
+/// The dispatcher's state for one term of leadership. It is dropped when the term ends.
 pub(super) struct Term {
     pub(super) context: Context,
     pub(super) live: Arc<Mutex<Live>>,

@@ -19,7 +19,7 @@ use tracing::warn;
 /// fraction of it, and nothing needs to be written.
 const UNKNOWN_AFTER: Duration = Duration::from_secs(1);
 
-/// A node that was heard this long ago at most is alive.
+/// A node counts as alive if it was heard within this time.
 const HEARD_AGAIN_MAX: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(term: &Term) {
@@ -82,7 +82,7 @@ impl<'a> LivenessCheck<'a> {
         // A hold is counted in silence, not by its stored time: wall clocks jump, and it may have extended the lease.
         let hold = HOLD_MAX.max(HELD_LEASE + self.down_limit);
         let is_held = node.hold_until.is_some() && self.silence(node) < hold;
-        // A node that was added but never came has nothing to lose.
+        // A node that was added but has never connected has no tasks to lose.
         let never_came = node.description.is_none() && !self.liveness.was_heard(node.id);
         !node.is_down() && !is_held && !never_came
     }

@@ -17,7 +17,7 @@ const REPORTS_WAITING_MAX: usize = 8_192;
 /// Maximum encoded bytes of the reports that are queued or being written.
 const REPORTS_WAITING_BYTES_MAX: u32 = 16 << 20;
 
-/// Wait before an entry is proposed again that could not be.
+/// The pause before an entry that could not be committed is proposed again.
 const RETRY_PERIOD: Duration = Duration::from_millis(100);
 
 /// Something to be written.
@@ -27,7 +27,7 @@ pub(super) struct Report {
     pub(super) ack: Option<(Arc<Outbox>, u64)>,
 }
 
-/// The way in.
+/// The sending side of the queue of reports.
 #[derive(Clone)]
 pub(super) struct Writer {
     sender: mpsc::Sender<(Report, OwnedSemaphorePermit)>,
@@ -35,7 +35,7 @@ pub(super) struct Writer {
     room: Arc<Semaphore>,
 }
 
-/// The loop's side.
+/// The receiving side of the queue of reports, which the writing loop owns.
 pub(super) struct Queue(mpsc::Receiver<(Report, OwnedSemaphorePermit)>);
 
 impl Writer {

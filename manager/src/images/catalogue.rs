@@ -71,7 +71,7 @@ pub(super) fn is_trusted(state: &State, node: NodeId) -> bool {
         || state.node(node).is_some_and(|it| it.spec.labels.contains_key(BUILDER_LABEL))
 }
 
-/// Empty for a node that has not described itself.
+/// Returns the node's architecture, or an empty text if the node has not described itself.
 pub(super) fn architecture(state: &State, node: NodeId) -> &str {
     let description = state.node(node).and_then(|node| node.description.as_ref());
     description.map_or("", |description| &description.architecture)

@@ -14,12 +14,12 @@ use std::collections::BTreeMap;
 /// A node that has not asked for this long is no longer getting the image.
 const MEMBER_SILENCE_MAX_MS: u64 = 3_000;
 const RELEASE_MS: u64 = 60_000;
-/// Sources in one guide.
+/// Maximum number of origins in one download plan.
 const ORIGINS_MAX: usize = 3;
 const RELAYS_MAX: usize = 8;
-/// Nodes that are asked for a build step.
+/// Maximum number of nodes that are asked for a build step.
 const BUILDERS_MAX: usize = 32;
-/// Images that one node may be getting at a time.
+/// Maximum number of images that one node may be downloading at a time.
 const WANTS_PER_NODE_MAX: usize = 256;
 
 #[derive(Default)]

@@ -261,7 +261,7 @@ fn require(allowed: bool) -> Result<(), RpcError> {
     allowed.then_some(()).ok_or_else(refusal)
 }
 
-/// The refusal sends a node to the registry on its own.
+/// Refuses if the cluster has only one node. That node then pulls from the registry by itself.
 fn require_sharing(state: &State) -> Result<(), RpcError> {
     if state.nodes().nth(1).is_some() {
         return Ok(());

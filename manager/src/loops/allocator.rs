@@ -36,7 +36,7 @@ pub struct AllocatorLoop {
     leases: BTreeSet<(NetworkId, NodeId)>,
     /// When each block became unused, by the loop's own clock.
     idle: BTreeMap<(NetworkId, NodeId, Ipv4Net), Duration>,
-    /// When the first of them has rested.
+    /// When the first unused block will have been unused for long enough.
     due: Option<Duration>,
     /// Nodes that have left, kept until no more traffic is sent to them.
     gone: BTreeMap<NodeId, DepartedNode>,
@@ -45,7 +45,7 @@ pub struct AllocatorLoop {
 /// A node that has left.
 #[derive(Debug, Clone, Copy)]
 struct DepartedNode {
-    /// The store's version in which it was missed.
+    /// The store's version in which the node was found to be gone.
     version: Version,
     /// When that was, by the loop's own clock, once the loop has looked.
     since: Option<Duration>,

@@ -57,7 +57,7 @@ impl Reconciler for Enforcer {
             Some(Entity::Node(node)) => {
                 self.dirty.insert(node.id);
             }
-            // Bound to the node between its change and the last pass.
+            // The task may have been assigned to the node between the node's change and the last pass.
             Some(Entity::Task(task)) if task.status.state == TaskState::Assigned => {
                 self.dirty.extend(task.node_id);
             }

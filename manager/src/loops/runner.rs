@@ -45,12 +45,12 @@ impl Pass {
     }
 }
 
-/// A loop without its I/O.
+/// A control loop's decisions, without its I/O.
 pub(crate) trait Reconciler: Send + 'static {
     /// The loop's name in log lines.
     const NAME: &'static str;
 
-    /// Each pass is one entry, which is never split.
+    /// Whether each pass must be committed as one entry, which is never split.
     const IS_ATOMIC: bool = false;
 
     /// The user in whose name the last atomic pass writes.
@@ -173,7 +173,7 @@ async fn wait<R: Reconciler>(
     true
 }
 
-/// Proposes in pieces that one entry takes.
+/// Proposes the actions in chunks that each fit one entry.
 async fn propose(
     context: &Context,
     actions: Vec<StoreAction>,

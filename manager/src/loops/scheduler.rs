@@ -21,7 +21,7 @@ const NO_NODE_MESSAGE: &str = "no suitable node";
 #[derive(Debug, Default)]
 pub struct SchedulerLoop {
     cluster: Cluster,
-    /// Something changed that may give a waiting task a node.
+    /// Whether something changed that may give a waiting task a node.
     relevant: bool,
 }
 
@@ -288,7 +288,7 @@ fn assign(
     }
 }
 
-/// Writes the reasons down, unless they stand there already.
+/// Records why a task got no node, unless its status already says the same.
 fn refuse(
     state: &State,
     task_id: TaskId,

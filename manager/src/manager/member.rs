@@ -63,7 +63,7 @@ impl MemberRecord {
     }
 }
 
-/// Directory of the log of one place.
+/// Returns the name of the directory that holds the log of one Raft id.
 pub(super) fn log_dir_name(raft_id: RaftNodeId) -> String {
     format!("log-{raft_id}")
 }

@@ -12,7 +12,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a new manager asks for its place.
+/// How long a new manager keeps asking to join Raft.
 pub(super) const PLACE_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// How long one manager may take to answer.
@@ -40,7 +40,7 @@ pub enum RaftJoinError {
     /// No manager could decide in time.
     #[error("no manager admitted this node to Raft within {} s; the last one tried was {addr}", PLACE_WAIT_MAX.as_secs())]
     TimedOut {
-        /// The last one.
+        /// The last manager that was asked.
         addr: SocketAddr,
         /// The manager's answer.
         #[source]

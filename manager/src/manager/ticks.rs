@@ -17,7 +17,7 @@ pub(super) const FILE_NAME: &str = "ticks";
 /// Timeout for fetching the settings from one manager.
 const ASK_DEADLINE: Duration = Duration::from_secs(1);
 
-/// The file. Without it the ticks are the default ones.
+/// The file that stores Raft's ticks. If it is missing, the defaults apply.
 #[derive(Clone)]
 pub(super) struct TicksFile {
     pub(super) disk: Arc<dyn Disk>,

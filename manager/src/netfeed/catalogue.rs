@@ -206,7 +206,7 @@ impl Catalogue {
         }
     }
 
-    /// Puts the new record in its places, and gives the old one.
+    /// Replaces a record in all of its topics, and returns the old one.
     fn replace(&mut self, key: NetKey, new: Option<Published>) -> Option<Published> {
         let added = new.as_ref().map(|new| new.topics.clone()).unwrap_or_default();
         let old = match new {

@@ -8,7 +8,7 @@ use shoal_model::{NodeId, Timestamp};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The span that each node is in.
+/// The rotation period that each node is in.
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
     period: Duration,
@@ -38,7 +38,7 @@ impl Schedule {
             if span > before {
                 due.push(node_id);
             }
-            // A clock that goes back ends no span twice.
+            // If the clock goes back, the same period must not end twice.
             spans.insert(node_id, span.max(before));
         }
         self.spans = spans;
@@ -48,7 +48,7 @@ impl Schedule {
 
 fn span(now: Timestamp, period: Duration, node_id: NodeId) -> i128 {
     let period = i128::try_from(period.as_nanos()).unwrap_or(i128::MAX);
-    // Ids are random: so is their place within the span.
+    // Ids are random, so this offset spreads the nodes' rotations over the period.
     let offset = i128::try_from(node_id.bits() >> 1).unwrap_or(0) % period;
     i128::from(now.0).saturating_add(offset).div_euclid(period)
 }

@@ -40,7 +40,7 @@ const LEASES_PERIOD: Duration = Duration::from_millis(50);
 /// Time between two looks at whose key is due.
 const SCHEDULE_PERIOD: Duration = Duration::from_secs(10);
 
-/// Everything of one leadership. Ends with it.
+/// The feeds' state for one term of leadership. It is dropped when the term ends.
 pub(crate) struct FeedTerm {
     store: Store,
     leases: Arc<dyn Leases>,

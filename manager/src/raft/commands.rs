@@ -12,7 +12,7 @@ use std::sync::Arc;
 pub(crate) struct Commands {
     /// The encoded commands, one after the other.
     bytes: Bytes,
-    /// Where each of them ends.
+    /// The offset in `bytes` at which each command ends.
     ends: Arc<[usize]>,
 }
 
@@ -27,7 +27,7 @@ impl Commands {
         gathered.finish()
     }
 
-    /// Each command.
+    /// Iterates over the commands.
     pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &[u8]> {
         let mut start = 0;
         self.ends.iter().map(move |&end| {
@@ -37,12 +37,12 @@ impl Commands {
         })
     }
 
-    /// How many there are.
+    /// Returns the number of commands.
     pub(crate) fn count(&self) -> usize {
         self.ends.len()
     }
 
-    /// Bytes of all of them.
+    /// Returns the total size of the commands in bytes.
     pub(crate) fn bytes_len(&self) -> usize {
         self.bytes.len()
     }
@@ -73,7 +73,7 @@ impl CommandBuffer {
 
     fn finish(self) -> Commands {
         Commands {
-            // The log keeps them for long: without the room for more.
+            // The log keeps commands for a long time, so the spare capacity is freed.
             bytes: self.bytes.into_boxed_slice().into(),
             ends: self.ends.into(),
         }
@@ -118,7 +118,7 @@ impl<'de> Deserialize<'de> for Commands {
     }
 }
 
-/// Reads one command behind the others.
+/// Deserialises one command and appends it to the buffer.
 struct Next<'a>(&'a mut CommandBuffer);
 
 impl<'de> DeserializeSeed<'de> for Next<'_> {

@@ -25,7 +25,7 @@ const KEY_FORMAT: u8 = 1;
 /// Second byte of the key file: the key itself follows. Other numbers are for keys that are wrapped by another one.
 const KEY_PLAIN: u8 = 0;
 
-/// Why a key can't be had.
+/// Why a key could not be loaded or created.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
     /// The file can't be read or written.
@@ -104,7 +104,6 @@ impl RaftKey {
         disk.replace(path, &[&[KEY_FORMAT, KEY_PLAIN], &self.as_bytes()[..]].concat()).map_err(fail)
     }
 
-    /// The key itself.
     pub const fn as_bytes(&self) -> &[u8; KEY_BYTES] {
         &self.0.0
     }

@@ -30,7 +30,7 @@ pub enum LogError {
         /// A description of the mismatch.
         reason: String,
     },
-    /// A newer binary wrote it.
+    /// A newer binary wrote the file.
     #[error(
         "`{path}` has format {format} with cipher {cipher}, but this binary reads format 1 with \
          cipher 1"

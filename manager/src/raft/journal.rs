@@ -84,7 +84,7 @@ impl LogImage {
         surplus.last().map(|entry| entry.log_id.index)
     }
 
-    /// Entries in `[start, end)` that are there.
+    /// Returns the entries in `[start, end)` that the log has.
     pub(crate) fn range(&self, start: u64, end: u64) -> impl Iterator<Item = &Entry> {
         let first = self.entries.front().map_or(0, |entry| entry.log_id.index);
         let skip = usize::try_from(start.saturating_sub(first)).unwrap_or(usize::MAX);
@@ -308,7 +308,7 @@ impl Journal {
     }
 }
 
-/// A segment as a start finds it.
+/// A segment as it is found on the disk at startup.
 struct ReadSegment {
     number: u64,
     path: PathBuf,

@@ -45,7 +45,7 @@ pub(crate) fn is_alone(metrics: &RaftMetrics<TypeConfig>) -> bool {
 
 /// The last snapshot that was asked for.
 struct RequestedSnapshot {
-    /// Last entry in it.
+    /// The index of the last entry in the snapshot.
     index: u64,
     at: Instant,
 }

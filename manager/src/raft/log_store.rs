@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 /// Maximum bytes of commands in one message to a follower, unless a single entry has more.
 const APPEND_BYTES_MAX: usize = 1 << 20;
 
-/// The log. Clones are the same log.
+/// Raft's log. Clones refer to the same log.
 #[derive(Clone)]
 pub(crate) struct LogStore {
     image: Arc<Mutex<LogImage>>,

@@ -47,5 +47,5 @@ pub use runtime::{Placement, Priority, RaftRuntime, SetPriority};
 pub(crate) use seed::seed;
 pub use slow_syncs::SyncStats;
 
-/// The library's handle.
+/// The handle of the `openraft` library.
 type Raft = openraft::Raft<types::TypeConfig, state_machine::Applier>;

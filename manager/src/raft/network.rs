@@ -291,10 +291,10 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     }
 }
 
-/// A request without entries that waits for one with some.
+/// A request without entries, held back in case one with entries follows.
 struct Held {
     request: AppendEntriesRequest<TypeConfig>,
-    /// Then it is sent at the latest.
+    /// The time at which the request is sent at the latest.
     until: Instant,
     /// The answers that the earlier requests, which this one replaced, would have received.
     covered: Vec<Option<LogId>>,

@@ -122,7 +122,7 @@ pub struct RaftOptions {
     pub disk: Arc<dyn Disk>,
     /// The replicated state.
     pub store: Store,
-    /// Seam: stamps commands.
+    /// The clock that gives commands their timestamps, which tests replace.
     pub clock: Arc<dyn WallClock>,
     /// Decides election timeouts; the same seed gives the same ones.
     pub seed: u64,

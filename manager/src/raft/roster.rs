@@ -137,7 +137,7 @@ impl Roster {
         }
     }
 
-    /// Returns whether any of them has answered.
+    /// Asks the known managers for their members, and returns whether any has answered.
     async fn ask(&self, connector: &dyn Connector, known: &BTreeSet<ManagerPeer>) -> bool {
         let ask = |peer: &ManagerPeer| {
             let (from, expect) = (peer.node_id, Expect::exactly(peer));

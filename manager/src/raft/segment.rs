@@ -32,7 +32,7 @@ const FORMAT: u8 = 1;
 const CIPHER_AES_256_GCM: u8 = 1;
 const FRAME_MAGIC: &[u8; 4] = b"SFRM";
 const FRAME_HEAD_BYTES: usize = 20;
-/// A segment that is being made.
+/// The file name of a segment while it is being created.
 const TEMPORARY_NAME: &str = "log.tmp";
 const PURPOSE: &[u8] = b"shoal raft log segment";
 

@@ -22,7 +22,7 @@ pub struct SyncStats {
     pub stalled_for: Option<Duration>,
 }
 
-/// Clones share the same numbers.
+/// Tracks slow syncs of the disk. Clones share the same numbers.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct SlowSyncs(Arc<Mutex<Times>>);
 
@@ -32,7 +32,7 @@ struct Times {
     began: Option<Instant>,
     /// Slow syncs that have ended.
     slow: u64,
-    /// The longest of those that no warning has mentioned yet.
+    /// The longest slow sync that no warning has mentioned yet.
     unreported: Option<Duration>,
 }
 

@@ -131,7 +131,7 @@ pub(super) fn decode_commands(index: u64, proposal: &Proposal) -> Result<Vec<Com
         .map_err(|err| format!("entry {index} can't be decoded: {}", chain(&err)))
 }
 
-/// The adapter.
+/// Adapts the store to Raft's state machine interface.
 pub(crate) struct Applier {
     store: Store,
     files: Files,

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// The first reason wins; later ones are its consequences.
+/// Why Raft stopped. The first reason is kept, because later ones are its consequences.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct StopCause(Arc<Mutex<Option<Cause>>>);
 

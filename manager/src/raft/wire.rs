@@ -125,7 +125,7 @@ pub(crate) enum WirePayload {
     Membership(WireMembership),
     Commands {
         level: u32,
-        /// Each encoded, in order.
+        /// The encoded commands, in order.
         commands: Commands,
     },
 }
@@ -195,7 +195,7 @@ pub(crate) enum Record {
     Committed(Option<WireLogId>),
     /// An entry, right after the last one.
     Entry(WireEntry),
-    /// Entries after this one never happened.
+    /// The entries after this one are discarded.
     TruncateAfter(Option<WireLogId>),
     /// Entries up to this one are in a snapshot.
     Purge(WireLogId),

@@ -21,7 +21,7 @@ const QUEUE_CAPACITY: usize = 4_096;
 /// Data to write, and the waiter to notify once it is durable.
 pub(crate) struct Job {
     pub(crate) records: Vec<Record>,
-    /// Bytes of the commands in it.
+    /// The size of the job's commands in bytes.
     pub(crate) bytes: usize,
     pub(crate) done: Done,
 }

@@ -52,11 +52,11 @@ impl std::fmt::Debug for RoleManager {
 /// One change of Raft's membership or of its record in the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Step {
-    /// Make it a voter, or give a voter its new address or its key.
+    /// Makes the node a voter, or gives a voter its new address or its key.
     Add { raft_id: RaftNodeId, peer: ManagerPeer },
     /// This manager leads and has to go: another manager must lead first.
     HandOver,
-    /// Take it out of Raft.
+    /// Removes the node from Raft.
     Remove { raft_id: RaftNodeId, node_id: NodeId },
     /// The node has left Raft. Once the store records that, the node may get a worker's certificate.
     Forget { node_id: NodeId, role: NodeRole },

@@ -18,7 +18,7 @@ pub(super) fn due(state: &State) -> Option<&Cluster> {
     descriptions.all(|it| it.is_some_and(|it| it.trust == trust)).then_some(cluster)
 }
 
-/// The cluster after that step.
+/// Returns the cluster after the next step of its root rotation.
 pub(super) fn advanced(cluster: &Cluster, ids: &dyn IdSource) -> Cluster {
     let mut cluster = cluster.clone();
     if cluster.root_rotation.is_none() {

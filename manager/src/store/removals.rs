@@ -23,7 +23,7 @@ pub(crate) struct Subject {
 }
 
 impl Subject {
-    /// `None` for the kinds of objects that users don't watch.
+    /// Returns `None` for the kinds of objects that users don't watch.
     pub(crate) fn of(entity: &Entity) -> Option<Self> {
         let (kind, service_id) = match entity {
             Entity::Service(service) => (WatchKind::Service, Some(service.id)),

@@ -40,7 +40,7 @@ pub enum ImportError {
         /// Number of the page from 0.
         page: u64,
     },
-    /// A newer version wrote it.
+    /// A newer version wrote the snapshot.
     #[error(
         "the snapshot needs feature level {level}, but this binary supports up to {FEATURE_LEVEL}: upgrade this node"
     )]
@@ -51,9 +51,9 @@ pub enum ImportError {
     /// Pages are missing.
     #[error("the snapshot ends after {found} objects{}", expected_text(*.expected))]
     Truncated {
-        /// Objects that came.
+        /// The number of objects that arrived.
         found: u64,
-        /// Objects that the end page counts, if it came.
+        /// The number of objects that the last page announces, if it arrived.
         expected: Option<u64>,
     },
 }
@@ -134,7 +134,6 @@ pub struct Importer {
 }
 
 impl Importer {
-    /// Starts with nothing.
     pub fn new() -> Self {
         Self::default()
     }

@@ -243,7 +243,7 @@ impl State {
         self.tables.volumes.named_on(node)
     }
 
-    /// How users call a node; its id if it is gone.
+    /// Returns the name that users know a node by, or its id if the node is gone.
     pub fn node_name(&self, id: NodeId) -> String {
         let node = self.node(id);
         node.map_or_else(|| id.to_string(), |node| node.display_name())

@@ -17,7 +17,7 @@ pub(super) fn is_unassigned(task: &Task) -> bool {
     task.status.state < TaskState::Assigned && task.desired <= TaskState::Running
 }
 
-/// May be deleted at once: it is unwanted and runs nowhere.
+/// Whether the task may be deleted at once, because it is unwanted and runs nowhere.
 pub(super) fn is_removable(task: &Task) -> bool {
     task.desired == TaskState::Remove && !holds_node(task)
 }

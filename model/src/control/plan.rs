@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 /// The outcome for one service, if every new task starts and stays healthy.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ServicePlan {
-    /// `None`: it is created.
+    /// The spec before the change, or `None` if the service is created.
     pub before: Option<ServiceSpec>,
-    /// `None`: it is removed.
+    /// The spec after the change, or `None` if the service is removed.
     pub after: Option<ServiceSpec>,
     pub tasks: Vec<PlannedTask>,
     /// Tasks beyond the bound of the list.
@@ -39,7 +39,7 @@ pub struct PlannedTask {
     pub from: Option<String>,
     /// The node on which a task starts.
     pub to: Option<String>,
-    /// Why it waits.
+    /// Why the task waits for a node.
     pub refusals: Vec<Refusal>,
 }
 

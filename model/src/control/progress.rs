@@ -44,7 +44,7 @@ pub struct TaskFailure {
     pub task_id: TaskId,
     /// The container that failed, if the task has gone on with another one.
     pub container_id: Option<ContainerId>,
-    /// `web.3`.
+    /// The task's name, such as `web.3`.
     pub name: String,
     pub error: String,
     pub at: Timestamp,

@@ -96,10 +96,10 @@ requests! {
         version: Version,
         spec: Box<NodeSpec>,
     } -> ();
-    /// Forget a node that is down (`force`: that is not).
+    /// Forget a node that is down or, with `force`, any node.
     RemoveNode {
         id: NodeId,
-        /// Also when it is up.
+        /// Whether to remove the node even if it is up.
         force: bool,
     } -> ();
     ListServices -> Vec<ServiceView>;
@@ -165,7 +165,7 @@ requests! {
     NetworkCheck -> Vec<NodeNetworkView>;
     /// Every node makes a new WireGuard key now, or one node does.
     RotateNetworkKeys {
-        /// Only this one.
+        /// If set, only this node makes a new key.
         node_id: Option<NodeId>,
     } -> ();
     /// Secrets and configs, without older revisions, and never with the data of a secret.
@@ -201,7 +201,7 @@ requests! {
         secrets: Vec<CreateSecret>,
         /// The services to create. If a service's name exists already, that service gets the spec.
         services: Vec<CreateService>,
-        /// These get their previous specs.
+        /// The services that get their previous specs.
         roll_back: Vec<ServiceId>,
         /// If set, the services in `roll_back` get the version with this number instead.
         roll_back_to: Option<u64>,
@@ -257,7 +257,7 @@ requests! {
     RollBackStack {
         name: String,
         id: DeploymentId,
-        /// `None`: the last earlier version that completed.
+        /// The version to return to. `None` means the last earlier version that completed.
         to: Option<u64>,
         options: DeployOptions,
         plan: bool,

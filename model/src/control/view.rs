@@ -38,7 +38,7 @@ pub struct NodeNetworkView {
 pub struct NodeView {
     pub node: Node,
     pub leader: bool,
-    /// The leader hears from it in Raft.
+    /// Whether the leader hears from the node in Raft.
     pub reachable: bool,
     /// The cluster's feature level, to compare with the node's.
     pub cluster_level: u32,
@@ -48,9 +48,9 @@ pub struct NodeView {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceView {
     pub service: Service,
-    /// Tasks that run.
+    /// The number of tasks that run.
     pub running_tasks: u64,
-    /// Tasks that should.
+    /// The number of tasks that should run.
     pub desired_tasks: u64,
     /// Tasks of a job's last run that have completed.
     pub completed_tasks: u64,
@@ -71,7 +71,7 @@ pub struct Explanation {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskExplanation {
     pub task_id: TaskId,
-    /// `web.3`.
+    /// The task's name, such as `web.3`.
     pub name: String,
     /// The task's state in one word, such as `pending` or `restarting`.
     pub state: String,

@@ -9,7 +9,7 @@ use shoal_model::task::RefusalKind;
 
 pub(super) struct VolumeFilter<'a> {
     request: &'a TaskRequest,
-    /// Each with the names of its first few nodes.
+    /// The task's volumes, each with the names of the first few nodes that have it.
     homes: Vec<(Home<'a>, Vec<String>)>,
 }
 

@@ -137,7 +137,7 @@ objects! {
     /// Devices that a driver provides, such as GPUs.
     pub struct DeviceRequest {
         driver: String,
-        /// -1: all of them.
+        /// How many devices are requested. -1 means all of them.
         count: i64,
         #[serde(rename = "DeviceIDs")]
         device_ids: Option<Vec<String>>,

@@ -42,7 +42,7 @@ objects! {
         shoal: ServiceSettings,
     }
 
-    /// At most one of the four. None means one replica.
+    /// At most one of the four modes may be set. With none, the service has one replica.
     pub struct ServiceMode {} omitempty {
         replicated: Option<Replicated>,
         global: Option<Global>,

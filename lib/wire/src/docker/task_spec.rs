@@ -145,7 +145,7 @@ objects! {
         memory_swappiness: Option<i64>,
     }
 
-    /// Zero means no limit.
+    /// The limits of a task's resources. Zero means no limit.
     pub struct Limits {} omitempty {
         #[serde(rename = "NanoCPUs")]
         nano_cpus: i64,
@@ -161,7 +161,7 @@ objects! {
         generic_resources: Vec<GenericResource>,
     }
 
-    /// Exactly one of the two.
+    /// Exactly one of the two fields is set.
     pub struct GenericResource {} omitempty {
         named_resource_spec: Option<NamedResource>,
         discrete_resource_spec: Option<DiscreteResource>,

@@ -47,7 +47,7 @@ pub(super) fn endpoint(spec: &EndpointSpec) -> Result<(), Invalid> {
     }
 }
 
-/// Two ports of one service that meet on a node.
+/// Whether two ports of one service would conflict on a node.
 fn same(one: &PortConfig, other: &PortConfig) -> bool {
     let numbers = |port: &PortConfig| (port.protocol, port.published);
     let on_one_node = one.published != 0 && numbers(one) == numbers(other);

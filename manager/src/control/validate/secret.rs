@@ -37,7 +37,7 @@ pub(crate) fn secret(spec: &SecretSpec, data: &[u8]) -> Result<(), Invalid> {
     Ok(())
 }
 
-/// Each file has a place of its own.
+/// Checks that each file has a target path of its own.
 pub(super) fn targets(spec: &ContainerSpec) -> Result<(), Invalid> {
     list_bound(&format!("{FIELD}.Secrets"), &spec.secrets)?;
     let mut taken: BTreeSet<_> = spec

@@ -24,7 +24,7 @@ pub(crate) struct Inputs<'a> {
 pub(crate) enum Place {
     /// A slot of a replicated service.
     Slot(u64),
-    /// A node of a global one.
+    /// A node of a global service.
     Node(NodeId),
 }
 

@@ -8,7 +8,7 @@ use crate::netfeed::in_rotation;
 use shoal_model::{NodeId, Task, TaskState, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Settles every slot, then takes slots away or fills them.
+/// Examines the tasks of every slot, then removes slots or fills them.
 pub(super) fn plan(inputs: &Inputs<'_>, replicas: u64) -> Pass {
     let mut pass = Pass::default();
     let places = places(inputs.state, inputs.service);
@@ -74,7 +74,7 @@ fn shrink(
 /// Whether a slot can have a new task.
 #[derive(Debug, Clone, Copy)]
 enum Start {
-    /// Yes, but the task waits for that time.
+    /// Yes, but the task does not start before the given time.
     At(Option<Timestamp>),
     /// No, because its last task is still stopping.
     Blocked,
