@@ -58,8 +58,6 @@ pub struct Cluster {
     /// Services with tasks on nodes, never walked through: their order is random. Boxed, so that little is moved when the
     /// table grows.
     services: HashMap<ServiceId, Box<ServiceEntry>>,
-    /// How many tasks there are in `services`.
-    placed_tasks: usize,
     pub(crate) volumes: Volumes,
     failures: BTreeMap<(ServiceId, NodeId), Vec<Timestamp>>,
     eligibility: EligibilityCache,
@@ -138,7 +136,6 @@ impl Cluster {
         if service.tasks.is_empty() {
             self.services.remove(&task.service_id);
         }
-        self.placed_tasks -= 1;
         self.epoch += 1;
         let node = &mut self.nodes[entry.node as usize];
         node.tasks -= 1;
@@ -180,11 +177,6 @@ impl Cluster {
         for key in keys {
             self.failures.remove(&key);
         }
-    }
-
-    /// Returns the number of tasks that occupy a node.
-    pub fn placed_tasks(&self) -> usize {
-        self.placed_tasks
     }
 
     /// Whether the task has a node in this view.
@@ -354,7 +346,6 @@ impl Cluster {
             *service.wanted.entry(entry.node).or_default() += 1;
         }
         service.tasks.insert(task_id, entry);
-        self.placed_tasks += 1;
     }
 
     /// Keeps the newest [`FAILURES_MAX`] in order of time; one reported twice counts once.

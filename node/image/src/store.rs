@@ -97,9 +97,6 @@ pub enum TagError {
 /// Why a root file system could not be prepared.
 #[derive(Debug, thiserror::Error)]
 pub enum PrepareError {
-    /// The image is gone.
-    #[error("No such image: {id}")]
-    NoImage { id: Digest },
     /// A layer could not be unpacked.
     #[error("failed to unpack layer {layer} of image {id}")]
     Layer {

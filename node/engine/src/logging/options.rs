@@ -1,5 +1,6 @@
 //! Reads `--log-opt` values. An option that nobody has asked for is unknown.
 
+use crate::config::security::parse_bool;
 use crate::error::{EngineError, Result};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,11 +31,7 @@ impl Options {
     }
 
     pub(super) fn switch(&mut self, key: &str) -> Result<Option<bool>> {
-        self.read(key, "true or false", &|text| match text.to_lowercase().as_str() {
-            "1" | "t" | "true" => Some(true),
-            "0" | "f" | "false" => Some(false),
-            _ => None,
-        })
+        self.read(key, "true or false", &|text| parse_bool(&text.to_lowercase()))
     }
 
     pub(super) fn number(&mut self, key: &str) -> Result<Option<u32>> {

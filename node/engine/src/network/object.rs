@@ -1,6 +1,7 @@
 //! A local network as it is stored, and what its options mean.
 
 use super::network_request::DEFAULT_NETWORK;
+use crate::config::security::parse_bool;
 use crate::error::{EngineError, Result};
 use crate::network::options::BRIDGE_MTU_DEFAULT;
 use ipnet::IpNet;
@@ -135,11 +136,7 @@ impl Network {
     }
 
     pub(super) fn switch(&self, key: &str) -> Option<bool> {
-        match self.option(key)?.to_lowercase().as_str() {
-            "1" | "t" | "true" => Some(true),
-            "0" | "f" | "false" => Some(false),
-            _ => None,
-        }
+        parse_bool(&self.option(key)?.to_lowercase())
     }
 
     pub(super) fn address(&self, key: &str) -> Option<IpAddr> {
