@@ -18,9 +18,9 @@ pub trait WallClock: Send + Sync + 'static {
     fn now(&self) -> Timestamp;
 }
 
-/// Where new ids come from. Simulation injects a seeded one.
+/// The source of new ids. The simulation injects a seeded one.
 pub trait IdSource: Send + Sync + 'static {
-    /// 128 fresh bits.
+    /// Returns 128 random bits.
     fn bits(&self) -> u128;
 
     /// The secret half of a join token: 128 bits as 25 digits of base 36.
@@ -68,13 +68,13 @@ pub struct Member {
     /// Raft's own id.
     pub raft_id: RaftNodeId,
     pub node_id: NodeId,
-    /// Its control port.
+    /// The address of the member's control port.
     pub addr: SocketAddr,
-    /// The key that it must show.
+    /// The key that the member must present.
     pub key: Option<KeyDigest>,
-    /// Counts for quorum; otherwise it only receives the log.
+    /// Whether the member counts for the quorum. Otherwise it only receives the log.
     pub voter: bool,
-    /// It is the leader, in this manager's view.
+    /// Whether this manager considers the member the leader.
     pub leader: bool,
     /// Responds to the leader. Only the leader has this information; other managers report only on themselves and the
     /// leader.
@@ -115,7 +115,7 @@ pub enum ProposeError {
     /// The membership can't change like this: the reason says what to do. Nothing was written.
     #[error("{reason}")]
     Membership {
-        /// In words for the user.
+        /// The reason, in words for the user.
         reason: String,
     },
     /// This manager has stopped. Nothing was written.
@@ -127,7 +127,7 @@ pub enum ProposeError {
     /// The entry went out, and whether it will be committed can't be known here: read before trying again.
     #[error("the outcome of the change is unknown: {reason}")]
     Unknown {
-        /// The event that intervened.
+        /// What interrupted the proposal.
         reason: String,
     },
 }

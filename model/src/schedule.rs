@@ -26,7 +26,7 @@ const CANDIDATES_MAX: usize = 5 * 24 * 60;
 /// When a job runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schedule {
-    /// As in a crontab, or `@every 90s`, or `@never`.
+    /// When the job runs: a crontab expression, `@every 90s` or `@never`.
     pub times: String,
     pub zone: Zone,
     pub overlap: Overlap,
@@ -37,16 +37,16 @@ pub struct Schedule {
 pub enum Overlap {
     #[default]
     Skip,
-    /// It waits, unless another one does.
+    /// The run waits, unless another run is already waiting.
     Queue,
-    /// The last one is stopped.
+    /// The previous run is stopped.
     Replace,
 }
 
 /// The managers' state of a scheduled job.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Runs {
-    /// Every time up to this one has been dealt with.
+    /// Every scheduled time up to this one has been dealt with.
     pub handled_until: Timestamp,
     /// Oldest first. At most one is waiting, and at most one is running.
     pub log: Vec<Run>,

@@ -86,7 +86,7 @@ impl Default for ServiceMode {
 /// The policy for tasks on a node that is cut off from the managers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum OnPartition {
-    /// [Fenced](crate::fence), so that a slot never runs twice.
+    /// The task is [fenced](crate::fence), so that a slot never runs twice.
     Stop,
     /// Run on; a replacement may run beside it until the partition heals.
     Keep,
@@ -129,7 +129,7 @@ pub enum NodeNetwork {
 }
 
 impl NodeNetwork {
-    /// Its name, which is also its id in a service's spec.
+    /// Returns the network's name, which is also its id in a service's spec.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Host => "host",
@@ -162,9 +162,9 @@ pub struct ContainerSpec {
     /// `user[:group]`; empty: the image's.
     pub user: String,
     pub groups: Vec<String>,
-    /// Run an init as process 1 that reaps.
+    /// Whether an init runs as process 1 and reaps zombies.
     pub init: Option<bool>,
-    /// Give it a terminal.
+    /// Whether the container gets a terminal.
     pub tty: bool,
     pub open_stdin: bool,
     pub read_only: bool,
@@ -189,14 +189,14 @@ pub struct ContainerSpec {
     pub no_new_privileges: bool,
     /// Secrets and configs.
     pub secrets: Vec<SecretRef>,
-    /// As `--security-opt`: `seccomp=…`, `apparmor=unconfined`, `label=disable`.
+    /// The values of `--security-opt`, such as `seccomp=…`, `apparmor=unconfined` or `label=disable`.
     pub security_options: Vec<String>,
     pub privileged: bool,
-    /// As `--device`; see [`crate::device::Device`].
+    /// The values of `--device`. See [`crate::device::Device`].
     pub devices: Vec<String>,
     /// Size of /dev/shm; zero: the node's default.
     pub shm_size_bytes: i64,
-    /// Its weight when containers compete for a node's CPUs; zero: 1024.
+    /// The container's weight when containers compete for a node's CPUs. Zero means 1024.
     pub cpu_shares: u16,
     pub image_mounts: Vec<crate::mount::ImageMount>,
 }
@@ -267,15 +267,15 @@ pub enum MountKind {
 pub struct Healthcheck {
     /// `["NONE"]`, `["CMD", …]`, `["CMD-SHELL", line]`; empty: inherit.
     pub test: Vec<String>,
-    /// Between two probes; default 30 s.
+    /// The time between two probes. The default is 30 s.
     pub interval_ns: u64,
-    /// Of one probe; default 30 s.
+    /// The time limit of one probe. The default is 30 s.
     pub timeout_ns: u64,
     /// Failures in a row that make it unhealthy; default 3.
     pub retries: u64,
     /// Failures do not count for this long after the start.
     pub start_period_ns: u64,
-    /// Between two probes in the start period; default 5 s.
+    /// The time between two probes in the start period. The default is 5 s.
     pub start_interval_ns: u64,
 }
 
@@ -373,7 +373,7 @@ pub struct UpdateConfig {
     pub monitor_ns: u64,
     /// Thousandths of the tasks that may fail.
     pub max_failure_permille: u32,
-    /// Which goes first.
+    /// Whether the old task stops or the new one starts first.
     pub order: UpdateOrder,
 }
 
@@ -437,9 +437,9 @@ impl Protocol {
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
 pub enum PublishMode {
-    /// On every node.
+    /// The port is published on every node.
     Ingress,
-    /// On the task's own node.
+    /// The port is published only on the task's own node.
     #[default]
     Host,
 }
@@ -519,14 +519,14 @@ impl RestartPolicy {
 }
 
 impl ContainerSpec {
-    /// Its own image, and then those that it mounts.
+    /// Returns the container's own image, and then the images that it mounts.
     pub fn images(&self) -> impl Iterator<Item = &String> {
         std::iter::once(&self.image).chain(self.image_mounts.iter().map(|mount| &mount.image))
     }
 }
 
 impl TaskSpec {
-    /// The revision that it pins, if it uses the secret.
+    /// Returns the revision of the secret that the spec pins, if it uses the secret.
     pub fn revision_of(&self, id: SecretId) -> Option<u64> {
         self.container.secrets.iter().find(|used| used.id == id).map(|used| used.revision)
     }
@@ -537,7 +537,7 @@ impl TaskSpec {
         self.readiness.is_some() || kind.is_some_and(|kind| kind != "NONE")
     }
 
-    /// It can change files that outlive it: those of a named volume or of the host.
+    /// Whether the task can change files that outlive it, in a named volume or on the host.
     pub fn writes_data(&self) -> bool {
         self.container.mounts.iter().any(|mount| match &mount.kind {
             MountKind::Volume { name, .. } => !name.is_empty() && !mount.read_only,

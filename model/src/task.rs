@@ -20,11 +20,11 @@ pub enum TaskState {
     Pending,
     /// Bound to a node by the scheduler.
     Assigned,
-    /// The agent has it.
+    /// The agent has accepted the task.
     Accepted,
     /// Image and mounts are being made ready.
     Preparing,
-    /// Could be started.
+    /// The task is prepared and could be started.
     Ready,
     /// The container is starting.
     Starting,
@@ -32,15 +32,15 @@ pub enum TaskState {
     Running,
     /// Ended by itself with success.
     Complete,
-    /// Ended because it was asked to.
+    /// The task ended because it was asked to.
     Shutdown,
     /// Ended by itself with an error.
     Failed,
-    /// Never started: its node could not make it.
+    /// The task never started, because its node could not create it.
     Rejected,
     /// Desired only: stop, then delete the record.
     Remove,
-    /// Its node has been unreachable for so long that its fate will not be known.
+    /// The task's node has been unreachable for so long that the task's outcome will never be known.
     Orphaned,
 }
 
@@ -110,7 +110,7 @@ impl std::fmt::Display for TaskState {
     }
 }
 
-/// One end of a container of a task.
+/// A record of how one of a task's containers ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExitRecord {
     /// The container that ended.
@@ -131,11 +131,11 @@ pub enum ExitCause {
     Unknown,
     /// The program exited, or died of a signal.
     Program,
-    /// The kernel killed it for lack of memory.
+    /// The kernel killed the container for lack of memory.
     OutOfMemory,
-    /// Its node found it unhealthy or could not start it. [`ExitRecord::reason`] says which.
+    /// The node found the container unhealthy or could not start it. [`ExitRecord::reason`] says which.
     Faulty,
-    /// It was fenced, or its daemon or machine went down. The program is not to blame.
+    /// The container was fenced, or its daemon or machine went down. The program is not to blame.
     Interrupted,
 }
 
@@ -165,11 +165,11 @@ pub struct ContainerStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Refusal {
     pub filter: RefusalKind,
-    /// For example `insufficient memory on 3 nodes`.
+    /// The reason in words, such as `insufficient memory on 3 nodes`.
     pub reason: String,
     /// The change that would help: `free 200 MiB on node b, or lower --reserve-memory`.
     pub fix: String,
-    /// How many nodes it refused.
+    /// How many nodes the filter refused.
     pub nodes: u32,
 }
 
@@ -242,7 +242,7 @@ pub struct TaskStatus {
     pub err: String,
     /// In rotation: it runs, and passes its readiness probe or else its health check.
     pub ready: bool,
-    /// Local repairs so far.
+    /// How often the node has restarted the task's container.
     pub restarts: u32,
     /// The last ends, newest last, at most [`EXITS_KEPT_MAX`].
     pub exits: Vec<ExitRecord>,
@@ -250,7 +250,7 @@ pub struct TaskStatus {
     pub container: Option<ContainerStatus>,
     /// Host ports in use, with the numbers that were chosen.
     pub ports: Vec<PortConfig>,
-    /// Why it has no node; empty once it has one.
+    /// Why the task has no node. The list is empty once it has one.
     pub refusals: Vec<Refusal>,
     /// Bytes of images that its node has received while the task was being prepared. Only its growth matters: it tells
     /// a slow pull from one that is stuck.
@@ -265,12 +265,12 @@ impl TaskStatus {
     /// The message of a task that can't start before a manager has sent its files. Frozen too.
     pub const AWAITING_FILES: &str = "waiting for its secrets and configs";
 
-    /// It has neither crashed nor left the rotation so far. If it is not ready, it is still starting.
-    pub fn is_untroubled(&self) -> bool {
+    /// Whether the task has neither crashed nor left the rotation. Such a task that is not ready is still starting.
+    pub fn has_had_no_fault(&self) -> bool {
         !self.has_flapped() && !self.exits.iter().any(ExitRecord::is_crash)
     }
 
-    /// Its container has left the rotation before. So its monitor window is over, however new this status is.
+    /// Whether the container has left the rotation before. If so, its monitor window is over, however new the status.
     pub fn has_flapped(&self) -> bool {
         self.message == Self::UNREADY || self.message == Self::READY_AGAIN
     }
@@ -279,13 +279,13 @@ impl TaskStatus {
 /// Maximum number of exits that a status carries. The node keeps as many ended containers of a task, for their logs.
 pub const EXITS_KEPT_MAX: usize = 5;
 
-/// A volume that a task gets, with its home.
+/// A volume that a task mounts on its node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeAttachment {
     pub volume_id: VolumeId,
-    /// Its name on the node.
+    /// The volume's name on the node.
     pub name: String,
-    /// It has existed before: if the node does not find it, the task is rejected.
+    /// Whether the volume has existed before. If so, and the node does not find it, the task is rejected.
     pub must_exist: bool,
 }
 
@@ -299,29 +299,29 @@ pub struct Task {
     pub service_name: String,
     /// Slot from 1; 0 for a global service.
     pub slot: u64,
-    /// Its node: given by the scheduler, or by the orchestrator for a global service.
+    /// The task's node, chosen by the scheduler, or by the orchestrator for a global service.
     pub node_id: Option<NodeId>,
     /// A copy of the service's task spec at creation; shared between the tasks of one version.
     pub spec: Arc<TaskSpec>,
-    /// [`crate::Service::spec_version`] that it was made from.
+    /// The [`crate::Service::spec_version`] that the task was made from.
     pub spec_version: u64,
     /// Ports that it publishes.
     pub ports: Vec<PortConfig>,
-    /// Its node's behaviour when it has no managers.
+    /// What the node does with the task when it can't reach the managers.
     pub on_partition: OnPartition,
-    /// Where managers push it.
+    /// The state that the managers want the task to reach.
     pub desired: TaskState,
     pub status: TaskStatus,
-    /// Its named volumes, filled in with the node.
+    /// The task's named volumes, filled in when it is assigned to a node.
     pub volumes: Vec<VolumeAttachment>,
-    /// Its addresses in networks across hosts, filled in with the node.
+    /// The task's addresses in networks across hosts, filled in when it is assigned to a node.
     pub endpoints: Vec<Endpoint>,
     /// How long an update watches the task once it serves. Until that is over, its first bad end is a failure of the
     /// update: there is no local repair.
     pub monitor_ns: Option<u64>,
-    /// Not started before this time: the delay of the restart policy.
+    /// The task does not start before this time. The restart policy's delay sets it.
     pub not_before: Option<Timestamp>,
-    /// Its service is a job, and [`Self::spec_version`] is the run.
+    /// Whether the task's service is a job. If so, [`Self::spec_version`] identifies the run.
     pub of_job: bool,
     /// Kind and name of its named generic resources, filled in with the node.
     pub named_resources: Vec<(String, String)>,
@@ -344,7 +344,7 @@ impl Task {
             || self.ports.iter().any(|port| port.mode == PublishMode::Ingress)
     }
 
-    /// Occupies its node: assigned and not yet known to have ended.
+    /// Whether the task is assigned to a node and not yet known to have ended.
     pub fn occupies_node(&self) -> bool {
         self.node_id.is_some() && !self.status.state.is_terminal()
     }

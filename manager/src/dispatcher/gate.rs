@@ -43,18 +43,18 @@ pub(super) struct Gate {
 #[derive(Debug, Default)]
 struct Inner {
     held: BTreeMap<TaskId, Held>,
-    /// Those that were held for long enough, until they have stopped.
+    /// The tasks that were held for long enough. They stay here until they have stopped.
     released: BTreeSet<TaskId>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Held {
     node_id: NodeId,
-    /// The networks' version in which it takes no new connections.
+    /// The version of the network state from which the task takes no new connections.
     version: Version,
     /// Every lease of now is over then.
     until: Instant,
-    /// How long earlier DNS answers may lead to it.
+    /// How long cached DNS answers may still lead to the task.
     rest: Duration,
     /// No new traffic is directed to the task; earlier DNS answers may be used until this time.
     rests_until: Option<Instant>,
@@ -96,7 +96,7 @@ struct Opened {
 }
 
 impl Gate {
-    /// A gate of a manager that leads from `now` on.
+    /// Creates the gate of a manager that leads from `now` on.
     pub(super) fn new(now: Instant) -> Self {
         Self { inner: Mutex::default(), wake: Notify::new(), alone_from: now + CONFIRMED_FOR }
     }
@@ -108,7 +108,7 @@ impl Gate {
             return false;
         }
         if is_away(state, task) {
-            // It may have been replaced: it must not be assigned to run once its node is back.
+            // The task may have been replaced, so it must not be told to run when its node comes back.
             lock(&self.inner).released.insert(task.id);
             return false;
         }

@@ -2,7 +2,7 @@
 
 use crate::store::{State, role_now};
 use shoal_model::digest::Digest;
-use shoal_model::images::{BUILDER_LABEL, Holding};
+use shoal_model::images::{BUILDER_LABEL, HeldImage};
 use shoal_model::reference::Reference;
 use shoal_model::{NodeId, NodeRole};
 use std::collections::BTreeMap;
@@ -10,14 +10,14 @@ use std::sync::Arc;
 
 #[derive(Default)]
 pub(super) struct Catalogue {
-    /// With the ticket of the stream that brought the list.
-    lists: BTreeMap<NodeId, (u128, Vec<Arc<Holding>>)>,
-    holders: BTreeMap<Digest, BTreeMap<NodeId, Arc<Holding>>>,
+    /// Each node's images, with the ticket of the stream that brought the list.
+    lists: BTreeMap<NodeId, (u128, Vec<Arc<HeldImage>>)>,
+    holders: BTreeMap<Digest, BTreeMap<NodeId, Arc<HeldImage>>>,
 }
 
 impl Catalogue {
     /// Replaces the list of a node.
-    pub(super) fn put(&mut self, node: NodeId, ticket: u128, list: Vec<Holding>) {
+    pub(super) fn put(&mut self, node: NodeId, ticket: u128, list: Vec<HeldImage>) {
         self.remove(node);
         let list: Vec<_> = list.into_iter().map(Arc::new).collect();
         for held in &list {
@@ -51,12 +51,12 @@ impl Catalogue {
         self.lists.contains_key(&node)
     }
 
-    pub(super) fn list(&self, node: NodeId) -> &[Arc<Holding>] {
+    pub(super) fn list(&self, node: NodeId) -> &[Arc<HeldImage>] {
         self.lists.get(&node).map_or(&[], |(_, list)| list)
     }
 
-    /// In the order of node ids.
-    pub(super) fn holders(&self, image: &Digest) -> impl Iterator<Item = (NodeId, &Holding)> {
+    /// Returns the nodes that have the image, in the order of their ids.
+    pub(super) fn holders(&self, image: &Digest) -> impl Iterator<Item = (NodeId, &HeldImage)> {
         self.holders.get(image).into_iter().flatten().map(|(node, held)| (*node, &**held))
     }
 }
@@ -71,7 +71,7 @@ pub(super) fn is_trusted(state: &State, node: NodeId) -> bool {
         || state.node(node).is_some_and(|it| it.spec.labels.contains_key(BUILDER_LABEL))
 }
 
-/// Empty for a node that has not described itself.
+/// Returns the node's architecture, or an empty text if the node has not described itself.
 pub(super) fn architecture(state: &State, node: NodeId) -> &str {
     let description = state.node(node).and_then(|node| node.description.as_ref());
     description.map_or("", |description| &description.architecture)

@@ -21,7 +21,7 @@ const NO_NODE_MESSAGE: &str = "no suitable node";
 #[derive(Debug, Default)]
 pub struct SchedulerLoop {
     cluster: Cluster,
-    /// Something changed that may give a waiting task a node.
+    /// Whether something changed that may give a waiting task a node.
     relevant: bool,
 }
 
@@ -288,7 +288,7 @@ fn assign(
     }
 }
 
-/// Writes the reasons down, unless they stand there already.
+/// Records why a task got no node, unless its status already says the same.
 fn refuse(
     state: &State,
     task_id: TaskId,
@@ -362,7 +362,7 @@ impl Reconciler for SchedulerLoop {
             }
             (Some(Entity::Service(service)), None) => {
                 self.cluster.forget_service(service.id);
-                // Its virtual addresses are free.
+                // The removed service's virtual addresses are free again, and a waiting task may need them.
                 self.relevant |= !service.vips.is_empty();
             }
             // Addresses that a task waits for may be there now.

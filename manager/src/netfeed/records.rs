@@ -5,7 +5,6 @@ use shoal_model::netstate::{
     EndpointId, GUARDED_PORT_MIN, NetDaemon, NetEndpoint, NetKey, NetLease, NetNetwork, NetNode,
     NetRecord, NetService, STACK_LABEL,
 };
-use shoal_model::node::MACHINE_ADDRESSES_MAX;
 use shoal_model::spec::PublishMode;
 use shoal_model::{
     AddressLease, Attachment, Network, Node, NodeDescription, NodeId, NodeRole, NodeState, Service,
@@ -95,8 +94,7 @@ fn node(node: &Node) -> Option<NetNode> {
 
 /// The addresses that the node reports, and the one that the leader sees.
 fn machine_addrs(node: &Node, description: &NodeDescription) -> BTreeSet<IpAddr> {
-    // The store may hold a longer list from a version that did not bound it.
-    let local = description.local_addresses.iter().copied().take(MACHINE_ADDRESSES_MAX);
+    let local = description.local_addresses.iter().copied();
     let advertised = description.control_addr.map(|addr| addr.ip());
     let all = local.chain(advertised).chain(description.data_path_addr);
     all.chain(node.status.addr.parse().ok()).filter(|ip| !ip.is_unspecified()).collect()
@@ -168,7 +166,7 @@ fn task(state: &State, task: &Task) -> Option<NetEndpoint> {
 /// The task's host name, if other containers are to find it by that name.
 fn hostname<'t>(state: &State, task: &'t Task, node_id: NodeId) -> Option<&'t str> {
     let name = task.spec.container.hostname.as_str();
-    // Its replacement may need its peers to become ready, so they must not be sent to the lost node until then.
+    // A replacement may need its peers to become ready, so the name must stop pointing at the lost node at once.
     let is_replaced = task.desired > TaskState::Running && is_lost(state, node_id);
     // A worker that calls itself `api.example.com` must not get the traffic for that server.
     let may_be_forged = name.contains('.')

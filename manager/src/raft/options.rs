@@ -34,7 +34,7 @@ pub(crate) const SNAPSHOT_SPACING: Duration = Duration::from_secs(5);
 /// `election_max` is replaced; a leader that can't reach a majority for `election_max` takes no more writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
-    /// Between two signs of life of the leader.
+    /// The time between two heartbeats of the leader.
     pub heartbeat: Duration,
     /// Shortest random part of an election timeout.
     pub election_min: Duration,
@@ -122,7 +122,7 @@ pub struct RaftOptions {
     pub disk: Arc<dyn Disk>,
     /// The replicated state.
     pub store: Store,
-    /// Seam: stamps commands.
+    /// The clock that gives commands their timestamps, which tests replace.
     pub clock: Arc<dyn WallClock>,
     /// Decides election timeouts; the same seed gives the same ones.
     pub seed: u64,

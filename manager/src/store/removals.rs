@@ -23,7 +23,7 @@ pub(crate) struct Subject {
 }
 
 impl Subject {
-    /// `None` for the kinds of objects that users don't watch.
+    /// Returns `None` for the kinds of objects that users don't watch.
     pub(crate) fn of(entity: &Entity) -> Option<Self> {
         let (kind, service_id) = match entity {
             Entity::Service(service) => (WatchKind::Service, Some(service.id)),
@@ -48,7 +48,7 @@ pub(super) struct Removals {
 }
 
 impl Removals {
-    /// For a store that begins with a snapshot of this version.
+    /// Creates the list for a store that begins with a snapshot of this version.
     pub(super) const fn starting_at(version: Version) -> Self {
         Self { complete_after: version, kept: VecDeque::new() }
     }

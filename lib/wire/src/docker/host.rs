@@ -14,7 +14,7 @@ objects! {
         container_id_file: String,
         log_config: LogConfig,
         network_mode: String,
-        /// By port, as in `80/tcp`.
+        /// The bindings by port, such as `80/tcp`.
         port_bindings: BTreeMap<String, Vec<PortBinding>>,
         restart_policy: RestartPolicy,
         auto_remove: bool,
@@ -137,7 +137,7 @@ objects! {
     /// Devices that a driver provides, such as GPUs.
     pub struct DeviceRequest {
         driver: String,
-        /// -1: all of them.
+        /// How many devices are requested. -1 means all of them.
         count: i64,
         #[serde(rename = "DeviceIDs")]
         device_ids: Option<Vec<String>>,
