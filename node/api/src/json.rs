@@ -16,8 +16,3 @@ impl<T: serde::Serialize> IntoResponse for Json<T> {
         }
     }
 }
-
-/// Reads an object that a conversion has written as JSON into its type.
-pub(crate) fn typed<T: serde::de::DeserializeOwned + Default>(value: serde_json::Value) -> T {
-    serde_json::from_value(value).unwrap_or_default()
-}

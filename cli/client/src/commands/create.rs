@@ -12,7 +12,6 @@ use hyper::Method;
 use serde_json::Value;
 use shoal_wire::docker::container::{ContainerConfig, ContainerCreated};
 use shoal_wire::docker::mount::{Mount, MountType};
-use shoal_wire::v1::ErrorCode;
 
 /// Where `--use-api-socket` puts the user's credentials.
 const CONFIG_INSIDE: &str = "run/secrets/docker";

@@ -1,6 +1,6 @@
 //! One engine with a small image, removed with everything it has made.
 
-use crate::shared::{Leavings, busybox_tar, options};
+use crate::shared::{Leftovers, busybox_tar, options};
 use shoal_agent::EngineRuntime;
 use shoal_engine::{EngineHandle, EngineOptions};
 use shoal_model::spec::ContainerSpec;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 /// The engine's directories; whatever is left of its containers goes with them.
 pub(crate) struct Site {
     /// Goes before the directory, which says where its containers are.
-    leavings: Leavings,
+    leftovers: Leftovers,
     _dir: tempfile::TempDir,
 }
 
@@ -20,7 +20,7 @@ impl Site {
         let dir = tempfile::tempdir().unwrap();
         let options = options(dir.path(), &format!("10.214.{subnet}.1/24"));
         let run_root = options.run_root.clone();
-        let site = Self { leavings: Leavings(options.clone()), _dir: dir };
+        let site = Self { leftovers: Leftovers(options.clone()), _dir: dir };
         let engine = EngineHandle::start(options).await.unwrap();
         let changes = ["CMD [\"sh\"]".to_owned(), "ENV PATH=/bin".to_owned()];
         let tar = std::io::Cursor::new(busybox_tar(&[]));
@@ -32,7 +32,7 @@ impl Site {
     }
 
     pub(crate) fn options(&self) -> &EngineOptions {
-        &self.leavings.0
+        &self.leftovers.0
     }
 }
 

@@ -376,7 +376,7 @@ fn last_lines(id: &Digest, names: &[Reference], params: &Params) -> Vec<Message>
 
 async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
     let removed = prune_cache(&api, &params).await?;
-    let deleted = Pruned::Caches(non_empty(removed.iter().map(|entry| entry.id.short()).collect()));
+    let deleted = Pruned::Caches(non_empty(removed.iter().map(|entry| entry.id.short().to_owned()).collect()));
     Ok(Json(PruneReport { deleted, space_reclaimed: Some(own_bytes(&removed)) }).into_response())
 }
 
@@ -447,7 +447,7 @@ pub(super) fn cache_type(entry: &CacheUsage) -> &'static str {
 /// One row of `system df`.
 pub(super) fn cache_row(entry: &CacheUsage) -> CacheRecord {
     CacheRecord {
-        id: entry.id.short(),
+        id: entry.id.short().to_owned(),
         kind: cache_type(entry).into(),
         description: entry.description.clone(),
         in_use: entry.in_use,

@@ -1,7 +1,7 @@
 //! A server on a socket of its own, with an engine of its own.
 
 use crate::cluster::FakeCluster;
-use crate::shared::{Leavings, busybox_tar, options};
+use crate::shared::{Leftovers, busybox_tar, options};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Bytes;
 use hyper_util::rt::TokioIo;
@@ -22,7 +22,7 @@ static NEXT_SUBNET: AtomicU8 = AtomicU8::new(1);
 
 pub(crate) struct Server {
     /// Goes before the directory, which says where its containers are.
-    _leavings: Leavings,
+    _leftovers: Leftovers,
     directory: tempfile::TempDir,
     pub(crate) cluster: Arc<FakeCluster>,
     engine: EngineHandle,
@@ -36,7 +36,7 @@ impl Server {
         let root = directory.path();
         let subnet = NEXT_SUBNET.fetch_add(1, Ordering::Relaxed);
         let options = options(root, &format!("10.214.{subnet}.1/24"));
-        let leavings = Leavings(options.clone());
+        let leftovers = Leftovers(options.clone());
         let engine = EngineHandle::start(options).await.unwrap();
         let cluster = Arc::new(cluster);
         let (listener, file) = Listener::unix(&root.join("shoal.sock"), None).unwrap();
@@ -53,7 +53,7 @@ impl Server {
             let _file = file;
             serving.await
         });
-        Self { _leavings: leavings, directory, cluster, engine, stop, serving }
+        Self { _leftovers: leftovers, directory, cluster, engine, stop, serving }
     }
 
     pub(crate) fn socket(&self) -> PathBuf {
