@@ -31,7 +31,7 @@ impl fmt::Display for PeerPath {
 /// One node's report on its networks.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct NodeNetCheck {
-    /// Its ways to its peers.
+    /// The state of the node's path to each peer.
     pub peers: Vec<PeerCheck>,
     /// Published ports of the cluster that it does not serve, because a process of its own has them.
     pub taken_ports: BTreeSet<HostPort>,
@@ -62,6 +62,6 @@ pub struct PeerCheck {
     pub probes_sent: u64,
     /// Probes that it answered.
     pub probes_answered: u64,
-    /// It does not answer: its tasks get no new connections from this node.
+    /// Whether the peer has stopped answering. Its tasks then get no new connections from this node.
     pub suspect: bool,
 }

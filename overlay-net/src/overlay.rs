@@ -30,8 +30,7 @@ use worker::Worker;
 pub struct OverlayHandle(Opaque<Worker>);
 
 impl OverlayHandle {
-    /// Starts the overlay: its key and its `shoal netd` are there afterwards. Nothing else changes before the first
-    /// state.
+    /// Starts the overlay, with its key and its `shoal netd`. Nothing else changes until the first state arrives.
     ///
     /// # Errors
     /// When there is no WireGuard of the kind that is asked for, or netd does not start.
@@ -64,12 +63,12 @@ impl OverlayHandle {
         self.0.state()
     }
 
-    /// The node's WireGuard as its peers must know it.
+    /// The node's WireGuard settings as its peers must know them.
     pub fn wireguard(&self) -> WireGuardDescription {
         self.0.mesh.description().borrow().clone()
     }
 
-    /// The same, and every change of it.
+    /// Watches the node's WireGuard settings for changes.
     pub fn descriptions(&self) -> watch::Receiver<WireGuardDescription> {
         self.0.mesh.description()
     }
@@ -83,14 +82,14 @@ impl OverlayHandle {
         self.0.apply(state).await
     }
 
-    /// Every node with a live lease has applied `version`.
+    /// Notes that every node with a live lease has applied `version`.
     pub async fn confirmed(&self, version: Version) {
         self.0.mesh.confirmed(version).await;
     }
 
-    /// The node has a lease with the managers, or lost it: then services that are to stop on a partition get no new
-    /// connections to tasks of other nodes. Until the first call the previous daemon's value holds; without one, the
-    /// node counts as leased.
+    /// Sets whether the node has a lease with the managers. Without one, services that stop on a partition get no new
+    /// connections to tasks on other nodes. Until the first call the previous daemon's value holds, and if there is
+    /// none, the node counts as leased.
     pub async fn lease(&self, live: bool) {
         self.0.lease(live);
     }
@@ -103,8 +102,8 @@ impl OverlayHandle {
         self.0.attach(spec).await
     }
 
-    /// Changes the networks of a container that runs: makes the interfaces that it does not have, removes those that it
-    /// is not to have any more, leaves the others alone, and lets it know the names of its networks of now.
+    /// Changes the networks of a running container. Missing interfaces are created, surplus ones are removed, and the
+    /// others are left alone. The container then resolves the names of its new set of networks.
     ///
     /// # Errors
     /// When the networks or the leases are not known in time, or the kernel refuses; no new interface is left then.
@@ -120,7 +119,7 @@ impl OverlayHandle {
         self.0.detach(container).await
     }
 
-    /// Takes the running containers, once after the daemon starts. Attachments of other containers are removed.
+    /// Adopts the running containers, once after the daemon starts. Attachments of other containers are removed.
     ///
     /// # Errors
     /// When the kernel refuses.
@@ -136,12 +135,12 @@ impl OverlayHandle {
         self.0.mesh.rotate().await.map_err(OverlayError::Mesh)
     }
 
-    /// The paths to the peers, and the published ports that it can't serve.
+    /// Reports the paths to the peers, and the published ports that this node can't serve.
     pub fn check(&self) -> BoxFuture<'_, NodeNetCheck> {
         Box::pin(async move { self.0.check().await })
     }
 
-    /// Counters.
+    /// Reads the overlay's counters.
     pub fn metrics(&self) -> BoxFuture<'_, OverlayMetrics> {
         Box::pin(async move { self.0.metrics().await })
     }

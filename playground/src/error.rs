@@ -34,7 +34,7 @@ pub enum PlaygroundError {
         /// The command line.
         command: String,
         host: String,
-        /// Its exit code; 128 + n for signal n.
+        /// The command's exit code, or 128 + n if signal n ended it.
         code: i32,
         stderr: String,
     },

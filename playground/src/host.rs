@@ -29,21 +29,21 @@ pub struct DaemonOptions {
 /// A host.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Host {
-    /// Its name, also its host name.
+    /// The host's name in the playground, which is also its host name.
     pub name: String,
-    /// Its address on the switch. With 0.0.0.0, its daemon chooses the address to advertise.
+    /// The host's address on the switch. With 0.0.0.0, its daemon chooses the address to advertise.
     pub address: Ipv4Addr,
-    /// Its files: `data`, `run`, `daemon.log`.
+    /// The directory that holds the host's `data`, `run` and `daemon.log`.
     pub dir: PathBuf,
     /// The `shoal` program.
     pub exe: PathBuf,
-    /// Its pinned network namespace.
+    /// The path at which the host's network namespace is pinned.
     pub netns: PathBuf,
     /// Parent of its containers' cgroups, below each hierarchy's root.
     pub cgroup_parent: String,
-    /// Its init, when it is up.
+    /// The pid of the host's init process, while the host is up.
     pub init_pid: Option<i32>,
-    /// Its daemon, as this machine numbers it, when one was started.
+    /// The pid of the host's daemon as seen from outside the host, if one was started.
     pub daemon_pid: Option<i32>,
     /// Keeps the init alive while it is open.
     #[serde(skip)]
@@ -153,7 +153,7 @@ impl Host {
         self.gone(pid).await
     }
 
-    /// Its processes were ended by other means.
+    /// Forgets the host's processes after they were ended by other means.
     pub(crate) fn forget(&mut self) {
         self.init_pid = None;
         self.daemon_pid = None;

@@ -48,8 +48,8 @@ pub(crate) async fn publish(cluster: &Cluster) -> Result<((), String), Playgroun
             &port,
             "--replicas",
             &replicas,
-            // It is the client: traffic that a host sends to a task of its own by way of another host gets that one's
-            // address.
+            // The client host runs no task. If it reached its own task through another host, the task would see that
+            // other host's address.
             "--constraint",
             &format!("node.hostname!={CLIENT}"),
             DEMO_IMAGE,

@@ -31,7 +31,7 @@ async fn kill_inhabitants(pins: &Path) -> Result<(), PlaygroundError> {
     };
     wait_until("the exit of the hosts' processes", HOSTS_END_MAX, || {
         let left = inhabitants(&namespaces);
-        // It is fine if one has already exited.
+        // A process that has already exited is no error.
         let refused: Vec<_> = left
             .iter()
             .filter_map(|pid| kill(Pid::from_raw(*pid), Signal::SIGKILL).err())
@@ -92,7 +92,7 @@ impl State {
             )));
         }
         if std::fs::read_dir(dir).is_ok_and(|mut files| files.next().is_some()) {
-            // It is removed as a whole in the end.
+            // The whole directory is removed in the end, so it must not hold anybody's files.
             return Err(PlaygroundError::State(format!(
                 "`{}` is not empty: choose another directory with `--dir`",
                 dir.display()

@@ -29,7 +29,7 @@ use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Containers that are made or started at a time. More only make each other slower, and a heartbeat must find a CPU.
+/// How many containers are created or started at a time. More only slow each other down, and heartbeats need a CPU.
 pub const STARTS_MAX: usize = 8;
 
 /// Announcements that may wait for a session.
@@ -38,7 +38,7 @@ const ANNOUNCEMENTS_MAX: usize = 4;
 /// How long an announcement may take: there may be no manager to receive it.
 const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How often a node that is being emptied is looked at.
+/// How often a node that is being drained is checked for remaining tasks.
 const EMPTIED_POLL_PERIOD: Duration = Duration::from_millis(50);
 
 /// The agent's settings and dependencies.
@@ -72,7 +72,7 @@ pub enum StartError {
 #[derive(Debug)]
 pub struct Agent;
 
-/// A running agent. Clones steer the same one.
+/// A handle to a running agent. Clones control the same agent.
 #[derive(Clone)]
 pub struct AgentHandle {
     tasks: Tasks,
@@ -182,7 +182,7 @@ impl AgentHandle {
         self.tasks.abandon();
         tokio::select! {
             () = stop => {}
-            // A fenced container needs its whole grace period too.
+            // A fenced container needs its whole grace period too, so its deadline is renewed while it stops.
             never = self.tasks.keep_passing_lease_on() => match never {},
         }
         let is_heard = matches!(*self.state.borrow(), SessionState::Open { .. });
@@ -212,7 +212,7 @@ impl AgentHandle {
         tokio::time::timeout(ANNOUNCEMENT_TIMEOUT, tell).await.unwrap_or(false)
     }
 
-    /// Sends this node's current description to the managers. Its roots, bulk port and disk have methods of their own.
+    /// Sends this node's description to the managers. Root certificates, bulk port and disk have their own methods.
     pub fn describe(&self, description: NodeDescription) {
         self.description.send_modify(|old| {
             *old = NodeDescription {
@@ -237,7 +237,7 @@ impl AgentHandle {
         });
     }
 
-    /// Tells the managers which roots this node has on its disk.
+    /// Tells the managers which root certificates this node has on its disk.
     pub fn describe_trust(&self, trust: &Trust) {
         self.description
             .send_if_modified(|old| old.trust.replace(trust.clone()).as_ref() != Some(trust));
@@ -269,7 +269,7 @@ impl AgentHandle {
         Box::pin(async move { drop(list.changed().await) })
     }
 
-    /// Replaces the managers on the user's word.
+    /// Replaces the list of managers with one that the user has vouched for.
     pub fn trust_managers(&self, managers: Vec<ManagerPeer>) {
         self.tasks.managers().replace(managers, shoal_model::Version::default());
     }
@@ -289,7 +289,7 @@ impl AgentHandle {
         }
     }
 
-    /// Until when tasks that must stop on a partition may run.
+    /// The lease that limits how long tasks that must stop on a partition may run.
     pub fn lease(&self) -> Option<Grant> {
         self.tasks.shared().lease.grant()
     }

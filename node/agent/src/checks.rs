@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 /// Most bytes of a gRPC answer's headers, and of what is read before a connection is closed.
 const ANSWER_BYTES_MAX: u32 = 16 << 10;
-/// Characters of a container's own words in a reason.
+/// The most characters of a container's output that are quoted in a reason.
 const QUOTE_CHARS_MAX: usize = 200;
 /// How long a server gets to close its side of a connection. The result of the probe does not wait for that.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
@@ -71,7 +71,7 @@ async fn close(mut stream: TcpStream) -> std::io::Result<u64> {
 fn of_command(exit_code: i32, output: &str) -> Finding {
     match (exit_code, printable(output, QUOTE_CHARS_MAX)) {
         (0, _) => Finding::Passed,
-        // It did not start, or did not end.
+        // A negative code means that the command did not start, or did not finish.
         (..0, reason) => Finding::Failed(reason),
         (code, output) if output.is_empty() => Finding::Failed(format!("exit code {code}")),
         (code, output) => Finding::Failed(format!("exit code {code}: {output}")),
@@ -94,19 +94,19 @@ async fn grpc(stream: &mut TcpStream, port: u16, service: &str) -> Result<(), St
     let call = async {
         std::future::poll_fn(|cx| client.poll_ready(cx)).await?;
         let (response, mut body) = client.send_request(request, false)?;
-        // Not compressed, the message's length, and field 1 with the length of its text.
+        // The bytes are the flag for no compression, the message's length, and field 1 with the length of its text.
         let length = service.len() as u8;
         let message = [&[0, 0, 0, 0, length + 2, 0x0a, length], service.as_bytes()].concat();
         body.send_data(message.into(), true)?;
         let (head, mut body) = response.await?.into_parts();
-        // The window is never opened again, which bounds the answer.
+        // The flow control window is never reopened, which bounds the size of the answer.
         let mut answer = Vec::new();
         while let Some(chunk) = body.data().await.transpose()? {
             answer.extend_from_slice(&chunk);
         }
         Ok(of_grpc(&body.trailers().await?.unwrap_or(head.headers), &answer))
     };
-    // The call learns of the connection's end by itself.
+    // The call notices by itself when the connection ends.
     let driven = async {
         drop(connection.await);
         std::future::pending().await

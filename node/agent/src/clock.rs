@@ -1,4 +1,4 @@
-//! The seam for time.
+//! The agent's clocks, behind a trait so that the simulation can replace them.
 
 use shoal_model::Timestamp;
 

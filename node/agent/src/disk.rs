@@ -18,7 +18,7 @@ use std::sync::Arc;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskRecord {
     pub task: Task,
-    /// As last observed here.
+    /// The status as last observed on this node.
     pub status: TaskStatus,
     /// The managers have dropped the record; the task's local leftovers must be removed.
     pub forgotten: bool,
@@ -35,13 +35,13 @@ pub(crate) fn keeps_configs(task: &Task) -> bool {
         && files.all(|file| file.kind == SecretKind::Config)
 }
 
-/// Everything that is kept.
+/// Everything that the agent keeps on disk.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AgentRecord {
     pub tasks: Vec<TaskRecord>,
     /// Managers, the last leader first.
     pub managers: Vec<ManagerPeer>,
-    /// The version of the store that listed them.
+    /// The store version at which the list of managers was current.
     pub managers_as_of: shoal_model::Version,
 }
 
@@ -70,13 +70,13 @@ pub enum DiskError {
     Cut,
 }
 
-/// The seam "disk" of the agent.
+/// The agent's storage, behind a trait so that the simulation can replace it.
 #[async_trait]
 pub trait AgentDisk: Send + Sync + 'static {
     /// The last bytes that were saved.
     async fn load(&self) -> Result<Option<Vec<u8>>, DiskError>;
 
-    /// Replaces them; durable once this returns, unless the implementation states otherwise.
+    /// Replaces the saved bytes. They are durable once this returns, unless the implementation states otherwise.
     async fn save(&self, bytes: Vec<u8>) -> Result<(), DiskError>;
 
     /// Puts bytes that can't be used where no later [`Self::save`] touches them, and returns the location. A disk
@@ -112,7 +112,7 @@ impl AgentRecord {
         }
     }
 
-    /// Saves it.
+    /// Saves the record.
     ///
     /// # Errors
     /// See [`DiskError`].
@@ -140,7 +140,7 @@ impl FileDisk {
         Self { path: folder.join(name), durable: true }
     }
 
-    /// Keeps bytes in the file `name` that a loss of power may take back or damage: nothing waits for the device.
+    /// Keeps bytes in the file `name` without syncing, so a power loss may undo or damage a write.
     pub fn hasty(folder: &Path, name: &str) -> Self {
         Self { path: folder.join(name), durable: false }
     }

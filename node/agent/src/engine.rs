@@ -63,7 +63,7 @@ impl EngineRuntime {
         }
     }
 
-    /// Gets images through the cluster, where it otherwise pulls each on its own.
+    /// Fetches images through the cluster, instead of pulling each one from its registry.
     #[must_use]
     pub fn with_spread(self, spread: Spread) -> Self {
         Self { spread: Some(spread), ..self }
@@ -296,7 +296,7 @@ impl TaskRuntime for EngineRuntime {
             Err(err) => return Err(error(err)),
         };
         tokio::pin!(ended);
-        // Listen first, look then: a change in between is seen either way.
+        // The container is inspected again after subscribing to events, so that no change in between is missed.
         let mut events = None;
         loop {
             let Some(info) = self.inspect(id).await? else {
@@ -374,7 +374,7 @@ impl TaskRuntime for EngineRuntime {
         let renewed = self.engine.renew_fencing(&id.to_string(), Some(fencing)).await;
         match renewed {
             Ok(()) => Ok(()),
-            // It has exited in the meantime; the exit is about to be reported.
+            // The container has exited in the meantime, and its exit is about to be reported.
             Err(err) if matches!(err.kind(), ErrorKind::NotFound | ErrorKind::Conflict) => Ok(()),
             Err(err) => Err(error(err)),
         }
@@ -597,7 +597,7 @@ fn host(task: &Task, spec: &ContainerSpec) -> Result<HostConfig, RuntimeError> {
 
 fn port_bindings(ports: &[PortConfig]) -> BTreeMap<ContainerPort, Vec<PortBinding>> {
     let mut bindings: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    // The other mode does not involve the container: every node forwards such ports to its address.
+    // Ingress ports need no binding, because every node forwards them to the container's address.
     for port in ports.iter().filter(|port| port.mode == PublishMode::Host) {
         let container = ContainerPort { port: port.target, protocol: port.protocol.into() };
         bindings.entry(container).or_default().push(PortBinding {

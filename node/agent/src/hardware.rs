@@ -7,7 +7,7 @@ use shoal_model::network::{ENDPOINT_INTERFACE_NAME, endpoint_sysctls};
 use shoal_model::resources::generic_needs;
 use shoal_model::spec::NodeNetwork;
 
-/// Adds it to the configuration of the task's container. The managers have checked all texts.
+/// Adds the task's hardware to the configuration of its container. The managers have validated all texts.
 pub(crate) fn grant(task: &Task, config: &mut ContainerConfig) {
     let (spec, host) = (&task.spec.container, &mut config.host);
     host.privileged = spec.privileged;

@@ -155,7 +155,7 @@ impl FeedLoop {
         }
     }
 
-    /// Takes down all that the cluster has here: its names, its published ports, the ways to its nodes.
+    /// Removes the cluster's names, published ports and routes from this node.
     async fn clear(&self) {
         let state = NetState::default();
         if let Err(err) = keep(&state, &*self.network.disk).await {
@@ -229,9 +229,9 @@ struct Feed<'a> {
     disk: &'a dyn AgentDisk,
     /// The state received so far; `None` before the first message.
     state: Option<NetState>,
-    /// The last update has come to its end.
+    /// Whether the last update has been received completely.
     whole: bool,
-    /// The state is newer than the one last given to the sink.
+    /// Whether the state is newer than the one last given to the sink.
     waiting: bool,
     /// One state at a time: updates that arrive in the meantime are applied together.
     applying: Option<Applying<'a>>,
@@ -271,7 +271,7 @@ impl Feed<'_> {
         self.whole = !more;
         if self.whole {
             self.waiting = true;
-            // The last failure may have been caused by the lack of this.
+            // The last failure may have been caused by the lack of this update, so there is no reason to wait.
             self.retry_at = None;
         }
         Ok(())

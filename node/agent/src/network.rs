@@ -1,4 +1,4 @@
-//! The network seam: the agent's interface to the node's overlay, and the state that it keeps for it.
+//! The agent's interface to the node's overlay, and the state that the agent keeps for it.
 
 use crate::disk::{AgentDisk, DiskError};
 use async_trait::async_trait;
@@ -11,20 +11,20 @@ use std::sync::Arc;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
 pub struct SinkError {
-    /// The whole chain, for the log.
+    /// The error with all its causes, for the log.
     pub reason: String,
 }
 
 /// Applies the managers' network state to the node.
 #[async_trait]
 pub trait NetworkSink: Send + Sync + 'static {
-    /// Brings `state` into force, and answers which version then is.
+    /// Applies `state`, and returns the version that is then in force.
     async fn apply(&self, state: Arc<NetState>) -> Result<Version, SinkError>;
 
-    /// Every node with a live lease has applied that version.
+    /// Notes that every node with a live lease has applied this version.
     async fn confirmed(&self, version: Version);
 
-    /// The node has a lease with the managers from now on, or has none.
+    /// Sets whether the node has a lease with the managers.
     async fn lease(&self, live: bool);
 
     /// Makes a new key, which peers learn before it is used.
@@ -34,7 +34,7 @@ pub trait NetworkSink: Send + Sync + 'static {
 /// The agent's dependencies for keeping the node's network up to date.
 pub struct AgentNetwork {
     pub sink: Arc<dyn NetworkSink>,
-    /// Where the last state is kept for the next start. A save that a loss of power takes back does no harm.
+    /// Where the last state is kept for the next start. Losing a save to a power cut does no harm.
     pub disk: Arc<dyn AgentDisk>,
 }
 

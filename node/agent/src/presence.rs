@@ -8,9 +8,9 @@ use std::time::Duration;
 /// Whether managers are reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SessionState {
-    /// No session: the leader is being looked for.
+    /// There is no session, and the agent is looking for the leader.
     Searching,
-    /// There is one, with the manager at `addr`.
+    /// A session with the manager at `addr` is open.
     Open { addr: SocketAddr, manager: Expect },
     /// The managers report that this node was removed from the cluster.
     Removed,

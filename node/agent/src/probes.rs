@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 /// The first pause of a probe that has not passed yet. It grows with the container's age, up to the interval.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
-/// Each new reason is a write to the store. So a reason stays for a while, the longer the longer the trouble lasts.
+/// Each new reason is a write to the store, so a reason is kept for a while, and longer the longer the fault lasts.
 const REASON_KEPT_MIN: Duration = Duration::from_secs(1);
 const REASON_KEPT_MAX: Duration = Duration::from_secs(60);
 
@@ -20,7 +20,7 @@ const REASON_KEPT_MAX: Duration = Duration::from_secs(60);
 pub(crate) struct Conclusion {
     /// Why the readiness probe keeps the task out of rotation. Empty before its first result.
     pub(crate) unready: Option<String>,
-    /// Why the liveness probe has given the container up.
+    /// Why the liveness probe has declared the container dead.
     pub(crate) dead: Option<String>,
 }
 
@@ -41,7 +41,7 @@ impl Probes {
         let unready = (spec.readiness.is_some() && !was_ready).then(String::new);
         let (sender, conclusion) = watch::channel(Conclusion { unready, dead: None });
         let loops = spec.probes().filter_map(|(kind, probe)| {
-            // The managers have refused any other.
+            // The managers have rejected any check that does not parse.
             let check = Check::parse(&probe.check)?;
             let mut judge = Judge::new(kind, probe.schedule(kind), was_ready);
             let (runtime, sender, start) = (Arc::clone(runtime), sender.clone(), Instant::now());
@@ -73,7 +73,7 @@ struct Judge {
     kind: ProbeKind,
     schedule: Schedule,
     has_passed: bool,
-    /// In a row.
+    /// The number of consecutive failures.
     failures: u64,
     passed_at: Duration,
     reason_kept_until: Duration,
@@ -122,7 +122,8 @@ impl Judge {
         *conclusion != before
     }
 
-    /// A program that starts quickly is in rotation quickly, however long the interval is.
+    /// The wait before the next probe. It is short at first, so that a fast program is ready early despite a long
+    /// interval.
     fn pause(&self, now: Duration) -> Duration {
         match self.kind {
             ProbeKind::Readiness if !self.has_passed => {

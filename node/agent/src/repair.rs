@@ -17,7 +17,7 @@ pub const GOOD_RUN: Duration = Duration::from_secs(10);
 /// The response to an exit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// A fresh container after that wait.
+    /// Start a fresh container after this wait.
     Restart(Duration),
     /// The task ends in that state.
     End(TaskState),
@@ -26,28 +26,28 @@ pub enum Verdict {
 /// Restarts of one task so far.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct History {
-    /// When, newest last.
+    /// The times of the restarts, newest last.
     restarts: VecDeque<Timestamp>,
     /// Bad runs in a row.
     bad_runs: u32,
 }
 
-/// One end of a container.
+/// The facts about one exit of a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct End {
-    /// Exit code zero, and not for lack of health.
+    /// Whether the exit code was zero, and the container was not stopped for being unhealthy.
     pub success: bool,
     /// How long it ran.
     pub ran_for: Duration,
     pub at: Timestamp,
-    /// The monitor window of an update is open.
+    /// Whether the monitor window of an update is open.
     pub monitored: bool,
-    /// Fencing or a reboot ended it, so it starts again and that counts as no attempt.
+    /// Whether fencing or a reboot ended the container. It then restarts, and that does not count as an attempt.
     pub excused: bool,
 }
 
 impl History {
-    /// Decides, without remembering.
+    /// Decides how to respond to an exit, without recording it.
     pub fn judge(&self, policy: &RestartPolicy, end: &End) -> Verdict {
         if end.excused {
             return Verdict::Restart(Duration::ZERO);
@@ -62,7 +62,7 @@ impl History {
             return ended;
         }
         if end.monitored {
-            // A service that should run on has ended: the update has failed.
+            // A task that should keep running has exited while it was monitored, so the update has failed.
             return Verdict::End(TaskState::Failed);
         }
         if self.is_spent(policy, end.at) {

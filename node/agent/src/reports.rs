@@ -60,7 +60,7 @@ impl Reports {
         self.lock().statuses.remove(&id);
     }
 
-    /// For a new session: the new leader may lack the reports that the old one never acknowledged.
+    /// Marks all reports as unacknowledged. A new leader may lack reports that its predecessor received.
     pub(crate) fn repeat_all(&self) {
         for entry in self.lock().statuses.values_mut() {
             entry.acknowledged = false;

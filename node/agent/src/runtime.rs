@@ -1,4 +1,4 @@
-//! The container runtime seam: the agent's interface to the engine.
+//! The agent's interface to the container engine.
 
 use async_trait::async_trait;
 use shoal_model::cluster::Redacted;
@@ -14,21 +14,21 @@ pub enum RuntimeError {
     /// The task can't run on this node as it is specified: no retry helps.
     #[error("{reason}")]
     Rejected {
-        /// The whole chain, for the user.
+        /// The error with all its causes, for the user.
         reason: String,
     },
     /// The container's program could not be started.
     #[error("{reason}")]
     Start {
-        /// 126: not executable; 127: not found; 128: else.
+        /// 126 if the program is not executable, 127 if it was not found, and 128 otherwise.
         exit_code: i32,
-        /// The whole chain, for the user.
+        /// The error with all its causes, for the user.
         reason: String,
     },
-    /// It may work later.
+    /// The operation may succeed later.
     #[error("{reason}")]
     Unavailable {
-        /// The whole chain, for the user.
+        /// The error with all its causes, for the user.
         reason: String,
     },
 }
@@ -36,7 +36,7 @@ pub enum RuntimeError {
 /// Health of a running container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Health {
-    /// Nothing checks it.
+    /// The container has no health check.
     Unchecked,
     /// No result yet.
     Starting,
@@ -61,23 +61,23 @@ pub struct Running {
 pub struct Exit {
     /// Exit code; 128 + n for signal n.
     pub exit_code: i32,
-    /// The kernel killed it for memory.
+    /// Whether the kernel killed the container because memory ran out.
     pub oom_killed: bool,
-    /// It did not end by itself: its lease ran out, the daemon ended it, or its shim or machine is gone.
+    /// Whether the run was cut short: the lease ran out, the daemon stopped it, or its shim or machine is gone.
     pub interrupted: bool,
-    /// It was interrupted because its lease ran out. The node may have a new lease by now.
+    /// Whether the run was interrupted because the lease ran out. The node may have a new lease by now.
     pub fenced: bool,
     pub at: Timestamp,
     /// Why it could not be started or was killed; empty if nothing is known.
     pub reason: String,
 }
 
-/// Where a container stands.
+/// The phase of a container's life.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ContainerPhase {
-    /// Made, never started.
+    /// The container was created, but never started.
     Created,
-    /// Has a process.
+    /// The container has a process.
     Running(Running),
     Exited(Exit),
 }
@@ -87,7 +87,7 @@ pub enum ContainerPhase {
 pub struct Found {
     pub container_id: ContainerId,
     pub task_id: TaskId,
-    /// When it was made: of several containers of a task the newest counts.
+    /// When the container was created. If a task has several, the newest one counts.
     pub created: Timestamp,
     pub phase: ContainerPhase,
 }
@@ -95,7 +95,7 @@ pub struct Found {
 /// A change in a running container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ContainerChange {
-    /// Its health has changed.
+    /// The container's health has changed.
     Health(Health),
     Exited(Exit),
 }
@@ -104,7 +104,7 @@ pub enum ContainerChange {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Finding {
     Passed,
-    /// With the reason, for the user.
+    /// The probe failed, for a reason that is shown to the user.
     Failed(String),
     /// The probe could not be made, which says nothing about the program.
     Unknown(String),
@@ -156,10 +156,10 @@ pub trait TaskRuntime: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Starts it.
+    /// Starts the container.
     async fn start(&self, id: ContainerId) -> Result<Running, RuntimeError>;
 
-    /// Waits until a running container ends or its health is another than `known`. Dropping the future is harmless.
+    /// Waits until a running container exits or its health differs from `known`. Dropping the future is harmless.
     async fn changed(
         &self,
         id: ContainerId,
@@ -184,10 +184,10 @@ pub trait TaskRuntime: Send + Sync + 'static {
     /// not running.
     async fn stop(&self, id: ContainerId) -> Result<(), RuntimeError>;
 
-    /// Removes it with its anonymous volumes. A missing one is not an error.
+    /// Removes the container with its anonymous volumes. A missing container is not an error.
     async fn remove(&self, id: ContainerId) -> Result<(), RuntimeError>;
 
-    /// Sets until when it may run.
+    /// Sets the deadline until which the container may run.
     async fn renew(&self, id: ContainerId, deadline: u64) -> Result<(), RuntimeError>;
 
     /// All containers that were made for tasks.

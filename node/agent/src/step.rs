@@ -3,14 +3,14 @@
 use crate::repair::Verdict;
 use shoal_model::TaskState;
 
-/// Where the task's newest container stands.
+/// The phase of the task's newest container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
-    /// There is none.
+    /// The task has no container.
     Absent,
-    /// Made, never started.
+    /// The container was created, but never started.
     Created,
-    /// Has a process.
+    /// The container has a process.
     Running,
     /// Exited by itself, with this verdict.
     Exited(Verdict),
@@ -19,14 +19,14 @@ pub enum Phase {
 /// The state that the managers want.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Wanted {
-    /// Everything ready, but not started.
+    /// The task is prepared, but not started.
     Ready,
     Running,
     /// Stopped; the record and the ended container are kept.
     Shutdown,
-    /// Stopped, and nothing of it kept.
+    /// The task is stopped, and nothing of it is kept.
     Gone,
-    /// The record does not exist any more: as `Gone`, and forgotten here.
+    /// The task's record no longer exists. This is like `Gone`, and the node also forgets the task.
     Forgotten,
 }
 
@@ -40,7 +40,7 @@ pub struct Situation {
     pub phase: Phase,
     /// Containers from before a restart are still kept.
     pub has_previous: bool,
-    /// A `stop` task may run: the lease is alive. True for all others.
+    /// Whether the task may run: the lease is alive, or the task does not stop on a partition.
     pub has_lease: bool,
 }
 

@@ -1,4 +1,4 @@
-//! One task: a loop that looks where the task stands, takes the next step, and looks again.
+//! The loop that drives one task: it observes the task's state, takes the next step, and repeats.
 
 use crate::clock::AgentClock;
 use crate::lease::{Grant, Lease};
@@ -24,7 +24,7 @@ use tracing::{info, warn};
 /// Wait after a failure of the runtime that may pass; doubles up to [`RETRY_DELAY_MAX`].
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(200);
 
-/// Longest such wait.
+/// The longest wait after a failure of the runtime.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
 
 /// Attempts to bring a task up before it is reported as failed, so that managers may try another node.
@@ -38,7 +38,7 @@ const LISTEN_WAIT_MAX: Duration = Duration::from_secs(1);
 const PULL_REPORT_PERIOD_MIN: Duration = Duration::from_secs(1);
 const PULL_REPORT_PERIOD_MAX: Duration = Duration::from_secs(10);
 
-/// Begins the error of a task that its readiness probe keeps out of rotation.
+/// The prefix of the error of a task that its readiness probe keeps out of rotation.
 const NOT_READY: &str = "not ready: ";
 
 /// The reason of an exit that fencing caused.
@@ -51,11 +51,11 @@ const REBOOTED: &str = "interrupted by a restart of its node";
 #[derive(Debug, Clone)]
 pub(crate) struct Assignment {
     pub(crate) task: Arc<Task>,
-    /// The record is gone.
+    /// Whether the managers have deleted the task's record.
     pub(crate) forgotten: bool,
     /// Credentials for the registry of its image.
     pub(crate) registry_auth: Option<Redacted<String>>,
-    /// Its secrets and configs, if this daemon has received them.
+    /// The task's secrets and configs, if this daemon has received them.
     pub(crate) files: Option<Arc<TaskFiles>>,
 }
 
@@ -81,15 +81,15 @@ pub(crate) struct Shared {
     pub(crate) clock: Arc<dyn AgentClock>,
     pub(crate) lease: Lease,
     pub(crate) reports: Reports,
-    /// Containers that may be made or started at a time.
+    /// Limits how many containers are created or started at a time.
     pub(crate) starts: Semaphore,
-    /// Something changed that belongs on disk.
+    /// Signals a change that must be written to disk.
     pub(crate) dirty: Notify,
 }
 
 impl Shared {
-    /// Waits for something about a running container. Meanwhile a container that must not outlive the node's lease has
-    /// its deadline renewed: even one that is asked to stop needs its whole grace.
+    /// Awaits `wait` while renewing the deadline of a container that must not outlive the node's lease. Even a
+    /// container that is asked to stop needs its whole grace period.
     async fn leased<T>(&self, task: &Task, id: ContainerId, wait: impl Future<Output = T>) -> T {
         let fenced = task.on_partition == OnPartition::Stop;
         tokio::select! {
@@ -102,7 +102,7 @@ impl Shared {
     async fn stop(&self, task: &Task, id: ContainerId) -> Result<Exit, RuntimeError> {
         let stopped = async {
             self.runtime.stop(id).await?;
-            // Any other health than the one named answers at once too, so ask until the end comes.
+            // `changed` also returns when the health differs from `known`, so keep asking until the container exits.
             let mut known = Health::Unchecked;
             loop {
                 match self.runtime.changed(id, known).await? {
@@ -132,14 +132,14 @@ pub(crate) struct Driver {
     assignment: watch::Receiver<Assignment>,
     renewals: watch::Receiver<Option<Grant>>,
     status: TaskStatus,
-    /// When it was first in rotation.
+    /// When the task first entered rotation.
     served_since: Option<Instant>,
-    /// An earlier daemon has seen its monitor window end.
+    /// Whether an earlier daemon has seen the task's monitor window end.
     is_past_window: bool,
     held: Option<Held>,
     /// The probes of the running container.
     probes: Option<Probes>,
-    /// The containers before it, oldest first, kept for their logs. At most [`EXITS_KEPT_MAX`].
+    /// The task's earlier containers, oldest first, which are kept for their logs. There are at most `EXITS_KEPT_MAX`.
     previous: VecDeque<ContainerId>,
     /// Containers made so far.
     made: u32,
@@ -212,7 +212,7 @@ impl Driver {
         self.publish();
         loop {
             let assignment = self.assignment.borrow_and_update().clone();
-            // A renewal after this look ends a wait for one.
+            // Only a renewal after this point ends a wait for the lease.
             self.renewals.mark_unchanged();
             let situation = self.situation(&assignment);
             let action = step::next(&situation);
@@ -257,7 +257,7 @@ impl Driver {
             || self.shared.lease.is_alive(self.shared.clock.boottime_ns())
     }
 
-    /// One step. False: the agent is ending.
+    /// Performs one action. Returns false if the agent is shutting down.
     async fn act(&mut self, action: Action, assignment: &Assignment) -> Result<bool, RuntimeError> {
         let task = &assignment.task;
         if !task.spec.container.secrets.is_empty() && !self.put_files(action, assignment).await? {
@@ -280,7 +280,7 @@ impl Driver {
         Ok(true)
     }
 
-    /// Brings the task's files up to date for `action`. False: a reboot took them, and no manager has sent them yet.
+    /// Updates the task's files for `action`. Returns false if a reboot lost them and no manager has resent them yet.
     async fn put_files(
         &self,
         action: Action,
@@ -311,7 +311,7 @@ impl Driver {
         }
     }
 
-    /// Waits for a new assignment or a renewed lease. False: the agent is ending.
+    /// Waits for a new assignment or a renewed lease. Returns false if the agent is shutting down.
     async fn await_lease(&mut self) -> bool {
         tokio::select! {
             changed = self.assignment.changed() => changed.is_ok(),
@@ -319,7 +319,7 @@ impl Driver {
         }
     }
 
-    /// Waits for a new assignment or that moment. False: the agent is ending.
+    /// Waits for a new assignment, at most until `until`. Returns false if the agent is shutting down.
     async fn pause(&mut self, until: Instant) -> bool {
         tokio::select! {
             changed = self.assignment.changed() => changed.is_ok(),
@@ -339,7 +339,7 @@ impl Driver {
         self.report(state, message, None);
     }
 
-    /// The observed state only moves forward.
+    /// Reports a new state. The observed state only moves forward.
     fn report(&mut self, state: TaskState, message: &str, err: Option<String>) {
         let forward = state > self.status.state && !self.status.state.is_terminal();
         if forward {
@@ -428,7 +428,7 @@ impl Driver {
                 Some(deadline) if self.has_lease(task) => {
                     self.shared.runtime.renew(id, deadline).await?;
                 }
-                // The next look waits for a lease.
+                // The next iteration waits for a lease.
                 Some(_) | None => return Ok(()),
             }
         }
@@ -451,7 +451,7 @@ impl Driver {
     }
 
     fn hold_running(&mut self, id: ContainerId, running: Running, since: Option<Instant>) {
-        // A new daemon knows no results yet. The task stays in rotation until one speaks against it.
+        // A new daemon has no probe results yet, so the task stays in rotation until a probe fails.
         let was_ready = self.status.ready
             && self.status.container.as_ref().is_some_and(|known| known.container_id == id);
         let spec = Arc::clone(&self.assignment.borrow().task.spec);
@@ -464,7 +464,7 @@ impl Driver {
         self.held = Some(Held { id, state });
     }
 
-    /// The readiness probe decides, or else the health check.
+    /// Sets the task's readiness from its readiness probe, or from its health check if it has no such probe.
     fn judge_readiness(&mut self, spec: &TaskSpec, health: Health, was_ready: bool) {
         let unready = match health {
             _ if spec.readiness.is_some() => {
@@ -491,7 +491,7 @@ impl Driver {
         }
     }
 
-    /// An update watches the task: from its start until it has served for the monitor window.
+    /// Whether an update is watching the task, which it does until the task has served for the monitor window.
     fn is_monitored(&self, task: &Task) -> bool {
         task.monitor_ns
             .filter(|_| !self.is_past_window)
@@ -530,7 +530,7 @@ impl Driver {
                 if self.status.ready == was_ready {
                     self.publish();
                 } else if was_ready && self.is_monitored(task) {
-                    // Without probes it is the health check that has failed, and the next look stops the container.
+                    // Without probes, the health check has failed, and the next iteration stops the container.
                     if task.spec.probes().next().is_some() {
                         let why = self.status.err.trim_start_matches(NOT_READY);
                         let reason = format!("lost readiness during the update: {why}");
@@ -565,7 +565,7 @@ impl Driver {
         Ok(true)
     }
 
-    /// The container ended without being asked to by the managers.
+    /// Handles an exit that the managers did not ask for.
     fn ended(&mut self, task: &Task, exit: Exit) {
         self.judge_exit(task, exit, false);
     }
@@ -725,7 +725,8 @@ impl Driver {
         }
     }
 
-    /// A program that can't be started: the first time managers decide, a repaired task goes by its restart settings.
+    /// Handles a program that can't be started. The first start fails the task, and later ones follow the restart
+    /// policy.
     fn start_failed(&mut self, task: &Task, exit_code: i32, reason: String) {
         if self.status.state < TaskState::Running {
             self.report(TaskState::Failed, "could not be started", Some(reason));
@@ -772,7 +773,7 @@ fn describe(exit: &Exit) -> String {
     }
 }
 
-/// When a task that an earlier daemon followed came into rotation. Its wall clock is this one's.
+/// When a task that an earlier daemon followed entered rotation. Both daemons use the same wall clock.
 fn served_since(status: &TaskStatus, now: Timestamp) -> Option<Instant> {
     let now_here = Instant::now();
     status.ready.then(|| now_here.checked_sub(now.since(status.at)).unwrap_or(now_here))

@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{error, info, warn};
 
-/// Wait before a container is removed again that could not be.
+/// The wait before retrying a failed removal of a container.
 const DISCARD_RETRY: Duration = Duration::from_secs(2);
 
 /// A longer list of volumes might not fit into the memory that a manager grants one worker.
@@ -30,7 +30,7 @@ const VOLUMES_REPORTED_MAX: usize = 20_000;
 /// The status message of a task on a node without live-restore.
 const STOPPED_WITH_DAEMON: &str = "stopped with the daemon of its node, which has no live-restore";
 
-/// The message does not follow the last one: everything is needed again.
+/// A message does not follow the previous one, so a complete set of assignments is needed again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("an assignment message applies to {applies_to}, this node is at {at}")]
 pub(crate) struct OutOfSync {
@@ -38,7 +38,7 @@ pub(crate) struct OutOfSync {
     at: u64,
 }
 
-/// Clones share it.
+/// All tasks of this node. Clones share them.
 #[derive(Clone)]
 pub(crate) struct Tasks(Arc<Inner>);
 
@@ -61,12 +61,12 @@ struct State {
     volumes_seen: BTreeSet<String>,
     /// For the registries of tasks' images; in memory only.
     credentials: BTreeMap<TaskId, Redacted<String>>,
-    /// Secrets and configs of tasks that are about to follow.
+    /// Secrets and configs that have arrived ahead of their tasks.
     files: BTreeMap<TaskId, Arc<TaskFiles>>,
-    /// A container may still have the long deadline of the previous daemon's hold.
+    /// Whether a container may still have the long deadline of the previous daemon's hold.
     inherited_deadlines: bool,
     sequence: u64,
-    /// Tasks of a complete set of which more is to come.
+    /// The tasks received so far of a complete set that spans several messages.
     gathering: Option<BTreeSet<TaskId>>,
 }
 
@@ -131,7 +131,7 @@ impl Tasks {
             async { while renewals.changed().await.is_ok() && !self.pass_lease_on().await {} };
         tokio::select! {
             () = replaced => {}
-            // They have passed by then.
+            // After this time, all inherited deadlines have expired.
             () = tokio::time::sleep(HELD_LEASE) => {}
         }
         self.lock().inherited_deadlines = false;
@@ -229,7 +229,7 @@ impl Tasks {
         self.0.tracker.spawn(async move { cancel.run_until_cancelled(run).await }.boxed());
     }
 
-    /// The task has nothing left here. False if it was reassigned in the meantime.
+    /// Forgets a task that has nothing left on this node. Returns false if it was assigned again in the meantime.
     fn may_forget(&self, id: TaskId) -> bool {
         let mut state = self.lock();
         let forgotten = state.tasks.get(&id).is_none_or(|sender| sender.borrow().forgotten);
@@ -242,14 +242,14 @@ impl Tasks {
         forgotten
     }
 
-    /// A new session begins: its first message is a complete set.
+    /// Prepares for a new session, whose first message starts a complete set.
     pub(crate) fn begin_session(&self) {
         let mut state = self.lock();
         state.gathering = None;
         state.files.clear();
     }
 
-    /// Takes a message. True: a complete set has ended with it.
+    /// Applies a message. Returns true if it was the last one of a complete set.
     pub(crate) fn apply(&self, message: AssignmentsMessage) -> Result<bool, OutOfSync> {
         let mut state = self.lock();
         let AssignmentsMessage { kind, applies_to, results_in, changes, more } = message;
@@ -337,7 +337,7 @@ impl Tasks {
         }
     }
 
-    /// No cluster task may run here any more.
+    /// Drops every task, because no task of the cluster may run here any more.
     pub(crate) fn drop_all(&self) {
         let mut state = self.lock();
         state.gathering = None;
@@ -388,7 +388,7 @@ impl Tasks {
             Ok((removed, present)) => {
                 let mut state = self.lock();
                 state.volumes_seen.extend(present.iter().cloned());
-                // Anonymous ones come and go with their containers, and were never reported.
+                // Only volumes that were reported before count. Anonymous ones come and go with their containers.
                 let removed = removed.into_iter().collect::<BTreeSet<_>>();
                 let told =
                     |name: &String| state.volumes_seen.contains(name) && !present.contains(name);

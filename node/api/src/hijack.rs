@@ -210,7 +210,7 @@ impl Session {
                 // A client may read nothing until it has sent everything, even if the program takes no more.
                 discard(&mut reader).await;
                 if is_exec {
-                    // Its program would lose its terminal or its pipes.
+                    // Ending the session would take the terminal or the pipes away from the exec's program.
                     return std::future::pending().await;
                 }
                 // A silent container would keep the session of a client that is gone.

@@ -55,15 +55,15 @@ impl LocalState {
 /// This node's place in a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LocalNode {
-    /// Whether it has one.
+    /// Whether the node belongs to a cluster.
     pub state: LocalState,
-    /// Its id there.
+    /// The node's id in its cluster.
     pub node_id: Option<NodeId>,
     pub cluster_id: Option<ClusterId>,
     pub role: NodeRole,
     /// The manager runs in this daemon, so that control requests can be answered.
     pub control_available: bool,
-    /// It should run a manager, and this is why it does not.
+    /// Why the manager is not running, on a node that should run one.
     pub manager_fault: Option<String>,
     /// The address that others use for it.
     pub advertise_addr: Option<IpAddr>,

@@ -100,7 +100,7 @@ struct Serving {
 }
 
 impl ApiServer {
-    /// It answers once [`Self::serve`] runs.
+    /// Creates the server. Requests are answered once `serve` runs.
     pub fn new(options: ApiOptions) -> Self {
         let builder = crate::neighbours::builder(options.engine.clone(), &options.cluster);
         let buildkit =

@@ -32,7 +32,7 @@ impl Rest {
     pub(crate) async fn taken(&self) {
         let reading = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(reading) = reading {
-            // It can't fail; and if it did, the answer would still be the handler's.
+            // The reading task can't fail, and the handler's response would stand even if it did.
             drop(reading.await);
         }
     }

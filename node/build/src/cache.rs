@@ -61,7 +61,7 @@ pub struct CacheUsage {
     pub used: Timestamp,
     pub uses: u64,
     pub bytes: u64,
-    /// It is the directory of a cache mount, not the result of a step.
+    /// Whether the entry is the directory of a cache mount, rather than the result of a step.
     pub is_mount: bool,
     pub in_use: bool,
     /// A listed image has the same layer, so removing the entry frees nothing.
@@ -71,7 +71,7 @@ pub struct CacheUsage {
 /// Selects the cache entries that a prune removes.
 pub struct PruneOptions<'a> {
     pub select: &'a (dyn Fn(&CacheUsage) -> bool + Sync),
-    /// It stops once the cache has no more bytes of its own than this; `None`: never.
+    /// Pruning stops once the cache's unshared bytes are down to this number. `None` sets no such limit.
     pub keep_bytes: Option<u64>,
 }
 

@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 /// Where and how sources are written.
 struct Destination {
     path: PathBuf,
-    /// It is a directory even if it does not exist yet.
+    /// Whether the destination is a directory, even if it does not exist yet.
     is_dir: bool,
     owner: Option<(u32, u32)>,
     mode: Option<ModeChange>,

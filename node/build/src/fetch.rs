@@ -97,7 +97,7 @@ pub(crate) struct Cloning<'a> {
     pub(crate) named_by: NamedBy,
     pub(crate) keeps_git_dir: bool,
     pub(crate) secrets: Secrets<'a>,
-    /// Its agent `default` logs in over ssh.
+    /// The client whose SSH agent `default` is used to log in.
     pub(crate) client: Option<Arc<dyn Client>>,
 }
 

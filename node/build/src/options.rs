@@ -17,11 +17,11 @@ pub const PLATFORMS_MAX: usize = 32;
 /// The options of one build. It holds secrets, and so has no `Debug`.
 #[derive(Default)]
 pub struct BuildOptions {
-    /// Its path in the context; `None`: `Dockerfile`.
+    /// The Dockerfile's path in the context. `None` means `Dockerfile`.
     pub dockerfile: Option<String>,
     /// The client's directory that `dockerfile` is in; `None`: the context.
     pub dockerfile_directory: Option<String>,
-    /// They take the place of the stages and images with their names.
+    /// Named contexts, which replace the stages and images of the same names.
     pub contexts: BTreeMap<String, NamedContext>,
     /// The stage to build; `None`: the last.
     pub target: Option<String>,
@@ -35,7 +35,7 @@ pub struct BuildOptions {
     pub labels: Labels,
     /// `None`: images on this node are used whatever their platform.
     pub platform: Option<Platform>,
-    /// They are built after `platform`, one by one, and share an index with it.
+    /// Further platforms, which are built one by one after `platform` and share an image index with it.
     pub more_platforms: Vec<Platform>,
     pub form: Form,
     pub attest: Attest,
@@ -61,7 +61,7 @@ pub struct BuildOptions {
     pub credentials: BTreeMap<String, RegistryAuth>,
     /// By id, for `RUN --mount=type=secret`.
     pub secrets: BTreeMap<String, Vec<u8>>,
-    /// It is asked for directories and agents, and for the credentials and secrets that are not here.
+    /// The client to ask for directories and SSH agents, and for credentials and secrets that are not given here.
     pub client: Option<Arc<dyn Client>>,
     /// For all words and patterns of the build, on all platforms. Cancelling it ends the work on them.
     pub budget: Budget,

@@ -29,7 +29,7 @@ pub(crate) struct Plan {
 pub(crate) struct StagePlan {
     /// In lower case.
     pub(crate) name: Option<String>,
-    /// Its instructions, FROM first.
+    /// The range of the stage's instructions, starting with its FROM.
     pub(crate) steps: Range<usize>,
 }
 

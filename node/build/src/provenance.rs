@@ -13,7 +13,7 @@ use shoal_model::spec::Platform;
 use std::collections::BTreeMap;
 
 const SLSA: &str = "https://slsa.dev/provenance/v1";
-/// It defines the parameters, which have BuildKit's names.
+/// The document that defines the build parameters, which have BuildKit's names.
 const BUILD_TYPE: &str =
     "https://github.com/moby/buildkit/blob/master/docs/attestations/slsa-definitions.md";
 

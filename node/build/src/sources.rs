@@ -20,11 +20,11 @@ const VISIT_STEPS: usize = 16;
 pub(crate) struct Source {
     pub(crate) root: Arc<Root>,
     pub(crate) path: PathBuf,
-    /// Its path below the destination. Without `--parents`, a directory's is not used.
+    /// The source's path below the destination. For a directory, it is only used with `--parents`.
     pub(crate) name: PathBuf,
     /// Unpack it if it is an archive.
     pub(crate) unpack: bool,
-    /// Its time is the same on every machine, and so belongs to its digest. That holds for a download.
+    /// Whether the modification time is the same on every machine, as for a download, and so is part of the digest.
     pub(crate) has_lasting_time: bool,
 }
 

@@ -18,7 +18,7 @@ pub(crate) const STEPS_FIELD: &str = "shoal.steps";
 
 #[derive(Clone)]
 pub(crate) struct Stage {
-    /// Its place among the stages.
+    /// The stage's position in the Dockerfile.
     pub(crate) index: usize,
     /// The number of the current instruction, from one.
     pub(crate) step: usize,

@@ -29,7 +29,7 @@ pub(crate) fn net_check(NodeNetCheck { mut peers, taken_ports }: NodeNetCheck) -
     NodeNetCheck { peers, taken_ports: taken_ports.into_iter().take(ANSWER_ENTRIES_MAX).collect() }
 }
 
-/// A reading travels as JSON, so that any version may add a counter.
+/// Parses a node's counters. They travel as JSON, so that any version may add one.
 pub(crate) fn usage(text: &str) -> Result<Reading, RpcError> {
     if text.len() > USAGE_BYTES_MAX {
         let message = "its reading is larger than 1 MiB: run `shoal stats` on that node";

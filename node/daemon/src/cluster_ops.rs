@@ -136,7 +136,7 @@ impl ClusterOps for Daemon {
             return self.open(member.ports.long_calls(), node_id, addr, Method::Reach).await;
         }
         let ([ours, served], tunnels) = (calls::pair(), self.tunnels.clone());
-        // The caller sees a failure by itself.
+        // The result is dropped, because the caller sees a failure on its own end of the stream.
         shoal_spawn::spawn(async move { drop(tunnels.serve(served).await) });
         Ok(ours)
     }

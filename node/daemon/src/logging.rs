@@ -13,7 +13,7 @@ use tracing_subscriber::fmt::{FmtContext, FormatEvent};
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::{Registry, reload};
 
-/// Changes what is logged.
+/// A handle that changes the log levels at run time.
 pub(crate) type Levels = reload::Handle<Targets, Registry>;
 
 pub(crate) fn filter(log: &str) -> Result<Targets, String> {

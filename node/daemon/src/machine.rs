@@ -1,4 +1,4 @@
-//! The lifecycle's seams: network, containers, disks, clocks and random numbers.
+//! The traits through which the lifecycle reaches the network, containers, disks, clocks and random numbers.
 
 use crate::clock::NodeClock;
 use async_trait::async_trait;
@@ -121,7 +121,7 @@ pub struct MeshPlace {
 pub struct PortOptions {
     /// The control port.
     pub listen: SocketAddr,
-    /// `None`: the next port, as long as no other program needs it.
+    /// The bulk port. `None` takes the port after the control port, as long as no other program needs it.
     pub bulk_port: Option<u16>,
     pub key: NodeKey,
     /// Empty until a joining node has its certificate.
@@ -170,7 +170,7 @@ pub trait Ports: Send + Sync + 'static {
         None
     }
 
-    /// Raft runs where the control port is served.
+    /// Where Raft runs, which is also where the control port is served.
     fn placement(&self) -> Placement;
 
     /// Ends all connections. The addresses are free once the ports and their connectors are dropped.

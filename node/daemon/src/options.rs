@@ -21,12 +21,12 @@ pub enum Program {
 }
 
 impl Program {
-    /// As it is typed.
+    /// The program's name as a user types it.
     pub fn name(self) -> &'static str {
         self.choose("shoal daemon", "dockerd")
     }
 
-    /// Its name in errors. Scripts that start `dockerd` look for Docker's words.
+    /// The program's name in errors. Scripts that start `dockerd` look for Docker's wording.
     pub(crate) fn description(self) -> &'static str {
         self.choose("daemon", "Docker daemon")
     }
@@ -86,13 +86,13 @@ pub(crate) struct DaemonOptions {
     pub(crate) hosts: Vec<Host>,
     pub(crate) group: Option<String>,
     pub(crate) read_only_socket: bool,
-    /// `None`: the same as `group`.
+    /// The group of the read-only socket. `None` means the same as `group`.
     pub(crate) read_only_group: Option<String>,
     pub(crate) tls: bool,
     pub(crate) tls_verify: Option<bool>,
     pub(crate) tls_files: TlsFiles,
     pub(crate) live_restore: bool,
-    /// Negative: without limit.
+    /// A negative timeout means no limit.
     pub(crate) shutdown_timeout_s: i64,
     pub(crate) listen: SocketAddr,
     pub(crate) bulk_port: Option<u16>,
@@ -194,7 +194,7 @@ impl DaemonOptions {
         Ok(())
     }
 
-    /// The files, if clients are verified.
+    /// The TLS files, if client certificates are verified.
     pub(crate) fn tls(&self) -> Option<&TlsFiles> {
         self.tls_verify.unwrap_or(self.tls).then_some(&self.tls_files)
     }
@@ -204,9 +204,9 @@ impl DaemonOptions {
 #[derive(Debug, Clone)]
 pub struct NodeOptions {
     pub data_root: PathBuf,
-    /// The default for `init` and `join`. A member keeps the address that it entered with.
+    /// The default address for `init` and `join`. A member keeps the address that it joined with.
     pub listen: SocketAddr,
-    /// A default, like `listen`.
+    /// The default advertised address for `init` and `join`.
     pub advertise: Option<IpAddr>,
     pub hostname: String,
     /// Each is `KEY[=VALUE]`.

@@ -72,7 +72,7 @@ fn configure_and_run(invocation: &Invocation) -> Result<(), Failure> {
     ended
 }
 
-/// `shoal netd`. It has no threads but its own: this runs before any exists.
+/// Runs `shoal netd`. It must be called before any thread is started.
 pub fn netd_main(run_root: &Path, log: &str) -> ExitCode {
     if let Err(err) = logging::start(log, false) {
         eprintln!("shoal netd: {err}");
@@ -88,14 +88,14 @@ pub fn netd_main(run_root: &Path, log: &str) -> ExitCode {
     }
 }
 
-/// `shoal streams`. `socket` is where the next daemon will listen.
+/// Runs `shoal streams`. `socket` is where the next daemon will listen.
 pub fn streams_main(socket: &Path) -> ExitCode {
     let ended =
         shoal_api::streams_main(socket).inspect_err(|err| eprintln!("shoal streams: {err}"));
     ended.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
 
-/// `shoal socket-keeper`. It has no log: a daemon reports its end, and replaces it.
+/// Runs `shoal socket-keeper`. It has no log, because a daemon reports its exit and replaces it.
 pub fn socket_keeper_main(socket: PathBuf, inode: u64) -> ExitCode {
     shoal_api::socket_keeper_main(socket, inode).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
@@ -153,7 +153,7 @@ async fn run(
 ) -> Result<(), Failure> {
     let (options, stop) = (&first.options, CancellationToken::new());
     let mut signals = Signals::new().map_err(|err| format!("failed to handle signals: {err}"))?;
-    // Before the engine, which restarts containers that have a socket mounted.
+    // The sockets are opened before the engine starts, because it restarts containers that have one mounted.
     let (listeners, mut sockets) = service::listen(options, inherited)
         .map_err(|err| format!("failed to serve the API: {err}"))?;
     sockets.iter_mut().for_each(SocketFile::keep);
@@ -218,7 +218,7 @@ async fn run(
     Ok(())
 }
 
-/// Names the containers that have an earlier socket mounted: its daemon had no keeper, or both were killed.
+/// Warns of containers that have a dead socket mounted, because its daemon had no keeper or both were killed.
 async fn warn_of_lost_sockets(engine: &EngineHandle, sockets: &[SocketFile]) {
     let running = engine.list_shared(ListFilter::default()).await.unwrap_or_default();
     for container in running.iter().filter(|container| container.state.pid != 0) {
@@ -242,7 +242,7 @@ async fn release_sockets(engine: &EngineHandle, sockets: Vec<SocketFile>) {
     sockets.into_iter().for_each(|mut socket| socket.set_needed(needed));
 }
 
-/// The API still serves, so attached clients get the last output and the exit code.
+/// Stops all containers. The API still serves, so attached clients get the last output and the exit code.
 async fn stop_containers(daemon: &Daemon, options: &DaemonOptions) {
     tracing::info!(
         "daemon is stopping with its containers; `live-restore` would keep them running"
@@ -321,7 +321,7 @@ impl Signals {
         })
     }
 
-    /// Waits for a signal. Any other than SIGHUP stops the daemon.
+    /// Waits for a signal. Returns true for SIGHUP, and false for the signals that stop the daemon.
     async fn asks_for_reload(&mut self) -> bool {
         tokio::select! {
             _ = self.terminate.recv() => false,

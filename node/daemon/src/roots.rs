@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 const BESIDE_DOCKER: &str = "shoal";
 const DOCKER_DEFAULTS: [&str; 3] = ["/var/lib/docker", "/var/run/docker", "/run/docker"];
-/// Only Docker makes these in its data or exec root. The last is ours, from a time when one of the others was there.
+/// Paths that identify a data or exec root of Docker. Shoal made the last one when it found one of the others there.
 const DOCKER_MARKS: [&str; 6] =
     ["overlay2", "image", "buildkit", "network/files", "libnetwork", "shoal/engine-id"];
 
@@ -23,8 +23,8 @@ pub(crate) fn default_data_root(is_dockerd: bool) -> &'static Path {
     if is_dockerd && is_chosen { dockers } else { ours }
 }
 
-/// The directory to use for the configured one. Both engines have `containers` and `volumes`, and each would take
-/// the other's for damaged.
+/// The directory to use for the configured root. Both engines have `containers` and `volumes`, and each would consider
+/// the other's damaged.
 pub(crate) fn apart_from_docker(root: &Path) -> std::io::Result<PathBuf> {
     let root = if root.is_absolute() { root.to_owned() } else { std::path::absolute(root)? };
     let has = |name: &str| root.join(name).exists();

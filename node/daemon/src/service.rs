@@ -10,10 +10,10 @@ use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::{Path, PathBuf};
 
-/// sd_listen_fds(3).
+/// The first descriptor of socket activation, see `sd_listen_fds(3)`.
 const INHERITED_FIRST: i32 = 3;
 
-/// Below the run root.
+/// The path of the read-only socket, relative to the run root.
 const READ_ONLY_SOCKET: &str = "read-only/shoal.sock";
 
 /// Holds this process's id until it is dropped.
@@ -133,7 +133,7 @@ fn with_group(
     }
 }
 
-/// sd_notify(3). Does nothing without a service manager.
+/// Sends a state to the service manager, as `sd_notify(3)` does. Does nothing if there is none.
 pub(crate) fn notify(state: &str) {
     let Ok(socket) = std::env::var("NOTIFY_SOCKET") else {
         return;
@@ -148,7 +148,7 @@ pub(crate) fn notify(state: &str) {
     }
 }
 
-/// `Type=notify-reload` wants the time with this notice.
+/// Announces a reload. `Type=notify-reload` requires the current time with this notice.
 pub(crate) fn notify_reloading() {
     let now = nix::time::ClockId::CLOCK_MONOTONIC.now().map(std::time::Duration::from);
     notify(&format!("RELOADING=1\nMONOTONIC_USEC={}", now.unwrap_or_default().as_micros()));

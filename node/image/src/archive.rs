@@ -43,13 +43,13 @@ pub(crate) const NAME_ANNOTATIONS: [&str; 2] =
 /// Why an archive was not loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
-    /// It is not a readable tar archive.
+    /// The input is not a readable tar archive.
     #[error("failed to read the image archive")]
     Tar(#[from] TarError),
-    /// Its compression is not one of ours.
+    /// The archive could not be decompressed.
     #[error("failed to decompress the image archive")]
     Decompress(#[source] Box<LayerError>),
-    /// It is an archive, but not of images.
+    /// The input is a tar archive, but contains no images.
     #[error("the archive contains no image: it has neither a `manifest.json` nor an `index.json`")]
     NotAnImage,
     /// A part is not there.

@@ -37,7 +37,7 @@ pub struct Image {
     pub parent: Option<Digest>,
     /// When it was last tagged on this node.
     pub tagged: Option<Timestamp>,
-    /// It was removed by force, and stays only for the stopped containers that use it.
+    /// Whether the image was removed by force, and is only kept for the stopped containers that use it.
     pub retired: bool,
 }
 

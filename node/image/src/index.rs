@@ -55,7 +55,7 @@ struct FirstLine {
 pub(crate) struct Shared {
     /// Only the cluster has asked for it on this node.
     pub(crate) borrowed: bool,
-    /// It came from the node that made it.
+    /// Whether the image came from the node that made it.
     pub(crate) home_made: bool,
     /// The indexes above its manifest. They are kept as blobs.
     pub(crate) indexes: BTreeSet<Digest>,

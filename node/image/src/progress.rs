@@ -60,7 +60,7 @@ pub enum LayerState {
     },
     /// Unpacked and visible.
     Complete,
-    /// It was there already.
+    /// The layer was already present.
     AlreadyExists,
     /// A push has not sent anything of it yet.
     Preparing,

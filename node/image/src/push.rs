@@ -41,7 +41,7 @@ pub struct Push {
 #[derive(Debug, Clone)]
 pub struct Pushed {
     pub digest: Digest,
-    /// Its media type, digest and size in OCI's form.
+    /// The media type, digest and size of what was pushed, as an OCI descriptor.
     pub descriptor: Value,
     /// The descriptor of the image's index, if that was left out because some of its platforms are not here.
     pub instead_of: Option<Value>,

@@ -63,7 +63,7 @@ impl Content {
         };
         match serde_json::from_slice::<InfoFile>(&text) {
             Ok(file) if file.version == INFO_VERSION => Ok(Some(file.info)),
-            // It is made again from its blob.
+            // The snapshot will be unpacked again from its blob.
             Ok(_) | Err(_) => {
                 tracing::warn!(path = %path.display(), "damaged snapshot record; unpacking the layer again");
                 Ok(None)

@@ -71,7 +71,7 @@ pub enum ResolveError {
         "image with reference {name} was found but its platform ({own}) does not match the specified platform ({wanted})"
     )]
     Platform { name: String, own: String, wanted: String },
-    /// Its configuration can't be read.
+    /// The image's configuration can't be read.
     #[error(
         "the configuration of image `{name}` is damaged: remove the image, or pull or load it again"
     )]

@@ -56,7 +56,7 @@ impl Stored {
         sorted_json(&self.entry())
     }
 
-    /// Its entry in an index.
+    /// The descriptor by which an index refers to this document.
     pub(crate) fn entry(&self) -> Descriptor {
         crate::manifest::descriptor(self.media_type, self.digest.clone(), self.bytes.len() as u64)
     }
@@ -122,7 +122,7 @@ pub(crate) fn blobs_of(manifest: &[u8]) -> Option<Vec<Digest>> {
 /// All manifests of an image.
 #[derive(Debug, Clone)]
 pub struct Variants {
-    /// Its index, or else its manifest.
+    /// The image's index, or its manifest if it has no index.
     pub(crate) top: Stored,
     pub list: Vec<Variant>,
     /// Where the one that can run is in the list.

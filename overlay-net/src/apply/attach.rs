@@ -20,7 +20,7 @@ use std::net::IpAddr;
 use std::os::fd::AsRawFd;
 use std::path::Path;
 
-/// Makes the interfaces, in both namespaces. On a failure some may be left.
+/// Creates the interfaces in the host's and the container's namespace. After a failure, some may be left behind.
 pub(super) async fn make(
     kernel: &Kernel,
     netns_path: &Path,
@@ -52,7 +52,7 @@ pub(super) async fn make(
     Ok(())
 }
 
-/// The pair of links, and the host's side of it.
+/// Creates the veth pair, and configures the host's end.
 async fn make_pair(
     kernel: &Kernel,
     namespace: &File,
@@ -60,10 +60,10 @@ async fn make_pair(
 ) -> Result<(), ApplyError> {
     let netlink = kernel.netlink();
     if let Some(index) = index_of(netlink, &spec.host_link).await? {
-        // Of the container's last run: its namespace is gone, and the kernel is still clearing away.
+        // The link is from the container's last run. Its namespace is gone, but the kernel is still cleaning up.
         delete(netlink, &spec.host_link, index).await?;
     }
-    // The inner end is born in the container's namespace under its final name: no later move or rename.
+    // The inner end is created in the container's namespace under its final name, which saves a move and a rename.
     let peer = LinkMessageBuilder::<LinkUnspec>::new()
         .name(spec.name.clone())
         .mtu(spec.mtu)
@@ -94,7 +94,7 @@ async fn make_pair(
     Ok(())
 }
 
-/// The container's side.
+/// Configures the container's end of the veth pair.
 async fn configure(inside: &Handle, spec: &InterfaceSpec) -> Result<(), ApplyError> {
     let name = spec.name.as_str();
     let index = index_of(inside, name)
@@ -148,7 +148,7 @@ pub(super) async fn lead_out(
     Ok(())
 }
 
-/// To the router, to the network by the router, and to everything else if this is the way out.
+/// The routes to the router, to the network through it, and the default route if this interface carries it.
 fn routes_inside(spec: &InterfaceSpec, gateway: IpAddr, net: IpNet) -> Vec<Route> {
     const MAIN: u32 = 254;
     let device = spec.name.clone();

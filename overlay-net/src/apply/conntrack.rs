@@ -1,4 +1,4 @@
-//! Forgetting tracked connections: NAT decides once per connection, so a decision that became wrong must go.
+//! Deletes conntrack entries. NAT decides only once per connection, so entries with an outdated decision must go.
 
 use crate::host_addresses::host_addresses;
 use crate::nft::{Attrs, attributes, request};
@@ -61,7 +61,7 @@ fn address(bytes: &[u8]) -> Option<IpAddr> {
     }
 }
 
-/// `host` has the addresses of this machine.
+/// Whether a tracked connection is one of the stale flows in `what`. `host` holds this machine's addresses.
 fn to_forget(
     what: &StaleFlows,
     host: &BTreeSet<IpAddr>,
@@ -83,7 +83,7 @@ fn to_forget(
                 || what.resting.contains(&reply.source)
                 || what.first.as_ref().is_some_and(is_stray)
         }
-        // Packets that went nowhere because there was no such front yet.
+        // These packets went nowhere, because the virtual address or published port did not exist yet.
         UDP => is_to_new_target,
         _ => false,
     }
@@ -100,7 +100,7 @@ struct Stale {
 #[derive(Debug)]
 pub(crate) struct Walk {
     pub(crate) forgotten: usize,
-    /// It saw a UDP flow whose destination was rewritten.
+    /// Whether the walk saw a UDP flow whose destination was rewritten.
     pub(crate) has_udp_flows: bool,
 }
 
@@ -110,7 +110,7 @@ pub(crate) fn forget(what: &StaleFlows) -> io::Result<Walk> {
     Ok(Walk { forgotten: remove(stale)?, has_udp_flows })
 }
 
-/// Also returns [`Walk::has_udp_flows`].
+/// Finds the stale connections, and reports whether any UDP flow had its destination rewritten.
 fn stale(what: &StaleFlows) -> io::Result<(Vec<Stale>, bool)> {
     let host = if what.new_udp_ports.is_empty() { BTreeSet::new() } else { host_addresses()? };
     let (mut found, mut has_udp_flows) = (Vec::new(), false);
@@ -129,8 +129,8 @@ fn stale(what: &StaleFlows) -> io::Result<(Vec<Stale>, bool)> {
         if !to_forget(what, &host, [first, second], mark) {
             continue;
         }
-        // By the backend's direction: since the walk, the client may have begun another connection from the same
-        // port, and that one has another backend. Its other direction, and even its id, can be those of the old one.
+        // The entry is identified by its reply tuple. Since the walk, the client may have opened a connection to
+        // another backend from the same port, whose original tuple and even id can equal those of the old one.
         let mut attrs = Attrs::default().bytes(TUPLE_REPLY | NLA_F_NESTED, reply);
         if let Some((_, zone)) = part(ZONE) {
             attrs = attrs.bytes(ZONE, zone);
@@ -146,7 +146,7 @@ fn remove(stale: Vec<Stale>) -> io::Result<usize> {
     for connection in stale {
         match request(DELETE, connection.family as u8, &connection.attrs, false) {
             Ok(_) => removed += 1,
-            // It ended by itself.
+            // The connection has already expired.
             Err(err) if err.raw_os_error() == Some(libc::ENOENT) => {}
             Err(err) => return Err(err),
         }
@@ -167,7 +167,7 @@ mod tests {
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
-    /// The client's connection from always the same port to the virtual address, balanced to `backend`.
+    /// Tracks a connection from a fixed client port to the virtual address, balanced to `backend`.
     fn begin(backend: &str) {
         begin_with("", backend);
     }

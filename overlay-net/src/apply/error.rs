@@ -4,10 +4,10 @@ use crate::local::LocalNetError;
 use crate::nft::NftError;
 use std::io;
 
-/// Why the kernel could not be made to be as planned.
+/// Why a plan could not be applied to the kernel.
 #[derive(Debug, thiserror::Error)]
 pub enum ApplyError {
-    /// Links, addresses, routes.
+    /// Changing a link, an address or a route failed.
     #[error("failed to configure the overlay's links")]
     Links(#[source] LocalNetError),
     #[error("failed to change the overlay's packet filter")]

@@ -10,29 +10,29 @@ use std::net::IpAddr;
 pub struct InterfaceSpec {
     /// Name of the host's end.
     pub host_link: String,
-    /// Name inside, `eth0`.
+    /// The name inside the container, such as `eth0`.
     pub name: String,
     pub endpoint: Endpoint,
     /// The network's addresses.
     pub subnets: Subnets,
     /// MTU in bytes.
     pub mtu: u32,
-    /// It is the container's way out.
+    /// Whether this interface carries the container's default route.
     pub default_route: bool,
 }
 
 impl InterfaceSpec {
-    /// What the plan knows of it.
+    /// The part of this interface that planning needs.
     pub fn attached(&self) -> AttachedInterface {
         AttachedInterface { host_link: self.host_link.clone(), endpoint: self.endpoint.clone() }
     }
 
-    /// Hardware address inside.
+    /// The hardware address of the container's end.
     pub const fn mac(&self) -> [u8; 6] {
         container_mac(self.endpoint.ipv4)
     }
 
-    /// Its addresses, each with its router and its network.
+    /// The interface's addresses, each with its router and its subnet.
     pub(super) fn families(&self) -> impl Iterator<Item = (IpAddr, IpAddr, IpNet)> {
         let subnets = self.subnets;
         let ipv4 = (

@@ -1,4 +1,4 @@
-//! Links, addresses, routes, neighbours and rules: read, compared, changed.
+//! Reads the kernel's links, addresses, routes, neighbours and rules, and changes those that differ from the plan.
 
 use super::diff::Difference;
 use super::error::ApplyError;
@@ -26,14 +26,14 @@ use shoal_model::network::MeshAddress;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// The host's netlink.
+/// A netlink connection to the host's network namespace.
 #[derive(Debug, Clone)]
 pub(super) struct Kernel {
     netlink: Handle,
     member_index: MemberIndex,
     /// Link group of the cluster's links.
     pub(super) group: u32,
-    /// Tells other daemons whose the mesh device and the tunnel are.
+    /// The alias that tells other daemons who owns the mesh device and the tunnel.
     alias: String,
 }
 
@@ -160,7 +160,7 @@ impl Kernel {
         Ok(devices)
     }
 
-    /// The tunnel's device. The node's mesh address is part of it, so it is recreated when that address changes.
+    /// Sets up the tunnel device. It contains the node's mesh address, so it is recreated when that address changes.
     async fn tunnel(&self, plan: &Plan) -> Result<usize, ApplyError> {
         let name = plan.names.tunnel.as_str();
         let mtu = plan.mesh_mtu.saturating_sub(TUNNEL_OVERHEAD);
@@ -199,7 +199,7 @@ impl Kernel {
         Ok(1)
     }
 
-    /// The node's addresses on the mesh's device, which the mesh makes.
+    /// Assigns the node's addresses to the mesh device. The device itself is created by the mesh.
     async fn mesh_addresses(&self, plan: &Plan, devices: &Devices) -> Result<usize, ApplyError> {
         let name = plan.names.mesh.as_str();
         let Some(device) = devices.by_name.get(name) else {
@@ -359,7 +359,7 @@ impl Kernel {
         let difference = Difference::between(&known, &wanted);
         let is_changed = |old: &Route| difference.missing.iter().any(|new| new.is_way_of(old));
         for route in &difference.excess {
-            // Only the size of packets changes: there must be no moment without the route.
+            // A route whose MTU alone changes is not deleted, because there must be no moment without it.
             if let Some(message) = now.get(route).filter(|_| !is_changed(route)) {
                 let deleted = self.netlink.route().del(message.clone()).execute().await;
                 gone_is_fine(deleted, "remove the route", &route.destination.to_string())?;
@@ -381,7 +381,7 @@ impl Kernel {
         Ok(difference.len())
     }
 
-    /// One rule sends packets without our marks past the others, so that they cost nothing.
+    /// Syncs the routing rules. One rule lets packets without our marks skip the others, so that they cost nothing.
     async fn rules(&self, plan: &Plan) -> Result<usize, ApplyError> {
         let mut now = BTreeMap::new();
         for (ipv6, version) in [(false, IpVersion::V4), (true, IpVersion::V6)] {

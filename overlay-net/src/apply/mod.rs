@@ -36,7 +36,7 @@ use tokio::sync::Mutex;
 /// Settings for opening a data plane.
 #[derive(Debug, Clone)]
 pub struct DataPlaneOptions {
-    /// Marks its kernel objects.
+    /// The tag that marks this instance's kernel objects.
     pub instance: InstanceTag,
     pub node_id: NodeId,
     pub member_index: MemberIndex,
@@ -59,11 +59,11 @@ pub struct View {
     pub suspects: Arc<BTreeSet<NodeId>>,
     /// Nodes in the same network namespace.
     pub siblings: Arc<BTreeSet<NodeId>>,
-    /// The node has a live lease.
+    /// Whether the node has a live lease.
     pub leased: bool,
-    /// Published ports that a process of the host has.
+    /// Published ports that another process on the host already uses.
     pub taken_ports: Arc<BTreeSet<HostPort>>,
-    /// Largest packets, in bytes, on the ways to nodes that take less than the mesh's device.
+    /// The path MTU in bytes for each node whose path takes smaller packets than the mesh device.
     pub narrow: Arc<BTreeMap<NodeId, u32>>,
 }
 
@@ -79,7 +79,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// Nothing was done.
+    /// Whether nothing was changed.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -98,9 +98,9 @@ pub struct DataPlane {
 struct InForce {
     attached: Attached,
     view: View,
-    /// `None`: not known, so that the whole table is written.
+    /// The packet filter in force. `None` means that it is unknown, so the whole table is written.
     filter: Option<Model>,
-    /// Where connections lead; `None` before the first plan.
+    /// The flow targets of the last plan, or `None` before the first one.
     flow_targets: Option<plan::FlowTargets>,
     /// The counter of UDP flows before the last walk over the connections, if that walk found no such flow.
     idle_udp_count: Option<u64>,
@@ -133,12 +133,12 @@ impl DataPlane {
         })
     }
 
-    /// The names of its devices.
+    /// The names of this data plane's devices.
     pub fn names(&self) -> &LinkNames {
         &self.names
     }
 
-    /// Marks its devices, so that other daemons see that its member index is taken.
+    /// Marks this member's devices, so that other daemons see that its index is taken.
     ///
     /// # Errors
     /// When the kernel refuses.
@@ -200,7 +200,8 @@ impl DataPlane {
         Ok(report)
     }
 
-    /// A walk over all connections is costly on a busy node. A resting backend needs one only if there are UDP flows.
+    /// Deletes stale conntrack entries. Walking all entries is costly on a busy node, so for a backend that has only
+    /// left the rotation the walk is skipped unless there are UDP flows.
     async fn forget(
         &self,
         in_force: &mut InForce,
@@ -253,20 +254,20 @@ impl DataPlane {
             }
         }
         in_force.filter = None;
-        // The counters start again.
+        // Rewriting the table resets its counters.
         in_force.idle_udp_count = None;
         self.rewrite_filter(&plan.filter).await?;
         in_force.filter = Some(plan.filter.clone());
         Ok(true)
     }
 
-    /// Writes the whole table. Sticky clients keep their backends, and their time starts again.
+    /// Writes the whole table. Sticky clients keep their backends, and their timeouts start again.
     async fn rewrite_filter(&self, filter: &Model) -> Result<(), ApplyError> {
         let (filter, table) = (filter.clone(), self.names.table.clone());
         let rewrite = move || {
             let write = |model: &Model| nft::commit(&table, model.replace(FAMILY_INET, &table));
             let learnt = nft::listing::with_learnt(filter.clone(), FAMILY_INET, &table);
-            // Another version's maps may not fit.
+            // The sticky maps that another version left behind may not fit this table.
             learnt.and_then(|learnt| write(&learnt)).or_else(|err| {
                 write(&filter)?;
                 tracing::warn!(
@@ -327,7 +328,7 @@ impl DataPlane {
         let is_wanted = |one: &AttachedInterface| wanted.iter().any(|other| one.is_link_of(other));
         let gone: Vec<_> = kept.extract_if(.., |one| !is_wanted(one)).collect();
         for gone in &gone {
-            // The routes and neighbours of a link go with it.
+            // The kernel removes a link's routes and neighbours with it.
             self.kernel.remove_link(&gone.host_link).await?;
         }
         let is_new = |spec: &&InterfaceSpec| {
@@ -350,7 +351,7 @@ impl DataPlane {
         Err(err)
     }
 
-    /// The packet filter lets the container send. Before there are links, so that no packet is taken for a forged one.
+    /// Lets the container send through the packet filter. This precedes its links, so no packet counts as spoofed.
     async fn admit(
         &self,
         container: ContainerId,
@@ -386,7 +387,7 @@ impl DataPlane {
             return Ok(());
         };
         for interface in &interfaces {
-            // The routes and neighbours of a link go with it.
+            // The kernel removes a link's routes and neighbours with it.
             self.kernel.remove_link(&interface.host_link).await?;
         }
         let InForce { view, filter, .. } = &mut *in_force;
@@ -453,7 +454,7 @@ impl DataPlane {
             .collect())
     }
 
-    /// Removes everything of the overlay from the kernel, but for the mesh's device, which belongs to the mesh.
+    /// Removes the whole overlay from the kernel, except for the mesh device, which belongs to the mesh.
     ///
     /// # Errors
     /// The first failure; the rest is removed all the same.
@@ -475,7 +476,7 @@ impl DataPlane {
     }
 }
 
-/// Runs a call that waits for the kernel on a thread that may wait.
+/// Runs a call that blocks in the kernel on a thread for blocking work.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ApplyError> {

@@ -1,4 +1,4 @@
-//! The host's routing rules as netlink messages. A rule belongs to the member index that has its priority.
+//! The host's routing rules as netlink messages. A rule's priority shows which member it belongs to.
 
 use crate::plan::{MarkRule, MemberIndex, OUTGOING_MARKS, PROTOCOL, Sender};
 use ipnet::IpNet;
@@ -9,13 +9,13 @@ use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleFlags, RuleMe
 /// A routing rule of ours.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Rule {
-    /// Packets without a mark of ours go on behind our rules.
+    /// Makes packets without one of our marks skip our other rules.
     Skip { ipv6: bool },
-    /// Packets with a mark take its table.
+    /// Routes packets with a mark by the table of that mark.
     Mark(MarkRule),
-    /// Where they go on.
+    /// The rule that `Skip` jumps to.
     End { ipv6: bool },
-    /// Its packets take the member index's table.
+    /// Routes a sender's packets by this member's routing table.
     Sender(Sender),
 }
 

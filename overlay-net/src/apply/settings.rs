@@ -1,6 +1,6 @@
 //! Settings below /proc/sys/net that routed containers need.
 //!
-//! Host-wide settings are only ever opened, and so that other interfaces behave as before.
+//! Host-wide settings are only ever relaxed, and in such a way that other interfaces behave as before.
 
 use crate::local::LocalNetError;
 use crate::local::links::write_setting;
@@ -11,7 +11,7 @@ use std::path::PathBuf;
 const CONF: &str = "/proc/sys/net/ipv4/conf";
 const CONF_IPV6: &str = "/proc/sys/net/ipv6/conf";
 
-/// The host passes packets on, and does not judge sources by routes where we can't have it.
+/// Turns on forwarding, and moves reverse path filtering from the whole host to its single interfaces.
 pub(super) fn prepare_host(ipv6: bool) -> Result<(), LocalNetError> {
     write_setting("/proc/sys/net/ipv4/ip_forward", "1")?;
     move_source_filter()?;
@@ -21,13 +21,13 @@ pub(super) fn prepare_host(ipv6: bool) -> Result<(), LocalNetError> {
     Ok(())
 }
 
-/// Foreign clients' packets come out of the tunnel, though no route leads to them through it.
+/// Turns off reverse path filtering on the tunnel: it delivers packets of clients that no route reaches through it.
 pub(super) fn prepare_tunnel(name: &str) -> Result<(), LocalNetError> {
     write_setting(&format!("{CONF}/{name}/rp_filter"), "0")?;
     accept_loopback_answers(name)
 }
 
-/// The host's own clients at 127.0.0.1 are answered through the device. The packet filter keeps others from 127/8.
+/// Lets replies to local clients at 127.0.0.1 pass through the device. The packet filter keeps others away from 127/8.
 pub(super) fn accept_loopback_answers(name: &str) -> Result<(), LocalNetError> {
     write_setting(&format!("{CONF}/{name}/route_localnet"), "1")
 }
@@ -63,7 +63,7 @@ fn move_source_filter() -> Result<(), LocalNetError> {
         let path = format!("{CONF}/{name}/rp_filter");
         match read(&path) {
             Ok(own) if own < strict => write_setting(&path, &strict)?,
-            // Stricter already, or the interface has gone meanwhile.
+            // The interface's setting is already as strict, or the interface has just been removed.
             Ok(_) | Err(_) => {}
         }
     }

@@ -1,9 +1,9 @@
-//! The way back from each of a container's addresses.
+//! Source routing inside a container, so that replies leave by the interface that received the request.
 //!
-//! A client that comes in by a published port is in none of the container's networks, so the container answers it by
-//! its way out. With several networks, or without a way out, that is not the interface that received the request, and
-//! the answer would count as forged. So traffic from an address leaves by the interface that has it: by a table for
-//! each interface, inside the container, and rules that lead there.
+//! A client of a published port is in none of the container's networks, so the reply would take the default route. With
+//! several networks, or without a default route, that is not the interface that received the request, and the reply
+//! would count as spoofed. So each interface has a routing table inside the container, and rules send traffic from the
+//! interface's addresses to that table.
 //!
 //! The rules exempt traffic that the main table routes correctly, whether the sender has named its address or not: to
 //! an address's own network, and from the way out to the world. The kernel keeps what it learns of a path's MTU with
@@ -24,7 +24,7 @@ use rtnetlink::{Handle, IpVersion};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// The table of an interface: this and its index.
+/// An interface's routing table has this number plus the interface's index.
 const TABLES: u32 = 0x5310_0000;
 /// The main table.
 const MAIN: u32 = 254;
@@ -38,7 +38,7 @@ struct Back {
     table: u32,
 }
 
-/// Everything, in the family of an address.
+/// The network that contains every address in the family of the given one.
 pub(super) fn everywhere(family: IpAddr) -> IpNet {
     match family {
         IpAddr::V4(_) => IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::UNSPECIFIED, 0)),
@@ -46,7 +46,7 @@ pub(super) fn everywhere(family: IpAddr) -> IpNet {
     }
 }
 
-/// Gives each address its way back. Again, it changes nothing.
+/// Routes traffic from each address through the interface that has it. Calling this again changes nothing.
 pub(super) async fn lead_back(
     inside: &Handle,
     interfaces: &[InterfaceSpec],
@@ -85,7 +85,7 @@ pub(super) async fn lead_back(
     Ok(())
 }
 
-/// Removes the rules that other interfaces needed. The tables of those that are gone went with them.
+/// Removes the rules of interfaces that are gone. Their tables have already disappeared with them.
 pub(super) async fn forget(
     inside: &Handle,
     interfaces: &[InterfaceSpec],

@@ -19,9 +19,9 @@ pub struct DnsContainer {
     pub id: ContainerId,
     /// Where its network namespace is pinned.
     pub netns: PathBuf,
-    /// Its networks in the order in which names are looked up.
+    /// The container's networks, in the order in which names are looked up.
     pub networks: Vec<NetworkId>,
-    /// Its resolver settings.
+    /// The container's resolver settings.
     pub options: DnsOptions,
 }
 

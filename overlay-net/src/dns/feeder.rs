@@ -146,7 +146,7 @@ impl Names {
                 }
                 Err(err) => return Err(err),
             }
-            // It was closed while it was opened: its sockets would keep the namespace.
+            // The resolver was closed while we were opening it, and its sockets would keep the namespace alive.
             if !self.containers().contains_key(&id) {
                 self.netd.execute(NetdRequest::DnsClose(id)).await?;
             }

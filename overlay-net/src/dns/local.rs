@@ -33,7 +33,8 @@ pub struct LocalPlace {
 }
 
 impl LocalNames {
-    /// Its own servers are asked from its namespace, so they open no way out of an internal network.
+    /// Whether queries may be forwarded. A container's own name servers are queried from inside its namespace, so they
+    /// open no way out of an internal network.
     pub(super) fn sees_outside(&self) -> bool {
         !self.nameservers.is_empty() || self.places.iter().any(|place| !place.internal)
     }

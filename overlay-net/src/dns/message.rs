@@ -33,7 +33,7 @@ pub(super) enum Outcome {
 /// The action to take for a packet.
 #[derive(Debug)]
 pub(super) enum Reply {
-    /// It is answered here.
+    /// Send this answer, which was made locally.
     Answer(Vec<u8>, Outcome),
     /// Forward the query upstream; `failure` is the response if no server answers.
     Forward { failure: Vec<u8> },

@@ -25,7 +25,7 @@ pub struct DnsServerOptions {
 /// Why a container has no resolver.
 #[derive(Debug, thiserror::Error)]
 pub enum DnsError {
-    /// Its namespace can't be entered, or has no room for sockets.
+    /// The container's namespace can't be entered, or the sockets can't be opened in it.
     #[error(
         "failed to open the resolver of container `{container}` in network namespace `{netns}`"
     )]

@@ -45,12 +45,12 @@ pub struct DnsKey {
 /// A network, as far as names are concerned.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DnsNetwork {
-    /// Its name in lower case, the domain of its names.
+    /// The network's name in lower case, which is also the domain of the names in it.
     pub name: String,
-    /// It has no names: it is the network of published ports, which brings services together that were never meant to
+    /// Whether the network resolves no names. This is so for the ingress network, whose services were never meant to
     /// know each other.
     pub nameless: bool,
-    /// Its containers learn nothing of the outside.
+    /// Whether the network is internal, so that its containers can't resolve outside names through it.
     pub internal: bool,
     /// Addresses that are never looked up upstream.
     pub subnets: Subnets,
@@ -72,14 +72,14 @@ pub struct DnsNames {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DnsMember {
     pub id: EndpointId,
-    /// Its slot; 0: none.
+    /// The task's slot, or 0 if it has none.
     pub slot: u64,
     /// `web.3`, or the container's name.
     pub name: String,
     /// Aliases of this task alone.
     pub aliases: Vec<String>,
     pub addresses: Addresses,
-    /// It takes new connections.
+    /// Whether the member accepts new connections.
     pub in_rotation: bool,
 }
 
@@ -95,7 +95,7 @@ pub struct DnsService {
 /// A change of [`DnsTable::services`].
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct DnsServiceUpdate {
-    /// It replaces everything known before.
+    /// Whether this update replaces all services that were known before.
     pub complete: bool,
     /// Each adds, replaces or (`None`) removes a service.
     pub changes: Vec<(ServiceId, Option<DnsService>)>,
@@ -122,7 +122,7 @@ pub enum DnsChange {
 /// A change of the table that answers are given from. It is in force as a whole, or not at all.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct DnsUpdate {
-    /// It replaces everything known before.
+    /// Whether this update replaces the whole table.
     pub complete: bool,
     pub changes: Vec<DnsChange>,
 }

@@ -11,9 +11,9 @@ use std::net::IpAddr;
 /// The result of looking up a name or an address in a container's networks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Found<T> {
-    /// It exists; a name may have no address at the moment.
+    /// The name or address exists. A name may have no address at the moment.
     Here(T),
-    /// It does not exist, and no upstream server could resolve it.
+    /// The name or address does not exist, and no upstream server could resolve it.
     Nowhere,
     /// The name or address is not ours.
     NotOurs,

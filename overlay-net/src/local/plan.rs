@@ -183,13 +183,14 @@ pub struct BridgeSpec {
     pub mtu: u32,
     /// No way out of the machine.
     pub internal: bool,
-    /// Its containers don't reach each other.
+    /// Whether the bridge's containers are isolated from each other.
     pub apart: bool,
     /// Hide the containers behind the host's address when they leave the bridge.
     pub masquerade: bool,
     /// Links from which published ports answer at the containers' own addresses.
     pub trusted: Vec<String>,
-    /// Its daemon can choose another subnet, so others may remove it while that daemon is down and it is empty.
+    /// Whether the bridge's daemon can choose another subnet. Other daemons may then remove the bridge while it is
+    /// empty and its daemon is down.
     pub movable: bool,
 }
 
@@ -257,9 +258,9 @@ pub struct Sender {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ContainerRules {
     pub ports: Vec<PortPublish>,
-    /// Its published ports at its own addresses, for clients that may route to them.
+    /// The published ports at the container's own addresses, for clients that may route to them.
     pub open: Vec<(Transport, SocketAddr)>,
     pub senders: Vec<Sender>,
-    /// Its address, and a neighbour's port that it reaches although their links are apart.
+    /// Pairs of the container's address and a neighbour's port that it may reach although the bridge isolates them.
     pub links: Vec<(Ipv4Addr, Transport, SocketAddr)>,
 }

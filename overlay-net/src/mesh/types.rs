@@ -70,11 +70,11 @@ pub struct MeshPeer {
     pub next_key: Option<[u8; 32]>,
     /// Where it may be, the likeliest first.
     pub endpoints: Vec<SocketAddr>,
-    /// Its own addresses in the mesh.
+    /// The peer's own addresses in the mesh.
     pub mesh: MeshAddress,
     /// All addresses that are behind it: its own and those of its leases.
     pub allowed: BTreeSet<IpNet>,
-    /// It passes packets on between nodes that can't reach each other.
+    /// Whether the peer relays packets between nodes that can't reach each other.
     pub relay: bool,
 }
 

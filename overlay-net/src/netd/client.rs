@@ -48,17 +48,17 @@ pub enum NetdError {
         #[source]
         err: io::Error,
     },
-    /// It was started, and is not ready; its log says why.
+    /// netd was started, but did not become ready. Its log says why.
     #[error("netd did not become ready; see `{}`", log.display())]
     NotReady { log: PathBuf },
-    /// Its socket does not answer as it must.
+    /// The exchange on netd's socket failed.
     #[error("failed to talk to netd at `{}`", path.display())]
     Talk {
         path: PathBuf,
         #[source]
         err: FrameError,
     },
-    /// It ended before it answered; a new one is started.
+    /// netd exited before it answered. A new one is started.
     #[error("netd exited before it answered")]
     Lost,
     /// No answer in time.
@@ -66,10 +66,10 @@ pub enum NetdError {
     Timeout,
     #[error("netd refused the request")]
     Refused(#[source] Refusal),
-    /// It answered another question.
+    /// netd's reply does not fit the request.
     #[error("netd sent an unexpected response")]
     Confused,
-    /// It was stopped on request.
+    /// netd was stopped on request.
     #[error("netd was asked to exit")]
     Stopped,
 }
@@ -109,7 +109,7 @@ impl Netd {
         self.generation.clone()
     }
 
-    /// Its control socket.
+    /// The path of netd's control socket.
     pub fn socket(&self) -> &Path {
         &self.path
     }
@@ -149,7 +149,7 @@ impl Netd {
     /// When it does not answer.
     pub async fn stop(&self) -> Result<(), NetdError> {
         match self.execute(NetdRequest::Stop).await {
-            // It exited before it could acknowledge the request.
+            // netd exited before it could acknowledge the request.
             Err(NetdError::Lost | NetdError::Stopped) => Ok(()),
             other => other,
         }
@@ -284,7 +284,7 @@ async fn connect_or_spawn(options: &NetdOptions) -> Result<UnixStream, NetdError
 
 enum Greeted {
     Agreed(UnixStream),
-    /// It speaks another protocol.
+    /// netd speaks another version of the protocol.
     Differs(UnixStream),
 }
 
@@ -356,7 +356,7 @@ async fn spawn(options: &NetdOptions) -> Result<(), NetdError> {
     match timeout(START_TIMEOUT, stdout.read_exact(&mut line)).await {
         Ok(Ok(_)) if line == *READY_LINE => Ok(()),
         _ => {
-            // It may be that another one was quicker; then this one has ended by itself.
+            // If another netd started first, this one has already exited, so a failure to kill it is ignored.
             drop(child.start_kill());
             Err(NetdError::NotReady { log })
         }

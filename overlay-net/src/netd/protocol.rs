@@ -62,7 +62,7 @@ pub enum NetdRequest {
     Peers(PeerUpdate),
     /// Queries the device's status.
     DeviceStatus,
-    /// It must not be there.
+    /// Removes the device, if it exists.
     RemoveDevice,
     /// Names that are answered.
     DnsTable(DnsUpdate),
@@ -161,7 +161,7 @@ pub struct PeerUpdate {
 }
 
 impl PeerUpdate {
-    /// It changes nothing.
+    /// Whether the update changes nothing.
     pub fn is_empty(&self) -> bool {
         !self.complete && self.set.is_empty() && self.remove.is_empty()
     }

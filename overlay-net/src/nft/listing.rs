@@ -23,7 +23,7 @@ pub(crate) struct ForwardChain {
 pub(crate) struct ListedRule {
     pub(crate) handle: u64,
     pub(crate) comment: String,
-    /// It drops or rejects without a condition.
+    /// Whether the rule drops or rejects every packet unconditionally.
     pub(crate) drops_all: bool,
     outline: Vec<String>,
 }

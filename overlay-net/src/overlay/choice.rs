@@ -5,10 +5,10 @@ use serde::{Deserialize, Serialize};
 /// Which WireGuard a node uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum WireGuardChoice {
-    /// The kernel's where it has one, else the userspace device.
+    /// Use the kernel's WireGuard if it is available, and the userspace device otherwise.
     #[default]
     Auto,
-    /// The kernel's, or none.
+    /// Use only the kernel's WireGuard.
     Kernel,
     /// The userspace device.
     Userspace,

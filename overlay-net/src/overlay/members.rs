@@ -1,4 +1,4 @@
-//! Members that share a network namespace: each takes a member index, finds the others, and clears up after those that are gone.
+//! Members that share a network namespace. Each takes an index, finds the others, and cleans up after dead ones.
 //!
 //! They share no file. The alias of a member's mesh device and tunnel says who it is.
 
@@ -18,7 +18,7 @@ use shoal_model::netstate::NetState;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-/// Bytes of a root's path that fit into an alias beside the rest.
+/// The longest root path, in bytes, that fits into a device alias together with the other fields.
 const PATH_BYTES_MAX: usize = 105;
 
 /// An instance with an overlay in this network namespace.
@@ -60,7 +60,7 @@ impl Occupant {
             ),
             node_id: node_id.parse().ok(),
             data_root: path(data_root),
-            // The same path is another folder, in another mount namespace.
+            // A run root with the same path as ours must be another directory, in another mount namespace.
             run_root: path(run_root).filter(|root| root != own_run_root),
             ..older
         })
@@ -70,7 +70,7 @@ impl Occupant {
         is_down(&self.tag)
     }
 
-    /// Whether its overlay may be removed.
+    /// Whether this member's daemon is gone for good, so that its overlay may be removed.
     fn is_abandoned(&self, all: &[Link], is_sibling: bool) -> bool {
         if !self.is_down() {
             return false;
@@ -108,7 +108,7 @@ impl Occupant {
         released.map_err(OverlayError::Netd)
     }
 
-    /// Does nothing unless its netd runs.
+    /// Sends requests to this member's netd. Does nothing if that is not running.
     async fn send_to_netd<const N: usize>(
         &self,
         exe: &Path,
@@ -121,7 +121,7 @@ impl Occupant {
         Ok(())
     }
 
-    /// Its netd, if that runs.
+    /// Connects to this member's netd, if it is running.
     async fn netd(&self, exe: &Path) -> Result<Option<Netd>, NetdError> {
         let Some(run_root) = self.run_root.clone() else { return Ok(None) };
         if tokio::net::UnixStream::connect(run_root.join(netd::SOCKET)).await.is_err() {
@@ -131,7 +131,7 @@ impl Occupant {
         Netd::start(options).await.map(Some)
     }
 
-    /// Removes its overlay. If its daemon returns, that builds it again, as after a reboot.
+    /// Removes this member's overlay. If its daemon returns, it builds the overlay again, as after a reboot.
     async fn remove(&self, netlink: &Handle, own: &OverlayOptions) -> Result<(), ApplyError> {
         tracing::info!(data_root = ?self.data_root, "removing the overlay of a daemon that is gone");
         let requests = [
@@ -185,7 +185,7 @@ pub(super) async fn remove_own(
         .iter()
         .filter_map(|link| Occupant::of(link, run_root))
         .partition(|it| it.tag == *instance);
-    // Routing rules belong to a member index. If no link names ours, a free member index spares those of the other members.
+    // Routing rules are found by member index. If no link shows ours, a free index leaves other members' rules alone.
     let free = (0..MEMBERS_MAX)
         .map(MemberIndex)
         .find(|member_index| others.iter().all(|it| it.member_index != *member_index));
@@ -222,7 +222,8 @@ pub(super) fn plane_options(
     }
 }
 
-/// The member's member index from before its restart, or else the lowest free one. The caller must have the namespace's turn.
+/// Returns this member's index from before its restart, or else the lowest free one. The caller must hold the
+/// namespace's `Turn`.
 pub(super) async fn take(
     netlink: &Handle,
     options: &OverlayOptions,
@@ -262,7 +263,7 @@ pub(super) async fn take(
     )
 }
 
-/// Whether the member has the first member index, and no mesh device that outlived its daemon.
+/// Whether this member has index 0, and no mesh device that outlived its last daemon.
 pub(super) async fn starts_afresh(
     netlink: &Handle,
     options: &OverlayOptions,
@@ -281,7 +282,7 @@ pub(super) fn may_have_siblings(state: &NetState, node_id: NodeId) -> bool {
         .any(|addr| addr.ip().is_loopback() || own.machine_addrs.contains(&addr.ip()))
 }
 
-/// The other members in this network namespace. The kernel decides that, and no report of a node.
+/// Finds the other members in this network namespace from the kernel's links, never from what a node reports.
 pub(super) async fn siblings(
     netlink: &Handle,
     options: &OverlayOptions,
@@ -305,7 +306,7 @@ mod tests {
         let names = LinkNames::of(&tag);
         let (mesh, container) = (names.mesh.as_str(), format!("{}1", names.container_prefix));
         let (here, gone) = ("/", "/no/such/root");
-        // Its data root and run root, which an older version does not report; its link; whether it is in our cluster.
+        // Each case has the roots (unknown for an older version), the link, and whether the daemon is in our cluster.
         for (roots, link, is_sibling, expected) in [
             (None, mesh, false, false),
             (None, container.as_str(), false, false),

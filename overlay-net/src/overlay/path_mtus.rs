@@ -1,5 +1,5 @@
-//! The maximum packet size to other nodes, from the probes and from the machine's own devices. Larger ones would arrive
-//! too, but in two pieces each.
+//! Finds the path MTU to other nodes, from the probes and from the machine's own devices. Larger packets would arrive
+//! too, but in two fragments each.
 
 use crate::mesh::MESH_MTU;
 use crate::probe::Narrow;
@@ -15,17 +15,17 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Bytes that a packet has more outside of the mesh than inside: headers of IPv6, UDP and WireGuard.
+/// Bytes that the mesh adds to each packet: the IPv6, UDP and WireGuard headers.
 const OVERHEAD: u32 = 80;
 /// The machine's route to an address is looked up again after this time.
 const ASK_AGAIN: Duration = Duration::from_secs(30);
 
-/// The machine's answers, by address.
+/// A cache of the MTU that the machine's route to each address allows.
 #[derive(Debug, Default)]
 pub(super) struct PathMtus(BTreeMap<SocketAddr, (Instant, u32)>);
 
 impl PathMtus {
-    /// The ways to `nodes` that take less than the mesh's device.
+    /// Returns the path MTU of each of `nodes` whose path takes smaller packets than the mesh device.
     pub(super) fn narrow<'a>(
         &mut self,
         nodes: impl Iterator<Item = &'a NetNode>,

@@ -21,20 +21,20 @@ pub const ATTACH_WAIT: Duration = Duration::from_secs(5);
 /// Settings for starting a node's overlay.
 #[derive(Debug, Clone)]
 pub struct OverlayOptions {
-    /// Marks its kernel objects.
+    /// The tag that marks this instance's kernel objects.
     pub instance: InstanceTag,
     pub node_id: NodeId,
     pub cluster_id: ClusterId,
     /// Where keys are kept.
     pub data_root: PathBuf,
-    /// Where sockets are.
+    /// The directory for sockets.
     pub run_root: PathBuf,
     /// The `shoal` binary, which is `shoal netd` too.
     pub exe: PathBuf,
     pub wireguard: WireGuardChoice,
     /// UDP port of WireGuard; 0: any.
     pub wireguard_port: u16,
-    /// How many ports after it may stand in for it when it is in use.
+    /// How many of the following ports may be tried if `wireguard_port` is in use.
     pub spare_ports: u16,
     /// The address that other nodes reach this one at.
     pub advertise: IpAddr,
@@ -47,28 +47,28 @@ pub struct OverlayOptions {
 pub struct OverlayAttach {
     pub container: ContainerId,
     pub name: String,
-    /// Its network namespace.
+    /// The path of the container's network namespace.
     pub netns: PathBuf,
-    /// Its addresses, one per network; the first network without `internal` is its way out.
+    /// The container's addresses, one endpoint per network. The first network that is not internal is its way out.
     pub endpoints: Vec<Endpoint>,
-    /// Numbers of its interfaces (0 is `eth0`), in the order of its endpoints. They stay as they are when networks come
-    /// and go.
+    /// The numbers of the container's interfaces (0 is `eth0`), in the order of its endpoints. They don't change when
+    /// networks are added or removed.
     pub interfaces: Vec<u16>,
-    /// Its way out is here; else it leaves by an interface of another kind.
+    /// Whether an overlay carries the container's default route, rather than an interface of another kind.
     pub way_out: bool,
     pub dns: DnsOptions,
-    /// The stack whose names it prefers.
+    /// The stack whose names take precedence in the container's lookups.
     pub stack: Option<String>,
-    /// MTU of its interfaces in bytes; `None`: the network's, or what the path allows.
+    /// The MTU of the container's interfaces in bytes. `None` takes the network's, or what the path allows.
     pub mtu: Option<u32>,
 }
 
 /// The result of `OverlayHandle::attach`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OverlayAttached {
-    /// Its interfaces, in the order of its endpoints.
+    /// The container's interfaces, in the order of its endpoints.
     pub interfaces: Vec<OverlayInterface>,
-    /// The content for its `/etc/resolv.conf`.
+    /// The content of the container's `/etc/resolv.conf`.
     pub resolv_conf: String,
 }
 
@@ -78,11 +78,11 @@ pub struct OverlayInterface {
     pub network_id: NetworkId,
     /// Name of the network.
     pub network: String,
-    /// Its name inside, `eth0`.
+    /// The interface's name inside the container, such as `eth0`.
     pub name: String,
     /// Name of the host's end.
     pub host_link: String,
-    /// Hardware address inside.
+    /// The hardware address of the container's end.
     pub mac: [u8; 6],
     pub ipv4: Ipv4Addr,
     pub ipv6: Option<Ipv6Addr>,
@@ -108,22 +108,22 @@ pub enum OverlayError {
     /// No state has arrived in which this node may use the address.
     #[error("address {address} of network `{network_id}` is not leased to this node after {} s", waited.as_secs())]
     NoLease { network_id: NetworkId, address: IpNet, waited: Duration },
-    /// The kernel does not do as planned.
+    /// The plan could not be applied to the kernel.
     #[error("failed to apply the overlay to the kernel")]
     Kernel(#[source] ApplyError),
     #[error("failed to set up the mesh")]
     Mesh(#[source] MeshError),
-    /// The process that holds resolvers and the userspace device.
+    /// A request to netd, the process that holds the resolvers and the userspace device, failed.
     #[error("failed to set up DNS and the mesh process")]
     Netd(#[source] NetdError),
-    /// A state is not in force; it is tried again.
+    /// A state could not be applied. It will be tried again.
     #[error("network state version {version} is not applied: {reason}")]
     NotApplied {
         version: Version,
         /// The error, with its causes.
         reason: String,
     },
-    /// The worker is gone: the daemon ends.
+    /// The worker has stopped, because the daemon is shutting down.
     #[error("the overlay's worker was stopped")]
     Stopped,
 }

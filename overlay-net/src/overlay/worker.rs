@@ -34,7 +34,7 @@ use tokio::time::{Instant, timeout_at};
 
 /// Pause before a round that failed is tried again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// Pause before it is looked again whether a process has let a published port go.
+/// How long to wait before checking again whether a process has released a published port.
 const PORTS_AGAIN: Duration = Duration::from_secs(5);
 /// How long the kernel may differ from the plan if no round is requested.
 const RESYNC_AFTER: Duration = Duration::from_secs(30);
@@ -42,7 +42,7 @@ const RESYNC_AFTER: Duration = Duration::from_secs(30);
 /// The desired state.
 #[derive(Debug, Clone)]
 struct Wanted {
-    /// Grows with each change.
+    /// A counter that grows with each change.
     number: u64,
     /// `None`: no state has arrived yet, so nothing is touched.
     state: Option<Arc<NetState>>,
@@ -57,9 +57,9 @@ struct Done {
     /// The state that the kernel has.
     state: Option<Arc<NetState>>,
     failure: Option<String>,
-    /// Published ports that processes of the host have.
+    /// Published ports that other processes on the host already use.
     taken_ports: Arc<BTreeSet<HostPort>>,
-    /// The paths that take smaller packets.
+    /// The path MTUs that are smaller than the mesh device's.
     narrow: Narrow,
     siblings: Arc<BTreeSet<NodeId>>,
 }
@@ -80,7 +80,7 @@ pub(super) struct Worker {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Each holder replaces or reads one value.
+    // Poisoning is harmless, because each holder only replaces or reads one value.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -191,7 +191,7 @@ impl Worker {
             let opened = self.names.open(resolver(spec));
             opened.await.map_err(OverlayError::Netd)
         };
-        // Both to their end, so that nothing is made after it was taken away.
+        // Both steps run to completion, so that neither creates something after the cleanup below.
         let (linked, named) = tokio::join!(linked, named);
         if let Err(err) = linked.and(named) {
             if let Err(left) = self.detach(spec.container).await {
@@ -229,7 +229,7 @@ impl Worker {
         Some(node.mesh.ipv4)
     }
 
-    /// The state in force, once it has networks and leases for the endpoints.
+    /// Waits until the state in force has the networks and leases for the endpoints, and returns it.
     async fn state_with(&self, endpoints: &[Endpoint]) -> Result<Arc<NetState>, OverlayError> {
         let node = self.options.node_id;
         let deadline = Instant::now() + ATTACH_WAIT;
@@ -253,8 +253,8 @@ impl Worker {
     }
 
     fn interfaces(&self, spec: &OverlayAttach, state: &NetState) -> Vec<InterfaceSpec> {
-        // The network of published ports is the way out for a container that has no other. Beside others it is for
-        // those ports only.
+        // The ingress network carries the default route only if it is the container's only network. Otherwise it serves
+        // only the published ports.
         let only = spec.endpoints.len() == 1;
         let way_out = spec.endpoints.iter().position(|endpoint| {
             let network = state.networks.get(&endpoint.network_id);
@@ -549,9 +549,9 @@ fn latest<T: Clone>(told: &mut Option<watch::Receiver<Arc<T>>>, recalled: &T) ->
     }
 }
 
-/// The loop.
+/// The state of the loop that applies changes.
 struct Rounds {
-    /// It ends with the last handle.
+    /// A weak reference, so that the loop ends when the last handle is dropped.
     worker: Weak<Worker>,
     changes: watch::Receiver<Wanted>,
     made: watch::Receiver<u64>,
@@ -561,13 +561,13 @@ struct Rounds {
     /// The previous daemon's findings, until the prober takes them over.
     recalled: Learnt,
     path_mtus: PathMtus,
-    /// The running netd knows where to answer probes.
+    /// Whether the running netd knows at which address to answer probes.
     told: bool,
-    /// The ports that it keeps for the cluster.
+    /// The ports that netd reserves for the cluster.
     claimed: Option<PortClaims>,
-    /// Those that it could not have.
+    /// The ports that netd could not reserve.
     taken_ports: Arc<BTreeSet<HostPort>>,
-    /// Other members may be in this network namespace. No state announces that one starts or ends.
+    /// Whether other members may share this network namespace. No state announces when one starts or stops.
     crowded: bool,
     siblings: BTreeMap<NodeId, Occupant>,
     report: watch::Sender<Done>,
@@ -665,7 +665,7 @@ impl Rounds {
         }
         self.siblings = members::siblings(&worker.netlink, &worker.options).await?;
         if !self.taken_ports.is_empty() {
-            // Its table would send clients to tasks that are long gone.
+            // The table of a sibling that is down would send clients to tasks that are long gone.
             for down in self.siblings.values().filter(|sibling| sibling.is_down()) {
                 down.release_ports(&worker.options.exe).await?;
             }
@@ -682,7 +682,7 @@ impl Rounds {
         anew: bool,
     ) -> Result<(), OverlayError> {
         let claims = ports::claims_of(state);
-        // Blocks of addresses cover what the host has at the moment.
+        // A claim on address blocks depends on the host's current addresses, so it must be made again each time.
         let certain = claims.values().all(BTreeSet::is_empty);
         let same = self.claimed.as_ref() == Some(&claims);
         if same && !anew && certain && self.taken_ports.is_empty() {

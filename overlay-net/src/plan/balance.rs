@@ -55,7 +55,7 @@ struct Published<'a> {
     chain: String,
 }
 
-/// A process of this host has the port.
+/// Whether another process on this host already uses the port.
 pub(super) fn is_taken(input: &PlanInput<'_>, port: &PortConfig) -> bool {
     input.taken_ports.contains(&HostPort { protocol: port.protocol, port: port.published })
 }
@@ -164,7 +164,7 @@ fn add_port(
     backends.add_chain(chain, rules, sets, chains);
 }
 
-/// The marks for connections to each backend of a published port: whether it is here, or on which other node.
+/// The connection mark for each backend of a published port, which says whether it is here or on which other node.
 fn marks_of(
     input: &PlanInput<'_>,
     service: &NetService,
@@ -176,7 +176,7 @@ fn marks_of(
         let mark = match node {
             _ if input.is_here(member.node_id) => input.member_index.mark(PUBLISHED),
             Some(node) => input.member_index.mark(OUTGOING) | marks::number(&node.mesh),
-            // No way there is known yet.
+            // No route to the backend's node is known yet.
             None => continue,
         };
         let addresses = ingress_addresses(service, member);
@@ -185,7 +185,7 @@ fn marks_of(
     found
 }
 
-/// From the port to the services' chains: to the only one at once, else by the address that the client came to.
+/// Sends a port's traffic to a service's chain: directly if there is only one, or else by the destination address.
 fn lead_to_services(
     protocol: Protocol,
     port: u16,
@@ -256,7 +256,7 @@ fn of_family(nets: &[IpNet], family: Family) -> Vec<Element> {
 /// Where new connections of a chain go.
 struct Backends {
     addresses: Vec<IpAddr>,
-    /// `None`: at the port that the client asked for, without a mark.
+    /// `None` keeps the port that the client asked for, and sets no mark.
     port: Option<PublishedAs>,
     sticky_s: Option<u32>,
 }
@@ -265,17 +265,17 @@ struct Backends {
 struct PublishedAs {
     /// The port of the backends.
     port: u16,
-    /// Mark of the connections to each.
+    /// The connection mark for each backend.
     marks: BTreeMap<IpAddr, u32>,
 }
 
 /// Counts the UDP flows that were balanced. It is the only counter that is not about drops.
 pub(crate) const UDP_FLOWS: &str = "udp_flows";
 
-/// Behind all that a rule of a chain needs of registers.
+/// The register for the mark. It lies after all other registers that a chain's rules use.
 const REG_MARK: u32 = 17;
 
-/// A packet's or a connection's mark.
+/// The nftables type and length of a packet or connection mark.
 const TYPE_MARK: (u32, u32) = (19, 4);
 
 /// A backend as sticky connections remember it: a number that fits into a mark, is never 0, and stays the same while
@@ -315,7 +315,7 @@ impl Backends {
                 _ if backends.len() > 1 => rules.push(self.at_random(family, &backends)),
                 _ => {}
             }
-            // The kernel empties the maps of a replaced rule while packets are still in it. Those must not be refused.
+            // The kernel empties a replaced rule's maps while packets are still in it. This fallback rule serves them.
             rules.push(self.to_one(*first));
         }
         rules.push(Rule::default().protocol(6).count("refused").resets());
@@ -353,7 +353,7 @@ impl Backends {
         let gone = of_family().with(Expr::meta(Meta::Mark, REG0));
         let valid = SetDefinition::of(TYPE_MARK);
         let gone = gone.with(Expr::lookup_absent(valid, marked.collect(), REG0));
-        // Learning does not change what was learned before.
+        // Learning never overwrites an entry, so an outdated one must be removed first.
         let unlearned = unknown()
             .address(family, Side::Source, REG0)
             .with(Expr::meta(Meta::Mark, REG4))
@@ -372,7 +372,7 @@ impl Backends {
         [forget_choice(of_family()), known, forget_choice(gone), unlearned, new, learned, there]
     }
 
-    /// By the backend's key in the first register.
+    /// Extends a rule to rewrite the destination to the backend whose key is in the first register.
     fn change_destination(
         &self,
         rule: Rule,
@@ -394,7 +394,7 @@ impl Backends {
         })
     }
 
-    /// Needs no map.
+    /// A rule that sends every connection to one backend, without a map.
     fn to_one(&self, backend: IpAddr) -> Rule {
         let family = Family::of(backend);
         let rule = Rule::default().family(family).with(Expr::load(REG4, &octets(backend)));
@@ -447,7 +447,7 @@ pub(super) fn not_to_loopback() -> Rule {
     Rule::default().address_within(Side::Destination, own).ends(Verdict::Accept)
 }
 
-/// Published ports at the node's own addresses.
+/// A rule that dispatches connections to published ports at the node's own addresses.
 pub(super) fn to_published() -> Rule {
     const DESTINATION_PORT: u32 = 2;
     Rule::default()
@@ -466,7 +466,7 @@ impl Family {
         }
     }
 
-    /// The same as a value.
+    /// The type and length of an address as a map's value.
     pub(super) const fn value(self) -> SetValue {
         let (kind, bytes) = self.key();
         SetValue::Data(kind, bytes)

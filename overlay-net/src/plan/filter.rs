@@ -149,8 +149,8 @@ fn add_guard(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
     chains.add("from_container", from_container());
 }
 
-/// Comes in by a link of another member in this namespace, whose own table checks it. No rule names a sibling, so the
-/// table of a daemon that is down is right about those that come later.
+/// Matches packets from a link of another member in this namespace, whose own table checks them. No rule names a
+/// sibling, so the table of a daemon that is down stays correct for siblings that start later.
 fn from_sibling(input: &PlanInput<'_>, names: &LinkNames) -> Rule {
     Rule::default().input_group(input.group).input_starts(&names.prefix, false)
 }
@@ -161,17 +161,17 @@ fn to_udp_port(rule: Rule, port: u16) -> Rule {
         .with(Expr::equals(REG0, &port.to_be_bytes()))
 }
 
-/// A client that enters by two nodes from one port, and comes to one task, has the same addresses and ports here both
-/// times. So each node that it may have entered by has a zone of its own, for the first direction only: the two are two
-/// connections, NAT sees that their answers would be alike, and gives the second one another port towards the task.
-/// Answers have no zone, and need none.
+/// Gives each entry node its own conntrack zone, for the original direction only. A client that reaches one task
+/// through two nodes from one port has the same addresses and ports here both times. The zones keep these two
+/// connections apart. NAT then sees that their replies would collide, and gives the second another port towards the
+/// task. Replies need no zone.
 fn zone_of_entry_node(tunnel: &str) -> Rule {
     by_sender(Rule::default().input_is(tunnel))
         .with(Expr::lookup("tunnel_zones", REG0, Some(REG0)))
         .with(Expr::set_original_zone(REG0))
 }
 
-/// Loads which end of the tunnel a packet comes from.
+/// Loads the hardware address of the tunnel end that sent the packet.
 fn by_sender(rule: Rule) -> Rule {
     const ETHERNET: u16 = 1;
     rule.with(Expr::meta(Meta::InputType, REG0))
@@ -188,7 +188,7 @@ fn from_container() -> Vec<Rule> {
             .with(Expr::lookup(&format!("own{}", family.suffix()), REG0, None))
             .ends(Verdict::Accept)
     };
-    // `route_localnet` is on for containers' devices, so the host's own loopback services need this wall.
+    // `route_localnet` is on for containers' devices, so this rule must protect the host's loopback services.
     let loopback = Rule::default().address_within(Side::Destination, net("127.0.0.0/8"));
     // The announcements of an IPv6 host when an interface comes up are not spoofing attempts.
     let silent = |source| {
@@ -219,7 +219,7 @@ fn add_nat(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
     let mut rules = vec![v4, v6, balance::to_published()];
     let mesh = input.own_node().map(|node| node.mesh);
     if let Some(mesh) = mesh.filter(|_| !input.member_index.is_first()) {
-        // Every node sends to the same port, where only the first member index's tunnel can listen.
+        // Every node sends to the same port, on which only the first member's tunnel can listen.
         let own = IpNet::from(IpAddr::V4(mesh.ipv4));
         let arriving = Rule::default().input_is(&names.mesh).address_within(Side::Destination, own);
         let moved = to_udp_port(arriving, TUNNEL_PORT)
@@ -236,13 +236,13 @@ fn add_nat(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
     chains.base("source", at, source_rules(names, mesh, input.group));
 }
 
-/// The only connections whose source is changed: those that could not be answered otherwise, and those that leave the
-/// cluster.
+/// The rules for source NAT. They only apply to connections that could not be answered otherwise, and to those that
+/// leave the cluster.
 fn source_rules(names: &LinkNames, mesh: Option<MeshAddress>, group: u32) -> Vec<Rule> {
     let mut rules = Vec::new();
     for family in Family::BOTH {
-        // A container that reached itself by a virtual address or a published port would not take its own address for
-        // that of a client.
+        // A container that reaches itself through a virtual address or a published port would reject a packet that has
+        // its own address as the source.
         let second = match family {
             Family::V4 => REG1,
             Family::V6 => REG4,
@@ -263,14 +263,14 @@ fn source_rules(names: &LinkNames, mesh: Option<MeshAddress>, group: u32) -> Vec
             };
             rule.with(Expr::load(REG0, &own)).with(Expr::nat(Nat::Source, family, REG0, None))
         };
-        // Nothing but the host itself could answer 127.0.0.1.
+        // No container and no other node could reply to 127.0.0.1.
         for device in [&names.container_prefix, &names.tunnel] {
             let rule = Rule::default()
                 .output_starts(device, true)
                 .address_within(Side::Source, net("127.0.0.0/8"));
             rules.push(to_mesh(rule, Family::V4));
         }
-        // The backend's node takes answers to its own addresses for its own, before it looks at marks.
+        // The backend's node would deliver a reply to one of its own addresses locally, before it looks at marks.
         for family in Family::BOTH {
             let mark = match family {
                 Family::V4 => REG1,
@@ -337,15 +337,15 @@ fn outgoing_marks(member_index: MemberIndex) -> Vec<Rule> {
     vec![onwards, back]
 }
 
-/// Where a destination port is in the header of UDP.
+/// The offset of the destination port in a UDP header.
 const DESTINATION_PORT: u32 = 2;
 
-/// Users choose the names of their bridges, so those are known by their link group.
+/// Matches packets from our links. Users name their bridges, so those are recognised by their link group.
 fn from_our_links(names: &LinkNames) -> [Rule; 2] {
     [Rule::default().input_starts(&names.prefix, true), Rule::default().input_group(names.group)]
 }
 
-/// UDP ports of daemons at the addresses of nodes.
+/// A rule that protects the daemons' UDP ports at the addresses of nodes.
 fn guarded(family: Family, from: Rule) -> Rule {
     let second = match family {
         Family::V4 => REG1,
@@ -381,7 +381,7 @@ fn add_forward(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
     rules.push(sibling().destination_was_changed().ends(Verdict::Accept));
     for family in Family::BOTH {
         rules.extend(from_our_links(names).map(|from| guarded(family, from)));
-        // The mesh is for nodes, whatever their containers are attached to.
+        // Only nodes may use mesh addresses, whichever networks their containers are in.
         let mesh = set("mesh", family);
         let through = Rule::default().input_is_not(&names.mesh);
         let through = through.address_in_set(family, Side::Destination, &mesh);
@@ -402,7 +402,7 @@ fn add_forward(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
     for family in Family::BOTH {
         let subnets = set("subnets", family);
         let into = || Rule::default().address_in_set(family, Side::Destination, &subnets);
-        // By a port that the node itself publishes.
+        // Traffic through a port that this node itself publishes is allowed.
         let published = into().destination_was_changed();
         rules.push(published.ends(Verdict::Accept));
         rules.push(into().count("unpublished").ends(Verdict::Drop));
@@ -411,7 +411,7 @@ fn add_forward(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
     chains.base("forward", at, rules);
 }
 
-/// UDP ports of this node's daemon, at whatever address of the machine.
+/// A rule that drops packets for the UDP ports of this node's daemon, at any address of the machine.
 fn own_ports(from: Rule) -> Rule {
     from.protocol(UDP)
         .with(Expr::transport_header(DESTINATION_PORT, 2, REG0))
@@ -425,7 +425,7 @@ fn add_input(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
     let containers = || Rule::default().input_starts(&names.container_prefix, true);
     let mut rules = vec![Rule::default().established().ends(Verdict::Accept)];
     for family in Family::BOTH {
-        // Other nodes themselves, which may have no other way here.
+        // Other nodes are let in through the mesh, which may be their only path to this one.
         let nodes = Rule::default().input_is(&names.mesh);
         let nodes = nodes.address_in_set(family, Side::Source, &set("mesh", family));
         rules.push(nodes.ends(Verdict::Accept));
@@ -442,7 +442,7 @@ fn add_input(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
     rules.push(from_sibling(input, names).ends(Verdict::Accept));
     for family in Family::BOTH {
         let mesh = set("mesh", family);
-        // Containers of other nodes have no business with this one.
+        // Containers on other nodes must not reach this host itself.
         let subnets = set("subnets", family);
         let from_containers = Rule::default().input_is(&names.mesh);
         let from_containers = from_containers.address_in_set(family, Side::Source, &subnets);
@@ -489,7 +489,8 @@ fn add_network(network: &NetNetwork, names: &LinkNames, sets: &mut Sets, chains:
     chains.add(&chain, rules);
 }
 
-/// Beyond its own network a container reaches published ports and the world, by its own node.
+/// The rules for traffic that leaves a network. A container may reach published ports and the outside, through its
+/// node.
 fn beyond_network(names: &LinkNames) -> Vec<Rule> {
     let mut rules = vec![
         Rule::default()
@@ -500,7 +501,7 @@ fn beyond_network(names: &LinkNames) -> Vec<Rule> {
     for family in Family::BOTH {
         let subnets = format!("subnets{}", family.suffix());
         let mesh = format!("mesh{}", family.suffix());
-        // NAT that did not begin at one of the networks' own addresses began at a published port.
+        // A rewritten connection whose original destination is in none of the networks came through a published port.
         let published = Rule::default()
             .destination_was_changed()
             .family(family)
@@ -529,7 +530,7 @@ fn add_daemons(input: &PlanInput<'_>, sets: &mut Sets) {
     for port in &own_ports {
         sets.put("daemon_ports", Range::one(port.to_be_bytes().to_vec()), None);
     }
-    // A worker can name any address, such as a resolver's or a container's. So it does not choose the port too.
+    // A worker can claim any address, such as a resolver's or a container's, so it must not choose the port as well.
     let of_peers = state.nodes.values().flat_map(|node| &node.machine_addrs);
     let claimed = of_peers.chain(state.daemons.values().flat_map(|daemon| &daemon.machine_addrs));
     let claimed: BTreeSet<IpAddr> = claimed.map(IpAddr::to_canonical).collect();

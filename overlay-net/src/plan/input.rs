@@ -18,7 +18,7 @@ pub struct AttachedInterface {
 }
 
 impl AttachedInterface {
-    /// Both are one link with the same addresses; aliases do not matter.
+    /// Whether both describe the same link with the same addresses. Aliases do not matter.
     pub(crate) fn is_link_of(&self, other: &Self) -> bool {
         let addresses = |one: &Self| {
             let endpoint = &one.endpoint;
@@ -46,7 +46,7 @@ pub struct PlanInput<'a> {
     /// The node's local knowledge.
     pub outlook: Outlook<'a>,
     pub attached: &'a Attached,
-    /// Published ports that a process of the host has: they are left to it.
+    /// Published ports that another process on the host already uses. They are left to that process.
     pub taken_ports: &'a BTreeSet<HostPort>,
     /// UDP ports of daemons, which no container may reach at any node's address.
     pub daemon_ports: &'a BTreeSet<u16>,

@@ -65,7 +65,7 @@ impl LinkNames {
 pub enum RouteTarget {
     /// Out of a device.
     Device(String),
-    /// To a router that is taken to be on the device.
+    /// To a router that is assumed to be directly reachable on the device.
     Router(IpAddr, String),
     /// Nowhere, and the sender is notified.
     Unreachable,
@@ -78,9 +78,9 @@ pub struct Route {
     pub target: RouteTarget,
     /// Routing table; 254 is the main one.
     pub table: u32,
-    /// Lower ones go first.
+    /// Routes with a lower metric are preferred.
     pub metric: u32,
-    /// Largest packets in bytes; `None`: those of its device.
+    /// The largest packet in bytes. `None` takes the device's MTU.
     pub mtu: Option<u32>,
 }
 
@@ -101,7 +101,7 @@ impl Route {
         }
     }
 
-    /// Whether it is `other`, but for the size of packets.
+    /// Whether this route equals `other` apart from its MTU.
     pub(crate) fn is_way_of(&self, other: &Self) -> bool {
         let way = |route: &Self| (route.destination, route.table, route.metric);
         way(self) == way(other) && self.target == other.target
@@ -126,34 +126,34 @@ const fn metric(destination: &IpNet) -> u32 {
     }
 }
 
-/// Packets with a mark take a routing table of ours.
+/// A rule that routes packets with a mark by one of our tables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MarkRule {
-    /// IPv6 packets; else IPv4.
+    /// Whether the rule is for IPv6 rather than IPv4.
     pub ipv6: bool,
     /// The mark, and the table's number.
     pub mark: u32,
 }
 
-/// Packets that must leave through this member's mesh device: peers take them from no other.
+/// Packets that must leave through this member's mesh device, because peers accept them from no other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Sender {
-    /// Those from these addresses.
+    /// Packets from these addresses of the member.
     Own(IpNet),
-    /// Those that it relays.
+    /// Packets that the member relays for other nodes.
     Mesh { ipv6: bool },
 }
 
 /// A permanent neighbour.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Neighbour {
-    /// On that device.
+    /// The device that the neighbour is on.
     pub device: String,
     pub address: IpAddr,
     pub mac: [u8; 6],
 }
 
-/// Which node has a hardware address of the tunnel.
+/// A forwarding entry that maps a hardware address in the tunnel to a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FdbEntry {
     pub mac: [u8; 6],
@@ -227,7 +227,7 @@ fn add_peers(
         let mac = tunnel_mac(&node.mesh);
         let mark = input.member_index.mark(OUTGOING) | marks::number(&node.mesh);
         plan.fdb.insert(FdbEntry { mac, node: node.mesh.ipv4 });
-        // A router of IPv6 must not have a route elsewhere; link-local addresses never have.
+        // An IPv6 router must not be covered by a route to elsewhere, and a link-local address never is.
         let router_ipv6 =
             Ipv6Addr::from_bits(TUNNEL_ROUTERS | u128::from(node.mesh.ipv4.to_bits()));
         let addresses = [IpAddr::V4(node.mesh.ipv4), IpAddr::V6(router_ipv6)];
@@ -247,7 +247,7 @@ fn add_peers(
     }
 }
 
-/// The host's routes to a container, and what stands in for ARP and neighbour discovery.
+/// The host's routes to a container, and the permanent neighbours that replace ARP and neighbour discovery.
 pub(crate) fn endpoint_links(interface: &AttachedInterface) -> (Vec<Route>, Vec<Neighbour>) {
     let endpoint = &interface.endpoint;
     let mac = container_mac(endpoint.ipv4);

@@ -1,25 +1,25 @@
-//! Marks, numbers and ports that the parts of the packet filter and the routes agree on. The marks are those of
-//! the first [member index](super::MemberIndex).
+//! Marks, numbers and ports that the packet filter and the routes agree on. The marks are those of the member with
+//! index 0, and `MemberIndex::mark` derives the others.
 
 use shoal_model::network::MeshAddress;
 
 /// The part of a mark that holds its kind; the rest is a node's number.
 pub(super) const KIND_MASK: u32 = 0xffff_0000;
 
-/// On a packet, and on the connections of clients that came in here: goes through the tunnel to the node with the
-/// number in the lower half. The routing table of that number leads there.
+/// Marks packets, and connections of clients that entered here, that go through the tunnel to the node whose number is
+/// in the lower half. The routing table with the mark's number leads to that node.
 pub(super) const OUTGOING: u32 = 0x5310_0000;
 
-/// On a connection to a published port whose backend is here.
+/// Marks a connection to a published port whose backend is on this node.
 pub(super) const PUBLISHED: u32 = 0x5311_0000;
 
-/// On the connections that came in by the tunnel: their answers go back through it to the node with the number.
+/// Marks connections that arrived through the tunnel. Their replies go back through it to the node with the number.
 pub(super) const INCOMING: u32 = 0x5312_0000;
 
 /// Mask that turns [`INCOMING`] into a reply's packet mark, by clearing the bit that [`OUTGOING`] lacks.
 pub(super) const INCOMING_TO_OUTGOING: u32 = !(INCOMING ^ OUTGOING);
 
-/// The mask under which [`OUTGOING`] and [`PUBLISHED`] are one: connections to published ports.
+/// The mask under which `OUTGOING` and `PUBLISHED` are equal, so that it matches connections to published ports.
 pub(super) const PUBLISHED_MASK: u32 = 0xfffe_0000;
 
 /// Number of the tunnel's VXLAN network.

@@ -5,17 +5,17 @@ use shoal_model::ClusterId;
 /// Maximum number of members in one network namespace.
 pub const MEMBERS_MAX: u8 = 32;
 
-/// Where the rules of the first member index stand: before everything but the table of local addresses.
+/// The priority of the first member's rules, which come before everything but the table of local addresses.
 pub(crate) const MARK_PRIORITY: u32 = 21_300;
 
-/// UDP port that tunnels send to, within the mesh. Not the usual one of VXLAN, so that others' tunnels are none of our
-/// business.
+/// The UDP port that tunnels send to within the mesh. It is not VXLAN's usual port, so that we never interfere with
+/// other programs' tunnels.
 pub(crate) const TUNNEL_PORT: u16 = 21_328;
 
 /// Metric of the routes that reject traffic to addresses that no host has: after any other route.
 const UNREACHABLE_METRIC: u32 = 4_278_198_272;
 
-/// Priorities of rules that each member index has for its marks.
+/// The number of rule priorities that each member has for its marks.
 const MARK_PRIORITIES: u32 = 4;
 
 /// The group of a local network's link is its container's address. These bits make a multicast address in either byte
@@ -32,27 +32,28 @@ impl MemberIndex {
         self.0 == 0
     }
 
-    /// A kind of mark as this member index uses it. The two bits below are those of the kinds.
+    /// This member's version of a kind of mark. The index lies above the two bits that distinguish the kinds.
     pub(crate) const fn mark(self, kind: u32) -> u32 {
         kind + ((self.0 as u32) << 18)
     }
 
-    /// The first of its rules for marked packets.
+    /// The priority of this member's first rule for marked packets.
     pub(crate) const fn mark_priority(self) -> u32 {
         MARK_PRIORITY + MARK_PRIORITIES * self.0 as u32
     }
 
-    /// Its rules for sources. They follow the marks of all members, since any of them may serve a published port.
+    /// The priority of this member's source rules. They come after the mark rules of all members, since any member may
+    /// serve a published port.
     pub(crate) const fn source_priority(self) -> u32 {
         Self(MEMBERS_MAX).mark_priority() + self.0 as u32
     }
 
-    /// The routing table with its ways to other nodes. The first member index uses the main one.
+    /// The table with this member's routes to other nodes. The first member uses the main table instead.
     pub(crate) const fn table(self) -> u32 {
         0x530f_0000 + self.0 as u32
     }
 
-    /// Where its tunnel listens. The kernel allows one tunnel per port and VXLAN network.
+    /// The port of this member's tunnel. The kernel allows one tunnel per port and VXLAN network.
     pub(crate) const fn tunnel_port(self) -> u16 {
         TUNNEL_PORT + self.0 as u16
     }
@@ -67,7 +68,7 @@ pub fn link_group(cluster: ClusterId) -> u32 {
     (cluster.bits() as u32 & !GROUP_MASK) | GROUP_BITS
 }
 
-/// Whether it is the group of some cluster.
+/// Whether `group` is the link group of any cluster.
 pub(crate) const fn is_link_group(group: u32) -> bool {
     group & GROUP_MASK == GROUP_BITS
 }

@@ -1,8 +1,8 @@
 //! The desired kernel state of one node: a pure function of the network state, the containers attached here, and the
 //! node's local knowledge.
 //!
-//! No clock, no randomness, no kernel. The same input gives the same plan, whatever order it came in; the applier
-//! compares a plan with what is in force and changes what differs.
+//! Planning uses no clock, no randomness and no kernel. The same input gives the same plan, in whatever order it
+//! arrived. The applier compares a plan with what is in force, and changes what differs.
 
 mod balance;
 mod filter;
@@ -49,23 +49,23 @@ pub const TUNNEL_OVERHEAD: u32 = 50;
 pub struct Plan {
     /// Names of our devices.
     pub names: LinkNames,
-    /// The node's addresses in the mesh; `None`: it has none yet, so that there is no mesh and no tunnel.
+    /// The node's addresses in the mesh. `None` until it has some, and then there is no mesh and no tunnel either.
     pub mesh: Option<MeshAddress>,
     /// MTU of the mesh's device in bytes.
     pub mesh_mtu: u32,
-    /// A network or a task has IPv6, so that the host must pass it on.
+    /// Whether a network or a task uses IPv6, so that the host must forward it.
     pub ipv6: bool,
     /// Host ends of containers.
     pub host_links: BTreeSet<String>,
-    /// Routes with our mark as their origin.
+    /// The routes that carry our protocol number.
     pub routes: BTreeSet<Route>,
     /// Which marked packets take which of our routing tables.
     pub rules: BTreeSet<MarkRule>,
-    /// The senders whose packets use the member index's routing table.
+    /// The senders whose packets use this member's routing table.
     pub senders: BTreeSet<Sender>,
     /// Permanent neighbours on our devices.
     pub neighbours: BTreeSet<Neighbour>,
-    /// Where the tunnel finds its other ends.
+    /// The tunnel's forwarding entries, which lead to its other ends.
     pub fdb: BTreeSet<FdbEntry>,
     pub peers: BTreeMap<NodeId, PeerPlan>,
     /// Where connections lead.
@@ -74,7 +74,7 @@ pub struct Plan {
     pub(crate) filter: nft::Model,
 }
 
-/// A published port leads to tasks whose networks need not be known here.
+/// Whether IPv6 is in use. Tasks count too, because a published port leads to tasks whose networks may be unknown here.
 fn has_ipv6(state: &NetState) -> bool {
     let mut networks = state.networks.values();
     let mut ends = state.endpoints.values().flat_map(|one| &one.endpoints);

@@ -14,15 +14,15 @@ pub struct PeerPlan {
     pub node_id: NodeId,
     pub name: String,
     pub public_key: [u8; 32],
-    /// The key that it will use next.
+    /// The key that the peer will use after a rotation.
     pub next_key: Option<[u8; 32]>,
-    /// Where it may be found, the likeliest first.
+    /// The addresses at which the peer may be reached, the likeliest first.
     pub endpoints: Vec<SocketAddr>,
-    /// Its addresses in the mesh.
+    /// The peer's own addresses in the mesh.
     pub mesh: MeshAddress,
-    /// Its addresses in the mesh, and the blocks that it leases.
+    /// The peer's addresses in the mesh, and the address blocks that it leases.
     pub allowed_ips: BTreeSet<IpNet>,
-    /// It passes packets on between others.
+    /// Whether the peer relays packets between other nodes.
     pub relay: bool,
 }
 
@@ -31,7 +31,7 @@ pub(crate) fn peers(input: &PlanInput<'_>) -> BTreeMap<NodeId, PeerPlan> {
     with_leases(input, input.others().map(|node| (node.id, without_leases(node))).collect())
 }
 
-/// The addresses that peers allow this node.
+/// The source addresses that peers accept from this node.
 pub(super) fn own_addresses(input: &PlanInput<'_>) -> BTreeSet<IpNet> {
     let own = input.own_node().map(|node| (node.id, without_leases(node)));
     let own = with_leases(input, own.into_iter().collect());

@@ -1,4 +1,4 @@
-//! Decides which peers are suspected: a function of times that are passed in.
+//! Decides which peers are suspected to be down. It reads no clock: callers pass the time in.
 
 use super::sizes::SizeSearch;
 use shoal_model::NodeId;
@@ -9,7 +9,7 @@ use std::time::Duration;
 /// Peers that are probed at the full rate; with more of them all times grow, so that the number of packets does not.
 const PEERS_AT_FULL_RATE: u32 = 200;
 
-/// Times of a detector.
+/// The timing of a detector.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DetectorOptions {
     /// Each peer is probed once in this time.
@@ -51,9 +51,9 @@ impl DetectorOptions {
     }
 }
 
-/// Answers in a row that end a suspicion.
+/// The number of consecutive answers that ends a suspicion.
 const ANSWERS_TO_TRUST: u32 = 2;
-/// Round trips whose median is shown.
+/// The number of recent round trips from which the median is computed.
 const ROUND_TRIPS_KEPT: usize = 64;
 /// Probes of a peer that may still be answered: 6.4 s of them.
 const PROBES_OPEN_MAX: usize = 32;
@@ -76,22 +76,22 @@ pub struct Ping {
     pub node_id: NodeId,
     /// The peer's mesh address.
     pub address: Ipv4Addr,
-    /// Its number, which the answer repeats.
+    /// The probe's sequence number, which the answer repeats.
     pub sequence: u64,
-    /// Bytes of the IP packet, if it is to show whether that size gets through.
+    /// The size of the IP packet in bytes, if the probe tests whether that size gets through.
     pub size: Option<u32>,
 }
 
 #[derive(Debug)]
 struct Peer {
     address: Ipv4Addr,
-    /// The last sign of life; when it was added, before the first one.
+    /// When the peer was last heard, or when it was added if it was never heard.
     heard_at: Duration,
     ever_heard: bool,
     next_at: Duration,
     open: VecDeque<(u64, Duration)>,
     suspect: bool,
-    /// Answers in a row since it is suspected.
+    /// The number of consecutive answers since the peer became a suspect.
     answers: u32,
     round_trips: VecDeque<Duration>,
     sent: u64,
@@ -99,11 +99,11 @@ struct Peer {
     sizes: SizeSearch,
 }
 
-/// The judgement over all peers. `now` is the time since any fixed moment; it never goes back.
+/// The failure detector for all peers. `now` is the time since any fixed moment, and never goes back.
 #[derive(Debug)]
 pub struct Detector {
     asked: DetectorOptions,
-    /// The same for the number of peers that there are.
+    /// The requested timing, scaled to the current number of peers.
     options: DetectorOptions,
     peers: BTreeMap<NodeId, Peer>,
     next_sequence: u64,
@@ -169,7 +169,7 @@ impl Detector {
             if peer.next_at > now {
                 continue;
             }
-            // The rhythm stays; probes that were missed in a pause are not made up for.
+            // The schedule is kept, and probes that were missed during a pause are not sent later.
             peer.next_at += self.options.period;
             if peer.next_at <= now {
                 peer.next_at = now + self.options.period;
@@ -204,7 +204,7 @@ impl Detector {
         due
     }
 
-    /// An answer came. Answers to nothing, from elsewhere, or for the second time are ignored.
+    /// Records an answer. Unsolicited and repeated answers, and those from the wrong address, are ignored.
     pub fn answer(&mut self, now: Duration, from: Ipv4Addr, sequence: u64) {
         let mut of_size = self.peers.values_mut().filter(|peer| peer.address == from);
         if of_size.any(|peer| peer.sizes.answered(now, sequence)) {
@@ -242,13 +242,13 @@ impl Detector {
         suspects.map(|(id, _)| *id).collect()
     }
 
-    /// Largest IP packets on the ways to peers that do not take [`super::SIZE_MAX`].
+    /// The largest IP packet for each peer whose path does not take `SIZE_MAX`.
     pub fn narrow(&self) -> BTreeMap<NodeId, u32> {
         let sizes = self.peers.iter().map(|(id, peer)| (*id, peer.sizes.size()));
         sizes.filter(|(_, size)| *size < super::SIZE_MAX).collect()
     }
 
-    /// Most peers are silent, so this node assumes that it is the one cut off, and adds no new suspects.
+    /// Whether most peers are silent. This node then assumes that it is the one cut off, and adds no new suspects.
     pub fn doubts_itself(&self) -> bool {
         self.doubts_itself
     }
@@ -260,7 +260,7 @@ impl Detector {
         let trusted = self.peers.values().filter(|peer| !peer.suspect);
         let silences = trusted
             .map(|peer| peer.heard_at + peer.allowance(&self.options, self.options.silence_max))
-            // A peer that is past it, and not suspected, is so because this node doubts itself.
+            // A peer can only be past its deadline without being suspected if this node assumes that it is cut off.
             .filter(|deadline| *deadline > now);
         probes.chain(silences).min()
     }

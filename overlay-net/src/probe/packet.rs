@@ -5,8 +5,8 @@
 //! 0  magic "SHPR"   4  version 1   5  kind (1 probe, 2 answer)   6  zero   8  sequence   16  nonce
 //! ```
 //!
-//! The nonce is the prober's for as long as it runs, so an attacker who can't see the mesh can't forge a peer's answer.
-//! An answer is as long as its question: the responder amplifies nothing.
+//! The nonce is fixed for as long as the prober runs, so an attacker who can't see the mesh can't forge a peer's
+//! answer. An answer is as long as its probe, so the responder can't be used for amplification.
 
 /// UDP port of the responder at a node's mesh address.
 pub const PROBE_PORT: u16 = 51_821;
@@ -42,7 +42,7 @@ pub(super) fn probe(stamp: Stamp, size: Option<u32>) -> Vec<u8> {
     packet
 }
 
-/// Makes a probe its answer; whether it was one.
+/// Turns a probe into its answer in place. Returns false if the packet is not a probe.
 pub(super) fn answer(packet: &mut [u8]) -> bool {
     let is_probe = packet.len() <= PACKET_BYTES_MAX && is(packet, PROBE);
     if is_probe {

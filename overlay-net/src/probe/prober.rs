@@ -19,15 +19,15 @@ use tokio::time::Instant;
 
 /// The nodes that this node suspects.
 pub type Suspects = Arc<BTreeSet<NodeId>>;
-/// Largest IP packets, in bytes, on the ways to peers that do not take [`super::SIZE_MAX`].
+/// The largest IP packet, in bytes, for each peer whose path does not take `SIZE_MAX`.
 pub type Narrow = Arc<BTreeMap<NodeId, u32>>;
 
 /// Where a prober sends from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProberOptions {
-    /// The node's own address in the mesh. It need not be there yet.
+    /// The node's own address in the mesh. It need not be assigned yet.
     pub address: Ipv4Addr,
-    /// The mesh's network device: probes leave by it or not at all. It need not be there yet.
+    /// The mesh device, which is the only one that probes may leave by. It need not exist yet.
     pub device: String,
     pub detector: DetectorOptions,
 }
@@ -45,7 +45,7 @@ pub struct Prober {
 #[derive(Debug)]
 struct Shared {
     detector: Mutex<Detector>,
-    /// The peers are others than before.
+    /// Signals that the set of peers has changed.
     changed: Notify,
     started: Instant,
 }
@@ -56,7 +56,7 @@ impl Shared {
     }
 
     fn detector(&self) -> MutexGuard<'_, Detector> {
-        // The detector's numbers are whole between any two of its statements.
+        // Poisoning is harmless, because the detector is consistent between any two of its statements.
         self.detector.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -110,7 +110,7 @@ impl Prober {
         self.suspects.clone()
     }
 
-    /// Which ways take smaller packets only; changes whenever that does.
+    /// Watches the path MTUs that are smaller than the maximum.
     pub fn narrow(&self) -> watch::Receiver<Narrow> {
         self.narrow.clone()
     }
@@ -161,7 +161,7 @@ impl Rounds {
         }
     }
 
-    /// Answers first: a packet waiting in the socket is a sign of life that a late turn must not overlook.
+    /// Runs one round. Answers are read first, so that a late round does not overlook signs of life in the socket.
     fn turn(&mut self) {
         self.hear();
         let (pings, suspects, narrow) = {
@@ -222,7 +222,7 @@ impl Rounds {
                     }
                 }
                 Err(err) if err.kind() == io::ErrorKind::WouldBlock => return,
-                // ICMP errors: a peer whose responder is away.
+                // An ICMP error means that a peer's responder is not running.
                 Err(err) => tracing::trace!(%err, "a probe was refused"),
             }
         }
@@ -236,7 +236,7 @@ impl Rounds {
         match socket.try_send_to(&packet, to) {
             Ok(_) => {}
             Err(err) if gone(&err) => {
-                // The device was recreated: the socket belongs to the old one for good.
+                // The device was recreated, and the socket stays bound to the old one.
                 self.socket = None;
             }
             Err(err) => tracing::trace!(node_id = %ping.node_id, %err, "a probe was not sent"),

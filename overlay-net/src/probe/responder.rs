@@ -39,7 +39,7 @@ impl Responder {
         Ok(Self { address, _loop: task })
     }
 
-    /// Where it answers.
+    /// The address at which the responder answers.
     pub fn address(&self) -> Ipv4Addr {
         self.address
     }

@@ -10,9 +10,9 @@ use std::collections::BTreeSet;
 #[derive(Debug, Clone, Copy)]
 pub struct Outlook<'a> {
     pub node_id: NodeId,
-    /// Nodes that do not answer it.
+    /// The nodes that do not answer this node's probes.
     pub suspects: &'a BTreeSet<NodeId>,
-    /// Its fencing lease holds. Without one, fenced tasks elsewhere may have been replaced.
+    /// Whether this node's fencing lease is valid. Without one, fenced tasks elsewhere may have been replaced.
     pub leased: bool,
 }
 

@@ -1,4 +1,4 @@
-//! How large packets to a peer may be: a function of times that are passed in.
+//! Finds the largest packet that reaches a peer. It reads no clock: callers pass the time in.
 //!
 //! Routers on the path may silently drop packets that are too large for them. So probes of full size go out beside the
 //! small ones; when the small ones are answered and the large ones are not, smaller packets are tried.
@@ -7,9 +7,9 @@ use std::time::Duration;
 
 /// Sizes of IP packets in the mesh that are tried, in bytes. The last one is IPv6's minimum for every path.
 const SIZES: [u32; 4] = [1_420, 1_380, 1_340, 1_280];
-/// The largest of them: packets through the mesh have 80 bytes more outside, and most paths take 1,500.
+/// The largest size that is tried. The mesh adds 80 bytes to each packet, and most paths take 1,500.
 pub const SIZE_MAX: u32 = SIZES[0];
-/// Unanswered probes of one size in a row after which the next smaller one is taken.
+/// The number of consecutive unanswered probes after which the next smaller size is used.
 const TRIES: u32 = 3;
 /// Time between two probes of a size in doubt; also the timeout for an answer.
 const DOUBT_PERIOD: Duration = Duration::from_secs(1);
@@ -21,12 +21,12 @@ const LARGER_AFTER: Duration = Duration::from_secs(60);
 /// The search for one peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct SizeSearch {
-    /// Place in `SIZES` of the size in use.
+    /// The index in `SIZES` of the size in use.
     at: usize,
     unanswered: u32,
     next_at: Duration,
     larger_at: Duration,
-    /// The probe under way: its number, and its place in `SIZES`.
+    /// The sequence number of the probe under way, and the index of its size in `SIZES`.
     open: Option<(u64, usize)>,
 }
 
@@ -45,7 +45,7 @@ impl SizeSearch {
         SIZES[self.at]
     }
 
-    /// A probe with the number `sequence` is due; answers its size. The peer must be known to answer small ones.
+    /// Returns the size for probe number `sequence`, if one is due. The peer must be known to answer small probes.
     pub(super) fn due(&mut self, now: Duration, sequence: u64) -> Option<u32> {
         if now < self.next_at {
             return None;

@@ -146,9 +146,9 @@ struct Session {
     tty: bool,
     detach_keys: Option<String>,
     sig_proxy: bool,
-    /// It is removed at its end.
+    /// Whether the container is removed when it exits.
     remove: bool,
-    /// It is ours to start.
+    /// Whether this session starts the container, instead of attaching to a running one.
     start: bool,
 }
 
@@ -202,7 +202,7 @@ async fn attached(client: &Client, id: &str, session: &Session) -> Result<Option
     if session.start {
         start_one(client, id, session.remove).await?;
     } else if container::details(client, id).await.is_ok_and(|info| !info.state.running) {
-        // It ended before we were attached, so the stream would wait for its next start.
+        // The container exited before we attached, so the stream would wait for its next start.
         return exit_or_detach(client, id, waiting, false).await;
     }
     let raw = typed_at.then(RawMode::enter).transpose()?;

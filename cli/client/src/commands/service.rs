@@ -382,7 +382,7 @@ pub(super) async fn logs(client: &Client, args: LogsArgs) -> Result<()> {
         if let Some(task) = logs::task_of(&line)
             && !labels.contains_key(&task)
         {
-            // It came after the last look. A service that has gone meanwhile leaves the bare id.
+            // The task is newer than the list of names. If its service is gone by now, the bare id is shown.
             labels.extend(names().await.unwrap_or_default());
             labels.entry(task.clone()).or_insert(task);
         }

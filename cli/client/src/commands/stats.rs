@@ -93,7 +93,7 @@ async fn read_local(client: &Client, args: &StatsArgs, first: bool) -> Result<No
     let mut node = NodeUsage::default();
     while let Some(answer) = answers.next().await {
         match answer {
-            // It has gone meanwhile.
+            // The container has stopped or was removed in the meantime.
             Err(CliError::Daemon { status: 404 | 409, .. }) if !first || args.names.is_empty() => {}
             answer => node.containers.push(answer?),
         }

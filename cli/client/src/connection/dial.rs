@@ -130,7 +130,7 @@ fn through_ssh(arguments: &[String]) -> io::Result<UnixStream> {
     ssh.args(arguments).stdin(theirs.try_clone()?).stdout(theirs);
     // SAFETY: prctl(2) may be called between fork and exec.
     unsafe { ssh.pre_exec(|| Ok(set_pdeathsig(Signal::SIGTERM)?)) };
-    // It ends with the connection or with us, and the runtime reaps it.
+    // The ssh process exits with the connection or with this process, and tokio reaps it.
     ssh.spawn().map_err(|err| io::Error::other(format!("failed to run `ssh`: {err}")))?;
     ours.set_nonblocking(true)?;
     UnixStream::from_std(ours)

@@ -18,7 +18,7 @@ const OPTIONAL_FIELDS: [&str; 7] =
 pub(crate) struct Format {
     template: Template,
     fields: Vec<String>,
-    /// It names something that may rightly be missing.
+    /// Whether the template names a field that may legitimately be missing.
     is_lenient: bool,
 }
 

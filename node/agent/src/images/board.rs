@@ -1,20 +1,20 @@
 //! Chooses which piece to request from which peer. Pure.
 //!
-//! A manifest has no hashes of pieces. For each blob one origin vouches for them, and a piece is asked only of nodes that
-//! announce the same hash. So a wrong piece convicts its sender, and a wrong blob convicts the voucher.
+//! A manifest has no hashes of pieces. For each blob one origin vouches for them, and a piece is only requested from
+//! nodes that announce the same hash. So a wrong piece is its sender's fault, and a wrong blob is the voucher's.
 
 use shoal_model::NodeId;
 use shoal_model::images::{Piece, PieceHash, PieceReply, scatter};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Open requests, in all and with one node.
+/// The most open requests in total, and to one node.
 const ASKED_MAX: usize = 16;
 pub(super) const ASKED_PER_PEER_MAX: usize = 4;
 /// The rarest piece goes first within a band of this many. Bands go in order, so that layers unpack while they arrive.
 const BAND_PIECES: u32 = 32;
-/// Pieces that one choice looks at.
+/// How many pieces are considered for each request.
 const WINDOW_PIECES: usize = 64;
-/// How long relays have a piece to themselves, and a voucher may lag behind another origin.
+/// How long a piece is only requested from relays, and how long a voucher may lag behind another origin.
 const PATIENCE_MS: u64 = 1_000;
 /// Pauses after a refusal or failure.
 const TAKEN_PAUSE_MS: u64 = 150;
@@ -36,7 +36,7 @@ pub(super) struct Board {
 struct Slot {
     bids: Vec<Bid>,
     asked: bool,
-    /// Breaks ties, differently on each node.
+    /// A random number that breaks ties differently on each node.
     lot: u64,
 }
 
@@ -61,7 +61,7 @@ pub(super) struct Ask {
     pub(super) peer: NodeId,
     pub(super) piece: Piece,
     pub(super) hash: PieceHash,
-    /// No relay has it.
+    /// Whether no relay has the piece.
     pub(super) scarce: bool,
 }
 
@@ -102,13 +102,13 @@ impl Board {
         }
     }
 
-    /// The piece is here.
+    /// Records that the piece has arrived.
     pub(super) fn got(&mut self, piece: Piece) {
         self.offered.remove(&piece);
         self.done.insert(piece);
     }
 
-    /// A request has ended. `None`: without an answer.
+    /// Records the end of a request. `turn` is `None` if there was no answer.
     pub(super) fn answered(&mut self, ask: Ask, turn: Option<PieceReply>, now_ms: u64) {
         if let Some(peer) = self.peers.get_mut(&ask.peer) {
             peer.asked = peer.asked.saturating_sub(1);
@@ -135,7 +135,7 @@ impl Board {
         self.vouchers.get(&blob)?.first().copied()
     }
 
-    /// A voucher whose hashes keep out another origin. In a standstill it has to go.
+    /// A voucher whose hashes exclude another origin. It must be dropped if the transfer stalls.
     pub(super) fn blocker(&self) -> Option<NodeId> {
         self.offered.iter().find_map(|(piece, slot)| {
             let vouched = self.vouched(piece.blob, slot)?;
@@ -208,7 +208,7 @@ impl Board {
         vouchers.find_map(|voucher| slot.bids.iter().find(|bid| bid.peer == *voucher))
     }
 
-    /// An origin becomes a voucher where the blob has none left, or where they do not keep up.
+    /// Makes an origin a voucher for a blob that has no voucher left, or whose vouchers do not keep up.
     fn choose_vouchers(&mut self, now_ms: u64) {
         let mut slots = self.offered.iter().take(WINDOW_PIECES);
         let new = slots.find_map(|(piece, slot)| {

@@ -34,7 +34,7 @@ impl Keeper {
         Self { engine, options, idle: Mutex::default(), outdated: Notify::new() }
     }
 
-    /// A task is about to use the image with this manifest.
+    /// Notes that a task is about to use the image with this manifest.
     pub(super) fn touch(&self, manifest: &Digest) {
         locked(&self.idle).remove(manifest);
         self.outdated.notify_one();
@@ -108,7 +108,7 @@ impl Keeper {
         self.engine.image_store().disk_percent().is_some_and(|used| used > u64::from(percent))
     }
 
-    /// Removes what is due of the images that the leader has just called idle.
+    /// Removes those of the images that the leader has just called idle whose removal is due.
     pub(super) async fn clean(&self, called: &[(Digest, Need)]) {
         let mut idle = self.note(called);
         let mut pressed = !idle.is_empty() && self.is_above(self.options.disk_high_percent);
@@ -129,7 +129,7 @@ impl Keeper {
         each.collect()
     }
 
-    /// By its names with a digest: the engine keeps an image that has another name, a container or a child.
+    /// Removes an image by its digest names, so the engine keeps it if it has another name, a container or a child.
     async fn remove(&self, manifest: &Digest) {
         let holdings = self.holdings().await.unwrap_or_default();
         let held = holdings.into_iter().find(|held| held.pin.digest == *manifest && held.borrowed);

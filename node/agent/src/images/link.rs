@@ -1,4 +1,4 @@
-//! A member's ways to the leader and to other nodes.
+//! A member's connections to the leader and to other nodes.
 
 use futures_util::FutureExt as _;
 use serde::de::DeserializeOwned;
@@ -27,7 +27,7 @@ pub struct Link {
     pub bulk: Arc<dyn Connector>,
     /// The runtime of the bulk port. All work on it ends when the port closes.
     pub transfers: Handle,
-    /// The last leader first.
+    /// Returns the managers, the last leader first.
     pub managers: Arc<dyn Fn() -> Vec<ManagerPeer> + Send + Sync>,
 }
 
@@ -75,7 +75,7 @@ pub(super) fn stopping() -> RpcError {
     unavailable("the node is leaving its cluster, or stopping")
 }
 
-/// Every critical section leaves complete values behind.
+/// Locks a mutex and ignores poisoning, because every critical section leaves consistent values behind.
 pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,11 +1,11 @@
 //! Images in a cluster, as one node sees them. See docs/explanations/images-in-a-cluster.md.
 //!
 //! * `board`, `uploads`, `policy`: every decision, pure.
-//! * `transfer` and `sources` get an image, `serve` and `piece_store` give it, `keeper` reports to the leader and cleans up.
+//! * `transfer` and `sources` get an image, `serve` and `piece_store` give it, `keeper` reports it and cleans up.
 //! * `needs` remembers which images and volumes a local clean-up must leave alone.
 //! * `steps` passes the results of build steps between trusted nodes.
 //!
-//! Nothing from another node is believed: only digests that came from a manager or a registry are.
+//! Nothing that another node sends is trusted. It is checked against digests from a manager or a registry.
 
 mod board;
 mod keeper;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// Longest wait for a registry while a node has a claim to the name.
 const REGISTRY_WAIT_MAX: Duration = Duration::from_secs(5);
-/// Longest wait for any sign of it after that.
+/// How long to wait after that for any sign of life from the registry.
 const PROBE_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Longest wait for the leader while this node has made an image of the name itself.
 const RIVAL_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -28,7 +28,7 @@ pub(super) async fn claims(link: &Link, name: &Reference) -> Result<Option<NameC
     link.ask(ImageRequest::Resolve(name.clone())).await
 }
 
-/// This manager's own image, unless another node has made a newer one.
+/// Returns this manager's own image, unless another node has made a newer one.
 pub(super) async fn newest(
     link: Option<Link>,
     name: &Reference,
@@ -41,7 +41,7 @@ pub(super) async fn newest(
     }
 }
 
-/// An image made on a manager, else the registry's, else one that stands in its place.
+/// Resolves a name to an image made on a manager, or else to the registry's, or else to another node's claim.
 pub(super) async fn decide(
     store: &ImageStore,
     name: &Reference,

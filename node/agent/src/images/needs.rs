@@ -1,4 +1,4 @@
-//! Keeps the leader's last word on what services need of this node, for the times when no leader answers.
+//! Saves the leader's last list of what services need on this node, for times when no leader answers.
 
 use crate::disk::{AgentDisk, DiskError, FileDisk};
 use shoal_model::codec;

@@ -15,12 +15,12 @@ use std::sync::{Arc, Mutex, Weak};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// It lives while a transfer fills it or a node watches it.
+/// The pieces of one image. The store lives while a transfer fills it or another node watches it.
 pub(super) struct PieceStore {
     pub(super) inventory: Inventory,
-    /// Every piece in the order of its arrival: the position of its blob on the inventory, its index and its hash.
+    /// Every piece in order of arrival, as the position of its blob in the inventory, its index and its hash.
     pub(super) log: watch::Sender<Vec<(usize, u32, PieceHash)>>,
-    /// The transfer has failed.
+    /// Cancelled when the transfer has failed.
     pub(super) withdrawn: CancellationToken,
     /// The nodes that the leader has permitted.
     pub(super) permitted_keys: Mutex<BTreeSet<KeyDigest>>,

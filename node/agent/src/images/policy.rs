@@ -14,13 +14,13 @@ const ABANDONED_AFTER_MS: u64 = 3 * STARVED_AFTER_MS;
 /// The daemon's settings for images in a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SpreadOptions {
-    /// Sent to all other nodes together. Zero: no limit.
+    /// The limit for uploads to all other nodes together. Zero means no limit.
     pub bytes_per_second: u64,
-    /// How long an image stays that no service needs.
+    /// How long an image that no service needs is kept.
     pub keep: Duration,
-    /// From this use of the disk on, images go early.
+    /// The disk usage in percent from which images are removed early.
     pub disk_high_percent: u8,
-    /// They go until the use is down to this.
+    /// Images are then removed until the disk usage is down to this percentage.
     pub disk_low_percent: u8,
 }
 
@@ -59,16 +59,16 @@ pub(super) fn course(guide: Option<&DownloadPlan>, registry: RegistryUse, idle_m
 /// Why a registry did not resolve a name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Silence {
-    /// It says that it has no such image.
+    /// The registry says that it has no such image.
     Unknown,
     Denied,
     Unreachable,
-    /// It is there, but fails or is busy.
+    /// The registry is reachable, but fails or is busy.
     Faulty,
 }
 
-/// Whether a claim of this rank counts, now that the registry has not resolved the name. A worker must not profit from the
-/// trouble of a registry. But Docker Hub denies whatever it lacks, and is out of reach for many clusters.
+/// Whether a claim of this rank counts when the registry has not resolved the name. A worker must not profit from a
+/// registry's fault. But Docker Hub denies whatever it lacks, and many clusters can't reach it.
 pub(super) fn stands(rank: Rank, name: &Reference, silence: Silence) -> bool {
     match (rank, silence) {
         (Rank::MadeOnWorker, Silence::Faulty) => false,
@@ -86,7 +86,7 @@ pub(super) fn supersedes(naming: &NameClaims, own: &HeldImage) -> bool {
         && naming.essence != own.essence
 }
 
-/// The one image that is claimed, or the words for a dispute.
+/// The one image that is claimed, or an error message if the nodes disagree.
 pub(super) fn undisputed(name: &Reference, naming: &NameClaims) -> Result<Pin, String> {
     if let [(_, pin)] = naming.claims.as_slice() {
         return Ok(pin.clone());
@@ -106,13 +106,13 @@ pub(super) fn undisputed(name: &Reference, naming: &NameClaims) -> Result<Pin, S
 pub(super) struct Idle {
     pub(super) image: Digest,
     pub(super) need: Need,
-    /// Zero the first time.
+    /// How long the image has been idle. It is zero the first time that the leader names it.
     pub(super) time: Duration,
 }
 
 /// The next image to remove. `pressed`: the disk has passed its high mark, and is not down to the low one yet.
 pub(super) fn victim(idle: &[Idle], keep: Duration, pressed: bool) -> Option<usize> {
-    // One order may be older than a task that has just arrived; two are not.
+    // An image must be called idle twice, because a single order may be older than a task that has just arrived.
     let confirmed = idle.iter().enumerate().filter(|(_, it)| !it.time.is_zero());
     let due = confirmed.filter(|(_, it)| pressed || (it.need == Need::Nothing && it.time >= keep));
     due.min_by_key(|(_, it)| (it.need, std::cmp::Reverse(it.time))).map(|(at, _)| at)

@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 /// Pieces that one frame of a watch announces.
 const PIECES_PER_FRAME_MAX: usize = 1024;
 
-/// Questions to the leader at a time about callers. They share a connection with this node's session.
+/// The most concurrent questions to the leader about callers. They share a connection with this node's session.
 const PERMITS_ASKED_MAX: usize = 16;
 
 /// The images that this node offers now.
@@ -189,7 +189,7 @@ impl PieceServer {
     }
 }
 
-/// Returns once the caller has the piece.
+/// Sends a piece, and returns once the caller has it.
 async fn send(
     piece_store: Arc<PieceStore>,
     (blob, index, hash): (Digest, u32, PieceHash),
@@ -210,7 +210,7 @@ async fn send(
     read.read(&mut [0]).await.map(drop).map_err(StreamError::Lost)
 }
 
-/// The same words for both cases, so that a node can't find out which images others have.
+/// The same error for both cases, so that a node can't find out which images others have.
 fn refusal() -> RpcError {
     RpcError::new(
         ErrorCode::NotFound,

@@ -23,12 +23,12 @@ use tokio::sync::mpsc;
 /// Chunks from the registry that wait to be cut into pieces.
 const CHUNKS_MAX: usize = 16;
 
-/// News for the loop of a transfer.
+/// An event for the loop of a transfer.
 pub(super) enum News {
     Offers(NodeId, Vec<(Piece, PieceHash)>),
     /// A watch has ended.
     Gone(NodeId),
-    /// `None`: there was no answer.
+    /// A request has ended, with `None` if there was no answer.
     Answer(Ask, Option<PieceReply>),
     /// The bytes do not have the hash that their sender announced.
     Lie(Ask),
@@ -175,7 +175,7 @@ impl FetchContext {
         Some(Ok(bytes))
     }
 
-    /// False: the bytes do not have the expected hash.
+    /// Stores a piece. Returns false if the bytes do not have the expected hash.
     async fn keep(
         &self,
         piece: Piece,

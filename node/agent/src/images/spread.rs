@@ -44,7 +44,7 @@ struct Inner {
     piece_server: PieceServer,
     keeper: Keeper,
     needs: NeedsFile,
-    /// With the loop that talks to the leader.
+    /// The link to the cluster, and the loop that talks to the leader.
     link: Mutex<Option<(Link, JoinSet<()>)>>,
     /// One transfer at a time for each image. Callers that waited with the same order get the last failure.
     turns: Mutex<BTreeMap<Digest, Weak<Turn>>>,
@@ -63,7 +63,7 @@ impl std::fmt::Debug for Spread {
 }
 
 impl Spread {
-    /// Does nothing until it has a link.
+    /// Creates the handle, which does nothing until it has a link.
     pub fn new(engine: EngineHandle, options: SpreadOptions, agent_folder: &Path) -> Self {
         Self(Opaque::new(Inner {
             piece_server: PieceServer::new(engine.image_store().clone(), options.bytes_per_second),
@@ -147,7 +147,7 @@ impl Spread {
         Box::pin(async move { self.link()?.ask(ImageRequest::SecondCopy(id)).await })
     }
 
-    /// Keeps the cleaning away from the image with this manifest, which a task is about to use.
+    /// Protects the image with this manifest from cleanup, because a task is about to use it.
     pub(crate) fn touch(&self, manifest: &Digest) {
         self.0.keeper.touch(manifest);
     }
@@ -157,7 +157,7 @@ impl Spread {
         self.0.received_bytes.load(Ordering::Relaxed)
     }
 
-    /// Gets the image of a task. False: a plain pull has to do it.
+    /// Fetches a task's image. Returns false if the caller must pull it from the registry instead.
     pub(crate) async fn obtain(
         &self,
         name: &str,
@@ -191,7 +191,7 @@ impl Spread {
         taken.map_err(|(Failure::PullInstead(error) | Failure::Final(error))| error)
     }
 
-    /// It goes on without its caller, for as long as the leader sees a need.
+    /// Fetches an image from other nodes. The transfer outlives its caller for as long as the leader sees a need.
     async fn transfer(&self, order: Order) -> Result<u64, Failure> {
         let (inner, link) = (self.0.clone(), self.link()?);
         let turn = {
@@ -242,7 +242,7 @@ impl Spread {
                 return Ok(Some(names::distribution(pin)));
             }
             let naming = names::claims(&self.link()?, &name).await.unwrap_or_default();
-            // An old pull must not pass for the registry's newest image.
+            // An old pull must not be mistaken for the registry's newest image.
             match naming.filter(|naming| naming.rank != Rank::PulledOnManager) {
                 None => Ok(None),
                 naming => names::decide(store, &name, naming, auth).await.map(Some),

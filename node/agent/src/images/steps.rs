@@ -20,7 +20,7 @@ use tokio::time::{sleep, timeout};
 /// Longest time that a step waits for the leader, and then for the builders, before it is carried out.
 const SEARCH_MAX: Duration = Duration::from_secs(2);
 
-/// None while no leader answers: a build does not depend on the cluster.
+/// The builders, or none while no leader answers, because a build must not depend on the cluster.
 async fn builders(link: &Link) -> Vec<Source> {
     let asked = timeout(SEARCH_MAX, link.ask(ImageRequest::Builders)).await;
     asked.ok().and_then(Result::ok).unwrap_or_default()

@@ -31,7 +31,7 @@ use tokio::time::{Instant, sleep, timeout};
 /// The pause between two questions to the leader doubles from the first to the last.
 const ASKING_PAUSE_FIRST: Duration = Duration::from_millis(25);
 const ASKING_PAUSE_MAX: Duration = Duration::from_millis(400);
-/// How often pauses and the course are looked at.
+/// How often the transfer checks its pauses, and whether to use the registry.
 const TICK: Duration = Duration::from_millis(25);
 /// The pause before a node is watched again.
 const WATCH_PAUSE: Duration = Duration::from_millis(100);
@@ -39,7 +39,7 @@ const WATCH_PAUSE: Duration = Duration::from_millis(100);
 const DOCUMENTS_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Nodes that are watched at a time, beside origins.
 const WATCHED_MAX: usize = 16;
-/// Attempts that end with a wrong blob.
+/// How many attempts may end with a wrong blob.
 const ATTEMPTS_MAX: usize = 5;
 /// Maximum number of documents of an image: indexes, manifests, configuration.
 const DOCUMENTS_MAX: usize = 64;
@@ -59,7 +59,7 @@ pub(super) struct Order {
 /// Why a transfer has failed.
 #[derive(Clone)]
 pub(super) enum Failure {
-    /// The cluster does not pass images on, or a layer from the registry is wrong: a plain pull has the last word.
+    /// The cluster does not share images, or a layer from the registry is wrong, so a plain pull must decide.
     PullInstead(RpcError),
     Final(RpcError),
 }
@@ -116,7 +116,7 @@ impl Transfer {
         Arc::new(Self { engine, link, order, state: Mutex::new(state), received_bytes })
     }
 
-    /// Returns the bytes of layers that came.
+    /// Runs the transfer, and returns how many bytes of layers were received.
     pub(super) async fn run(self: &Arc<Self>, piece_server: &PieceServer) -> Result<u64, Failure> {
         self.ask_leader().await?;
         let ended = tokio::select! {
@@ -171,7 +171,7 @@ impl Transfer {
         Ok(())
     }
 
-    /// True: this node goes to the registry now.
+    /// Decides how to use the registry. Returns true if this node should fetch from it now.
     fn steer(&self) -> Result<bool, RpcError> {
         let mut state = locked(&self.state);
         match course(state.guide.as_ref(), state.registry, state.idle_ms()) {

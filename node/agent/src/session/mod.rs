@@ -1,7 +1,7 @@
 //! The session with the leader: keeps the lease alive, takes assignments, sends statuses.
 //!
-//! A leader that answers late may be gone. Another one is looked for while the session goes on, because tasks that stop
-//! with the lease must not pay for the death of a manager.
+//! A leader that answers late may be gone. The agent then looks for another one while the session continues, so that
+//! the death of a manager does not stop the tasks that depend on the lease.
 
 mod error;
 mod open;
@@ -28,10 +28,10 @@ use tracing::{debug, info, warn};
 /// A batch of statuses that is not acknowledged within this is sent again.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Longest wait before a leader is looked for after a session has ended: those of all nodes may have at once.
+/// The longest random wait before looking for a leader after a session ends, as all nodes' sessions may end at once.
 const SEARCH_DELAY_MAX: Duration = Duration::from_millis(50);
 
-/// Longest time between two looks at the volumes of this node.
+/// The longest time between two listings of this node's volumes.
 const VOLUMES_PERIOD: Duration = Duration::from_secs(5);
 
 /// A search that is under way.
@@ -45,7 +45,7 @@ pub(crate) struct SessionLoop {
     pub(crate) role: watch::Sender<Option<NodeRole>>,
     pub(crate) renewal: Arc<Notify>,
     pub(crate) state: watch::Sender<SessionState>,
-    /// This daemon has announced its own restart.
+    /// Whether this daemon has announced its own restart.
     pub(crate) restarting: bool,
     /// The source of jitter.
     pub(crate) random: StdRng,
@@ -77,7 +77,7 @@ impl SessionLoop {
         self.search(None).await
     }
 
-    /// Serves a session to its end. `Some`: another manager leads now, and has welcomed this node.
+    /// Serves a session until it ends. Returns the next session if a new leader has already welcomed this node.
     async fn session(&mut self, mut open: Open) -> Option<Open> {
         let addr = open.addr;
         self.state.send_replace(SessionState::Open { addr, manager: open.manager });
@@ -116,7 +116,7 @@ impl SessionLoop {
                     self.take(open, message).await?;
                     searching = searching.filter(|_| open.is_doubtful());
                 }
-                // The lease begins once this node knows what it must not run any more.
+                // Heartbeats, and so the lease, only begin once this node knows which tasks it must no longer run.
                 () = tokio::time::sleep_until(open.heartbeat_at), if open.synced => {
                     open.heartbeat(&*shared.clock).await?;
                     if open.is_doubtful() && searching.is_none() {

@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
-/// A message must be taken within this.
+/// The timeout for sending one message.
 const SEND_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Periods without an answer to a heartbeat after which the session is given up.
@@ -40,7 +40,7 @@ pub(super) struct Sent {
 /// One open session.
 pub(super) struct Open {
     pub(super) addr: SocketAddr,
-    /// What the manager there had to prove.
+    /// The identity that the manager had to prove.
     pub(super) manager: Expect,
     sender: RpcSender,
     pub(super) receiver: RpcReceiver,
@@ -49,7 +49,7 @@ pub(super) struct Open {
     pub(super) fence_timeout: Duration,
     asked: Vec<Asked>,
     sequence: u64,
-    /// A heartbeat of this session was answered.
+    /// Whether a heartbeat of this session was answered.
     confirmed: bool,
     /// One batch at a time, so that new reports accumulate in the meantime.
     pub(super) batch: Option<Sent>,
@@ -57,11 +57,11 @@ pub(super) struct Open {
     /// The node description that was sent to this manager.
     pub(super) description: watch::Receiver<NodeDescription>,
     pub(super) volumes: NodeVolumes,
-    /// A complete set has come.
+    /// Whether a complete set of assignments has arrived.
     pub(super) synced: bool,
     /// When a hold was sent, by CLOCK_BOOTTIME, and the caller that waits for its confirmation.
     pub(super) hold: Option<(u64, oneshot::Sender<()>)>,
-    /// This session has ended any hold of the previous daemon.
+    /// Whether this session has ended any hold of the previous daemon.
     pub(super) hold_ended: bool,
 }
 
@@ -125,7 +125,7 @@ impl Open {
         self.asked.retain(|asked| asked.sequence > sequence);
     }
 
-    /// An answer is late by a whole period: the manager may be gone.
+    /// Whether an answer is late by a whole period, so that the manager may be gone.
     pub(super) fn is_doubtful(&self) -> bool {
         self.silence(Instant::now()) >= self.heartbeat_period
     }

@@ -34,7 +34,7 @@ const NEXT_AFTER: Duration = Duration::from_millis(100);
 /// [`ROUND_MAX`]. A new leader declares a node down after three seconds, so the first rounds are short.
 const ROUND_MIN: Duration = Duration::from_millis(100);
 
-/// Longest such time.
+/// The longest time between two rounds of asking the managers.
 const ROUND_MAX: Duration = Duration::from_secs(1);
 
 /// The inputs of a search.
@@ -91,7 +91,7 @@ impl Search {
         }
     }
 
-    /// The cluster has removed this node; its tasks were replaced elsewhere.
+    /// Stops all tasks, because the cluster has removed this node and replaced them elsewhere.
     pub(super) fn removed(&self) {
         let is_news = |state: &mut SessionState| {
             std::mem::replace(state, SessionState::Removed) != SessionState::Removed

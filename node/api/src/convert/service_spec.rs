@@ -21,7 +21,7 @@ use shoal_wire::go::is_default;
 pub(crate) struct ReadSpec {
     spec: ServiceSpec,
     networks: Vec<NamedNetwork>,
-    /// Its mode is `Replicated`, without a number.
+    /// Whether the mode is `Replicated` without a number of replicas.
     pub(crate) lacks_replicas: bool,
 }
 

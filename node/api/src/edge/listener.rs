@@ -212,7 +212,7 @@ impl Listener {
                 let clients = clients.clone();
                 handshakes.push_back(shoal_spawn::spawn(async move {
                     match handshake.await.unwrap_or_else(|late| Err(late.into())) {
-                        // It ends with either of its sides, and an error is just such an end.
+                        // The relay ends when either side closes or fails, so its result is of no interest.
                         Ok(stream) => drop(shoal_spawn::spawn(relay(stream, clients))),
                         Err(err) => tracing::debug!(%peer, %err, "refused a TLS client"),
                     }

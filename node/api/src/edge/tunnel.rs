@@ -112,7 +112,7 @@ fn refusal(reason: impl ToString) -> RpcError {
 impl Drop for PortEnd {
     fn drop(&mut self) {
         if !self.is_whole {
-            // It only fails for a connection that is gone already.
+            // Setting the option only fails if the connection is already gone.
             drop(self.stream.set_zero_linger());
         }
     }

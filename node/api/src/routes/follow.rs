@@ -54,7 +54,7 @@ struct Look {
 struct Followed {
     node_id: NodeId,
     over: bool,
-    /// It was sent to the node's call.
+    /// Whether this task was already sent to its node's log call.
     told: bool,
     /// The newest line that was shown.
     shown: Option<Timestamp>,

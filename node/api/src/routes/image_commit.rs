@@ -43,7 +43,7 @@ async fn commit(
     settings.fields.retain(|key, value| SETTINGS.contains(&key.as_str()) && is_set(value));
     let (author, comment) = (params.text("author"), params.text("comment"));
     let commit = Commit { name, author, comment, settings, pause: params.flag_or("pause", true) };
-    // It goes on if the client leaves: the container must be thawed.
+    // The commit continues if the client disconnects, because the container must be unpaused.
     let work =
         shoal_spawn::spawn(async move { api.engine.commit(&info.id.to_string(), commit).await });
     let image = work

@@ -162,7 +162,7 @@ fn is_nameless(image: &Image) -> bool {
     image.repo_tags.is_empty() && image.repo_digests.is_empty()
 }
 
-/// It stays only as the parent of other images.
+/// Whether the image has no name and is only kept as the parent of other images.
 fn is_intermediate(image: &Image, all: &[Image]) -> bool {
     is_nameless(image) && all.iter().any(|other| other.parent.as_ref() == Some(&image.id))
 }

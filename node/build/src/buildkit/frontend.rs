@@ -132,7 +132,7 @@ fn cache_sources(names: Option<&str>, request: &BuildRequest) -> Result<Vec<Stri
     let mut cache_from: Vec<_> = list(names).map(str::to_owned).collect();
     for (kind, attributes) in &request.cache_imports {
         let name = match (kind.as_str(), ["ref", "src", "digest"].map(|key| attributes.get(key))) {
-            // It names no image, so there is nothing to read. BuildKit builds all the same.
+            // This entry names no image, so there is nothing to import. BuildKit also ignores it.
             ("inline", [None, None, None]) => continue,
             ("registry", [Some(name), ..]) => name.clone(),
             ("local", [_, Some(dir), Some(top)]) => format!("{LAYOUT_SCHEME}local:{dir}@{top}"),

@@ -40,7 +40,7 @@ pub struct BuildRequest {
     pub credentials: BTreeMap<String, RegistryAuth>,
     /// The session has a policy that is asked about each input.
     pub has_policy: bool,
-    /// It is not shown in the history.
+    /// Whether the build is hidden from the history.
     pub is_internal: bool,
 }
 

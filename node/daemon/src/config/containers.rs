@@ -75,7 +75,7 @@ fn shm_size(options: &mut DaemonOptions, text: &str) -> Outcome {
     Ok(())
 }
 
-/// An empty list is not the default list.
+/// Reads the CDI directories. An empty list becomes one empty name, so that it is not mistaken for the default.
 fn cdi_dirs(value: &Value) -> Result<Vec<String>, &'static str> {
     list(value).map(|dirs| if dirs.is_empty() { vec![String::new()] } else { dirs })
 }

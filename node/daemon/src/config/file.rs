@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value};
 
-/// Its members are settings of their own.
+/// The key of an object in the file whose members are separate settings.
 const GROUP: &str = "proxies";
 
 pub(super) struct Entry {
@@ -11,7 +11,7 @@ pub(super) struct Entry {
     pub(super) line: usize,
 }
 
-/// A file without content has no entries. The error has the line.
+/// Parses the file, which may be empty. An error includes the line number.
 pub(super) fn entries(text: &str) -> Result<Vec<Entry>, serde_json::Error> {
     let text = text.trim_start_matches('\u{feff}');
     if text.trim().is_empty() {

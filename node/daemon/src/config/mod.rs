@@ -28,11 +28,11 @@ pub fn settings() -> impl Iterator<Item = &'static Setting> {
 #[derive(Debug, Clone)]
 pub struct Invocation {
     pub program: Program,
-    /// It must exist, unlike the default one.
+    /// A configuration file that was named explicitly. Unlike the default file, it must exist.
     pub config_file: Option<PathBuf>,
     /// Only check the configuration.
     pub validate: bool,
-    /// By [`Setting::flag`]. A switch is `true` or `false`.
+    /// The values of the flags, keyed by flag name. A switch has the value `true` or `false`.
     pub flags: BTreeMap<&'static str, Vec<String>>,
 }
 
@@ -46,10 +46,10 @@ pub(crate) enum ConfigError {
     Combination { key: &'static str, reason: String },
 }
 
-/// Flags and file together.
+/// The configuration merged from the flags and the file.
 pub(crate) struct Config {
     pub(crate) options: DaemonOptions,
-    /// By key.
+    /// The values that were given, by the setting's key.
     given: BTreeMap<&'static str, Vec<String>>,
 }
 

@@ -5,7 +5,7 @@ use serde_json::Value;
 use std::fmt::Display;
 use std::str::FromStr;
 
-/// On failure, the reason in words.
+/// The result of applying a value. The error is a reason for the user.
 pub(super) type Outcome = Result<(), String>;
 type Apply = fn(&mut DaemonOptions, &str) -> Outcome;
 type Spell = fn(&Value) -> Result<Vec<String>, &'static str>;
@@ -13,11 +13,11 @@ type Spell = fn(&Value) -> Result<Vec<String>, &'static str>;
 /// A flag of the daemon and its key in `daemon.json`.
 #[derive(Clone, Copy)]
 pub struct Setting {
-    /// Without dashes. Empty if only the file has this setting.
+    /// The flag's name without dashes. It is empty if only the file has this setting.
     pub flag: &'static str,
     pub short: Option<char>,
     pub shape: Shape,
-    /// For a setting without an effect, the reason.
+    /// The help text, or the reason why the setting has no effect.
     pub help: &'static str,
     pub(super) key: &'static str,
     pub(super) effect: Effect,
@@ -31,7 +31,7 @@ pub struct Setting {
 pub enum Shape {
     /// `--flag` or `--flag=false`.
     Switch,
-    /// The last one counts.
+    /// The setting takes one value. If several are given, the last one counts.
     One,
     Many,
 }
@@ -39,11 +39,11 @@ pub enum Shape {
 #[derive(Clone, Copy)]
 pub(super) enum Effect {
     Apply(Apply),
-    /// It makes no difference here, and is logged.
+    /// The setting makes no difference to this daemon, and is only logged.
     None,
-    /// The daemon runs safely without it, but not as its author expects. Values other than these cause a warning.
+    /// The daemon runs safely without the setting, but not as the user expects. Any value but these causes a warning.
     Warn(&'static [&'static str]),
-    /// It matters, and can't be honoured. Only these values are accepted, because they ask for what is done anyway.
+    /// The setting matters, but can't be honoured. Only these values, which ask for what happens anyway, are accepted.
     Refuse(&'static [&'static str]),
 }
 

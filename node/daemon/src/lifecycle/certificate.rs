@@ -115,7 +115,7 @@ async fn renew(node: &Context, member: &Member, old: Identity) -> Result<Identit
     }
 }
 
-/// A certificate that this node's own manager makes of its own store.
+/// Has this node's own manager issue a certificate from its local store.
 async fn renew_own(
     manager: &ManagerHandle,
     old: &Identity,
@@ -150,7 +150,7 @@ enum RenewError {
 }
 
 impl RenewError {
-    /// A manager has decided; no other one would decide differently.
+    /// Whether a manager has refused the renewal. No other manager would decide differently.
     fn is_refusal(&self) -> bool {
         matches!(self, Self::Join(JoinError::Call(CallError::Remote(error)))
             if error.code == ErrorCode::PermissionDenied)

@@ -16,6 +16,6 @@ pub(super) struct Context {
     pub(super) seal_turn: Mutex<()>,
     /// Held by any task that may start or stop the manager of an active node: usually the role loop.
     pub(super) role_turn: Mutex<()>,
-    /// Asks the role loop to let go of its turn.
+    /// Asks the role loop to release `role_turn`.
     pub(super) role_turn_wanted: Notify,
 }

@@ -25,12 +25,12 @@ use tokio_util::sync::CancellationToken;
 
 /// Wait before a node that could not return to its cluster tries it again; it doubles with each failure.
 const RETURN_RETRY_MIN: Duration = Duration::from_secs(1);
-/// Longest such wait.
+/// The longest wait between two attempts to return to the cluster.
 const RETURN_RETRY_MAX: Duration = Duration::from_secs(30);
 /// How long after the daemon's start requests wait for the node's return, as in Docker.
 const RETURN_WAIT_MAX: Duration = Duration::from_secs(20);
 
-/// A node's place in a cluster. Clones steer the same node.
+/// A handle to a node's cluster membership. Clones control the same node.
 #[derive(Clone)]
 pub struct Lifecycle {
     node: Arc<Context>,
@@ -38,7 +38,7 @@ pub struct Lifecycle {
     turn: Arc<Mutex<()>>,
     stopping: CancellationToken,
     opened_at: Instant,
-    /// Cancelled once the first attempt to return has ended, well or not.
+    /// Cancelled once the first attempt to return has ended, whether or not it succeeded.
     tried: CancellationToken,
 }
 
@@ -147,7 +147,7 @@ impl Lifecycle {
         recovery::preview(&self.node).await
     }
 
-    /// Seals the state that this manager has. Without a quorum that may be old, so it takes `force`.
+    /// Makes an encrypted backup of this manager's state. Without a quorum the state may be old, so `force` is needed.
     pub(crate) async fn backup(&self, key: UnlockKey, force: bool) -> Result<Vec<u8>, RpcError> {
         let (manager, _) = self.state().require_manager()?;
         if !force && let Err(err) = manager.confirmed_cluster().await {
@@ -219,7 +219,8 @@ impl Lifecycle {
         self.node.state.get()
     }
 
-    /// The API drops a request when its client hangs up. A transition that has begun is spawned, so that it finishes.
+    /// Runs a transition in its own task, so that it finishes even if the API drops the request when its client hangs
+    /// up.
     fn run<T: Send + 'static>(
         &self,
         transition: BoxFuture<'static, Result<T, RpcError>>,
@@ -239,7 +240,7 @@ impl Lifecycle {
     }
 }
 
-/// Walks over a whole state on a thread that may block.
+/// Runs work that walks over a whole state on a thread for blocking work.
 async fn aside<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, RecoveryError> + Send + 'static,
 ) -> Result<T, RpcError> {

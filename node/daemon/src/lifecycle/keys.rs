@@ -116,7 +116,7 @@ impl Keys {
         Ok(())
     }
 
-    /// Writes only the node's key in the clear. Raft's would open the deleted blocks of the log, and older copies of it.
+    /// Writes only the node's key in the clear. Raft's key could decrypt deleted blocks and older copies of the log.
     pub(super) fn unseal_without_raft(&self) -> Result<(), SealError> {
         self.held().raft = None;
         self.seal_with(None)

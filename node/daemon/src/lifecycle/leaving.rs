@@ -1,4 +1,4 @@
-//! A node leaves its cluster for good: its tasks first, so that no slot runs twice, then its place.
+//! A node leaves its cluster for good. Its tasks stop before its membership ends, so that no slot runs twice.
 
 use super::context::Context;
 use super::state::Member;
@@ -13,14 +13,14 @@ const LEAVE_DEADLINE: Duration = Duration::from_secs(5);
 /// Longest time for the tasks to stop; any still running then are killed.
 const DRAIN_MAX: Duration = Duration::from_secs(60);
 
-/// Has the managers move the node's tasks away, and notifies them when none runs here any more. A cluster that can't be
-/// reached learns of it in its own time.
+/// Has the managers move the node's tasks away, and notifies them when none runs here any more. If the managers can't
+/// be reached, they find out later when the node stays silent.
 pub(super) async fn empty(node: &Context, member: &Member) {
     let drains = ask(member, LeaveRequest::Drain).await;
     if drains {
         let emptied = tokio::time::timeout(DRAIN_MAX, member.agent.emptied()).await;
         match emptied {
-            // No heartbeat may follow the good-bye: the managers would take the node for living.
+            // No heartbeat may follow the good-bye, or the managers would consider the node alive.
             Ok(()) => drop(member.agent.say_goodbye().await),
             Err(_) => tracing::warn!("tasks did not stop in time; killing them"),
         }
@@ -54,7 +54,7 @@ pub(super) async fn remove_tasks(node: &Context) {
     }
 }
 
-/// Asks one manager after the other. False: none of them has done it.
+/// Asks one manager after the other. Returns false if none of them carried out the request.
 async fn ask(member: &Member, request: LeaveRequest) -> bool {
     for peer in member.managers() {
         let done: Result<(), CallError> = call(

@@ -34,14 +34,14 @@ pub(crate) struct NodeRecord {
     pub(crate) version: u32,
     /// Where the control port listens.
     pub(crate) listen: SocketAddr,
-    /// Where others reach it.
+    /// The address at which other nodes reach the control port.
     pub(crate) advertise: SocketAddr,
     /// Managers to talk to after a restart.
     pub(crate) managers: Vec<ManagerPeer>,
     /// The cluster's port for WireGuard, if it has chosen one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) data_path_port: Option<u16>,
-    /// Where others reach its WireGuard, if not at the advertised address.
+    /// The address at which other nodes reach this node's WireGuard, if it is not the advertised one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) data_path_addr: Option<IpAddr>,
 }
@@ -64,7 +64,7 @@ impl NodeRecord {
         }
     }
 
-    /// Where others reach the bulk port. If it follows the control port, it also does so behind a port forwarding.
+    /// The bulk port's public address. If it is the port after the control port, the same is assumed behind a NAT.
     pub(crate) fn bulk_addr(&self, bound: Option<u16>) -> SocketAddr {
         let own = bound.filter(|port| *port != self.listen.port().saturating_add(1));
         SocketAddr::new(self.advertise.ip(), own.unwrap_or(self.advertise.port().saturating_add(1)))

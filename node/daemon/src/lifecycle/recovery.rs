@@ -38,7 +38,7 @@ pub(super) async fn preview(node: &Context) -> Result<StateSummary, RpcError> {
     Ok(summary(node, &state))
 }
 
-/// For a manager whose log is lost. It stays the same node, so its volumes stay its own.
+/// Restores a backup on a manager whose log is lost. It remains the same node, so it keeps its volumes.
 pub(super) async fn restore_in_place(
     node: &Context,
     state: store::State,
@@ -77,7 +77,7 @@ pub(super) async fn restore_in_place(
     Ok(take_over(node, &member, state).await?)
 }
 
-/// This node's manager, unless others could go on without it: that would be two clusters.
+/// Returns this node's manager, unless the others could continue without it, which would result in two clusters.
 async fn survivor(node: &Context) -> Result<ManagerHandle, RpcError> {
     let (manager, node_id) = node.state.get().require_manager()?;
     // A manager that has stopped can't ask the others, but its node may have a session with their leader.
@@ -101,7 +101,7 @@ fn has_session(member: &Member) -> bool {
 }
 
 async fn role_turn(node: &Context) -> MutexGuard<'_, ()> {
-    // The lock is fair, and this caller waits for it before the role loop lets go.
+    // The lock is fair, and this caller queues for it before it asks the role loop to release it.
     let ask = async { node.role_turn_wanted.notify_one() };
     futures_util::future::join(node.role_turn.lock(), ask).await.0
 }

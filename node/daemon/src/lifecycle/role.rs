@@ -16,7 +16,7 @@ use std::time::Duration;
 
 /// Wait before a manager that did not start is tried again; it doubles with each failure.
 const MANAGER_RETRY_MIN: Duration = Duration::from_secs(1);
-/// Longest such wait.
+/// The longest wait between two attempts to start the manager.
 const MANAGER_RETRY_MAX: Duration = Duration::from_secs(10);
 
 pub(super) async fn follow_certificate(node: Arc<Context>, member: Arc<Member>) {
@@ -29,8 +29,8 @@ pub(super) async fn follow_certificate(node: Arc<Context>, member: Arc<Member>) 
         match role {
             NodeRole::Manager if node.state.manager().is_some() => {}
             NodeRole::Manager => promote(&node, &member).await,
-            // Also when no manager runs: a node that was demoted while its daemon was down, or whose log is damaged,
-            // must not take up its old place when it is promoted again.
+            // This also runs without a manager. A node that was demoted while its daemon was down, or whose log is
+            // damaged, must not resume its old Raft membership when it is promoted again.
             NodeRole::Worker => {
                 if demote(&node).await
                     && let Err(err) = node.files.keys.unseal_without_raft()
@@ -82,7 +82,7 @@ async fn promote(node: &Context, member: &Member) {
     }
 }
 
-/// Returns whether the log is gone.
+/// Stops the manager and deletes its Raft log. Returns whether the log is gone.
 async fn demote(node: &Context) -> bool {
     stop_manager(node, Role::Worker).await;
     let forgotten = node.files.forget_raft();

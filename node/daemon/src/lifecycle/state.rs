@@ -42,7 +42,7 @@ pub(crate) enum State {
     /// A stopping manager passes through this state again.
     Starting(Arc<dyn Ports>, Role),
     Active(Arc<Member>, Role),
-    /// The node has a membership on disk, but can't resume it for this reason.
+    /// The node has a membership on disk, but can't resume it. The text is the reason.
     Stranded(String),
     /// The node's keys are sealed. It serves nothing until it is unlocked, and then resumes.
     Locked,
@@ -53,7 +53,7 @@ pub(crate) enum State {
 pub(crate) enum Role {
     Worker,
     Manager(ManagerHandle),
-    /// The manager should run, but does not for this reason.
+    /// The manager should run, but does not. The text is the reason.
     FailedManager(String),
 }
 

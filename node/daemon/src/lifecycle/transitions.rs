@@ -116,7 +116,7 @@ async fn try_init(node: &Arc<Context>, options: InitOptions) -> Result<NodeId, L
     let ports = member::open_ports(node, listen, &key, Some(identity.clone()))?;
     node.files.identity.store(&identity)?;
     role::start_manager(node, &*ports, node_id, advertise, Start::Found(founding.first)).await?;
-    // The record follows the cluster's first entries, and precedes every write that a user can make.
+    // The record is saved after the cluster's first Raft entries, and before any write that a user can make.
     let mut record = NodeRecord::new(listen, advertise, founding.certificate.managers);
     record.data_path_port = founding.certificate.data_path_port;
     record.data_path_addr = data_path_addr;
@@ -148,7 +148,7 @@ pub(super) async fn join(node: &Arc<Context>, options: JoinOptions) -> Result<()
     Ok(joined?)
 }
 
-/// Tells a member that has lost all the managers it knows where the present ones are. It keeps its id and its tasks.
+/// Tells a member that has lost all managers it knows where the current ones are. It keeps its id and its tasks.
 async fn reconnect(member: &Member, options: &JoinOptions) -> Result<(), RpcError> {
     let is_searching = *member.agent.session_state().borrow() == SessionState::Searching;
     let own = member.ports.identity().current().filter(|_| is_searching);
@@ -204,7 +204,7 @@ async fn try_join(
         address::choose(&node.options, &options.listen_addr, &options.advertise_addr, &managers)?;
     let data_path_addr = address::data_path(&options.data_path_addr)?;
     let key = node.files.identity.load_or_make_key()?;
-    // The ports come first, so that a node that can't have them does not use up the token.
+    // The ports are opened first, so that a node that can't open them does not use up the token.
     let ports = match member::open_ports(node, listen, &key, None) {
         Ok(ports) => ports,
         Err(err) => {
@@ -350,8 +350,8 @@ async fn come_back(
     member::start(node, ports, identity, record).await
 }
 
-/// Rebuilds the record of addresses from the daemon's options: identity is never the address, so a wrong guess is
-/// reported to the managers as a new address. The agent remembers the managers by itself.
+/// Rebuilds the record of addresses from the daemon's options. A node is not identified by its address, so the managers
+/// treat a wrong guess as a change of address. The agent remembers the managers by itself.
 fn rebuild_record(node: &Context, damage: &RecordError) -> Result<NodeRecord, LifecycleError> {
     let (listen, advertise) = address::choose(&node.options, "", "", &[])?;
     tracing::error!(

@@ -77,8 +77,7 @@ async fn answer(
 
 #[async_trait]
 impl RpcHandler for BulkHandler {
-    /// The node's list says who is a manager. It has no list of workers, so the leader is asked about each node and
-    /// image.
+    /// Grants access by the node's list of managers. There is no list of workers, so the leader is asked about those.
     fn rights(&self, caller: &PeerIdentity) -> Access {
         let is_listed = (self.managers)().iter().any(|it| Expect::exactly(it).admits(caller));
         if is_listed { Access::Manager } else { Access::Node }
@@ -116,7 +115,7 @@ impl RpcHandler for BulkHandler {
     }
 }
 
-/// This node's ways to its peers, and its published ports that others have.
+/// Reports this node's paths to its peers, and the published ports that other processes use.
 pub(crate) async fn net_check(engine: &EngineHandle) -> Result<NodeNetCheck, RpcError> {
     match engine.overlay() {
         Some(overlay) => Ok(overlay.check().await),

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 const WATCH_PERIOD: Duration = Duration::from_secs(1);
 /// Time between two clean-ups while a shortage lasts.
 const CLEAN_PERIOD: Duration = Duration::from_secs(60);
-/// A large disk is not short while it has this much free, however small a share that is.
+/// A disk with this much free space never counts as nearly full, however small a share of it that is.
 const ENOUGH_BYTES: u64 = 10 << 30;
 const ENOUGH_INODES: u64 = 500_000;
 /// The directories of the data root that grow. Each may be a file system of its own.
@@ -28,7 +28,7 @@ pub(crate) struct DiskWatch {
     shortage: watch::Sender<Option<DiskShortage>>,
 }
 
-/// Bytes or inodes of one file system. Those reserved for root count as neither.
+/// Bytes or inodes of one file system. Those reserved for root count as neither used nor free.
 #[derive(Clone, Copy)]
 struct Usage {
     used: u64,
@@ -36,7 +36,7 @@ struct Usage {
 }
 
 impl DiskWatch {
-    /// Takes the first look.
+    /// Creates the watch, and measures the disk once.
     pub(crate) async fn new(data_root: &Path, min_free_percent: u8) -> Self {
         let shortage = watch::Sender::new(None);
         let disk = Self { data_root: data_root.to_owned(), min_free_percent, shortage };
@@ -86,7 +86,7 @@ impl DiskWatch {
         now
     }
 
-    /// Blocks.
+    /// Measures the file systems, and returns the first shortage that it finds. This call blocks.
     fn measure(&self, was_short: bool) -> Option<DiskShortage> {
         DIRECTORIES.iter().find_map(|name| {
             let disk = nix::sys::statvfs::statvfs(&self.data_root.join(name)).ok()?;

@@ -15,10 +15,10 @@ const MANAGERS_PERIOD: Duration = Duration::from_millis(500);
 /// The last reported state of each manager: whether it leads, and whether it is reachable.
 type Told = BTreeMap<NodeId, (bool, bool)>;
 
-/// Attributes whose old and new values an update tells, where the object has them.
+/// The attributes whose old and new values an update event reports, where the object has them.
 type Facts = Vec<(&'static str, Option<String>)>;
 
-/// Ends with the store. Entries from before `since` are history, which a starting manager applies again.
+/// Emits events until the store closes. Entries from before `since` are history, which a starting manager replays.
 pub(super) async fn announce(engine: EngineHandle, mut changes: Watcher, since: Timestamp) {
     let mut is_live = false;
     while let Some(item) = changes.next().await {

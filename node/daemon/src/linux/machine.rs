@@ -1,4 +1,4 @@
-//! The lifecycle's seams, implemented by the real parts.
+//! Implements `Machine` with the real network, engine and disks.
 
 use super::bulk_port::BulkHandler;
 use super::disk::DiskWatch;

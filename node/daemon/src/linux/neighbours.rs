@@ -1,4 +1,4 @@
-//! A bulk port that nobody chose gives way to a daemon beside this one that wants it as its control port.
+//! Moves an automatically chosen bulk port when another daemon on this machine wants it as its control port.
 //!
 //! Its holder listens on a unix socket that is named after the port and its network namespace. An abstract name would be open
 //! to containers in the host's network.
@@ -29,7 +29,7 @@ struct SocketFile(PathBuf);
 
 impl Drop for SocketFile {
     fn drop(&mut self) {
-        // The next holder of the port replaces what is left.
+        // A failure is harmless, because the next holder of the port replaces the file.
         drop(std::fs::remove_file(&self.0));
     }
 }

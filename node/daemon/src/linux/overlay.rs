@@ -28,7 +28,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::MissedTickBehavior;
 
-/// Time between two looks at the machine's own routes.
+/// How often the machine's own routes are read.
 const ROUTES_PERIOD: Duration = Duration::from_secs(30);
 /// Longest time for one manager to answer a request for addresses.
 const ATTACH_DEADLINE: Duration = Duration::from_secs(5);
@@ -122,7 +122,7 @@ impl OverlaySettings {
     }
 }
 
-/// Leaves Swarm's port to Swarm. After a reboot Docker may start later, and it can't take another one.
+/// Avoids Swarm's port if Docker is in a swarm. After a reboot Docker may start later, and it can't use another port.
 fn beside_docker(port: u16) -> u16 {
     if port != DEFAULT_DATA_PATH_PORT || !Path::new(DOCKER_SWARM_STATE).exists() {
         return port;
@@ -219,13 +219,13 @@ impl NetworkSink for Sink {
 
 /// Asks the managers for addresses of this node's own containers.
 pub(super) struct Addresses {
-    /// Not all ports of the node: the holder of this may outlive them.
+    /// Only the connector is kept, rather than all of the node's ports, because this value may outlive them.
     pub(super) calls: Arc<dyn Connector>,
     pub(super) managers: KnownManagers,
 }
 
 impl Addresses {
-    /// The managers one after the other, the last leader first, until one decides.
+    /// Asks the managers one after the other, the last leader first, until one decides.
     async fn ask<R: Request>(&self, request: R) -> Result<R::Response, RpcError> {
         let request: ControlRequest = request.into();
         let managers = (self.managers)();

@@ -16,12 +16,12 @@ use tokio::sync::watch;
 const CLOSING_MAX: std::time::Duration = std::time::Duration::from_millis(250);
 
 pub(crate) struct QuicPorts {
-    /// Raft, sessions, calls; on the real-time thread.
+    /// The endpoint for Raft, sessions and incoming calls. It runs on the real-time thread.
     control: Endpoint,
-    /// Blobs, logs; on a thread of its own.
+    /// The endpoint for blobs and logs. It runs on its own thread.
     bulk: Endpoint,
     bulk_port: watch::Receiver<u16>,
-    /// For calls to others that are not Raft's: its connections live on the ordinary runtime.
+    /// The endpoint for outgoing calls other than Raft's. Its connections run on the ordinary runtime.
     calls: Endpoint,
     thread: RaftRuntime,
     bulk_thread: BulkRuntime,
@@ -173,7 +173,7 @@ impl BulkRuntime {
 
 impl Drop for BulkRuntime {
     fn drop(&mut self) {
-        // A runtime must not be dropped where others wait for their turn: it would wait for its threads.
+        // Dropping a runtime waits for its threads, which would block the other tasks of the calling thread.
         self.stop();
     }
 }

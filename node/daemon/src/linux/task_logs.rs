@@ -99,7 +99,7 @@ impl Follower {
         further: mpsc::Receiver<Vec<TaskId>>,
     ) -> Result<Self, RpcError> {
         let first = std::mem::take(&mut request.task_ids);
-        // Listened to before the first look, so that no start falls between.
+        // Subscribe before listing the containers, so that no start in between is missed.
         let starts = Some(listen(&engine).await?);
         let mut follower = Self {
             engine,

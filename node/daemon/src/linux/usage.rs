@@ -10,7 +10,7 @@ use shoal_wire::v1::usage::{ContainerUsage, Reading};
 use std::time::Duration;
 
 const READS_AT_ONCE_MAX: usize = 16;
-/// One shim that hangs must not hide the node.
+/// The timeout for one container's statistics, so that a hanging shim does not hide the whole node.
 const READ_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) async fn read(engine: &EngineHandle) -> Result<Reading, RpcError> {
@@ -25,7 +25,7 @@ pub(crate) async fn read(engine: &EngineHandle) -> Result<Reading, RpcError> {
 }
 
 fn machine(stat: &str, meminfo: &str) -> Reading {
-    // Guest time, which follows, is part of the user's.
+    // The guest times, which follow these fields, are already included in the user times.
     let ticks @ [_user, _nice, _system, idle, iowait, _irq, _softirq, _steal] =
         numbers(stat, "cpu ");
     let ticks: u64 = ticks.iter().sum();
@@ -48,7 +48,7 @@ fn numbers<const N: usize>(text: &str, key: &str) -> [u64; N] {
     std::array::from_fn(|_| words.next().and_then(|word| word.parse().ok()).unwrap_or(0))
 }
 
-/// Nothing for a container that has ended meanwhile.
+/// Reads one container's usage. Returns `None` if the container has exited in the meantime.
 async fn container(engine: &EngineHandle, info: ContainerInfo) -> Option<ContainerUsage> {
     let id = info.id.to_string();
     let stats = tokio::time::timeout(READ_MAX, engine.stats(&id)).await.ok()?.ok()?;

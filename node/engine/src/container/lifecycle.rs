@@ -104,7 +104,7 @@ impl Handler<Start> for ContainerActor {
                     actor.failed_start(&err);
                     actor.publish();
                     if actor.record.config.host.auto_remove {
-                        // Its client waits for the removal, as after any other end.
+                        // The client waits for the removal, as it does after any other exit.
                         actor.remove_self(ctx);
                         (Err(err), None)
                     } else {
@@ -191,7 +191,7 @@ impl Handler<Signal> for ContainerActor {
                 tracing::warn!(container_id = %id, err = chain(&err), "failed to record a manual stop");
             }
             match shim.kill(number, false).await {
-                // It has just exited, which was the purpose of the signal.
+                // The errors mean that the container has just exited, which was the purpose of the signal.
                 Ok(()) | Err(ShimError::WrongState { .. } | ShimError::Lost { .. }) => {}
                 Err(err) => return Err(runtime_error("kill", id)(&err)),
             }

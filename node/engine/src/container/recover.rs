@@ -188,7 +188,7 @@ async fn clear_half_made(env: &Env, name: &str, path: &Path) -> Result<()> {
         let record_path = ContainerDir::at(path.to_owned()).record_path();
         match disk::read_record::<ContainerRecord>(&record_path) {
             Ok(Some(record)) => volumes = record.anonymous_volumes(),
-            // It was cut short after its volumes were gone.
+            // The removal was interrupted after the volumes were already gone.
             Ok(None) => {}
             Err(err) => {
                 tracing::warn!(err = chain(&err), "a half-removed container's record can't be read")
@@ -362,7 +362,7 @@ async fn settle(
     let was_running = matches!(state.phase, Phase::Running | Phase::Paused);
     match existing {
         Existing::Alive(shim) if was_running => {
-            // It may have ended meanwhile: then its exit is collected as after any run.
+            // If the container has exited in the meantime, its exit is collected as after any run.
             tracing::info!(container_id = %record.id, "container found running");
             align_freezer(record.id, &shim, state.phase).await;
             return Some(shim);

@@ -104,7 +104,8 @@ async fn steps(input: &StartInput, made: &mut Made) -> Result<Started> {
     let (idle, bundled) = tokio::join!(spawning, make_bundle(input, &state, made));
     let idle = idle.map_err(|err| start_error(&StartError::from(err)))?;
     let nothing = Lease::default();
-    // Its sysctls may concern the links. Otherwise links and ports are made beside the container.
+    // Network sysctls may need the links to exist. Without any, links and ports are set up in parallel to the
+    // container.
     let links_first = record.config.host.sysctls.keys().any(|key| key.starts_with("net"));
     let ready = match bundled {
         Ok(()) if links_first => connect::apply(env, record, &nothing, &mut made.lease).await,

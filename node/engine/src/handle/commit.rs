@@ -81,7 +81,7 @@ impl EngineHandle {
         let frozen = commit.pause
             && is_running()
             && match entry.ask(Freeze::Briefly).await {
-                // It may have ended by itself just now.
+                // A failure to pause is ignored if the container has just exited by itself.
                 Err(err)
                     if Path::new(&format!("/proc/{}/root", info.state.pid)).exists()
                         && is_running() =>

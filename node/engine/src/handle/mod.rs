@@ -235,7 +235,7 @@ impl EngineHandle {
         let free = if renamed.is_ok() { old } else { reserved };
         self.engine.supervisor.send(FreeName(free)).await?;
         if renamed.is_ok() && !entry.info().config.network_requests().is_empty() {
-            // Its neighbours find it by the new name.
+            // Other containers on its networks must resolve the new name.
             entry.address.send(Rewire).await??;
         }
         renamed

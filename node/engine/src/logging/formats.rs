@@ -51,7 +51,7 @@ impl<'a> Message<'a> {
         if entry.is_cut() {
             pieces[entry.stream as usize] = before + 1;
         }
-        // It was decoded from JSON.
+        // The line was decoded from JSON, so it is valid UTF-8.
         let text = str::from_utf8(&entry.line).unwrap_or_default();
         let piece = (entry.is_cut() || before > 0).then_some(before + 1);
         Self { entry, text: text.strip_suffix('\n').unwrap_or(text), piece }

@@ -177,7 +177,7 @@ impl Overlay {
 
 async fn detach(joined: &Joined, container: ContainerId) {
     if let Err(err) = joined.handle.detach(container).await {
-        // Its interfaces go with its namespace; the rest is found at the next start of the daemon.
+        // The interfaces vanish with the namespace, and the daemon cleans up the rest at its next start.
         tracing::warn!(container_id = %container, err = chain(&err), "a container did not leave its networks cleanly");
     }
 }

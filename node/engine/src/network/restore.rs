@@ -45,7 +45,7 @@ impl Networks {
             .map_err(failed("reconcile the local networks"))?;
         for network in &all {
             match self.ensure_link(network).await {
-                // It is tried again when a container joins.
+                // Creating the link is tried again when a container joins the network.
                 Err(err) if !network.is_predefined() => tracing::warn!(
                     network_id = network.id,
                     err = chain(&err),

@@ -45,10 +45,10 @@ const PLAIN_PROBE_S: u64 = 3;
 /// Why a registry did not give what was asked for.
 #[derive(Debug, thiserror::Error)]
 pub enum RegistryError {
-    /// It does not know the image.
+    /// The registry does not know the image.
     #[error("manifest for {reference} not found: manifest unknown")]
     UnknownImage { reference: String },
-    /// It wants other credentials, or hides what does not exist.
+    /// The registry wants other credentials, or hides that the repository does not exist.
     #[error(
         "pull access denied for {repository}, repository does not exist or may require 'docker login': {message}"
     )]
@@ -74,7 +74,7 @@ pub enum RegistryError {
         #[source]
         err: RequestError,
     },
-    /// Its certificate is from an authority that this machine does not trust.
+    /// The registry's certificate is from an authority that this machine does not trust.
     #[error(
         "the registry `{registry}` has a certificate of an unknown authority: put the authority's certificate into \
          `{}/{registry}/ca.crt`, or into the system's store", certs_dir.display()

@@ -59,7 +59,7 @@ impl Registry {
         match self.request(Method::POST, &path, &[], Bytes::new()).await {
             Ok(response) if response.status() == StatusCode::CREATED => Ok(true),
             Ok(response) => {
-                // It has begun an upload instead.
+                // The registry has started an upload instead of mounting the blob, so cancel that upload.
                 if let Ok(url) = self.url(&path).and_then(|url| location(&url, &response)) {
                     drop(self.session.write(Method::DELETE, url, &[], &Payload::EMPTY).await);
                 }

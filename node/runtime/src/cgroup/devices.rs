@@ -73,14 +73,14 @@ fn program(rules: &[LinuxDeviceCgroup]) -> Vec<Instruction> {
         let access = access_bits(rule.access().as_deref().unwrap_or("rwm"));
         if access != ACCESS_MKNOD | ACCESS_READ | ACCESS_WRITE {
             tests.push(if rule.allow() {
-                // It covers a request that asks for nothing which the rule lacks.
+                // An allow rule matches if it grants every access that is requested.
                 vec![
                     (MOVE_REGISTER, 0x31, 0),
                     (AND, 0x01, access),
                     (JUMP_NOT_EQUAL_REGISTER, 0x31, 0),
                 ]
             } else {
-                // It covers a request that asks for any of it.
+                // A deny rule matches if it names any access that is requested.
                 vec![(MOVE_REGISTER, 0x31, 0), (AND, 0x01, access), (JUMP_EQUAL, 0x01, 0)]
             });
         }

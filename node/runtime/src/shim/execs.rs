@@ -90,7 +90,7 @@ impl Shim {
         match sent {
             Ok(()) => Ok(exec),
             Err(failure) => {
-                // It waits for our word; the loop reaps it as an unknown child.
+                // The child would wait for our message forever. The event loop reaps it as an unknown child.
                 container::pidfd_send_signal(exec.pidfd.as_fd(), libc::SIGKILL).ok();
                 Err(failure)
             }
@@ -173,7 +173,7 @@ impl Shim {
 
     pub(super) fn kill_exec(&self, pid: i32, signal: i32) {
         if let Some(exec) = self.execs.iter().find(|exec| exec.pid == pid) {
-            // It may have ended a moment ago: its end is on the way to the client.
+            // The process may have just exited, in which case its exit is already on the way to the client.
             container::pidfd_send_signal(exec.pidfd.as_fd(), signal).ok();
         }
     }

@@ -52,11 +52,11 @@ pub(super) enum Command {
 pub(super) enum DropReason {
     /// No peer has the destination address.
     NoPeer,
-    /// It is not known where the peer is.
+    /// The peer's address is not known.
     NoEndpoint,
-    /// It comes from an address that is not the sender's.
+    /// The packet's source address does not belong to the peer that sent it.
     ForeignSource,
-    /// It was here before, or is far too old.
+    /// The packet was already received, or is far too old.
     Replay,
     /// Not by a key or a session that is known.
     Unauthentic,
@@ -369,7 +369,7 @@ impl Engine {
             TunnResult::WriteToTunnelV4(packet, source) => (packet.len(), source.into()),
             TunnResult::WriteToTunnelV6(packet, source) => (packet.len(), source.into()),
             TunnResult::Done | TunnResult::WriteToNetwork(_) => {
-                // It keeps the session alive.
+                // A packet without payload only keeps the session alive.
                 self.merger.cancel();
                 return self.peers.heard(number, from, datagram.len());
             }
@@ -587,7 +587,7 @@ impl Outbound<'_> {
                 answer_to(self.udp, sender.drops, endpoint, message);
             }
             TunnResult::Err(err) => sender.drops.count(reason_of(&err)),
-            // It waits for the handshake that is under way.
+            // The packet waits for the handshake that is under way.
             _ => {}
         }
     }

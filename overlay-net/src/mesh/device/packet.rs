@@ -73,7 +73,7 @@ impl VnetHeader {
         bytes
     }
 
-    /// It stands for several packets.
+    /// Whether the header describes one large packet that must be cut into segments.
     pub(super) fn is_segmented(&self) -> bool {
         self.gso_type != GSO_NONE
     }

@@ -56,7 +56,7 @@ pub(super) struct Group {
     retired: Vec<(usize, Instant)>,
     /// Where the node is.
     pub(super) endpoint: Option<SocketAddr>,
-    /// Its location as configured by the daemon.
+    /// The peer as the daemon configured it.
     told: DevicePeer,
     /// The kernel may cut datagrams on the way there.
     pub(super) segmented: bool,

@@ -68,7 +68,7 @@ impl Tun {
         Ok(())
     }
 
-    /// It takes and gives large packets of UDP.
+    /// Whether the device supports segmentation offload for UDP, in both directions.
     pub(super) fn udp_offload(&self) -> bool {
         self.udp_offload
     }
