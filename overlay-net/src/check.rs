@@ -10,11 +10,11 @@ use std::net::SocketAddr;
 /// How packets reach a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PeerPath {
-    /// From node to node.
+    /// Packets go directly from node to node.
     Direct,
-    /// Passed on by another node.
+    /// Another node relays the packets.
     Relay(NodeId),
-    /// Not at all: there was no handshake yet.
+    /// There is no path, because no handshake has succeeded yet.
     None,
 }
 
@@ -33,11 +33,11 @@ impl fmt::Display for PeerPath {
 pub struct NodeNetCheck {
     /// The state of the node's path to each peer.
     pub peers: Vec<PeerCheck>,
-    /// Published ports of the cluster that it does not serve, because a process of its own has them.
+    /// Published ports of the cluster that the node does not serve, because one of its processes uses them.
     pub taken_ports: BTreeSet<HostPort>,
 }
 
-/// One node's way to one peer.
+/// The state of one node's path to one peer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerCheck {
     pub node_id: NodeId,
@@ -54,13 +54,13 @@ pub struct PeerCheck {
     pub rtt_p50_us: Option<u64>,
     /// MTU towards the peer, in bytes.
     pub mtu: u32,
-    /// Bytes received from it, decrypted.
+    /// Decrypted bytes received from the peer.
     pub rx_bytes: u64,
-    /// Bytes sent to it.
+    /// Bytes sent to the peer.
     pub tx_bytes: u64,
-    /// Probes sent to it since the daemon started.
+    /// Probes sent to the peer since the daemon started.
     pub probes_sent: u64,
-    /// Probes that it answered.
+    /// Probes that the peer answered.
     pub probes_answered: u64,
     /// Whether the peer has stopped answering. Its tasks then get no new connections from this node.
     pub suspect: bool,

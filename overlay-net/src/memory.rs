@@ -26,7 +26,7 @@ struct Kept {
     path: Option<PathBuf>,
     owner: (ClusterId, NodeId),
     learnt: Learnt,
-    /// The last write failed.
+    /// Whether the last write failed, so that the file is out of date.
     behind: bool,
 }
 
@@ -46,7 +46,7 @@ pub(crate) struct Learnt {
     pub(crate) detours: BTreeMap<NodeId, Detour>,
 }
 
-/// The way to a peer that is not reached at its first address.
+/// The path to a peer that is not reached at its first address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Detour {
     /// The later address that the device was given.

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Traffic {
     pub packets: u64,
-    /// How large together, in bytes.
+    /// The packets' total size in bytes.
     pub bytes: u64,
 }
 
@@ -24,7 +24,7 @@ pub struct OverlayMetrics {
     pub wanted: Version,
     /// The peers, in the order of their ids.
     pub peers: Vec<PeerCheck>,
-    /// Published ports that processes of the host have.
+    /// Published ports that other processes on the host already use.
     pub taken_ports: BTreeSet<HostPort>,
     /// Dropped traffic, by reason.
     pub drops: BTreeMap<String, Traffic>,

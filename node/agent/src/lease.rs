@@ -17,9 +17,9 @@ use tracing::warn;
 pub struct Grant {
     /// When the node asked for it.
     pub asked_at_ns: u64,
-    /// From then on fenced containers get their stop signal, and none is started.
+    /// From this time on, fenced containers get their stop signal, and none is started.
     pub expires_at_ns: u64,
-    /// When they are killed.
+    /// When fenced containers are killed.
     pub kill_at_ns: u64,
 }
 
@@ -34,7 +34,7 @@ impl Default for Lease {
 }
 
 impl Lease {
-    /// A heartbeat that was sent at `asked_at_ns` has been answered.
+    /// Renews the lease, because a heartbeat that was sent at `asked_at_ns` has been answered.
     pub fn renew(&self, asked_at_ns: u64, fence_timeout: Duration) {
         let after = |time: Duration| {
             asked_at_ns.saturating_add(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX))
@@ -64,7 +64,7 @@ impl Lease {
         self.grant().map(|grant| grant.kill_at_ns)
     }
 
-    /// Whether it holds at `now_ns`.
+    /// Whether the lease is valid at `now_ns`.
     pub fn is_alive(&self, now_ns: u64) -> bool {
         self.grant().is_some_and(|grant| now_ns < grant.expires_at_ns)
     }

@@ -10,7 +10,7 @@ const TABLES: [(&str, &str); 4] = [("tcp", "0A"), ("tcp6", "0A"), ("udp", UDP), 
 const UDP: &str = "07";
 /// A UDP socket from this port on is taken for a client's, such as a resolver's.
 const EPHEMERAL_PORT_MIN: u16 = 32_768;
-/// Listeners come first in a table, and a container chooses how long the rest is.
+/// How much of a table is read. Listeners come first, and a container controls how long the rest is.
 const TABLE_BYTES_MAX: u64 = 16 << 10;
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
 
@@ -24,7 +24,7 @@ pub(crate) async fn wait(pid: u32, limit: Duration) {
     }
 }
 
-/// The process runs, and nothing listens.
+/// Whether the process runs, but nothing listens in its network namespace.
 fn is_deaf(pid: u32) -> bool {
     let mut runs = false;
     for (name, state) in TABLES {

@@ -66,7 +66,7 @@ impl LocalNetworks {
     }
 }
 
-/// A network of the user's own with that name is an error.
+/// Creates this node's instance of a cluster network. Fails if a network of the user has that name.
 async fn make(engine: &EngineHandle, wanted: &LocalAttachment) -> Result<(), EngineError> {
     let (id, definition) = (wanted.network_id.to_string(), wanted.definition.clone());
     let found = engine.network_find(&wanted.name)?.filter(|it| it.name == wanted.name);

@@ -1,7 +1,7 @@
 //! The managers that this node trusts.
 //!
-//! A former manager can sign a certificate for any id, so once there is one, lists come with keys and only those keys
-//! are believed. Such a list is *pinned*: only a newer word of one of its managers, or the user, replaces it.
+//! A former manager can sign a certificate for any id. So once there is one, lists come with keys, and only those keys
+//! are trusted. Such a list is *pinned*: only a newer list from one of its managers, or the user, replaces it.
 
 use shoal_model::Version;
 use shoal_model::session::ManagerPeer;
@@ -18,7 +18,7 @@ pub(crate) struct Managers {
 /// A list, and the version of the store that it is from.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Known {
-    /// The last leader first.
+    /// The managers, the last leader first.
     pub(crate) list: Vec<ManagerPeer>,
     pub(crate) as_of: Version,
 }
@@ -32,7 +32,7 @@ impl Managers {
         self.known.borrow().clone()
     }
 
-    /// Empty before a manager has named any.
+    /// The known managers. The list is empty until a manager has named any.
     pub(crate) fn list(&self) -> Vec<ManagerPeer> {
         self.known.borrow().list.clone()
     }

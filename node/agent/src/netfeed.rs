@@ -22,19 +22,19 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
-/// A message must be taken within this.
+/// The timeout for sending one message.
 const SEND_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Wait before the feed is opened again with the same manager; doubles up to [`REOPEN_MAX`].
 const REOPEN_MIN: Duration = Duration::from_millis(50);
 
-/// Longest such wait.
+/// The longest wait before the feed is opened again.
 const REOPEN_MAX: Duration = Duration::from_secs(2);
 
-/// Wait before a state is applied again that could not be; doubles up to [`RETRY_MAX`].
+/// The wait before retrying a state that could not be applied. It doubles up to `RETRY_MAX`.
 const RETRY_MIN: Duration = Duration::from_millis(100);
 
-/// Longest such wait.
+/// The longest wait before a state is applied again.
 const RETRY_MAX: Duration = Duration::from_secs(5);
 
 /// How long the start of the tasks waits for the last state to be in force.

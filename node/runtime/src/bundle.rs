@@ -180,7 +180,7 @@ pub enum BundleError {
     /// A file is larger than [`RECORD_BYTES_MAX`].
     #[error("`{path}` has more than {RECORD_BYTES_MAX} bytes")]
     TooLarge { path: PathBuf },
-    /// A newer binary wrote it.
+    /// A newer version of Shoal wrote the file.
     #[error("`{path}` has version {found}, but this binary reads version {RECORD_VERSION}")]
     UnknownVersion {
         path: PathBuf,

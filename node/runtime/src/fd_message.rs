@@ -123,7 +123,7 @@ where
     T::try_from(fd).map_err(D::Error::custom)
 }
 
-/// The same for a queue of files.
+/// Serializes a queue of files as descriptors, for `#[serde(with)]`.
 pub(crate) mod files {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
     use std::collections::VecDeque;

@@ -16,7 +16,7 @@ pub struct Stats {
 /// Processor time.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct CpuStats {
-    /// All of it, nanoseconds.
+    /// The total processor time in nanoseconds.
     pub usage_ns: u64,
     /// In user mode, nanoseconds.
     pub user_ns: u64,
@@ -51,7 +51,7 @@ pub struct MemoryStats {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct PidsStats {
     pub current: u64,
-    /// At most; `None` for no limit.
+    /// The most processes and threads allowed, or `None` for no limit.
     pub limit: Option<u64>,
 }
 

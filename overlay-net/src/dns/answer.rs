@@ -17,7 +17,7 @@ use tokio::sync::Semaphore;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DnsContainer {
     pub id: ContainerId,
-    /// Where its network namespace is pinned.
+    /// The path at which the container's network namespace is pinned.
     pub netns: PathBuf,
     /// The container's networks, in the order in which names are looked up.
     pub networks: Vec<NetworkId>,
@@ -38,7 +38,7 @@ pub struct DnsCounters {
     pub forwarded: u64,
     /// No upstream server answered, or too many queries were pending.
     pub failed: u64,
-    /// Not for a container in internal networks only, or a kind of question that is not answered.
+    /// Refused, because the container is only in internal networks or this kind of query is not answered.
     pub refused: u64,
     /// Not understood; no answer was given.
     pub malformed: u64,
@@ -81,7 +81,7 @@ pub(super) struct Served {
 #[derive(Debug)]
 pub(super) struct View {
     pub(super) sources: Sources,
-    /// `None`: the host's.
+    /// The container's own upstream servers. `None` means that the host's are used.
     pub(super) upstreams: Option<Upstreams>,
     /// Set if the daemon's settings name a different file from the server's.
     pub(super) host: Option<HostResolvers>,
@@ -151,8 +151,8 @@ impl Core {
         reply
     }
 
-    /// Asks servers outside; answers `failure` when none answers, or too many questions wait already. That bound also
-    /// ends a circle of servers that ask each other.
+    /// Forwards a query upstream. Returns `failure` if no server answers or too many queries are pending. That bound
+    /// also ends a loop of servers that ask each other.
     pub(super) async fn ask_outside(
         &self,
         served: &Served,

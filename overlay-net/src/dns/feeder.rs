@@ -1,4 +1,4 @@
-//! The daemon's side of names: keeps netd's table and its containers as they are to be.
+//! The daemon's side of DNS: keeps netd's table of names and its list of containers up to date.
 
 use super::answer::{DnsContainer, DnsCounters};
 use super::table::{DnsTable, DnsUpdate};
@@ -37,7 +37,7 @@ struct Told {
 }
 
 impl Names {
-    /// Nothing is sent to netd yet.
+    /// Creates the handle, without sending anything to netd.
     pub fn new(netd: Netd) -> Self {
         Self { netd, containers: Arc::default(), told: Arc::default(), hang_ups: Arc::default() }
     }
@@ -53,7 +53,7 @@ impl Names {
         for _ in 0..PUSHES_MAX {
             let generation = *watch.borrow();
             let is_new = told.generation != Some(generation);
-            // A push that fails half-way, or is cancelled, leaves nothing to build on.
+            // After a push that fails halfway or is cancelled, netd's state is unknown.
             told.generation = None;
             let update = match is_new {
                 true => table.complete(),
@@ -78,7 +78,7 @@ impl Names {
         Err(NetdError::Lost)
     }
 
-    /// Gives a container its resolver; again for one that has other networks now.
+    /// Gives a container its resolver, or updates it after the container's networks have changed.
     ///
     /// # Errors
     /// When netd can't open it; the container has none then.

@@ -11,11 +11,11 @@ use std::path::PathBuf;
 pub struct LocalNames {
     /// Where its network namespace is pinned.
     pub netns: PathBuf,
-    /// Servers for other names, asked from that namespace. If empty, the host asks its own.
+    /// Upstream servers, which are queried from the container's namespace. If empty, the host queries its own.
     pub nameservers: Vec<IpAddr>,
     /// The file that names the host's servers.
     pub host_resolv_conf: PathBuf,
-    /// In the order in which names are looked up.
+    /// The container's networks, in the order in which names are looked up.
     pub places: Vec<LocalPlace>,
 }
 
@@ -25,7 +25,7 @@ pub struct LocalPlace {
     /// The network's unique name, and the domain of its names.
     pub network: String,
     pub internal: bool,
-    /// In lower case. The first answers reverse lookups.
+    /// The container's names in lower case. Reverse lookups return the first one.
     pub names: Vec<String>,
     pub addresses: Vec<IpAddr>,
     /// Aliases that only this container sees, each with the name that it stands for. In lower case.

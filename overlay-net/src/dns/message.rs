@@ -14,7 +14,7 @@ use shoal_model::NetworkId;
 /// Most addresses in one answer; more do not fit into 64 KiB.
 const ADDRESSES_MAX: usize = 2_000;
 
-/// By which way a question came.
+/// The transport over which a query arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Transport {
     Udp,
@@ -49,7 +49,7 @@ pub(super) struct Querier<'a> {
     pub(super) stack: Option<&'a str>,
 }
 
-/// Decides about a container's packet. `shuffle` brings addresses into an order of chance.
+/// Decides how to respond to a container's packet. `shuffle` puts addresses into a random order.
 pub(super) fn reply_to(
     zone: &Zone,
     querier: Querier<'_>,
@@ -60,7 +60,7 @@ pub(super) fn reply_to(
     let Some(counts) = wire::counts(packet) else {
         return Reply::Nothing;
     };
-    // Messages that are not questions are not answered: two that answer each other's errors would never end.
+    // Responses are never answered, or two servers could answer each other's errors forever.
     if packet[FLAGS] & QR != 0 {
         return Reply::Nothing;
     }
@@ -155,7 +155,7 @@ pub(super) enum Judged {
     Foreign,
     /// The server can't or will not answer: another one may.
     Failed,
-    /// An answer; `truncated`: the rest is to be had by TCP.
+    /// A usable answer. If it is `truncated`, the rest must be fetched over TCP.
     Good { truncated: bool },
 }
 
@@ -184,7 +184,7 @@ pub(super) fn fit_for_udp(question: &[u8], answer: Vec<u8>) -> Vec<u8> {
     cut(&answer).filter(|_| answer.len() > limit).unwrap_or(answer)
 }
 
-/// An answer from outside that is longer than its querier takes: header and question, and the sign to ask by TCP.
+/// Cuts an upstream answer down to its header and question, and sets the flag that tells the client to use TCP.
 pub(super) fn cut(answer: &[u8]) -> Option<Vec<u8>> {
     let question = question_of(answer)?;
     let mut short = answer.get(..HEADER_BYTES + question.len())?.to_vec();

@@ -119,7 +119,7 @@ impl DnsServer {
         let Some((netns, nameservers)) = local.or(cluster) else {
             *slot = None;
             let mut slots = self.slots();
-            // Unless another change waits for this place.
+            // The slot is removed, unless another change is waiting for it.
             if Arc::strong_count(&shared) == 2 {
                 slots.remove(&id);
             }

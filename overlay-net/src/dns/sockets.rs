@@ -58,7 +58,7 @@ pub(super) enum Origin {
 }
 
 impl Origin {
-    /// A socket that is connected to `server`, at a port of chance.
+    /// A socket on a random port that is connected to `server`.
     pub(super) async fn udp(&self, server: SocketAddr) -> io::Result<tokio::net::UdpSocket> {
         let open = move || {
             let any: SocketAddr = match server {

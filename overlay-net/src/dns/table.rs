@@ -83,7 +83,7 @@ pub struct DnsMember {
     pub in_rotation: bool,
 }
 
-/// What counts for a service's names in all of its networks. It is not part of [`DnsNames`], whose bytes are frozen.
+/// The data about a service that applies in all its networks. It is not part of `DnsNames`, whose encoding is frozen.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct DnsService {
     /// The name of its stack; empty if it has none.
@@ -145,7 +145,7 @@ impl DnsTable {
             match (endpoint.service, endpoint.id) {
                 (Some((service_id, _)), _) => members.entry(service_id).or_default().push(endpoint),
                 (None, EndpointId::Container(id)) => table.add_container(id, endpoint, outlook),
-                // A task without a service has no name that anybody could know.
+                // A task without a service has no name that a client could know.
                 (None, EndpointId::Task(_)) => {}
             }
         }

@@ -38,7 +38,7 @@ pub(super) async fn serve(core: Arc<Core>, served: Arc<Served>, socket: UdpSocke
     }
 }
 
-/// Takes one packet. It is answered at once if it can be, else it is handed back.
+/// Receives one query, and answers it at once if possible. Otherwise it is returned, to be forwarded.
 fn take(
     core: &Core,
     served: &Served,
@@ -66,7 +66,7 @@ fn take(
     }
 }
 
-/// A full socket loses the answer, as UDP may: the client asks again.
+/// Sends an answer. If the socket is full it is dropped, and the client asks again.
 fn send(socket: &UdpSocket, answer: &[u8], client: SocketAddr) {
     if answer.is_empty() {
         return;

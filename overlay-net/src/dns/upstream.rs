@@ -1,4 +1,4 @@
-//! Questions to servers outside: one after the other until one answers, and the one that did first the next time.
+//! Forwards queries to upstream servers, one after the other until one answers. That one is tried first next time.
 
 use super::message::{self, Judged, Transport, UDP_BYTES_MAX};
 use super::options::RESOLVER;

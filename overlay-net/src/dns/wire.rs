@@ -3,8 +3,8 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// An answer is for one use (RFC 1035, section 3.2.1). The resolver is on the client's machine, so a cache saves little,
-/// and every batch of an update would have to wait for it.
+/// Answers must not be cached (RFC 1035, section 3.2.1). The resolver is on the client's machine, so a cache saves
+/// little, and every batch of an update would have to wait for it to expire.
 const TTL_S: u32 = 0;
 /// Largest UDP answer to a client without EDNS, in bytes (RFC 1035, section 4.2.1).
 pub(super) const UDP_ANSWER_BYTES_MIN: usize = 512;

@@ -1,4 +1,4 @@
-//! A table made ready for questions: which addresses a name has for a container, and which name an address has.
+//! The table of names, indexed for lookups: the addresses of a name for a container, and the name of an address.
 
 use super::table::{
     Addresses, DnsChange, DnsKey, DnsMember, DnsNames, DnsNetwork, DnsService, DnsServiceUpdate,
@@ -124,7 +124,7 @@ impl Zone {
         if known().any(|network| network.covers(address)) { Found::Nowhere } else { Found::NotOurs }
     }
 
-    /// Whether a container in `networks` may learn of the outside.
+    /// Whether a container in `networks` may resolve outside names.
     pub(super) fn sees_outside(&self, networks: &[NetworkId]) -> bool {
         let mut known = networks.iter().filter_map(|id| self.networks.get(id)?.info.as_ref());
         known.any(|network| !network.internal)
@@ -300,8 +300,8 @@ impl Network {
     }
 }
 
-/// The members that their stable names mean: where a task in rotation has the name, it alone, for another one with that
-/// name is its predecessor, on a host that was lost.
+/// The members that stable names resolve to. If a task in rotation has a name, only that task counts, because any other
+/// with that name is its predecessor on a host that was lost.
 fn latest<'m>(members: impl Iterator<Item = &'m DnsMember>) -> impl Iterator<Item = &'m DnsMember> {
     let members: Vec<_> = members.collect();
     let served: BTreeSet<&str> = members

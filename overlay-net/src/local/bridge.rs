@@ -18,8 +18,8 @@ impl LocalNet {
         let name = bridge.name.as_str();
         let mut message =
             LinkBridge::new(name).down().mtu(bridge.mtu).link_group(self.tag.link_group());
-        // Without an address of its own a bridge borrows one from its ports, and changes it when they come and go.
-        // With one, it has no carrier while it has no ports, and one that stands in for a parent never has any.
+        // Without its own hardware address, a bridge borrows one from its ports and changes it as they come and go.
+        // With one, it has no carrier while it has no ports, and a bridge that replaces a parent link never has any.
         if !bridge.subnets.is_empty() {
             message = message.address(links::random_mac());
         }
@@ -101,7 +101,7 @@ impl LocalNet {
             return Ok(());
         }
         if owned == Some(false) {
-            // The guard of the host's loopback goes with the rules.
+            // The rules that protect the host's loopback addresses are about to be removed.
             write_setting(&format!("/proc/sys/net/ipv4/conf/{name}/route_localnet"), "0")?;
         }
         let name = name.to_owned();

@@ -63,12 +63,12 @@ impl LocalNet {
         let mut own = links::all(&self.netlink).await?;
         own.retain(|link| link.is_local(&self.tag));
         let Some(link) = own.iter().find(|link| link.name == DOCKER0) else { return Ok(()) };
-        // The kernel takes its time over the links of containers that have ended.
+        // The kernel is slow to remove the links of containers that have exited.
         for port in own.iter().filter(|port| port.controller == Some(link.index)) {
             links::delete(&self.netlink, &port.name, port.index).await?;
         }
         write_setting(ROUTE_LOCALNET, "0")?;
-        // The rules go first: nobody would clear them away once the mark is gone.
+        // The rules are removed first, because nothing would clean them up once the bridge's mark is gone.
         self.filter(|filter| filter.set_bridge(DOCKER0, None)).await?;
         let plain = LinkUnspec::new_with_index(link.index).link_group(0).alias(String::new());
         self.netlink

@@ -67,7 +67,7 @@ pub enum LocalNetError {
         #[source]
         err: io::Error,
     },
-    /// Something that is not built.
+    /// The operation is not implemented.
     #[error("{what} is not supported")]
     Unsupported {
         /// The requested operation.

@@ -170,7 +170,7 @@ impl Filter {
         if done { Ok(()) } else { self.replace(&self.whole()) }
     }
 
-    /// One transaction for each table: no packet ever meets half of one.
+    /// Replaces each table in one transaction, so that no packet ever meets half a table.
     fn replace(&mut self, tables: &Tables) -> Result<(), NftError> {
         let table = self.tag.table_name();
         for family in [FAMILY_BRIDGE, Family::V4.number(), Family::V6.number()] {

@@ -46,7 +46,7 @@ pub(super) fn settle(
     Ok(dropping)
 }
 
-/// By name only, so that `iptables` still understands its table.
+/// Rules that accept a link's traffic. They match by name only, so that `iptables` can still read its table.
 fn accepts(mark: &str, link: &str) -> [(String, Rule); 2] {
     let start = link.strip_suffix('*').map_or_else(|| format!("{link}\0"), str::to_owned);
     [

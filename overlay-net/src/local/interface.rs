@@ -105,7 +105,7 @@ impl LocalNet {
             return links::delete_named(&self.netlink, &spec.host_link).await;
         }
         let Inside(inside) = Inside::enter(path).await?;
-        // If it never got its name, an interface of that name is another one.
+        // If the link was never renamed, an interface with the final name is a different one.
         let unnamed = links::find(&inside, &spec.host_link).await?.is_some();
         links::delete_named(&inside, if unnamed { &spec.host_link } else { &spec.interface }).await
     }
@@ -132,7 +132,7 @@ impl LocalNet {
         let add = || self.netlink.link().add(link_message(spec, parent, namespace)).execute();
         let mut added = add().await;
         if added.as_ref().is_err_and(|err| errno(err) == libc::EEXIST) {
-            // The last holder of the address has ended, but its namespace is still there, and would answer.
+            // The previous holder of the address has exited, but its namespace still exists and would answer.
             links::delete_named(&self.netlink, &spec.host_link).await?;
             added = add().await;
         }
@@ -181,7 +181,7 @@ fn link_message(spec: &AttachSpec, parent: u32, namespace: &File) -> LinkMessage
     link.build()
 }
 
-/// In the namespace of the calling thread.
+/// Writes the interface's sysctls in the network namespace of the calling thread.
 fn write_settings(spec: &AttachSpec) -> Result<(), LocalNetError> {
     let name = spec.interface.as_str();
     if spec.addresses.iter().any(|address| address.addr().is_ipv6()) {
@@ -213,7 +213,7 @@ impl Inside {
         netns::connect_in(path.to_owned()).await.map(Self)
     }
 
-    /// Whether it has that interface.
+    /// Whether the container has this interface.
     ///
     /// # Errors
     /// The kernel does not answer.
@@ -269,7 +269,7 @@ impl Inside {
     }
 }
 
-/// Matches any scope and origin.
+/// A default route that matches any scope and origin.
 fn default_route(ipv6: bool, link: u32) -> RouteMessage {
     let mut route = RouteMessage::default();
     route.header.address_family = if ipv6 { AddressFamily::Inet6 } else { AddressFamily::Inet };

@@ -48,8 +48,8 @@ impl InstanceTag {
         format!("s{}-br0", self.0)
     }
 
-    /// The host's end of the pair that has `key`, a network and an address. The next holder of that address finds a
-    /// leftover link by this name. Links that are `apart` don't reach each other.
+    /// The name of the host's end of the veth pair for `key`, which is a network and an address. The next holder of
+    /// that address finds a leftover link by this name. Links that are `apart` don't reach each other.
     pub fn veth_name(&self, key: &str, apart: bool) -> String {
         let mut hash = fnv(key.as_bytes());
         let mut name = if apart { self.apart_prefix() } else { format!("s{}v", self.0) };
@@ -137,7 +137,7 @@ impl fmt::Display for Transport {
 pub struct HostPolicy {
     /// The data root. Once it is gone, other daemons may remove this one's bridges.
     pub home: PathBuf,
-    /// The host's forwarding stays as it is.
+    /// Whether to leave the host's forwarding setting unchanged.
     pub leave_forwarding: bool,
     /// Neither isolate nor masquerade IPv4.
     pub unfiltered_ipv4: bool,
@@ -155,11 +155,11 @@ pub struct HostPolicy {
 pub enum GatewayMode {
     /// Through ports of the host.
     Nat,
-    /// The same, and at every port of the containers' addresses.
+    /// Through ports of the host, and also at every port of the containers' addresses.
     Unprotected,
     /// At the published ports of the containers' addresses. Nothing is translated.
     Routed,
-    /// Not even from the host.
+    /// The subnet can't be reached at all, not even from the host.
     Isolated,
 }
 
@@ -181,7 +181,7 @@ pub struct BridgeSpec {
     pub subnets: Vec<BridgeSubnet>,
     /// In bytes.
     pub mtu: u32,
-    /// No way out of the machine.
+    /// Whether the bridge has no route out of the machine.
     pub internal: bool,
     /// Whether the bridge's containers are isolated from each other.
     pub apart: bool,
@@ -220,10 +220,10 @@ pub struct AttachSpec {
     pub host_link: String,
     /// Name inside, `eth0`.
     pub interface: String,
-    /// `None`: the parent's.
+    /// The hardware address. `None` takes the parent's.
     pub mac: Option<[u8; 6]>,
     pub addresses: Vec<IpNet>,
-    /// In bytes; `None`: the parent's.
+    /// The MTU in bytes. `None` takes the parent's.
     pub mtu: Option<u32>,
     /// Paths below /proc/sys/net, with their values.
     pub sysctls: Vec<(String, String)>,

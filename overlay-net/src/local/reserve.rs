@@ -11,7 +11,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 
-/// A port that the kernel picks for one address may be in use at another.
+/// How many ports are tried, since a port that the kernel picks for one address may be in use at another.
 const PICKS_MAX: usize = 32;
 
 /// One host port, at one or more addresses, for a container's port.
@@ -70,7 +70,7 @@ impl HostPorts {
         }
     }
 
-    /// Harmless if the container does not hold it.
+    /// Releases a port. Does nothing if the container does not hold it.
     pub fn release(&mut self, container: &str, transport: Transport, at: SocketAddr) {
         let key = (transport, at.port());
         let mut all = self.0.remove(&key).unwrap_or_default();

@@ -115,7 +115,7 @@ pub(super) fn table(family: Family, policy: &HostPolicy, bridges: &[BridgeSpec])
             bridge.subnets.iter().filter(|subnet| Family::of_net(&subnet.net) == family).collect();
         let mode = subnets.first().map(|subnet| subnet.mode);
         if family == Family::V4 {
-            // route_localnet is on for the bridge, so the host's own loopback services need this wall.
+            // `route_localnet` is on for the bridge, so these rules must protect the host's loopback services.
             guard.extend(
                 [Side::Destination, Side::Source]
                     .map(|side| from().within(side, LOOPBACK).ends(Verdict::Drop)),
@@ -139,7 +139,7 @@ pub(super) fn table(family: Family, policy: &HostPolicy, bridges: &[BridgeSpec])
         }
         hide.extend(subnets.iter().flat_map(|subnet| hiding_rules(bridge, subnet, filtered)));
     }
-    // Behind all walls of internal networks: an accept for one bridge must not open another.
+    // These come after the drops of all internal networks, so that an accept for one bridge can't open another.
     forward.extend(entering);
     let mut chains = Chains(BTreeMap::new());
     chains.base("guard", (ChainKind::Filter, ChainHook::Prerouting, -300), guard);

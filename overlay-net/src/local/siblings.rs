@@ -12,18 +12,18 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 const NAMESPACE: &str = "/proc/thread-self/ns/net";
-/// Any user can take the lock, so nobody waits for ever.
+/// The longest wait for the lock. Any user can take it, so the wait must be bounded.
 const TURN_WAIT_MAX: Duration = Duration::from_secs(10);
 const TURN_PAUSE: Duration = Duration::from_millis(5);
 /// Bytes of a data root that fit into a link's alias.
 const HOME_BYTES_MAX: usize = 220;
 
-/// While it exists, no other daemon chooses a subnet or a member index.
+/// A lock on the network namespace. While it is held, no other daemon chooses a subnet or a member index.
 pub struct Turn {
     _lock: Option<Flock<File>>,
 }
 
-/// While it exists, other daemons leave this one's bridges alone.
+/// A lock that shows that this daemon runs. While it is held, other daemons leave its bridges alone.
 pub struct Presence {
     _locked: File,
 }
@@ -40,7 +40,7 @@ impl Presence {
     }
 }
 
-/// If two tags share a byte, a bridge only stays longer.
+/// The byte that a tag locks. If two tags share a byte, an abandoned bridge is merely removed later.
 fn byte_of(tag: &InstanceTag, kind: i32) -> libc::flock {
     let number = tag.as_str().bytes().fold(0, |number, byte| (number << 7) | i64::from(byte));
     libc::flock {
@@ -79,7 +79,7 @@ impl Turn {
 impl LocalNet {
     /// The alias of this instance's bridges.
     pub(super) fn owner_note(&self, movable: bool) -> String {
-        // `/` is never gone.
+        // A data root that can't be recorded is replaced by `/`, which never counts as gone.
         let home = self
             .policy
             .home

@@ -19,7 +19,7 @@ const OWN_IP: &str = "own_ip";
 const OWN_MAC: &str = "own_mac";
 /// Link . hardware address → the link's own chain.
 const SENDERS: &str = "senders";
-// With other types, `nft` could not load a ruleset that it saved.
+// The types must be these, or `nft` could not load a ruleset that it has saved.
 const GROUP: (u32, u32) = (35, 4);
 const MAC: (u32, u32) = (9, 6);
 const LINK_NAME: (u32, u32) = (41, 16);

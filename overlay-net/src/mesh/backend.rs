@@ -14,7 +14,7 @@ pub(super) enum Backend {
 }
 
 impl Backend {
-    /// The kernel's device if it may and can be had.
+    /// Chooses the kernel's device if the options allow it and the kernel has WireGuard.
     pub(super) async fn choose(options: &MeshOptions, name: &str) -> Result<Self, MeshError> {
         let userspace = || Self::Userspace(options.netd.clone());
         if options.choice == WireGuardChoice::Userspace {
@@ -47,7 +47,7 @@ impl Backend {
         matches!(self, Self::Userspace(_))
     }
 
-    /// Makes the device or gives it other settings; answers its port.
+    /// Creates the device or changes its settings, and returns its port.
     pub(super) async fn make(&mut self, spec: DeviceSpec) -> Result<u16, MeshError> {
         match self {
             Self::Kernel(device) => device.make(spec).await.map_err(MeshError::kernel("make")),

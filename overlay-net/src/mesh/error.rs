@@ -26,10 +26,10 @@ pub enum MeshError {
         #[source]
         err: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// Only the kernel's was wanted.
+    /// Only the kernel's WireGuard was allowed, and the kernel has none.
     #[error("this kernel has no WireGuard support; use `--wireguard auto` or `userspace`")]
     NotInKernel,
-    /// The daemon ends.
+    /// The daemon is shutting down.
     #[error("the mesh was stopped")]
     Stopped,
 }

@@ -16,7 +16,7 @@ use std::time::SystemTime;
 /// The key of a peer that exists only to be removed. Nobody has its private key.
 const BIN_KEY: [u8; 32] = [0x53; 32];
 
-/// Why the kernel did not do it.
+/// Why an operation on the kernel's device failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum KernelError {
     #[error("failed to {action} link `{name}`")]
@@ -46,7 +46,7 @@ impl KernelError {
         }
     }
 
-    /// The kernel has no WireGuard.
+    /// Whether the error means that the kernel has no WireGuard.
     pub(super) fn is_absent(&self) -> bool {
         self.errno() == Some(libc::EOPNOTSUPP)
     }
@@ -261,7 +261,7 @@ fn changes_of_unknown(
     let mut changes = Vec::new();
     for (key, peer) in after {
         let found = found.get(&key);
-        // Where a peer answered from is better than where it is looked for first.
+        // The address that a peer has answered from is better than the first one in the plan.
         let endpoint =
             found.is_none_or(|found| found.handshake.is_none() && found.endpoint != peer.endpoint);
         let same = found.is_some_and(|found| {
@@ -311,7 +311,7 @@ fn by_key(
             let in_use = key == active;
             let entry = KeyPeer {
                 endpoint: peer.endpoint,
-                // By both: when both ends change their keys at the same time, neither is answered by the old one.
+                // Both keys get keepalives. If both ends change keys at the same time, neither answers to the old one.
                 keepalive_s: peer.keepalive_s.unwrap_or(0),
                 allowed: if in_use { peer.allowed.clone() } else { BTreeSet::new() },
             };

@@ -46,9 +46,9 @@ enum KeyFile {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct KeyRecord {
     pub(super) current: Redacted<[u8; 32]>,
-    /// In use next.
+    /// The key that will be used after a rotation.
     pub(super) next: Option<Redacted<[u8; 32]>>,
-    /// The UDP port that was had last; 0: none yet.
+    /// The UDP port that was used last, or 0 if there was none yet.
     pub(super) port: u16,
 }
 

@@ -91,7 +91,7 @@ impl Mesh {
         self.ask(Message::Rotate).await?
     }
 
-    /// How the peers are.
+    /// Reads the status of each peer.
     ///
     /// # Errors
     /// When the device can't be queried.

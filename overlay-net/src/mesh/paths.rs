@@ -1,4 +1,4 @@
-//! Where peers are looked for: pure decisions over the device's reports on them.
+//! Decides at which address, or through which relay, to try each peer. It does no I/O, and uses the device's reports.
 
 use super::types::{MeshPeer, MeshPlan};
 use crate::check::PeerPath;
@@ -27,7 +27,7 @@ pub(super) const KEEPALIVE_S: u16 = 25;
 struct Search {
     candidates: Vec<SocketAddr>,
     at: usize,
-    /// When that place was begun with.
+    /// When the current candidate address was first tried.
     since: Instant,
     /// When the peer was last heard of, or looked for the first time; `None`: it is reached.
     silent_since: Option<Instant>,
@@ -59,13 +59,13 @@ impl Search {
     }
 }
 
-/// The last sign of a peer by its own way.
+/// The last sign of life from a peer on its direct path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Heard {
     at: Instant,
-    /// All that had come from it by then.
+    /// The bytes received from the peer until then.
     rx_bytes: u64,
-    /// All that had been sent to it by then.
+    /// The bytes sent to the peer until then.
     tx_bytes: u64,
 }
 
@@ -78,7 +78,7 @@ impl Heard {
         }
         let age = peer.handshake_age_ms.map(Duration::from_millis);
         let in_session = age.is_some_and(|age| age < SESSION_LIFE);
-        // A session outlives the way that it was made by.
+        // A session stays valid after its path has broken, so unanswered traffic must be checked too.
         let unanswered = peer.tx_bytes - self.tx_bytes > UNANSWERED_BYTES_MAX;
         in_session && !(unanswered && now.duration_since(self.at) >= ANSWER_WITHIN)
     }
@@ -88,7 +88,7 @@ impl Heard {
 #[derive(Debug)]
 pub(super) struct Paths {
     searches: BTreeMap<NodeId, Search>,
-    /// Those of the previous daemon, until the first plan.
+    /// The previous daemon's detours, which are kept until the first plan arrives.
     recalled: BTreeMap<NodeId, Detour>,
 }
 
@@ -98,7 +98,7 @@ impl Paths {
         Self { searches: BTreeMap::new(), recalled }
     }
 
-    /// The ways to peers that are not reached at their first address.
+    /// The paths to peers that are not reached at their first address.
     pub(super) fn detours(&self) -> BTreeMap<NodeId, Detour> {
         let all = self.searches.iter().map(|(node, search)| (*node, search.detour()));
         all.filter(|(_, detour)| *detour != Detour::default()).collect()
@@ -168,7 +168,7 @@ impl Paths {
     pub(super) fn device_peers(&self, plan: &MeshPlan) -> BTreeMap<NodeId, DevicePeer> {
         let mut peers: BTreeMap<NodeId, DevicePeer> =
             plan.peers.iter().map(|(node, peer)| (*node, self.device_peer(*node, peer))).collect();
-        // A device knows a peer by its key, so a key that is in use is nobody's next one.
+        // A device identifies a peer by its key, so a key in use can't be another peer's next key.
         let in_use: BTreeSet<_> = peers.values().map(|peer| peer.public_key).collect();
         for peer in peers.values_mut() {
             peer.next_key.take_if(|key| in_use.contains(key));

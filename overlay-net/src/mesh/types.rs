@@ -26,7 +26,7 @@ pub struct MeshOptions {
     pub choice: WireGuardChoice,
     /// UDP port; 0: any, the same one after a restart if it is still free.
     pub port: u16,
-    /// How many ports after it may stand in for it when it is in use.
+    /// How many of the following ports may be tried if `port` is in use.
     pub spare_ports: u16,
     /// At the start, `port` is tried first even if a spare one was used last.
     pub forget_spare_port: bool,
@@ -34,7 +34,7 @@ pub struct MeshOptions {
     pub mtu: u32,
     /// The process that holds the userspace device.
     pub netd: Netd,
-    /// Where the ways to peers are kept for the next daemon.
+    /// Where the paths to peers are kept for the next daemon.
     pub memory: Memory,
 }
 
@@ -57,7 +57,7 @@ pub struct MeshPlan {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OwnKeys {
     pub public_key: [u8; 32],
-    /// In use next.
+    /// The key that will be used after a rotation.
     pub next_key: Option<[u8; 32]>,
 }
 
@@ -68,11 +68,11 @@ pub struct MeshPeer {
     pub public_key: [u8; 32],
     /// Key that will be in use next; packets by it are taken too.
     pub next_key: Option<[u8; 32]>,
-    /// Where it may be, the likeliest first.
+    /// The addresses at which the peer may be reached, the likeliest first.
     pub endpoints: Vec<SocketAddr>,
     /// The peer's own addresses in the mesh.
     pub mesh: MeshAddress,
-    /// All addresses that are behind it: its own and those of its leases.
+    /// All addresses that are routed to the peer: its own and those of its leases.
     pub allowed: BTreeSet<IpNet>,
     /// Whether the peer relays packets between nodes that can't reach each other.
     pub relay: bool,
@@ -84,7 +84,7 @@ pub struct MeshPeerStatus {
     pub node_id: NodeId,
     /// How packets travel.
     pub path: PeerPath,
-    /// Where its packets came from last, or where it is looked for.
+    /// The address that the peer's packets last came from, or else the one that is being tried.
     pub endpoint: Option<SocketAddr>,
     /// Age of the last handshake.
     pub handshake_age: Option<Duration>,

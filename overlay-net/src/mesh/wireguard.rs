@@ -55,10 +55,11 @@ pub(super) fn write_peers(name: &str, changes: &[([u8; 32], Change)]) -> io::Res
     set_peers(name, changes.iter().flat_map(|(key, change)| entries_of(*key, change)).collect())
 }
 
-/// Begins a handshake with every peer. A changed key ends all sessions, and the kernel greets only those to whom it has
-/// something to send: not a peer that has changed its key at the same time, and has its addresses at the old one yet.
+/// Starts a handshake with every peer. A changed key ends all sessions, and the kernel only starts one when it has
+/// something to send. That misses a peer that changed its key at the same time, and whose addresses are still on the
+/// old key.
 fn greet(name: &str, peers: &BTreeMap<[u8; 32], ReadPeer>) -> io::Result<()> {
-    // Turning it on sends a packet at once.
+    // Turning the keepalive on sends a packet at once.
     for is_on in [false, true] {
         let kept = peers.iter().filter(|(_, peer)| peer.keepalive_s != 0);
         let entries = kept.map(|(key, peer)| {

@@ -15,7 +15,7 @@ use tokio::time::MissedTickBehavior;
 
 /// How often peers are looked after.
 const TICK: Duration = Duration::from_secs(1);
-/// The same while a peer changes its key, and the device can't see by itself when.
+/// How often peers are checked while one changes its key, if the device can't detect the switch by itself.
 const TICK_DURING_CHANGE: Duration = Duration::from_millis(100);
 /// Time between the key changes of two nodes with kernel devices; longer than a handshake.
 const SWITCH_TURN: Duration = Duration::from_millis(100);
@@ -179,7 +179,7 @@ impl Worker {
         if matches!(self.backend, Backend::Kernel(_)) {
             tokio::time::sleep(SWITCH_TURN * self.switch_turn()).await;
         }
-        // The file first: a key that was used is never forgotten.
+        // The file is written first, so that a key that was used is never forgotten.
         self.keep_keys(Keys::switch).await?;
         let used = make_device(&mut self.backend, &self.options, &self.keys, false).await;
         // Peers that learn of this forget the old key, so they must first have heard from us with the new one.
@@ -301,7 +301,7 @@ impl Worker {
     }
 }
 
-/// Makes the device with the key in use, or gives it that key; answers its port.
+/// Creates the device with the key in use, or gives it that key, and returns its port.
 async fn make_device(
     backend: &mut Backend,
     options: &MeshOptions,
@@ -315,7 +315,7 @@ async fn make_device(
         mtu: options.mtu,
     };
     let wanted = options.port..=options.port.saturating_add(options.spare_ports);
-    // Peers know the last one.
+    // The last port is preferred, because peers already know it.
     let last = keys.record().port;
     let keeps_last = options.port == 0 || (!afresh && wanted.contains(&last));
     let mut port = if keeps_last { last } else { options.port };

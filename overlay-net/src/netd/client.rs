@@ -81,7 +81,7 @@ struct Call {
     answer: Answer,
 }
 
-/// The netd of this instance. Cheap to clone; the last clone's end leaves the process alone.
+/// A handle to this instance's netd. It is cheap to clone, and dropping the last clone leaves the process running.
 #[derive(Debug, Clone)]
 pub struct Netd {
     calls: mpsc::Sender<Call>,
@@ -132,7 +132,7 @@ impl Netd {
         }
     }
 
-    /// Asks for something that has no other answer than that it is done.
+    /// Sends a request whose only reply is an acknowledgement.
     ///
     /// # Errors
     /// As [`Netd::call`].
@@ -164,7 +164,7 @@ struct Keeper {
     number: u64,
 }
 
-/// Why a connection is served no more.
+/// Why a connection to netd has ended.
 enum Ended {
     /// No more requests will arrive, or netd was stopped on request.
     ForGood,
@@ -334,7 +334,7 @@ async fn spawn(options: &NetdOptions) -> Result<(), NetdError> {
     let log_file =
         std::fs::OpenOptions::new().create(true).append(true).open(&log).map_err(failed)?;
     let mut child = Command::new(&options.exe)
-        // Never the file's name: called `dockerd`, the program is the daemon whatever its arguments say.
+        // The name is fixed, because a program called `dockerd` runs the daemon whatever its arguments say.
         .arg0("shoal")
         .arg("netd")
         .arg("--run-root")

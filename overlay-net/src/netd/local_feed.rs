@@ -12,7 +12,7 @@ use tokio::sync::{RwLock, watch};
 pub struct LocalFeed {
     options: NetdOptions,
     wanted: Mutex<BTreeMap<ContainerId, LocalNeeds>>,
-    /// Single changes share it. Sending everything takes it alone, so that it never undoes a change.
+    /// Single changes take this lock shared. A full resend takes it exclusively, so that it never undoes a change.
     netd: RwLock<Option<Netd>>,
 }
 
@@ -63,7 +63,7 @@ impl LocalFeed {
         }
     }
 
-    /// Hangs up. netd ends by itself if nothing needs it.
+    /// Closes the connection. netd exits by itself if nothing needs it.
     pub async fn close(&self) {
         *self.netd.write().await = None;
         if self.wanted().is_empty()
@@ -73,7 +73,7 @@ impl LocalFeed {
         }
     }
 
-    /// Exists while a netd may hold state for the engine.
+    /// The path of a file that exists while a netd may hold state for the engine.
     fn marker(&self) -> std::path::PathBuf {
         self.options.run_root.join("netd.local")
     }
@@ -86,7 +86,7 @@ impl LocalFeed {
         std::fs::write(self.marker(), [])
             .map_err(|err| NetdError::Spawn { exe: self.options.exe.clone(), err })?;
         let netd = match Netd::start(self.options.clone()).await {
-            // An idle one was just ending.
+            // An idle netd was just exiting, so start another.
             Err(NetdError::Lost | NetdError::Talk { .. } | NetdError::NotReady { .. }) => {
                 Netd::start(self.options.clone()).await?
             }

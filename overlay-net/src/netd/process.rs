@@ -24,10 +24,10 @@ pub struct NetdArgs {
 /// Why the process ended at once.
 #[derive(Debug, thiserror::Error)]
 pub enum NetdMainError {
-    /// Another one runs.
+    /// Another netd is already running.
     #[error("netd is already running in `{}`", run_root.display())]
     Running { run_root: PathBuf },
-    /// A file or a socket could not be had.
+    /// A file or a socket could not be opened.
     #[error("failed to {action} `{}`", path.display())]
     File {
         /// `open`, `lock`, `listen at`.
@@ -36,7 +36,7 @@ pub enum NetdMainError {
         #[source]
         err: io::Error,
     },
-    /// No event loop.
+    /// The async runtime could not be started.
     #[error("failed to start the event loop")]
     Runtime(#[source] io::Error),
 }
@@ -64,7 +64,7 @@ pub fn main(args: &NetdArgs) -> Result<(), NetdMainError> {
     runtime.block_on(serve(&args.run_root))
 }
 
-/// Two sockets per container and one per upstream query: more than a process usually may have.
+/// Raises the limit on open files. Two sockets per container and one per upstream query exceed the usual limit.
 fn allow_many_files() {
     use nix::sys::resource::{Resource, getrlimit, setrlimit};
     let raised = getrlimit(Resource::RLIMIT_NOFILE)

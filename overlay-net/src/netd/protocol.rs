@@ -36,7 +36,7 @@ pub(super) struct Hello {
     pub version: String,
 }
 
-/// The answer to it.
+/// netd's answer to `Hello`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Welcome {
     /// [`PROTOCOL_VERSION`] of netd.
@@ -170,19 +170,19 @@ impl PeerUpdate {
 /// A peer of a device.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DevicePeer {
-    /// The key that packets are sent by, until the peer itself uses the next one.
+    /// The key that packets are encrypted for, until the peer itself uses the next one.
     pub public_key: [u8; 32],
-    /// Packets by this one are taken too.
+    /// The peer's next key. Packets that use it are accepted too.
     pub next_key: Option<[u8; 32]>,
-    /// Where it is looked for; a device with later contact to the peer has a more current one. `None`: wait for it.
+    /// The address at which to try the peer, unless the device has heard it elsewhere since. `None` waits for the peer.
     pub endpoint: Option<SocketAddr>,
-    /// Addresses behind it.
+    /// The addresses that are routed to the peer.
     pub allowed: BTreeSet<IpNet>,
     /// Seconds between packets that keep a path through a NAT open.
     pub keepalive_s: Option<u16>,
 }
 
-/// How a device is.
+/// The status of a device.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct DeviceStatus {
     pub peers: BTreeMap<NodeId, DevicePeerStatus>,
@@ -190,12 +190,12 @@ pub struct DeviceStatus {
     pub drops: BTreeMap<String, u64>,
 }
 
-/// How a peer is.
+/// The status of a peer.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct DevicePeerStatus {
     /// The key of the youngest session.
     pub public_key: [u8; 32],
-    /// Where its packets came from last, or where it is looked for.
+    /// The address that the peer's packets last came from, or else the one that is being tried.
     pub endpoint: Option<SocketAddr>,
     /// Milliseconds since the last handshake.
     pub handshake_age_ms: Option<u64>,

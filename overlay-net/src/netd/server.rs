@@ -129,7 +129,7 @@ async fn converse(core: Arc<Core>, stream: UnixStream) -> Result<(), protocol::F
     };
     protocol::send(&mut writer, &welcome).await?;
     if hello.protocol != PROTOCOL_VERSION {
-        // The other side decides what becomes of this process; until then it keeps the connection.
+        // The daemon decides whether to replace this process. Until then, the connection stays open.
         protocol::receive::<Hello>(&mut reader).await?;
         return Ok(());
     }
@@ -282,7 +282,7 @@ impl Core {
         }
     }
 
-    /// Only the engine used this process, and no container needs it any more.
+    /// Whether only the engine has used this process, and no container needs it any more.
     async fn is_idle(&self) -> bool {
         self.serves_engine.load(Ordering::Relaxed)
             && !self.serves_cluster.load(Ordering::Relaxed)

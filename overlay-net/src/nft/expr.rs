@@ -209,7 +209,7 @@ impl Expr {
         Self { name: "lookup", data, set }
     }
 
-    /// The same, for keys that are not in the set.
+    /// Like `lookup_in`, but matches keys that are not in the set.
     pub(crate) fn lookup_absent(
         definition: SetDefinition,
         elements: Vec<Element>,
@@ -221,7 +221,7 @@ impl Expr {
         expr
     }
 
-    /// A key that is not in a named set; any other ends the rule.
+    /// Matches a key that is not in a named set. Any other key ends the rule.
     pub(crate) fn absent(set: &str, key_register: u32) -> Self {
         const NFT_LOOKUP_F_INV: u32 = 1;
         let mut expr = Self::lookup(set, key_register, None);

@@ -62,7 +62,7 @@ fn element((range, value): (&Range, &Option<Value>)) -> Element {
 }
 
 impl Model {
-    /// The table from nothing, in place of whatever is there.
+    /// A transaction that builds the table from scratch, replacing whatever is there.
     pub(crate) fn replace(&self, family: u8, table: &str) -> Batch {
         let mut batch = Batch::new(family, table);
         batch.add_table();
@@ -72,8 +72,8 @@ impl Model {
         batch
     }
 
-    /// From `self`, which is in force, to `wanted`; `None` when only [`Model::replace`] can do that, because a set or
-    /// a base chain became another one.
+    /// The transaction from `self`, which is in force, to `wanted`. Returns `None` if a set or a base chain has changed
+    /// its definition, so that only `replace` can do it.
     pub(crate) fn changes_to(&self, wanted: &Self, family: u8, table: &str) -> Option<Batch> {
         let kept = |name: &String, set: &SetModel| {
             let now = wanted.sets.get(name);

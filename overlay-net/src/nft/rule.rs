@@ -47,7 +47,8 @@ impl Rule {
             .with(Expr::differs(super::REG0, &[0; 4]))
     }
 
-    /// `ct status dnat`. It has no contrary: a packet that conntrack calls invalid would match neither.
+    /// Matches `ct status dnat`. There is no negated form, as a packet that conntrack calls invalid would match
+    /// neither.
     pub(crate) fn destination_was_changed(self) -> Self {
         const IPS_DST_NAT: u32 = 1 << 5;
         self.with(Expr::conntrack(2, super::REG0))
@@ -91,12 +92,12 @@ impl Rule {
         self.with(Expr::network_header(offset, family.address_bytes(), register))
     }
 
-    /// The interface that it comes in by has a name that starts with `prefix`, or has not.
+    /// Matches if the input interface's name starts with `prefix`, or if it does not when `so` is false.
     pub(crate) fn input_starts(self, prefix: &str, so: bool) -> Self {
         self.with(Expr::meta(Meta::InputName, super::REG0)).with(starts(prefix, so))
     }
 
-    /// The interface that it leaves by has a name that starts with `prefix`, or has not.
+    /// Matches if the output interface's name starts with `prefix`, or if it does not when `so` is false.
     pub(crate) fn output_starts(self, prefix: &str, so: bool) -> Self {
         self.with(Expr::meta(Meta::OutputName, super::REG0)).with(starts(prefix, so))
     }
@@ -131,7 +132,7 @@ impl Rule {
         self.family(Family::of_net(&net)).within(side, net)
     }
 
-    /// The same, where the packet's family is known.
+    /// Like `address_within`, for a rule that has already matched the packet's family.
     pub(crate) fn within(self, side: Side, net: IpNet) -> Self {
         let family = Family::of_net(&net);
         let (network, mask) = match net {
@@ -197,7 +198,7 @@ impl Rule {
         self.with(Expr::verdict(verdict))
     }
 
-    /// With the ids of its anonymous sets, in their order.
+    /// Encodes the rule's expressions. `set_ids` are the ids of its anonymous sets, in order.
     pub(super) fn attributes(&self, set_ids: &[u32]) -> Attrs {
         let mut ids = set_ids.iter();
         self.0.iter().fold(Attrs::default(), |list, expr| {

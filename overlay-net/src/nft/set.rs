@@ -31,12 +31,12 @@ impl SetDefinition {
         Self { key, value: SetValue::None, interval: false, learns_for_ms: None, size_max: None }
     }
 
-    /// The same with values.
+    /// Turns the set into a map with this type of value.
     pub(crate) const fn to(self, value: SetValue) -> Self {
         Self { value, ..self }
     }
 
-    /// The same over ranges of keys.
+    /// Turns the set into one over ranges of keys.
     pub(crate) const fn ranges(self) -> Self {
         Self { interval: true, ..self }
     }

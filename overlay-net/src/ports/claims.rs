@@ -1,4 +1,4 @@
-//! Sockets that keep ports from others.
+//! Sockets that reserve published ports, so that other processes can't bind them.
 
 use super::loopback::Proxy;
 use super::{HostPort, PortClaims};
@@ -16,7 +16,7 @@ use std::os::fd::OwnedFd;
 struct Held {
     /// Bound, and never listening.
     _sockets: Vec<OwnedFd>,
-    /// The addresses that they are bound to; none: to all.
+    /// The addresses that the sockets are bound to. An empty set means all addresses.
     addresses: BTreeSet<IpAddr>,
     /// Serves `[::1]`.
     _proxy: Option<Proxy>,
@@ -61,7 +61,7 @@ impl Claims {
                 Err(err) if err.kind() == io::ErrorKind::AddrInUse => {
                     taken.insert(*port);
                 }
-                // The port works without; it is only not kept from others.
+                // The port still works. It is merely not protected from other processes.
                 Err(err) => tracing::warn!(%port, %err, "failed to reserve a published port"),
             }
         }
@@ -81,7 +81,7 @@ fn hold_everywhere(port: HostPort) -> io::Result<Held> {
         }
         Err(err) => return Err(err),
     };
-    // While both sockets may still share: the listener's address is within that of the other one.
+    // The proxy must bind while sharing is still allowed, because the other socket covers its address.
     let own = SocketAddr::from((Ipv6Addr::LOCALHOST, port.port));
     let proxy = match proxy(port.protocol, own, (Ipv4Addr::LOCALHOST, port.port).into()) {
         Ok(proxy) => Some(proxy),
@@ -111,7 +111,7 @@ fn hold_at(port: HostPort, addresses: BTreeSet<IpAddr>) -> io::Result<Held> {
     held(sockets, addresses, None)
 }
 
-/// From here on the sockets can't be shared.
+/// Makes the sockets exclusive, so that no other socket can share their port.
 fn held(
     sockets: Vec<OwnedFd>,
     addresses: BTreeSet<IpAddr>,

@@ -51,7 +51,7 @@ impl Proxy {
         Ok(Self { serving })
     }
 
-    /// Ends it. The port is free afterwards.
+    /// Stops the proxy. The port is free afterwards.
     pub(crate) async fn close(mut self) {
         self.serving.shutdown().await;
         // The loops of UDP clients share the socket. They were aborted just now, and end at their next turn.

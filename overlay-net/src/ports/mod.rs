@@ -46,7 +46,7 @@ pub(crate) fn claims_of(state: &NetState) -> PortClaims {
         let blocks: BTreeSet<IpNet> = port.addrs.iter().copied().collect();
         claims
             .entry(key)
-            // All addresses and some are all.
+            // An empty set means all addresses, so it absorbs any other set.
             .and_modify(|known| {
                 if known.is_empty() || blocks.is_empty() {
                     known.clear();

@@ -300,7 +300,7 @@ impl Transfer {
         }
     }
 
-    /// Gets the blobs that are missing. `Some`: one of them was wrong, on the word of this node or else of the registry.
+    /// Fetches the missing blobs. `Some` means that one was wrong, and names the node to blame, if not the registry.
     async fn attempt(
         self: &Arc<Self>,
         piece_server: &PieceServer,
@@ -385,7 +385,7 @@ enum Watch {
 }
 
 impl Gathering<'_> {
-    /// Returns only if the pieces can't be had.
+    /// Fetches pieces, and only returns if they can't be obtained.
     async fn run(&mut self, mut news: mpsc::Receiver<News>) -> Failure {
         if locked(&self.transfer.state).registry == RegistryUse::Fetching {
             self.fetch();
@@ -476,11 +476,11 @@ impl Gathering<'_> {
         }
     }
 
-    /// Follows the newest guide.
+    /// Adapts the transfer to the leader's newest plan.
     fn look_around(&mut self) -> Result<(), Failure> {
         while self.calls.try_join_next().is_some() {}
         if self.board.is_complete() {
-            // Unpacking takes its time.
+            // All pieces have arrived, so the time spent unpacking must not count as a stall.
             locked(&self.transfer.state).restart_clocks();
             return Ok(());
         }

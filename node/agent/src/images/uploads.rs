@@ -5,10 +5,10 @@ use shoal_model::NodeId;
 use shoal_model::images::{PIECE_BYTES, PieceHash, PieceReply};
 use std::collections::VecDeque;
 
-/// Uploads at a time. Each shares its receiver's link with others, so fewer leave an origin's link idle. More make
-/// each piece reach its next relay later.
+/// The most concurrent uploads. Each shares its receiver's link with others, so fewer would leave an origin's link
+/// idle. More would make each piece reach its next relay later.
 const UPLOADS_MAX: usize = 16;
-/// A scarce piece is sent a second time only beside fewer uploads than this.
+/// A scarce piece is only sent a second time while fewer uploads than this are running.
 const UPLOADS_BESIDE_REPEAT_MAX: usize = 2;
 /// After this time an upload no longer blocks others, and sending its piece again is not a repeat.
 const MEMORY_MS: u64 = 1_500;
@@ -34,7 +34,7 @@ pub(super) struct Upload {
 }
 
 impl Uploads {
-    /// Zero: no limit.
+    /// Limits uploads to `bytes_per_second`. Zero means no limit.
     pub(super) fn new(bytes_per_second: u64) -> Self {
         Self { bytes_per_second, spent_until_us: 0, open: Vec::new(), recent: VecDeque::new() }
     }

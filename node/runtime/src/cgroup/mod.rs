@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 /// How long the kernel may take to freeze, or to let go of an empty group.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The pause between two looks while waiting for that.
+/// The pause between two checks while waiting for the kernel.
 const SETTLE_PAUSE: Duration = Duration::from_millis(1);
 
 /// How control groups are mounted on this host.
@@ -59,7 +59,7 @@ impl Layout {
 #[derive(Debug)]
 pub(crate) struct Cgroup {
     layout: Layout,
-    /// Below the root of each hierarchy.
+    /// The group's path below the root of each hierarchy.
     path: PathBuf,
     /// v1: controllers in which a group is made.
     used: Vec<&'static str>,
@@ -107,8 +107,8 @@ impl Cgroup {
         &self.layout
     }
 
-    /// v2: makes the group, in which processes can then be born: the kernel needs no lock over all processes of the
-    /// machine for that. v1: nothing, and `None`.
+    /// On v2, creates the group, so that processes can be cloned directly into it. That avoids a kernel lock over all
+    /// processes of the machine. On v1, does nothing and returns `None`.
     pub(crate) fn birth_group(&self) -> Result<Option<fs::File>, CgroupError> {
         let Layout::V2(root) = &self.layout else {
             return Ok(None);
@@ -124,8 +124,8 @@ impl Cgroup {
         open_dir(&dir).map(Some)
     }
 
-    /// v2: the group that the container's first process is in, for others to be born in. That may be a group below the
-    /// container's own: once a container has given controllers to its groups, the kernel allows no process above them.
+    /// On v2, opens the group of the container's first process, to clone others into. It may lie below the container's
+    /// own group: once a container has given controllers to its subgroups, the kernel allows no process above them.
     pub(crate) fn group_of(&self, first: u32) -> Result<Option<fs::File>, CgroupError> {
         let Layout::V2(root) = &self.layout else {
             return Ok(None);
@@ -138,7 +138,7 @@ impl Cgroup {
         }
     }
 
-    /// v1: makes the groups. Both: sets the limits.
+    /// Creates the groups on v1, and sets the limits on both versions.
     pub(crate) fn create(&self, resources: Option<&LinuxResources>) -> Result<(), CgroupError> {
         if let Layout::V1(mounts) = &self.layout {
             for dir in self.dirs() {
@@ -206,7 +206,7 @@ impl Cgroup {
         Ok(())
     }
 
-    /// v1: the files by which a process with one thread enters every group; it writes "0" into each. v2: none.
+    /// On v1, opens the files through which a single-threaded process enters each group by writing "0". v2 has none.
     pub(crate) fn entrances(&self) -> Result<Vec<fs::File>, CgroupError> {
         let Layout::V1(_) = &self.layout else {
             return Ok(Vec::new());

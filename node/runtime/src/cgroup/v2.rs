@@ -128,7 +128,7 @@ fn cpu_settings(settings: &mut Vec<Setting>, cpu: &LinuxCpu) -> Result<(), Cgrou
     Ok(())
 }
 
-/// From 2..=262144 to 1..=10000, as every runtime converts it.
+/// Converts CPU shares (2 to 262144) to a v2 weight (1 to 10000), as other runtimes do.
 fn weight_of_shares(shares: u64) -> u64 {
     let shares = shares.clamp(2, 262_144);
     1 + (shares - 2) * 9_999 / 262_142

@@ -25,19 +25,19 @@ pub struct AttachOptions {
 /// Both directions of an attached client. Dropping both detaches.
 #[derive(Debug)]
 pub struct AttachStreams {
-    /// To the container.
+    /// The input that is sent to the container.
     pub input: AttachInput,
-    /// From the container.
+    /// The output that comes from the container.
     pub output: AttachOutput,
 }
 
-/// To the container.
+/// The sending half of an attached client.
 #[derive(Debug)]
 pub struct AttachInput {
     half: StreamFd,
 }
 
-/// From the container.
+/// The receiving half of an attached client.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct AttachOutput {
     half: StreamFd,

@@ -37,7 +37,7 @@ impl Conn {
     }
 
     pub(super) fn connect(bundle: &Bundle) -> io::Result<Self> {
-        // A socket's path has at most 107 bytes and a bundle's may be longer: go through the directory.
+        // A socket's path has at most 107 bytes and a bundle's may be longer, so go through the directory's descriptor.
         let dir = File::open(bundle.dir())?;
         let path: PathBuf = format!("/proc/self/fd/{}/{SOCKET_NAME}", dir.as_raw_fd()).into();
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;

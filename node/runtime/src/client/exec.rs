@@ -35,7 +35,7 @@ pub struct ExecHandle {
     pid: u32,
     bundle: Bundle,
     conn: Conn,
-    /// The shim reports it only once.
+    /// The exit code, which is kept because the shim reports it only once.
     code: Option<i32>,
     /// Our ends of its streams; take them out as needed.
     #[serde(skip)]
@@ -47,11 +47,11 @@ pub struct ExecHandle {
 pub enum ExecStdio {
     /// Without a terminal.
     Pipes {
-        /// If asked for.
+        /// The process's standard input, if it was requested.
         stdin: Option<StreamFd>,
-        /// If asked for.
+        /// The process's standard output, if it was requested.
         stdout: Option<StreamFd>,
-        /// If asked for.
+        /// The process's standard error, if it was requested.
         stderr: Option<StreamFd>,
     },
     /// With a terminal.

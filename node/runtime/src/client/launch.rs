@@ -26,7 +26,7 @@ impl Executable {
     }
 }
 
-/// Dropping the child leaves the shim running; tokio reaps it when it ends.
+/// Starts a shim. Dropping the child leaves it running, and tokio reaps it when it exits.
 pub(super) async fn launch(
     exe: &Path,
     bundle: &Bundle,

@@ -1,4 +1,4 @@
-//! Tells a dead shim from one that is silent or not understood. Only the first loses its container.
+//! Distinguishes a dead shim from one that is silent or not understood. Only a dead shim's container is given up.
 
 use super::conn::Conn;
 use super::{Existing, ShimError, ShimHandle, processes, recover};
@@ -25,7 +25,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 pub struct EndWatch(Conn);
 
 impl EndWatch {
-    /// `None` if the shim died.
+    /// Waits for the container's exit. Returns `None` if the shim died.
     pub async fn wait(mut self) -> Option<Exit> {
         match self.0.recv().await {
             Ok(Some((Response::Exited(exit), _))) => Some(exit),
@@ -69,7 +69,7 @@ impl ShimHandle {
         Ok(exit.map_or(Existing::Lost, Existing::Exited))
     }
 
-    /// `None` if the shim is gone or can't be controlled.
+    /// Starts a wait for the container's exit. Returns `None` if the shim is gone or can't be controlled.
     pub async fn watch_end(&self) -> Option<EndWatch> {
         if self.inner.fault.borrow().is_some() {
             return None;
@@ -186,7 +186,7 @@ impl ShimHandle {
         recover::clean_up(self.bundle()).await
     }
 
-    /// A failed conversation means "gone" only if the process is dead too.
+    /// Classifies a failed request. The shim only counts as lost if its process is dead too.
     pub(super) fn diagnose(&self, error: ShimError) -> ShimError {
         let symptom = match error {
             ShimError::Lost { .. } => "refuses or closes connections",
@@ -208,7 +208,7 @@ impl ShimHandle {
     }
 }
 
-/// Asks on a new connection, and returns it too.
+/// Asks for the shim's status on a new connection, and also returns that connection.
 async fn ask_status(bundle: &Bundle, after: Duration) -> Result<(ShimStatus, Conn), ShimError> {
     let silent = || ShimError::TimedOut { bundle: bundle.dir().to_owned(), what: "answer", after };
     match timeout(after, ask(bundle, &Request::Status)).await.map_err(|_| silent())?? {

@@ -44,7 +44,7 @@ impl SpawnOptions {
     /// Default of `setup_timeout`.
     pub const SETUP_TIMEOUT: Duration = Duration::from_secs(30);
 
-    /// The usual way: `exe` makes the container of `bundle`.
+    /// Default options for running the container of `bundle` with the shim program `exe`.
     pub fn new(exe: impl Into<PathBuf>, bundle: impl Into<PathBuf>) -> Self {
         Self { exe: exe.into(), bundle: bundle.into(), setup_timeout: Self::SETUP_TIMEOUT }
     }

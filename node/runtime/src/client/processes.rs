@@ -85,7 +85,7 @@ fn is_alive(pid: u32, start_ticks: u64) -> io::Result<bool> {
     Ok(field(19) == Some(start_ticks) && field(6).is_some_and(|flags| flags & PF_EXITING == 0))
 }
 
-/// Empty if the process does not exist. Other errors, such as a lack of descriptors, do not prove that.
+/// Reads a file in `/proc/PID`, as empty if the process is gone. Other errors, such as `EMFILE`, don't prove that.
 fn read_proc(pid: u32, file: &str) -> io::Result<Vec<u8>> {
     match fs::read(format!("/proc/{pid}/{file}")) {
         Err(err) if matches!(err.raw_os_error(), Some(libc::ENOENT | libc::ESRCH)) => Ok(vec![]),

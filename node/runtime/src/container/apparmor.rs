@@ -25,7 +25,7 @@ impl<'a> Transition<'a> {
         Ok(Self(Some((name, file.map_err(|errno| failed(name, errno))?))))
     }
 
-    /// Children inherit the request.
+    /// Requests the profile for the next program that is executed. Children inherit the request.
     pub(super) fn request(self) -> Result<(), Failure> {
         let Some((name, file)) = self.0 else { return Ok(()) };
         let written = nix::unistd::write(file, format!("exec {name}").as_bytes());

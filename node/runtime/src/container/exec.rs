@@ -79,7 +79,7 @@ fn enter(context: &ExecContext<'_>, stdio: ChildStdio, sync: &ChildSide) -> Resu
     })
 }
 
-/// Returns in the supervisor.
+/// Forks the supervisor. This function only returns in the supervisor.
 fn fork_supervisor(sync: &ChildSide) -> SysResult<()> {
     // A signal to the supervisor's process group must not reach the shim.
     nix::unistd::setsid()?;
@@ -95,7 +95,7 @@ fn fork_supervisor(sync: &ChildSide) -> SysResult<()> {
     nix::sys::prctl::set_child_subreaper(true)
 }
 
-/// Returns in the program's process.
+/// Forks the program's process. This function only returns in that process.
 fn fork_program(sync: &ChildSide, kill_daemons: bool) -> SysResult<()> {
     // SAFETY: this process has one thread.
     if let ForkResult::Parent { child } = unsafe { fork() }? {

@@ -24,7 +24,7 @@ pub(crate) struct InitContext<'a> {
     pub(crate) shim: &'a ShimSpec,
     pub(crate) bundle: &'a Path,
     pub(crate) cgroup: &'a Cgroup,
-    /// The control group to be born in, where there is one for all controllers.
+    /// The control group that the process is cloned into, on cgroup v2.
     pub(crate) birth_group: Option<BorrowedFd<'a>>,
     pub(crate) seccomp: Option<&'a Program>,
 }
@@ -77,11 +77,11 @@ pub(crate) fn spawn_init(context: &InitContext<'_>, stdio: ChildStdio) -> Result
     let mut back = Vec::new();
     for namespace in namespaces {
         match namespace.path() {
-            // Entered by the process itself, once it is in its control groups: they become its root.
+            // The process enters this namespace itself once it is in its control groups, which become its root.
             None if namespace.typ() == LinuxNamespaceType::Cgroup => {}
             None => fresh |= flag(namespace.typ()) as u64,
-            // The clone is born in it, and we go back: joining later would need rights over the namespace that a
-            // process in a new user namespace lacks.
+            // The shim joins the namespace for the clone, and then returns. Joining later would need rights over the
+            // namespace that a process in a new user namespace lacks.
             Some(path) => {
                 back.push(join(namespace.typ(), path)?);
             }
@@ -90,7 +90,7 @@ pub(crate) fn spawn_init(context: &InitContext<'_>, stdio: ChildStdio) -> Result
     let (shim_side, child_side) = sync::pair().map_err(|e| failed("create a socket pair", e))?;
     // SAFETY: the shim has one thread.
     let cloned = unsafe { clone_process(fresh, context.birth_group) };
-    // Only the shim goes back: the clone stays where it was born.
+    // Only the shim returns to its own namespaces. The clone stays in the joined ones.
     if !matches!(cloned, Ok(Cloned::Child)) {
         for (own, kind) in &back {
             setns(own.as_fd(), *kind).map_err(|e| failed("return to the host's namespace", e))?;
@@ -105,7 +105,7 @@ pub(crate) fn spawn_init(context: &InitContext<'_>, stdio: ChildStdio) -> Result
     }
 }
 
-/// Enters the namespace at `path`; returns the way back.
+/// Enters the namespace at `path`, and returns the descriptor and flag that lead back to the current one.
 fn join(kind: LinuxNamespaceType, path: &Path) -> Result<(OwnedFd, i32), Failure> {
     let failed = |error: &std::io::Error| {
         let what = format!("join the {kind} namespace `{}`", path.display());

@@ -142,7 +142,7 @@ pub(super) fn open_linked(
         let Some(source) = mount.source().as_ref().filter(|_| linked) else { return Ok(None) };
         let tree = open_source(source, &options, remap)?;
         if flags.contains(MsFlags::MS_SLAVE) {
-            // Also the mounts below the source: nothing may go out to the host.
+            // The mounts below the source are included, so that nothing propagates back to the host.
             set_propagation(tree.as_fd(), flags | MsFlags::MS_REC).map_err(|errno| {
                 failed(format_args!("make `{}` a slave", source.display()), errno)
             })?;
@@ -180,7 +180,7 @@ pub(super) fn prepare(
         } else if kind == "cgroup" || kind == "cgroup2" {
             Source::Cgroup(cgroup_trees(layout, own_cgroups, cgroup_namespace)?)
         } else if kind == "proc" || kind == "sysfs" {
-            // In a user namespace the kernel allows these only where others of their kind are to be seen.
+            // In a user namespace, the kernel only allows these file systems while another of their kind is visible.
             let tree = new_mount(&kind, &kind, &options.data, options.set)
                 .map_err(|errno| failed(format_args!("create the file system `{kind}`"), errno))?;
             Source::Tree(tree)
@@ -229,7 +229,7 @@ fn open_source(
 /// # Errors
 /// When it is missing, or leads out of `base`.
 pub fn open_subpath(base: &Path, subpath: &Path) -> Result<OwnedFd, Failure> {
-    /// The kernel gives up on a `..` if anything is renamed meanwhile.
+    /// How often the lookup is tried. The kernel gives up on a `..` if anything is renamed meanwhile.
     const ATTEMPTS_MAX: usize = 1000;
     let opened = paths::find(base).and_then(|base| {
         let open = || paths::open_at(&base, subpath, OFlag::O_PATH, ResolveFlag::RESOLVE_BENEATH);
@@ -256,7 +256,7 @@ fn inside_process(source: &Path) -> Option<(PathBuf, PathBuf)> {
     (is_process && is_root).then(|| (Path::new("/proc").join(process), Path::new("/").join(path)))
 }
 
-/// Runs `work` among the mounts of another process: the kernel copies no mount of a namespace that one is not in.
+/// Runs `work` in another process's mount namespace, as the kernel only copies mounts of the caller's namespace.
 fn in_mounts_of<T>(process: &Path, work: impl FnOnce() -> SysResult<T>) -> SysResult<T> {
     let open = |path: &Path| {
         File::open(path).map_err(|error| Errno::from_raw(error.raw_os_error().unwrap_or(libc::EIO)))

@@ -1,4 +1,4 @@
-//! From "everything is made" to the program: shared by the first process and by exec'ed ones.
+//! The last steps before the program is executed, shared by the first process and by exec'ed ones.
 
 use super::sync::{ChildSide, Message};
 use super::{ChildStdio, credentials, sys, terminal};
@@ -72,7 +72,7 @@ pub(super) fn report(sync: &ChildSide, message: &Message) -> Result<(), Failure>
     sync.send(message, &[]).map_err(|e| Failure::os(Stage::Exec, "report to the shim", e as i32))
 }
 
-/// The shim's own signal settings must not reach the program; and a container never outlives its shim.
+/// Resets signals, which the program must not inherit from the shim, and makes this process die with the shim.
 pub(super) fn prepare_signals(sync: &ChildSide) -> Result<(), Failure> {
     let failed = |errno: Errno| Failure::os(Stage::Exec, "reset signals", errno as i32);
     sigprocmask(SigmaskHow::SIG_SETMASK, Some(&SigSet::empty()), None).map_err(failed)?;
@@ -159,7 +159,7 @@ impl<'a> Prepared<'a> {
         }
         let failed =
             |errno: Errno| Failure::os(Stage::Exec, "set the parent-death signal", errno as i32);
-        // Changing the user has reset it.
+        // Changing the user has reset the parent-death signal.
         die_with_shim(self.sync).map_err(failed)?;
         let mask = process.user().umask().unwrap_or(0o022);
         umask(Mode::from_bits_truncate(mask));

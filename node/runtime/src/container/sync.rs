@@ -36,21 +36,21 @@ pub(crate) enum Message {
     Start,
     /// Child: it did not work.
     Failed(Failure),
-    /// Child of an exec: this process, the supervisor, takes my place.
+    /// From the child of an exec: the supervisor with this pid takes over.
     Replaced(i32),
-    /// Child of an exec: I will execute the program (a pidfd is attached).
+    /// From the child of an exec: the sender will execute the program. A pidfd is attached.
     Program,
 }
 
-/// The shim's end; never blocks.
+/// The shim's end of the socket, which never blocks.
 #[derive(Debug)]
 pub(crate) struct ShimSide(OwnedFd);
 
-/// The end of the process that is made; waits.
+/// The child's end of the socket, which blocks.
 #[derive(Debug)]
 pub(super) struct ChildSide(OwnedFd);
 
-/// Both ends.
+/// Creates both ends of the socket.
 pub(super) fn pair() -> SysResult<(ShimSide, ChildSide)> {
     let (shim, child) =
         socketpair(AddressFamily::Unix, SockType::SeqPacket, None, SockFlag::SOCK_CLOEXEC)?;

@@ -8,7 +8,7 @@ use std::ffi::CString;
 use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, FromRawFd as _, OwnedFd, RawFd};
 use std::path::Path;
 
-/// The library's constant is too narrow for it.
+/// Defined here, because the type of libc's constant is too narrow for the value.
 const CLONE_INTO_CGROUP: u64 = 0x2_0000_0000;
 
 // From linux/mount.h.

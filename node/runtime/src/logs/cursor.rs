@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 /// A place in a log that stays valid through rotations and reboots: a file, and an offset in it.
 pub type Position = (FileId, u64);
 
-/// Where reading stands. Blocking.
+/// A reader's position in the files of a log. Its methods block.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Cursor {
     path: PathBuf,

@@ -80,7 +80,7 @@ enum State {
     Idle(Cursor),
     Waiting(Cursor),
     Over,
-    /// Last, because serde numbers the variants after a skipped one differently in each direction.
+    /// This variant must be last, as serde numbers variants after a skipped one differently in each direction.
     #[serde(skip)]
     Reading(JoinHandle<(Cursor, io::Result<Vec<LogEntry>>)>),
 }
@@ -159,7 +159,7 @@ impl LogStream {
         }
     }
 
-    /// An unpacked stream takes its container for ended. After this call, the returned sender decides that.
+    /// An unpacked stream assumes that its container has ended. After this call, the returned sender decides that.
     pub fn resume(&mut self) -> watch::Sender<bool> {
         let sender = watch::Sender::new(false);
         self.ended = sender.subscribe();
@@ -260,7 +260,7 @@ fn watch_directory(path: &Path) -> io::Result<StreamFd> {
     StreamFd::new(fd)
 }
 
-/// Forgets the events: that something changed is all we want to know.
+/// Discards the inotify events, because it only matters that something changed.
 fn drain(fd: &OwnedFd) -> io::Result<()> {
     let mut events = [0u8; 4096];
     loop {

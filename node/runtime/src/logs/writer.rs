@@ -169,7 +169,7 @@ impl Target {
         self.torn = written < total && (written > 0 || self.torn);
         self.batch.clear();
         self.batch.shrink_to(PARTIAL_LINE_BYTES);
-        // At this pace it ends before the next rotation.
+        // At this pace, the compression finishes before the next rotation.
         self.pack(total + BATCH_BYTES as u64);
     }
 

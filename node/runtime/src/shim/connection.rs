@@ -43,7 +43,7 @@ pub(super) struct Connection {
     pub(super) role: Role,
     input: Vec<u8>,
     output: Vec<u8>,
-    /// Ends when everything is sent.
+    /// Whether the connection is closed once everything is sent.
     pub(super) closing: bool,
     /// The client sends nothing more.
     pub(super) input_ended: bool,
@@ -81,12 +81,12 @@ impl Connection {
         !self.input_ended && self.input.len() < bound
     }
 
-    /// Bytes of the client have not been worked off.
+    /// Whether input from the client is still waiting to be processed.
     pub(super) fn holds_input(&self) -> bool {
         matches!(proto::data_frame(&self.input), Ok(Some(_)) | Err(_))
     }
 
-    /// More output must not be read for this client now.
+    /// Whether this client's buffer is full, so that no more output may be read for now.
     pub(super) fn is_full(&self) -> bool {
         self.output.len() >= OUTPUT_BYTES_MAX
     }
@@ -223,7 +223,7 @@ impl Connection {
         alive
     }
 
-    /// Makes room in the socket for all that is held. The kernel keeps it there for the client after our end.
+    /// Enlarges the socket's buffer for all pending output, which the kernel keeps for the client after the shim exits.
     pub(super) fn hand_over(&self) {
         // The kernel counts each piece with its own overhead, which is less than the piece.
         let room = 2 * (self.output.len() + OUTPUT_BYTES_MAX);

@@ -97,7 +97,7 @@ impl Shim {
         }
     }
 
-    /// Messages of an exec'ed process while it is made.
+    /// Handles the messages of an exec'ed process while it is being set up.
     pub(super) fn hear_exec(&mut self, pid: i32) {
         let Some(at) = self.execs.iter().position(|exec| exec.pid == pid) else {
             return;
@@ -143,7 +143,7 @@ impl Shim {
             return;
         };
         let exec = &mut self.execs[at];
-        // The supervisor waits until now, so that an exec needs only two places under the container's process limit.
+        // The supervisor waits until now, so that an exec counts as only two processes against the container's limit.
         if let Some(supervisor) = exec.successor.take()
             && exec.sync.as_ref().is_some_and(|sync| sync.send(&Message::Start).is_ok())
         {

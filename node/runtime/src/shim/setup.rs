@@ -1,4 +1,4 @@
-//! From an exec'ed program to a shim whose container is being made.
+//! The shim's startup, from its execution to the creation of its container.
 
 use super::connection::{Connection, Role};
 use super::poll::{Deadline, signals};
@@ -149,7 +149,7 @@ fn build(bundle: Bundle) -> Result<Shim, Failure> {
         init_start_ticks: 0,
         cgroups: plan.cgroup.dirs(),
     };
-    // Before anything of the kernel's is made, so that it can be found whenever we are killed.
+    // The record is written before any kernel object is created, so that all can be found if the shim is killed.
     bundle.write_state(&state, &plan.shim).map_err(|e| bundle_failure(&e))?;
     let dirs = plan.cgroup.dirs();
     let made = make(&bundle, plan, &mut state);
@@ -299,7 +299,7 @@ fn map_users(pid: u32, file: &str, mappings: Option<&[LinuxIdMapping]>) -> Resul
         .map_err(|error| io_failure(Stage::Namespaces, format_args!("write {file}"), &error))
 }
 
-/// Processes inherit the shim's score, so that theirs is always written.
+/// Sets a process's OOM score. It is always written, because the process would otherwise inherit the shim's.
 pub(super) fn set_oom_score(pid: u32, score: i32) -> Result<(), Failure> {
     fs::write(format!("/proc/{pid}/oom_score_adj"), score.to_string()).map_err(|error| {
         io_failure(Stage::Credentials, format_args!("set oom_score_adj to {score}"), &error)

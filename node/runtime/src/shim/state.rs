@@ -167,7 +167,7 @@ impl Shim {
     }
 
     fn accept(&mut self) {
-        // A connection that breaks at once is the client's business.
+        // A connection that breaks at once only concerns its client.
         let Ok((stream, _)) = self.listener.accept() else {
             return;
         };
@@ -267,7 +267,7 @@ impl Shim {
         }
     }
 
-    /// Messages of the first process while it is made and started.
+    /// Handles the messages of the first process while it is set up and started.
     pub(super) fn hear_init(&mut self) {
         loop {
             let Some(sync) = &self.init_sync else { return };
@@ -297,7 +297,7 @@ impl Shim {
         }
     }
 
-    /// Gives the memory of parsing back: from here on the shim mostly sleeps.
+    /// Returns the memory used for parsing to the system, because the shim mostly sleeps from here on.
     fn shrink(&mut self) {
         // SAFETY: the call takes an integer and releases only unused memory.
         unsafe { libc::malloc_trim(0) };
@@ -445,7 +445,8 @@ impl Shim {
         }
     }
 
-    /// SIGKILL for the first process (its pid namespace dies with it), and thawed, or v1 would keep it.
+    /// Kills the first process, and its PID namespace with it. A paused container is thawed, or v1 would not let it
+    /// die.
     pub(super) fn kill_everything(&mut self) {
         // A process that is gone is what we want.
         container::pidfd_send_signal(self.init_pidfd.as_fd(), libc::SIGKILL).ok();

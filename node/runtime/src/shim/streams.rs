@@ -11,7 +11,7 @@ use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, OwnedFd};
 /// Bytes read from a stream at once: 32 KiB.
 pub(super) const READ_BYTES: usize = 32 << 10;
 
-/// Our ends.
+/// The shim's ends of the container's standard streams.
 #[derive(Debug, Default)]
 pub(super) struct Streams {
     pub(super) stdin: Option<OwnedFd>,

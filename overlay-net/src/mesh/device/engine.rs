@@ -58,11 +58,11 @@ pub(super) enum DropReason {
     ForeignSource,
     /// The packet was already received, or is far too old.
     Replay,
-    /// Not by a key or a session that is known.
+    /// The packet belongs to no known key or session.
     Unauthentic,
     /// Not an IP packet.
     Malformed,
-    /// The kernel did not take it.
+    /// The kernel did not accept the packet.
     Kernel,
 }
 
@@ -285,7 +285,7 @@ impl Engine {
         train.send(&mut |load| out.send(load));
     }
 
-    /// A packet of the kernel's, small or large, is in `from_tun`.
+    /// Sends the packet that the kernel has put into `from_tun`, which may stand for many segments.
     fn outbound(&mut self, bytes: usize) {
         let Some((vnet, packet)) = self.from_tun[..bytes].split_first_chunk_mut::<VNET_BYTES>()
         else {
@@ -328,7 +328,7 @@ impl Engine {
                 Err(Errno::EAGAIN) => break,
                 Err(Errno::EINTR) => {}
                 Err(errno) => {
-                    // An ICMP error of an earlier datagram, at most.
+                    // At worst, this is an ICMP error for an earlier datagram.
                     tracing::trace!(%errno, "failed to receive a datagram");
                     break;
                 }
@@ -351,7 +351,7 @@ impl Engine {
         self.merger.flush(&mut |packet| deliver(tun, drops, packet));
     }
 
-    /// A data message, at that place of `from_udp`.
+    /// Handles the data message at `place` in `from_udp`.
     fn data(&mut self, place: std::ops::Range<usize>, from: SocketAddr, more: bool) {
         let datagram = &self.from_udp[place];
         let Some(index) = datagram.get(4..8).and_then(|index| index.try_into().ok()) else {
@@ -390,7 +390,7 @@ impl Engine {
         }
     }
 
-    /// Any other message.
+    /// Handles any message other than data.
     fn handshake(&mut self, place: std::ops::Range<usize>, from: SocketAddr) {
         let datagram = &self.from_udp[place];
         let mut cookie = [0; MESSAGE_ROOM];
@@ -431,13 +431,13 @@ impl Engine {
             self.peers.heard(number, from, length);
             self.send_waiting(number, from);
         } else if let Some((_, group)) = self.peers.both(number) {
-            // The initiator proved its key, not yet that it is where it seems to be: the first packet by the session
-            // does. It is answered where it is, and that is where it is looked for until then.
+            // The initiator has proved its key, but only its first data packet proves its address. Until then this
+            // address is used only if no other is known.
             group.endpoint.get_or_insert(from);
         }
     }
 
-    /// Packets that waited for a session.
+    /// Sends the packets that were waiting for a session.
     fn send_waiting(&mut self, number: usize, to: SocketAddr) {
         let Some((tunnel, group)) = self.peers.both(number) else {
             return;
@@ -479,8 +479,8 @@ impl Engine {
         }
     }
 
-    /// Begins handshakes with a node by every key that it may use now: when both ends change theirs at the same time,
-    /// neither is answered by the old one.
+    /// Starts handshakes with every key that a node may use now. When both ends change their keys at the same time,
+    /// neither answers to the old one.
     fn begin_handshake(&mut self, group: usize) {
         for number in self.peers.tunnels_of(group) {
             let Some((tunnel, group)) = self.peers.both(number) else {
@@ -534,7 +534,7 @@ fn answer_to(udp: &Udp, drops: &mut Drops, to: SocketAddr, message: &[u8]) {
     }
 }
 
-/// Gives trains to the socket.
+/// Sends batches of datagrams through the socket.
 struct Sender<'a> {
     udp: &'a Udp,
     peers: &'a mut Peers,

@@ -26,7 +26,7 @@ pub(crate) enum UserDeviceError {
         #[source]
         err: io::Error,
     },
-    /// No thread, no event descriptor.
+    /// The packet thread or its event descriptor could not be created.
     #[error("failed to start the packet thread")]
     Thread(#[source] io::Error),
     /// A device can't be renamed.

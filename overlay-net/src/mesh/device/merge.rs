@@ -1,4 +1,4 @@
-//! Segments that arrive one after the other into one large packet for the kernel.
+//! Merges consecutive segments into one large packet for the kernel.
 
 use super::packet::{ACK, HEADER_BYTES_MAX, Layout, PSH, Transport, VNET_BYTES, VnetHeader};
 
@@ -6,7 +6,7 @@ use super::packet::{ACK, HEADER_BYTES_MAX, Layout, PSH, Transport, VNET_BYTES, V
 const BASE: usize = 16;
 /// Longest IP packet in bytes.
 const PACKET_BYTES_MAX: usize = 65_535;
-/// Room behind it for a datagram that is still to be looked at.
+/// Room after the packet for a datagram that has not been examined yet.
 const SLACK_BYTES: usize = PACKET_BYTES_MAX + 1;
 
 /// The packets that the segments at hand belong to.
@@ -33,7 +33,7 @@ pub(super) struct Merger {
     closed: bool,
     /// The bytes that the header of the next packet overwrites.
     covered: [u8; HEADER_BYTES_MAX],
-    /// The kernel takes large packets of UDP.
+    /// Whether the kernel accepts merged UDP packets.
     udp: bool,
 }
 
@@ -69,7 +69,7 @@ impl Merger {
         &mut self.buffer[self.slot..self.slot + bytes]
     }
 
-    /// Nothing, or nothing good, was put there.
+    /// Gives up the slot, because no valid packet was written to it.
     pub(super) fn cancel(&mut self) {
         if let Some(flow) = self.flow
             && self.slot != BASE
@@ -83,7 +83,7 @@ impl Merger {
         self.buffer[slot..slot + header].copy_from_slice(&self.covered[..header]);
     }
 
-    /// A packet of `bytes` was put there. `more` may follow of the same flow; if not, nothing is done for it.
+    /// Accepts the packet of `bytes` in the slot. Unless `more` may follow, it is not prepared for merging.
     pub(super) fn accept(&mut self, bytes: usize, more: bool, emit: &mut impl FnMut(&[u8])) {
         if self.slot == BASE {
             self.begin(bytes, more);
@@ -190,7 +190,7 @@ impl Flow {
         self.layout.transport == Transport::Tcp && packet[self.layout.flags_at()] & PSH != 0
     }
 
-    /// Whether `packet` is the next segment, and if so, whether it is the last by its own word.
+    /// `None` unless `packet` is the next segment. Otherwise, whether it marks itself as the last one.
     fn continues_with(&self, packet: &[u8]) -> Option<bool> {
         let layout = &self.layout;
         let payload = packet.len().checked_sub(layout.payload)?;

@@ -65,7 +65,7 @@ impl UserDevice {
         Ok((device, info))
     }
 
-    /// Gives it other settings. Its peers stay.
+    /// Changes the device's settings, and keeps its peers.
     pub(crate) async fn change(&self, spec: DeviceSpec) -> Result<DeviceInfo, UserDeviceError> {
         if spec.name != self.name {
             return Err(UserDeviceError::OtherName {
@@ -79,17 +79,17 @@ impl UserDevice {
         Ok(info)
     }
 
-    /// Changes its peers; it is so when this returns.
+    /// Changes the device's peers. The change is in force when this returns.
     pub(crate) async fn set_peers(&self, update: PeerUpdate) -> Result<(), UserDeviceError> {
         self.ask(|answer| Command::Peers(update, answer)).await
     }
 
-    /// How it is.
+    /// Reads the device's status.
     pub(crate) async fn status(&self) -> Result<DeviceStatus, UserDeviceError> {
         self.ask(Command::Status).await
     }
 
-    /// Takes it away, with its link.
+    /// Removes the device and its link.
     pub(crate) async fn remove(&self) {
         if self.ask(Command::Remove).await.is_err() {
             tracing::warn!(device = self.name, "the packet thread had already exited");
@@ -116,7 +116,7 @@ impl UserDevice {
     }
 }
 
-/// MTU, and up.
+/// Sets the link's MTU, and brings it up.
 pub(super) async fn set_link(name: &str, mtu: u32) -> Result<(), UserDeviceError> {
     let failed = |err| UserDeviceError::Link { name: name.to_owned(), err };
     let netlink = crate::local::connect().map_err(UserDeviceError::Thread)?;

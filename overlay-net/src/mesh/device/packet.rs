@@ -32,7 +32,7 @@ pub(super) struct VnetHeader {
 }
 
 impl VnetHeader {
-    /// Of a whole packet whose checksum is still to be made. The header is in the byte order of the machine.
+    /// Parses the header, which is in the machine's byte order.
     pub(super) fn parse(bytes: &[u8; VNET_BYTES]) -> Self {
         let word = |at: usize| u16::from_ne_bytes([bytes[at], bytes[at + 1]]);
         Self {
@@ -45,7 +45,7 @@ impl VnetHeader {
         }
     }
 
-    /// Of several segments in one.
+    /// The header for a large packet that was merged from several segments.
     pub(super) fn of_segments(layout: &Layout, segment_bytes: usize) -> Self {
         Self {
             flags: NEEDS_CSUM,
@@ -218,7 +218,7 @@ impl Layout {
         packet[at..at + 2].copy_from_slice(&partial.to_ne_bytes());
     }
 
-    /// Both checksums are there and right.
+    /// Whether both checksums are present and correct.
     pub(super) fn is_intact(&self, packet: &[u8]) -> bool {
         let at = self.checksum_at();
         let absent = self.transport == Transport::Udp && packet[at..at + 2] == [0, 0];
@@ -227,7 +227,7 @@ impl Layout {
             && fold(sum(&packet[self.transport_at..], self.pseudo_header(packet))) == 0xffff
     }
 
-    /// The lengths in the headers are those of `packet`.
+    /// Whether the lengths in the headers match the length of `packet`.
     pub(super) fn fills(&self, packet: &[u8]) -> bool {
         let word = |at: usize| usize::from(u16::from_be_bytes([packet[at], packet[at + 1]]));
         let ip = if self.ipv6 { word(4) + 40 } else { word(2) };

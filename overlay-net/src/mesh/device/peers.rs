@@ -15,8 +15,8 @@ use std::time::{Duration, Instant};
 
 /// Handshakes per second, of all peers together, beyond which cookies are asked for. Each is looked at twice.
 const HANDSHAKES_PER_SECOND: u64 = 400;
-/// How long packets by the session of a key that was replaced, our own or the node's, are taken, and sent while there is
-/// no session by the new one. Longer than a handshake's second try.
+/// How long the session of a replaced key, our own or the node's, still accepts packets. It also sends them while the
+/// new key has no session. This is longer than a handshake's second try.
 const RETIRED_MAX: Duration = Duration::from_secs(10);
 /// A tunnel's number has this many bits on the wire; the rest counts its sessions.
 const TUNNELS_MAX: usize = 1 << 24;
@@ -47,9 +47,9 @@ pub(super) struct Tunnel {
 /// A node: one or, while its key changes, two tunnels.
 pub(super) struct Group {
     pub(super) node: NodeId,
-    /// By `public_key`, by `next_key`.
+    /// The tunnels for the node's `public_key` and for its `next_key`.
     tunnels: [Option<usize>; 2],
-    /// The one that packets are sent by.
+    /// The tunnel that packets are sent through.
     pub(super) active: usize,
     /// Tunnels of replaced keys, and when they were retired. All are kept for [`RETIRED_MAX`]: when both ends change
     /// their keys at once, the node may be sending by any of the three earlier pairs.
@@ -58,7 +58,7 @@ pub(super) struct Group {
     pub(super) endpoint: Option<SocketAddr>,
     /// The peer as the daemon configured it.
     told: DevicePeer,
-    /// The kernel may cut datagrams on the way there.
+    /// Whether the kernel can segment datagrams on the path to this node.
     pub(super) segmented: bool,
     pub(super) rx_bytes: u64,
     pub(super) tx_bytes: u64,
@@ -67,14 +67,14 @@ pub(super) struct Group {
 }
 
 impl Group {
-    /// Both, the active one first.
+    /// The node's tunnels, the active one first.
     fn each(&self) -> impl Iterator<Item = usize> + use<> {
         let mut tunnels: Vec<usize> = self.tunnels.iter().flatten().copied().collect();
         tunnels.sort_by_key(|tunnel| *tunnel != self.active);
         tunnels.into_iter()
     }
 
-    /// Packets are still sent by keys that were replaced.
+    /// Whether packets are still sent with keys that were replaced.
     fn sends_by_retired(&self) -> bool {
         self.retired.iter().any(|(tunnel, _)| *tunnel == self.active)
     }
@@ -84,12 +84,12 @@ impl Group {
 pub(super) struct Peers {
     groups: Vec<Option<Group>>,
     tunnels: Vec<Option<Tunnel>>,
-    /// Numbers of tunnels that are gone, the longest gone first: a late packet for one must not meet its successor.
+    /// The numbers of removed tunnels, oldest first, so that a late packet for one does not reach its successor.
     free: VecDeque<usize>,
     by_node: BTreeMap<NodeId, usize>,
     by_key: HashMap<[u8; 32], usize>,
     allowed: IpNetworkTable<usize>,
-    /// The last address that was looked for in each direction, and its node: of a flow it is always the same.
+    /// A cache of the last address looked up in each direction, and its node. All packets of a flow hit it.
     recent: [Option<(IpAddr, usize)>; 2],
 }
 
@@ -113,7 +113,7 @@ impl Peers {
         }
     }
 
-    /// The node behind which `address` is, which packets come from or go to.
+    /// The node that `address` is routed to, as the source or destination of a packet.
     pub(super) fn behind(&mut self, address: IpAddr, end: End) -> Option<usize> {
         let recent = &mut self.recent[end as usize];
         if let Some((known, group)) = *recent
@@ -179,7 +179,7 @@ impl Peers {
         }
     }
 
-    /// Makes the change. Answers the nodes to which a handshake is to be begun.
+    /// Applies the update, and returns the nodes with which a handshake must be started.
     pub(super) fn update(&mut self, update: PeerUpdate, own: &OwnKey, now: Instant) -> Vec<usize> {
         let unwanted: Vec<NodeId> = if update.complete {
             let known = self.by_node.keys();
@@ -190,7 +190,7 @@ impl Peers {
         for node in unwanted {
             self.remove(node);
         }
-        // A key that changes hands must be gone at its old place first.
+        // A key that moves to another node must first be removed from the old one.
         for (node, peer) in &update.set {
             self.drop_keys_of_others(*node, peer);
         }
@@ -272,7 +272,7 @@ impl Peers {
         place
     }
 
-    /// Gives a node its keys and settings; answers whether it has a new tunnel to send by.
+    /// Sets a node's keys and settings, and returns whether it has a new tunnel to send through.
     fn set(&mut self, number: usize, peer: DevicePeer, own: &OwnKey, now: Instant) -> bool {
         let Some(group) = self.groups[number].as_ref() else {
             return false;
@@ -368,8 +368,8 @@ impl Peers {
         Some(place)
     }
 
-    /// Uses another own key with all peers, each of which is to be greeted by it. Packets go by the sessions of the old
-    /// key until there is one by the new key.
+    /// Switches to a new key of our own, and returns the peers that need a handshake. Packets use the sessions of the
+    /// old key until the new key has one.
     pub(super) fn set_own(&mut self, own: &OwnKey, now: Instant) -> Vec<usize> {
         let numbers: Vec<usize> = self.by_node.values().copied().collect();
         for number in &numbers {

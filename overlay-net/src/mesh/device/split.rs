@@ -1,4 +1,4 @@
-//! One large packet of the kernel's into the segments that travel.
+//! Splits one large packet from the kernel into the segments that are sent.
 
 use super::packet::{CWR, FIN, HEADER_BYTES_MAX, Layout, PSH, Transport, VnetHeader};
 

@@ -1,4 +1,4 @@
-//! Datagrams of one size to one peer that leave by one system call.
+//! Batches datagrams of one size for one peer, so that one system call sends them all.
 
 use std::net::SocketAddr;
 
@@ -25,7 +25,7 @@ pub(super) struct Load<'a> {
     pub(super) datagram_bytes: usize,
 }
 
-/// The datagrams at hand, one behind the other.
+/// A batch of datagrams, stored back to back.
 #[derive(Debug)]
 pub(super) struct Train {
     buffer: Box<[u8]>,
@@ -61,7 +61,7 @@ impl Train {
         &mut self.buffer[self.end..self.end + bytes]
     }
 
-    /// A datagram of `bytes` was written there.
+    /// Adds the datagram of `bytes` that was written to the slot.
     pub(super) fn push(&mut self, bytes: usize, emit: &mut impl FnMut(Load<'_>)) {
         if self.count > 0 && bytes > self.datagram_bytes {
             // Only the last datagram may differ in size, and it must be smaller.

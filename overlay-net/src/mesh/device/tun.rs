@@ -61,7 +61,7 @@ impl Tun {
         Ok(Self { fd, udp_offload })
     }
 
-    /// The link goes when this is dropped.
+    /// Makes the link non-persistent, so that it disappears when this value is dropped.
     pub(super) fn forget(&self) -> io::Result<()> {
         // SAFETY: TUNSETPERSIST takes a number by value.
         unsafe { tun_set_persist(self.fd.as_raw_fd(), 0) }?;

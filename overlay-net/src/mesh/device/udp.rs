@@ -91,7 +91,7 @@ impl Udp {
         };
         if bytes.len() > datagram_bytes && *segmented {
             match end.send(to, bytes, Some(datagram_bytes as u16)) {
-                // No checksum offload on that way, or a smaller MTU than that of the device.
+                // The path has no checksum offload, or a smaller MTU than the device.
                 Err(Errno::EIO | Errno::EINVAL | Errno::EMSGSIZE | Errno::EOPNOTSUPP) => {
                     *segmented = false;
                 }
@@ -146,7 +146,7 @@ impl UdpEnd {
     fn open(family: AddressFamily, address: &dyn SockaddrLike) -> nix::Result<Self> {
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
         let fd = socket(family, SockType::Datagram, flags, None)?;
-        // As WireGuard in the kernel does: a packet that is too large for the way is cut by routers, not dropped.
+        // As with the kernel's WireGuard, a packet that is too large for the path is fragmented, not dropped.
         if family == AddressFamily::Inet6 {
             setsockopt(&fd, sockopt::Ipv6V6Only, &true)?;
             set_number(&fd, libc::IPPROTO_IPV6, libc::IPV6_MTU_DISCOVER, libc::IPV6_PMTUDISC_DONT)?;
