@@ -46,7 +46,7 @@ pub struct ClusterSpec {
     pub force_rotate: u64,
     /// Services that sign certificates instead of the managers, tried in order.
     pub external_cas: Vec<ExternalCa>,
-    /// A manager reads them when it starts.
+    /// Raft's timing. A manager reads it when it starts.
     pub raft_ticks: RaftTicks,
     /// Snapshots that each manager keeps beside its newest one.
     pub old_snapshots_kept: u64,
@@ -76,7 +76,7 @@ pub struct ExternalCa {
 pub struct RaftTicks {
     /// About how long a leader may be silent before it is replaced.
     pub election: u32,
-    /// Between two signs of life of the leader.
+    /// The ticks between two heartbeats of the leader.
     pub heartbeat: u32,
 }
 
@@ -104,7 +104,7 @@ pub const LEASE_MARGIN_MS: u64 = 1_000;
 /// The [`ClusterSpec::data_path_port`] that a new cluster gets, as in Docker.
 pub const DEFAULT_DATA_PATH_PORT: u16 = 4_789;
 
-/// The limit of the history of tasks that keeps all of them.
+/// The value of the task history limit that keeps all tasks.
 pub const TASK_HISTORY_ALL: u64 = u64::MAX;
 
 /// Default of [`ClusterSpec::address_pools`], as in Docker.
@@ -206,7 +206,7 @@ pub type UnlockKey = Redacted<[u8; 32]>;
 pub struct JoinSecret {
     /// 25 digits of base 36, 128 bits.
     pub secret: Redacted<String>,
-    /// After this it is refused.
+    /// The token is refused after this time.
     pub expires_at: Option<Timestamp>,
     /// Joins left; refused at zero.
     pub uses_left: Option<u64>,
@@ -221,9 +221,9 @@ pub struct Cluster {
     pub spec: ClusterSpec,
     /// The certificate authority.
     pub root_ca: RootCa,
-    /// Lets workers join.
+    /// The secret that lets workers join.
     pub worker_secret: JoinSecret,
-    /// Lets managers join.
+    /// The secret that lets managers join.
     pub manager_secret: JoinSecret,
     /// Raft ids given out so far; the next manager gets the next one.
     pub last_raft_id: u64,
@@ -248,9 +248,9 @@ const FORMER_MANAGERS_MAX: usize = 64;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FormerManager {
     pub node_id: NodeId,
-    /// Its name when it was demoted. The node may have been removed since.
+    /// The node's name when it was demoted. The node may have been removed since.
     pub name: String,
-    /// It had left Raft when the current [`RootRotation`] began, so it does not know the next root's key.
+    /// Whether the node had left Raft when the current [`RootRotation`] began, and so lacks the next root's key.
     pub is_being_shut_out: bool,
 }
 
@@ -270,7 +270,7 @@ impl FormerManager {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FormerFence {
     pub timeout_ms: u64,
-    /// By then the last task with that timeout has been killed.
+    /// By this time, the last task with the former timeout has been killed.
     pub until: Timestamp,
 }
 

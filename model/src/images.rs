@@ -62,11 +62,11 @@ pub enum ImageRequest {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeldImage {
     pub pin: Pin,
-    /// Further digests under which the node can serve it.
+    /// Further digests under which the node can serve the image.
     pub aliases: Vec<Digest>,
-    /// Those with a tag first.
+    /// The image's names and how each came to the node. Names with a tag come first.
     pub names: Vec<(Reference, Provenance)>,
-    /// No registry is known to have it.
+    /// Whether no registry is known to have the image.
     pub home_made: bool,
     /// The cluster brought it and it has no tag, so the cluster may remove it.
     pub borrowed: bool,
@@ -77,7 +77,7 @@ pub struct HeldImage {
 }
 
 impl HeldImage {
-    /// Every digest that stands for it.
+    /// Returns every digest that identifies the image.
     pub fn digests(&self) -> impl Iterator<Item = &Digest> {
         std::iter::once(&self.pin.digest).chain(&self.aliases)
     }
@@ -101,11 +101,11 @@ pub struct Pin {
 /// How a name came to a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Provenance {
-    /// By a build, commit, load, import or tag on this node.
+    /// The name was given by a build, commit, load, import or tag on this node.
     Made,
-    /// From a registry, perhaps through other nodes.
+    /// The name came from a registry, perhaps through other nodes.
     Pulled,
-    /// From the node that made it.
+    /// The name was copied from the node that made the image.
     Copied,
 }
 
@@ -116,7 +116,7 @@ pub struct NameClaims {
     /// One for each content, with the name of a node that has it. More than one is a dispute.
     /// Those of trusted nodes come first, the newest at their head.
     pub claims: Vec<(String, Pin)>,
-    /// The last of their [`HeldImage::named_at`].
+    /// The latest [`HeldImage::named_at`] among the claims.
     pub newest: Timestamp,
     /// The [`HeldImage::essence`] of the only claim.
     pub essence: Option<Digest>,
@@ -136,19 +136,19 @@ pub enum Rank {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DownloadState {
     pub image: Digest,
-    /// As the task has it.
+    /// The image's name, as the task gives it.
     pub name: Reference,
     pub registry: RegistryUse,
     /// See [`STARVED_AFTER_MS`].
     pub starved: bool,
-    /// The nodes that have sent it wrong data.
+    /// The nodes that have sent this node wrong data.
     pub dropped: Vec<NodeId>,
 }
 
 /// A node's relation to the registry of an image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RegistryUse {
-    /// It has failed there, or is not to go there.
+    /// The node has failed to get the image from the registry, or must not ask it.
     Unable,
     Able,
     Fetching,
@@ -158,11 +158,11 @@ pub enum RegistryUse {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DownloadPlan {
     pub sources: Vec<Source>,
-    /// It is this node's turn at the registry.
+    /// Whether this node is the one that is to fetch the image from the registry.
     pub fetch: bool,
     /// The leader has had time to hear from every node.
     pub settled: bool,
-    /// Nodes have the image, and none of them from the registry.
+    /// Whether nodes have the image, and none of them got it from the registry.
     pub home_made: bool,
 }
 
@@ -170,15 +170,15 @@ pub struct DownloadPlan {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Source {
     pub node_id: NodeId,
-    /// Its bulk port.
+    /// The address of the node's bulk port.
     pub addr: SocketAddr,
-    /// It has the whole image, or reads it from the registry. Other sources only relay.
+    /// Whether the node has the whole image or reads it from the registry. Other sources only relay pieces.
     pub origin: bool,
-    /// The key that it must show.
+    /// The key that the node must present.
     pub key: Option<KeyDigest>,
 }
 
-/// The leader's periodic word to a node.
+/// The instructions about images that the leader sends to a node periodically.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImageDirectives {
     /// Borrowed images that the cluster can do without on this node, by [`Pin::digest`].
@@ -201,7 +201,7 @@ pub struct Needs {
 /// Whether a service's images that no registry has are on at least two nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SecondCopy {
-    /// They are, or a second copy would not help.
+    /// The images are on two nodes, or a second copy would not help.
     Done,
     /// The leader has not heard from all nodes yet.
     Unknown,
@@ -223,7 +223,7 @@ pub enum CopyProgress {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Need {
     Nothing,
-    /// A rollback would use it.
+    /// A rollback would use the image.
     Previous,
     Present,
 }
@@ -238,13 +238,13 @@ pub enum PeerRequest {
     Documents(Digest),
     /// The answers are lists of the pieces that the node has of these blobs, as it gets them: `Vec<(Piece, PieceHash)>`.
     Watch { image: Digest, blobs: Vec<Digest> },
-    /// One piece, while a watch is open. The answer is a [`PieceReply`].
+    /// Asks for one piece, while a watch is open. The answer is a [`PieceReply`].
     Piece {
         image: Digest,
         blob: Digest,
         index: u32,
         hash: PieceHash,
-        /// The caller knows no relay that has it.
+        /// Whether the caller knows of no relay that has the piece.
         scarce: bool,
     },
     /// The build step with this key. The answer is an `Option<BuiltStep>`. If the caller then sends `()`, the blob of the
@@ -271,11 +271,11 @@ pub struct Piece {
 /// The answer to a request for a piece.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PieceReply {
-    /// Its bytes follow, outside of any frame. The caller ends its side once it has them.
+    /// The piece's bytes follow, outside of any frame. The caller closes its side once it has them.
     Granted,
-    /// Another node is getting it, and will relay it.
+    /// Another node is getting the piece, and will relay it.
     Taken,
-    /// The node sends all that it can.
+    /// The node is already uploading as much as it can.
     Full,
 }
 
@@ -283,7 +283,7 @@ pub enum PieceReply {
 /// that were missing there.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TakeImage {
-    /// With the tag that it is to have, if any.
+    /// The image's name, with the tag that it is to have, if any.
     pub name: Reference,
     pub image: Digest,
 }

@@ -29,7 +29,7 @@ struct TaskEntry {
     reserved: Resources,
     generic: Box<[(String, u64)]>,
     ports: Box<[(Protocol, u16)]>,
-    /// It should run, and so counts for the spread and for the replica limit.
+    /// Whether the task should run, and so counts for the spread and for the replica limit.
     wanted: bool,
 }
 
@@ -58,8 +58,6 @@ pub struct Cluster {
     /// Services with tasks on nodes, never walked through: their order is random. Boxed, so that little is moved when the
     /// table grows.
     services: HashMap<ServiceId, Box<ServiceEntry>>,
-    /// How many tasks there are in `services`.
-    placed_tasks: usize,
     pub(crate) volumes: Volumes,
     failures: BTreeMap<(ServiceId, NodeId), Vec<Timestamp>>,
     eligibility: EligibilityCache,
@@ -119,7 +117,7 @@ impl Cluster {
         }
     }
 
-    /// A task was deleted.
+    /// Records that a task was deleted.
     pub fn remove_task(&mut self, task: &Task) {
         let Some(service) = self.services.get_mut(&task.service_id) else {
             return;
@@ -138,7 +136,6 @@ impl Cluster {
         if service.tasks.is_empty() {
             self.services.remove(&task.service_id);
         }
-        self.placed_tasks -= 1;
         self.epoch += 1;
         let node = &mut self.nodes[entry.node as usize];
         node.tasks -= 1;
@@ -169,22 +166,17 @@ impl Cluster {
         self.volumes.upsert(volume.clone());
     }
 
-    /// A volume was forgotten.
+    /// Records that a volume was removed.
     pub fn remove_volume(&mut self, volume: &Volume) {
         self.volumes.remove(&volume.name, volume.node_id);
     }
 
-    /// A service is gone: its failures are forgotten.
+    /// Forgets the failures of a service that is gone.
     pub fn forget_service(&mut self, id: ServiceId) {
         let keys: Vec<_> = self.failure_range(id).map(|(&key, _)| key).collect();
         for key in keys {
             self.failures.remove(&key);
         }
-    }
-
-    /// Tasks that occupy a node.
-    pub fn placed_tasks(&self) -> usize {
-        self.placed_tasks
     }
 
     /// Whether the task has a node in this view.
@@ -225,12 +217,12 @@ impl Cluster {
         self.services.get(&service_id).map_or(&NOTHING, |service| &service.wanted)
     }
 
-    /// The input for filters.
+    /// Returns one node as a candidate for the service, which is what filters examine.
     pub(crate) fn candidate(&self, service_id: ServiceId, index: u32) -> Candidate<'_> {
         self.candidate_with(self.service_use(service_id), index)
     }
 
-    /// As [`Self::candidate`], for many nodes of one service.
+    /// Works like [`Self::candidate`], but saves the lookup of the service when many nodes are examined.
     pub(crate) fn candidate_with(
         &self,
         service_use: &BTreeMap<u32, u32>,
@@ -242,7 +234,7 @@ impl Cluster {
         }
     }
 
-    /// The seats of all nodes of the cluster, in id order.
+    /// Returns every node of the cluster as a candidate for the service, in id order.
     pub(crate) fn candidates(&self, service_id: ServiceId) -> impl Iterator<Item = Candidate<'_>> {
         let service_use = self.service_use(service_id);
         self.index
@@ -354,7 +346,6 @@ impl Cluster {
             *service.wanted.entry(entry.node).or_default() += 1;
         }
         service.tasks.insert(task_id, entry);
-        self.placed_tasks += 1;
     }
 
     /// Keeps the newest [`FAILURES_MAX`] in order of time; one reported twice counts once.

@@ -77,7 +77,7 @@ pub fn explain(cluster: &Cluster, request: &TaskRequest) -> Vec<NodeRefusal> {
         .collect()
 }
 
-/// The seat of a node that may not be known.
+/// Returns a node as a candidate for the task, with `unknown` standing in for a node that the cluster does not know.
 fn candidate_of<'a>(
     cluster: &'a Cluster,
     node_id: NodeId,
@@ -275,7 +275,7 @@ fn ranked(
             }
         }
     } else {
-        // Tasks on nodes that take no more weigh in their branches too.
+        // Tasks on nodes that take no more tasks still count in their branches.
         for (index, entry) in cluster.known_nodes() {
             if let Some(node) = entry.node() {
                 let rank = scope.eligible.contains(index).then(|| rank_if_fits(index));

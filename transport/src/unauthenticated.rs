@@ -19,7 +19,7 @@ pub(crate) struct Unauthenticated(Mutex<Table>);
 
 #[derive(Default)]
 struct Table {
-    /// By ticket, so the oldest comes first.
+    /// The peers by ticket, so the oldest comes first.
     peers: BTreeMap<u64, Peer>,
     tickets: u64,
 }
@@ -30,7 +30,7 @@ struct Peer {
     evicted: CancellationToken,
 }
 
-/// Frees its place when dropped.
+/// Counts as one unauthenticated peer until it is dropped.
 pub(crate) struct PeerGuard<'a> {
     all: &'a Unauthenticated,
     ticket: u64,

@@ -14,7 +14,7 @@ use std::os::unix::ffi::OsStringExt as _;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 
-/// Directories below each other; deeper ones are refused.
+/// Maximum depth of nested directories. Deeper ones are refused.
 const DEPTH_MAX: usize = 256;
 /// Smaller holes are packed as zeros: they depend on the file system, and not every reader knows sparse entries.
 const HOLE_BYTES_MIN: i64 = 64 << 20;
@@ -114,7 +114,7 @@ impl Node {
         Ok(())
     }
 
-    /// Its metadata, and the open file if it is a regular one.
+    /// Returns the node's metadata and, for a regular file, the open file.
     pub fn entry(&self, path: &[u8]) -> io::Result<(Entry, Option<File>)> {
         let (stat, kind) = (&self.stat, self.kind().ok_or(Errno::ENXIO)?);
         let mut entry = Entry::new(path, kind, stat.st_mode & 0o7777);

@@ -23,7 +23,7 @@ const LATENESS_FORGIVEN_ALL: Duration = Duration::from_secs(1);
 /// lateness. So silence is counted in attentive time: that lateness is subtracted.
 #[derive(Debug)]
 pub struct Liveness {
-    /// Base for nodes that were not heard yet.
+    /// The contact time that is assumed for nodes that have not been heard yet.
     started: LastContact,
     nodes: BTreeMap<NodeId, LastContact>,
     last_look: Instant,
@@ -54,7 +54,7 @@ impl Liveness {
         self.nodes.insert(node_id, LastContact { at: now, deaf });
     }
 
-    /// The node said good-bye or was removed.
+    /// Stops tracking a node that has signed off or was removed.
     pub fn forget(&mut self, node_id: NodeId) {
         self.nodes.remove(&node_id);
     }

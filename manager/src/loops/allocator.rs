@@ -36,7 +36,7 @@ pub struct AllocatorLoop {
     leases: BTreeSet<(NetworkId, NodeId)>,
     /// When each block became unused, by the loop's own clock.
     idle: BTreeMap<(NetworkId, NodeId, Ipv4Net), Duration>,
-    /// When the first of them has rested.
+    /// When the first unused block will have been unused for long enough.
     due: Option<Duration>,
     /// Nodes that have left, kept until no more traffic is sent to them.
     gone: BTreeMap<NodeId, DepartedNode>,
@@ -45,11 +45,11 @@ pub struct AllocatorLoop {
 /// A node that has left.
 #[derive(Debug, Clone, Copy)]
 struct DepartedNode {
-    /// The store's version in which it was missed.
+    /// The store's version in which the node was found to be gone.
     version: Version,
     /// When that was, by the loop's own clock, once the loop has looked.
     since: Option<Duration>,
-    /// Its address in the mesh.
+    /// The address that the node had in the mesh.
     mesh: Option<Ipv4Addr>,
 }
 
@@ -192,7 +192,7 @@ fn remove(lease: &AddressLease) -> StoreAction {
     }
 }
 
-/// It has a key, and no address yet.
+/// Whether the node has reported a WireGuard key but has no mesh address yet.
 fn wants_mesh(node: &Node) -> bool {
     let described = node.description.as_ref();
     node.mesh.is_none() && described.is_some_and(|it| it.wireguard.is_some())

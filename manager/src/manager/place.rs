@@ -12,16 +12,16 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a new manager asks for its place.
+/// How long a new manager keeps asking to join Raft.
 pub(super) const PLACE_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// How long one manager may take to answer.
 const ASK_DEADLINE: Duration = Duration::from_secs(5);
 
-/// Before each question whether a manager's place is still its own.
+/// The pause before each check of whether this manager is still a member of Raft.
 const PLACE_CHECK_PAUSE: Duration = Duration::from_secs(2);
 
-/// Between two rounds over all managers.
+/// The pause between two rounds of asking all managers.
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
 
 /// Why this node did not get a place.
@@ -30,7 +30,7 @@ pub enum RaftJoinError {
     /// No manager is known.
     #[error("no known manager to request Raft membership from")]
     NobodyKnown,
-    /// One that could decide refused.
+    /// A manager that was able to decide has refused.
     #[error("the manager at {addr} refused")]
     Refused {
         addr: SocketAddr,
@@ -40,7 +40,7 @@ pub enum RaftJoinError {
     /// No manager could decide in time.
     #[error("no manager admitted this node to Raft within {} s; the last one tried was {addr}", PLACE_WAIT_MAX.as_secs())]
     TimedOut {
-        /// The last one.
+        /// The last manager that was asked.
         addr: SocketAddr,
         /// The manager's answer.
         #[source]

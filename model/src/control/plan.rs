@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 /// The outcome for one service, if every new task starts and stays healthy.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ServicePlan {
-    /// `None`: it is created.
+    /// The spec before the change, or `None` if the service is created.
     pub before: Option<ServiceSpec>,
-    /// `None`: it is removed.
+    /// The spec after the change, or `None` if the service is removed.
     pub after: Option<ServiceSpec>,
     pub tasks: Vec<PlannedTask>,
     /// Tasks beyond the bound of the list.
@@ -20,7 +20,7 @@ pub struct ServicePlan {
     pub serving_min: u64,
     /// How long the update waits for monitor windows and delays.
     pub waits_s: Option<u64>,
-    /// Of a scheduled job.
+    /// When the next run is due, if the service is a scheduled job.
     pub next_run: Option<Timestamp>,
     /// Why the service would not reach its spec.
     pub obstacle: Option<String>,
@@ -39,7 +39,7 @@ pub struct PlannedTask {
     pub from: Option<String>,
     /// The node on which a task starts.
     pub to: Option<String>,
-    /// Why it waits.
+    /// Why the task waits for a node.
     pub refusals: Vec<Refusal>,
 }
 
@@ -49,7 +49,7 @@ pub struct PlannedTask {
 pub enum TaskStep {
     Start,
     Stop,
-    /// By a task on the same node.
+    /// The task is replaced by one on the same node.
     Replace,
     Move,
     /// The new task finds no node.

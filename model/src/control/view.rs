@@ -23,9 +23,9 @@ pub struct NetworkView {
 pub struct NodeNetworkView {
     pub node_id: NodeId,
     pub name: String,
-    /// Its addresses in the mesh.
+    /// The node's addresses in the mesh.
     pub mesh: Option<MeshAddress>,
-    /// As reported by the node.
+    /// The WireGuard settings that the node reported.
     pub wireguard: Option<WireGuardDescription>,
     /// The version that it has applied last; `None`: it has no feed.
     pub applied: Option<Version>,
@@ -38,7 +38,7 @@ pub struct NodeNetworkView {
 pub struct NodeView {
     pub node: Node,
     pub leader: bool,
-    /// The leader hears from it in Raft.
+    /// Whether the leader hears from the node in Raft.
     pub reachable: bool,
     /// The cluster's feature level, to compare with the node's.
     pub cluster_level: u32,
@@ -48,9 +48,9 @@ pub struct NodeView {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceView {
     pub service: Service,
-    /// Tasks that run.
+    /// The number of tasks that run.
     pub running_tasks: u64,
-    /// Tasks that should.
+    /// The number of tasks that should run.
     pub desired_tasks: u64,
     /// Tasks of a job's last run that have completed.
     pub completed_tasks: u64,
@@ -71,9 +71,9 @@ pub struct Explanation {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskExplanation {
     pub task_id: TaskId,
-    /// `web.3`.
+    /// The task's name, such as `web.3`.
     pub name: String,
-    /// Its state in a word, such as `pending` or `restarting`.
+    /// The task's state in one word, such as `pending` or `restarting`.
     pub state: String,
     /// The cause of the wait or failure.
     pub reason: String,
@@ -81,7 +81,7 @@ pub struct TaskExplanation {
     pub fix: String,
     /// Node by node, for a task without a node.
     pub nodes: Vec<NodeRefusal>,
-    /// It serves again, and is listed only for its earlier crashes.
+    /// Whether the task serves again, and is listed only for its earlier crashes.
     pub recovered: bool,
 }
 
