@@ -71,7 +71,7 @@ pub enum ResolveError {
         "image with reference {name} was found but its platform ({own}) does not match the specified platform ({wanted})"
     )]
     Platform { name: String, own: String, wanted: String },
-    /// Its configuration can't be read.
+    /// The image's configuration can't be read.
     #[error(
         "the configuration of image `{name}` is damaged: remove the image, or pull or load it again"
     )]
@@ -97,9 +97,6 @@ pub enum TagError {
 /// Why a root file system could not be prepared.
 #[derive(Debug, thiserror::Error)]
 pub enum PrepareError {
-    /// The image is gone.
-    #[error("No such image: {id}")]
-    NoImage { id: Digest },
     /// A layer could not be unpacked.
     #[error("failed to unpack layer {layer} of image {id}")]
     Layer {
