@@ -26,7 +26,7 @@ use shoal_tree::compression::{Compression, decompressed, magic};
 use shoal_tree::unpack::clean;
 use shoal_tree::{Kind, TarError, TarReader};
 use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader, };
+use std::io::{BufRead, BufReader};
 use std::sync::Arc;
 use tokio::io::AsyncRead;
 

@@ -376,7 +376,9 @@ fn last_lines(id: &Digest, names: &[Reference], params: &Params) -> Vec<Message>
 
 async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
     let removed = prune_cache(&api, &params).await?;
-    let deleted = Pruned::Caches(non_empty(removed.iter().map(|entry| entry.id.short().to_owned()).collect()));
+    let deleted = Pruned::Caches(non_empty(
+        removed.iter().map(|entry| entry.id.short().to_owned()).collect(),
+    ));
     Ok(Json(PruneReport { deleted, space_reclaimed: Some(own_bytes(&removed)) }).into_response())
 }
 
