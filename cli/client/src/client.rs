@@ -19,6 +19,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use shoal_model::error::{chain, printable};
 pub(crate) use shoal_wire::docker::system::AuthConfig;
+use shoal_wire::docker::value::ErrorResponse;
 use shoal_wire::v1::{self, ERROR_CODE_HEADER, Endpoint, ErrorCode};
 use std::io;
 use std::marker::PhantomData;
@@ -106,16 +107,12 @@ impl Client {
             let name = segment.starts_with('{').then(|| unused.next()).flatten();
             name.map_or_else(|| segment.to_owned(), |name| escaped(name))
         });
-        let mut call = self.own(method, &segments.collect::<Vec<_>>().join("/"));
+        let mut call =
+            self.call(method, v1::PREFIX.to_owned() + &segments.collect::<Vec<_>>().join("/"));
         if names.contains(&"") {
             call.target = Err(CliError::EmptyName);
         }
         V1Call { call, types: PhantomData }
-    }
-
-    /// A request to our own prefix. `path` is sent as it is.
-    pub(crate) fn own(&self, method: Method, path: &str) -> Call {
-        self.call(method, format!("/shoal/v1{path}"))
     }
 
     pub(crate) fn docker(&self, method: Method, path: &[&str]) -> Call {
@@ -150,6 +147,13 @@ impl<Answer, Query, Body> V1Call<Answer, Query, Body> {
         Query: Serialize,
     {
         Self { call: self.call.query(query), ..self }
+    }
+
+    pub(crate) fn body(self, body: &Body) -> Self
+    where
+        Body: Serialize,
+    {
+        Self { call: self.call.body(body), ..self }
     }
 
     /// Adds what the types don't describe, such as a header.
@@ -343,9 +347,9 @@ async fn refused(client: &Client, response: Response<Incoming>) -> CliError {
         Ok(body) => body,
         Err(error) => return error,
     };
-    let message = serde_json::from_slice::<serde_json::Value>(&body)
+    let message = serde_json::from_slice::<ErrorResponse>(&body)
         .ok()
-        .and_then(|value| value.get("message")?.as_str().map(str::to_owned))
+        .and_then(|error| shoal_wire::go::non_empty(error.message))
         .unwrap_or_else(|| String::from_utf8_lossy(&body).into_owned());
     let message = match client.task {
         Some(_) => printable(&message, TASK_MESSAGE_CHARS_MAX),
@@ -375,7 +379,7 @@ fn query_string(query: Value) -> serde_json::Result<String> {
 }
 
 /// Escapes a part of a path or of a query.
-pub(crate) fn escaped(text: &str) -> String {
+fn escaped(text: &str) -> String {
     text.bytes().fold(String::new(), |mut out, byte| {
         if byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte) {
             out.push(char::from(byte));

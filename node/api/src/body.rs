@@ -1,8 +1,7 @@
 //! Request bodies as types of the wire crate, and the places in them that errors and warnings name.
 
 use crate::error::{ApiError, ApiResult};
-use crate::fields::{Dialect, Fields, Warnings};
-use crate::request::JsonBody;
+use crate::request::read_json;
 use crate::version::ApiVersion;
 use axum::extract::{FromRequest, Request};
 use serde::de::DeserializeOwned;
@@ -10,6 +9,10 @@ use serde_json::Value;
 use shoal_wire::docker::labels::LabelError;
 use shoal_wire::go;
 use std::fmt::Display;
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// Most warnings about one body.
+const WARNINGS_MAX: usize = 32;
 
 /// A JSON body, read by Go's rules, and the place that stands for all of it.
 pub(crate) struct Typed<T>(pub(crate) T, pub(crate) Place);
@@ -17,24 +20,77 @@ pub(crate) struct Typed<T>(pub(crate) T, pub(crate) Place);
 impl<S: Sync, T: DeserializeOwned> FromRequest<S> for Typed<T> {
     type Rejection = ApiError;
 
-    async fn from_request(request: Request, state: &S) -> ApiResult<Self> {
-        Self::of(JsonBody::from_request(request, state).await?.0)
+    async fn from_request(request: Request, _: &S) -> ApiResult<Self> {
+        let (head, body) = request.into_parts();
+        let dialect = match head.uri.path().starts_with("/shoal/") {
+            true => Dialect::Shoal,
+            false => Dialect::Docker(ApiVersion::of(&head.extensions)),
+        };
+        Self::of(read_json(&head, body).await?, dialect)
     }
 }
 
 impl<T: DeserializeOwned> Typed<T> {
-    /// Reads all fields that are left.
-    pub(crate) fn of(fields: Fields) -> ApiResult<Self> {
-        let at = Place::of(&fields);
-        Ok(Self(at.decode(fields.into_value())?, at))
+    /// Reads a whole body. The dialect decides whether unknown fields are a warning or an error.
+    pub(crate) fn of(body: Value, dialect: Dialect) -> ApiResult<Self> {
+        let decoded = go::decode(body).map_err(|err| ApiError::bad_request(err.to_string()))?;
+        let at = Place::root(dialect);
+        for path in &decoded.unknown {
+            let text = format!("unknown field `{path}`");
+            match dialect {
+                Dialect::Docker(_) => at.warn(format!("{text} was ignored")),
+                Dialect::Shoal => return Err(ApiError::bad_request(text)),
+            }
+        }
+        Ok(Self(decoded.value, at))
     }
 }
 
-impl<T: DeserializeOwned> Typed<Option<T>> {
-    /// Reads the field `name`. The place is that of the object that has the field.
-    pub(crate) fn field(fields: &mut Fields, name: &str) -> ApiResult<Self> {
-        let at = Place::of(fields);
-        Ok(Self(at.field(name).decode(fields.take(name).unwrap_or_default())?, at))
+/// The API that a body belongs to.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Dialect {
+    /// Unknown fields are ignored: every client's newest field is unknown to some daemon.
+    Docker(ApiVersion),
+    /// `/shoal/v1`. Unknown fields are refused: a newer client asks for something that would not happen.
+    Shoal,
+}
+
+/// Warnings for the client about its request body. Those that no response includes are logged.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Warnings(Arc<Mutex<Vec<String>>>);
+
+impl Warnings {
+    /// Like [`Self::take`], for answers that have `null` instead of an empty list.
+    pub(crate) fn take_or_null(&self) -> Option<Vec<String>> {
+        Some(self.take()).filter(|warnings| !warnings.is_empty())
+    }
+
+    /// Adds a warning about a part of the body, unless there are too many.
+    pub(crate) fn add(&self, text: String) {
+        let mut warnings = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if warnings.len() < WARNINGS_MAX {
+            warnings.push(text);
+        }
+    }
+
+    /// Adds warnings that concern the request as a whole.
+    pub(crate) fn extend(&self, warnings: Vec<String>) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).extend(warnings);
+    }
+
+    /// The warnings so far, for the answer.
+    pub(crate) fn take(&self) -> Vec<String> {
+        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+impl Drop for Warnings {
+    fn drop(&mut self) {
+        if let Some(Ok(warnings)) = Arc::get_mut(&mut self.0).map(Mutex::get_mut)
+            && !warnings.is_empty()
+        {
+            tracing::info!(?warnings, "parts of a request were ignored");
+        }
     }
 }
 
@@ -51,14 +107,6 @@ impl Place {
     /// The whole body of a request.
     pub(crate) fn root(dialect: Dialect) -> Self {
         Self { prefix: String::new(), dialect, warnings: Warnings::default() }
-    }
-
-    fn of(fields: &Fields) -> Self {
-        Self {
-            prefix: fields.path_of(""),
-            warnings: fields.warnings(),
-            ..Self::root(fields.dialect())
-        }
     }
 
     /// The object in a field of this one.
@@ -123,27 +171,5 @@ impl Place {
         if is_set {
             self.warn(format!("`{}{name}` has no effect: {why}", self.prefix));
         }
-    }
-
-    /// Reads the value at this place. The dialect decides whether unknown fields are a warning or an error.
-    fn decode<T: DeserializeOwned>(&self, value: Value) -> ApiResult<T> {
-        let decoded = go::decode(value).map_err(|err| {
-            let path = self.path_to(err.path.as_deref().unwrap_or_default());
-            ApiError::field(if path.is_empty() { "body" } else { &path }, err.reason)
-        })?;
-        for path in &decoded.unknown {
-            let text = format!("unknown field `{}`", self.path_to(path));
-            match self.dialect {
-                Dialect::Docker(_) => self.warn(format!("{text} was ignored")),
-                Dialect::Shoal => return Err(ApiError::bad_request(text)),
-            }
-        }
-        Ok(decoded.value)
-    }
-
-    fn path_to(&self, inner: &str) -> String {
-        let has_no_name = inner.is_empty() || inner.starts_with('[');
-        let prefix = if has_no_name { self.prefix.trim_end_matches('.') } else { &self.prefix };
-        format!("{prefix}{inner}")
     }
 }

@@ -6,6 +6,7 @@ use http::{HeaderValue, StatusCode};
 use shoal_engine::{EngineError, ErrorKind};
 pub(crate) use shoal_model::error::chain;
 use shoal_model::rpc::{ErrorCode as Rpc, RpcError};
+use shoal_wire::docker::value::ErrorResponse;
 use shoal_wire::v1::{self, ERROR_CODE_HEADER, ErrorCode};
 
 /// A refused request.
@@ -82,7 +83,7 @@ impl IntoResponse for ApiError {
         if self.status == StatusCode::NOT_MODIFIED {
             return self.status.into_response();
         }
-        let body = Json(serde_json::json!({ "message": self.message }));
+        let body = Json(ErrorResponse { message: self.message.clone() });
         let mut response = (self.status, body).into_response();
         if let Ok(code) = HeaderValue::try_from(v1::word(&self.code)) {
             response.headers_mut().insert(ERROR_CODE_HEADER, code);

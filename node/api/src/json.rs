@@ -1,9 +1,9 @@
-//! JSON responses. Requests are read field by field instead ([`crate::fields`]).
+//! JSON responses.
 
 use axum::response::{IntoResponse, Response};
 use http::{StatusCode, header::CONTENT_TYPE};
 
-pub(crate) struct Json<T = serde_json::Value>(pub(crate) T);
+pub(crate) struct Json<T>(pub(crate) T);
 
 impl<T: serde::Serialize> IntoResponse for Json<T> {
     fn into_response(self) -> Response {
@@ -15,9 +15,4 @@ impl<T: serde::Serialize> IntoResponse for Json<T> {
             Err(err) => (StatusCode::INTERNAL_SERVER_ERROR, err.to_string()).into_response(),
         }
     }
-}
-
-/// Reads an object that a conversion has written as JSON into its type.
-pub(crate) fn typed<T: serde::de::DeserializeOwned + Default>(value: serde_json::Value) -> T {
-    serde_json::from_value(value).unwrap_or_default()
 }

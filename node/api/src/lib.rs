@@ -15,7 +15,6 @@ mod convert;
 mod edge;
 mod error;
 mod feed;
-mod fields;
 mod first_line;
 mod handover;
 mod hangup;

@@ -3,6 +3,7 @@
 use crate::version::API_VERSION;
 use http::StatusCode;
 use shoal_spawn::JoinHandle;
+use shoal_wire::docker::value::ErrorResponse;
 use shoal_wire::v1::{self, ERROR_CODE_HEADER, ErrorCode};
 use std::collections::VecDeque;
 use std::io;
@@ -25,7 +26,8 @@ impl Refusals {
         self.0.retain(|task| !task.is_finished());
         let surplus = (self.0.len() + 1).saturating_sub(CLIENTS_MAX);
         self.0.drain(..surplus).for_each(|oldest| oldest.abort());
-        let body = format!("{}\n", serde_json::json!({ "message": message }));
+        let error = ErrorResponse { message: message.to_owned() };
+        let body = serde_json::to_string(&error).unwrap_or_default() + "\n";
         self.0.push_back(shoal_spawn::spawn(async move {
             let answered = tokio::time::timeout(CLIENT_TIME_MAX, answer(client, status, body));
             if let Err(err) = answered.await.unwrap_or_else(|late| Err(late.into())) {

@@ -1,9 +1,8 @@
 //! Request extractors for handlers: parameters, filters, a bounded JSON body.
 
 use crate::error::{ApiError, ApiResult};
-use crate::fields::{Dialect, Fields};
 use crate::version::ApiVersion;
-use axum::extract::{FromRequest, FromRequestParts, Request};
+use axum::extract::FromRequestParts;
 use http::StatusCode;
 use http::request::Parts;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
@@ -154,24 +153,6 @@ fn parse_filters(text: &str) -> ApiResult<Filters> {
             Ok((key, values))
         })
         .collect()
-}
-
-/// A JSON body of at most [`BODY_BYTES_MAX`], ready to be read field by field. An empty body has no fields.
-#[derive(Debug)]
-pub(crate) struct JsonBody(pub(crate) Fields);
-
-impl<S: Sync> FromRequest<S> for JsonBody {
-    type Rejection = ApiError;
-
-    async fn from_request(request: Request, _: &S) -> ApiResult<Self> {
-        let (head, body) = request.into_parts();
-        let dialect = match head.uri.path().starts_with("/shoal/") {
-            true => Dialect::Shoal,
-            false => Dialect::Docker(ApiVersion::of(&head.extensions)),
-        };
-        let value = read_json(&head, body).await?;
-        Ok(Self(Fields::of(value)?.in_dialect(dialect)))
-    }
 }
 
 /// Reads a JSON body of at most [`BODY_BYTES_MAX`]. An empty body is null.

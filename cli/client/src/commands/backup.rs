@@ -6,8 +6,8 @@ use crate::commands::{authority, print};
 use crate::error::{CliError, Result};
 use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine as _};
 use futures_util::{StreamExt as _, stream};
-use serde_json::Value;
 use shoal_atomic_file::Durability;
+use shoal_wire::docker::swarm::Swarm;
 use shoal_wire::v1::cluster::{
     BACKUP, BACKUP_KEY_HEADER, BackupQuery, RESTORE, RestoreQuery, SURVIVOR, StateSummary,
 };
@@ -54,8 +54,8 @@ pub(super) async fn restore(client: &Client, args: RestoreArgs) -> Result<()> {
         return Ok(());
     }
     print("\nSwarm restored: this node is now its only manager.\n")?;
-    let swarm: Value = client.get(&["swarm"]).json().await?;
-    if swarm["Spec"]["EncryptionConfig"]["AutoLockManagers"] == true {
+    let swarm: Swarm = client.get(&["swarm"]).json().await?;
+    if swarm.spec.encryption_config.auto_lock_managers == Some(true) {
         authority::unlock_key(client, false, false).await?;
     }
     Ok(())

@@ -37,7 +37,7 @@ pub(crate) async fn build(client: &Client, args: &BuildArgs) -> Result<()> {
     let call = request(client, args)?.query(&session.query).repeated("cacheto", &session.cache_to);
     if args.check || args.call.as_deref().is_some_and(|name| name != "build") {
         let name = args.call.as_deref().filter(|name| !["build", "check"].contains(name));
-        let call = call.query(&json!({"check": true, "call": name}));
+        let call = call.query(&(("check", true), ("call", name)));
         let result = Progress::Stdout.result(call).await?;
         return if result == Some(Aux::Checked { warnings: 0 }) {
             Ok(())
@@ -102,7 +102,7 @@ fn request(client: &Client, args: &BuildArgs) -> Result<Call> {
     let is_remote = args.context.contains("://")
         || ["git@", "github.com/"].iter().any(|start| args.context.starts_with(start));
     if is_remote && !Path::new(&args.context).is_dir() {
-        return Ok(call.query(&json!({"remote": args.context, "dockerfile": args.file})));
+        return Ok(call.query(&(("remote", &args.context), ("dockerfile", &args.file))));
     }
     let (dockerfile, mut tar) =
         if args.context == "-" { from_input(args)? } else { from_directory(args)? };

@@ -8,7 +8,7 @@ use crate::error::{CliError, Result};
 use crate::render::{containers, human, list};
 use crate::spec;
 use futures_util::{StreamExt, stream};
-use serde_json::{Value, json};
+use serde_json::Value;
 use shoal_wire::docker::container::{Change, ContainerInspect, ContainerSummary, WaitResponse};
 use shoal_wire::docker::value::Updated;
 use std::path::PathBuf;
@@ -25,12 +25,12 @@ pub(crate) async fn ps(client: &Client, args: PsArgs) -> Result<()> {
         style.format = Some(&raw);
     }
     let last = args.last.filter(|last| *last > 0).or(args.latest.then_some(1));
-    let query = json!({
-        "all": args.all || last.is_some(),
-        "limit": last,
-        "size": args.size || style.format.is_some_and(|format| format.contains(".Size")),
-        "filters": filters(&args.list.filters)?,
-    });
+    let query = (
+        ("all", args.all || last.is_some()),
+        ("limit", last),
+        ("size", args.size || style.format.is_some_and(|format| format.contains(".Size"))),
+        ("filters", filters(&args.list.filters)?),
+    );
     let found: Vec<ContainerSummary> =
         client.get(&["containers", "json"]).query(&query).json().await?;
     let (now, all_fields) = (SystemTime::now().into(), style.format.is_some() || args.size);
@@ -47,8 +47,10 @@ pub(crate) async fn post_each(
     client: &Client,
     names: Vec<String>,
     verb: &str,
-    query: Value,
+    signal: Option<String>,
+    seconds: Option<i32>,
 ) -> Result<()> {
+    let query = (("signal", signal), ("t", seconds));
     let call = |name: &str| client.post(&["containers", name, verb]).query(&query);
     // Users restart a database before its clients.
     call_each(&names, if verb == "restart" { 1 } else { CALLS_AT_ONCE_MAX }, false, &call).await
@@ -109,7 +111,7 @@ pub(crate) async fn exit_code(
 }
 
 pub(crate) async fn rm(client: &Client, args: RmArgs) -> Result<()> {
-    let query = json!({"v": args.volumes, "force": args.force, "link": args.link});
+    let query = (("v", args.volumes), ("force", args.force), ("link", args.link));
     let call = |name: &str| client.delete(&["containers", name.trim_matches('/')]).query(&query);
     call_each(&args.names, CALLS_AT_ONCE_MAX, args.force, &call).await
 }

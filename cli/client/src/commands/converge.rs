@@ -1,11 +1,11 @@
 //! Shows the leader's account of a service until it has converged, and explains why if it can't.
 
-use crate::client::{Chunks, Client, escaped};
+use crate::client::{Chunks, Client};
 use crate::commands::reasons::Reasons;
 use crate::error::{CliError, Result};
 use futures_util::StreamExt;
-use hyper::Method;
 use shoal_wire::v1::progress::{PROGRESS, Phase, Progress};
+use shoal_wire::v1::watch::{WATCH, WatchQuery};
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
@@ -103,9 +103,13 @@ pub(super) struct Changes {
 impl Changes {
     /// An empty name stands for all services.
     pub(super) async fn open(client: &Client, service: &str) -> Self {
-        let path =
-            format!("/watch?changesOnly=true&kinds=service,task&service={}", escaped(service));
-        Self { body: client.own(Method::GET, &path).chunks().await.ok() }
+        let query = WatchQuery {
+            kinds: Some("service,task".to_owned()),
+            service: (!service.is_empty()).then(|| service.to_owned()),
+            since: None,
+            changes_only: true,
+        };
+        Self { body: client.v1(&WATCH, &[]).query(&query).raw().chunks().await.ok() }
     }
 
     /// Like [`Self::next`], for callers that watch a whole cluster: a burst of changes counts as one.

@@ -7,7 +7,6 @@ use crate::client::{Call, Client, protocol};
 use crate::error::{CliError, Result};
 use base64::Engine as _;
 use hyper::Method;
-use serde_json::json;
 use shoal_wire::docker::container::PathStat;
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
@@ -135,7 +134,7 @@ impl Container<'_> {
 
     async fn copy_in(&self, path: &str, args: &CpArgs) -> Result<()> {
         let (path, kind) = self.look(path, true).await?;
-        let options = json!({"noOverwriteDirNonDir": true, "copyUIDGID": args.archive});
+        let options = (("noOverwriteDirNonDir", true), ("copyUIDGID", args.archive));
         let put = |dir: &str, chunks| {
             self.archive(Method::PUT, dir).query(&options).archive(chunks).send()
         };

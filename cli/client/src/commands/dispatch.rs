@@ -16,7 +16,6 @@ use crate::commands::{
 };
 use crate::connection::config;
 use crate::error::{CliError, Result};
-use serde_json::{Value, json};
 use shoal_model::secret::SecretKind;
 
 /// Runs a client command.
@@ -92,7 +91,8 @@ async fn on_daemon(client: &Client, command: Command) -> Result<()> {
 
 async fn on_container(client: &Client, action: ContainerAction) -> Result<()> {
     use ContainerAction as Action;
-    let each = |names, verb, query| container::post_each(client, names, verb, query);
+    let each =
+        |names, verb, signal, seconds| container::post_each(client, names, verb, signal, seconds);
     match action {
         Action::Run(args) => run::run(client, *args).await,
         Action::Create(args) => run::create(client, *args).await,
@@ -100,15 +100,11 @@ async fn on_container(client: &Client, action: ContainerAction) -> Result<()> {
         Action::Attach(args) => run::attach(client, args).await,
         Action::Exec(args) => run::exec(client, args).await,
         Action::Logs(args) => until_interrupted(logs::logs(client, args)).await,
-        Action::Stop(args) => {
-            each(args.names, "stop", json!({"signal": args.signal, "t": args.time})).await
-        }
-        Action::Restart(args) => {
-            each(args.names, "restart", json!({"signal": args.signal, "t": args.time})).await
-        }
-        Action::Kill(args) => each(args.names, "kill", json!({"signal": args.signal})).await,
-        Action::Pause(args) => each(args.names, "pause", Value::Null).await,
-        Action::Unpause(args) => each(args.names, "unpause", Value::Null).await,
+        Action::Stop(args) => each(args.names, "stop", args.signal, args.time).await,
+        Action::Restart(args) => each(args.names, "restart", args.signal, args.time).await,
+        Action::Kill(args) => each(args.names, "kill", Some(args.signal), None).await,
+        Action::Pause(args) => each(args.names, "pause", None, None).await,
+        Action::Unpause(args) => each(args.names, "unpause", None, None).await,
         Action::Wait(args) => container::wait(client, args).await,
         Action::Rm(args) => container::rm(client, args).await,
         Action::Rename { container, name } => container::rename(client, &container, &name).await,

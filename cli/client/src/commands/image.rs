@@ -12,7 +12,6 @@ use crate::commands::{filters, for_each, inspect_each, print, style};
 use crate::error::{CliError, Result};
 use crate::render::images;
 use crate::render::list::{self, Column, ListStyle};
-use serde_json::{Value, json};
 use shoal_model::reference::{Reference, split_tag};
 use shoal_model::spec::Platform;
 use shoal_wire::docker::container::IdResponse;
@@ -44,7 +43,7 @@ pub(super) async fn pull_reference(
 ) -> Result<()> {
     // Without a tag the API means every tag.
     let tag = (is_bare(image) && !all_tags).then_some("latest");
-    let query = json!({"fromImage": image, "tag": tag, "platform": platform});
+    let query = (("fromImage", image), ("tag", tag), ("platform", platform));
     progress
         .follow(client.post(&["images", "create"]).query(&query).registry_auth(credentials(image)?))
         .await
@@ -59,7 +58,10 @@ pub(crate) async fn push(client: &Client, args: PushArgs) -> Result<()> {
     let (repository, tag) = split_tag(&args.image);
     let call = client
         .post(&["images", repository, "push"])
-        .query(&json!({"tag": tag.or((!args.all_tags).then_some("latest")), "compression": compression}))
+        .query(&(
+            ("tag", tag.or((!args.all_tags).then_some("latest"))),
+            ("compression", compression),
+        ))
         .repeated("platform", &platforms(args.platform.as_slice()))
         .registry_auth(Some(credentials(&args.image)?.unwrap_or_default()));
     progress.follow(call).await?;
@@ -116,7 +118,7 @@ pub(super) async fn is_missing(client: &Client, image: &str, platform: Option<&s
 pub(crate) async fn images(client: &Client, mut args: ImagesArgs) -> Result<()> {
     args.list.filters.extend(args.repository.map(|name| format!("reference={name}")));
     let query =
-        json!({"all": args.all, "manifests": args.tree, "filters": filters(&args.list.filters)?});
+        (("all", args.all), ("manifests", args.tree), ("filters", filters(&args.list.filters)?));
     let mut found: Vec<ImageSummary> = client.get(&["images", "json"]).query(&query).json().await?;
     if args.tree {
         return print(&images::tree(&found, args.all));
@@ -161,7 +163,7 @@ pub(crate) async fn history(client: &Client, args: HistoryArgs) -> Result<()> {
 }
 
 pub(crate) async fn search(client: &Client, args: SearchArgs) -> Result<()> {
-    let query = json!({"term": args.term, "limit": args.limit, "filters": filters(&args.filters)?});
+    let query = (("term", &args.term), ("limit", args.limit), ("filters", filters(&args.filters)?));
     // A term need not be a name, and if it isn't, it must not get the Docker Hub credentials.
     let name =
         args.term.split_once('/').map_or("any".to_owned(), |(first, _)| format!("{first}/any"));
@@ -201,18 +203,17 @@ pub(crate) async fn tag(client: &Client, args: TagArgs) -> Result<()> {
 }
 
 /// The query that names an image.
-fn new_name(name: Option<&str>) -> Value {
-    name.map(split_tag)
-        .map_or(Value::Null, |(repo, tag)| json!({"repo": repo, "tag": tag.unwrap_or("latest")}))
+fn new_name(name: Option<&str>) -> Option<[(&str, &str); 2]> {
+    name.map(split_tag).map(|(repo, tag)| [("repo", repo), ("tag", tag.unwrap_or("latest"))])
 }
 
 pub(crate) async fn commit(client: &Client, args: CommitArgs) -> Result<()> {
-    let query = json!({
-        "container": args.container,
-        "author": args.author,
-        "comment": args.message,
-        "pause": args.pause && !args.no_pause,
-    });
+    let query = (
+        ("container", &args.container),
+        ("author", &args.author),
+        ("comment", &args.message),
+        ("pause", args.pause && !args.no_pause),
+    );
     let call = client.post(&["commit"]).query(&query).query(&new_name(args.reference.as_deref()));
     let made: IdResponse = call.repeated("changes", &args.changes).json().await?;
     print(&format!("{}\n", made.id))
@@ -239,7 +240,7 @@ pub(crate) async fn import(client: &Client, args: ImportArgs) -> Result<()> {
         .to_str()
         .filter(|text| text.starts_with("http://") || text.starts_with("https://"));
     let query =
-        json!({"fromSrc": url.unwrap_or("-"), "message": args.message, "platform": args.platform});
+        (("fromSrc", url.unwrap_or("-")), ("message", &args.message), ("platform", &args.platform));
     let call = client
         .post(&["images", "create"])
         .query(&query)

@@ -4,7 +4,7 @@ use crate::args::container::InspectArgs;
 use crate::client::Client;
 use crate::commands::inspect_each;
 use crate::error::{CliError, Result};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 /// In docker's order.
 const KINDS: [&str; 9] =
@@ -23,7 +23,7 @@ pub(crate) async fn any(client: &Client, args: InspectArgs, kind: Option<&str>) 
 async fn first(client: &Client, name: &str, kind: Option<&str>, size: bool) -> Result<Value> {
     for tried in KINDS.into_iter().filter(|tried| kind.is_none_or(|kind| kind == *tried)) {
         let call = match tried {
-            "container" => client.get(&["containers", name, "json"]).query(&json!({"size": size})),
+            "container" => client.get(&["containers", name, "json"]).query(&[("size", size)]),
             "image" => client.get(&["images", name, "json"]),
             _ => client.get(&[&format!("{tried}s"), name]),
         };

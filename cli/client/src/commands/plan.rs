@@ -4,15 +4,11 @@ use crate::client::Client;
 use crate::commands::print;
 use crate::error::{CliError, Result};
 use crate::render;
-use serde_json::Value;
-use shoal_wire::v1::plan::{PLAN, Plan};
+use shoal_wire::v1::plan::{PLAN, Plan, PlanRequest};
 
-/// Asks for the plan of `changes`, and prints it.
-///
-/// `changes` has any of `Services` (specs, matched by name), `Remove` and `RollBack` (names of services), and `Networks`, `Secrets` and
-/// `Configs` (the bodies that create them). A service may name those without their ids. It fails if a service does not fit.
-pub(crate) async fn show(client: &Client, changes: &Value) -> Result<()> {
-    report(&client.v1(&PLAN, &[]).raw().body(changes).json().await?)
+/// Asks for the plan of `changes`, and prints it. It fails if a service does not fit.
+pub(crate) async fn show(client: &Client, changes: &PlanRequest) -> Result<()> {
+    report(&client.v1(&PLAN, &[]).body(changes).send().await?)
 }
 
 /// Prints a plan. It fails if a service does not fit.

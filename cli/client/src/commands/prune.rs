@@ -7,7 +7,6 @@ use crate::connection::config;
 use crate::error::{CliError, Result};
 use crate::json::{items, text};
 use crate::render::{human, images};
-use serde_json::json;
 use shoal_wire::docker::usage::{PruneReport, Pruned};
 
 /// The kind of object to prune.
@@ -75,7 +74,7 @@ pub(crate) async fn prune(client: &Client, kinds: &[Unused], mut args: PruneArgs
         let call = match kind {
             Unused::BuildCache { all, keep_bytes } => client
                 .post(&["build", "prune"])
-                .query(&json!({"all": all, "reserved-space": keep_bytes})),
+                .query(&(("all", all), ("reserved-space", keep_bytes))),
             _ => client.post(&[&title.to_lowercase(), "prune"]),
         };
         let report: PruneReport = call.query(&[("filters", filters(&texts)?)]).json().await?;

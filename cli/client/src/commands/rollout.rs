@@ -5,11 +5,11 @@ use crate::client::Client;
 use crate::commands::converge::{self, Goal};
 use crate::commands::{print, tasks, until_interrupted};
 use crate::error::{CliError, Result};
-use crate::json::text;
 use crate::local_time;
 use crate::render::list::{self, Column, ListStyle};
 use crate::render::{human, plan};
 use serde_json::{Value, json};
+use shoal_wire::docker::service::{Service, UpdateState};
 use shoal_wire::v1::service::{
     DIFF, DiffQuery, HISTORY, RUN_NOW, RUNS, RunState, STEER, SteerAction, SteerQuery,
 };
@@ -98,9 +98,15 @@ pub(super) async fn steer(
     if args.detach {
         return Ok(());
     }
-    let service: Value = client.get(&["services", &args.service]).json().await?;
-    let rolls_back = text(&service["UpdateStatus"]["State"]).starts_with("rollback");
-    let goal = if rolls_back { Goal::Rollback } else { Goal::NewSpec };
+    let service: Service = client.get(&["services", &args.service]).json().await?;
+    let goal = match service.update_status.map(|status| status.state) {
+        Some(
+            UpdateState::RollbackStarted
+            | UpdateState::RollbackPaused
+            | UpdateState::RollbackCompleted,
+        ) => Goal::Rollback,
+        _ => Goal::NewSpec,
+    };
     converge::wait(client, &args.service, goal, args.quiet).await
 }
 

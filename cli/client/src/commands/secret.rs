@@ -10,13 +10,13 @@ use crate::render::list::{self, Column};
 use crate::render::{self, human};
 use crate::spec::parse;
 use crate::spec::removal::Flag;
-use hyper::Method;
 use serde_json::json;
 use shoal_model::secret::SecretKind;
 use shoal_wire::docker::secret::{Secret, SecretSpec};
 use shoal_wire::docker::settings::{AS_FIELDS, SecretSettings};
 use shoal_wire::docker::task_spec::FileReference;
 use shoal_wire::docker::value::{Base64, Created, Driver};
+use shoal_wire::v1::cluster::{UPDATE_CONFIG, UPDATE_SECRET, VersionQuery};
 use std::io::Read;
 use std::path::Path;
 
@@ -101,8 +101,9 @@ async fn update(client: &Client, kind: SecretKind, args: &UpdateArgs) -> Result<
         spec.shoal.on_change =
             args.on_change.as_ref().map(ToString::to_string).or(spec.shoal.on_change);
         let version = version.index;
-        let path = format!("/{kind}s/{id}/update?version={version}");
-        Attempt::of(version, client.own(Method::POST, &path).body(&spec).send().await)
+        let endpoint = if kind == SecretKind::Secret { &UPDATE_SECRET } else { &UPDATE_CONFIG };
+        let call = client.v1(endpoint, &[&id]).query(&VersionQuery { version });
+        Attempt::of(version, call.raw().body(&spec).send().await)
     })
     .await?;
     print(&format!("{}\n", args.name))

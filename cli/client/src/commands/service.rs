@@ -26,6 +26,7 @@ use shoal_wire::docker::service::{Service, ServiceCreated, ServiceSpec};
 use shoal_wire::docker::settings::AS_FIELDS;
 use shoal_wire::docker::task::Task;
 use shoal_wire::docker::value::Updated;
+use shoal_wire::v1::plan::PlanRequest;
 use shoal_wire::v1::service::{REBIND_VOLUME, RebindQuery, SteerAction};
 use std::collections::BTreeMap;
 
@@ -117,7 +118,8 @@ async fn create(client: &Client, args: CreateArgs) -> Result<()> {
                 "service {name} already exists: use `svc update --plan`"
             )));
         }
-        return plan::show(client, &json!({ "Services": [spec] })).await;
+        return plan::show(client, &PlanRequest { services: vec![spec], ..Default::default() })
+            .await;
     }
     let answer = client
         .post(&["services", "create"])
@@ -276,7 +278,8 @@ async fn send(
 
 async fn update(client: &Client, args: UpdateArgs) -> Result<()> {
     if args.rollback && args.flags.plan {
-        return plan::show(client, &json!({ "RollBack": [args.service] })).await;
+        let changes = PlanRequest { roll_back: vec![args.service], ..Default::default() };
+        return plan::show(client, &changes).await;
     }
     let how = Sending { rollback: args.rollback, with_auth: args.flags.with_registry_auth };
     // Do the slow work before reading the service, which must not change between the read and the update.
@@ -304,7 +307,8 @@ async fn update(client: &Client, args: UpdateArgs) -> Result<()> {
     if args.flags.plan {
         let mut spec = inspect_one(client, &args.service).await?.spec;
         work(&mut spec)?;
-        return plan::show(client, &json!({ "Services": [spec] })).await;
+        return plan::show(client, &PlanRequest { services: vec![spec], ..Default::default() })
+            .await;
     }
     change(client, &args.service, how, work).await?;
     print(&format!("{}\n", args.service))?;
@@ -341,7 +345,9 @@ async fn network_ids(client: &Client, args: &UpdateArgs) -> Result<NetworkIds> {
 async fn rollback(client: &Client, args: RollbackArgs) -> Result<()> {
     let RollbackArgs { to, plan: only_plans, wait: args } = args;
     if only_plans {
-        return plan::show(client, &json!({ "RollBack": [args.service], "RollBackTo": to })).await;
+        let changes =
+            PlanRequest { roll_back: vec![args.service], roll_back_to: to, ..Default::default() };
+        return plan::show(client, &changes).await;
     }
     if to.is_some() {
         return rollout::steer(client, &args, SteerAction::Rollback, to).await;

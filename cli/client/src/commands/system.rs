@@ -45,11 +45,11 @@ pub(crate) async fn dispatch(client: &Client, command: SystemCommand) -> Result<
 
 async fn events(client: &Client, args: EventsArgs) -> Result<()> {
     let format = args.format.as_deref().map(Format::parse).transpose()?;
-    let query = json!({
-        "since": parse::time("--since", args.since.as_deref())?,
-        "until": parse::time("--until", args.until.as_deref())?,
-        "filters": filters(&args.filters)?,
-    });
+    let query = (
+        ("since", parse::time("--since", args.since.as_deref())?),
+        ("until", parse::time("--until", args.until.as_deref())?),
+        ("filters", filters(&args.filters)?),
+    );
     let mut events = client.get(&["events"]).query(&query).json_lines::<Value>().await?;
     while let Some(event) = events.next().await.transpose()? {
         let line = match &format {

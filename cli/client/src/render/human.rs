@@ -1,6 +1,7 @@
 //! Sizes and times as Docker prints them.
 
 use shoal_model::Timestamp;
+use std::time::Duration;
 
 const DECIMAL_UNITS: [&str; 6] = ["B", "kB", "MB", "GB", "TB", "PB"];
 
@@ -38,27 +39,10 @@ fn significant(value: f64, digits: usize) -> String {
     }
 }
 
-/// `About a minute`, `3 hours`: as docker's `units.HumanDuration`.
-pub(crate) fn duration(seconds: i64) -> String {
-    let (minutes, hours) = (seconds / 60, (seconds as f64 / 3600.0).round() as i64);
-    match seconds {
-        i64::MIN..1 => "Less than a second".to_owned(),
-        1 => "1 second".to_owned(),
-        2..60 => format!("{seconds} seconds"),
-        _ if minutes == 1 => "About a minute".to_owned(),
-        _ if minutes < 60 => format!("{minutes} minutes"),
-        _ if hours == 1 => "About an hour".to_owned(),
-        _ if hours < 48 => format!("{hours} hours"),
-        _ if hours < 24 * 7 * 2 => format!("{} days", hours / 24),
-        _ if hours < 24 * 30 * 2 => format!("{} weeks", hours / 24 / 7),
-        _ if hours < 24 * 365 * 2 => format!("{} months", hours / 24 / 30),
-        _ => format!("{} years", seconds / (365 * 24 * 3600)),
-    }
-}
-
 /// How long ago a time was, without `ago`.
 pub(crate) fn since(then: Timestamp, now: Timestamp) -> String {
-    duration(now.seconds() - then.seconds())
+    let seconds = u64::try_from(now.seconds() - then.seconds()).unwrap_or(0);
+    shoal_units::human_duration(Duration::from_secs(seconds))
 }
 
 /// A time of the API.
@@ -118,23 +102,5 @@ mod tests {
             assert_eq!(size(bytes), text);
         }
         assert_eq!(binary_size(2_087_000_000), "1.944GiB");
-    }
-
-    #[test]
-    fn durations_read_as_dockers() {
-        let cases = [
-            (0, "Less than a second"),
-            (1, "1 second"),
-            (59, "59 seconds"),
-            (60, "About a minute"),
-            (3599, "59 minutes"),
-            (3600, "About an hour"),
-            (7200, "2 hours"),
-            (86_400 * 3, "3 days"),
-            (86_400 * 21, "3 weeks"),
-        ];
-        for (seconds, text) in cases {
-            assert_eq!(duration(seconds), text);
-        }
     }
 }

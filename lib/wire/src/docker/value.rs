@@ -30,6 +30,9 @@ objects! {
     /// The answer to the creation of a secret or a config.
     pub struct Created { #[serde(rename = "ID")] id: String }
 
+    /// The body of a failed answer.
+    pub struct ErrorResponse { #[serde(rename = "message")] message: String }
+
     /// The answer to a change. `Warnings` is null if there are none.
     pub struct Updated { warnings: Option<Vec<String>> }
 }

@@ -1,6 +1,7 @@
 //! Plans: what a change of services would do.
 
 use super::endpoint::{DockerObject, Endpoint, Method};
+use crate::docker::network::NetworkCreate;
 use crate::docker::secret::SecretSpec;
 use crate::docker::service::ServiceSpec;
 use schemars::JsonSchema;
@@ -28,7 +29,7 @@ pub struct PlanRequest {
     pub roll_back_to: Option<u64>,
     /// Bodies of `POST /networks/create`. The default driver is `overlay`.
     #[schemars(with = "Vec<DockerObject>")]
-    pub networks: Vec<Value>,
+    pub networks: Vec<NetworkCreate>,
     #[schemars(with = "Vec<DockerObject>")]
     pub secrets: Vec<SecretSpec>,
     #[schemars(with = "Vec<DockerObject>")]

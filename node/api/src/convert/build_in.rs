@@ -2,9 +2,8 @@
 
 use super::host_in::host_config;
 use super::image_in::target_platform;
-use crate::body::Place;
+use crate::body::{Dialect, Place};
 use crate::error::{ApiError, ApiResult};
-use crate::fields::Dialect;
 use crate::request::Params;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

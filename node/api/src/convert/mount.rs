@@ -168,7 +168,7 @@ pub(crate) fn write(mount: &ContainerMount) -> wire::Mount {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{body::Typed, fields::Fields};
+    use crate::convert::tests::read as read_body;
     use serde_json::json;
 
     #[test]
@@ -180,8 +180,8 @@ mod tests {
             "ReadOnly": true,
             "ImageOptions": { "Subpath": "www" },
         });
-        let Typed(mount, at) = Typed::of(Fields::of(given.clone()).unwrap()).unwrap();
-        let (mounts, mut images) = of_service(vec![mount], &at).unwrap();
+        let (mounts, mut images) =
+            read_body(&given, |mount, at| of_service(vec![mount], at)).unwrap();
         assert!(mounts.is_empty());
         assert_eq!(json!(write(&images.remove(0).into())), given);
     }

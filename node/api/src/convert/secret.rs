@@ -13,7 +13,6 @@ use shoal_wire::docker::task_spec::{FileReference, FileTarget};
 use shoal_wire::docker::value::{Base64, Driver};
 use shoal_wire::go::is_default;
 
-pub(crate) const KINDS: [SecretKind; 2] = [SecretKind::Secret, SecretKind::Config];
 /// The only template driver.
 const GOLANG: &str = "golang";
 

@@ -1,7 +1,7 @@
 //! The differences between two specs of a service, by the fields of Docker's API.
 
 use super::service_spec;
-use serde_json::{Value, json};
+use serde_json::Value;
 use shoal_model::network::NetworkSpec;
 use shoal_model::{NetworkId, ServiceSpec};
 use shoal_wire::v1::plan::Change;
@@ -39,19 +39,23 @@ pub(crate) fn changes(
 /// Every value by its path. Lists of things that have names are taken apart.
 fn leaves(spec: &ServiceSpec, networks: &[(NetworkId, NetworkSpec)]) -> Leaves {
     let mut all = Leaves::new();
-    flatten("", json!(service_spec::write_whole(spec)), &mut all);
+    flatten(
+        "",
+        serde_json::to_value(service_spec::write_whole(spec)).unwrap_or_default(),
+        &mut all,
+    );
     for list in ["Env", "Secrets", "Configs"] {
         all.remove(&format!("{CONTAINER}.{list}"));
     }
     for variable in &spec.task.container.env {
         let (name, value) = variable.split_once('=').unwrap_or((variable, ""));
-        all.insert(format!("{CONTAINER}.Env.{name}"), json!(value));
+        all.insert(format!("{CONTAINER}.Env.{name}"), value.into());
     }
     for used in &spec.task.container.secrets {
         let (name, revision) = (&used.name, used.revision);
         let text =
             format!("{name} version {revision}, {}:{} {:04o}", used.uid, used.gid, used.mode);
-        all.insert(format!("{CONTAINER}.{}s.{}", used.kind.field(), used.path()), json!(text));
+        all.insert(format!("{CONTAINER}.{}s.{}", used.kind.field(), used.path()), text.into());
     }
     for list in [&format!("{CONTAINER}.Mounts"), "TaskTemplate.Networks"] {
         let Some(Value::Array(items)) = all.remove(list) else { continue };

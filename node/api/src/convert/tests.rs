@@ -1,9 +1,8 @@
 //! Input from real clients is parsed and preserved; output matches Docker's types.
 
 use super::{cluster, container_in, container_out, local_out, node, service, service_spec, task};
-use crate::body::{Place, Typed};
+use crate::body::{Dialect, Place, Typed};
 use crate::error::ApiResult;
-use crate::fields::Fields;
 use bollard_stubs::models as docker;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -41,16 +40,12 @@ fn sent() -> Vec<Sent> {
     serde_json::from_str(include_str!("../../fixtures/docker-client-requests.json")).unwrap()
 }
 
-fn fields(body: &Value) -> Fields {
-    Fields::of(body.clone()).unwrap()
-}
-
 /// Decodes a body, and converts it with `convert`.
 pub(super) fn read<T: DeserializeOwned, U>(
     body: &Value,
     convert: impl FnOnce(T, &Place) -> ApiResult<U>,
 ) -> ApiResult<U> {
-    let Typed(value, at) = Typed::of(fields(body))?;
+    let Typed(value, at) = Typed::of(body.clone(), Dialect::Docker(Default::default()))?;
     convert(value, &at)
 }
 

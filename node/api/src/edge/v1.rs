@@ -2,6 +2,7 @@
 
 use super::caller::Permission;
 use super::table::{Description, Route, on};
+use crate::body::{Dialect, Typed};
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
 use crate::request::read_json;
@@ -13,7 +14,6 @@ use http::{HeaderMap, Method, StatusCode, Uri};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use shoal_wire::go;
 use shoal_wire::v1::{self as wire, Endpoint, PREFIX};
 
 /// A decoded request to `/shoal/v1`.
@@ -21,7 +21,6 @@ pub(crate) struct V1<Query = (), Body = ()> {
     /// The path's segment in braces; empty if the route has none.
     pub(crate) name: String,
     pub(crate) query: Query,
-    #[expect(dead_code, reason = "the routes with a JSON body still read it themselves")]
     pub(crate) body: Body,
     pub(crate) headers: HeaderMap,
 }
@@ -95,12 +94,7 @@ where
     let body = if is_unit::<B>() {
         serde_json::from_str("null").map_err(|err| ApiError::internal(err.to_string()))?
     } else {
-        let decoded = go::decode(read_json(&head, body).await?);
-        let decoded = decoded.map_err(|err| ApiError::bad_request(err.to_string()))?;
-        if let Some(path) = decoded.unknown.first() {
-            return Err(ApiError::field(path, "unknown field"));
-        }
-        decoded.value
+        Typed::of(read_json(&head, body).await?, Dialect::Shoal)?.0
     };
     Ok(V1 { name, query: query(&head.uri)?, body, headers: head.headers })
 }

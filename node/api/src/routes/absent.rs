@@ -6,11 +6,10 @@ use crate::edge::table::{Route, get, on};
 use crate::error::ApiError;
 use crate::json::Json;
 use axum::extract::Path;
-use serde_json::json;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        get("/plugins", Read, || async { Json(json!([])) }),
+        get("/plugins", Read, || async { Json([(); 0]) }),
         on(None, "/plugins/{*rest}", Read, plugin),
         on(None, "/containers/{id}/checkpoints", Read, checkpoint),
         on(None, "/containers/{id}/checkpoints/{name}", Read, checkpoint),

@@ -1,5 +1,6 @@
 //! The operator's keys and what they open: locked managers and backups.
 
+use crate::body::Typed;
 use crate::cluster::{self, ask, require_manager};
 use crate::edge::caller::Permission::{ReadSensitive, Write};
 use crate::edge::table::{Route, get, post};
@@ -7,7 +8,6 @@ use crate::edge::v1::{V1, query, v1, v1_raw};
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
 use crate::ops::{InitOptions, LocalState};
-use crate::request::JsonBody;
 use crate::state::Api;
 use axum::body::Body;
 use axum::extract::State;
@@ -16,9 +16,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use futures_util::{StreamExt as _, stream};
 use http::{HeaderMap, StatusCode, Uri, header};
-use serde_json::json;
 use shoal_model::cluster::{Redacted, UnlockKey};
 use shoal_model::control::request::UpdateCluster;
+use shoal_wire::docker::swarm as wire;
+use shoal_wire::docker::value::Sensitive;
 use shoal_wire::v1::cluster::{
     BACKUP, BACKUP_KEY_HEADER, BackupQuery, RESTORE, RestoreQuery, SURVIVOR, StateSummary,
 };
@@ -48,7 +49,7 @@ async fn unlock_key(State(api): State<Api>) -> ApiResult {
     let cluster = cluster::cluster(&api).await?;
     let key = cluster.next_unlock_key.as_ref().or(cluster.unlock_key.as_ref());
     let text = key.map(|key| format!("{KEY_PREFIX}{}", STANDARD_NO_PAD.encode(key.0)));
-    let answer = json!({ "UnlockKey": text.unwrap_or_default() });
+    let answer = wire::UnlockKey { unlock_key: Sensitive(text.unwrap_or_default()) };
     let Some(next) = cluster.next_unlock_key else {
         return Ok(Json(answer).into_response());
     };
@@ -60,7 +61,8 @@ async fn unlock_key(State(api): State<Api>) -> ApiResult {
         }
         Ok("\n".to_owned())
     };
-    let body = stream::iter([Ok(answer.to_string())]).chain(stream::once(rest));
+    let answer = serde_json::to_string(&answer).map_err(io::Error::other);
+    let body = stream::iter([answer]).chain(stream::once(rest));
     Ok(([(header::CONTENT_TYPE, "application/json")], Body::from_stream(body)).into_response())
 }
 
@@ -86,14 +88,12 @@ fn parse_key(text: &str) -> ApiResult<UnlockKey> {
     })
 }
 
-async fn unlock(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult {
-    let key = body.string("UnlockKey")?;
-    body.done()?;
+async fn unlock(State(api): State<Api>, Typed(body, _): Typed<wire::UnlockKey>) -> ApiResult {
     if api.cluster.local().state != LocalState::Locked {
         require_manager(&api)?;
         return Err(ApiError::new(StatusCode::CONFLICT, "swarm is not locked"));
     }
-    api.cluster.unlock(parse_key(&key)?).await?;
+    api.cluster.unlock(parse_key(&body.unlock_key.0)?).await?;
     Ok(StatusCode::OK.into_response())
 }
 

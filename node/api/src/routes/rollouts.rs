@@ -2,20 +2,15 @@
 
 use super::services::{complete, generated_name, network_names};
 use super::shoal::write_refusal;
-use crate::body::Typed;
+use crate::body::{Dialect, Place};
 use crate::cluster::{self, ask};
 use crate::convert::{local_network, secret, service_spec, spec_diff};
 use crate::edge::caller::Permission::{Read, ReadSensitive, Write};
 use crate::edge::table::Route;
-use crate::edge::v1::{V1, v1, v1_raw};
+use crate::edge::v1::{V1, v1};
 use crate::error::{ApiError, ApiResult};
-use crate::fields::Fields;
-use crate::json::Json;
-use crate::request::JsonBody;
 use crate::state::Api;
 use crate::time::rfc3339;
-use axum::extract::State;
-use axum::response::IntoResponse;
 use shoal_model::control::request::{
     CreateNetwork, CreateSecret, CreateService, GetService, ListSecrets, PlanChanges, SteerService,
 };
@@ -25,7 +20,7 @@ use shoal_model::network::NetworkSpec;
 use shoal_model::schedule::{Run, RunState};
 use shoal_model::secret::SecretKind;
 use shoal_model::{NetworkId, SecretId, ServiceId};
-use shoal_wire::v1::plan::{self as planned, Change, PLAN};
+use shoal_wire::v1::plan::{self as planned, Change, PLAN, PlanRequest};
 use shoal_wire::v1::service as wire;
 use std::collections::BTreeMap;
 
@@ -33,7 +28,7 @@ type NetworkNames = [(NetworkId, NetworkSpec)];
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        v1_raw(&PLAN, ReadSensitive, plan),
+        v1(&PLAN, ReadSensitive, plan),
         v1(&wire::HISTORY, ReadSensitive, history),
         v1(&wire::DIFF, ReadSensitive, diff),
         v1(&wire::STEER, Write, steer),
@@ -42,24 +37,30 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-/// The body is described in docs/reference/updates.md.
-async fn plan(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult {
+async fn plan(api: Api, call: V1<(), PlanRequest>) -> ApiResult<planned::Plan> {
+    let (body, at) = (call.body, Place::root(Dialect::Shoal));
     let mut request = PlanChanges::default();
     let mut networks = network_names(&api).await?;
-    for fields in body.objects("Networks")? {
-        let Typed(network, at) = Typed::of(fields)?;
-        let spec = Box::new(local_network::cluster_network(network, &at)?);
+    for spec in at.each("Networks", body.networks, local_network::cluster_network)? {
         if networks.iter().all(|(_, known)| known.name != spec.name) {
             let id = NetworkId::from_bits(rand::random());
-            networks.push((id, NetworkSpec::clone(&spec)));
-            request.networks.push(CreateNetwork { id, spec });
+            networks.push((id, spec.clone()));
+            request.networks.push(CreateNetwork { id, spec: Box::new(spec) });
         }
     }
-    let secrets = read_secrets(&api, &mut body, &mut request).await?;
+    let stored = ask(&api, ListSecrets { id: None, config_data: false }).await?.into_iter();
+    let mut secrets: BTreeMap<_, _> =
+        stored.map(|it| ((it.spec.kind, it.spec.name), it.id)).collect();
+    for (kind, specs) in [(SecretKind::Secret, body.secrets), (SecretKind::Config, body.configs)] {
+        let field = format!("{}s", kind.field());
+        for (spec, data) in at.each(&field, specs, |spec, at| secret::read(kind, spec, at))? {
+            let fresh = SecretId::from_bits(rand::random());
+            let id = *secrets.entry((kind, spec.name.clone())).or_insert(fresh);
+            request.secrets.push(CreateSecret { id, spec, data });
+        }
+    }
     let present = cluster::services(&api).await?;
-    for fields in body.objects("Services")? {
-        let Typed(spec, at) = Typed::of(fields)?;
-        let mut read = service_spec::read(spec, &at)?;
+    for mut read in at.each("Services", body.services, service_spec::read)? {
         if let Some(stored) = present.iter().find(|it| it.service.spec.name == read.name()) {
             read.keep_replicas_of(&stored.service.spec);
         }
@@ -74,42 +75,20 @@ async fn plan(State(api): State<Api>, JsonBody(mut body): JsonBody) -> ApiResult
         }
         request.services.push(CreateService { id, spec });
     }
-    for name in body.strings("Remove")? {
+    for name in body.remove {
         request.remove.push(cluster::service(&api, &name).await?.service.id);
     }
-    for name in body.strings("RollBack")? {
+    for name in body.roll_back {
         request.roll_back.push(cluster::service(&api, &name).await?.service.id);
     }
-    request.roll_back_to = body.opt_int("RollBackTo")?;
+    request.roll_back_to = body.roll_back_to;
     if request.roll_back_to.is_some() && request.roll_back.is_empty() {
-        return Err(body.error("RollBackTo", "name the service in `RollBack`"));
+        return Err(at.error("RollBackTo", "name the service in `RollBack`"));
     }
-    let warnings = body.warnings();
-    body.done()?;
     let plans = ask(&api, request).await?;
     let mut services: Vec<_> = plans.into_iter().map(|plan| write_plan(plan, &networks)).collect();
     services.sort_by(|one, other| one.name.cmp(&other.name));
-    Ok(Json(planned::Plan { services, warnings: warnings.take() }).into_response())
-}
-
-/// Adds the body's secrets and configs to the request. Returns the ids of all that there will be.
-async fn read_secrets(
-    api: &Api,
-    body: &mut Fields,
-    request: &mut PlanChanges,
-) -> ApiResult<BTreeMap<(SecretKind, String), SecretId>> {
-    let stored = ask(api, ListSecrets { id: None, config_data: false }).await?.into_iter();
-    let mut ids: BTreeMap<_, _> = stored.map(|it| ((it.spec.kind, it.spec.name), it.id)).collect();
-    for kind in secret::KINDS {
-        for fields in body.objects(&format!("{}s", kind.field()))? {
-            let Typed(spec, at) = Typed::of(fields)?;
-            let (spec, data) = secret::read(kind, spec, &at)?;
-            let fresh = SecretId::from_bits(rand::random());
-            let id = *ids.entry((kind, spec.name.clone())).or_insert(fresh);
-            request.secrets.push(CreateSecret { id, spec, data });
-        }
-    }
-    Ok(ids)
+    Ok(planned::Plan { services, warnings: at.warnings().take() })
 }
 
 pub(super) fn write_plan(plan: ServicePlan, networks: &NetworkNames) -> planned::ServicePlan {

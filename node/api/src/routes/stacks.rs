@@ -1,15 +1,14 @@
 //! Stacks, and the progress of services. The leader decides everything: this only converts, and sends in pieces.
 
-use super::rollouts::{read_network, write_plan};
+use super::rollouts::write_plan;
 use super::services::{checked_registry_auth, complete, fencing_warnings, network_names};
-use crate::body::Place;
+use crate::body::{Dialect, Place, Typed};
 use crate::cluster::{self, ask};
-use crate::convert::{secret, service_spec, stack_out};
+use crate::convert::{local_network, secret, service_spec, stack_out};
 use crate::edge::caller::Permission::{ReadSensitive, Write};
 use crate::edge::table::Route;
 use crate::edge::v1::{V1, v1, v1_raw};
 use crate::error::{ApiError, ApiResult};
-use crate::fields::{Dialect, Fields};
 use crate::json::Json;
 use crate::state::Api;
 use axum::body::Body;
@@ -27,7 +26,6 @@ use shoal_model::stack::{
     StackSecret, StackService,
 };
 use shoal_model::{DeploymentId, Labels, NetworkId, NetworkSpec};
-use shoal_wire::go;
 use shoal_wire::v1::progress::{PROGRESS, Progress};
 use shoal_wire::v1::stack as wire;
 
@@ -77,11 +75,7 @@ async fn deploy(State(api): State<Api>, Path(name): Path<String>, body: Body) ->
     })?;
     let value = serde_json::from_slice(&bytes).map_err(|err| ApiError::field("body", err))?;
     drop(bytes);
-    let decoded = go::decode(value).map_err(|err| ApiError::bad_request(err.to_string()))?;
-    if let Some(path) = decoded.unknown.first() {
-        return Err(ApiError::field(path, "unknown field"));
-    }
-    let body: wire::DeployRequest = decoded.value;
+    let Typed(body, _) = Typed::<wire::DeployRequest>::of(value, Dialect::Shoal)?;
     let follows = Some(&body.follows).filter(|id| !id.is_empty()).map(|id| id.parse());
     let follows = follows.transpose().map_err(|err| ApiError::field("Follows", err))?;
     let (options, plan) = (read_options(&body.options), body.options.plan);
@@ -177,13 +171,11 @@ impl Reader<'_> {
             let (id, spec) = found.ok_or_else(|| ApiError::new(StatusCode::NOT_FOUND, missing))?;
             return Ok(Content::Network(Box::new(StackNetwork { id, spec, is_external: true })));
         };
-        let fields = serde_json::to_value(spec).map_err(|err| ApiError::field("Spec", err))?;
-        let fields = Fields::of(fields)?.in_dialect(Dialect::Shoal);
-        let warnings = fields.warnings();
-        let (spec, warnings) = (read_network(fields)?, warnings.take());
+        let at = Place::root(Dialect::Shoal);
+        let spec = local_network::cluster_network(spec, &at)?;
         let id = found.as_ref().map_or_else(|| NetworkId::from_bits(rand::random()), |it| it.0);
         if found.is_none() {
-            self.warn(&place, warnings);
+            self.warn(&place, at.warnings().take());
             self.networks.push((id, spec.clone()));
         }
         Ok(Content::Network(Box::new(StackNetwork { id, spec, is_external: false })))

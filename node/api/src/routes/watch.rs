@@ -82,7 +82,7 @@ fn write(event: WatchEvent) -> WatchLine {
         }
         WatchEvent::Node(view) => WatchLine::Node(Box::new(node::write(&view))),
         WatchEvent::Network(network) => {
-            WatchLine::Network(Box::new(crate::json::typed(network_out::summary(&network))))
+            WatchLine::Network(Box::new(network_out::summary(&network)))
         }
         WatchEvent::Volume(volume) => WatchLine::Volume(Box::new(write_volume(*volume))),
         WatchEvent::Secret(it) => match it.spec.kind {

@@ -40,7 +40,7 @@ pub(super) async fn deploy(client: &Client, args: &DeployArgs) -> Result<()> {
     let told = std::mem::take(&mut stack.warnings);
     let objects = request(stack, args.with_registry_auth)?;
     let request = DeployRequest { follows: follows.unwrap_or_default(), file, options, ..objects };
-    let answer = client.v1(&DEPLOY, &[&args.stack]).raw().body(&request).json().await;
+    let answer = client.v1(&DEPLOY, &[&args.stack]).body(&request).send().await;
     let mut deployed: Deployed = answer.map_err(refusal)?;
     deployed.warnings.retain(|warning| {
         let text = warning.split_once(": ").map_or(warning.as_str(), |(_place, text)| text);

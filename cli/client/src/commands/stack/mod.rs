@@ -18,7 +18,7 @@ use crate::args::container::LogFlags;
 use crate::args::service::LogsArgs;
 use crate::args::stack::StackCommand;
 use crate::client::Client;
-use crate::commands::{for_each, print, service, tasks};
+use crate::commands::{filtered, for_each, print, service, tasks};
 use crate::error::{CliError, Result};
 use crate::render::human;
 use crate::render::list::{self, ListStyle};
@@ -91,9 +91,10 @@ async fn logs(client: &Client, stack: &str, flags: &LogFlags) -> Result<()> {
 }
 
 async fn ls(client: &Client, format: Option<&str>) -> Result<()> {
-    let services = objects::list(client, "services", json!({ "label": [LABEL_STACK] })).await?;
+    let call = filtered(client.get(&["services"]), &[format!("label={LABEL_STACK}")])?;
+    let services: Vec<Service> = call.json().await?;
     let mut counts = BTreeMap::<_, usize>::new();
-    for name in services.iter().map(objects::stack_of) {
+    for name in services.iter().filter_map(|service| service.spec.labels.get(LABEL_STACK)) {
         *counts.entry((human::natural_order(name), name)).or_default() += 1;
     }
     let rows = counts

@@ -1,9 +1,9 @@
 //! Finds the objects of a stack in the cluster.
 
 use crate::client::Client;
+use crate::commands::filtered;
 use crate::error::{CliError, Result};
-use crate::json::text;
-use serde_json::{Value, json};
+use serde::Deserialize;
 use shoal_compose::LABEL_STACK;
 
 /// The value of the filter `label` for a stack.
@@ -11,17 +11,30 @@ pub(super) fn label(stack: &str) -> String {
     format!("{LABEL_STACK}={stack}")
 }
 
-/// The services, tasks, networks, secrets, configs or nodes that pass the filters, by name.
-pub(super) async fn list(client: &Client, kind: &str, filters: Value) -> Result<Vec<Value>> {
-    let query = [("filters", filters.to_string())];
-    let mut all: Vec<Value> = client.get(&[kind]).query(&query).json().await?;
-    all.sort_by(|a, b| name_of(a).cmp(name_of(b)));
-    Ok(all)
+/// A service, a secret, a config or a network.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct Object {
+    #[serde(alias = "ID")]
+    pub(super) id: String,
+    name: String,
+    /// Only a network has none, and has its name itself.
+    spec: Option<Box<Object>>,
 }
 
-pub(super) async fn of_stack(client: &Client, kind: &str, stack: &str) -> Result<Vec<Value>> {
+impl Object {
+    pub(super) fn name(&self) -> &str {
+        self.spec.as_ref().map_or(&self.name, |spec| &spec.name)
+    }
+}
+
+/// A stack's objects of one kind, such as `services`, by name.
+pub(super) async fn of_stack(client: &Client, kind: &str, stack: &str) -> Result<Vec<Object>> {
     check_name(stack)?;
-    list(client, kind, json!({ "label": [label(stack)] })).await
+    let call = filtered(client.get(&[kind]), &[format!("label={}", label(stack))])?;
+    let mut all: Vec<Object> = call.json().await?;
+    all.sort_by(|a, b| a.name().cmp(b.name()));
+    Ok(all)
 }
 
 /// An empty name would select objects of no stack, or of all.
@@ -30,23 +43,6 @@ pub(super) fn check_name(stack: &str) -> Result<()> {
         && stack.chars().all(|it| it.is_ascii_alphanumeric() || matches!(it, '-' | '_'));
     let wrong = || format!("invalid stack name: {stack:?}: use letters, digits, `-` and `_`");
     if is_valid { Ok(()) } else { Err(CliError::Refused(wrong())) }
-}
-
-/// A network is its own spec.
-pub(super) fn spec_of(object: &Value) -> &Value {
-    object.get("Spec").unwrap_or(object)
-}
-
-pub(super) fn name_of(object: &Value) -> &str {
-    text(&spec_of(object)["Name"])
-}
-
-pub(super) fn id_of(object: &Value) -> &str {
-    text(object.get("ID").unwrap_or(&object["Id"]))
-}
-
-pub(super) fn stack_of(object: &Value) -> &str {
-    text(&spec_of(object)["Labels"][LABEL_STACK])
 }
 
 pub(super) fn warn(text: impl std::fmt::Display) {

@@ -1,16 +1,17 @@
 //! `stack rm`
 
-use super::objects::{check_name, id_of, list, name_of, of_stack};
+use super::objects::{Object, check_name, of_stack};
 use crate::client::Client;
 use crate::commands::converge::{Changes, LOOK_AGAIN};
 use crate::commands::print;
 use crate::error::{CliError, Result};
-use crate::json::text;
-use serde_json::{Value, json};
+use shoal_wire::docker::node::{Node, NodeState};
+use shoal_wire::docker::task::{Task, TaskState};
 use shoal_wire::v1::stack::FORGET;
+use std::ops::RangeInclusive;
 
 /// The states in which a task may have a container.
-const ALIVE: [&str; 6] = ["assigned", "accepted", "preparing", "ready", "starting", "running"];
+const ALIVE: RangeInclusive<TaskState> = TaskState::Assigned..=TaskState::Running;
 
 /// Removes a stack. If one object can't be removed, the others still are.
 pub(super) async fn remove(client: &Client, stack: &str, detach: bool) -> Result<()> {
@@ -26,7 +27,7 @@ pub(super) async fn remove(client: &Client, stack: &str, detach: bool) -> Result
             match remove_one(client, kind, &object).await {
                 Ok(()) => gone.push(object),
                 Err(error) => {
-                    errors.push(format!("failed to remove {kind} {}: {error}", name_of(&object)))
+                    errors.push(format!("failed to remove {kind} {}: {error}", object.name()))
                 }
             }
         }
@@ -40,30 +41,29 @@ pub(super) async fn remove(client: &Client, stack: &str, detach: bool) -> Result
     if errors.is_empty() { Ok(()) } else { Err(CliError::Several(errors.join("\n"))) }
 }
 
-async fn remove_one(client: &Client, kind: &str, object: &Value) -> Result<()> {
-    print(&format!("Removing {kind} {}\n", name_of(object)))?;
-    match client.delete(&[&format!("{kind}s"), id_of(object)]).send().await {
+async fn remove_one(client: &Client, kind: &str, object: &Object) -> Result<()> {
+    print(&format!("Removing {kind} {}\n", object.name()))?;
+    match client.delete(&[&format!("{kind}s"), &object.id]).send().await {
         Err(CliError::Daemon { status: 404, .. }) => Ok(()),
         other => other,
     }
 }
 
 /// A node that is down can't tell, so its tasks don't count.
-async fn tasks_ended(client: &Client, services: &[Value]) -> Result<()> {
+async fn tasks_ended(client: &Client, services: &[Object]) -> Result<()> {
     if services.is_empty() {
         return Ok(());
     }
     let mut changes = Changes::open(client, "").await;
     loop {
-        let mut nodes = list(client, "nodes", json!({})).await?;
-        nodes.retain(|node| node["Status"]["State"] != "down");
-        let among = |all: &[Value], id: &Value| all.iter().any(|one| one["ID"] == *id);
-        let is_alive = |task: &Value| {
-            ALIVE.contains(&text(&task["Status"]["State"]))
-                && among(services, &task["ServiceID"])
-                && among(&nodes, &task["NodeID"])
+        let mut nodes: Vec<Node> = client.get(&["nodes"]).json().await?;
+        nodes.retain(|node| node.status.state != NodeState::Down);
+        let is_alive = |task: &Task| {
+            ALIVE.contains(&task.status.state)
+                && services.iter().any(|service| service.id == task.service_id)
+                && nodes.iter().any(|node| node.id == task.node_id)
         };
-        if !list(client, "tasks", json!({})).await?.iter().any(is_alive) {
+        if !client.get(&["tasks"]).json::<Vec<Task>>().await?.iter().any(is_alive) {
             return Ok(());
         }
         changes.after_a_pause(LOOK_AGAIN).await;

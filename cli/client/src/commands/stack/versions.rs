@@ -87,7 +87,7 @@ pub(super) async fn roll_back(
     flags: &WaitFlags,
 ) -> Result<()> {
     let request = RollbackRequest { to, options: watch::options(flags)? };
-    let deployed: Deployed = client.v1(&ROLL_BACK, &[stack]).raw().body(&request).json().await?;
+    let deployed = client.v1(&ROLL_BACK, &[stack]).body(&request).send().await?;
     if let Some(number) = deployed.restores.filter(|_| !flags.plan) {
         print(&format!("Rolling back stack {stack} to version {number}\n"))?;
     }
