@@ -10,9 +10,7 @@ use crate::render::list::{self, ListStyle};
 use crate::render::plan::printable;
 use serde::Serialize;
 use shoal_model::Timestamp;
-use shoal_wire::v1::stack::{
-    CONTENT, ContentQuery, Deployed, ROLL_BACK, RollbackRequest, StackContent,
-};
+use shoal_wire::v1::stack::{CONTENT, ContentQuery, ROLL_BACK, RollbackRequest, StackContent};
 use similar::TextDiff;
 use std::time::Duration;
 
