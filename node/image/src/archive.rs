@@ -226,7 +226,7 @@ struct Spool {
 impl Spool {
     fn read_archive(content: &Arc<Content>, reader: ChunkReader) -> Result<Self, LoadError> {
         let decoder = decompressed(reader).map_err(|err| LoadError::Tar(TarError::Read(err)))?;
-        Self::read_tar(content, BufReader::with_capacity(crate::content::READ_BYTES, decoder))
+        Self::read_tar(content, BufReader::with_capacity(shoal_tree::disk::READ_BYTES, decoder))
     }
 
     fn read_tar(content: &Arc<Content>, source: impl BufRead) -> Result<Self, LoadError> {
