@@ -1,9 +1,9 @@
-//! JSON responses. Requests are read field by field instead ([`crate::fields`]).
+//! JSON responses.
 
 use axum::response::{IntoResponse, Response};
 use http::{StatusCode, header::CONTENT_TYPE};
 
-pub(crate) struct Json<T = serde_json::Value>(pub(crate) T);
+pub(crate) struct Json<T>(pub(crate) T);
 
 impl<T: serde::Serialize> IntoResponse for Json<T> {
     fn into_response(self) -> Response {
