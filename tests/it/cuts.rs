@@ -18,12 +18,12 @@ const SUSPECTED_MAX: Duration = Duration::from_secs(2);
 const TASKS: usize = 4;
 
 /// The container on each host that asks.
-struct Asker<'a> {
+struct Client<'a> {
     host: &'a Host,
     container: String,
 }
 
-impl Asker<'_> {
+impl Client<'_> {
     /// The addresses of a name now.
     async fn look_up(&self, name: &str) -> Result<BTreeSet<IpAddr>, String> {
         let netns = self.host.dir.join("run/netns").join(&self.container);
@@ -35,24 +35,24 @@ impl Asker<'_> {
     }
 }
 
-async fn askers(test: &TestCluster) -> Vec<Asker<'_>> {
+async fn clients(test: &TestCluster) -> Vec<Client<'_>> {
     let mut found = Vec::new();
     for host in &test.cluster().state.hosts {
         let line = ["run", "-d", "--network", "backend", "busybox", "sleep", "100000"];
         let container = host.shoal(line).await.unwrap().trim().to_owned();
-        found.push(Asker { host, container });
+        found.push(Client { host, container });
     }
     found
 }
 
 /// Waits until `tasks.web` matches the store on every host.
-async fn right_everywhere(test: &TestCluster, askers: &[Asker<'_>], limit: Duration, what: &str) {
+async fn right_everywhere(test: &TestCluster, clients: &[Client<'_>], limit: Duration, what: &str) {
     within(limit, what, async || {
         let wanted = netcheck::rotation(test, "web").await?;
-        for asker in askers {
-            let found = asker.look_up("tasks.web").await?;
+        for client in clients {
+            let found = client.look_up("tasks.web").await?;
             if found != wanted || wanted.len() != TASKS {
-                return Err(format!("{}: {found:?} instead of {wanted:?}", asker.host.name));
+                return Err(format!("{}: {found:?} instead of {wanted:?}", client.host.name));
             }
         }
         Ok(())
@@ -65,8 +65,8 @@ fn names_survive_a_cut_of(length: Duration) {
         flow::import(test).await;
         test.shoal("manager1", "network create -d overlay --attachable backend").await;
         flow::serve(test, "web", TASKS, &["--network", "backend"]).await;
-        let askers = askers(test).await;
-        right_everywhere(test, &askers, Duration::from_secs(10), "names are right at first").await;
+        let clients = clients(test).await;
+        right_everywhere(test, &clients, Duration::from_secs(10), "names are right at first").await;
         let before = netcheck::rotation(test, "web").await.unwrap();
         let lost = netcheck::addresses_on(test, "web", CUT).await.unwrap();
         assert!(!lost.is_empty(), "{CUT} has no task");
@@ -74,14 +74,14 @@ fn names_survive_a_cut_of(length: Duration) {
         let cut = Instant::now();
         test.cluster().switch.set_cable(CUT, false).await.unwrap();
         let (apart, others): (Vec<_>, Vec<_>) =
-            askers.iter().partition(|asker| asker.host.name == CUT);
-        for asker in others {
+            clients.iter().partition(|client| client.host.name == CUT);
+        for client in others {
             within(SUSPECTED_MAX, "the others leave out the host that was cut off", async || {
-                let found = asker.look_up("tasks.web").await?;
+                let found = client.look_up("tasks.web").await?;
                 if found.is_disjoint(&lost) && !found.is_empty() {
                     Ok(())
                 } else {
-                    Err(format!("{}: {found:?}", asker.host.name))
+                    Err(format!("{}: {found:?}", client.host.name))
                 }
             })
             .await;
@@ -97,11 +97,11 @@ fn names_survive_a_cut_of(length: Duration) {
         }
         test.cluster().switch.set_cable(CUT, true).await.unwrap();
         let healed = Instant::now();
-        right_everywhere(test, &askers, HEALED_MAX, "names are right soon after the cut").await;
+        right_everywhere(test, &clients, HEALED_MAX, "names are right soon after the cut").await;
         println!("a cut of {length:?}: right {:?} after it", healed.elapsed());
-        for asker in &askers {
-            let words = ["rm", "-f", &asker.container];
-            asker.host.shoal(words).await.unwrap();
+        for client in &clients {
+            let words = ["rm", "-f", &client.container];
+            client.host.shoal(words).await.unwrap();
         }
     });
 }

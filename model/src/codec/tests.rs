@@ -79,7 +79,7 @@ proptest! {
 fn a_setting_is_never_dropped() {
     let value = Level3 { id: 7, owner: "x".to_owned(), ..Level3::default() };
     let bytes = encode(&value).unwrap();
-    assert_eq!(bytes, [4, 1, 3, 2, 1, 3, 1, 1, b'x', 7, 0], "the format is frozen");
+    assert_eq!(bytes, [FORMAT_SECTIONS, 1, 3, 2, 1, 3, 1, 1, b'x', 7, 0], "the format is frozen");
     assert!(matches!(decode::<Level2>(&bytes), Err(CodecError::NeedsLevel { level: 3 })));
     assert!(matches!(encode_at(2, &value), Err(CodecError::NeedsLevel { level: 3 })));
     assert_eq!(decode::<Level3>(&bytes).unwrap(), value);

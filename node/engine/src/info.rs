@@ -212,7 +212,6 @@ pub struct Endpoint {
     /// Whether the endpoint can carry the default route without a gateway, as in ipvlan's layer 3 modes.
     pub routes_on_link: bool,
     /// What the container asked for in this network.
-    #[serde(rename = "wish")]
     pub request: NetworkRequest,
 }
 

@@ -42,7 +42,7 @@ pub(super) struct LedgerWriter {
 }
 
 /// A published port, as seen from the host that publishes it.
-struct Door {
+struct EntryPoint {
     service: &'static str,
     netns: PathBuf,
     address: SocketAddr,
@@ -57,7 +57,7 @@ pub(super) struct Running {
 impl Writers {
     pub(super) fn start(mut self, test: &TestCluster) -> Running {
         let sockets: Vec<_> = managers(test).map(|host| host.socket()).collect();
-        let doors = doors(test);
+        let entry_points = entry_points(test);
         let (wanted, go_on) = watch::channel(());
         let task = shoal_spawn::spawn(async move {
             let store = async {
@@ -69,7 +69,7 @@ impl Writers {
             let ledgers = async {
                 while !wanted.is_closed() {
                     // A write may fail during a fault.
-                    drop(self.ledgers.write(&doors[self.ledgers.sent % doors.len()]).await);
+                    drop(self.ledgers.write(&entry_points[self.ledgers.sent % entry_points.len()]).await);
                     sleep(LEDGER_PERIOD).await;
                 }
             };
@@ -81,9 +81,9 @@ impl Writers {
 
     /// A cluster that acknowledges nothing loses nothing, and must not pass for that.
     pub(super) async fn write_through_every_host(&mut self, test: &TestCluster) {
-        for door in doors(test) {
-            let what = format!("`{}` takes a write at {}", door.service, door.address);
-            patiently(&what, async || self.ledgers.write(&door).await.map_err(|e| e.to_string()))
+        for entry_point in entry_points(test) {
+            let what = format!("`{}` takes a write at {}", entry_point.service, entry_point.address);
+            patiently(&what, async || self.ledgers.write(&entry_point).await.map_err(|e| e.to_string()))
                 .await;
         }
         for host in managers(test) {
@@ -138,9 +138,9 @@ impl StoreWriter {
 }
 
 impl LedgerWriter {
-    async fn write(&mut self, door: &Door) -> std::io::Result<()> {
+    async fn write(&mut self, entry_point: &EntryPoint) -> std::io::Result<()> {
         self.sent += 1;
-        let (line, netns, address) = (format!("{}\n", self.sent), door.netns.clone(), door.address);
+        let (line, netns, address) = (format!("{}\n", self.sent), entry_point.netns.clone(), entry_point.address);
         let exchange = move || {
             let mut stream = TcpStream::connect_timeout(&address, LEDGER_ANSWER_MAX)?;
             stream.set_read_timeout(Some(LEDGER_ANSWER_MAX))?;
@@ -148,18 +148,18 @@ impl LedgerWriter {
             stream.read_exact(&mut vec![0; line.len()])
         };
         shoal_spawn::spawn_blocking(move || inside(&netns, exchange)).await.unwrap()?;
-        self.acknowledged.entry(door.service).or_default().insert(self.sent.to_string());
+        self.acknowledged.entry(entry_point.service).or_default().insert(self.sent.to_string());
         Ok(())
     }
 }
 
-fn doors(test: &TestCluster) -> Vec<Door> {
-    let doors = hosts(test).iter().flat_map(|host| {
-        LEDGERS.map(|(service, port)| Door {
+fn entry_points(test: &TestCluster) -> Vec<EntryPoint> {
+    let entry_points = hosts(test).iter().flat_map(|host| {
+        LEDGERS.map(|(service, port)| EntryPoint {
             service,
             netns: host.netns.clone(),
             address: (host.address, port).into(),
         })
     });
-    doors.collect()
+    entry_points.collect()
 }

@@ -206,9 +206,29 @@ fn full_service() -> ServiceSpec {
         start_period_ns: 4,
         start_interval_ns: 5,
     });
+    container.mounts = mounts_of_each_kind();
+    spec.endpoint.ports[0].name = "web".into();
+    spec.endpoint.sticky_s = Some(90);
+    spec.endpoint.ports.push(PortConfig {
+        target: 8080,
+        published: 80,
+        mode: PublishMode::Ingress,
+        addrs: vec!["10.0.0.0/8".parse().unwrap(), "fd00::/8".parse().unwrap()],
+        allow: vec!["192.168.1.1/32".parse().unwrap()],
+        ..PortConfig::default()
+    });
+    // The order says which network published ports lead to.
+    spec.task.networks = vec![
+        NetworkAttachment { network_id: NetworkId::from_bits(2), aliases: vec!["db".into()] },
+        NetworkAttachment { network_id: NetworkId::from_bits(1), aliases: Vec::new() },
+    ];
+    spec
+}
+
+fn mounts_of_each_kind() -> Vec<Mount> {
     let tmpfs = MountKind::Tmpfs { size_bytes: 4096, mode: 0o700 };
     let options = Default::default();
-    container.mounts = vec![
+    vec![
         Mount {
             options: Default::default(),
             kind: MountKind::Bind { source: "/a".into(), propagation: "rshared".into() },
@@ -228,23 +248,7 @@ fn full_service() -> ServiceSpec {
             read_only: false,
         },
         Mount { options, kind: tmpfs, target: "/d".into(), read_only: false },
-    ];
-    spec.endpoint.ports[0].name = "web".into();
-    spec.endpoint.sticky_s = Some(90);
-    spec.endpoint.ports.push(PortConfig {
-        target: 8080,
-        published: 80,
-        mode: PublishMode::Ingress,
-        addrs: vec!["10.0.0.0/8".parse().unwrap(), "fd00::/8".parse().unwrap()],
-        allow: vec!["192.168.1.1/32".parse().unwrap()],
-        ..PortConfig::default()
-    });
-    // The order says which network published ports lead to.
-    spec.task.networks = vec![
-        NetworkAttachment { network_id: NetworkId::from_bits(2), aliases: vec!["db".into()] },
-        NetworkAttachment { network_id: NetworkId::from_bits(1), aliases: Vec::new() },
-    ];
-    spec
+    ]
 }
 
 #[test]

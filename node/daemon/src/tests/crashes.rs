@@ -74,8 +74,8 @@ async fn a_crash_while_autolock_changes_leaves_a_manager_that_the_key_opens() {
     let set = async |autolock, received_unlock_key| {
         let mut request = UpdateCluster::of(host.store().cluster().unwrap());
         (request.spec.autolock, request.received_unlock_key) = (autolock, received_unlock_key);
-        let answer = calls::control(host.node.manager().unwrap(), host.id(), request.into());
-        answer.await.unwrap().next().await.unwrap().unwrap();
+        let manager = host.node.manager().unwrap();
+        manager.control().answer(host.id(), request.into()).await.unwrap();
         host.node.settle_keys().await.unwrap();
     };
     set(true, None).await;

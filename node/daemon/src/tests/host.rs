@@ -111,7 +111,7 @@ impl Host {
             let node = self.store().node(id).unwrap().clone();
             let spec = Box::new(NodeSpec { role, ..node.spec.clone() });
             let request = ControlRequest::from(UpdateNode { id, version: node.meta.version, spec });
-            match calls::control(self.node.manager().unwrap(), self.id(), request).await {
+            match self.node.manager().unwrap().control().answer(self.id(), request).await {
                 Ok(_) => return,
                 Err(err) => assert!(Instant::now() < deadline, "{err}"),
             }

@@ -2,7 +2,7 @@
 
 use super::place::Place;
 use super::polite;
-use super::visitors::{Door, Habit, SLOW, Tally, Visitors};
+use super::visitors::{EntryPoint, Habit, SLOW, Tally, Visitors};
 use super::{IDLE, NETWORK, client_place, virtual_address};
 use crate::api::{Api, list, until};
 use crate::hosts::Hosts;
@@ -30,7 +30,7 @@ const MARGIN: Duration = Duration::from_secs(1);
 struct Crowd {
     name: &'static str,
     place: Place,
-    servers: Vec<Door>,
+    servers: Vec<EntryPoint>,
     habit: Habit,
     sum: Tally,
 }
@@ -169,7 +169,7 @@ async fn crowds(hosts: &Hosts, outside: &Place, api: &Api) -> Result<Vec<Crowd>>
     let state = &hosts.cluster.state;
     let nodes = state.hosts.iter().filter(|host| host.name != "client");
     // Every entry point is used by a client with an address of its own, as different clients are.
-    let mut doors: Vec<Door> = Vec::new();
+    let mut entry_points: Vec<EntryPoint> = Vec::new();
     for (host, number) in nodes.zip(CLIENT_ADDRESSES) {
         let mut octets = host.address.octets();
         octets[3] = number;
@@ -177,7 +177,7 @@ async fn crowds(hosts: &Hosts, outside: &Place, api: &Api) -> Result<Vec<Crowd>>
         let with_length = format!("{source}/24");
         let words = ["ip", "addr", "replace", &with_length, "dev", "eth0"];
         outside.run(&words).await?;
-        doors.push((SocketAddr::from((host.address, polite::PORT)), Some(source)));
+        entry_points.push((SocketAddr::from((host.address, polite::PORT)), Some(source)));
     }
     let inside = Place::of_service(&hosts.api("worker1")?, IDLE, NETWORK).await?;
     let service = api.get(&format!("/services/{SERVICE}"), &json!({})).await?;
@@ -186,7 +186,7 @@ async fn crowds(hosts: &Hosts, outside: &Place, api: &Api) -> Result<Vec<Crowd>>
         crowds.push(Crowd {
             name: "published port of 5 nodes",
             place: outside.clone(),
-            servers: doors.clone(),
+            servers: entry_points.clone(),
             habit,
             sum: Tally::default(),
         });

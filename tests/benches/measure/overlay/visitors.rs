@@ -64,7 +64,7 @@ impl Tally {
 }
 
 /// A server, and optionally the source address to connect from.
-pub(crate) type Door = (SocketAddr, Option<Ipv4Addr>);
+pub(crate) type EntryPoint = (SocketAddr, Option<Ipv4Addr>);
 
 /// Clients at work.
 pub(crate) struct Visitors {
@@ -74,7 +74,7 @@ pub(crate) struct Visitors {
 
 impl Visitors {
     /// Lets clients in `place` ask the `servers` in turn.
-    pub(crate) fn start(place: &Place, servers: Vec<Door>, habit: Habit) -> Self {
+    pub(crate) fn start(place: &Place, servers: Vec<EntryPoint>, habit: Habit) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let told = Arc::clone(&stop);
         let thread = place.thread(async move || {
@@ -116,7 +116,7 @@ impl Visitors {
 }
 
 struct Visitor {
-    servers: Vec<Door>,
+    servers: Vec<EntryPoint>,
     next: usize,
     habit: Habit,
     open: Option<TcpStream>,
