@@ -1,7 +1,7 @@
 //! One node with a data root and a loopback address of its own.
 
 use super::machine::TestMachine;
-use crate::{Lifecycle, NodeOptions, calls, join_token};
+use crate::{Lifecycle, NodeOptions, join_token};
 use shoal_api::{InitOptions, JoinOptions, LocalState};
 use shoal_manager::store::State;
 use shoal_model::cluster::Redacted;
