@@ -140,7 +140,7 @@ impl State {
         Ok((Self::load(dir)?, lock))
     }
 
-    /// Writes it down.
+    /// Saves the state to `playground.json`.
     ///
     /// # Errors
     /// When the file can't be written.

@@ -136,7 +136,7 @@ fn short_flag(command: &clap::Command, letter: char) -> Option<&Arg> {
     command.get_arguments().find(|arg| arg.get_short() == Some(letter))
 }
 
-/// Whether it stands without a value.
+/// Whether the flag can be given without a value.
 fn is_switch(arg: &Arg) -> bool {
     arg.is_require_equals_set() || !arg.get_action().takes_values()
 }

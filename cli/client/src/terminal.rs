@@ -21,7 +21,7 @@ impl RawMode {
 
 impl Drop for RawMode {
     fn drop(&mut self) {
-        // Without a terminal any more there is nothing to give back.
+        // A failure is ignored, because it means that there is no terminal left to restore.
         tcsetattr(io::stdin(), SetArg::TCSANOW, &self.0).unwrap_or_default();
     }
 }

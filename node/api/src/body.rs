@@ -41,7 +41,7 @@ impl<T: DeserializeOwned> Typed<Option<T>> {
 /// An object in a request's body.
 #[derive(Debug, Clone)]
 pub(crate) struct Place {
-    /// Empty, or it ends with a dot.
+    /// The path of the enclosing field. It is empty, or ends with a dot.
     prefix: String,
     dialect: Dialect,
     warnings: Warnings,

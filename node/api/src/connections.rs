@@ -29,7 +29,7 @@ pub(crate) struct Connections(Arc<Mutex<Table>>);
 struct Table {
     connections_max: usize,
     requests: usize,
-    /// By ticket, so the longest idle comes first.
+    /// The idle connections by ticket number, so that the one idle for longest comes first.
     idle: BTreeMap<u64, CancellationToken>,
     tickets: u64,
 }

@@ -145,7 +145,7 @@ impl Unfinished {
             return;
         };
         if response.feed.is_some() && response.chunked {
-            // To hyper, the body has ended.
+            // hyper believes that the body has ended, so the final chunk that it wrote is removed.
             response.unsent.truncate(response.unsent.len().saturating_sub(LAST_CHUNK.len()));
         }
         match self.socket.try_clone() {

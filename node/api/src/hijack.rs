@@ -294,7 +294,7 @@ impl DetachKeys {
         Self { keys: Vec::new(), typed: 0 }
     }
 
-    /// Only a terminal has keys.
+    /// Keeps the detach keys only for a terminal.
     pub(crate) fn if_terminal(self, tty: bool) -> Self {
         if tty { self } else { Self::none() }
     }

@@ -139,8 +139,8 @@ async fn respond(socket: StdSocket, response: OpenResponse, daemon: &Path) -> io
     socket.write_all(if chunked { LAST_CHUNK } else { b"" }).await
 }
 
-/// Only a daemon knows about removal. Only the shim is sure to know the code, because the next daemon may
-/// remove the container before it can be asked.
+/// Completes a wait. Only a daemon knows about removal, but only the shim is sure to know the exit code, because the
+/// next daemon may remove the container before it can be asked.
 async fn finish_wait(wait: Wait, daemon: &Path) -> Bytes {
     let code = match wait.end {
         Some(end) => Some(end.wait().await.map_or(EXIT_UNKNOWN, |exit| exit.code)),

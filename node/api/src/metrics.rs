@@ -72,7 +72,7 @@ impl MetricsServer {
         Ok(Self { listener, addr, cluster })
     }
 
-    /// Where it answers.
+    /// The address at which the server answers.
     pub fn addr(&self) -> SocketAddr {
         self.addr
     }

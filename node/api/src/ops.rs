@@ -78,7 +78,7 @@ pub struct LocalNode {
 pub struct InitOptions {
     /// `IP[:PORT]` or `INTERFACE[:PORT]`; empty: the daemon's own setting.
     pub listen_addr: String,
-    /// The same for the address that others use; empty: chosen by the daemon.
+    /// The address that other nodes use, in the form of the listen address. If it is empty, the daemon chooses.
     pub advertise_addr: String,
     /// `IP` or `INTERFACE` for traffic between containers; empty: the advertised address.
     pub data_path_addr: String,
@@ -96,7 +96,7 @@ pub struct InitOptions {
 pub struct JoinOptions {
     /// `IP[:PORT]` or `INTERFACE[:PORT]`; empty: the daemon's own setting.
     pub listen_addr: String,
-    /// The same for the address that others use; empty: chosen by the daemon.
+    /// The address that other nodes use, in the form of the listen address. If it is empty, the daemon chooses.
     pub advertise_addr: String,
     /// `IP` or `INTERFACE` for traffic between containers; empty: the advertised address.
     pub data_path_addr: String,

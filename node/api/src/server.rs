@@ -44,7 +44,7 @@ const SMALL_BODY_BYTES_MAX: usize = 16 << 10;
 
 /// Most HTTP connections at a time. Attached clients have left HTTP and do not count.
 const CONNECTIONS_MAX: u64 = 4096;
-/// The same for the read-only socket. It has a limit of its own, so that its clients can't lock the others out.
+/// The most connections to the read-only socket. The limit is separate, so that its clients can't lock others out.
 const READER_CONNECTIONS_MAX: usize = 256;
 /// How long a stopping server waits for a connection that has no request in progress.
 const STOP_GRACE: Duration = Duration::from_secs(1);

@@ -62,7 +62,7 @@ fn row(task: &Task, exit: &ExitRecord, container_id: ContainerId, rank: i64) -> 
 }
 
 impl Origin {
-    /// The same on every manager. It is a hash, so that a worker can't make it the id of another task.
+    /// The row's id, which is the same on every manager. It is a hash, so a worker can't forge another task's id.
     pub(crate) fn row_id(self) -> TaskId {
         let both = [&self.task_id.bits().to_be_bytes()[..], self.container_id.as_bytes()].concat();
         let digest = ring::digest::digest(&ring::digest::SHA256, &both);

@@ -25,12 +25,12 @@ impl Default for ApiVersion {
 }
 
 impl ApiVersion {
-    /// Whether it is older than `1.<minor>`.
+    /// Whether this version is older than `1.<minor>`.
     pub(crate) const fn before(self, minor: u32) -> bool {
         self.0 < minor
     }
 
-    /// Whether it is `1.<minor>` or newer.
+    /// Whether this version is `1.<minor>` or newer.
     pub(crate) const fn since(self, minor: u32) -> bool {
         self.0 >= minor
     }

@@ -48,7 +48,7 @@ pub(crate) fn switch(name: &str, text: &str) -> Result<bool> {
 pub(crate) struct GitAddress<'a> {
     /// What `git` is told to fetch.
     pub(crate) url: String,
-    /// The same, if its scheme is HTTP or HTTPS.
+    /// The parsed `url`, if its scheme is HTTP or HTTPS.
     pub(crate) http: Option<Url>,
     pub(crate) revision: String,
     pub(crate) folder: &'a str,

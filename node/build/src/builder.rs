@@ -40,7 +40,7 @@ pub struct Build {
     options: BuildOptions,
     context: Context,
     plan: Plan,
-    /// For the platforms after the first.
+    /// The plans for the platforms after the first.
     more: Vec<(Platform, Plan)>,
 }
 

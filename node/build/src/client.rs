@@ -49,7 +49,7 @@ pub trait Client: Send + Sync {
     /// `None`: it has no such secret.
     fn secret<'a>(&'a self, id: &'a str) -> BoxFuture<'a, io::Result<Option<Vec<u8>>>>;
 
-    /// Whether it forwards an ssh agent with this id.
+    /// Whether the client forwards an SSH agent with this id.
     fn has_agent<'a>(&'a self, id: &'a str) -> BoxFuture<'a, bool>;
 
     /// Joins a connection to that agent, until either ends.

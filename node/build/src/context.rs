@@ -26,7 +26,7 @@ pub enum ContextSource {
 
 /// A Dockerfile that has arrived, and access to its files.
 pub struct Context {
-    /// For errors.
+    /// The Dockerfile's name in errors.
     pub dockerfile_name: String,
     pub dockerfile: String,
     pub(crate) main: Supply,

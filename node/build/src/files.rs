@@ -146,7 +146,7 @@ pub(crate) enum Place {
 struct Fetched {
     /// `None`: `.dockerignore` is not read yet.
     rules: Option<IgnoreRules>,
-    /// By the paths that were asked for. Without any, it has all files.
+    /// The copies, by the paths that were asked for. The copy for an empty list has all files.
     copies: BTreeMap<Vec<String>, Files>,
 }
 

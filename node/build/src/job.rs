@@ -184,7 +184,7 @@ impl Job<'_> {
             self.unless_cancelled(permit(self.options.client.as_deref(), Input::Image(&reference)))
                 .await??;
         }
-        // With a few digits, a Dockerfile could guess the steps of other people's builds.
+        // A short id prefix is not accepted, or a Dockerfile could guess the steps of other people's builds.
         let digits = name.strip_prefix("sha256:").unwrap_or(name);
         let is_meant =
             |image: &Image| digits.len() >= ID_DIGITS_MIN || !image.id.hex().starts_with(digits);

@@ -57,13 +57,13 @@ pub struct BuildOptions {
     pub keep: KeepContainers,
     /// Network and limits of each RUN.
     pub host: HostConfig,
-    /// By registry.
+    /// The credentials for each registry.
     pub credentials: BTreeMap<String, RegistryAuth>,
-    /// By id, for `RUN --mount=type=secret`.
+    /// The secrets for `RUN --mount=type=secret`, by id.
     pub secrets: BTreeMap<String, Vec<u8>>,
     /// The client to ask for directories and SSH agents, and for credentials and secrets that are not given here.
     pub client: Option<Arc<dyn Client>>,
-    /// For all words and patterns of the build, on all platforms. Cancelling it ends the work on them.
+    /// The budget for expanding words and matching patterns on all platforms. Cancelling it ends that work.
     pub budget: Budget,
 }
 
@@ -184,7 +184,7 @@ impl Attest {
 #[derive(Debug, Clone)]
 pub struct CacheExport {
     pub place: CachePlace,
-    /// Also those of the stages that are not in the image.
+    /// Whether to also export the steps of stages that are not in the image.
     pub has_all_stages: bool,
     pub ignores_errors: bool,
 }
@@ -274,7 +274,7 @@ pub enum StepEvent {
     Warning(String),
     /// The names of the build arguments that no instruction mentions.
     UnusedArgs(Vec<String>),
-    /// With the id of an image that has the files so far.
+    /// The step has finished. The digest is the id of an image with the files so far.
     Finished(Digest),
     /// Follows the last step of each stage but the target.
     StageFinished(Digest),

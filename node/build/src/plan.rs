@@ -27,7 +27,7 @@ pub(crate) struct Plan {
 }
 
 pub(crate) struct StagePlan {
-    /// In lower case.
+    /// The stage's name in lower case.
     pub(crate) name: Option<String>,
     /// The range of the stage's instructions, starting with its FROM.
     pub(crate) steps: Range<usize>,

@@ -22,7 +22,7 @@ pub(crate) struct Source {
     pub(crate) path: PathBuf,
     /// The source's path below the destination. For a directory, it is only used with `--parents`.
     pub(crate) name: PathBuf,
-    /// Unpack it if it is an archive.
+    /// Whether to unpack the source if it is an archive.
     pub(crate) unpack: bool,
     /// Whether the modification time is the same on every machine, as for a download, and so is part of the digest.
     pub(crate) has_lasting_time: bool,
@@ -95,7 +95,7 @@ impl Source {
             .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, missing()))
     }
 
-    /// Passes it to `sink` under `name`, with all that is below it.
+    /// Passes the source to `sink` under `name`, with everything below it.
     pub(crate) fn pack(
         &self,
         name: &Path,

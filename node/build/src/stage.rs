@@ -36,7 +36,7 @@ pub(crate) struct Stage {
     pub(crate) steps: Steps,
 }
 
-/// By the digits of their cache keys.
+/// Steps, by the hexadecimal digits of their cache keys.
 pub(crate) type Steps = BTreeMap<String, ListedStep>;
 
 /// The time of a step in RFC 3339, and the place of its layer if it has one.

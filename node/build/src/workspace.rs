@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 /// The builder's directories. Only root can enter them: contexts hold set-user-ID programs and devices.
 pub(crate) struct Workspace {
     pub(crate) root: PathBuf,
-    /// In memory, on usual systems.
+    /// The directory for secrets, which is in memory on usual systems.
     secrets: PathBuf,
 }
 

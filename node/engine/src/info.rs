@@ -111,7 +111,7 @@ pub struct ContainerState {
     pub pid: u32,
     /// Exit code of the last run; 128 + n for signal n.
     pub exit_code: i32,
-    /// Why it could not be started, or can't be controlled; empty if nothing.
+    /// Why the container could not be started or can't be controlled. It is empty if nothing is wrong.
     pub error: String,
     /// Whether the container's shim or record is not understood. Then it can only be killed and removed.
     pub uncontrollable: bool,
@@ -219,7 +219,7 @@ pub struct Endpoint {
 /// A port that is published.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PublishedPort {
-    /// In the container.
+    /// The port inside the container.
     pub container: ContainerPort,
     pub host_ip: IpAddr,
     /// Host port, chosen; zero in a routed network, which uses none.
@@ -287,7 +287,7 @@ pub struct ExecInfo {
     pub id: ExecId,
     pub container_id: ContainerId,
     pub running: bool,
-    /// Once it has ended.
+    /// The exit code, once the exec has ended.
     pub exit_code: Option<i32>,
     /// Process id on the host; zero before the start.
     pub pid: u32,
@@ -317,7 +317,7 @@ pub struct VolumeInfo {
 #[derive(Debug, Clone)]
 pub struct NetworkInfo {
     pub network: Arc<Network>,
-    /// In the order of its pools.
+    /// The address usage of each of the network's pools, in their order.
     pub usage: Vec<PoolUsage>,
     /// Running containers in it: id, name, endpoint.
     pub containers: Vec<(ContainerId, String, Endpoint)>,
@@ -326,7 +326,7 @@ pub struct NetworkInfo {
 /// One sample of a container's use of resources. Absent controllers give zeros.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ContainerStats {
-    /// When it was read.
+    /// When the statistics were read.
     pub read: Timestamp,
     /// Nanoseconds of CPU time in all.
     pub cpu_total_ns: u64,

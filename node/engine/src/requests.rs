@@ -32,14 +32,14 @@ pub enum WaitCondition {
 pub struct WaitResult {
     /// Exit code of the last run.
     pub exit_code: i32,
-    /// Why it could not be started or removed; empty if nothing.
+    /// Why the container could not be started or removed. It is empty if nothing went wrong.
     pub error: String,
 }
 
 /// How a container is removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RemoveOptions {
-    /// Kill it if it runs.
+    /// Whether to kill the container if it is running.
     pub force: bool,
     /// Remove its anonymous volumes.
     pub volumes: bool,
@@ -48,7 +48,7 @@ pub struct RemoveOptions {
 /// Which containers a list shows. Within one key any value may match; all keys must.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ListFilter {
-    /// Also those that do not run.
+    /// Whether to include containers that are not running.
     pub all: bool,
     /// Maximum number of results, newest first; zero means no limit. Implies `all`.
     pub limit: usize,
@@ -72,9 +72,9 @@ pub struct LogOptions {
     pub follow: bool,
     pub stdout: bool,
     pub stderr: bool,
-    /// Not before.
+    /// Leaves out lines from before this time.
     pub since: Option<Timestamp>,
-    /// Not after.
+    /// Leaves out lines from after this time.
     pub until: Option<Timestamp>,
     /// Only the last N lines; `None`: all.
     pub tail: Option<usize>,
@@ -89,7 +89,7 @@ impl Default for LogOptions {
 /// One line of a log, with its line end.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogEntry {
-    /// Where it was written.
+    /// The stream that the line was written to.
     pub stream: StdStream,
     pub time: Timestamp,
     pub line: Bytes,
@@ -115,7 +115,7 @@ pub struct AttachOptions {
     pub stderr: bool,
     /// Send the existing log first.
     pub logs: bool,
-    /// Then stream new output.
+    /// Whether to keep streaming new output.
     pub stream: bool,
 }
 

@@ -67,7 +67,7 @@ pub enum LoadError {
     #[error("`{path}` in the archive is malformed")]
     Json {
         path: String,
-        /// Where it is wrong.
+        /// The parser's error, which says where the document is wrong.
         #[source]
         err: serde_json::Error,
     },
@@ -271,7 +271,7 @@ impl Spool {
         inner: &Arc<crate::store::Inner>,
         platforms: &[Platform],
     ) -> Result<(Vec<Found>, Hold), LoadError> {
-        // Before anything gets its final name: one sync for all of it.
+        // One sync covers all staged files, before any of them gets its final name.
         inner.content.sync()?;
         let staged = self.parts.values().filter_map(|part| match part {
             Part::File(blob) => Some(blob.digest.clone()),

@@ -29,7 +29,7 @@ pub enum Codec {
 }
 
 impl Codec {
-    /// As media types and users write it.
+    /// The codec's name in media types and on the command line.
     pub fn name(self) -> &'static str {
         match self {
             Self::Gzip => "gzip",
@@ -107,7 +107,7 @@ fn block(file: &File, size: u64, number: usize, codec: Codec) -> io::Result<Bloc
 struct Joined {
     stage: BlobStage,
     plain: Hasher,
-    /// Only gzip has them: the CRC and the size of what went in, modulo 4 GiB.
+    /// For gzip only, the CRC and the size of the input, modulo 4 GiB.
     checksum: Option<(u32, u32)>,
 }
 

@@ -41,7 +41,7 @@ pub enum ContentError {
     /// A blob is not there.
     #[error("blob `{}` is missing: pull or load the image again", path.display())]
     Missing {
-        /// Where it should be.
+        /// The path at which the missing content should be.
         path: PathBuf,
     },
     /// New content does not match the requested digest.

@@ -74,7 +74,7 @@ pub struct Import {
     pub name: Option<Reference>,
     /// Dockerfile instructions.
     pub changes: Vec<String>,
-    /// For the history.
+    /// The comment for the image's history.
     pub message: String,
     /// `None`: this machine's.
     pub platform: Option<Platform>,

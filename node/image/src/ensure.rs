@@ -21,7 +21,7 @@ pub enum EnsureError {
     /// Verifying, unpacking or storing it failed.
     #[error(transparent)]
     Layer(#[from] LayerError),
-    /// Getting it failed.
+    /// Fetching the layer from the registry failed.
     #[error(transparent)]
     Registry(#[from] RegistryError),
 }

@@ -35,7 +35,7 @@ pub struct Image {
     pub json: Arc<serde_json::Value>,
     /// The image that it was committed or built from, on this node.
     pub parent: Option<Digest>,
-    /// When it was last tagged on this node.
+    /// When the image was last tagged on this node.
     pub tagged: Option<Timestamp>,
     /// Whether the image was removed by force, and is only kept for the stopped containers that use it.
     pub retired: bool,

@@ -53,7 +53,7 @@ struct FirstLine {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Shared {
-    /// Only the cluster has asked for it on this node.
+    /// Whether only the cluster, and no user, has asked for the image on this node.
     pub(crate) borrowed: bool,
     /// Whether the image came from the node that made it.
     pub(crate) home_made: bool,
@@ -121,7 +121,7 @@ pub(crate) struct Index {
     /// Image metadata that is local to this node.
     #[serde(default)]
     pub(crate) notes: BTreeMap<Digest, Notes>,
-    /// By the digest of the uncompressed layer.
+    /// The compressed forms of layers, by the digest of the uncompressed layer.
     #[serde(default)]
     pub(crate) packed: BTreeMap<Digest, Packed>,
     /// When each tag was given on this node. Tags from a registry or another node have no entry.

@@ -33,7 +33,7 @@ pub enum LayerError {
     /// The bytes are not those that the manifest names.
     #[error("layer has the digest {found}, but its manifest specifies {expected}")]
     BlobDigest {
-        /// From the manifest.
+        /// The digest that the manifest names.
         expected: Digest,
         /// Computed from the received data.
         found: Digest,
@@ -43,7 +43,7 @@ pub enum LayerError {
         "layer unpacks to the digest {found}, but the image configuration specifies {expected}"
     )]
     DiffId {
-        /// From the configuration.
+        /// The digest that the configuration names.
         expected: Digest,
         /// Computed from the received data.
         found: Digest,
@@ -51,7 +51,7 @@ pub enum LayerError {
     /// More bytes than the manifest says.
     #[error("layer has more than the {expected} bytes that its manifest specifies")]
     TooLong {
-        /// From the manifest.
+        /// The size that the manifest names.
         expected: u64,
     },
     /// A compression that container layers do not use.
@@ -392,6 +392,6 @@ pub(crate) struct SnapshotInfo {
     pub(crate) bytes: u64,
     /// Entries of the archive.
     pub(crate) entries: u64,
-    /// Nothing below this layer shows through.
+    /// Whether the layer hides everything below it.
     pub(crate) opaque_root: bool,
 }

@@ -22,11 +22,11 @@ pub const IMAGE_LAYERS_MAX: usize = 125;
 /// Why a document does not describe an image that can run here.
 #[derive(Debug, thiserror::Error)]
 pub enum ManifestError {
-    /// Not the JSON that it should be.
+    /// The document is not the JSON that it should be.
     #[error("malformed {what}")]
     Malformed {
         what: &'static str,
-        /// Where it is wrong.
+        /// The parser's error, which says where the document is wrong.
         #[source]
         err: serde_json::Error,
     },
@@ -52,9 +52,9 @@ pub enum ManifestError {
     /// Manifest and configuration contradict each other.
     #[error("the manifest has {layers} layers, but the image configuration has {diff_ids}")]
     LayerCount {
-        /// In the manifest.
+        /// The number of layers in the manifest.
         layers: usize,
-        /// In the configuration.
+        /// The number of layers in the configuration.
         diff_ids: usize,
     },
     #[error("the image has {layers} layers, more than the limit of {IMAGE_LAYERS_MAX}")]

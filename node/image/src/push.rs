@@ -32,7 +32,7 @@ const MOUNT_SOURCES_MAX: usize = 3;
 #[derive(Debug, Clone, Default)]
 pub struct Push {
     pub auth: Option<RegistryAuth>,
-    /// Only this platform's manifest, without the index.
+    /// Pushes only this platform's manifest, without the index.
     pub platform: Option<Platform>,
     pub codec: Codec,
 }

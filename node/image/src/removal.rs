@@ -12,7 +12,7 @@ use std::sync::Arc;
 /// The options of a removal.
 #[derive(Debug, Clone, Default)]
 pub struct Removal {
-    /// Also if the image has several names, or stopped containers.
+    /// Whether to remove the image even if it has several names, or stopped containers use it.
     pub force: bool,
     /// Leave parents that have neither a name nor another use.
     pub keep_parents: bool,

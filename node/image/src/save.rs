@@ -138,7 +138,7 @@ impl ImageStore {
         Ok(saved)
     }
 
-    /// Only the form in which an image was pushed proves the name that it has got by that.
+    /// Saves an image in the form in which it was pushed, since only that form matches the digest in its name.
     fn take_pushed_form(&self, saved: &mut Saved) {
         let [variant] = saved.variants.as_mut_slice() else { return };
         let index = self.inner.index();

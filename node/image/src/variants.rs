@@ -66,7 +66,7 @@ impl Stored {
 #[derive(Debug, Clone)]
 pub struct Variant {
     pub digest: Digest,
-    /// In OCI's form, with the platform.
+    /// The variant's OCI descriptor, including its platform.
     pub descriptor: Value,
     /// For an attestation, the manifest that it is about.
     pub subject: Option<Digest>,

@@ -89,7 +89,7 @@ impl Zone {
     /// Resolves `name` for a container of `stack` in `networks`. The name is in lower case and without the final dot.
     ///
     /// The networks are searched in order, first for the whole name, then for `NAME.NETWORK`. Host names count only
-    /// after that, so that they never displace the name of a service or a container. Only a host name in the querier's own
+    /// after that, so they never displace the name of a service or a container. Only a host name in the querier's own
     /// stack comes before the short names of other stacks.
     pub(super) fn addresses(
         &self,
@@ -142,7 +142,7 @@ impl<'z> Search<'z> {
         })
     }
 
-    /// The tasks of the querier's stack with this host name, if the name is otherwise only a short name in other stacks.
+    /// Tasks of the querier's stack with this host name, if the name is otherwise only a short name in other stacks.
     fn own_hostname(&self, name: &str) -> Option<Vec<Addresses>> {
         let is_short_in_other_stack = |owner: &NameOwner| {
             let stack = self.zone.services.get(owner).map_or("", |it| it.stack.as_str());

@@ -23,7 +23,7 @@ pub(super) async fn write(client: &Client, args: BackupArgs) -> Result<()> {
     }
     let backup = fetch(client, &key_file, &file, force).await;
     if is_new && backup.is_err() {
-        // Nothing was sealed with it.
+        // The new key is removed again, because no backup was sealed with it.
         fs::remove_file(&key_file).map_err(CliError::file("remove", &key_file))?;
     } else if is_new {
         eprintln!(

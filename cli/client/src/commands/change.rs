@@ -39,7 +39,7 @@ pub(crate) async fn until_current<T>(
         tries += 1;
         match attempt().await? {
             Attempt::Done(done) => return Ok(done),
-            // With the same version again it is something else that is in the way.
+            // A second refusal at the same version is not caused by a concurrent change, so retrying is useless.
             Attempt::Refused { version, error } => {
                 if before == Some(version) || tries == CHANGES_MAX {
                     return Err(error);

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 /// Look again after this long even if no change was announced.
 pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(500);
-/// The same, when the end is near.
+/// The shorter wait that is used when the end is near.
 pub(super) const SOON: Duration = Duration::from_millis(50);
 /// Changes within this time lead to one look.
 const BURST: Duration = Duration::from_millis(50);

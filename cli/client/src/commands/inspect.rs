@@ -6,7 +6,7 @@ use crate::commands::inspect_each;
 use crate::error::{CliError, Result};
 use serde_json::{Value, json};
 
-/// In docker's order.
+/// The kinds of objects that `inspect` tries, in Docker's order.
 const KINDS: [&str; 9] =
     ["container", "image", "network", "volume", "service", "task", "node", "secret", "config"];
 
@@ -27,7 +27,7 @@ async fn first(client: &Client, name: &str, kind: Option<&str>, size: bool) -> R
             "image" => client.get(&["images", name, "json"]),
             _ => client.get(&[&format!("{tried}s"), name]),
         };
-        // As the daemon writes it: a library's types would drop the fields that they do not have.
+        // The JSON is kept as the daemon wrote it, because a type would drop the fields that it lacks.
         match call.json().await {
             // 503: not part of a cluster, so it has no such objects.
             Err(CliError::Daemon { status: 404 | 503, .. }) if kind.is_none() => {}

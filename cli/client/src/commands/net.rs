@@ -107,7 +107,7 @@ fn fault(peer: &Peer, late: bool) -> Option<&'static str> {
     let lost = match peer.path {
         PeerPath::None => true,
         PeerPath::Direct => peer.handshake_age_ms.is_none_or(stale),
-        // With the peer itself there need not be one; probes show whether the relay works.
+        // A relayed peer need not have a direct handshake. The probes show whether the relay works.
         PeerPath::Relay => false,
     };
     match (peer.suspect, lost, late) {

@@ -1,4 +1,4 @@
-//! What a waiting command says about one service: why it is still waiting, and the last words of tasks that fail.
+//! Explains why a command is still waiting for a service, and shows the last output of its failing tasks.
 
 use crate::client::Client;
 use crate::commands::explain::{self, Explanation, Paragraph, harmless};
@@ -37,7 +37,7 @@ pub(super) struct Reasons {
 }
 
 impl Reasons {
-    /// To be called when the change has been sent.
+    /// Starts the timer for the first explanation. Call this once the change has been sent.
     pub(super) fn new() -> Self {
         Self {
             ask_at: Instant::now() + FIRST_QUESTION_AFTER,

@@ -108,7 +108,7 @@ fn run_helper(name: &str, action: &str, input: &str) -> Result<Option<String>> {
     Ok(Some(said.into_owned()))
 }
 
-/// As the file calls the registry of an image.
+/// The name of an image's registry as it appears in the credentials file.
 fn server_of(image: &str) -> String {
     server_name(Reference::parse(image).as_ref().ok().map(Reference::registry))
 }

@@ -153,7 +153,7 @@ struct Session {
 }
 
 impl Session {
-    /// With a container that exists.
+    /// A session with a container that already exists.
     fn of(info: &ContainerInspect, stdin: bool, detach_keys: Option<String>) -> Result<Self> {
         let (stdin, tty) = (stdin && info.config.open_stdin, info.config.tty);
         require_terminal(stdin && tty)?;

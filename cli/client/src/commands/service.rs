@@ -102,7 +102,7 @@ async fn create(client: &Client, args: CreateArgs) -> Result<()> {
         false => None,
     };
     if !args.flags.no_resolve_image {
-        // To this machine's daemon alone the user's credentials may always go.
+        // The user's credentials may always be sent to the daemon that this client talks to.
         let own = registry::credentials(&args.image).unwrap_or_default();
         if let Some(pin) = Pin::ask(client, &args.image, own).await? {
             pin.apply(&mut spec);
@@ -230,7 +230,7 @@ async fn scale(client: &Client, args: ScaleArgs) -> Result<()> {
 struct Sending {
     /// The daemon takes the previous spec instead.
     rollback: bool,
-    /// With the user's credentials for the image's registry.
+    /// Whether to send the user's credentials for the image's registry.
     with_auth: bool,
 }
 

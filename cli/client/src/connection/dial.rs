@@ -18,7 +18,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// A daemon as the user names it.
 pub(crate) struct Endpoint {
     pub(crate) host: String,
-    /// Only for TCP.
+    /// The TLS files, which are only used for TCP.
     pub(crate) tls: Option<TlsFiles>,
 }
 

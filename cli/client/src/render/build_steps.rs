@@ -24,7 +24,7 @@ pub(crate) struct Steps {
     /// Lines at the end of the terminal that the next [`Self::draw`] replaces.
     passing: usize,
     warnings: Vec<String>,
-    /// With a space; empty if the build has only one.
+    /// The platform's name with a separating space, or nothing if the build has only one platform.
     platform: String,
 }
 

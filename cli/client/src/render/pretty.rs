@@ -19,14 +19,14 @@ impl Sheet {
         self.0.extend([head, value, "\n"]);
     }
 
-    /// Only if there is a value.
+    /// Adds a line, unless the value is empty.
     fn some(&mut self, head: &str, value: &str) {
         if !value.is_empty() {
             self.line(head, value);
         }
     }
 
-    /// Only if there are lines.
+    /// Adds a section, unless it has no lines.
     fn section(&mut self, title: &str, lines: Vec<String>) {
         if !lines.is_empty() {
             self.line(title, "");
@@ -34,7 +34,7 @@ impl Sheet {
         }
     }
 
-    /// Only if the number is positive.
+    /// Adds a line for a number, if it is positive.
     fn amount(&mut self, head: &str, value: i64, show: fn(i64) -> String) {
         if value > 0 {
             self.line(head, &show(value));

@@ -63,11 +63,11 @@ pub(crate) struct Sample {
     cpu_ns: i64,
     memory_bytes: i64,
     memory_limit_bytes: i64,
-    /// In and out.
+    /// The bytes received and sent over the network.
     net_bytes: [i64; 2],
     block_bytes: [i64; 2],
     pids: i64,
-    /// As the user called it.
+    /// The name by which the user asked for the container.
     asked: Option<String>,
     cpu_percent: f64,
 }

@@ -1,4 +1,4 @@
-//! From the flags of `run` and `create` to a container's settings.
+//! Turns the flags of `run` and `create` into a container's settings.
 
 use super::{mount, network, parse, resources, service};
 use crate::args::container::{ContainerFlags, StandardStream, UpdateArgs};

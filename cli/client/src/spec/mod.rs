@@ -1,4 +1,4 @@
-//! From flags to the API's objects: pure, with the errors that a user needs.
+//! Turns flags into the API's objects, with errors that help the user. It does not call the daemon.
 
 pub(crate) mod container;
 pub(crate) mod endpoint;

@@ -76,7 +76,7 @@ pub(crate) fn environment(variables: &[String], files: &[String]) -> Result<Vec<
     Ok(with_files(variables, files)?.iter().filter_map(|text| variable(text)).collect())
 }
 
-/// Nothing for a bare `KEY` that our own environment lacks.
+/// Completes a bare `KEY` from this process's environment. Returns `None` if it is not set there.
 pub(crate) fn variable(text: &str) -> Option<String> {
     match text.contains('=') {
         true => Some(text.to_owned()),
@@ -158,7 +158,7 @@ pub(crate) fn service_ports(text: &str) -> Result<Vec<PortConfig>> {
     let targets = port_range(text, target)?;
     let pairs: Vec<(Option<u16>, u16)> = match published {
         None => targets.map(|target| (None, target)).collect(),
-        // As in Docker, one port can be published at several.
+        // As in Docker, one target port can be published at several ports.
         Some(published) if targets.len() == 1 => {
             published.map(|published| (Some(published), *targets.start())).collect()
         }

@@ -1,4 +1,4 @@
-//! From `--secret` and `--config` to the references in a service's spec.
+//! Turns `--secret` and `--config` into the references in a service's spec.
 
 use super::parse;
 use crate::error::Result;

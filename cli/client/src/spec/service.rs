@@ -1,4 +1,4 @@
-//! From the flags of `service create` and `service update` to a spec.
+//! Turns the flags of `service create` and `service update` into a spec.
 
 use super::endpoint::{self, NetworkIds};
 use super::parse::{self, given};
@@ -283,7 +283,7 @@ pub(crate) fn health(check: &mut Option<HealthConfig>, flags: &HealthFlags) -> R
         return Ok(());
     }
     if let Some(command) = &flags.health_cmd {
-        // Without a command, the image's counts.
+        // Without a command, the image's health check command is used.
         let test = (!command.is_empty()).then(|| vec!["CMD-SHELL".to_owned(), command.clone()]);
         check.get_or_insert_default().test = test.unwrap_or_default();
     }

@@ -21,7 +21,7 @@ pub(crate) struct Around<'a> {
     pub(crate) nodes: &'a [NodeView],
     /// Published ports of its services.
     pub(crate) ports: BTreeMap<ServiceId, Vec<PortConfig>>,
-    /// With services and their tasks.
+    /// Whether to include services and their tasks.
     pub(crate) verbose: bool,
 }
 

@@ -26,7 +26,7 @@ pub(crate) struct Options {
     /// Threads instead of processes.
     pub(crate) threads: bool,
     pub(super) tree: bool,
-    /// With their titles.
+    /// The columns with their titles.
     pub(super) columns: Vec<(Column, String)>,
     /// A process is shown if any of these columns has its value, or if there are none.
     pub(super) selection: Vec<(Column, String)>,

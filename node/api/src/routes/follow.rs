@@ -78,7 +78,7 @@ struct Follower {
     watch: Option<Watch>,
     looking: Option<BoxFuture<'static, Look>>,
     look_at: Instant,
-    /// Nothing comes any more but the lines that are on their way.
+    /// Whether following has ended, so that only the lines already on their way will arrive.
     over: bool,
 }
 
@@ -205,7 +205,7 @@ impl Follower {
         }
     }
 
-    /// Nothing comes any more: the calls end with the containers that run.
+    /// Stops following new tasks. The calls end when the running containers do.
     fn end(&mut self) {
         self.over = true;
         self.calls.clear();
@@ -335,7 +335,7 @@ async fn look_at(api: Api, subject: Subject, service_id: ServiceId, rewatch: boo
     let watch = if rewatch {
         let kinds = [WatchKind::Service, WatchKind::Task].into();
         let request = WatchRequest { kinds, service_id: Some(service_id), start: WatchStart::Now };
-        // Without a watch the tasks are looked at again and again.
+        // If there is no watch, the tasks are polled instead.
         cluster::watch(&api, request).ok()
     } else {
         None

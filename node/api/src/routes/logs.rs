@@ -101,7 +101,7 @@ async fn node_logs(
     mut request: LogsRequest,
     format: LineFormat,
 ) -> BoxStream<'static, Bytes> {
-    // For the id that the node knows, the ids that the client knows.
+    // Maps the task id that the node knows to the service and task ids that the client knows.
     let shown: BTreeMap<TaskId, (ServiceId, TaskId)> = tasks
         .iter()
         .map(|task| (origin.map_or(task.id, |it| it.task_id), (task.service_id, task.id)))

@@ -110,7 +110,7 @@ async fn join(upgrade: OnUpgrade, (mut from_node, mut to_node): (ReadHalf, Write
     }
 }
 
-/// Both ends notice a failure by themselves.
+/// Copies one direction of a tunnel. Errors are dropped, because both ends notice a failure by themselves.
 async fn pass(from: &mut (dyn AsyncRead + Send + Unpin), to: &mut (dyn AsyncWrite + Send + Unpin)) {
     drop(tokio::io::copy_buf(&mut BufReader::with_capacity(PASS_BYTES, from), to).await);
     drop(to.shutdown().await);

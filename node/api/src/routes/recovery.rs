@@ -24,7 +24,7 @@ use shoal_wire::v1::cluster::{
 };
 use std::io;
 
-/// As in Docker, since scripts look for it.
+/// The prefix of an unlock key. It is Docker's, since scripts look for it.
 const KEY_PREFIX: &str = "SWMKEY-1-";
 /// Maximum bytes of a backup that is restored. It is checked in memory.
 const BACKUP_BYTES_MAX: usize = 2 << 30;

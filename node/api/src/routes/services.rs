@@ -71,7 +71,7 @@ fn matches(view: &ServiceView, filters: &Filters) -> bool {
         && labels_match(&service.spec.labels, filters.get("label"))
 }
 
-/// What `--on-partition stop` costs. It is said once: when `spec` has it and the spec `before` did not.
+/// Warns of the costs of `--on-partition stop`, but only when `spec` has it and the spec `before` did not.
 pub(super) async fn fencing_warnings(
     api: &Api,
     spec: &ServiceSpec,

@@ -130,7 +130,7 @@ fn answer(
 /// Converts the objects of one request.
 struct Reader<'a> {
     api: &'a Api,
-    /// Those of the cluster, and then also the new ones of the stack.
+    /// The cluster's networks, followed by the stack's new ones.
     networks: Vec<(NetworkId, NetworkSpec)>,
     present: Vec<ServiceView>,
     warnings: Vec<String>,

@@ -116,7 +116,7 @@ async fn named_services(api: &Api, filters: &Filters) -> ApiResult<Option<BTreeS
     Ok(Some(ids))
 }
 
-/// The same for nodes.
+/// The ids of the nodes that the filter `node` names, or `None` without that filter.
 async fn named_nodes(api: &Api, filters: &Filters) -> ApiResult<Option<BTreeSet<NodeId>>> {
     let Some(values) = filters.get("node").filter(|values| !values.is_empty()) else {
         return Ok(None);

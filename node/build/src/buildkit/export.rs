@@ -77,7 +77,7 @@ impl Export {
                 _ if key.starts_with("annotation") => {
                     export.form.annotate(key, value).map_err(Status::unsupported)?;
                 }
-                // These are the client's own, or ask for what is done in any case.
+                // These options are handled by the client, or ask for what is done in any case.
                 (
                     "prefer-image-digest"
                     | "buildinfo-attrs"

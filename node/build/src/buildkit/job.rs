@@ -36,7 +36,7 @@ pub struct BuildRequest {
     pub cache_imports: Vec<Typed>,
     pub cache_exports: Vec<Typed>,
     pub entitlements: Vec<String>,
-    /// By registry, if they came with the request. Only a push needs them here.
+    /// The credentials that came with the request, by registry. Only a push needs them here.
     pub credentials: BTreeMap<String, RegistryAuth>,
     /// The session has a policy that is asked about each input.
     pub has_policy: bool,

@@ -19,7 +19,7 @@ use shoal_model::error::chain;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// As in BuildKit. The error of a failed command still has the end of its output.
+/// The most output shown per step, as in BuildKit. A failed command's error still has the end of its output.
 const OUTPUT_BYTES_MAX: usize = 2 << 20;
 /// A Dockerfile goes with an error in a header.
 const SOURCE_BYTES_MAX: usize = 64 << 10;
@@ -72,7 +72,7 @@ impl Vertex {
         self.announce(Some(now()), error);
     }
 
-    /// Finishes it with the outcome of its work.
+    /// Finishes the vertex with the outcome of its work.
     pub(crate) fn close<T>(&self, outcome: Result<T>) -> Result<T> {
         self.finish(outcome.as_ref().err().map(|status| status.message.as_str()));
         outcome
@@ -134,7 +134,7 @@ pub struct Display {
     /// By step: the line, and the start of the name. Instructions that only change settings are not shown.
     labels: BTreeMap<usize, (usize, String)>,
     open: BTreeMap<usize, Vertex>,
-    /// With a space; empty if the build has only one.
+    /// The platform's name with a separating space, or nothing if the build has only one platform.
     platform: String,
 }
 

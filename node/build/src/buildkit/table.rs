@@ -13,7 +13,7 @@ pub const ARRIVAL_MAX: Duration = Duration::from_secs(20);
 
 /// Entries by the ids that clients chose.
 pub struct Table<T> {
-    /// For errors.
+    /// What an entry is called in errors.
     noun: &'static str,
     pub(crate) entries: watch::Sender<BTreeMap<String, Arc<T>>>,
 }

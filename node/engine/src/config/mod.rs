@@ -109,7 +109,7 @@ pub enum NetworkMode {
     Host,
     /// Only a loopback interface.
     None,
-    /// That of another container, by name or id.
+    /// The network namespace of another container, given by name or id.
     Container(String),
     /// A local network or an attachable one of the cluster, by name or id.
     Named(String),
@@ -148,7 +148,7 @@ pub enum NamespaceMode {
     #[default]
     Private,
     Host,
-    /// That of another container, by name or id.
+    /// The namespace of another container, given by name or id.
     Container(String),
 }
 
@@ -206,7 +206,7 @@ pub struct LogConfig {
 pub struct DeviceMapping {
     /// On the host.
     pub host_path: String,
-    /// In the container; empty: the same.
+    /// The device's path in the container. If it is empty, the host's path is used.
     pub container_path: String,
     /// `rwm` or a part of it.
     pub permissions: String,
@@ -355,9 +355,9 @@ pub struct HostConfig {
     pub readonly_paths: Option<Vec<String>>,
     /// `None` in a request: the daemon's default.
     pub ipc_sharing: Option<IpcSharing>,
-    /// For the OCI configuration, where hooks read them.
+    /// Annotations for the OCI configuration, where hooks read them.
     pub annotations: BTreeMap<String, String>,
-    /// Empty: the daemon's.
+    /// The parent control group. If it is empty, the daemon's default is used.
     pub cgroup_parent: String,
     /// `c 1:3 rwm`.
     pub device_cgroup_rules: Vec<String>,
@@ -458,7 +458,7 @@ pub struct ContainerConfig {
     pub off_default_bridge: bool,
     /// Whether the container has the mode `none`, but has left that network and may join others.
     pub off_none: bool,
-    /// In a request: the hardware address in its first network.
+    /// The hardware address that a request asks for in the container's first network.
     #[serde(skip)]
     pub mac: Option<Mac>,
     /// How the host runs it.

@@ -19,7 +19,7 @@ pub struct Security<'a> {
 }
 
 impl<'a> Security<'a> {
-    /// Reads them.
+    /// Parses the security options of `host`.
     ///
     /// # Errors
     /// An unknown option.

@@ -106,7 +106,7 @@ async fn await_others(env: &Env, record: &ContainerRecord) {
     }
     // A name that is looked up only now can be the container's own.
     for mut other in others.into_iter().filter(|other| other.id != record.id) {
-        // If it is gone or does not run afterwards, the start says so.
+        // If the other container is gone or not running afterwards, the start reports that.
         drop(
             other
                 .snapshots

@@ -219,7 +219,7 @@ fn check_health(config: &ContainerConfig) -> Result<()> {
     Ok(())
 }
 
-/// Only sysctls of a namespace that is not the host's: every other one would change the whole machine.
+/// Allows only sysctls of a namespace that is not the host's. Any other would change the whole machine.
 fn check_sysctl(key: &str, host: &HostConfig) -> Result<()> {
     let refused = |why: String| EngineError::invalid("sysctl", why);
     let shared = match SysctlNamespace::of(key).map_err(|err| refused(err.to_string()))? {

@@ -51,7 +51,7 @@ impl ExecDir {
         Ok(disk::read_record(&self.0.join(TABLE_FILE))?.unwrap_or_default())
     }
 
-    /// Also deletes the files of execs whose codes are now in the table.
+    /// Saves the table, and deletes the files of execs whose exit codes are now in it.
     pub(crate) fn save(&self, table: &[ExecRecord]) -> Result<()> {
         disk::create_dir_all(&self.0, 0o700)?;
         disk::write_record(&self.0.join(TABLE_FILE), &table, Durability::Cached)?;
@@ -115,7 +115,7 @@ pub struct KeptExec {
     pub(crate) handle: ExecHandle,
     /// `None` on a full disk. The exec and its streams carry on regardless.
     pub(crate) listener: Option<Listener>,
-    /// Closing it would hang up the program.
+    /// The exec's terminal. It is kept open, because closing it would hang up the program.
     pub(crate) terminal: Option<StreamFd>,
     pub(crate) detached: bool,
 }

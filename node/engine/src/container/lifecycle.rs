@@ -179,12 +179,12 @@ impl Handler<Signal> for ContainerActor {
         });
         let was_paused = matches!(self.state, State::Paused(_));
         let id = self.record.id;
-        // Before the signal: an engine that finds the container ended must know that the user wanted that.
+        // This is saved before the signal, so an engine that finds the container stopped knows that the user wanted it.
         let noted = (is_stopping && self.record.restart_policy() != RestartPolicy::No)
             .then(|| self.save_first(ctx));
         self.emit(self.event("kill").with("signal", number.to_string()), ctx);
         let work = shoal_spawn::spawn_on(&self.env.runtime, async move {
-            // Only logged: a full disk must not keep a container from being stopped.
+            // A failure is only logged, because a full disk must not keep a container from being stopped.
             if let Some(noted) = noted
                 && let Ok(Err(err)) = noted.await
             {
@@ -212,7 +212,7 @@ impl Handler<Signal> for ContainerActor {
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Freeze {
     On,
-    /// Not recorded: it works on a full disk, and the next daemon thaws the container.
+    /// Freezes without recording it, so it works on a full disk, and the next daemon thaws the container.
     Briefly,
     Off,
 }
@@ -363,7 +363,7 @@ impl Handler<Renew> for ContainerActor {
     fn handle(&mut self, message: Renew, _: &mut Self::Context) -> Self::Result {
         let mut config = (*self.record.config).clone();
         config.fencing = message.0;
-        // For a start that comes later; a running shim keeps its own.
+        // The record is updated for later starts. A running shim keeps its own deadline.
         let mut record = (*self.record).clone();
         record.config = Arc::new(config);
         self.record = Arc::new(record);
@@ -448,7 +448,7 @@ impl Handler<Halt> for ContainerActor {
 
     fn handle(&mut self, _: Halt, _: &mut Self::Context) -> Self::Result {
         let (shim, id) = (self.shim("stop"), self.record.id);
-        // Before the signal: it may be the next engine that sees the end.
+        // This is saved before the signal, because it may be the next engine that sees the exit.
         let saving = (shim.is_ok() && self.stored.halted_at.is_none()).then(|| {
             self.stored.halted_at = Some(crate::clock::now());
             self.save(Durability::Cached)

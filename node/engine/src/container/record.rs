@@ -23,7 +23,7 @@ pub(crate) struct ContainerRecord {
     pub(crate) path: String,
     pub(crate) args: Vec<String>,
     pub(crate) mounts: Arc<Vec<MountPoint>>,
-    /// With the other container's id instead of its name.
+    /// The network mode, in which another container is named by its id.
     pub(crate) network_mode: NetworkMode,
     /// Why this is only a stand-in. It must never be started, or written over the real record.
     #[serde(skip)]

@@ -109,7 +109,7 @@ pub(crate) async fn recover(env: &Arc<Env>) -> Result<Vec<Found>> {
             note(&book, &attempts)?;
             continue;
         }
-        // Before the attempt: an abort in the middle of it must count.
+        // The attempt is recorded before it begins, so that it counts even if the daemon aborts during it.
         note(&book, &attempts)?;
         match recover_one(env, &name, path).await {
             Ok(one) => {
@@ -132,7 +132,7 @@ pub(crate) async fn recover(env: &Arc<Env>) -> Result<Vec<Found>> {
     for name in gone.keys() {
         attempts.0.remove(name);
     }
-    // Before anything else may end the daemon: it would count against the containers that are well.
+    // Successes are recorded at once, or a later crash of the daemon would count against healthy containers.
     note(&book, &attempts)?;
     // Only now is it known which volumes other containers use.
     env.sources.sweep().await?;

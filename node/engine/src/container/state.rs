@@ -49,7 +49,7 @@ pub(super) struct Run {
 /// `restart` escalates to a plain kill when the grace period is over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum StopRequest {
-    /// Nobody has: the restart policy and `--rm` decide what follows.
+    /// Nobody has asked for a stop, so the restart policy and `--rm` decide what follows.
     None,
     /// The restart policy does not apply.
     Stop,

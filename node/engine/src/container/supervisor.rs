@@ -203,7 +203,7 @@ impl Handler<Create> for Supervisor {
             let made = made.unwrap_or(Err(EngineError::WorkLost { what: "container creation" }));
             match made {
                 Ok(Made { parts, warnings }) => {
-                    // Only now: a listener may ask for the container at once.
+                    // The event follows the registration, because a listener may ask for the container at once.
                     let event = actor.register(parts).info().event("create");
                     ctx.spawn(
                         crate::event::bus::publish(&actor.env.events, event).into_actor(actor),

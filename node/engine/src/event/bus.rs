@@ -78,7 +78,7 @@ impl Handler<Listen> for EventBus {
     type Result = actix::MessageResult<Listen>;
 
     fn handle(&mut self, message: Listen, _: &mut Self::Context) -> Self::Result {
-        // Both under one message: nothing falls between the past and the future.
+        // Replay and subscription happen in one message, so that no event falls between them.
         let past = if message.replay { self.past.iter().cloned().collect() } else { Vec::new() };
         actix::MessageResult((past, self.sender.subscribe()))
     }

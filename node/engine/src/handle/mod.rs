@@ -270,7 +270,7 @@ impl EngineHandle {
                 WaitCondition::NextExit => now.exits > before,
                 WaitCondition::Removed => now.info.state.status == ContainerStatus::Dead,
             };
-            // Without a sender the actor has ended: the last snapshot is the last word.
+            // If the sender is gone, the actor has ended and its last snapshot is final.
             drop(snapshots.wait_for(holds).await);
             let last = snapshots.borrow();
             // The client that started it already has the start error. Clients would print it twice.
@@ -292,7 +292,7 @@ impl EngineHandle {
         let volumes = options.volumes;
         match entry.address.send(Remove { volumes }).await {
             Ok(removed) => removed,
-            // With --rm its end has removed it already.
+            // With `--rm`, the container was already removed when it exited.
             Err(_) if entry.snapshots.borrow().gone => Ok(()),
             Err(err) => Err(err.into()),
         }

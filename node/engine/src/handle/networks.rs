@@ -82,7 +82,7 @@ impl EngineHandle {
         }
     }
 
-    /// The same, with its containers.
+    /// Describes a network together with its containers.
     ///
     /// # Errors
     /// An unknown network.

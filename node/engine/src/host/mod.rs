@@ -22,7 +22,7 @@ pub(crate) struct HostFacts {
     pub(crate) cgroup_version: u8,
 }
 
-/// Reads them.
+/// Reads the facts about this machine.
 pub(crate) fn facts() -> Result<HostFacts> {
     let names = nix::sys::utsname::uname()
         .map_err(|errno| EngineError::disk("read", "/proc/sys/kernel")(errno.into()))?;

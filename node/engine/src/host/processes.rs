@@ -101,7 +101,7 @@ fn describe(dir: &Path, boot: Timestamp) -> Option<Process> {
     })
 }
 
-/// Empty if the file is gone. A name that is not UTF-8 must not hide its process.
+/// Reads a file as lossy UTF-8, so that an odd name can't hide its process. A missing file reads as empty.
 fn read(path: &Path) -> String {
     let mut bytes = Vec::new();
     let read =

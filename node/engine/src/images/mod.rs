@@ -120,7 +120,7 @@ pub(crate) struct PullActor {
     request: PullRequest,
     listeners: broadcast::Sender<Progress>,
     waiting: Vec<oneshot::Sender<PullAnswer>>,
-    /// For clients that join just after the end.
+    /// The result of the pull, for clients that join just after it has ended.
     answer: Option<PullAnswer>,
     parent: Addr<ImageActor>,
     key: String,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 const RETRY_PAUSE_DEFAULT: Duration = Duration::from_secs(1);
 const FACILITY_DAEMON: usize = 3;
-/// By number (RFC 5424, section 6.2.1).
+/// The syslog facilities in the order of their numbers (RFC 5424, section 6.2.1).
 const FACILITIES: [&str; 24] = [
     "kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "authpriv",
     "ftp", "ntp", "audit", "alert", "clock", "local0", "local1", "local2", "local3", "local4",
@@ -20,7 +20,7 @@ pub(super) struct Collector {
     pub(super) address: Address,
     pub(super) format: Format,
     pub(super) retry_pause: Duration,
-    /// For one batch, with its acknowledgement.
+    /// The timeout for sending one batch and receiving its acknowledgement.
     pub(super) timeout: Duration,
     pub(super) connection_age_max: Duration,
 }

@@ -40,7 +40,7 @@ pub(super) enum Packing {
 pub(super) struct Message<'a> {
     entry: &'a LogEntry,
     text: &'a str,
-    /// From 1, if it is a piece of a long line.
+    /// The number of this piece, counted from 1, if the message is part of a long line.
     piece: Option<u64>,
 }
 

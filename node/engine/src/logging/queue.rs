@@ -60,7 +60,7 @@ impl Queue {
         self.dir.join("json.log")
     }
 
-    /// Before each start. Blocks.
+    /// Prepares the queue before each start of the container. This call blocks.
     pub(crate) fn prepare(
         &self,
         config: &LogConfig,

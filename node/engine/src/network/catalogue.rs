@@ -13,7 +13,7 @@ use std::time::Instant;
 
 #[derive(Default)]
 pub(super) struct Catalogue {
-    /// By id.
+    /// The networks by id.
     pub(super) networks: BTreeMap<String, Arc<Network>>,
     /// Running and starting containers, by the network's id.
     members: BTreeMap<String, BTreeSet<ContainerId>>,
@@ -25,7 +25,7 @@ pub(super) struct Catalogue {
 }
 
 impl Catalogue {
-    /// By id, then by name, then by a prefix of the id.
+    /// Finds a network by id, then by name, then by a prefix of the id.
     pub(super) fn find(&self, text: &str) -> Result<Arc<Network>> {
         if let Some(network) = self.networks.get(text).or_else(|| self.named(text)) {
             return Ok(Arc::clone(network));

@@ -61,7 +61,7 @@ impl BridgeRecord {
 }
 
 impl Networks {
-    /// Puts them into the catalogue. `running` is the place of any container that is on the default bridge.
+    /// Adds the predefined networks to the catalogue. `running` is any container's endpoint on the default bridge.
     pub(super) async fn predefine(&self, turn: &Turn, running: Option<&Endpoint>) -> Result<()> {
         let path = self.dir.join("networks.json");
         let known = read(&path)?;
@@ -227,7 +227,8 @@ impl Networks {
         }
     }
 
-    /// From the settings, else from the addresses of a bridge that the user made, else as `last` time, else a new one.
+    /// The default bridge's pool: from the settings, else from a bridge that the user made, else `last`, else a new
+    /// one.
     fn default_pool(
         &self,
         ipv6: bool,
@@ -284,7 +285,7 @@ fn read(path: &Path) -> Result<Option<Record>> {
     Ok(None)
 }
 
-/// With the default bridge as a running container knows it.
+/// A new record, with the default bridge as a running container knows it.
 fn fresh(running: Option<&Endpoint>) -> Record {
     let id = running
         .map(|end| end.network_id.clone())

@@ -1,4 +1,4 @@
-//! From a request to a whole network: checks it, and chooses what it leaves open.
+//! Turns a request into a complete network: checks it, and chooses what it leaves open.
 
 use super::catalogue::Catalogue;
 use super::object::{Driver, ENABLE_IPV4, ENABLE_IPV6, Network, Pool};
@@ -9,7 +9,7 @@ use crate::network::options::NetworkOptions;
 /// A request for a local network.
 #[derive(Debug, Clone, Default)]
 pub struct NetworkCreate {
-    /// Without id and time.
+    /// The network, still without its id and creation time.
     pub network: Network,
     /// `None`: as the options say, else on.
     pub ipv4: Option<bool>,

@@ -88,7 +88,7 @@ impl Wiring<'_> {
         if self.config.hostname.is_empty() { self.id.short() } else { self.config.hostname.clone() }
     }
 
-    /// By a sysctl, for an interface or for `all`.
+    /// Whether a sysctl turns IPv6 off for `scope`, which is an interface or `all`.
     pub(super) fn ipv6_is_off(&self, scope: &str) -> bool {
         self.config
             .host

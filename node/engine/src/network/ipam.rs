@@ -13,9 +13,9 @@ const REST: Duration = Duration::from_secs(1);
 /// How full a pool is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PoolUsage {
-    /// In the subnet, reserved ones included.
+    /// The addresses in use in the subnet, including reserved ones.
     pub in_use: u64,
-    /// In the range; saturates.
+    /// The free addresses in the range. The count saturates.
     pub available: u64,
 }
 

@@ -55,7 +55,7 @@ impl Lease {
             .collect()
     }
 
-    /// By priority; then local before overlay, dual-stack before others, and by name. Overlays keep their order.
+    /// The endpoints by priority, then local before overlay, dual-stack first, and by name. Overlays keep their order.
     pub(super) fn ranked(&self) -> Vec<&Endpoint> {
         let mut all: Vec<_> = self.endpoints.iter().collect();
         all.sort_by_key(|end| {

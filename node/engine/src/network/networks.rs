@@ -215,7 +215,7 @@ impl Networks {
             crate::network::etc_files::nameservers(&servers).into_iter().map(ipnet::IpNet::from),
         );
         used.extend(self.catalogue().pools().map(|pool| pool.subnet));
-        // That id is random, and stays.
+        // The id of the network `host` serves as the seed, because it is random and never changes.
         Ok(Subnets {
             pools: subnets::pools(&self.options.address_pools, &self.find("host")?.id),
             used,

@@ -109,13 +109,13 @@ pub struct Network {
     pub driver: Driver,
     pub pools: Vec<Pool>,
     pub internal: bool,
-    /// Only reported: every local network takes standalone containers.
+    /// This flag is only reported, because every local network accepts standalone containers.
     pub attachable: bool,
-    /// Only other networks use it, by `config_from`.
+    /// Whether the network is only a configuration that other networks use through `config_from`.
     pub config_only: bool,
     pub config_from: String,
     pub options: Labels,
-    /// Only reported: the allocator has no options.
+    /// These options are only reported, because the allocator has none.
     pub ipam_options: Labels,
     pub labels: Labels,
 }
@@ -126,7 +126,7 @@ impl Network {
         matches!(self.name.as_str(), DEFAULT_NETWORK | "host" | "none")
     }
 
-    /// Whether it has IPv6, or IPv4.
+    /// Whether the network has a pool for IPv6, or for IPv4 if `ipv6` is false.
     pub fn has_family(&self, ipv6: bool) -> bool {
         self.pools.iter().any(|pool| pool.is_ipv6() == ipv6)
     }
@@ -163,7 +163,7 @@ impl Network {
             && (ipv6 || self.switch(INHIBIT_IPV4) != Some(true))
     }
 
-    /// Nothing leads out of it.
+    /// Whether no route leads out of the network.
     pub(super) fn is_closed(&self) -> bool {
         self.internal || (self.driver != Driver::Bridge && self.option(PARENT).is_none())
     }

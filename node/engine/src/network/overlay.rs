@@ -115,7 +115,7 @@ impl Overlay {
         matches!(&*self.slot.borrow(), Slot::Expected)
     }
 
-    /// Until it is known whether there are networks of a cluster, however long that takes.
+    /// Waits, without a timeout, until it is known whether this node has networks of a cluster.
     pub(crate) async fn settled(&self) {
         let mut slots = self.slot.subscribe();
         // The sender lives as long as this.

@@ -135,7 +135,7 @@ impl Wiring<'_> {
             .collect()
     }
 
-    /// For IPv4 and IPv6. The latter leads to the IPv4 address of a container that has no other.
+    /// The targets of published ports for IPv4 and IPv6. IPv6 leads to the IPv4 address of a container without IPv6.
     fn targets(&self, lease: &Lease) -> [Option<Target>; 2] {
         let [ipv4, ipv6] = [false, true].map(|ipv6| {
             lease.ranked().into_iter().find_map(|end| {

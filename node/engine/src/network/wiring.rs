@@ -38,7 +38,7 @@ impl Wiring<'_> {
         let Some(netns) = new.netns.clone() else { return Ok(()) };
         self.choose_ports(old, new)?;
         self.note_links(new);
-        // Before there are links, so that no frame is taken for a forged one.
+        // The rules are set before the links exist, so that no frame counts as spoofed.
         self.set_rules(old, self.rules(new)).await?;
         let needs = self.needs(new);
         let essential = needs.names.is_some()
@@ -141,7 +141,7 @@ impl Wiring<'_> {
                 self.log_failure(local.silence(&end.host_link).await.map_err(not_wired));
             }
         }
-        // Before the exit is reported: from then on the managers may give the addresses to others.
+        // This precedes the report of the exit, after which the managers may give the addresses to others.
         if lease.asked || lease.overlay().next().is_some() {
             self.overlay.detach(self.id, lease.asked).await;
         }

@@ -272,7 +272,7 @@ fn texts(list: Vec<Text>) -> Vec<String> {
     list.into_iter().map(|text| text.0).collect()
 }
 
-/// Also reads an octal `0660`.
+/// Parses a decimal number, or an octal one such as `0660`.
 fn number(Text(text): &Text) -> Option<u32> {
     u32::from_str_radix(text.trim_start_matches("0o"), if text.starts_with('0') { 8 } else { 10 })
         .ok()

@@ -1,4 +1,4 @@
-//! From a merged configuration to the OCI description that the runtime runs.
+//! Turns a merged configuration into the OCI description that the runtime runs.
 
 pub(crate) mod cdi;
 pub(crate) mod devices;

@@ -93,7 +93,7 @@ fn user_mount(point: &MountPoint, idmap: Option<&str>, owns_binds: bool) -> Moun
     options.extend(
         (point.submounts == Submounts::Writable).then_some(base::WRITABLE_SUBMOUNTS_OPTION),
     );
-    // Only the engine's own directories: with any other, the container's root would own files of the host.
+    // Only the engine's own directories are idmapped, or the container's root would own files of the host.
     options.extend(
         idmap.filter(|_| owns_binds || (point.kind == MountPointKind::Volume && !point.has_device)),
     );

@@ -93,7 +93,7 @@ fn arguments(kind: &str, device: &str, words: &str) -> io::Result<(MsFlags, Stri
         match (flag, word.split_once('=')) {
             (Some((on, _, flag)), _) => flags.set(*flag, *on == word),
             (_, Some(("addr" | "ip", name))) if server.is_some() => server = Some(name),
-            // Also empty words: CIFS writes a comma in a password as two.
+            // Empty words are kept too, because CIFS writes a comma in a password as two.
             _ if !words.is_empty() => data.push(word.to_owned()),
             _ => {}
         }

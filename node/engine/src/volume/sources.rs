@@ -182,7 +182,7 @@ impl Sources {
                 tracing::warn!(err = chain(&err), "an unused mount is left");
             }
             let mut book = self.book();
-            // Only the book and this call know the counter: nobody waits for it.
+            // If only the book and this call hold the counter, nobody is waiting for it.
             if Arc::strong_count(&counter) == 2 {
                 book.users.remove(&path);
             }

@@ -37,7 +37,7 @@ const RETRY_DELAY_FIRST_MS: u64 = 200;
 const RETRY_DELAY_MAX_MS: u64 = 5_000;
 /// The longest `Retry-After` that is honoured.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
-/// After this many bytes a transfer has its retries back.
+/// After this many bytes of progress, a transfer's count of retries starts again.
 const RETRY_RESET_BYTES: u64 = 1 << 20;
 /// How long a registry that does not speak TLS may take to show that it speaks HTTP.
 const PLAIN_PROBE_S: u64 = 3;
@@ -304,7 +304,7 @@ impl Registry {
         self.manifest_in(self.reference.path(), digest, tag).await
     }
 
-    /// The same from any repository of the registry.
+    /// Fetches a manifest from any repository of the registry.
     pub(crate) async fn manifest_in(
         &self,
         repository: &str,
@@ -590,7 +590,7 @@ fn pause(attempt: u32, cause: Option<&RequestError>) -> Duration {
     }
 }
 
-/// The same request may succeed a moment later.
+/// Whether the same request may succeed a moment later.
 fn is_passing(err: &RequestError) -> bool {
     is_busy(err) || matches!(err, RequestError::Connection(_))
 }

@@ -15,7 +15,7 @@ pub type SharedRegistrySettings = watch::Sender<RegistrySettings>;
 pub struct RegistrySettings {
     /// `host[:port]` of registries that need neither TLS nor a valid certificate.
     pub insecure_hosts: Vec<String>,
-    /// The same for every registry with an address in one of these.
+    /// Registries with an address in one of these subnets count as insecure too.
     pub insecure_subnets: Vec<IpNet>,
     /// Tried in this order before `docker.io`.
     pub mirrors: Vec<Mirror>,

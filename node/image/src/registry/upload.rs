@@ -106,7 +106,7 @@ impl Registry {
                 _ if is_passing(&err) => {}
                 _ => return Err(self.explain_write(err)),
             }
-            // Only new ground counts, so that the retries of one blob are bounded.
+            // Only progress beyond the furthest offset resets the count, so that the retries of one blob are bounded.
             if upload.offset >= reset_at {
                 (attempt, reset_at) = (0, upload.offset + RETRY_RESET_BYTES);
             }

@@ -48,7 +48,7 @@ pub struct Part {
 /// The names that a new image gets.
 #[derive(Debug, Clone)]
 pub struct Naming {
-    /// With a tag and without a digest, it gets that tag.
+    /// The image's name. If that has a tag and no digest, the image gets the tag.
     pub name: Reference,
     /// No registry is known to have it.
     pub home_made: bool,
@@ -252,7 +252,7 @@ impl Intake {
         parts: &[Arc<Part>],
     ) -> Result<Option<(StagedLayer, Arc<Part>)>, TakeError> {
         let Some(part) = parts.iter().find(|part| part.blob == layer.blob) else { return Ok(None) };
-        // Until the digest is checked, the bytes may be a peer's bomb.
+        // Until the digest is checked, the bytes may be a decompression bomb from a peer.
         let trusted =
             part.bytes.saturating_mul(UNCHECKED_RATIO_MAX).saturating_add(UNCHECKED_BYTES);
         let mut staged = self.unpack(layer, part, trusted).await;

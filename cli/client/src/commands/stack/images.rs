@@ -114,7 +114,7 @@ pub(super) async fn pin_all(
     let names: BTreeSet<_> =
         services.iter().filter(|it| asks(it)).map(|it| it.image().to_owned()).collect();
     let asked = names.into_iter().map(async |image| {
-        // To this machine's daemon alone the user's credentials may always go.
+        // The user's credentials may always be sent to the daemon that this client talks to.
         let pin =
             Pin::ask(client, &image, registry::credentials(&image).unwrap_or_default()).await?;
         Ok::<_, CliError>((image, pin))
