@@ -258,12 +258,12 @@ impl Attacher for Addresses {
         &self,
         container: ContainerId,
         name: &str,
-        wishes: &[AttachmentRequest],
+        requests: &[AttachmentRequest],
     ) -> Result<Attachment, RpcError> {
         let request = AttachContainer {
             container_id: container,
             name: name.to_owned(),
-            attachments: wishes.to_vec(),
+            attachments: requests.to_vec(),
         };
         self.ask(request).await
     }

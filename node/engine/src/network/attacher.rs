@@ -13,7 +13,7 @@ pub trait Attacher: Send + Sync + 'static {
         &self,
         container: ContainerId,
         name: &str,
-        wishes: &[AttachmentRequest],
+        requests: &[AttachmentRequest],
     ) -> Result<Attachment, RpcError>;
 
     /// The container's interfaces are gone: its addresses are free. An unknown container is fine.

@@ -69,7 +69,7 @@ pub(crate) fn update_resolv_conf(path: &Path, text: &str) -> io::Result<()> {
     if is_edited || (old == new && !ours.is_empty()) {
         return Ok(());
     }
-    // The note lists both the old and the new content, since a crash may come between the two writes.
+    // The note has both the old and the new hash, since a crash may come between the two writes.
     std::fs::write(note, format!("{old} {new}"))?;
     let file = File::options().write(true).create(true).truncate(false).open(path)?;
     file.write_all_at(text.as_bytes(), 0)?;

@@ -149,12 +149,12 @@ impl Overlay {
         joined: &Joined,
         container: ContainerId,
         name: &str,
-        wishes: &[AttachmentRequest],
+        requests: &[AttachmentRequest],
     ) -> Result<Vec<Endpoint>> {
         self.returns.cancel(container).await?;
-        match joined.attacher.attach(container, name, wishes).await {
+        match joined.attacher.attach(container, name, requests).await {
             Ok(attachment) => Ok(attachment.endpoints),
-            Err(err) => Err(attach_error(wishes, err)),
+            Err(err) => Err(attach_error(requests, err)),
         }
     }
 
@@ -212,8 +212,8 @@ fn overlay_error(err: &OverlayError) -> EngineError {
     EngineError::Network { action: "attach the container to its networks", reason: chain(err) }
 }
 
-fn attach_error(wishes: &[AttachmentRequest], err: RpcError) -> EngineError {
-    let names: Vec<&str> = wishes.iter().map(|wish| wish.network.as_str()).collect();
+fn attach_error(requests: &[AttachmentRequest], err: RpcError) -> EngineError {
+    let names: Vec<&str> = requests.iter().map(|request| request.network.as_str()).collect();
     let kind = match err.code {
         ErrorCode::NotFound => ErrorKind::NotFound,
         ErrorCode::InvalidArgument => ErrorKind::InvalidArgument,
