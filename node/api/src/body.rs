@@ -97,7 +97,7 @@ impl Drop for Warnings {
 /// An object in a request's body.
 #[derive(Debug, Clone)]
 pub(crate) struct Place {
-    /// Empty, or it ends with a dot.
+    /// The path of the enclosing field. It is empty, or ends with a dot.
     prefix: String,
     dialect: Dialect,
     warnings: Warnings,
