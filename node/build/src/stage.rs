@@ -18,7 +18,7 @@ pub(crate) const STEPS_FIELD: &str = "shoal.steps";
 
 #[derive(Clone)]
 pub(crate) struct Stage {
-    /// Its place among the stages.
+    /// The stage's position in the Dockerfile.
     pub(crate) index: usize,
     /// The number of the current instruction, from one.
     pub(crate) step: usize,
@@ -36,7 +36,7 @@ pub(crate) struct Stage {
     pub(crate) steps: Steps,
 }
 
-/// By the digits of their cache keys.
+/// Steps, by the hexadecimal digits of their cache keys.
 pub(crate) type Steps = BTreeMap<String, ListedStep>;
 
 /// The time of a step in RFC 3339, and the place of its layer if it has one.

@@ -1,4 +1,4 @@
-//! A table made ready for questions: which addresses a name has for a container, and which name an address has.
+//! The table of names, indexed for lookups: the addresses of a name for a container, and the name of an address.
 
 use super::table::{
     Addresses, DnsChange, DnsKey, DnsMember, DnsNames, DnsNetwork, DnsService, DnsServiceUpdate,
@@ -11,9 +11,9 @@ use std::net::IpAddr;
 /// The result of looking up a name or an address in a container's networks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Found<T> {
-    /// It exists; a name may have no address at the moment.
+    /// The name or address exists. A name may have no address at the moment.
     Here(T),
-    /// It does not exist, and no upstream server could resolve it.
+    /// The name or address does not exist, and no upstream server could resolve it.
     Nowhere,
     /// The name or address is not ours.
     NotOurs,
@@ -89,7 +89,7 @@ impl Zone {
     /// Resolves `name` for a container of `stack` in `networks`. The name is in lower case and without the final dot.
     ///
     /// The networks are searched in order, first for the whole name, then for `NAME.NETWORK`. Host names count only
-    /// after that, so that they never displace the name of a service or a container. Only a host name in the querier's own
+    /// after that, so they never displace the name of a service or a container. Only a host name in the querier's own
     /// stack comes before the short names of other stacks.
     pub(super) fn addresses(
         &self,
@@ -124,7 +124,7 @@ impl Zone {
         if known().any(|network| network.covers(address)) { Found::Nowhere } else { Found::NotOurs }
     }
 
-    /// Whether a container in `networks` may learn of the outside.
+    /// Whether a container in `networks` may resolve outside names.
     pub(super) fn sees_outside(&self, networks: &[NetworkId]) -> bool {
         let mut known = networks.iter().filter_map(|id| self.networks.get(id)?.info.as_ref());
         known.any(|network| !network.internal)
@@ -142,7 +142,7 @@ impl<'z> Search<'z> {
         })
     }
 
-    /// The tasks of the querier's stack with this host name, if the name is otherwise only a short name in other stacks.
+    /// Tasks of the querier's stack with this host name, if the name is otherwise only a short name in other stacks.
     fn own_hostname(&self, name: &str) -> Option<Vec<Addresses>> {
         let is_short_in_other_stack = |owner: &NameOwner| {
             let stack = self.zone.services.get(owner).map_or("", |it| it.stack.as_str());
@@ -300,8 +300,8 @@ impl Network {
     }
 }
 
-/// The members that their stable names mean: where a task in rotation has the name, it alone, for another one with that
-/// name is its predecessor, on a host that was lost.
+/// The members that stable names resolve to. If a task in rotation has a name, only that task counts, because any other
+/// with that name is its predecessor on a host that was lost.
 fn latest<'m>(members: impl Iterator<Item = &'m DnsMember>) -> impl Iterator<Item = &'m DnsMember> {
     let members: Vec<_> = members.collect();
     let served: BTreeSet<&str> = members

@@ -18,7 +18,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// A daemon as the user names it.
 pub(crate) struct Endpoint {
     pub(crate) host: String,
-    /// Only for TCP.
+    /// The TLS files, which are only used for TCP.
     pub(crate) tls: Option<TlsFiles>,
 }
 
@@ -130,7 +130,7 @@ fn through_ssh(arguments: &[String]) -> io::Result<UnixStream> {
     ssh.args(arguments).stdin(theirs.try_clone()?).stdout(theirs);
     // SAFETY: prctl(2) may be called between fork and exec.
     unsafe { ssh.pre_exec(|| Ok(set_pdeathsig(Signal::SIGTERM)?)) };
-    // It ends with the connection or with us, and the runtime reaps it.
+    // The ssh process exits with the connection or with this process, and tokio reaps it.
     ssh.spawn().map_err(|err| io::Error::other(format!("failed to run `ssh`: {err}")))?;
     ours.set_nonblocking(true)?;
     UnixStream::from_std(ours)
