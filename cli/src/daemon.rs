@@ -54,10 +54,12 @@ pub(crate) fn with_flags(command: Command, program: Program) -> Command {
                 .value_parser(BoolishValueParser::new()),
         }
     };
+    let stop_containers = "Stop all containers and exit; for a shutdown while no daemon runs";
     command
         .args_override_self(true)
         .arg(long("config-file").value_name("FILE").help(file))
         .arg(long("validate").action(ArgAction::SetTrue).help("Check the configuration and exit"))
+        .arg(long("stop-containers").action(ArgAction::SetTrue).help(stop_containers))
         .args(flags().map(flag))
 }
 
@@ -74,6 +76,7 @@ pub(crate) fn invocation(matches: &ArgMatches, program: Program) -> Invocation {
         program,
         config_file: matches.get_one::<String>("config-file").map(PathBuf::from),
         validate: matches.get_flag("validate"),
+        stop_containers: matches.get_flag("stop-containers"),
         flags: typed.map(|setting| (setting.flag, values(setting))).collect(),
     }
 }

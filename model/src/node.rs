@@ -115,6 +115,8 @@ pub struct NodeDescription {
     pub data_path_addr: Option<IpAddr>,
     /// Set while its disk is nearly full. It then takes no tasks that are new to it.
     pub disk_shortage: Option<DiskShortage>,
+    /// Set from the start of the machine's shutdown until its next session. It then takes no tasks.
+    pub is_shutting_down: bool,
     /// What the leader has changed or left out in the node's report, in words for the user. A node's own entries are
     /// discarded.
     pub corrections: Vec<String>,
@@ -246,8 +248,15 @@ impl Node {
         matches!(self.status.state, NodeState::Down | NodeState::Disconnected)
     }
 
-    /// Takes new tasks: heard of, active.
+    /// Its machine is shutting down, or has shut down and is not back yet.
+    pub fn is_shutting_down(&self) -> bool {
+        self.description.as_ref().is_some_and(|description| description.is_shutting_down)
+    }
+
+    /// Takes new tasks: heard of, active, and not shutting down.
     pub fn takes_tasks(&self) -> bool {
-        self.status.state == NodeState::Ready && self.spec.availability == Availability::Active
+        self.status.state == NodeState::Ready
+            && self.spec.availability == Availability::Active
+            && !self.is_shutting_down()
     }
 }

@@ -53,8 +53,10 @@ pub enum NodeMessage {
     },
     /// The last message could not be applied: send everything again.
     Resync,
-    /// The node leaves for now (shutdown of the machine); its tasks may be replaced at once.
+    /// The node leaves the cluster, or its daemon stops with its containers; its tasks may be replaced at once.
     Goodbye,
+    /// Asks for [`ManagerMessage::Drained`]. The node has reported that none of its tasks is ready any more.
+    AwaitDrained,
 }
 
 /// The named volumes of a node.
@@ -104,6 +106,9 @@ pub enum ManagerMessage {
     /// The roots in the node's description are outdated: a new certificate brings the right ones. Sent only during and
     /// after a rotation of the root.
     Renew,
+    /// Answers [`NodeMessage::AwaitDrained`]: every node that is heard of routes by the stored statuses of this node's
+    /// tasks.
+    Drained,
 }
 
 /// A manager's identity and address.

@@ -188,6 +188,15 @@ impl Host {
         self.end_daemon(Signal::SIGTERM).await
     }
 
+    /// Shuts the host down in order: its daemon stops all containers, and then the power goes off.
+    ///
+    /// # Errors
+    /// When the daemon or the host does not go within ten seconds.
+    pub async fn shut_down(&mut self) -> Result<(), PlaygroundError> {
+        self.end_daemon(Signal::SIGPWR).await?;
+        self.kill().await
+    }
+
     async fn end_daemon(&mut self, signal: Signal) -> Result<(), PlaygroundError> {
         let Some(pid) = self.daemon_pid.take() else {
             return Ok(());

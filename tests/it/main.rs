@@ -70,6 +70,7 @@ mod scenes;
 mod service_hardware;
 mod service_logs;
 mod services;
+mod shutdown;
 mod side_by_side;
 mod soak;
 mod socket;

@@ -103,7 +103,8 @@ impl Claim for NodeMessage {
             Self::Heartbeat { sequence: _ }
             | Self::Hold { duration_ms: _ }
             | Self::Resync
-            | Self::Goodbye => self,
+            | Self::Goodbye
+            | Self::AwaitDrained => self,
         })
     }
 }

@@ -47,6 +47,7 @@ pub(super) fn bounded(reported: NodeDescription, state: &State) -> NodeDescripti
         trust,
         data_path_addr,
         disk_shortage,
+        is_shutting_down,
         corrections: _,
     } = reported;
     let mut notes = Corrections::default();
@@ -77,6 +78,7 @@ pub(super) fn bounded(reported: NodeDescription, state: &State) -> NodeDescripti
             it.filter(|ip| is_of_machine(state, *ip))
         }),
         disk_shortage,
+        is_shutting_down,
         corrections: Vec::new(),
     };
     description.corrections.extend(notes.into_text());

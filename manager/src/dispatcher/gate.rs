@@ -12,8 +12,10 @@ use super::leases::lease;
 use super::live::{Live, resend_drained};
 use super::lock::lock;
 use super::quorum::CONFIRMED_FOR;
+use crate::context::Context;
 use crate::netfeed::{FeedTerm, is_lost, is_reachable};
 use crate::store::{Change, Entity, State};
+use futures_util::future::BoxFuture;
 use shoal_model::command::ObjectKey;
 use shoal_model::spec::EndpointMode;
 use shoal_model::{NodeId, Task, TaskId, TaskState, Version};
@@ -198,6 +200,21 @@ impl Gate {
         let times = inner.held.values().map(|held| held.rests_until.unwrap_or(held.until));
         times.min()
     }
+}
+
+/// Waits until every node with a live lease routes by the stored statuses of the tasks of `node_id`. That node stops
+/// them by itself, because its machine shuts down. Returns false if that was not confirmed.
+pub(super) fn drained(context: &Context, node_id: NodeId) -> BoxFuture<'static, bool> {
+    let (state, feeds) = (context.store.view(), context.netfeeds.clone());
+    let reachable = state.tasks_by_node(node_id).filter(|task| is_reachable(task));
+    let newest = reachable.map(|task| task.meta.version).max();
+    let deadline = Instant::now() + lease(&state) + CONFIRMED_FOR;
+    Box::pin(async move {
+        let Some(version) = newest else { return true };
+        let confirmed = feeds.wait_confirmed(version, deadline).await;
+        tokio::time::sleep(LOOKUP_GRACE).await;
+        confirmed.is_ok()
+    })
 }
 
 /// Releases held tasks as the nodes confirm network versions, or as their leases end.

@@ -2,6 +2,7 @@
 
 use super::assignments;
 use super::backlog::Backlog;
+use super::gate;
 use super::lock::lock;
 use super::outbox::{Outbox, Pending};
 use super::term::Term;
@@ -9,6 +10,7 @@ use super::writer::Report;
 use crate::claims::{Checked, Lane, Reporter, yield_to_rivals};
 use crate::role_manager::manager_peers;
 use crate::store::{State, role_now};
+use futures_util::future::{BoxFuture, OptionFuture};
 use shoal_model::cluster::Trust;
 use shoal_model::command::StoreAction;
 use shoal_model::level;
@@ -70,6 +72,8 @@ struct Active {
     fence_timeout: Duration,
     /// The store showed the node as down at its last heartbeat, or else at its hello.
     was_down: bool,
+    /// The wait that the node has asked for with [`NodeMessage::AwaitDrained`].
+    draining: Option<BoxFuture<'static, bool>>,
 }
 
 /// Whether the session goes on.
@@ -112,6 +116,7 @@ pub(super) async fn run(term: Arc<Term>, peer: Peer, mut stream: RpcStream) {
         trust: description.trust.clone(),
         fence_timeout: Duration::ZERO,
         was_down: is_down(&state, node_id),
+        draining: None,
         term: Arc::clone(&term),
     };
     active.backlog.describe(description, volumes);
@@ -214,6 +219,12 @@ impl Active {
                 () = outbox.filled() => {
                     if let Flow::End = self.flush().await? {
                         return Ok(());
+                    }
+                }
+                Some(is_drained) = OptionFuture::from(self.draining.as_mut()) => {
+                    self.draining = None;
+                    if is_drained {
+                        self.send(&ManagerMessage::Drained).await?;
                     }
                 }
                 () = cancel.cancelled() => {
@@ -359,6 +370,9 @@ impl Active {
                 self.backlog.hold(Duration::from_millis(duration_ms))
             }
             NodeMessage::Resync => self.outbox.complete(),
+            NodeMessage::AwaitDrained => {
+                self.draining = Some(gate::drained(&self.term.context, self.node_id));
+            }
             NodeMessage::Goodbye => {
                 self.goodbye();
                 return Ok(Flow::End);

@@ -21,6 +21,7 @@ pub mod orchestrator;
 pub mod reaper;
 mod runner;
 pub mod scheduler;
+mod shutdown;
 #[cfg(test)]
 mod tests;
 

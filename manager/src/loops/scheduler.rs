@@ -1,6 +1,7 @@
 //! Gives pending tasks their nodes, or the reasons why they have none.
 
 use super::runner::{Moment, Pass, Reconciler};
+use super::shutdown::is_released;
 use crate::allocator::{Addresses, AllocationError};
 use crate::consensus::IdSource;
 use crate::store::{Change, Entity, State, holds_node, last_node, predecessor};
@@ -133,8 +134,10 @@ fn hold_back_from_removed_services(
     held
 }
 
+/// A node that is shutting down counts as down for the tasks that need not wait for that.
 fn is_on_down_node(state: &State, task: &Task) -> bool {
-    holds_node(task) && task.node_id.and_then(|id| state.node(id)).is_some_and(|it| it.is_down())
+    let node = task.node_id.and_then(|id| state.node(id));
+    holds_node(task) && node.is_some_and(|node| node.is_down() || is_released(node, task))
 }
 
 /// The task was made to replace one whose node is back now, so the orchestrator is about to end it.

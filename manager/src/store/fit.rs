@@ -38,6 +38,9 @@ pub(crate) fn check_fit(
         return Err("the task belongs to another node".to_owned());
     }
     let node = state.node(node_id).ok_or("the node has left")?;
+    if node.is_shutting_down() {
+        return Err("the node is shutting down".to_owned());
+    }
     if !node.takes_tasks() {
         return Err(format!(
             "the node is {} and {}",

@@ -10,10 +10,10 @@ use crate::netfeed::{self, FeedLoop};
 use crate::network::AgentNetwork;
 use crate::presence::Announcement;
 use crate::reports::Reports;
-use crate::runtime::{RuntimeError, TaskRuntime};
+use crate::runtime::{ContainerPhase, RuntimeError, TaskRuntime};
 use crate::session::{Search, SessionLoop};
 use crate::task::Shared;
-use crate::tasks::Tasks;
+use crate::tasks::{StopCause, Tasks};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use rand::SeedableRng;
@@ -23,6 +23,7 @@ use shoal_model::node::{DiskShortage, NodeDescription};
 use shoal_model::session::ManagerPeer;
 use shoal_model::{NodeRole, TaskId, TaskStatus};
 use shoal_transport::Connector;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
@@ -40,6 +41,17 @@ const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How often a node that is being drained is checked for remaining tasks.
 const EMPTIED_POLL_PERIOD: Duration = Duration::from_millis(50);
+
+/// How long a shutdown waits until the other nodes send no new connections to this one's tasks. It is longer than the
+/// lease for which the managers wait for a node that has just died.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long a shutdown waits for the managers to store the last statuses.
+const LAST_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How often a shutdown looks for tasks that have exited, and for the managers' acknowledgement.
+const EXITS_POLL_PERIOD: Duration = Duration::from_millis(200);
+const SETTLED_POLL_PERIOD: Duration = Duration::from_millis(10);
 
 /// The agent's settings and dependencies.
 pub struct AgentOptions {
@@ -185,11 +197,65 @@ impl AgentHandle {
             // A fenced container needs its whole grace period too, so its deadline is renewed while it stops.
             never = self.tasks.keep_passing_lease_on() => match never {},
         }
-        let is_heard = matches!(*self.state.borrow(), SessionState::Open { .. });
-        self.tasks.report_stopped(is_heard).await;
+        let is_heard = self.is_heard();
+        self.tasks.report_stopped(StopCause::Daemon, is_heard, is_running).await;
         if is_heard && !self.say_goodbye().await {
             tracing::info!("no manager took the good-bye; they will find this node down");
         }
+    }
+
+    /// Tells the managers that the machine shuts down, takes the tasks out of rotation, and then lets `stop` end their
+    /// containers. Managers that don't answer cost four seconds at most. [`Self::shutdown`] must follow.
+    ///
+    /// There is no good-bye: the managers find the node down, like any other machine that is off.
+    pub fn stop_with_machine<'a>(&'a self, stop: BoxFuture<'a, ()>) -> BoxFuture<'a, ()> {
+        let drain = async {
+            self.reports_settled().await;
+            self.tell(Announcement::AwaitDrained).await
+        };
+        let drain_and_stop = async {
+            if tokio::time::timeout(DRAIN_TIMEOUT, drain).await != Ok(true) {
+                tracing::warn!("no manager confirmed that this node's tasks are out of rotation");
+            }
+            tokio::select! {
+                () = stop => {}
+                never = self.keep_reporting_exits() => match never {},
+            }
+        };
+        Box::pin(async move {
+            self.description.send_modify(|description| description.is_shutting_down = true);
+            self.tasks.abandon();
+            tokio::select! {
+                () = drain_and_stop => {}
+                never = self.tasks.keep_passing_lease_on() => match never {},
+            }
+            let is_heard = self.is_heard();
+            self.tasks.report_stopped(StopCause::Machine, is_heard, is_running).await;
+            let settled = tokio::time::timeout(LAST_REPORT_TIMEOUT, self.reports_settled());
+            if is_heard && settled.await.is_err() {
+                tracing::info!("no manager stored the last statuses of this node's tasks");
+            }
+        })
+    }
+
+    /// Lets a fenced task move as soon as it has exited, without waiting for slower containers.
+    async fn keep_reporting_exits(&self) -> Infallible {
+        // The start of a container that has not run yet may be under way.
+        let may_run = |phase: &ContainerPhase| !matches!(phase, ContainerPhase::Exited(_));
+        loop {
+            tokio::time::sleep(EXITS_POLL_PERIOD).await;
+            self.tasks.report_stopped(StopCause::Machine, self.is_heard(), may_run).await;
+        }
+    }
+
+    async fn reports_settled(&self) {
+        while !self.tasks.shared().reports.is_settled() {
+            tokio::time::sleep(SETTLED_POLL_PERIOD).await;
+        }
+    }
+
+    fn is_heard(&self) -> bool {
+        matches!(*self.state.borrow(), SessionState::Open { .. })
     }
 
     /// Announces that this node is going away for now, and opens no session afterwards. Returns false if no manager was
@@ -199,17 +265,18 @@ impl AgentHandle {
     }
 
     async fn announce(&self, announcement: Announcement) -> bool {
-        let tell = async {
-            // A session that ends drops `done`, and the next one gets the announcement again.
-            loop {
-                let (done, told) = oneshot::channel();
-                let sent = self.announcements.send((announcement, done)).await.is_ok();
-                if !sent || told.await.is_ok() {
-                    return sent;
-                }
+        tokio::time::timeout(ANNOUNCEMENT_TIMEOUT, self.tell(announcement)).await.unwrap_or(false)
+    }
+
+    async fn tell(&self, announcement: Announcement) -> bool {
+        // A session that ends drops `done`, and the next one gets the announcement again.
+        loop {
+            let (done, told) = oneshot::channel();
+            let sent = self.announcements.send((announcement, done)).await.is_ok();
+            if !sent || told.await.is_ok() {
+                return sent;
             }
-        };
-        tokio::time::timeout(ANNOUNCEMENT_TIMEOUT, tell).await.unwrap_or(false)
+        }
     }
 
     /// Sends this node's description to the managers. Root certificates, bulk port and disk have their own methods.
@@ -219,6 +286,7 @@ impl AgentHandle {
                 trust: old.trust.take(),
                 bulk_addr: old.bulk_addr,
                 disk_shortage: old.disk_shortage,
+                is_shutting_down: old.is_shutting_down,
                 ..description
             }
         });
@@ -301,4 +369,8 @@ impl AgentHandle {
         self.tracker.close();
         self.tracker.wait().await;
     }
+}
+
+fn is_running(phase: &ContainerPhase) -> bool {
+    matches!(phase, ContainerPhase::Running(_))
 }

@@ -20,6 +20,8 @@ pub enum SessionState {
 pub(crate) enum Announcement {
     Hold(Duration),
     Goodbye,
+    /// This node's tasks are about to stop. The answer comes when no node sends them new connections.
+    AwaitDrained,
 }
 
 impl Announcement {
@@ -29,6 +31,7 @@ impl Announcement {
                 duration_ms: u64::try_from(duration.as_millis()).unwrap_or(u64::MAX),
             },
             Self::Goodbye => NodeMessage::Goodbye,
+            Self::AwaitDrained => NodeMessage::AwaitDrained,
         }
     }
 }

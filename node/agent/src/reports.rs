@@ -73,6 +73,11 @@ impl Reports {
         self.wake.notified().await;
     }
 
+    /// Whether the managers have stored every status.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.lock().statuses.values().all(|entry| entry.acknowledged)
+    }
+
     /// As many unacknowledged reports as fit in one message.
     pub(crate) fn batch(&self) -> Option<Batch> {
         let state = self.lock();

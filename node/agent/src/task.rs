@@ -30,8 +30,8 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
 /// Attempts to bring a task up before it is reported as failed, so that managers may try another node.
 const ATTEMPTS_TO_START_MAX: u32 = 5;
 
-/// How long an update keeps a task without a probe or health check out of rotation while it listens on no port.
-/// A program that never listens costs each batch this time.
+/// How long a replacement without a probe or health check stays out of rotation while it listens on no port.
+/// A program that never listens costs each batch of an update this time.
 const LISTEN_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Bounds of the time between two reports of a pull's progress. Each is a write to the store, so a long pull reports less often.
@@ -135,6 +135,8 @@ pub(crate) struct Driver {
     served_since: Option<Instant>,
     /// Whether an earlier daemon has seen the task's monitor window end.
     is_past_window: bool,
+    /// It had to wait for its start, so it replaces another task.
+    was_standby: bool,
     held: Option<Held>,
     /// The probes of the running container.
     probes: Option<Probes>,
@@ -174,6 +176,7 @@ impl Driver {
             id,
             assignment,
             status,
+            was_standby: false,
             held: None,
             probes: None,
             previous,
@@ -217,6 +220,7 @@ impl Driver {
             // Only a renewal after this point ends a wait for the lease.
             self.renewals.mark_unchanged();
             let situation = self.situation(&assignment);
+            self.was_standby |= situation.wanted == Wanted::Ready;
             let action = step::next(&situation);
             let is_over = action == Action::Forget
                 || (action == Action::Wait && situation.observed.is_terminal());
@@ -437,7 +441,7 @@ impl Driver {
         let running = self.shared.runtime.start(id).await?;
         drop(permit);
         let is_unchecked = running.health == Health::Unchecked && task.spec.readiness.is_none();
-        if is_unchecked && task.needs_network() && self.is_monitored(task) {
+        if is_unchecked && task.needs_network() && self.has_clients(task) {
             // Other nodes learn of a task faster than most programs open their port.
             let listening = self.shared.runtime.listening(&running, LISTEN_WAIT_MAX);
             self.shared.leased(task, id, listening).await;
@@ -450,6 +454,13 @@ impl Driver {
             self.report(TaskState::Running, "restarted", None);
         }
         Ok(())
+    }
+
+    /// Whether clients are likely to connect as soon as the task is in rotation.
+    fn has_clients(&self, task: &Task) -> bool {
+        let last_exit = self.status.exits.last();
+        let was_interrupted = last_exit.is_some_and(|exit| exit.cause == ExitCause::Interrupted);
+        self.is_monitored(task) || self.was_standby || was_interrupted
     }
 
     fn hold_running(&mut self, id: ContainerId, running: Running, since: Option<Instant>) {

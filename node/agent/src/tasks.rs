@@ -30,6 +30,39 @@ const VOLUMES_REPORTED_MAX: usize = 20_000;
 /// The status message of a task on a node without live-restore.
 const STOPPED_WITH_DAEMON: &str = "stopped with the daemon of its node, which has no live-restore";
 
+/// The status message of a task on a machine that shuts down.
+const STOPPED_WITH_MACHINE: &str = "stopped because its machine shut down";
+
+/// Why a node stops the containers of all its tasks.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum StopCause {
+    /// The daemon stops, and has no live-restore.
+    Daemon,
+    /// The machine shuts down.
+    Machine,
+}
+
+impl StopCause {
+    fn message(self) -> &'static str {
+        match self {
+            Self::Daemon => STOPPED_WITH_DAEMON,
+            Self::Machine => STOPPED_WITH_MACHINE,
+        }
+    }
+
+    /// Whether a stopped task is reported as ended. It then never runs again, and only the managers can replace it.
+    fn ends(self, task: &Task) -> bool {
+        match self {
+            Self::Daemon => is_always_replaced(task),
+            // The managers move an unfenced task by themselves, and leave it here if no other node takes it.
+            Self::Machine => {
+                task.desired > TaskState::Running
+                    || (task.on_partition == OnPartition::Stop && is_always_replaced(task))
+            }
+        }
+    }
+}
+
 /// A message does not follow the previous one, so a complete set of assignments is needed again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("an assignment message applies to {applies_to}, this node is at {at}")]
@@ -176,21 +209,29 @@ impl Tasks {
         self.change_live_statuses(|_, status| status.ready = false);
     }
 
-    /// Reports the tasks that no longer have a running container, after [`Self::abandon`]. While the managers listen,
-    /// a task ends if they are sure to replace it. Any other stays alive, so that the next daemon can start it again
-    /// without them.
-    pub(crate) async fn report_stopped(&self, managers_listen: bool) {
-        let Ok(mut running) = self.0.shared.runtime.found().await else { return };
-        running.retain(|found| matches!(found.phase, ContainerPhase::Running(_)));
+    /// Reports the tasks that have no container in a phase that `may_run`, after [`Self::abandon`]. While the managers
+    /// listen, a task ends if they are sure to replace it. Any other stays alive, so that the next daemon can start it
+    /// again without them.
+    pub(crate) async fn report_stopped(
+        &self,
+        cause: StopCause,
+        managers_listen: bool,
+        may_run: fn(&ContainerPhase) -> bool,
+    ) {
+        let Ok(found) = self.0.shared.runtime.found().await else { return };
+        let running = found.iter().filter(|found| may_run(&found.phase));
+        let running: BTreeSet<_> = running.map(|found| found.task_id).collect();
         let now = self.0.shared.clock.now();
         self.change_live_statuses(|task, status| {
-            if running.iter().any(|found| found.task_id == task.id) {
+            if running.contains(&task.id) {
                 return;
             }
-            (status.ready, status.at) = (false, now);
-            STOPPED_WITH_DAEMON.clone_into(&mut status.message);
-            status.container.iter_mut().for_each(|container| container.pid = 0);
-            if managers_listen && is_always_replaced(task) {
+            if status.message != cause.message() {
+                (status.ready, status.at) = (false, now);
+                cause.message().clone_into(&mut status.message);
+                status.container.iter_mut().for_each(|container| container.pid = 0);
+            }
+            if managers_listen && cause.ends(task) {
                 status.state = TaskState::Shutdown;
             }
         });
@@ -199,12 +240,14 @@ impl Tasks {
     fn change_live_statuses(&self, change: impl Fn(&Task, &mut TaskStatus)) {
         let Shared { reports, dirty, .. } = &*self.0.shared;
         for (id, assignment) in &self.lock().tasks {
-            if let Some(mut status) = reports.get(*id).filter(|it| !it.state.is_terminal()) {
-                change(&assignment.borrow().task, &mut status);
+            let Some(old) = reports.get(*id).filter(|it| !it.state.is_terminal()) else { continue };
+            let mut status = old.clone();
+            change(&assignment.borrow().task, &mut status);
+            if status != old {
                 reports.set(*id, status);
+                dirty.notify_one();
             }
         }
-        dirty.notify_one();
     }
 
     fn spawn(

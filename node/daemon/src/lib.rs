@@ -21,6 +21,7 @@ mod options;
 mod process;
 mod roots;
 mod service;
+mod systemd;
 #[cfg(test)]
 mod tests;
 

@@ -1,12 +1,13 @@
 //! The daemon's log, as text or as one JSON object per line.
 
+use crate::systemd;
 use serde::Serialize;
 use serde_json::{Map, Value};
 use shoal_model::Timestamp;
 use std::fmt;
 use std::time::SystemTime;
 use tracing::field::{Field, Visit};
-use tracing::{Event, Subscriber};
+use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent};
@@ -19,7 +20,7 @@ pub(crate) type Levels = reload::Handle<Targets, Registry>;
 pub(crate) fn filter(log: &str) -> Result<Targets, String> {
     let filter = log.parse::<Targets>().map_err(|err| format!("invalid log levels: {err}"))?;
     // Openraft logs every retry, many times a second. The manager reports lost members and fatal errors itself.
-    if !log.contains("openraft") && !filter.would_enable("openraft", &tracing::Level::DEBUG) {
+    if !log.contains("openraft") && !filter.would_enable("openraft", &Level::DEBUG) {
         return Ok(filter.with_target("openraft", tracing::level_filters::LevelFilter::OFF));
     }
     Ok(filter)
@@ -30,12 +31,45 @@ pub(crate) fn start(log: &str, json: bool) -> Result<Levels, String> {
     let (filter, levels) = reload::Layer::new(filter(log)?);
     let registry = tracing_subscriber::registry().with(filter);
     let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
-    if json {
-        registry.with(lines.event_format(JsonLines)).init();
-    } else {
-        registry.with(lines).init();
-    }
+    registry.with(lines.event_format(Lines { json, journal: systemd::logs_to_journal() })).init();
     Ok(levels)
+}
+
+/// What a line for the journal begins with, to give it the priority of `level` (sd-daemon(3)).
+pub(crate) fn journal_prefix(level: Level) -> &'static str {
+    match level {
+        Level::ERROR => "<3>",
+        Level::WARN => "<4>",
+        Level::INFO => "<6>",
+        _ => "<7>",
+    }
+}
+
+struct Lines {
+    json: bool,
+    /// The journal records the time and the priority of a line itself.
+    journal: bool,
+}
+
+impl<S: Subscriber + for<'a> LookupSpan<'a>> FormatEvent<S, DefaultFields> for Lines {
+    fn format_event(
+        &self,
+        context: &FmtContext<'_, S, DefaultFields>,
+        mut writer: Writer<'_>,
+        event: &Event<'_>,
+    ) -> fmt::Result {
+        if self.journal {
+            writer.write_str(journal_prefix(*event.metadata().level()))?;
+        }
+        let text = tracing_subscriber::fmt::format();
+        match (self.json, self.journal) {
+            (true, _) => write_json(writer, event),
+            (false, true) => {
+                text.without_time().with_level(false).format_event(context, writer, event)
+            }
+            (false, false) => text.format_event(context, writer, event),
+        }
+    }
 }
 
 #[derive(Serialize)]
@@ -46,25 +80,16 @@ struct Line<'a> {
     timestamp: String,
 }
 
-struct JsonLines;
-
-impl<S: Subscriber + for<'a> LookupSpan<'a>> FormatEvent<S, DefaultFields> for JsonLines {
-    fn format_event(
-        &self,
-        _: &FmtContext<'_, S, DefaultFields>,
-        mut writer: Writer<'_>,
-        event: &Event<'_>,
-    ) -> fmt::Result {
-        let mut fields = Fields::default();
-        event.record(&mut fields);
-        let line = Line {
-            fields: fields.0,
-            level: event.metadata().level().as_str(),
-            target: event.metadata().target(),
-            timestamp: Timestamp::from(SystemTime::now()).rfc3339(),
-        };
-        writeln!(writer, "{}", serde_json::to_string(&line).map_err(|_| fmt::Error)?)
-    }
+fn write_json(mut writer: Writer<'_>, event: &Event<'_>) -> fmt::Result {
+    let mut fields = Fields::default();
+    event.record(&mut fields);
+    let line = Line {
+        fields: fields.0,
+        level: event.metadata().level().as_str(),
+        target: event.metadata().target(),
+        timestamp: Timestamp::from(SystemTime::now()).rfc3339(),
+    };
+    writeln!(writer, "{}", serde_json::to_string(&line).map_err(|_| fmt::Error)?)
 }
 
 #[derive(Default)]

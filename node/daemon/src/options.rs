@@ -1,6 +1,7 @@
 //! The daemon's settings.
 
 use crate::roots::{apart_from_docker, default_data_root};
+use crate::systemd;
 use shoal_agent::images::SpreadOptions;
 use shoal_api::{BindError, TlsFiles};
 use shoal_engine::{EngineOptions, OWN_PROGRAM};
@@ -9,6 +10,7 @@ use shoal_model::resources::GenericResources;
 use shoal_overlay_net::{InstanceTag, WireGuardChoice};
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
+use std::time::Duration;
 
 const DOCKER_SOCKET: &str = "/var/run/docker.sock";
 const TLS_PORT: u16 = 2376;
@@ -121,6 +123,9 @@ impl DaemonOptions {
         let data_root = default_data_root(is_dockerd);
         let mut engine = EngineOptions::new(data_root, "/run/shoal", OWN_PROGRAM);
         engine.network.prefer_docker0 = is_dockerd;
+        if systemd::has_containers_cgroup() {
+            engine.cgroup_parent = systemd::CONTAINERS_CGROUP.to_owned();
+        }
         Self {
             program,
             engine,
@@ -192,6 +197,11 @@ impl DaemonOptions {
         engine.instance = InstanceTag::derive(&engine.data_root.to_string_lossy());
         engine.registries.send_replace(self.registries.clone());
         Ok(())
+    }
+
+    /// How long the stop of all containers may take, unless one has a longer grace period.
+    pub(crate) fn shutdown_timeout(&self) -> Duration {
+        self.shutdown_timeout_s.try_into().map_or(Duration::MAX, Duration::from_secs)
     }
 
     /// The TLS files, if client certificates are verified.

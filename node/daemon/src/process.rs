@@ -11,6 +11,7 @@ use crate::logging::{self, Levels};
 use crate::options::{DaemonOptions, NodeOptions};
 use crate::roots;
 use crate::service::{self, PidFile};
+use crate::systemd;
 use shoal_agent::images::Spread;
 use shoal_api::{
     ApiOptions, ApiServer, DaemonSettings, MetricsServer, SocketFile, TaskTunnels, TunnelClients,
@@ -23,7 +24,7 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
@@ -33,10 +34,26 @@ const WORKER_THREADS: usize = 2;
 /// Why the daemon did not start, as one text.
 type Failure = String;
 
-/// Runs the daemon until SIGTERM or SIGINT.
+/// What ends when the daemon stops.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Ending {
+    /// Containers keep running.
+    Daemon,
+    /// There is no live-restore.
+    DaemonAndContainers,
+    Machine,
+}
+
+/// Runs the daemon until SIGTERM, SIGINT or SIGPWR.
 pub fn main(invocation: &Invocation) -> ExitCode {
     let ended = configure_and_run(invocation);
-    let ended = ended.inspect_err(|failure| eprintln!("{}: {failure}", invocation.program.name()));
+    let priority = if systemd::logs_to_journal() {
+        logging::journal_prefix(tracing::Level::ERROR)
+    } else {
+        ""
+    };
+    let name = invocation.program.name();
+    let ended = ended.inspect_err(|failure| eprintln!("{priority}{name}: {failure}"));
     ended.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
 
@@ -52,6 +69,9 @@ fn configure_and_run(invocation: &Invocation) -> Result<(), Failure> {
     if !nix::unistd::geteuid().is_root() {
         return Err("must run as root: it creates namespaces, mounts and network links".into());
     }
+    if invocation.stop_containers && !config.options.engine.data_root.exists() {
+        return Ok(());
+    }
     // The modes of containers' roots and of built files must not depend on who started the daemon.
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));
     roots::check_format(&config.options.engine.data_root)?;
@@ -66,7 +86,10 @@ fn configure_and_run(invocation: &Invocation) -> Result<(), Failure> {
             .map_err(|err| format!("failed to take the pid file `{}`: {err}", path.display()))
     });
     let _pidfile = pidfile.transpose()?;
-    let ended = runtime.block_on(run(invocation, &config, &levels, inherited));
+    let ended = match invocation.stop_containers {
+        true => runtime.block_on(only_stop_containers(&config.options)),
+        false => runtime.block_on(run(invocation, &config, &levels, inherited)),
+    };
     // Drop this first: a process that waits for the pid file to disappear must find the data root free.
     drop(runtime);
     ended
@@ -119,15 +142,35 @@ fn node_options(options: &DaemonOptions) -> Result<NodeOptions, Failure> {
     })
 }
 
-async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), Failure> {
-    let failed = |err| format!("failed to start the engine: {}", chain(&err));
-    let (data_root, boot) = (&options.engine.data_root, SystemTime::now().into());
+/// A `closing` engine starts no container.
+async fn start_engine(options: &DaemonOptions, closing: bool) -> Result<EngineHandle, Failure> {
     // An unreadable record is reported when the node returns to its cluster.
-    let overlay_expected = matches!(NodeRecord::load(data_root), Ok(Some(_)));
-    let engine = EngineOptions { overlay_expected, ..options.engine.clone() };
-    let engine = EngineHandle::start(engine).await.map_err(failed)?;
+    let overlay_expected = matches!(NodeRecord::load(&options.engine.data_root), Ok(Some(_)));
+    let engine = EngineOptions { overlay_expected, closing, ..options.engine.clone() };
+    let started = EngineHandle::start(engine).await;
+    started.map_err(|err| format!("failed to start the engine: {}", chain(&err)))
+}
+
+/// `--stop-containers`. The engine's lock on the data root refuses it while a daemon runs.
+async fn only_stop_containers(options: &DaemonOptions) -> Result<(), Failure> {
+    let engine = start_engine(options, true).await?;
+    service::notify_stopping_containers();
+    let stopped = engine.stop_all(options.shutdown_timeout()).await;
+    engine.shutdown().await;
+    stopped.map_err(|err| format!("failed to stop the containers: {}", chain(&err)))
+}
+
+async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), Failure> {
+    let (data_root, boot) = (&options.engine.data_root, SystemTime::now().into());
+    if options.engine.cgroup_parent == systemd::CONTAINERS_CGROUP
+        && let Err(err) = systemd::vacate_containers_cgroup()
+    {
+        tracing::error!(%err, "failed to prepare the control group of `shoal-containers.service`");
+    }
+    let engine = start_engine(options, false).await?;
     if !options.live_restore {
-        engine.stop_leftovers(boot).await.map_err(failed)?;
+        let stopped = engine.stop_leftovers(boot).await;
+        stopped.map_err(|err| format!("failed to start the engine: {}", chain(&err)))?;
     }
     let overlay = OverlaySettings::new(options, options.engine.exe.clone());
     let spread = Spread::new(engine.clone(), options.spread, &agent_folder(data_root));
@@ -194,16 +237,15 @@ async fn run(
     let last = &reloaded.as_ref().unwrap_or(first).options;
     resuming.abort();
     lifecycle.interrupt();
-    if last.live_restore {
-        tracing::info!("daemon is stopping; containers keep running");
-    } else {
-        stop_containers(&daemon, last).await;
-    }
+    let ending = ending(&signals, last).await;
+    stop_containers(&daemon, last, ending).await;
     stop.cancel();
     let served = serving.await;
     release_sockets(engine, sockets).await;
     match served {
-        Ok(streams) if last.live_restore => streams.hand_over(&options.engine.run_root).await,
+        Ok(streams) if ending == Ending::Daemon => {
+            streams.hand_over(&options.engine.run_root).await
+        }
         Ok(_) => {}
         Err(_) => tracing::warn!("the API server exited with an error"),
     }
@@ -242,15 +284,33 @@ async fn release_sockets(engine: &EngineHandle, sockets: Vec<SocketFile>) {
     sockets.into_iter().for_each(|mut socket| socket.set_needed(needed));
 }
 
-/// Stops all containers. The API still serves, so attached clients get the last output and the exit code.
-async fn stop_containers(daemon: &Daemon, options: &DaemonOptions) {
-    tracing::info!(
-        "daemon is stopping with its containers; `live-restore` would keep them running"
-    );
-    let patience = options.shutdown_timeout_s.try_into().map_or(Duration::MAX, Duration::from_secs);
+async fn ending(signals: &Signals, options: &DaemonOptions) -> Ending {
+    if signals.is_power_failing || systemd::is_shutting_down().await {
+        tracing::info!("the machine is shutting down; stopping all containers");
+        Ending::Machine
+    } else if options.live_restore {
+        tracing::info!("daemon is stopping; containers keep running");
+        Ending::Daemon
+    } else {
+        tracing::info!(
+            "daemon is stopping with its containers; `live-restore` would keep them running"
+        );
+        Ending::DaemonAndContainers
+    }
+}
+
+/// Stops all containers, if they end too. The API still serves, so attached clients get the last output and exit code.
+async fn stop_containers(daemon: &Daemon, options: &DaemonOptions, ending: Ending) {
     let mut stopped = Ok(());
-    let stop = Box::pin(async { stopped = daemon.engine.stop_all(patience).await });
-    daemon.lifecycle.shutdown_with_containers(stop).await;
+    let stop = Box::pin(async {
+        service::notify_stopping_containers();
+        stopped = daemon.engine.stop_all(options.shutdown_timeout()).await;
+    });
+    match ending {
+        Ending::Daemon => return,
+        Ending::DaemonAndContainers => daemon.lifecycle.shutdown_with_containers(stop).await,
+        Ending::Machine => daemon.lifecycle.shutdown_with_machine(stop).await,
+    }
     if let Err(err) = stopped {
         tracing::error!(err = chain(&err), "failed to stop the containers");
     } else if let Some(overlay) = daemon.engine.overlay()
@@ -310,6 +370,9 @@ struct Signals {
     terminate: Signal,
     interrupt: Signal,
     hangup: Signal,
+    /// SIGPWR announces a shutdown on machines without systemd.
+    power: Signal,
+    is_power_failing: bool,
 }
 
 impl Signals {
@@ -318,6 +381,8 @@ impl Signals {
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,
             hangup: signal(SignalKind::hangup())?,
+            power: signal(SignalKind::from_raw(libc::SIGPWR))?,
+            is_power_failing: false,
         })
     }
 
@@ -327,6 +392,10 @@ impl Signals {
             _ = self.terminate.recv() => false,
             _ = self.interrupt.recv() => false,
             _ = self.hangup.recv() => true,
+            _ = self.power.recv() => {
+                self.is_power_failing = true;
+                false
+            }
         }
     }
 }

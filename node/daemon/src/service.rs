@@ -153,3 +153,9 @@ pub(crate) fn notify_reloading() {
     let now = nix::time::ClockId::CLOCK_MONOTONIC.now().map(std::time::Duration::from);
     notify(&format!("RELOADING=1\nMONOTONIC_USEC={}", now.unwrap_or_default().as_micros()));
 }
+
+/// Keeps the service manager from killing this process while containers use their grace periods. systemd ends any
+/// shutdown by force after the same half hour.
+pub(crate) fn notify_stopping_containers() {
+    notify("EXTEND_TIMEOUT_USEC=1800000000");
+}

@@ -70,7 +70,7 @@ impl Engine {
             overlay: Overlay::open(&options)?,
             directory: OnceLock::new(),
             containers_dir,
-            closing: false.into(),
+            closing: options.closing.into(),
             base_layer: crate::images::base_layer::ensure(&options.data_root),
             accounts: Mutex::new(BTreeMap::new()),
             options,
@@ -111,7 +111,7 @@ impl Engine {
         let mut wanted = Vec::new();
         for Found { parts, start } in found {
             let entry = self.supervisor.send(Adopt(parts)).await?;
-            wanted.extend(start.then_some(entry));
+            wanted.extend((start && !self.env.is_closing()).then_some(entry));
         }
         for entry in wanted {
             entry.address.send(StartAtBoot).await?;

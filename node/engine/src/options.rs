@@ -35,6 +35,8 @@ pub struct EngineOptions {
     pub resolv_conf: PathBuf,
     /// The node is part of a cluster, so networks across hosts will come: starts that need them wait.
     pub overlay_expected: bool,
+    /// The engine runs only to stop containers: it starts none, whatever their restart policies say.
+    pub closing: bool,
     pub containers: ContainerDefaults,
 }
 
@@ -60,6 +62,7 @@ impl EngineOptions {
             network: NetworkOptions::default(),
             resolv_conf: PathBuf::from("/etc/resolv.conf"),
             overlay_expected: false,
+            closing: false,
             containers: ContainerDefaults::default(),
         }
     }

@@ -8,10 +8,11 @@ use shoal_model::{Availability, NodeState};
 pub(super) struct ReadyFilter;
 
 /// Conditions that keep a node from taking tasks, in reporting order.
-const STANDINGS: [(&str, NodeCondition); 6] = [
+const STANDINGS: [(&str, NodeCondition); 7] = [
     ("down", NodeCondition::Down),
     ("disconnected", NodeCondition::Disconnected),
     ("not heard from yet", NodeCondition::Unknown),
+    ("shutting down", NodeCondition::ShuttingDown),
     ("drained", NodeCondition::Drained),
     ("paused", NodeCondition::Paused),
     ("removed", NodeCondition::Removed),
@@ -22,6 +23,7 @@ enum NodeCondition {
     Down,
     Disconnected,
     Unknown,
+    ShuttingDown,
     Drained,
     Paused,
     Removed,
@@ -39,6 +41,7 @@ fn condition(entry: &NodeEntry) -> NodeCondition {
             NodeCondition::Disconnected
         }
         (Availability::Active | Availability::Pause, NodeState::Unknown) => NodeCondition::Unknown,
+        (_, NodeState::Ready) if node.is_shutting_down() => NodeCondition::ShuttingDown,
         (Availability::Pause, NodeState::Ready) => NodeCondition::Paused,
         (Availability::Active, NodeState::Ready) => NodeCondition::Ready,
     }

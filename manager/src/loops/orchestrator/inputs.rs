@@ -2,6 +2,7 @@
 
 use crate::consensus::IdSource;
 use crate::loops::runner::Moment;
+use crate::loops::shutdown::is_released;
 use crate::store::State;
 use shoal_model::spec::OnPartition;
 use shoal_model::{ClusterSpec, NodeId, NodeState, Service, Task, TaskState, Timestamp, fence};
@@ -94,6 +95,9 @@ impl<'a> DownNodes<'a> {
         let Some(node) = self.state.node(node_id) else {
             return NodePresence::Lost;
         };
+        if is_released(node, task) {
+            return NodePresence::Lost;
+        }
         if !node.is_down() {
             return NodePresence::Present;
         }

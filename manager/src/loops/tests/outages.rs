@@ -72,6 +72,29 @@ fn a_stranded_task_ends_as_soon_as_its_replacement_has_a_node() {
 }
 
 #[test]
+fn a_shutdown_moves_a_task_before_it_has_stopped() {
+    check(
+        "node a
+         service web 1
+         node b
+         stuck a
+         shutdown a
+         = web.1@b
+         containers 2",
+    );
+}
+
+#[test]
+fn a_task_that_may_not_run_twice_or_has_nowhere_to_go_outlives_a_shutdown() {
+    let services =
+        ["1 stop", "1 volume=data", "1 job=1", "1 constraint=node.labels.fast==yes", "global"];
+    for service in services {
+        let setup = format!("node a fast=yes\nservice db {service}\nnode b");
+        check_unharmed(&setup, "shutdown a\nwait 30\nleader\nwait 30\nboot a\nwait 5");
+    }
+}
+
+#[test]
 fn a_standby_that_is_rejected_is_tried_again_with_back_off() {
     check(
         "node a

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 /// Runs a script.
 ///
-/// `node NAME [key=value]`, `drain|active|pause|kill|cut|heal|stuck|unstuck|bye|forget|full|roomy NODE`, `label NODE KEY VALUE`,
+/// `node NAME [key=value]`, `drain|active|pause|kill|cut|heal|stuck|unstuck|bye|shutdown|boot|forget|full|roomy NODE`, `label NODE KEY VALUE`,
 /// `service NAME REPLICAS|global [options]`, `scale NAME N`, `update NAME [options]`, `delete NAME`, `sick NAME STATE`,
 /// `well NAME`, `fail|reject|complete NAME.SLOT`, `rebind NAME SLOT`, `wait SECONDS`, `fence SECONDS`, `history TASKS`,
 /// `leader` (loops start over), `mesh NODE` (it has a WireGuard key), `network NAME SUBNET`,
@@ -48,6 +48,9 @@ pub(super) fn step(world: &mut World, line: &str) {
         ["heal", name] => world.power(world.node(name), Host::Up),
         ["bye", name] => world.set_node_state(world.node(name), NodeState::Disconnected),
         [word @ ("full" | "roomy"), name] => world.set_disk_full(name, *word == "full"),
+        [word @ ("shutdown" | "boot"), name] => world.change_node(name, |node| {
+            node.description.as_mut().unwrap().is_shutting_down = *word == "shutdown";
+        }),
         ["forget", name] => world.forget_node(name),
         ["stuck", name] => drop(world.stuck.insert(world.node(name))),
         ["unstuck", name] => drop(world.stuck.remove(&world.node(name))),

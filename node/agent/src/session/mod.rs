@@ -154,22 +154,23 @@ impl SessionLoop {
         if done.is_closed() {
             return Ok(());
         }
-        let is_hold = matches!(announcement, Announcement::Hold(_));
-        let asked_ns = self.tasks.shared().clock.boottime_ns();
-        self.restarting |= is_hold;
-        if !is_hold {
-            // The good-bye ends the session, so the last statuses go before it.
-            self.report(open).await?;
+        match announcement {
+            Announcement::Hold(_) => {
+                self.restarting = true;
+                open.hold = Some((self.tasks.shared().clock.boottime_ns(), done));
+            }
+            Announcement::AwaitDrained => open.draining = Some(done),
+            Announcement::Goodbye => {
+                // The good-bye ends the session, so the last statuses go before it.
+                self.report(open).await?;
+                open.send(&announcement.message()).await?;
+                // The leader ends the stream once it has read the good-bye. Another session would take it back.
+                while let Ok(Some(_)) = open.receiver.recv::<ManagerMessage>().await {}
+                confirm(done);
+                return std::future::pending().await;
+            }
         }
-        open.send(&announcement.message()).await?;
-        if is_hold {
-            open.hold = Some((asked_ns, done));
-            return Ok(());
-        }
-        // The leader ends the stream once it has read the good-bye. Another session would take the good-bye back.
-        while let Ok(Some(_)) = open.receiver.recv::<ManagerMessage>().await {}
-        confirm(done);
-        std::future::pending().await
+        open.send(&announcement.message()).await
     }
 
     async fn describe(&self, open: &mut Open) -> Result<(), SessionError> {
@@ -229,6 +230,7 @@ impl SessionLoop {
                     confirm(done);
                 }
             }
+            ManagerMessage::Drained => open.draining.take().into_iter().for_each(confirm),
             ManagerMessage::StatusesAck { batch } => {
                 if let Some(sent) = open.batch.take_if(|sent| sent.number == batch) {
                     self.tasks.shared().reports.acknowledge(&sent.batch);

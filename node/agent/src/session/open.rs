@@ -61,6 +61,8 @@ pub(super) struct Open {
     pub(super) synced: bool,
     /// When a hold was sent, by CLOCK_BOOTTIME, and the caller that waits for its confirmation.
     pub(super) hold: Option<(u64, oneshot::Sender<()>)>,
+    /// The caller that waits until this node's tasks are out of rotation everywhere.
+    pub(super) draining: Option<oneshot::Sender<()>>,
     /// Whether this session has ended any hold of the previous daemon.
     pub(super) hold_ended: bool,
 }
@@ -90,6 +92,7 @@ impl Open {
             volumes: NodeVolumes::default(),
             synced: false,
             hold: None,
+            draining: None,
             hold_ended: false,
         }
     }

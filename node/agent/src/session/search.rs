@@ -162,6 +162,7 @@ impl Search {
                 ManagerMessage::Role(_)
                 | ManagerMessage::Held
                 | ManagerMessage::Renew
+                | ManagerMessage::Drained
                 | ManagerMessage::Assignments(_)
                 | ManagerMessage::HeartbeatAck { .. }
                 | ManagerMessage::StatusesAck { .. } => {}

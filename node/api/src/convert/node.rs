@@ -25,7 +25,11 @@ pub(crate) fn read_spec(body: wire::NodeSpec, at: &Place) -> ApiResult<NodeSpec>
 /// Writes a node.
 pub(crate) fn write(view: &NodeView) -> wire::Node {
     let node = &view.node;
-    let reason = Some(node.status.message.clone()).filter(|it| !it.is_empty());
+    let reason = match (node.is_shutting_down(), node.is_down()) {
+        (true, false) => Some("the machine is shutting down".to_owned()),
+        (true, true) => Some("the machine was shut down".to_owned()),
+        (false, _) => Some(node.status.message.clone()).filter(|it| !it.is_empty()),
+    };
     let shortage = node.disk_shortage().map(|it| format!("{it}: the node takes no new tasks"));
     let messages: Vec<_> = reason.or(shortage).into_iter().chain(node.corrections()).collect();
     let (version, created_at, updated_at) = common::meta(&node.meta);

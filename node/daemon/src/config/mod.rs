@@ -32,6 +32,8 @@ pub struct Invocation {
     pub config_file: Option<PathBuf>,
     /// Only check the configuration.
     pub validate: bool,
+    /// Only stop the containers that an earlier daemon has left running.
+    pub stop_containers: bool,
     /// The values of the flags, keyed by flag name. A switch has the value `true` or `false`.
     pub flags: BTreeMap<&'static str, Vec<String>>,
 }

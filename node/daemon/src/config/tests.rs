@@ -74,6 +74,7 @@ fn load(flags: &'static str, text: &str) -> Result<Config, ConfigError> {
         program: Program::Dockerd,
         config_file: Some(file.path().into()),
         validate: true,
+        stop_containers: false,
         flags: flags.map(|(flag, value)| (flag, vec![value.to_owned()])).collect(),
     })
 }

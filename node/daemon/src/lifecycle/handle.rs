@@ -200,6 +200,19 @@ impl Lifecycle {
         member::stop(&self.node).await;
     }
 
+    /// Stops the node because its machine shuts down. `stop` ends the containers, once no other node sends them new
+    /// connections. Managers that don't answer cost five seconds at most. The membership and the availability stay.
+    pub(crate) async fn shutdown_with_machine(&self, stop: BoxFuture<'_, ()>) {
+        self.interrupt();
+        let _turn = self.turn.lock().await;
+        member::hand_over_leadership(&self.node).await;
+        match self.agent() {
+            Some(agent) => agent.stop_with_machine(stop).await,
+            None => stop.await,
+        }
+        member::stop(&self.node).await;
+    }
+
     /// The node's current state. Never waits for a transition.
     pub fn local(&self) -> LocalNode {
         LocalNode { engine_labels: self.node.options.engine_labels.clone(), ..self.state().local() }

@@ -25,6 +25,9 @@ use tokio_util::task::TaskTracker;
 /// How long a planned restart of the daemon may take before its tasks are replaced.
 const PLANNED_RESTART_HOLD: Duration = Duration::from_secs(60);
 
+/// How long a shutdown of the machine waits for another manager to take the leadership.
+const HAND_OVER_MAX: Duration = Duration::from_secs(1);
+
 /// Enters [`State::Starting`].
 pub(super) fn open_ports(
     node: &Context,
@@ -151,6 +154,7 @@ async fn describe(node: &Context, record: &NodeRecord, identity: &Identity) -> N
         local_addresses: Vec::new(),
         generic_resources: node.options.generic_resources.clone(),
         disk_shortage: *node.machine.disk_shortage().borrow(),
+        is_shutting_down: false,
         trust: Some(identity.trust().clone()),
         corrections: Vec::new(),
     }
@@ -162,6 +166,16 @@ pub(super) async fn announce_restart(node: &Context) {
         && !member.agent.announce_hold(PLANNED_RESTART_HOLD).await
     {
         tracing::info!("the lease was not extended: tasks with `--on-partition stop` end with it");
+    }
+}
+
+/// Lets another manager lead, if this one does. It keeps its vote until it stops.
+pub(super) async fn hand_over_leadership(node: &Context) {
+    let Some(manager) = node.state.manager() else { return };
+    let handed = manager.consensus().transfer_leadership(None);
+    // An error means that this manager does not lead, or has no successor.
+    if let Ok(Ok(())) = tokio::time::timeout(HAND_OVER_MAX, handed).await {
+        tracing::info!("handed the leadership over");
     }
 }
 

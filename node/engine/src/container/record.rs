@@ -96,7 +96,7 @@ pub(crate) struct StateRecord {
     pub(crate) interrupted: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) fenced: bool,
-    /// When a daemon without live restore first tried to end this run.
+    /// When a shutdown, or a daemon without live restore, first tried to end this run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) halted_at: Option<Timestamp>,
     pub(crate) started_at: Option<Timestamp>,

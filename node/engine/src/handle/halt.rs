@@ -1,4 +1,4 @@
-//! Ends containers for a daemon without live restore.
+//! Ends containers for a machine that shuts down, and for a daemon without live restore.
 //!
 //! Signals go straight to the shims. This does not count as a stop by the user, so restart policies bring the
 //! containers back.

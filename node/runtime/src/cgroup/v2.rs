@@ -9,10 +9,13 @@ use std::path::Path;
 /// The period of `cpu.max` when only a quota is given, microseconds.
 const PERIOD_DEFAULT_US: u64 = 100_000;
 
-/// Lets the groups along `path` give their children every controller that they have.
+/// Lets the groups along `path` give their children every controller that they have. The groups above a service of
+/// systemd are left alone: systemd owns them, and decides which controllers it delegates.
 pub(super) fn enable_controllers(root: &Path, path: &Path) -> Result<(), CgroupError> {
-    let mut dir = root.to_owned();
-    for part in path.components() {
+    let service = path.ancestors().find(|it| it.extension().is_some_and(|kind| kind == "service"));
+    let owned = service.unwrap_or(Path::new(""));
+    let mut dir = root.join(owned);
+    for part in path.components().skip(owned.components().count()) {
         super::files::make_dir(&dir)?;
         let available = read_text(&dir.join("cgroup.controllers"));
         let enabled = read_text(&dir.join("cgroup.subtree_control"));
@@ -292,5 +295,19 @@ mod tests {
         enable_controllers(dir.path(), Path::new("shoal/x")).unwrap();
         let written = fs::read_to_string(dir.path().join("shoal/cgroup.subtree_control")).unwrap();
         assert_eq!(written, "+memory +pids");
+    }
+
+    #[test]
+    fn the_groups_above_a_service_are_not_written_to() {
+        let dir = tempfile::tempdir().unwrap();
+        let groups = ["", "a.slice", "a.slice/b.service"].map(|group| dir.path().join(group));
+        for group in &groups {
+            fs::create_dir_all(group).unwrap();
+            fs::write(group.join("cgroup.controllers"), "cpu").unwrap();
+            fs::write(group.join("cgroup.subtree_control"), "").unwrap();
+        }
+        enable_controllers(dir.path(), Path::new("a.slice/b.service/x")).unwrap();
+        let written = groups.map(|group| read_text(&group.join("cgroup.subtree_control")));
+        assert_eq!(written, ["", "", "+cpu"]);
     }
 }
