@@ -3,6 +3,7 @@
 use clap::builder::BoolishValueParser;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
+use shoal_client::DaemonSetup;
 use shoal_daemon::{Invocation, Program, Setting, Shape};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -75,5 +76,19 @@ pub(crate) fn invocation(matches: &ArgMatches, program: Program) -> Invocation {
         config_file: matches.get_one::<String>("config-file").map(PathBuf::from),
         validate: matches.get_flag("validate"),
         flags: typed.map(|setting| (setting.flag, values(setting))).collect(),
+    }
+}
+
+/// Tells `shoal doctor` what the daemon would find, since the client does not depend on the daemon.
+pub(crate) fn setup(data_root: Option<&Path>) -> DaemonSetup {
+    let found = shoal_daemon::preflight(data_root);
+    DaemonSetup {
+        config_error: found.config_error,
+        data_root: found.data_root,
+        disk_shortage: found.disk_shortage,
+        has_run: found.has_run,
+        is_member: found.is_member,
+        ports: found.ports,
+        docker_is_in_swarm: found.docker_is_in_swarm,
     }
 }

@@ -15,7 +15,11 @@ fn main() -> ExitCode {
     match shim_bundle(std::env::args_os()) {
         Some(bundle) => shim(bundle),
         None => daemon::run_if_invoked().unwrap_or_else(|| {
-            shoal_client::main(|command| daemon::with_flags(command, Program::Shoal), serve)
+            shoal_client::main(
+                |command| daemon::with_flags(command, Program::Shoal),
+                serve,
+                daemon::setup,
+            )
         }),
     }
 }

@@ -88,6 +88,12 @@ pub fn subject_and_key(certificate_der: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
     Some((parsed.subject.to_der().ok()?, parsed.subject_public_key_info.to_der().ok()?))
 }
 
+/// When a certificate in DER expires.
+pub fn not_after(certificate_der: &[u8]) -> Option<Timestamp> {
+    let parsed = Certificate::from_der(certificate_der).ok()?.tbs_certificate;
+    Some(Timestamp::from_unix(parsed.validity.not_after.to_unix_duration()))
+}
+
 fn try_out(root: &RootCa, now: Timestamp) -> Result<(), Box<dyn Error>> {
     let key = NodeKey::generate()?;
     let request = SigningRequest::parse(&key.signing_request()?)?;

@@ -6,7 +6,10 @@ use std::fmt::Write as _;
 /// Headings, and the commands below each. A command that is not named here is listed under [`OTHERS`].
 const GROUPS: [(&str, &str); 5] = [
     ("Applications in a cluster", "stack service secret config"),
-    ("The cluster and its machines", "init join join-token leave node swarm net daemon playground"),
+    (
+        "The cluster and its machines",
+        "init join join-token leave node swarm net doctor daemon playground",
+    ),
     (
         "Containers on one machine",
         "run ps logs exec stop start restart rm create attach kill wait pause unpause update rename cp \

@@ -8,6 +8,7 @@ mod args;
 mod client;
 mod commands;
 mod connection;
+mod doctor;
 mod error;
 #[cfg(test)]
 mod golden;
@@ -21,6 +22,7 @@ mod repository;
 mod spec;
 mod terminal;
 
+pub use doctor::{DaemonSetup, ReadSetup};
 pub use error::usage;
 
 use args::daemon::{NetdArgs, ShimArgs};
@@ -54,12 +56,13 @@ pub fn grammar(daemon_flags: fn(clap::Command) -> clap::Command) -> clap::Comman
 }
 
 /// Parses this process's command line and runs it. `daemon_flags` completes the command `daemon`, and `serve` is
-/// called before any thread exists.
+/// called before any thread exists. `read_setup` is for `doctor`.
 // Not inlined, so that its stack is not part of every shim.
 #[inline(never)]
 pub fn main(
     daemon_flags: fn(clap::Command) -> clap::Command,
     serve: fn(Server) -> ExitCode,
+    read_setup: ReadSetup,
 ) -> ExitCode {
     let grammar = || grammar(daemon_flags);
     let cli = match invocation::parse(&grammar) {
@@ -85,12 +88,12 @@ pub fn main(
             let printed = commands::print(&String::from_utf8_lossy(&script));
             printed.map_or_else(|err| err.exit_code(), |()| ExitCode::SUCCESS)
         }
-        _ => client_main(cli),
+        _ => client_main(cli, read_setup),
     }
 }
 
 /// One thread is enough to wait for one answer, and starts quicker than many.
-fn client_main(cli: Cli) -> ExitCode {
+fn client_main(cli: Cli, read_setup: ReadSetup) -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(err) => {
@@ -103,6 +106,7 @@ fn client_main(cli: Cli) -> ExitCode {
             let served = runtime.block_on(commands::playground::web(port));
             served.map_err(error::CliError::io(format!("serve on port {port}")))
         }
+        Command::Doctor(args) => runtime.block_on(doctor::run(&cli.flags, args, read_setup)),
         _ => runtime.block_on(commands::dispatch(cli)),
     };
     // An abandoned read of standard input must not keep the process alive.

@@ -1,7 +1,7 @@
 //! The daemon's configuration, as `/info` shows it.
 
-use shoal_wire::docker::system::{Info, Registry, RegistryConfig};
 use shoal_image::RegistrySettings;
+use shoal_wire::docker::system::{Info, Registry, RegistryConfig};
 
 /// The settings in force. A reload changes them.
 #[derive(Debug, Clone, Default)]

@@ -13,8 +13,8 @@ pub const DOCKER0: &str = "docker0";
 /// Enabled while one of our daemons uses the bridge, even as a user-defined bridge.
 const ROUTE_LOCALNET: &str = "/proc/sys/net/ipv4/conf/docker0/route_localnet";
 
-/// Docker does not mark its bridge, but it listens in `EXEC_ROOT/libnetwork`, and sockets are listed by network namespace.
-fn docker_may_run() -> bool {
+/// Whether a Docker runs in this network namespace, or that can't be told. It listens in `EXEC_ROOT/libnetwork`.
+pub fn docker_may_run() -> bool {
     std::fs::read("/proc/thread-self/net/unix")
         .map_or(true, |sockets| String::from_utf8_lossy(&sockets).contains("/libnetwork/"))
 }

@@ -20,7 +20,7 @@ pub(crate) use netns::connect;
 pub(crate) use reserve::bind_shared;
 pub(crate) use siblings::is_down;
 
-pub use docker0::DOCKER0;
+pub use docker0::{DOCKER0, docker_may_run};
 pub use error::LocalNetError;
 pub use interface::Inside;
 pub use plan::{

@@ -121,6 +121,8 @@ pub(crate) enum Command {
     Version(FormatArgs),
     /// Display system-wide information
     Info(FormatArgs),
+    /// Check this machine and its cluster, and say how to fix each problem
+    Doctor(system::DoctorArgs),
     /// Print a completion script for a shell
     Completion {
         /// Shell to generate the script for

@@ -164,3 +164,12 @@ pub(crate) struct ContextFlags {
     #[arg(value_name = "CONTEXT")]
     pub(crate) name: String,
 }
+
+#[derive(Debug, Args)]
+pub(crate) struct DoctorArgs {
+    /// Check only the machine that this command runs on, and ask no daemon
+    #[arg(long)]
+    pub(crate) machine: bool,
+    #[command(flatten)]
+    pub(crate) format: FormatArgs,
+}

@@ -10,9 +10,9 @@ use crate::json::text;
 use crate::spec::{self, container::Attach};
 use hyper::Method;
 use serde_json::Value;
-use shoal_wire::v1::ErrorCode;
 use shoal_wire::docker::container::{ContainerConfig, ContainerCreated};
 use shoal_wire::docker::mount::{Mount, MountType};
+use shoal_wire::v1::ErrorCode;
 
 /// Where `--use-api-socket` puts the user's credentials.
 const CONFIG_INSIDE: &str = "run/secrets/docker";

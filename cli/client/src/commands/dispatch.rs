@@ -78,6 +78,7 @@ async fn on_daemon(client: &Client, command: Command) -> Result<()> {
         Command::System(command) => system::dispatch(client, command).await,
         Command::Completion { .. }
         | Command::Context(_)
+        | Command::Doctor(_)
         | Command::Logout(_)
         | Command::Daemon(_)
         | Command::Playground(_)

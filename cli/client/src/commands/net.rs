@@ -93,7 +93,7 @@ fn rows(answer: &MeshCheck) -> (Vec<Row>, bool) {
 }
 
 /// The version that the node has applied, and whether that is not the one that it should have.
-fn applied(check: &NodeCheck) -> (String, bool) {
+pub(crate) fn applied(check: &NodeCheck) -> (String, bool) {
     match (check.applied_version, check.wanted_version) {
         (Some(applied), wanted) if applied < wanted => (format!("{applied} of {wanted}"), true),
         (Some(applied), _) => (applied.to_string(), false),
@@ -102,15 +102,19 @@ fn applied(check: &NodeCheck) -> (String, bool) {
     }
 }
 
-fn trouble(peer: &Peer, late: bool) -> Option<&'static str> {
+/// Whether WireGuard has no session by which packets reach the peer.
+pub(crate) fn is_lost(peer: &Peer) -> bool {
     let stale = |age: u64| age >= HANDSHAKE_AGE_MAX_MS;
-    let lost = match peer.path {
+    match peer.path {
         PeerPath::None => true,
         PeerPath::Direct => peer.handshake_age_ms.is_none_or(stale),
         // With the peer itself there need not be one; probes show whether the relay works.
         PeerPath::Relay => false,
-    };
-    match (peer.suspect, lost, late) {
+    }
+}
+
+fn trouble(peer: &Peer, late: bool) -> Option<&'static str> {
+    match (peer.suspect, is_lost(peer), late) {
         (true, ..) => Some("suspect"),
         (false, true, _) => Some("no handshake"),
         (false, false, true) => Some("behind"),

@@ -8,9 +8,9 @@ use crate::error::{CliError, Result};
 use crate::render::list::{self, ListStyle};
 use crate::render::usage::{self, NodeUsage, Sample};
 use futures_util::{StreamExt, stream};
-use shoal_wire::v1::usage::USAGE;
 use shoal_wire::docker::container::{ContainerSummary, Top};
 use shoal_wire::docker::stats::Stats;
+use shoal_wire::v1::usage::USAGE;
 use std::io::IsTerminal;
 use std::time::Duration;
 

@@ -10,8 +10,8 @@ use crate::render::list::{self, Column, Row};
 use crate::render::{disk_usage, human};
 use crate::spec::parse;
 use serde_json::{Value, json};
-use shoal_wire::v1::cluster::{REMOVE_VOLUME, VOLUMES, Volume as ClusterVolume};
 use shoal_wire::docker::volume::{Volume, VolumeCreate, VolumeList};
+use shoal_wire::v1::cluster::{REMOVE_VOLUME, VOLUMES, Volume as ClusterVolume};
 
 const COLUMNS: &[Column] = &[("DRIVER", "Driver"), ("VOLUME NAME", "Name")];
 const CLUSTER_COLUMNS: &[Column] = &[

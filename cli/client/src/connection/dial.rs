@@ -38,7 +38,7 @@ enum Way {
         port: u16,
         tls: Option<TlsConnector>,
     },
-    /// The arguments of `ssh`.
+    /// The arguments of `ssh`, up to the name of the remote client and its flags.
     Ssh(Vec<String>),
 }
 
@@ -68,6 +68,19 @@ impl Dialer {
             _ => return Err(invalid()),
         };
         Ok(Self { host: host.clone(), way })
+    }
+
+    /// Whether the daemon is on this machine.
+    pub(crate) fn is_local(&self) -> bool {
+        matches!(self.way, Way::Unix(_))
+    }
+
+    /// If the daemon is reached through `ssh`: the command that runs its machine's client with these shell `words`.
+    pub(crate) fn remote_shoal(&self, words: &str) -> Option<tokio::process::Command> {
+        let Way::Ssh(arguments) = &self.way else { return None };
+        let mut ssh = tokio::process::Command::new("ssh");
+        ssh.args(arguments).arg(words);
+        Some(ssh)
     }
 
     pub(crate) async fn connect(&self) -> Result<Box<dyn Stream>> {
@@ -118,7 +131,7 @@ fn ssh_arguments(text: &str) -> Option<Vec<String>> {
         "" | "/" => String::new(),
         _ => format!(" --host=unix://{}", shlex::try_quote(socket).ok()?),
     };
-    let command = format!("{}{host} system dial-stdio", program_name());
+    let command = format!("{}{host}", program_name());
     words.extend(["--".to_owned(), name.to_owned(), command]);
     Some(words)
 }
@@ -127,7 +140,7 @@ fn through_ssh(arguments: &[String]) -> io::Result<UnixStream> {
     let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
     let theirs = OwnedFd::from(theirs);
     let mut ssh = tokio::process::Command::new("ssh");
-    ssh.args(arguments).stdin(theirs.try_clone()?).stdout(theirs);
+    ssh.args(arguments).arg("system dial-stdio").stdin(theirs.try_clone()?).stdout(theirs);
     // SAFETY: prctl(2) may be called between fork and exec.
     unsafe { ssh.pre_exec(|| Ok(set_pdeathsig(Signal::SIGTERM)?)) };
     // It ends with the connection or with us, and the runtime reaps it.
@@ -143,8 +156,8 @@ mod tests {
     #[test]
     fn ssh_addresses_inject_nothing() {
         let words = |text| ssh_arguments(text).unwrap()[2..].join("|");
-        assert_eq!(words("me@[::1]:22"), "-lme|-p22|--|::1|shoal system dial-stdio");
-        assert_eq!(words("-oX/a;b"), "--|-oX|shoal --host=unix://'/a;b' system dial-stdio");
+        assert_eq!(words("me@[::1]:22"), "-lme|-p22|--|::1|shoal");
+        assert_eq!(words("-oX/a;b"), "--|-oX|shoal --host=unix://'/a;b'");
         assert_eq!(ssh_arguments("me@").or(ssh_arguments("host:port")), None);
     }
 }

@@ -3,8 +3,8 @@
 use super::human::{self, binary_size, short_id, size};
 use super::list::{self, Column, Row};
 use serde_json::{Value, json};
-use shoal_wire::v1::usage as wire;
 use shoal_wire::docker::stats::{NetworkStats, Stats};
+use shoal_wire::v1::usage as wire;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 pub(crate) const COLUMNS: &[Column] = &[

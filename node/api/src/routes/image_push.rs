@@ -13,8 +13,8 @@ use futures_util::{FutureExt as _, StreamExt as _, stream};
 use http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
 use shoal_image::{Codec, Image, ProgressSink, Push, Pushed, Reference, RegistryError};
-use shoal_wire::v1::image::{self, ImageQuery};
 use shoal_wire::docker::progress::{Aux, Message};
+use shoal_wire::v1::image::{self, ImageQuery};
 
 pub(super) fn routes() -> Vec<Route> {
     vec![

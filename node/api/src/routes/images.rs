@@ -15,11 +15,11 @@ use http::{HeaderMap, Method, StatusCode};
 use shoal_engine::{ContainerInfo, ErrorKind, ListFilter};
 use shoal_image::{Image, Reference, Removal, Removed};
 use shoal_model::Timestamp;
+use shoal_tree::Glob;
+use shoal_tree::budget::Budget;
 use shoal_wire::docker::image::{Descriptor, Manifest};
 use shoal_wire::docker::usage::{PruneReport, Pruned};
 use shoal_wire::go::non_empty;
-use shoal_tree::Glob;
-use shoal_tree::budget::Budget;
 use std::collections::BTreeMap;
 
 pub(super) fn routes() -> Vec<Route> {

@@ -1,8 +1,8 @@
 //! Extensions to Docker's API for updates: plans, the versions of a spec, steering, and the runs of scheduled jobs.
 
 use super::services::{complete, generated_name, network_names};
-use crate::body::Typed;
 use super::shoal::write_refusal;
+use crate::body::Typed;
 use crate::cluster::{self, ask};
 use crate::convert::{local_network, secret, service_spec, spec_diff};
 use crate::edge::caller::Permission::{Read, ReadSensitive, Write};

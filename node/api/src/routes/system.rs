@@ -17,8 +17,8 @@ use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt as _};
 use http::{StatusCode, header};
 use shoal_engine::event::EVENT_FILTER_KEYS;
-use shoal_image::RegistryAuth;
 use shoal_engine::{EngineError, Event, EventFilter};
+use shoal_image::RegistryAuth;
 use shoal_model::cluster::FormerManager;
 use shoal_model::control::NodeView;
 use shoal_model::level::{self, FEATURE_LEVEL};
@@ -155,11 +155,15 @@ fn add_nodes(info: &mut wire::Info, views: &[NodeView], cluster: &shoal_model::C
     let late =
         level::names(&nodes, |node| node.description.as_ref().is_none_or(|it| it.trust != trust));
     let rotation = late.filter(|_| cluster.root_rotation.is_some());
-    let rotation =
-        rotation.map(|names| format!("the rotation of the root certificate waits for {names}"));
+    let rotation = rotation.map(|names| {
+        format!("the rotation of the root certificate waits for {names}: start or remove them")
+    });
     let full = level::names(&nodes, |node| node.disk_shortage().is_some());
-    let full =
-        full.map(|names| format!("nodes that are nearly out of disk take no new tasks: {names}"));
+    let full = full.map(|names| {
+        format!(
+            "nodes that are nearly out of disk take no new tasks: {names}; free some space there"
+        )
+    });
     let is_unheard =
         |node: &Node| node.status.state == NodeState::Unknown && !node.status.message.is_empty();
     let unheard = level::names(&nodes, is_unheard).zip(nodes.iter().find(|node| is_unheard(node)));

@@ -71,7 +71,9 @@ impl DiskWatch {
 
     async fn look(&self) -> Option<DiskShortage> {
         let (disk, before) = (self.clone(), *self.shortage.borrow());
-        let measured = shoal_spawn::spawn_blocking(move || disk.measure(before.is_some()));
+        let measured = shoal_spawn::spawn_blocking(move || {
+            disk_shortage(&disk.data_root, disk.min_free_percent, before.is_some())
+        });
         let now = measured.await.unwrap_or(before);
         if now != before {
             self.shortage.send_replace(now);
@@ -85,23 +87,27 @@ impl DiskWatch {
         }
         now
     }
+}
 
-    /// Blocks.
-    fn measure(&self, was_short: bool) -> Option<DiskShortage> {
-        DIRECTORIES.iter().find_map(|name| {
-            let disk = nix::sys::statvfs::statvfs(&self.data_root.join(name)).ok()?;
-            let bytes = |blocks: u64| blocks.saturating_mul(disk.fragment_size());
-            let used = bytes(disk.blocks().saturating_sub(disk.blocks_free()));
-            let space = Usage { used, free: bytes(disk.blocks_available()) };
-            let used = disk.files().saturating_sub(disk.files_free());
-            let inodes = Usage { used, free: disk.files_available() };
-            if space.is_short(self.min_free_percent, ENOUGH_BYTES, was_short) {
-                return Some(DiskShortage::Space);
-            }
-            let is_short = inodes.is_short(self.min_free_percent, ENOUGH_INODES, was_short);
-            is_short.then_some(DiskShortage::Inodes)
-        })
-    }
+/// What the file systems of `data_root` are nearly out of. Blocks.
+pub(crate) fn disk_shortage(
+    data_root: &Path,
+    min_free_percent: u8,
+    was_short: bool,
+) -> Option<DiskShortage> {
+    DIRECTORIES.iter().find_map(|name| {
+        let disk = nix::sys::statvfs::statvfs(&data_root.join(name)).ok()?;
+        let bytes = |blocks: u64| blocks.saturating_mul(disk.fragment_size());
+        let used = bytes(disk.blocks().saturating_sub(disk.blocks_free()));
+        let space = Usage { used, free: bytes(disk.blocks_available()) };
+        let used = disk.files().saturating_sub(disk.files_free());
+        let inodes = Usage { used, free: disk.files_available() };
+        if space.is_short(min_free_percent, ENOUGH_BYTES, was_short) {
+            return Some(DiskShortage::Space);
+        }
+        let is_short = inodes.is_short(min_free_percent, ENOUGH_INODES, was_short);
+        is_short.then_some(DiskShortage::Inodes)
+    })
 }
 
 impl Usage {

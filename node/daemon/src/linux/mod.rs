@@ -11,6 +11,6 @@ mod priority;
 pub(crate) mod task_logs;
 pub(crate) mod usage;
 
-pub(crate) use disk::DiskWatch;
+pub(crate) use disk::{DiskWatch, disk_shortage};
 pub(crate) use machine::LinuxMachine;
-pub(crate) use overlay::OverlaySettings;
+pub(crate) use overlay::{OverlaySettings, default_mesh_port, docker_is_in_swarm};

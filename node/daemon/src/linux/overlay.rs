@@ -122,18 +122,28 @@ impl OverlaySettings {
     }
 }
 
+pub(crate) fn docker_is_in_swarm() -> bool {
+    Path::new(DOCKER_SWARM_STATE).exists()
+}
+
 /// Leaves Swarm's port to Swarm. After a reboot Docker may start later, and it can't take another one.
+pub(crate) fn default_mesh_port(port: u16) -> u16 {
+    if port == DEFAULT_DATA_PATH_PORT && docker_is_in_swarm() { port + 1 } else { port }
+}
+
+/// Like [`default_mesh_port`], with a warning if that is not the cluster's `port`.
 fn beside_docker(port: u16) -> u16 {
-    if port != DEFAULT_DATA_PATH_PORT || !Path::new(DOCKER_SWARM_STATE).exists() {
+    let next = default_mesh_port(port);
+    if next == port {
         return port;
     }
     tracing::warn!(
         port,
-        next = port + 1,
+        next,
         "Docker is in a swarm on this machine, so WireGuard takes the next port: open that in the \
          firewall, or choose one with `--wireguard-port`"
     );
-    port + 1
+    next
 }
 
 pub(super) struct KernelOverlay {

@@ -1,0 +1,152 @@
+//! Judges what a manager says about its cluster. Pure.
+
+use super::report::{Check, Finding, Status, quoted};
+use crate::local_time;
+use shoal_model::Timestamp;
+use shoal_wire::docker::node::{Availability, Node, NodeState, Reachability};
+use shoal_wire::docker::swarm::Swarm;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The end of the root certificate is announced this long before.
+const ROOT_NOTICE: Duration = Duration::from_secs(90 * 24 * 3_600);
+
+fn name(node: &Node) -> &str {
+    let names = [&node.spec.name, &node.description.hostname];
+    names.into_iter().find(|name| !name.is_empty()).unwrap_or(&node.id)
+}
+
+/// The nodes could be listed, so there is a quorum. The question is how much more it can take.
+pub(super) fn quorum(nodes: &[Node]) -> Finding {
+    let managers: Vec<_> =
+        nodes.iter().filter_map(|node| Some((name(node), node.manager_status.as_ref()?))).collect();
+    let away = managers.iter().filter(|(_, it)| it.reachability != Reachability::Reachable);
+    let away: Vec<_> = away.map(|(name, _)| name).collect();
+    let all = managers.len();
+    let spare = (all - away.len()).saturating_sub(all / 2 + 1);
+    match (all, away.is_empty()) {
+        (_, false) => Check::Quorum.warning(
+            format!(
+                "the leader can't reach {}; {spare} more of {all} managers may fail",
+                quoted(away)
+            ),
+            "bring them back, or replace them with `shoal node demote` and `shoal node promote`",
+        ),
+        (2, true) => Check::Quorum.warning(
+            "there are 2 managers, and the quorum is lost if either fails",
+            "add a third with `shoal node promote NODE`, or demote one",
+        ),
+        (1, true) => Check::Quorum.ok("1 manager; with 3, one could fail"),
+        (_, true) => Check::Quorum.ok(format!("all {all} managers answer, and {spare} may fail")),
+    }
+}
+
+pub(super) fn nodes(nodes: &[Node]) -> Vec<Finding> {
+    let away = nodes.iter().filter(|node| node.status.state != NodeState::Ready).map(|node| {
+        let (name, state) = (name(node), node.status.state);
+        // A drained node has no tasks, and the state is unknown for a moment after each election.
+        let is_harmless =
+            node.spec.availability == Some(Availability::Drain) || state == NodeState::Unknown;
+        let finding = Check::Nodes.error(
+            format!("`{name}` is {state}"),
+            format!("run `shoal doctor` there; if it is gone for good, `shoal node rm {name}`"),
+        );
+        Finding { status: if is_harmless { Status::Warning } else { Status::Error }, ..finding }
+    });
+    Check::Nodes.ok_unless(away.collect(), format!("{0} of {0} are ready", nodes.len()))
+}
+
+pub(super) fn versions(nodes: &[Node]) -> Finding {
+    let mut users: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for node in nodes.iter().filter(|node| !node.description.engine.engine_version.is_empty()) {
+        users.entry(&node.description.engine.engine_version).or_default().push(name(node));
+    }
+    if users.len() <= 1 {
+        let version = users.into_keys().next().unwrap_or("the same version");
+        return Check::Versions.ok(format!("all nodes run {version}"));
+    }
+    let each = users.iter().map(|(version, names)| format!("{version} on {}", quoted(names)));
+    Check::Versions.warning(
+        format!("the nodes differ: {}", Vec::from_iter(each).join("; ")),
+        "finish the upgrade with `shoal machine upgrade`",
+    )
+}
+
+/// `None` during a rotation, when there are two roots. The daemon's warnings report on that.
+pub(super) fn root_certificate(cluster: &Swarm, now: Timestamp) -> Option<Finding> {
+    let der = shoal_transport::import::certificate(&cluster.tls_info.trust_root).ok()?;
+    Some(root_validity(shoal_transport::import::not_after(&der)?, now))
+}
+
+fn root_validity(end: Timestamp, now: Timestamp) -> Finding {
+    let (date, fix) = (local_time::absolute(end), "replace it with `shoal swarm ca --rotate`");
+    if end <= now {
+        Check::Certificates.error(format!("the cluster's root expired on {date}"), fix)
+    } else if end.since(now) < ROOT_NOTICE {
+        Check::Certificates.warning(format!("the cluster's root expires on {date}"), fix)
+    } else {
+        Check::Certificates.ok(format!("the cluster's root is valid until {date}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::doctor::report::statuses;
+    use shoal_wire::docker::node::ManagerStatus;
+
+    /// One letter for each node: `M` a manager, `W` a worker, in lower case if down, and `d` down and drained.
+    fn cluster(letters: &str) -> Vec<Node> {
+        let node = |(number, letter): (usize, char)| {
+            let mut node = Node { id: format!("n{number}"), ..Node::default() };
+            let (state, reachability) = match letter.is_uppercase() {
+                true => (NodeState::Ready, Reachability::Reachable),
+                false => (NodeState::Down, Reachability::Unreachable),
+            };
+            node.status.state = state;
+            node.spec.availability = (letter == 'd').then_some(Availability::Drain);
+            node.manager_status = matches!(letter, 'M' | 'm')
+                .then(|| ManagerStatus { reachability, ..ManagerStatus::default() });
+            node.description.engine.engine_version = "1.0.0".into();
+            node
+        };
+        letters.chars().enumerate().map(node).collect()
+    }
+
+    #[test]
+    fn a_quorum_says_how_many_managers_may_fail() {
+        for (letters, status, words) in [
+            ("MWw", Status::Ok, "1 manager"),
+            ("MMW", Status::Warning, "if either fails"),
+            ("MMMM", Status::Ok, "1 may fail"),
+            ("MmM", Status::Warning, "can't reach `n1`; 0 more of 3"),
+            ("MMMMm", Status::Warning, "1 more of 5"),
+        ] {
+            let found = quorum(&cluster(letters));
+            assert!(found.status == status && found.message.contains(words), "{letters}: {found}");
+        }
+    }
+
+    #[test]
+    fn a_node_that_is_down_is_an_error_unless_it_is_drained() {
+        assert_eq!(statuses(&nodes(&cluster("MW"))), [Status::Ok]);
+        assert_eq!(statuses(&nodes(&cluster("Mwd"))), [Status::Error, Status::Warning]);
+    }
+
+    #[test]
+    fn different_versions_are_named_with_their_nodes() {
+        let mut all = cluster("MWWw");
+        all[3].description.engine.engine_version.clear();
+        assert_eq!(versions(&all), Check::Versions.ok("all nodes run 1.0.0"));
+        all[1].description.engine.engine_version = "1.1.0".into();
+        assert_eq!(versions(&all).message, "the nodes differ: 1.0.0 on `n0`, `n2`; 1.1.0 on `n1`");
+    }
+
+    #[test]
+    fn the_end_of_the_root_is_announced() {
+        let now = Timestamp::from_seconds(1_800_000_000);
+        let found = [Duration::ZERO, ROOT_NOTICE / 2, ROOT_NOTICE]
+            .map(|left| root_validity(now.plus(left), now));
+        assert_eq!(statuses(&found), [Status::Error, Status::Warning, Status::Ok]);
+    }
+}

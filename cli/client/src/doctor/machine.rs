@@ -1,0 +1,143 @@
+//! Checks this machine's disk, clock, ports and certificate, and looks for a Docker. No daemon is needed.
+
+use super::report::{Check, Finding};
+use super::setup::DaemonSetup;
+use crate::local_time;
+use crate::render::human;
+use nix::sys::statfs::{FUSE_SUPER_MAGIC, NFS_SUPER_MAGIC, OVERLAYFS_SUPER_MAGIC, statfs};
+use nix::sys::statvfs::FsFlags;
+use shoal_model::Timestamp;
+use shoal_model::error::chain;
+use shoal_transport::files::IdentityFiles;
+use shoal_transport::{Identity, renewal};
+use std::io::ErrorKind;
+use std::net::UdpSocket;
+use std::time::Duration;
+
+/// The kernel's estimate of the clock's error stops here while nothing adjusts the clock. `timedatectl` uses it too.
+const UNSYNCHRONISED_ERROR_US: libc::c_long = 16_000_000;
+/// How far the clocks of two nodes may differ.
+const CLOCK_SKEW_MAX: Duration = Duration::from_secs(3_600);
+/// How long a renewal that is due may take.
+const RENEWAL_TIME_MAX: Duration = Duration::from_secs(60);
+const SET_CLOCK: &str =
+    "run `timedatectl set-ntp true`; if that is refused, install `systemd-timesyncd` or `chrony`";
+
+pub(super) fn disk(setup: &DaemonSetup) -> Finding {
+    let root = setup.data_root.display();
+    let elsewhere =
+        "set `data-root` in /etc/shoal/daemon.json to a directory on ext4, XFS or Btrfs";
+    let Some(disk) = setup.data_root.ancestors().find_map(|dir| statfs(dir).ok()) else {
+        return Check::Disk.skipped(format!("the file system of `{root}` can't be read"));
+    };
+    if disk.flags().contains(FsFlags::ST_RDONLY) {
+        let fix = format!("look for disk errors in `dmesg`, or {elsewhere}");
+        return Check::Disk.error(format!("`{root}` is on a read-only file system"), fix);
+    }
+    let unfit = [
+        (OVERLAYFS_SUPER_MAGIC, "overlayfs"),
+        (NFS_SUPER_MAGIC, "NFS"),
+        (FUSE_SUPER_MAGIC, "FUSE"),
+    ];
+    if let Some((_, kind)) = unfit.iter().find(|(magic, _)| *magic == disk.filesystem_type()) {
+        let message = format!("`{root}` is on {kind}, which can't hold the layers of containers");
+        return Check::Disk.error(message, elsewhere);
+    }
+    let blocks = i64::try_from(disk.blocks_available()).unwrap_or(i64::MAX);
+    let free = human::size(blocks.saturating_mul(disk.block_size()));
+    match setup.disk_shortage {
+        None => Check::Disk.ok(format!("{free} free for `{root}`")),
+        Some(shortage) => Check::Disk.error(
+            format!("`{root}` is {shortage} ({free} free), so this machine takes no new tasks"),
+            "delete files or enlarge the disk; `shoal system df` shows what Shoal uses, and \
+             `shoal system prune` frees some of it",
+        ),
+    }
+}
+
+pub(super) fn clock() -> Finding {
+    // SAFETY: the struct has only integers, for which zero is valid.
+    let mut state: libc::timex = unsafe { std::mem::zeroed() };
+    // SAFETY: the pointer is valid. With `modes` at zero, the call only reads the clock's state.
+    if unsafe { libc::adjtimex(&mut state) } < 0 {
+        return Check::Clock.skipped("the kernel does not tell whether the clock is synchronised");
+    }
+    if state.maxerror < UNSYNCHRONISED_ERROR_US {
+        return Check::Clock.ok("synchronised");
+    }
+    let message =
+        "the clock is not synchronised; nodes refuse each other when they differ by an hour";
+    Check::Clock.warning(message, SET_CLOCK)
+}
+
+/// Whether the ports of a cluster are free. A member has them already, also while its daemon is stopped.
+pub(super) fn ports(setup: &DaemonSetup) -> Vec<Finding> {
+    if setup.is_member {
+        return Vec::new();
+    }
+    let taken = setup.ports.iter().filter(|(_, addr)| {
+        UdpSocket::bind(addr).is_err_and(|err| err.kind() == ErrorKind::AddrInUse)
+    });
+    let taken = taken.map(|(setting, addr)| {
+        let port = addr.port();
+        Check::Ports.warning(
+            format!("UDP port {port}, which a node of a cluster uses, is taken"),
+            format!(
+                "stop the program that `ss -lunp sport = :{port}` shows, or set `{setting}` in \
+                 /etc/shoal/daemon.json"
+            ),
+        )
+    });
+    let all = setup.ports.map(|(_, addr)| addr.port().to_string()).join(", ");
+    Check::Ports.ok_unless(taken.collect(), format!("UDP {all} are free"))
+}
+
+pub(super) fn docker(setup: &DaemonSetup) -> Finding {
+    if setup.docker_is_in_swarm && !setup.is_member {
+        let [.., (_, mesh)] = setup.ports;
+        let port = mesh.port();
+        Check::Docker.warning(
+            format!("Docker is in a swarm here, so Shoal's nodes reach this one at UDP {port}"),
+            format!("open UDP {port} in your provider's firewall"),
+        )
+    } else if shoal_overlay_net::local::docker_may_run() {
+        Check::Docker.ok("Docker runs beside Shoal, with containers and images of its own")
+    } else {
+        Check::Docker.ok("no Docker runs here")
+    }
+}
+
+/// The certificate of this node, if it is one.
+pub(super) fn certificate(setup: &DaemonSetup, now: Timestamp) -> Option<Finding> {
+    let files = IdentityFiles::new(setup.data_root.join("certs"));
+    if !setup.is_member {
+        return None;
+    } else if !nix::unistd::geteuid().is_root() {
+        return Some(Check::Certificates.skipped("only root can read this node's certificate"));
+    } else if files.lacks_key() {
+        return Some(Check::Certificates.skipped("this node's identity is sealed by autolock"));
+    }
+    Some(match files.load().transpose()? {
+        Ok(identity) => validity(&identity, now),
+        Err(err) => Check::Certificates
+            .error(chain(&err), "restore the file, or run `shoal leave --force` and join again"),
+    })
+}
+
+fn validity(identity: &Identity, now: Timestamp) -> Finding {
+    let (issued, end) = (identity.issued_at(), local_time::absolute(identity.not_after()));
+    let renew = "start the daemon, let it reach a manager at UDP 2377, and check the clock: it then \
+                 renews the certificate by itself";
+    if issued.since(now) > CLOCK_SKEW_MAX {
+        let issued = local_time::absolute(issued);
+        let message = format!("this node's certificate is from {issued}: a clock is wrong");
+        Check::Certificates.error(message, format!("here and on the managers, {SET_CLOCK}"))
+    } else if identity.is_expired(now) {
+        Check::Certificates.error(format!("this node's certificate expired on {end}"), renew)
+    } else if now > renewal::due(identity, 1.0).plus(RENEWAL_TIME_MAX) {
+        let message = format!("this node's certificate was not renewed, and expires on {end}");
+        Check::Certificates.warning(message, renew)
+    } else {
+        Check::Certificates.ok(format!("this node's is valid until {end}, and renews itself"))
+    }
+}

@@ -1,0 +1,91 @@
+//! `shoal doctor`: checks a machine, its daemon and its cluster, and says how to fix what it finds.
+//!
+//! It changes nothing. A check that can't look is reported as skipped, never as passed or as a problem.
+
+mod cluster;
+mod daemon;
+mod kernel;
+mod machine;
+pub(crate) mod paths;
+pub(crate) mod report;
+mod setup;
+
+pub(crate) use report::{Check, Finding, Report};
+pub use setup::{DaemonSetup, ReadSetup};
+
+use crate::args::GlobalFlags;
+use crate::args::system::DoctorArgs;
+use crate::client::{Client, protocol};
+use crate::commands::print;
+use crate::connection::config;
+use crate::error::{CliError, Result};
+use crate::render::template::Format;
+use shoal_model::Timestamp;
+use std::path::Path;
+use std::process::Stdio;
+use std::time::SystemTime;
+
+/// Exit code if a finding is an error.
+const EXIT_ERRORS: u8 = 1;
+
+pub(crate) async fn run(flags: &GlobalFlags, args: DoctorArgs, read: ReadSetup) -> Result<()> {
+    config::choose_dir(flags.config.as_deref());
+    let format = args.format.format.as_deref().map(Format::parse).transpose()?;
+    let mut report = if args.machine {
+        Report { findings: of_machine(&read(None)) }
+    } else {
+        let client = Client::new(flags)?;
+        match client.dialer.remote_shoal("doctor --format json") {
+            Some(ssh) => through_ssh(ssh, &client.dialer.host).await?,
+            None => Report { findings: everything(&client, read).await },
+        }
+    };
+    report.findings.sort_by_key(|finding| finding.check);
+    print(&match format {
+        Some(format) => format.render(&serde_json::to_value(&report).map_err(protocol)?)? + "\n",
+        None => report.table(),
+    })?;
+    if report.has_errors() { Err(CliError::Exit(EXIT_ERRORS)) } else { Ok(()) }
+}
+
+/// The machine to check is the daemon's, so `doctor` runs there.
+async fn through_ssh(mut ssh: tokio::process::Command, host: &str) -> Result<Report> {
+    let output = ssh.stdin(Stdio::null()).stdout(Stdio::piped()).spawn();
+    let output = output.map_err(CliError::io("run `ssh`"))?.wait_with_output().await;
+    let output = output.map_err(CliError::io("run `ssh`"))?;
+    serde_json::from_slice(&output.stdout).map_err(|_| {
+        CliError::Refused(format!("`shoal doctor` at {host} gave no report: {}", output.status))
+    })
+}
+
+async fn everything(client: &Client, read: ReadSetup) -> Vec<Finding> {
+    let (info, now) = (daemon::info(client).await, Timestamp::from(SystemTime::now()));
+    let data_root = info.as_ref().ok().map(|info| Path::new(&info.docker_root_dir));
+    let setup = client.dialer.is_local().then(|| read(data_root));
+    let mut found = match &setup {
+        Some(setup) => {
+            let mut found = of_machine(setup);
+            found.extend(machine::certificate(setup, now));
+            found
+        }
+        None => {
+            vec![Check::Kernel.skipped("to check the daemon's machine, run `shoal doctor` there")]
+        }
+    };
+    match &info {
+        Ok(info) => found.extend(daemon::check(client, info, now).await),
+        Err(error) => found.push(daemon::silent(error, setup.as_ref())),
+    }
+    found
+}
+
+fn of_machine(setup: &DaemonSetup) -> Vec<Finding> {
+    let mut found = kernel::check(Path::new("/"));
+    found.extend([machine::disk(setup), machine::clock(), machine::docker(setup)]);
+    found.extend(machine::ports(setup));
+    found.extend(setup.config_error.iter().map(|error| {
+        let fix = "correct the file, and test it with `shoal daemon --validate`";
+        Check::Daemon.error(format!("the daemon can't start: {error}"), fix)
+    }));
+    found
+}

@@ -1,0 +1,127 @@
+//! What `doctor` has found, for people and as JSON.
+
+use serde::{Deserialize, Serialize};
+use shoal_wire::v1::word;
+use std::fmt;
+
+/// The findings of one run, in the order of their checks.
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct Report {
+    pub(crate) findings: Vec<Finding>,
+}
+
+/// One result of a check. A check that finds several problems has several.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct Finding {
+    pub(crate) check: Check,
+    pub(crate) status: Status,
+    pub(crate) message: String,
+    /// What to do about a warning or an error. `None` if the message is the daemon's, which says that itself.
+    pub(crate) fix: Option<String>,
+}
+
+/// What was examined.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Check {
+    Kernel,
+    Modules,
+    Cgroups,
+    Disk,
+    Clock,
+    Firewall,
+    Ports,
+    Security,
+    Docker,
+    Daemon,
+    Quorum,
+    Nodes,
+    Versions,
+    Certificates,
+    Paths,
+    /// A check of a later version, in a report from another machine.
+    #[serde(other)]
+    Other,
+}
+
+/// How a check has ended, from good to bad.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Status {
+    Ok,
+    /// It could not be done here, or not by this user.
+    Skipped,
+    /// Shoal works, but something is limited or at risk.
+    Warning,
+    /// Something does not work until this is fixed.
+    Error,
+}
+
+impl Report {
+    /// The warnings and the errors.
+    pub(crate) fn problems(&self) -> impl Iterator<Item = &Finding> {
+        self.findings.iter().filter(|finding| finding.status >= Status::Warning)
+    }
+
+    pub(crate) fn has_errors(&self) -> bool {
+        self.problems().any(|finding| finding.status == Status::Error)
+    }
+
+    /// One line for each finding, and one for its fix.
+    pub(super) fn table(&self) -> String {
+        let row = |status: &str, check: &str, text: &str| format!("{status:<9}{check:<14}{text}\n");
+        let mut text = row("STATUS", "CHECK", "FINDING");
+        for Finding { check, status, message, fix } in &self.findings {
+            text += &row(&word(status), &word(check), message);
+            text.extend(fix.iter().map(|fix| row("", "", &format!("fix: {fix}"))));
+        }
+        text
+    }
+}
+
+impl Check {
+    pub(crate) fn ok(self, message: impl Into<String>) -> Finding {
+        self.finding(Status::Ok, message)
+    }
+
+    pub(crate) fn skipped(self, reason: impl Into<String>) -> Finding {
+        self.finding(Status::Skipped, reason)
+    }
+
+    pub(crate) fn warning(self, message: impl Into<String>, fix: impl Into<String>) -> Finding {
+        Finding { fix: Some(fix.into()), ..self.finding(Status::Warning, message) }
+    }
+
+    pub(crate) fn error(self, message: impl Into<String>, fix: impl Into<String>) -> Finding {
+        Finding { fix: Some(fix.into()), ..self.finding(Status::Error, message) }
+    }
+
+    pub(crate) fn finding(self, status: Status, message: impl Into<String>) -> Finding {
+        Finding { check: self, status, message: message.into(), fix: None }
+    }
+
+    /// The `problems`, or else one finding that says what is well.
+    pub(crate) fn ok_unless(self, problems: Vec<Finding>, well: impl Into<String>) -> Vec<Finding> {
+        if problems.is_empty() { vec![self.ok(well)] } else { problems }
+    }
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}: {}", word(&self.status), word(&self.check), self.message)?;
+        self.fix.iter().try_for_each(|fix| write!(f, "\n  fix: {fix}"))
+    }
+}
+
+/// The names in backticks, with commas between them.
+pub(super) fn quoted(names: impl IntoIterator<Item = impl fmt::Display>) -> String {
+    Vec::from_iter(names.into_iter().map(|name| format!("`{name}`"))).join(", ")
+}
+
+/// The statuses of `findings`, for tests.
+#[cfg(test)]
+pub(super) fn statuses(findings: &[Finding]) -> Vec<Status> {
+    findings.iter().map(|finding| finding.status).collect()
+}

@@ -1,0 +1,26 @@
+//! The daemon's own view of this machine, which the binary passes to `doctor`.
+
+use shoal_model::node::DiskShortage;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+/// Reads the [`DaemonSetup`]. The argument is the data root of a running daemon, which may have it from a flag.
+pub type ReadSetup = fn(Option<&Path>) -> DaemonSetup;
+
+/// What the daemon would find if it started now, by its configuration file or else its defaults.
+#[derive(Debug)]
+pub struct DaemonSetup {
+    /// Why the configuration file is refused.
+    pub config_error: Option<String>,
+    /// It need not exist yet.
+    pub data_root: PathBuf,
+    pub disk_shortage: Option<DiskShortage>,
+    /// Whether a daemon has ever run on the data root.
+    pub has_run: bool,
+    /// Whether the data root belongs to a member of a cluster.
+    pub is_member: bool,
+    /// The UDP ports that a new member would use, each with the setting that chooses it.
+    pub ports: [(&'static str, SocketAddr); 3],
+    /// Whether a Docker on this machine is in a swarm.
+    pub docker_is_in_swarm: bool,
+}

@@ -1,0 +1,50 @@
+//! What the daemon would find if it started now, for `shoal doctor`. Nothing is changed.
+
+use crate::config::{Config, Invocation};
+use crate::linux::{default_mesh_port, disk_shortage, docker_is_in_swarm};
+use crate::options::{DaemonOptions, Program};
+use shoal_model::cluster::DEFAULT_DATA_PATH_PORT;
+use shoal_model::node::DiskShortage;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+/// The machine as the daemon's configuration file describes it. If that is refused, the defaults are used.
+#[derive(Debug)]
+pub struct Preflight {
+    /// Why the configuration file is refused. `None` also if this user may not read it.
+    pub config_error: Option<String>,
+    pub data_root: PathBuf,
+    pub disk_shortage: Option<DiskShortage>,
+    pub has_run: bool,
+    pub is_member: bool,
+    /// The control, bulk and mesh ports of a new member, each with the key of its setting.
+    pub ports: [(&'static str, SocketAddr); 3],
+    pub docker_is_in_swarm: bool,
+}
+
+/// Reads the configuration and looks at the data root. `data_root` overrides the configured one.
+pub fn preflight(data_root: Option<&Path>) -> Preflight {
+    let program = Program::Shoal;
+    let invocation = Invocation { program, config_file: None, validate: true, flags: [].into() };
+    let (options, config_error) = match Config::load(&invocation) {
+        Ok(config) => (config.options, None),
+        Err(err) => {
+            let is_readable = std::fs::File::open(program.config_file()).is_ok();
+            (DaemonOptions::new(program), is_readable.then(|| err.to_string()))
+        }
+    };
+    let data_root = data_root.unwrap_or(&options.engine.data_root).to_owned();
+    let at = |port| SocketAddr::new(options.listen.ip(), port);
+    let bulk = options.bulk_port.unwrap_or(options.listen.port().saturating_add(1));
+    let mesh = options.wireguard_port.unwrap_or_else(|| default_mesh_port(DEFAULT_DATA_PATH_PORT));
+    let nearest = data_root.ancestors().find(|dir| dir.exists()).unwrap_or(&data_root);
+    Preflight {
+        config_error,
+        disk_shortage: disk_shortage(nearest, options.min_free_disk_percent, false),
+        has_run: data_root.join("engine-id").exists(),
+        is_member: data_root.join("node.json").exists(),
+        ports: [("listen", options.listen), ("bulk-port", at(bulk)), ("wireguard-port", at(mesh))],
+        docker_is_in_swarm: docker_is_in_swarm(),
+        data_root,
+    }
+}
