@@ -16,7 +16,7 @@ mod ticks;
 
 pub use bootstrap::{Founding, FoundingError, FoundingRequest, found};
 pub use member::{RecordError, forget};
-pub use place::JoinPlaceError;
+pub use place::RaftJoinError;
 pub use recovery::{Recovery, RecoveryError, read_backup, renew_backup, write_backup};
 pub use system::{RandomIds, SystemClock};
 
@@ -59,23 +59,23 @@ const SHUTDOWN_WAIT_MAX: Duration = Duration::from_secs(5);
 pub struct ManagerOptions {
     /// Own directory: log, snapshots, the record of the place in Raft.
     pub data_dir: PathBuf,
-    /// Encrypts them.
+    /// The key that encrypts the Raft files.
     pub key: RaftKey,
     pub node_id: NodeId,
     /// Where others reach this node's control port.
     pub advertise: SocketAddr,
     /// How to begin.
     pub start: Start,
-    /// With the default ticks.
+    /// Raft's timing for a cluster with the default ticks.
     pub timing: Timing,
     /// Where Raft runs.
     pub placement: Placement,
     /// Seam: streams to other nodes.
     pub connector: Arc<dyn Connector>,
     pub disk: Arc<dyn Disk>,
-    /// Seam: wall-clock time.
+    /// The wall clock, which tests replace.
     pub clock: Arc<dyn WallClock>,
-    /// Seam: ids and secrets.
+    /// The source of ids and secrets, which tests replace.
     pub ids: Arc<dyn IdSource>,
     /// Seam: decides election timeouts.
     pub seed: u64,
@@ -109,9 +109,9 @@ pub enum ManagerError {
     /// The first entries could not be committed.
     #[error("failed to create the cluster")]
     Found(#[source] ProposeError),
-    /// No manager gave this node a place.
+    /// No manager admitted this node to Raft.
     #[error("failed to join the managers' Raft group")]
-    Place(#[from] JoinPlaceError),
+    Place(#[from] RaftJoinError),
 }
 
 /// Starts managers.
@@ -232,7 +232,7 @@ async fn start_raft(
     .map_err(ManagerError::Raft)
 }
 
-/// A running manager. Clones are the same one.
+/// A handle to a running manager. Clones refer to the same manager.
 #[derive(Clone)]
 pub struct ManagerHandle {
     parts: Opaque<Parts>,

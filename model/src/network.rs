@@ -57,7 +57,7 @@ pub struct NetworkSpec {
     pub labels: Labels,
     /// Containers that no service owns may be attached to it.
     pub attachable: bool,
-    /// No way out of the network, and none in but by published ports.
+    /// Whether the network is isolated: no traffic leaves it, and none enters except through published ports.
     pub internal: bool,
     /// The built-in network of published ports.
     pub ingress: bool,
@@ -101,7 +101,7 @@ pub struct LocalDefinition {
     pub driver: LocalDriver,
     /// The network on each node that has the subnets and options; empty: they are here.
     pub config_from: String,
-    /// Each with its reserved addresses, by name.
+    /// The address pools, each with its reserved addresses by name.
     pub pools: Vec<(IpamConfig, BTreeMap<String, IpAddr>)>,
     pub options: Labels,
     pub internal: bool,
@@ -125,7 +125,7 @@ pub struct LocalAttachment {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IpamConfig {
     pub subnet: IpNet,
-    /// Its gateway; `None`: the first address.
+    /// The subnet's gateway. With `None`, it is the first address.
     pub gateway: Option<IpAddr>,
     /// Where addresses are given out from; `None`: the whole subnet.
     pub ip_range: Option<IpNet>,
@@ -189,7 +189,7 @@ pub struct AddressLease {
     pub blocks: BTreeSet<Ipv4Net>,
 }
 
-/// One end of a network: the addresses of a task or a container in it.
+/// The addresses of a task or a container in one network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Endpoint {
     pub network_id: NetworkId,
@@ -223,17 +223,17 @@ pub struct ServiceVip {
 pub struct Attachment {
     pub container_id: ContainerId,
     pub meta: Meta,
-    /// Where it is.
+    /// The node that the container is on.
     pub node_id: NodeId,
-    /// Its name, which the networks' names know.
+    /// The container's name, which the DNS of its networks resolves.
     pub name: String,
-    /// Its addresses, one per network.
+    /// The container's addresses, one per network.
     pub endpoints: Vec<Endpoint>,
 }
 
 /// A container's request to join an attachable network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AttachmentWish {
+pub struct AttachmentRequest {
     /// Name or id of the network.
     pub network: String,
     /// A fixed address; `None`: any.

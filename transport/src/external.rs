@@ -82,14 +82,14 @@ impl<'a> Url<'a> {
     }
 }
 
-/// One certificate that is wanted.
+/// A request for one certificate from an external authority.
 #[derive(Debug, Clone, Copy)]
 pub struct Order<'a> {
     pub subject: &'a Subject,
     pub request: &'a SigningRequest,
     /// The root that must sign it. The service's own certificate must lead to it too.
     pub root_der: &'a [u8],
-    /// Shown to the service.
+    /// The identity that is presented to the authority.
     pub caller: Option<&'a Identity>,
     pub now: Timestamp,
 }

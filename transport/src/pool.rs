@@ -1,7 +1,7 @@
 //! Outgoing connections: one per address, dialled by one caller at a time.
 
-use crate::allowance::Budget;
 use crate::identity::{Identity, PeerIdentity};
+use crate::limits::Budget;
 use crate::rpc::TransportError;
 use quinn::Connection;
 use std::collections::HashMap;
@@ -21,7 +21,7 @@ pub(crate) struct Link {
     pub(crate) peer: PeerIdentity,
     /// The identity of this node that the peer was shown.
     pub(crate) shown: Identity,
-    /// The memory for its answers, if it is a worker.
+    /// The memory budget for the peer's answers, if it is a worker.
     pub(crate) budget: Option<Budget>,
 }
 

@@ -23,9 +23,9 @@ const SECTIONS: [&str; 5] = ["services", "networks", "volumes", "secrets", "conf
 pub struct Input<'a> {
     /// The working directory.
     pub dir: PathBuf,
-    /// Later ones override earlier ones.
+    /// The Compose files. Later ones override earlier ones.
     pub files: &'a [PathBuf],
-    /// They take the place of `.env`.
+    /// The files to read variables from instead of `.env`.
     pub env_files: &'a [PathBuf],
     pub profiles: &'a [String],
     pub variables: BTreeMap<String, String>,
@@ -74,7 +74,7 @@ impl Project<'_> {
         yaml::write(&root, root.source.interpolated)
     }
 
-    /// One file that means the same, unless the files have errors.
+    /// Writes the project as one equivalent file, unless its files have errors.
     pub fn to_yaml(&self) -> Result<String> {
         self.report.verdict(Ok(yaml::write(&self.root, self.root.source.interpolated)))
     }
@@ -187,7 +187,7 @@ impl Loader<'_, '_> {
         }
     }
 
-    /// `outer`, and the defaults that the env files give.
+    /// Returns `outer` together with the defaults that the env files give.
     fn variables(
         &mut self,
         dir: &Path,
@@ -199,7 +199,7 @@ impl Loader<'_, '_> {
             let checked =
                 if given.is_empty() { (self.input.check_link)(dir, path) } else { Ok(()) };
             match checked.and_then(|()| self.fill.files.text(path)) {
-                // A folder of that name is a virtual environment of Python.
+                // A folder named `.env` is usually a Python virtual environment, and is no error.
                 Err(err) if given.is_empty() && is_absent(&err) => {}
                 text => {
                     let text = text.map_err(|err| unreadable(*by, path, err))?;
@@ -293,7 +293,7 @@ impl Loader<'_, '_> {
         }
         let Some(includes) = document.remove("include") else { return Ok(()) };
         includes.items()?.iter().try_for_each(|include| self.include(document, include))?;
-        // They were read with the variables of another project.
+        // The cached base files were read with the variables of an included project, so they can't be reused.
         self.bases.clear();
         Ok(())
     }

@@ -65,17 +65,17 @@ pub enum UnpackError {
     /// A hard link to something that the layer does not have.
     #[error("entry `{path}` is a hard link to `{target}`, which the layer does not have")]
     LinkTarget { path: String, target: String },
-    /// A bound was met.
+    /// A limit was reached.
     #[error("the layer has more {what} than the limit of {limit}")]
     Limit {
-        /// Counted in what.
+        /// What the limit counts.
         what: &'static str,
         limit: u64,
     },
     /// A file is over its bound.
     #[error("entry `{path}` has {size} bytes, more than the limit of {limit}")]
     FileTooLarge { path: String, size: u64, limit: u64 },
-    /// No room is left.
+    /// The disk is full.
     #[error(
         "no space left on the disk of `{}` while writing entry `{path}`: remove images or enlarge the file system",
         root.display()

@@ -57,7 +57,7 @@ impl<'a> Addresses<'a> {
         Ok(given)
     }
 
-    /// That address for a container on `node`, if it is free.
+    /// Gives the requested address to a container on `node`, if it is free.
     ///
     /// # Errors
     /// See [`AllocationError`].
@@ -161,13 +161,13 @@ enum Change {
 /// The planned state of a lease.
 #[derive(Debug, Clone, Default)]
 struct Draft {
-    /// Version of the stored one.
+    /// The metadata of the stored lease, if there is one.
     stored: Option<Meta>,
     blocks: BTreeSet<Ipv4Net>,
     change: Change,
 }
 
-/// One network.
+/// The address allocation of one network.
 struct Book<'a> {
     state: &'a State,
     network: &'a Network,
@@ -190,7 +190,7 @@ struct Book<'a> {
 #[derive(Debug, Clone, Default)]
 struct Occupied {
     stretches: BTreeSet<(u32, u32)>,
-    /// How many addresses they have.
+    /// How many addresses the stretches hold.
     addresses: u64,
 }
 

@@ -16,7 +16,7 @@ pub enum AllocationError {
         /// The value, what is wrong with it, and what would be right.
         problem: String,
     },
-    /// The subnet meets addresses that are in use.
+    /// The subnet overlaps addresses that are in use.
     #[error("subnet {subnet} overlaps {other} of {holder}: choose another, or leave it out")]
     Overlap {
         /// The requested subnet.
@@ -66,12 +66,12 @@ pub enum AllocationError {
         range: Ipv4Net,
         /// Assignable addresses in the range.
         usable: u64,
-        /// Of tasks and containers.
+        /// The number of addresses that tasks and containers hold.
         endpoints: u64,
         /// Nodes that have leases.
         nodes: usize,
         vips: u64,
-        /// In leases of nodes that were removed.
+        /// The number of addresses in leases of nodes that were removed.
         resting: u64,
     },
     /// The requested address is in use.
@@ -93,12 +93,12 @@ pub enum AllocationError {
     PortTaken {
         port: u16,
         protocol: &'static str,
-        /// The other service.
+        /// The service that has the port already.
         holder: String,
-        /// How it publishes it.
+        /// How that service publishes the port.
         how: &'static str,
     },
-    /// No port is left for those that leave the choice to us.
+    /// No port is left for a service that leaves the choice to the cluster.
     #[error(
         "`EndpointSpec.Ports`: all ports from {first} to {last} are published: choose a port \
          with `published=`"
@@ -112,13 +112,13 @@ pub enum AllocationError {
     #[error("all addresses of the mesh ({pool}) are in use by {nodes} nodes")]
     NoMeshAddress {
         pool: Ipv4Net,
-        /// Nodes that have one.
+        /// The number of nodes that have an address in the mesh.
         nodes: usize,
     },
 }
 
 impl AllocationError {
-    /// The kind of answer that it makes.
+    /// Returns the error code that the caller gets.
     pub const fn code(&self) -> ErrorCode {
         match self {
             Self::Invalid { .. } | Self::BadAddress { .. } => ErrorCode::InvalidArgument,

@@ -49,7 +49,7 @@ pub(super) fn bounded(reported: NodeDescription, state: &State) -> NodeDescripti
         disk_shortage,
         corrections: _,
     } = reported;
-    let mut notes = Notes::default();
+    let mut notes = Corrections::default();
     let is_usable = |addr: &SocketAddr| is_of_machine(state, addr.ip());
     let mut description = NodeDescription {
         hostname: notes.fix("host name", &hostname, |it| plain_hostname(it)),
@@ -58,7 +58,8 @@ pub(super) fn bounded(reported: NodeDescription, state: &State) -> NodeDescripti
         resources: notes.fix("CPUs and memory", &resources, |it| amounts(*it)),
         engine_version: notes.fix("version", &engine_version, |it| printable(it, WORD_BYTES_MAX)),
         engine_labels: notes.fix("engine labels", &engine_labels, labels),
-        // It is only compared. A low one gets the node refused, and the cluster goes by its lowest.
+        // The level needs no bound, because it is only compared: a node with too low a level is refused, and the
+        // cluster uses the lowest level of its nodes.
         feature_level_max,
         control_addr: notes.fix("advertised address", &control_addr, |it| it.filter(is_usable)),
         bulk_addr: notes.fix("bulk address", &bulk_addr, |it| it.filter(is_usable)),
@@ -84,9 +85,9 @@ pub(super) fn bounded(reported: NodeDescription, state: &State) -> NodeDescripti
 
 /// The names of the fields that were changed.
 #[derive(Default)]
-struct Notes(Vec<&'static str>);
+struct Corrections(Vec<&'static str>);
 
-impl Notes {
+impl Corrections {
     fn fix<T: PartialEq>(&mut self, field: &'static str, value: &T, rule: impl Fn(&T) -> T) -> T {
         let kept = rule(value);
         if kept != *value {

@@ -45,7 +45,7 @@ fn route(term: &Term, batch: &ChangeBatch, known: &mut Vec<ManagerPeer>) {
                 {
                     drained.push((node_id, task_id));
                 }
-                // It is sent once the gate opens.
+                // The change of a task that the gate holds is sent later, when the gate releases it.
                 let held = task.is_some_and(|task| term.gate.holds(&state, task, now));
                 if !held
                     && let Some((node_id, task_id)) = node_concerned(change)
@@ -62,7 +62,7 @@ fn route(term: &Term, batch: &ChangeBatch, known: &mut Vec<ManagerPeer>) {
                     live.liveness.forget(node_id);
                 }
                 if let Some(session) = live.sessions.get(&node_id) {
-                    tell_node(&session.outbox, before, after);
+                    notify_node(&session.outbox, before, after);
                 }
                 list_may_differ |=
                     before.map(|node| &node.manager) != after.map(|node| &node.manager);
@@ -97,7 +97,7 @@ fn route(term: &Term, batch: &ChangeBatch, known: &mut Vec<ManagerPeer>) {
     resend_drained(&term.live, &drained);
 }
 
-fn tell_node(outbox: &Outbox, before: Option<&Arc<Node>>, after: Option<&Arc<Node>>) {
+fn notify_node(outbox: &Outbox, before: Option<&Arc<Node>>, after: Option<&Arc<Node>>) {
     match after {
         None => outbox.close("the node was removed from the cluster".to_owned()),
         Some(after) => {

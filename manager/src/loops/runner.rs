@@ -45,12 +45,12 @@ impl Pass {
     }
 }
 
-/// A loop without its I/O.
+/// A control loop's decisions, without its I/O.
 pub(crate) trait Reconciler: Send + 'static {
-    /// For logs.
+    /// The loop's name in log lines.
     const NAME: &'static str;
 
-    /// Each pass is one entry, which is never split.
+    /// Whether each pass must be committed as one entry, which is never split.
     const IS_ATOMIC: bool = false;
 
     /// The user in whose name the last atomic pass writes.
@@ -61,7 +61,7 @@ pub(crate) trait Reconciler: Send + 'static {
     /// Changes were missed, or none were seen yet: everything must be looked at.
     fn reset(&mut self, state: &State);
 
-    /// One object changed; `state` is at least as new.
+    /// Records that one object changed. `state` is at least as new as the change.
     fn note(&mut self, change: &Change, state: &State);
 
     /// Plans for the changes noted since the last pass.
@@ -173,7 +173,7 @@ async fn wait<R: Reconciler>(
     true
 }
 
-/// Proposes in pieces that one entry takes.
+/// Proposes the actions in chunks that each fit one entry.
 async fn propose(
     context: &Context,
     actions: Vec<StoreAction>,

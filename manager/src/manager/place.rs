@@ -12,25 +12,25 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a new manager asks for its place.
+/// How long a new manager keeps asking to join Raft.
 pub(super) const PLACE_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// How long one manager may take to answer.
 const ASK_DEADLINE: Duration = Duration::from_secs(5);
 
-/// Before each question whether a manager's place is still its own.
+/// The pause before each check of whether this manager is still a member of Raft.
 const PLACE_CHECK_PAUSE: Duration = Duration::from_secs(2);
 
-/// Between two rounds over all managers.
+/// The pause between two rounds of asking all managers.
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
 
 /// Why this node did not get a place.
 #[derive(Debug, thiserror::Error)]
-pub enum JoinPlaceError {
+pub enum RaftJoinError {
     /// No manager is known.
     #[error("no known manager to request Raft membership from")]
     NobodyKnown,
-    /// One that could decide refused.
+    /// A manager that was able to decide has refused.
     #[error("the manager at {addr} refused")]
     Refused {
         addr: SocketAddr,
@@ -40,7 +40,7 @@ pub enum JoinPlaceError {
     /// No manager could decide in time.
     #[error("no manager admitted this node to Raft within {} s; the last one tried was {addr}", PLACE_WAIT_MAX.as_secs())]
     TimedOut {
-        /// The last one.
+        /// The last manager that was asked.
         addr: SocketAddr,
         /// The manager's answer.
         #[source]
@@ -54,10 +54,10 @@ pub(super) async fn ask(
     managers: &[ManagerPeer],
     advertise: SocketAddr,
     wait_max: Duration,
-) -> Result<RaftNodeId, JoinPlaceError> {
+) -> Result<RaftNodeId, RaftJoinError> {
     let deadline = Instant::now() + wait_max;
     let request = RaftJoinRequest { addr: advertise };
-    let mut last = JoinPlaceError::NobodyKnown;
+    let mut last = RaftJoinError::NobodyKnown;
     loop {
         for peer in managers {
             let expect = Expect::exactly(peer);
@@ -66,8 +66,8 @@ pub(super) async fn ask(
                 call(connector, addr, expect, Method::RaftJoin, &request, ASK_DEADLINE).await;
             match answer {
                 Ok(response) => return Ok(response.raft_id),
-                Err(err) if is_final(&err) => return Err(JoinPlaceError::Refused { addr, err }),
-                Err(err) => last = JoinPlaceError::TimedOut { addr, err },
+                Err(err) if is_final(&err) => return Err(RaftJoinError::Refused { addr, err }),
+                Err(err) => last = RaftJoinError::TimedOut { addr, err },
             }
         }
         if managers.is_empty() || Instant::now() >= deadline {

@@ -10,16 +10,16 @@ use std::sync::Arc;
 /// Encoded [`shoal_model::command::Command`]s, applied in order. Clones share them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Commands {
-    /// One behind the other.
+    /// The encoded commands, one after the other.
     bytes: Bytes,
-    /// Where each of them ends.
+    /// The offset in `bytes` at which each command ends.
     ends: Arc<[usize]>,
 }
 
 impl Commands {
     /// Copies commands into one piece.
     pub(crate) fn gather<'a>(commands: impl Iterator<Item = &'a [u8]> + Clone) -> Self {
-        let mut gathered = Gathered {
+        let mut gathered = CommandBuffer {
             bytes: Vec::with_capacity(commands.clone().map(<[u8]>::len).sum()),
             ends: Vec::new(),
         };
@@ -27,7 +27,7 @@ impl Commands {
         gathered.finish()
     }
 
-    /// Each command.
+    /// Iterates over the commands.
     pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &[u8]> {
         let mut start = 0;
         self.ends.iter().map(move |&end| {
@@ -37,12 +37,12 @@ impl Commands {
         })
     }
 
-    /// How many there are.
+    /// Returns the number of commands.
     pub(crate) fn count(&self) -> usize {
         self.ends.len()
     }
 
-    /// Bytes of all of them.
+    /// Returns the total size of the commands in bytes.
     pub(crate) fn bytes_len(&self) -> usize {
         self.bytes.len()
     }
@@ -60,12 +60,12 @@ impl From<Bytes> for Commands {
 }
 
 #[derive(Default)]
-struct Gathered {
+struct CommandBuffer {
     bytes: Vec<u8>,
     ends: Vec<usize>,
 }
 
-impl Gathered {
+impl CommandBuffer {
     fn push(&mut self, command: &[u8]) {
         self.bytes.extend_from_slice(command);
         self.ends.push(self.bytes.len());
@@ -73,14 +73,14 @@ impl Gathered {
 
     fn finish(self) -> Commands {
         Commands {
-            // The log keeps them for long: without the room for more.
+            // The log keeps commands for a long time, so the spare capacity is freed.
             bytes: self.bytes.into_boxed_slice().into(),
             ends: self.ends.into(),
         }
     }
 }
 
-/// As a sequence of byte strings.
+/// The commands are serialised as a sequence of byte strings.
 impl Serialize for Commands {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         /// A byte string; a slice would be a sequence of numbers.
@@ -108,7 +108,7 @@ impl<'de> Deserialize<'de> for Commands {
             }
 
             fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Commands, A::Error> {
-                let mut gathered = Gathered::default();
+                let mut gathered = CommandBuffer::default();
                 while let Some(()) = seq.next_element_seed(Next(&mut gathered))? {}
                 Ok(gathered.finish())
             }
@@ -118,8 +118,8 @@ impl<'de> Deserialize<'de> for Commands {
     }
 }
 
-/// Reads one command behind the others.
-struct Next<'a>(&'a mut Gathered);
+/// Deserialises one command and appends it to the buffer.
+struct Next<'a>(&'a mut CommandBuffer);
 
 impl<'de> DeserializeSeed<'de> for Next<'_> {
     type Value = ();

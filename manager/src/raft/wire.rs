@@ -1,7 +1,7 @@
 //! The forms that log records, snapshots and Raft's messages have on disk and on the wire.
 //!
-//! They are this crate's own, apart from the Raft library's types, so that an update of the library can't change a
-//! format. All of them go through [`shoal_model::codec`].
+//! These types are separate from the Raft library's types, so that an update of the library can't change a format. All
+//! of them go through [`shoal_model::codec`].
 
 use super::commands::Commands;
 use super::types::{
@@ -125,7 +125,7 @@ pub(crate) enum WirePayload {
     Membership(WireMembership),
     Commands {
         level: u32,
-        /// Each encoded, in order.
+        /// The encoded commands, in order.
         commands: Commands,
     },
 }
@@ -137,7 +137,6 @@ pub(crate) struct WireEntry {
 }
 
 impl WireEntry {
-    /// Its log id.
     pub(crate) fn log_id(&self) -> LogId {
         self.id.into()
     }
@@ -196,7 +195,7 @@ pub(crate) enum Record {
     Committed(Option<WireLogId>),
     /// An entry, right after the last one.
     Entry(WireEntry),
-    /// Entries after this one never happened.
+    /// The entries after this one are discarded.
     TruncateAfter(Option<WireLogId>),
     /// Entries up to this one are in a snapshot.
     Purge(WireLogId),

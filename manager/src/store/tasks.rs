@@ -17,7 +17,7 @@ pub(super) fn is_unassigned(task: &Task) -> bool {
     task.status.state < TaskState::Assigned && task.desired <= TaskState::Running
 }
 
-/// May be deleted at once: it is unwanted and runs nowhere.
+/// Whether the task may be deleted at once, because it is unwanted and runs nowhere.
 pub(super) fn is_removable(task: &Task) -> bool {
     task.desired == TaskState::Remove && !holds_node(task)
 }
@@ -57,7 +57,7 @@ pub(super) fn advances(stored: &TaskStatus, report: &TaskStatus) -> bool {
     let is_pulling =
         report.state == TaskState::Preparing && report.pulled_bytes > stored.pulled_bytes;
     let is_further = report.state > stored.state || (report.ready && !stored.ready);
-    (is_pulling || is_further) && !report.state.is_terminal() && report.is_untroubled()
+    (is_pulling || is_further) && !report.state.is_terminal() && report.has_had_no_fault()
 }
 
 pub(super) const fn slot_of(task: &Task) -> SlotKey {

@@ -84,9 +84,9 @@ fn rows(answer: &MeshCheck) -> (Vec<Row>, bool) {
             good = false;
         }
         for peer in peers {
-            let trouble = trouble(peer, late);
-            good &= trouble.is_none();
-            rows.extend(pair(&check.name, peer, &names, &applied, trouble.unwrap_or("ok")));
+            let fault = fault(peer, late);
+            good &= fault.is_none();
+            rows.extend(pair(&check.name, peer, &names, &applied, fault.unwrap_or("ok")));
         }
     }
     (rows, good)
@@ -113,7 +113,7 @@ pub(crate) fn is_lost(peer: &Peer) -> bool {
     }
 }
 
-fn trouble(peer: &Peer, late: bool) -> Option<&'static str> {
+fn fault(peer: &Peer, late: bool) -> Option<&'static str> {
     match (peer.suspect, is_lost(peer), late) {
         (true, ..) => Some("suspect"),
         (false, true, _) => Some("no handshake"),
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_of_trouble_is_bad() {
+    fn every_kind_of_fault_is_bad() {
         let (mut silent, mut suspect, mut old) = (peer("b"), peer("b"), peer("b"));
         silent.path = PeerPath::None;
         silent.handshake_age_ms = None;

@@ -6,7 +6,7 @@ use crate::manifest::{DOCKER_MANIFEST, OCI_MANIFEST};
 use crate::store::{ImageStore, Inner};
 use shoal_model::digest::Digest;
 use shoal_model::hash::sha256;
-use shoal_model::images::{HOLDINGS_MAX, Holding, NAMES_PER_IMAGE_MAX, Pin, Provenance};
+use shoal_model::images::{HOLDINGS_MAX, HeldImage, NAMES_PER_IMAGE_MAX, Pin, Provenance};
 use shoal_model::reference::Reference;
 use shoal_model::spec::Platform;
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 /// The parts of an image that is in the store.
 #[derive(Debug)]
-pub struct Shelf {
+pub struct Inventory {
     pub documents: Vec<Vec<u8>>,
     /// The blobs of its layers.
     pub blobs: Vec<Digest>,
@@ -28,7 +28,7 @@ impl ImageStore {
     }
 
     /// The listed images. If there are too many, those without a name are left out first. Blocks.
-    pub fn holdings(&self) -> Vec<Holding> {
+    pub fn holdings(&self) -> Vec<HeldImage> {
         let index = self.inner.index();
         let mut names: BTreeMap<&Digest, Vec<&Reference>> = BTreeMap::new();
         for (name, id) in index.names.iter().chain(&index.digests) {
@@ -42,7 +42,7 @@ impl ImageStore {
     }
 
     /// The image with this tag, if the tag was given on this node. It is the first of the names. Blocks.
-    pub fn made_here(&self, name: &Reference) -> Option<Holding> {
+    pub fn made_here(&self, name: &Reference) -> Option<HeldImage> {
         let index = self.inner.index();
         let id = index.names.get(name)?;
         let digests = index.digests.iter().filter(|(_, image)| *image == id);
@@ -55,7 +55,7 @@ impl ImageStore {
     ///
     /// # Errors
     /// A document can't be read.
-    pub fn shelf(&self, image: &Digest) -> Result<Option<Shelf>, ContentError> {
+    pub fn inventory(&self, image: &Digest) -> Result<Option<Inventory>, ContentError> {
         let index = self.inner.index();
         let Some((id, record)) = index.pinned(image).and_then(|id| index.images.get_key_value(id))
         else {
@@ -64,7 +64,7 @@ impl ImageStore {
         let documents = [id, &record.manifest].into_iter().chain(index.indexes(id));
         let documents = documents.map(|digest| self.inner.content.read_document(digest));
         let tags = index.names.iter().filter(|(_, image)| *image == id);
-        Ok(Some(Shelf {
+        Ok(Some(Inventory {
             documents: documents.collect::<Result<_, _>>()?,
             blobs: record.layers.iter().map(|layer| layer.blob.clone()).collect(),
             tags: tags.map(|(name, _)| name.clone()).collect(),
@@ -82,7 +82,7 @@ impl ImageStore {
 }
 
 impl Inner {
-    fn holding(&self, index: &Index, id: &Digest, names: &[&Reference]) -> Option<Holding> {
+    fn holding(&self, index: &Index, id: &Digest, names: &[&Reference]) -> Option<HeldImage> {
         let (record, config) = (index.images.get(id)?, self.config(id)?);
         let shared = index.notes.get(id).map(|notes| notes.shared.clone()).unwrap_or_default();
         let (digests, tags): (Vec<&Reference>, Vec<&Reference>) =
@@ -109,7 +109,7 @@ impl Inner {
         let named_at =
             some.clone().map(|name| index.named_at.get(*name).copied().unwrap_or_default());
         let essence = || sha256(format!("{}{}", config.json["config"], config.json["rootfs"]));
-        Some(Holding {
+        Some(HeldImage {
             named_at: named_at.collect(),
             essence: (!tags.is_empty()).then(essence),
             pin,

@@ -2,16 +2,16 @@
 
 use serde::{Deserialize, Serialize};
 use shoal_model::ContainerId;
-use shoal_model::network::{AttachmentWish, endpoint_sysctls};
+use shoal_model::network::{AttachmentRequest, endpoint_sysctls};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 pub(super) const DEFAULT_NETWORK: &str = "bridge";
 
-/// One network of a container. Older versions read the first three fields, as a network of the cluster.
+/// One network of a container.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct NetworkWish {
+pub struct NetworkRequest {
     /// Name or id. The engine turns that of a local network into its name.
     pub network: String,
     pub ipv4: Option<Ipv4Addr>,
@@ -43,7 +43,7 @@ pub struct Link {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mac(pub [u8; 6]);
 
-impl NetworkWish {
+impl NetworkRequest {
     /// A network without any settings.
     pub fn to(network: &str) -> Self {
         Self { network: network.to_owned(), ..Self::default() }
@@ -58,8 +58,8 @@ impl NetworkWish {
     }
 
     /// The request to send to the managers, unless the network is local.
-    pub(crate) fn for_managers(&self) -> Option<AttachmentWish> {
-        self.local_id.is_none().then(|| AttachmentWish {
+    pub(crate) fn for_managers(&self) -> Option<AttachmentRequest> {
+        self.local_id.is_none().then(|| AttachmentRequest {
             network: self.network.clone(),
             ipv4: self.ipv4,
             aliases: self.aliases.clone(),

@@ -9,14 +9,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Everything that a decision about a service may look at.
-pub(crate) struct Scene<'a> {
+pub(crate) struct Inputs<'a> {
     pub(crate) state: &'a State,
     pub(crate) service: &'a Service,
     pub(crate) now: Moment,
     /// For how long this leader has run without a stall or a jump of the wall clock. `None`: updates have no deadlines.
     pub(crate) steady_for: Option<Duration>,
     pub(crate) ids: &'a dyn IdSource,
-    pub(crate) silence: Silence<'a>,
+    pub(crate) down_nodes: DownNodes<'a>,
 }
 
 /// Where one task of a service belongs.
@@ -24,7 +24,7 @@ pub(crate) struct Scene<'a> {
 pub(crate) enum Place {
     /// A slot of a replicated service.
     Slot(u64),
-    /// A node of a global one.
+    /// A node of a global service.
     Node(NodeId),
 }
 
@@ -39,30 +39,30 @@ impl Place {
 }
 
 /// Information about the silent nodes.
-pub(crate) struct Silence<'a> {
+pub(crate) struct DownNodes<'a> {
     state: &'a State,
     down_for: &'a BTreeMap<NodeId, Duration>,
-    /// From a node being declared down to its tasks being given up.
+    /// The time from a node being declared down to its tasks being given up.
     grace: Duration,
     /// From a node being declared down to the certainty that its `stop` tasks are dead.
     fence: Duration,
-    /// The same for a node that said good-bye: its lease may have been renewed just before.
+    /// Replaces `fence` for a node that signed off, because its lease may have been renewed just before.
     goodbye_fence: Duration,
 }
 
 /// The assumed state of a task's node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Hearing {
-    /// It is heard of, or may be again soon: its word counts.
+pub(crate) enum NodePresence {
+    /// The node is reachable, or may be again soon, so its reports are believed.
     Present,
-    /// It is down, but for this long the task is not replaced: the service gives the node more time, or the task is
-    /// fenced and may still be running.
+    /// The node is down, but for this long the task is not replaced: the service gives the node more time, or the task
+    /// is fenced and may still be running.
     Awaited(Duration),
-    /// It is given up, and a replacement may start.
+    /// The node is given up, and a replacement for the task may start.
     Lost,
 }
 
-impl<'a> Silence<'a> {
+impl<'a> DownNodes<'a> {
     pub(crate) fn new(
         state: &'a State,
         service: &Service,
@@ -87,15 +87,15 @@ impl<'a> Silence<'a> {
         }
     }
 
-    pub(crate) fn of(&self, task: &Task) -> Hearing {
+    pub(crate) fn of(&self, task: &Task) -> NodePresence {
         let Some(node_id) = task.node_id else {
-            return Hearing::Present;
+            return NodePresence::Present;
         };
         let Some(node) = self.state.node(node_id) else {
-            return Hearing::Lost;
+            return NodePresence::Lost;
         };
         if !node.is_down() {
-            return Hearing::Present;
+            return NodePresence::Present;
         }
         let down_for = self.down_for.get(&node_id).copied().unwrap_or_default();
         let wait = match (task.on_partition, node.status.state == NodeState::Disconnected) {
@@ -104,7 +104,7 @@ impl<'a> Silence<'a> {
             (OnPartition::Stop, false) => self.fence.max(self.grace),
             (OnPartition::Stop, true) => self.goodbye_fence,
         };
-        if down_for < wait { Hearing::Awaited(wait - down_for) } else { Hearing::Lost }
+        if down_for < wait { NodePresence::Awaited(wait - down_for) } else { NodePresence::Lost }
     }
 }
 
