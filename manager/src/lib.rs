@@ -18,6 +18,7 @@ pub mod netfeed;
 mod progress;
 pub mod raft;
 pub mod role_manager;
+mod single_use;
 pub mod store;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

@@ -1,6 +1,6 @@
 //! The cluster object: settings, certificate authority, join tokens.
 
-use crate::{ClusterId, Labels, Meta, NodeId, Timestamp, fence};
+use crate::{ClusterId, Labels, Meta, NodeId, NodeRole, Timestamp, fence};
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -212,6 +212,16 @@ pub struct JoinSecret {
     pub uses_left: Option<u64>,
 }
 
+/// A join token for one node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SingleUseToken {
+    /// Identifies the token. Its secret is not stored.
+    pub digest: [u8; 32],
+    pub role: NodeRole,
+    pub expires_at: Timestamp,
+    pub is_used: bool,
+}
+
 /// The cluster: exactly one object of this kind is in a store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cluster {
@@ -239,6 +249,8 @@ pub struct Cluster {
     /// Demoted managers that can still sign certificates, because no rotation of the root has shut them out. The newest
     /// 64 are kept.
     pub former_managers: Vec<FormerManager>,
+    /// The newest 64, oldest first.
+    pub single_use_tokens: Vec<SingleUseToken>,
 }
 
 /// Maximum length of [`Cluster::former_managers`].

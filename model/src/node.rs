@@ -8,6 +8,10 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};
 
+/// A node with this label, whatever its value, keeps a WireGuard session with every other node. Others have sessions
+/// only where their networks need them, so a check of an empty cluster would find no blocked port.
+pub const FULL_MESH_LABEL: &str = "shoal.full-mesh";
+
 /// SHA-256 of a node's public key (its SubjectPublicKeyInfo).
 pub type KeyDigest = [u8; 32];
 

@@ -28,6 +28,7 @@ pub fn cluster(spec: ClusterSpec) -> Cluster {
         last_raft_id: 0,
         former_fence: None,
         former_managers: Vec::new(),
+        single_use_tokens: Vec::new(),
         unlock_key: None,
         next_unlock_key: None,
         version_before_key: None,

@@ -48,6 +48,7 @@ fn root_every_json_answer_fits_the_openapi_document() {
             ("get /volumes", "", "", ""),
             ("get /tokens", "", "", ""),
             ("post /tokens/rotate", "", "?role=worker", ""),
+            ("post /tokens/single-use", "", "?role=worker", ""),
             ("get /swarm/survivor", "", "", ""),
             ("post /images/push", "", "?name=busybox", ""),
             ("get /registry/repositories", "", &image, ""),
@@ -85,16 +86,16 @@ fn root_every_json_answer_fits_the_openapi_document() {
 
 /// Errors of `/shoal/v1` have a code, and those of Docker's API only a message.
 fn errors_have_codes(test: &TestCluster) {
-        let worker = test.cluster().host("worker1").unwrap().socket();
-        for ((status, text), expected) in [
-            (request(test, "GET /shoal/v1/services/none/runs", ""), (404, ErrorCode::NotFound)),
-            (request(test, "GET /shoal/v1/volumes?all=1", ""), (400, ErrorCode::InvalidArgument)),
-            (request_at(&worker, "GET /shoal/v1/volumes", ""), (503, ErrorCode::NotAManager)),
-        ] {
-            assert_eq!((status, serde_json::from_str::<Error>(&text).unwrap().code), expected);
-        }
-        let dockers = request(test, "GET /services/none", "");
-        assert_eq!(dockers, (404, "{\"message\":\"service none not found\"}\n".to_owned()));
+    let worker = test.cluster().host("worker1").unwrap().socket();
+    for ((status, text), expected) in [
+        (request(test, "GET /shoal/v1/services/none/runs", ""), (404, ErrorCode::NotFound)),
+        (request(test, "GET /shoal/v1/volumes?all=1", ""), (400, ErrorCode::InvalidArgument)),
+        (request_at(&worker, "GET /shoal/v1/volumes", ""), (503, ErrorCode::NotAManager)),
+    ] {
+        assert_eq!((status, serde_json::from_str::<Error>(&text).unwrap().code), expected);
+    }
+    let dockers = request(test, "GET /services/none", "");
+    assert_eq!(dockers, (404, "{\"message\":\"service none not found\"}\n".to_owned()));
 }
 
 /// The operations whose successful answer is JSON, as `get /volumes`.

@@ -12,9 +12,10 @@ use crate::context::Context;
 use crate::control::{Effect, Failure, rpc_error};
 use crate::issuer::{IssueError, Issuer};
 use crate::role_manager::manager_peers;
+use crate::single_use;
 use crate::store::{State, role_now};
 use serde::{Serialize, de::DeserializeOwned};
-use shoal_model::cluster::{JoinSecret, Redacted, RootRotation};
+use shoal_model::cluster::{JoinSecret, Redacted, RootRotation, SingleUseToken};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::{CertificateResponse, JoinRequest, RenewRequest};
 use shoal_model::level;
@@ -150,7 +151,12 @@ impl CaServer {
         if subject.node_id != new_id {
             return self.issue(&state, &subject, &signing_request).await;
         }
-        self.create_node(new_id, digest, subject.role, request.availability).await?;
+        self.create_node(
+            &state,
+            new_node(new_id, digest, subject.role, request.availability),
+            request,
+        )
+        .await?;
         // From here on a rotation of the root waits for this node. Before, it may have taken a step.
         let state = self.context.store.view();
         let cluster = cluster_of(&state)?;
@@ -162,17 +168,26 @@ impl CaServer {
 
     async fn create_node(
         &self,
-        id: NodeId,
-        public_key_digest: [u8; 32],
-        role: NodeRole,
-        availability: Availability,
+        state: &State,
+        node: Node,
+        request: &JoinRequest,
     ) -> Result<(), Failure> {
-        let node = new_node(id, public_key_digest, role, availability);
-        let actions = vec![
-            StoreAction::UseJoinToken { role },
-            StoreAction::Create(Object::Node(Box::new(node))),
-        ];
-        self.context.propose(actions).await.map_err(|failure| {
+        let (id, role) = (node.id, node.spec.role);
+        let create = StoreAction::Create(Object::Node(Box::new(node)));
+        let created = if single_use::find(cluster_of(state)?, &request.secret).is_some() {
+            // The update names the cluster's version, so only one of two joins with the same token succeeds.
+            let decide = |state: &State| {
+                let cluster = cluster_of(state)?;
+                let token = single_use::find(cluster, &request.secret).ok_or_else(unknown_token)?;
+                check_unused(&token, self.context.clock.now())?;
+                let cluster = Box::new(single_use::after_use(cluster, &token));
+                Ok((vec![StoreAction::Update(Object::Cluster(cluster)), create.clone()], ()))
+            };
+            self.context.propose_decided(state, decide).await
+        } else {
+            self.context.propose(vec![StoreAction::UseJoinToken { role }, create]).await
+        };
+        created.map_err(|failure| {
             if failure.effect == Effect::Unknown {
                 let message =
                     format!("{}: join again (the node keeps its key)", failure.error.message);
@@ -273,7 +288,7 @@ fn admit(
     let JoinRequest { secret, signing_request_der: _, availability: _, feature_level_max } =
         request;
     let cluster = cluster_of(state)?;
-    let (role, secret) = token_of(cluster, secret)?;
+    let (role, usable) = check_token(cluster, secret, now)?;
     if let Some(reason) = level::refusal(*feature_level_max, state.feature_level()) {
         return Err(Failure::new(ErrorCode::FailedPrecondition, reason));
     }
@@ -281,7 +296,7 @@ fn admit(
         // An earlier attempt has used the token, and ended before the node was in place: the same key is the same node.
         Some(known) => (known.id, role_now(known)),
         None => {
-            check_usable(secret, now, role)?;
+            usable?;
             (new_id, role)
         }
     };
@@ -359,7 +374,29 @@ fn not_issued(err: IssueError) -> Failure {
     rpc_error(code, &err).into()
 }
 
-/// Identifies the token. Both are compared in full, so timing reveals nothing.
+/// The role that a token of this cluster gives, and whether a new node may still use it.
+fn check_token(
+    cluster: &Cluster,
+    secret: &Redacted<String>,
+    now: Timestamp,
+) -> Result<(NodeRole, Result<(), Failure>), Failure> {
+    if let Some(token) = single_use::find(cluster, secret) {
+        return Ok((token.role, check_unused(&token, now)));
+    }
+    let (role, standing) = token_of(cluster, secret)?;
+    Ok((role, check_usable(standing, now, role)))
+}
+
+fn check_unused(token: &SingleUseToken, now: Timestamp) -> Result<(), Failure> {
+    let way_out = format!("`shoal join-token {}`", token.role);
+    match (token.is_used, now > token.expires_at) {
+        (true, _) => Err(refused("it is used up", &way_out)),
+        (false, true) => Err(refused("it has expired", &way_out)),
+        (false, false) => Ok(()),
+    }
+}
+
+/// Identifies a standing token. Both are compared in full, so timing reveals nothing.
 fn token_of<'c>(
     cluster: &'c Cluster,
     secret: &Redacted<String>,
@@ -369,11 +406,15 @@ fn token_of<'c>(
     match (is_manager, is_worker) {
         (true, _) => Ok((NodeRole::Manager, &cluster.manager_secret)),
         (false, true) => Ok((NodeRole::Worker, &cluster.worker_secret)),
-        (false, false) => Err(refused(
-            "it is not a token of this cluster, or it was rotated",
-            "`shoal join-token worker` (or `manager`)",
-        )),
+        (false, false) => Err(unknown_token()),
     }
+}
+
+fn unknown_token() -> Failure {
+    refused(
+        "it is not a token of this cluster, or it was rotated",
+        "`shoal join-token worker` (or `manager`)",
+    )
 }
 
 fn check_usable(secret: &JoinSecret, now: Timestamp, role: NodeRole) -> Result<(), Failure> {

@@ -5,10 +5,11 @@ use super::handler::{Call, Handler};
 use super::validate;
 use crate::context::Context;
 use crate::issuer::Issuer;
+use crate::single_use;
 use crate::store::State;
 use shoal_model::cluster::{JoinSecret, RootCa, RootRotation};
 use shoal_model::command::{Object, StoreAction};
-use shoal_model::control::request::{GetCluster, UpdateCluster};
+use shoal_model::control::request::{CreateJoinToken, GetCluster, UpdateCluster};
 use shoal_model::rpc::ErrorCode;
 use shoal_model::{Cluster, NodeId, NodeRole};
 use shoal_transport::NodeKey;
@@ -53,6 +54,21 @@ impl Handler for UpdateCluster {
         }
         context.propose(vec![StoreAction::Update(Object::Cluster(Box::new(cluster)))]).await?;
         Ok(())
+    }
+}
+
+impl Handler for CreateJoinToken {
+    async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+        let Call { context, state, .. } = call;
+        let decide = |state: &State| {
+            let mut cluster = Cluster::clone(state.cluster().ok_or_else(no_cluster)?);
+            if single_use::find(&cluster, &self.secret).is_some() {
+                return Ok((Vec::new(), ()));
+            }
+            single_use::add(&mut cluster, self.role, &self.secret, context.clock.now());
+            Ok((vec![StoreAction::Update(Object::Cluster(Box::new(cluster)))], ()))
+        };
+        context.propose_decided(state, decide).await
     }
 }
 

@@ -27,6 +27,7 @@ impl Context {
             ControlRequest::ListRepairedTasks(it) => it.handle(call).await?.into_frames(),
             ControlRequest::GetCluster(it) => it.handle(call).await?.into_frames(),
             ControlRequest::UpdateCluster(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::CreateJoinToken(it) => it.handle(call).await?.into_frames(),
             ControlRequest::ListNodes(it) => it.handle(call).await?.into_frames(),
             ControlRequest::GetNode(it) => it.handle(call).await?.into_frames(),
             ControlRequest::UpdateNode(it) => it.handle(call).await?.into_frames(),

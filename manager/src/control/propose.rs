@@ -23,7 +23,7 @@ impl Context {
     }
 
     /// Commits the changes that `decide` computes from a view. On a conflict, it decides again from a newer view.
-    pub(super) async fn propose_decided<T: Send>(
+    pub(crate) async fn propose_decided<T: Send>(
         &self,
         state: &State,
         decide: impl Fn(&State) -> Result<(Vec<StoreAction>, T), Failure> + Send + Sync,

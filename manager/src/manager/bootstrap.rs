@@ -108,6 +108,7 @@ pub fn found(
         last_raft_id: FIRST_RAFT_ID.0,
         former_fence: None,
         former_managers: Vec::new(),
+        single_use_tokens: Vec::new(),
         unlock_key: None,
         next_unlock_key: request.spec.autolock.then(|| ids.unlock_key()),
         version_before_key: None,

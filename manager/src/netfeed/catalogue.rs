@@ -7,13 +7,14 @@
 //! * A network, its leases, the services and endpoints in it, and the nodes that have a lease in it belong to the
 //!   network's topic.
 //! * A service with ports on every node, its endpoints, and the nodes and leases behind them belong to all nodes; and
-//!   the nodes behind them know all nodes.
+//!   the nodes behind them know all nodes. A node with [`FULL_MESH_LABEL`] counts as one of those.
 //! * The addresses of every daemon belong to all nodes.
 
 use super::records::{has_ingress, is_named_by_node, record};
 use crate::store::{Change, Entity, State};
 use shoal_model::command::ObjectKey;
 use shoal_model::netstate::{EndpointId, NetEndpoint, NetKey, NetRecord, NetState};
+use shoal_model::node::FULL_MESH_LABEL;
 use shoal_model::{NetworkId, Node, NodeId, NodeState, ServiceId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -95,10 +96,13 @@ impl Catalogue {
     /// The topics that a node follows.
     pub fn topics(&self, node_id: NodeId) -> BTreeSet<Topic> {
         let networks = self.leased.get(&node_id).into_iter().flatten();
+        let own = self.records.get(&NetKey::Node(node_id));
+        let knows_all = self.ingress_nodes.contains_key(&node_id)
+            || own.is_some_and(|own| own.topics.contains(&Topic::Ingress));
         networks
             .map(|id| Topic::Network(*id))
             .chain([Topic::Node(node_id), Topic::Ingress])
-            .chain(self.ingress_nodes.contains_key(&node_id).then_some(Topic::Entrances))
+            .chain(knows_all.then_some(Topic::Entrances))
             .collect()
     }
 
@@ -175,10 +179,13 @@ impl Catalogue {
         match record {
             NetRecord::Node(node) => {
                 let networks = self.leased.get(&node.id).into_iter().flatten();
+                let is_labelled = state
+                    .node(node.id)
+                    .is_some_and(|it| it.spec.labels.contains_key(FULL_MESH_LABEL));
                 networks
                     .map(|id| Topic::Network(*id))
                     .chain([Topic::Node(node.id), Topic::Entrances])
-                    .chain(ingress(self.ingress_nodes.contains_key(&node.id)))
+                    .chain(ingress(is_labelled || self.ingress_nodes.contains_key(&node.id)))
                     .collect()
             }
             NetRecord::Daemon(_) => BTreeSet::from([Topic::Ingress]),
@@ -267,7 +274,13 @@ impl Catalogue {
                     }
                 }
             }
-            NetKey::Node(_) | NetKey::Network(_) | NetKey::Service(_) | NetKey::Daemon(_) => {}
+            NetKey::Node(node) => {
+                let knew_all = before.is_some_and(|before| before.topics.contains(&Topic::Ingress));
+                if knew_all != topics.contains(&Topic::Ingress) {
+                    differences.followers.insert(node);
+                }
+            }
+            NetKey::Network(_) | NetKey::Service(_) | NetKey::Daemon(_) => {}
         }
     }
 

@@ -264,6 +264,12 @@ requests! {
     } -> Deployed;
     /// Stops the deployment of the stack with this name, and forgets its versions. Its objects stay.
     RemoveStack(String) -> ();
+    /// Lets one node join within ten minutes. The cluster's two standing tokens stay as they are.
+    CreateJoinToken {
+        role: crate::NodeRole,
+        /// Made by the caller, so that a repeated request makes one token.
+        secret: Redacted<String>,
+    } -> ();
 }
 
 /// The action of a [`SteerService`].

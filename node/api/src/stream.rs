@@ -1,6 +1,6 @@
 //! Bodies that go on: multiplexed output, JSON objects one after the other, values that come later.
 
-use crate::error::{ApiResult};
+use crate::error::ApiResult;
 use crate::state::Api;
 use crate::version::ApiVersion;
 use axum::body::Body;

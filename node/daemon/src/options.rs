@@ -36,6 +36,11 @@ impl Program {
         self.choose("/etc/shoal/daemon.json", "/etc/docker/daemon.json")
     }
 
+    /// The default group of the sockets. It need not exist.
+    pub(crate) fn group(self) -> &'static str {
+        self.choose("shoal", "docker")
+    }
+
     fn choose(self, shoal: &'static str, dockerd: &'static str) -> &'static str {
         if self == Self::Shoal { shoal } else { dockerd }
     }
@@ -129,7 +134,7 @@ impl DaemonOptions {
             min_free_disk_percent: 5,
             pidfile: is_dockerd.then(|| "/var/run/docker.pid".into()),
             hosts: Vec::new(),
-            group: is_dockerd.then(|| "docker".into()),
+            group: Some(program.group().into()),
             read_only_socket: !is_dockerd,
             read_only_group: None,
             tls: is_dockerd && variable("DOCKER_TLS_VERIFY").is_some(),

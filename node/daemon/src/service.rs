@@ -1,6 +1,6 @@
 //! Service manager integration: a pid file, inherited sockets, and status notifications.
 
-use crate::options::{DaemonOptions, Host, Program};
+use crate::options::{DaemonOptions, Host};
 use shoal_api::{BindError, Listener, SocketFile};
 use shoal_model::error::chain;
 use std::fs::{File, TryLockError};
@@ -123,10 +123,8 @@ fn with_group(
     bind: impl Fn(Option<&str>) -> Result<(Listener, SocketFile), BindError>,
 ) -> Result<(Listener, SocketFile), BindError> {
     match bind(group) {
-        Err(BindError::NoGroup(name))
-            if options.program == Program::Dockerd && name == "docker" =>
-        {
-            tracing::info!("there is no group `docker`, so only root may use the socket");
+        Err(BindError::NoGroup(name)) if name == options.program.group() => {
+            tracing::info!("there is no group `{name}`, so only root may use the socket");
             bind(None)
         }
         bound => bound,

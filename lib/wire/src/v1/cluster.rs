@@ -33,6 +33,11 @@ pub const TOKENS: Endpoint<TokenStates> =
     Endpoint::new(Method::Get, "/tokens", "Tells whether the join tokens can still be used.");
 pub const ROTATE_TOKEN: Endpoint<NewToken, RotateTokenQuery> =
     Endpoint::new(Method::Post, "/tokens/rotate", "Replaces the join token of one role.");
+pub const CREATE_TOKEN: Endpoint<NewToken, CreateTokenQuery> = Endpoint::new(
+    Method::Post,
+    "/tokens/single-use",
+    "Creates a join token that admits one node within ten minutes. The other tokens stay valid.",
+);
 pub const SURVIVOR: Endpoint<StateSummary> = Endpoint::new(
     Method::Get,
     "/swarm/survivor",
@@ -111,6 +116,12 @@ pub struct RotateTokenQuery {
     pub expires_seconds: Option<u64>,
     /// How many nodes may join with the new token.
     pub uses: Option<u64>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct CreateTokenQuery {
+    pub role: Role,
 }
 
 /// A node's role.

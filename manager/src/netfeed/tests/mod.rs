@@ -161,6 +161,20 @@ fn task_key(number: u128) -> EndpointId {
 }
 
 #[test]
+fn a_node_with_the_label_for_a_full_mesh_knows_all_and_is_known_to_all() {
+    let mut scene = Scene::with_two_networks();
+    let full = [shoal_model::node::FULL_MESH_LABEL];
+    for (labels, known) in [(&full[..], [2, 2, 3]), (&[], [1, 1, 1])] {
+        scene.world.set_node_labels(3, labels);
+        for (number, known) in (1..).zip(known) {
+            scene.settle(number);
+            scene.assert_told(number);
+            assert_eq!(scene.told(number).nodes.len(), known, "node {number}");
+        }
+    }
+}
+
+#[test]
 fn a_node_is_told_of_its_own_networks_only() {
     let scene = Scene::with_two_networks();
     for number in 1..=3 {

@@ -83,6 +83,12 @@ impl World {
         self.apply(vec![StoreAction::Update(Object::Service(Box::new(service)))])
     }
 
+    pub(super) fn set_node_labels(&mut self, number: u128, keys: &[&str]) {
+        let mut node = Node::clone(self.store.view().node(node_id(number)).unwrap());
+        node.spec.labels = keys.iter().map(|key| ((*key).to_owned(), String::new())).collect();
+        self.ok(vec![StoreAction::Update(Object::Node(Box::new(node)))]);
+    }
+
     pub(super) fn set_hostname(&mut self, number: u128, hostname: &str) {
         let view = self.store.view();
         let mut service = Service::clone(view.service(ServiceId::from_bits(number)).unwrap());

@@ -110,6 +110,7 @@ impl Redact for Cluster {
             next_unlock_key: None,
             version_before_key: None,
             former_managers: self.former_managers,
+            single_use_tokens: Vec::new(),
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::state::Api;
 use crate::stream::json_lines;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use http::{HeaderMap, StatusCode};
-use serde_json::{Value, };
+use serde_json::Value;
 use shoal_image::{Codec, Image, ProgressSink, Push, Pushed, Reference, RegistryError};
 use shoal_wire::docker::progress::{Aux, Message};
 use shoal_wire::v1::image::{self, ImageQuery};

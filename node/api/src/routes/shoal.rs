@@ -10,7 +10,8 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use futures_util::future;
 use shoal_model::cluster::JoinSecret;
 use shoal_model::control::request::{
-    ExplainService, NetworkCheck, RebindVolume, RemoveVolume, RotateNetworkKeys, UpdateCluster,
+    CreateJoinToken, ExplainService, NetworkCheck, RebindVolume, RemoveVolume, RotateNetworkKeys,
+    UpdateCluster,
 };
 use shoal_model::control::{NodeNetworkView, NodeRefusal, TaskExplanation};
 use shoal_model::images::{CopyProgress, SecondCopy, Source};
@@ -19,6 +20,7 @@ use shoal_model::task::Refusal;
 use shoal_model::volume::SlotKey;
 use shoal_model::{Node, NodeRole, NodeState, Volume};
 use shoal_overlay_net::{NodeNetCheck, PeerCheck, PeerPath};
+use shoal_transport::{JoinToken, ca};
 use shoal_wire::v1::{cluster as wire, image, mesh, plan, service, usage};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -38,6 +40,7 @@ pub(super) fn routes() -> Vec<Route> {
         v1(&wire::REMOVE_VOLUME, Write, remove_volume),
         v1(&wire::TOKENS, Read, tokens),
         v1(&wire::ROTATE_TOKEN, Write, rotate_token),
+        v1(&wire::CREATE_TOKEN, Write, create_token),
         v1(&usage::USAGE, Read, usage),
         v1(&mesh::CHECK, Read, net_check),
         v1(&mesh::ROTATE_KEYS, Write, rotate_keys),
@@ -157,10 +160,7 @@ async fn tokens(api: Api, _: V1) -> ApiResult<wire::TokenStates> {
 
 async fn rotate_token(api: Api, call: V1<wire::RotateTokenQuery>) -> ApiResult<wire::NewToken> {
     let wire::RotateTokenQuery { role, expires_seconds, uses } = call.query;
-    let role = match role {
-        wire::Role::Worker => NodeRole::Worker,
-        wire::Role::Manager => NodeRole::Manager,
-    };
+    let role = read_role(role);
     let expiry = |seconds| crate::time::now().plus(Duration::from_secs(seconds));
     let request = UpdateCluster {
         rotate_worker_token: role == NodeRole::Worker,
@@ -172,6 +172,20 @@ async fn rotate_token(api: Api, call: V1<wire::RotateTokenQuery>) -> ApiResult<w
     ask(&api, request).await?;
     let changed = cluster::cluster(&api).await?;
     Ok(wire::NewToken { token: api.cluster.join_token(&changed, role) })
+}
+
+async fn create_token(api: Api, call: V1<wire::CreateTokenQuery>) -> ApiResult<wire::NewToken> {
+    let secret = JoinToken::secret_from_bits(rand::random());
+    ask(&api, CreateJoinToken { role: read_role(call.query.role), secret: secret.clone() }).await?;
+    let root_digest = ca::sha256(&cluster::cluster(&api).await?.root_ca.certificate_der);
+    Ok(wire::NewToken { token: JoinToken { root_digest, secret }.to_string() })
+}
+
+const fn read_role(role: wire::Role) -> NodeRole {
+    match role {
+        wire::Role::Worker => NodeRole::Worker,
+        wire::Role::Manager => NodeRole::Manager,
+    }
 }
 
 async fn net_check(api: Api, _: V1) -> ApiResult<mesh::MeshCheck> {
