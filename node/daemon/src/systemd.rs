@@ -59,3 +59,20 @@ pub(crate) fn logs_to_journal() -> bool {
     };
     named == format!("{}:{}", stream.dev(), stream.ino())
 }
+
+#[cfg(test)]
+mod tests {
+    use shoal_overlay_net::InstanceTag;
+
+    #[test]
+    fn the_files_for_network_managers_match_the_links_of_the_default_data_root() {
+        let pattern = format!("s{}*\n", InstanceTag::derive("/var/lib/shoal").as_str());
+        for file in [
+            include_str!("../../../packaging/05-shoal.link"),
+            include_str!("../../../packaging/05-shoal.network"),
+            include_str!("../../../packaging/network-manager.conf"),
+        ] {
+            assert!(file.contains(&pattern), "{pattern} is not in: {file}");
+        }
+    }
+}
