@@ -69,7 +69,8 @@ fn configure_and_run(invocation: &Invocation) -> Result<(), Failure> {
     if !nix::unistd::geteuid().is_root() {
         return Err("must run as root: it creates namespaces, mounts and network links".into());
     }
-    if invocation.stop_containers && !config.options.engine.data_root.exists() {
+    // Without this file no daemon has run there, or the disk is not mounted any more.
+    if invocation.stop_containers && !config.options.engine.data_root.join("format").exists() {
         return Ok(());
     }
     // The modes of containers' roots and of built files must not depend on who started the daemon.
