@@ -69,7 +69,11 @@ impl Writers {
             let ledgers = async {
                 while !wanted.is_closed() {
                     // A write may fail during a fault.
-                    drop(self.ledgers.write(&entry_points[self.ledgers.sent % entry_points.len()]).await);
+                    drop(
+                        self.ledgers
+                            .write(&entry_points[self.ledgers.sent % entry_points.len()])
+                            .await,
+                    );
                     sleep(LEDGER_PERIOD).await;
                 }
             };
@@ -82,9 +86,12 @@ impl Writers {
     /// A cluster that acknowledges nothing loses nothing, and must not pass for that.
     pub(super) async fn write_through_every_host(&mut self, test: &TestCluster) {
         for entry_point in entry_points(test) {
-            let what = format!("`{}` takes a write at {}", entry_point.service, entry_point.address);
-            patiently(&what, async || self.ledgers.write(&entry_point).await.map_err(|e| e.to_string()))
-                .await;
+            let what =
+                format!("`{}` takes a write at {}", entry_point.service, entry_point.address);
+            patiently(&what, async || {
+                self.ledgers.write(&entry_point).await.map_err(|e| e.to_string())
+            })
+            .await;
         }
         for host in managers(test) {
             patiently("every manager takes a write", async || {
@@ -140,7 +147,8 @@ impl StoreWriter {
 impl LedgerWriter {
     async fn write(&mut self, entry_point: &EntryPoint) -> std::io::Result<()> {
         self.sent += 1;
-        let (line, netns, address) = (format!("{}\n", self.sent), entry_point.netns.clone(), entry_point.address);
+        let (line, netns, address) =
+            (format!("{}\n", self.sent), entry_point.netns.clone(), entry_point.address);
         let exchange = move || {
             let mut stream = TcpStream::connect_timeout(&address, LEDGER_ANSWER_MAX)?;
             stream.set_read_timeout(Some(LEDGER_ANSWER_MAX))?;

@@ -8,7 +8,6 @@ use crate::error::{CliError, Result};
 use crate::render::{containers, human, list};
 use crate::spec;
 use futures_util::{StreamExt, stream};
-use serde_json::Value;
 use shoal_wire::docker::container::{Change, ContainerInspect, ContainerSummary, WaitResponse};
 use shoal_wire::docker::value::Updated;
 use std::path::PathBuf;

@@ -1,7 +1,6 @@
 //! A daemon restarts from the files of each step of a transition. It must be wholly inside the cluster or outside.
 
 use super::host::Host;
-use futures_util::StreamExt as _;
 use shoal_api::{InitOptions, LocalState};
 use shoal_model::NodeRole;
 use shoal_model::control::request::UpdateCluster;
