@@ -25,7 +25,7 @@ pub struct Preflight {
 /// Reads the configuration and looks at the data root. `data_root` overrides the configured one.
 pub fn preflight(data_root: Option<&Path>) -> Preflight {
     let program = Program::Shoal;
-    let invocation = Invocation { program, config_file: None, validate: true, flags: [].into() };
+    let invocation = Invocation { program, config_file: None, validate: true,  stop_containers: false, flags: [].into() };
     let (options, config_error) = match Config::load(&invocation) {
         Ok(config) => (config.options, None),
         Err(err) => {
