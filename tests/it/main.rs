@@ -20,6 +20,7 @@ mod daemon_config;
 mod damage;
 mod deployments;
 mod docker;
+mod doctor;
 mod escape;
 mod failover;
 mod files;

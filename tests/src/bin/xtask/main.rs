@@ -4,6 +4,8 @@ mod build_times;
 mod clients;
 mod deny;
 mod fuzz;
+mod package;
+mod reboot;
 mod report;
 mod stacks;
 mod suite;
@@ -12,7 +14,7 @@ mod upgrade;
 
 use anyhow::{Context, Result, bail};
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode};
+use std::process::{Command, ExitCode, Stdio};
 use suite::Suite;
 
 const USAGE: &str = "\
@@ -31,9 +33,11 @@ usage: cargo xtask COMMAND
   stacks SHOAL DIR count the stack and Compose files below DIR that the program SHOAL takes, beside Docker's tools
                    (docs/reference/compatibility.md)
   fast [FILTER…]   the tests that need neither root nor packages
-  check            format, lints, documentation, the book, unused dependencies (installs cargo-machete and mdbook)
+  check            format, lints, documentation, the book, unused dependencies, the workflow for GitHub (installs its tools)
   book             render docs/ into target/book (installs mdbook if it is missing)
   deny             licences, bans, sources, and advisories if they can be fetched (installs cargo-deny if it is missing)
+  package [BINARY] make archives, Debian packages and checksums in target/package, for this machine and, if Rust's target
+                   is installed, for ARM; with BINARY, pack that instead of building (installs lintian)
   fuzz MINUTES [TARGET…]
                    run each fuzz target of tests/fuzz for MINUTES (installs g++ and bubblewrap if they are missing)
   fuzz repeat TARGET FILE
@@ -50,6 +54,8 @@ usage: cargo xtask COMMAND
   guest [CASE…] [-- TEST…]
                    tests on Debian's kernel in a QEMU virtual machine: cgroup v2, and
                    WireGuard in the kernel (downloads the kernel; `--list` shows the cases)
+  guest reboot [BINARY]
+                   only the case that boots a whole Debian, installs the package, and reboots
 ";
 
 /// Debian packages that tests use as witnesses and peers, each with a program that tells whether it is there.
@@ -151,6 +157,10 @@ fn main() -> ExitCode {
         ["bench", "report"] => report::measure_and_write(),
         ["bench", "redraw"] => report::write(),
         ["bench", name, args @ ..] => bench(name, args),
+        ["package", binary @ ..] if binary.len() <= 1 => package::package(binary.first().copied()),
+        ["guest", reboot::NAME, binary] if Path::new(binary).is_file() => {
+            require_root().and_then(|()| reboot::reboot(Path::new(binary)))
+        }
         ["guest", args @ ..] => guest(args),
         ["ci"] => ci(),
         _ => {
@@ -180,6 +190,22 @@ fn run(command: &mut Command) -> Result<()> {
         bail!("`{line}` ended with {status}");
     }
     Ok(())
+}
+
+/// Runs a command, and returns its output without the blanks around it.
+fn output(command: &mut Command) -> Result<String> {
+    let output = command.stderr(Stdio::inherit()).output();
+    let output = output.with_context(|| format!("failed to run {command:?}"))?;
+    if !output.status.success() {
+        bail!("{command:?} ended with {}", output.status);
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
+
+/// Cargo's target directory. This program is in `TARGET/debug` below it.
+fn target_dir() -> Result<PathBuf> {
+    let own = std::env::current_exe().context("failed to find this program")?;
+    Ok(own.ancestors().nth(3).context("this program is not in a target directory")?.to_owned())
 }
 
 fn cargo(args: &[&str]) -> Command {
@@ -333,6 +359,7 @@ fn fast(filters: &[&str]) -> Result<()> {
 fn check() -> Result<()> {
     run(&mut cargo(&["fmt", "--all", "--check"]))?;
     book()?;
+    workflows()?;
     if !is_installed("cargo-machete") {
         run(&mut cargo(&["install", "cargo-machete@0.9.1", "--locked", "--debug"]))?;
     }
@@ -342,6 +369,24 @@ fn check() -> Result<()> {
     run(cargo(&lints).env(UNWIND.0, UNWIND.1))?;
     let mut doc = cargo(&["doc", "--workspace", "--no-deps", "--document-private-items"]);
     run(doc.env(UNWIND.0, UNWIND.1).env("RUSTDOCFLAGS", "-D warnings"))
+}
+
+/// Checks the workflows for GitHub with actionlint.
+fn workflows() -> Result<()> {
+    const VERSION: &str = "1.7.12";
+    let mut lint = match tools::from_conda_forge("actionlint", VERSION, "actionlint") {
+        Some(program) => Command::new(program),
+        None if is_installed("go") => {
+            let mut go = Command::new("go");
+            go.arg("run").arg(format!("github.com/rhysd/actionlint/cmd/actionlint@v{VERSION}"));
+            go
+        }
+        None => {
+            println!("\nthe workflows were NOT checked: actionlint needs micromamba or Go");
+            return Ok(());
+        }
+    };
+    run(lint.current_dir(root()).arg(".github/workflows/ci.yml"))
 }
 
 fn bench(name: &str, further: &[&str]) -> Result<()> {
@@ -370,7 +415,17 @@ fn guest(further: &[&str]) -> Result<()> {
     let mut build =
         cargo_for_tests(&["build", "--workspace", "--bin", "shoal", "--example", "guest"]);
     run(&mut build)?;
-    run(without_package(&mut Command::new(example("guest", "debug")?)).args(further))
+    let guest = example("guest", "debug")?;
+    let others: Vec<_> = further.iter().filter(|word| **word != reboot::NAME).collect();
+    if further.is_empty() || !others.is_empty() {
+        run(without_package(&mut Command::new(&guest)).args(&others))?;
+    }
+    if further.contains(&"--list") {
+        println!("{:<12} {}", reboot::NAME, reboot::ABOUT);
+    } else if further.is_empty() || further.contains(&reboot::NAME) {
+        reboot::reboot(&guest.with_file_name("../shoal"))?;
+    }
+    Ok(())
 }
 
 /// An example that was built.

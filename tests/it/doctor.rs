@@ -1,0 +1,107 @@
+//! `shoal doctor` on hosts with real faults, and without them.
+
+use crate::full_disk::{fill, inside, on_small_disk};
+use crate::harness::{TestCluster, eventually, shoal_program, with_cluster, with_hosts};
+use serde::Deserialize;
+
+/// These checks are about the machine that runs the tests, which need not be in good order.
+const SHARED_WITH_THE_MACHINE: [&str; 3] = ["clock", "cgroups", "security"];
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Report {
+    findings: Vec<Finding>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Finding {
+    check: String,
+    status: String,
+    message: String,
+    fix: Option<String>,
+}
+
+/// Runs `doctor` inside a host, and checks that its exit code fits its findings.
+async fn doctor(test: &TestCluster, host: &str, flags: &[&str]) -> Vec<Finding> {
+    let host = test.cluster().host(host).unwrap();
+    let mut command = host.command([shoal_program()]);
+    command.arg(format!("--host=unix://{}", host.socket().display()));
+    let output = command.args(["doctor", "--format", "json"]).args(flags).output().await.unwrap();
+    let report: Report = serde_json::from_slice(&output.stdout)
+        .unwrap_or_else(|_| panic!("{}", String::from_utf8_lossy(&output.stderr)));
+    let has_errors = report.findings.iter().any(|finding| finding.status == "error");
+    assert_eq!(output.status.code(), Some(has_errors.into()), "{report:#?}");
+    report.findings
+}
+
+/// Waits until the warnings and errors on `host` are exactly these. Each is the start of `STATUS CHECK: MESSAGE; FIX`,
+/// with `…` for any text.
+async fn finds(test: &TestCluster, host: &str, flags: &[&str], expected: &[&str]) {
+    eventually(&format!("doctor finds {expected:?}"), async || {
+        let mut found = Vec::new();
+        for Finding { check, status, message, fix } in doctor(test, host, flags).await {
+            let is_machines = status == "warning" && SHARED_WITH_THE_MACHINE.contains(&&*check);
+            if ["warning", "error"].contains(&&*status) && !is_machines {
+                found.push(format!("{status} {check}: {message}; {}", fix.unwrap_or_default()));
+            }
+        }
+        let fits = |(line, pattern): (&String, &&str)| {
+            let mut parts = pattern.split('…');
+            parts.next().is_some_and(|start| line.starts_with(start))
+                && parts.all(|part| line.contains(part))
+        };
+        let is_as_expected = found.len() == expected.len() && found.iter().zip(expected).all(fits);
+        is_as_expected.then_some(()).ok_or(format!("{found:#?}"))
+    })
+    .await;
+}
+
+#[test]
+fn root_doctor_finds_a_taken_port_and_a_full_disk_and_needs_no_daemon() {
+    with_hosts(1, 0, &[], async |test| {
+        finds(test, "manager1", &[], &[]).await;
+
+        let pid = test.cluster().host("manager1").unwrap().init_pid.unwrap();
+        let bind = || std::net::UdpSocket::bind("0.0.0.0:2377").unwrap();
+        let socket = crate::harness::inside(format!("/proc/{pid}/ns/net").as_ref(), bind);
+        finds(test, "manager1", &["--machine"], &["warning ports: UDP port 2377…`listen`"]).await;
+        drop(socket);
+
+        on_small_disk(test, "manager1", 32 << 20).await;
+        fill(&inside(test, "manager1", ""), 1 << 19);
+        finds(test, "manager1", &[], &["error disk: …out of disk space…system prune"]).await;
+
+        test.cluster_mut().host_mut("manager1").unwrap().stop_daemon().await.unwrap();
+        let found = doctor(test, "manager1", &[]).await;
+        let status = |check| &*found.iter().find(|it| it.check == check).unwrap().status;
+        assert_eq!(status("kernel"), "ok");
+        assert_ne!(status("daemon"), "ok");
+    });
+}
+
+#[test]
+fn root_doctor_names_a_blocked_mesh_port_and_a_dead_node() {
+    with_cluster(1, 1, async |test| {
+        finds(test, "manager1", &[], &[]).await;
+        finds(test, "worker1", &[], &[]).await;
+        let found = doctor(test, "manager1", &[]).await;
+        for check in ["quorum", "nodes", "versions", "certificates", "paths"] {
+            assert!(found.iter().any(|it| it.check == check && it.status == "ok"), "{found:#?}");
+        }
+
+        // The rule is in prerouting, where it stands for a provider's firewall that the host can't see.
+        let rules = "add table inet outer; \
+            add chain inet outer in { type filter hook prerouting priority -400; }; \
+            add rule inet outer in udp dport 4789 drop";
+        test.shoal("manager1", "svc create -d --name web --mode global -p 80:80 busybox sleep 600")
+            .await;
+        test.cluster().host("worker1").unwrap().run(["nft", rules]).await.unwrap();
+        finds(test, "manager1", &[], &["error paths: no traffic passes…`worker1`…UDP 4789"]).await;
+
+        test.shoal("manager1", "svc rm web").await;
+        test.cluster_mut().host_mut("worker1").unwrap().kill().await.unwrap();
+        test.wait_status("worker1", "Down").await;
+        finds(test, "manager1", &[], &["error nodes: `worker1` is down…node rm worker1"]).await;
+    });
+}

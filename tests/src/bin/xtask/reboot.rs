@@ -1,0 +1,115 @@
+//! Boots a whole Debian under QEMU, in which `tests/guest/reboot.sh` installs the package and reboots the machine.
+
+use crate::package::Release;
+use crate::{install, root, run, target_dir};
+use anyhow::{Context, Result, bail};
+use std::fs;
+use std::io::{BufRead, BufReader};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+/// The name of this case of `cargo xtask guest`.
+pub(crate) const NAME: &str = "reboot";
+pub(crate) const ABOUT: &str =
+    "Debian with systemd, AppArmor and ufw: the .deb, an upgrade, a reboot";
+
+const TOOLS: &[(&str, &str)] = &[
+    ("qemu-system-x86", "qemu-system-x86_64"),
+    ("mmdebstrap", "mmdebstrap"),
+    ("e2fsprogs", "mkfs.ext4"),
+    ("busybox-static", "busybox"),
+    ("postgresql", "pg_ctlcluster"),
+];
+/// What the guest has, beyond `apt`. Rented servers have the kernel for clouds.
+const GUEST_PACKAGES: &str =
+    "linux-image-cloud-amd64,systemd-sysv,dbus,udev,kmod,apparmor,ufw,iproute2,procps,curl";
+/// The script's last line if all went well.
+const PASSED: &str = "guest: the reboot passed";
+/// Longest time for both boots, by this machine's clock.
+const WALL_TIME_MAX: &str = "30m";
+
+const UNIT: &str = "[Unit]\nAfter=multi-user.target\n[Service]\nEnvironment=HOME=/root\n\
+    WorkingDirectory=/opt/test\nExecStart=/bin/bash reboot.sh\nStandardOutput=tty\nTTYPath=/dev/ttyS0\n";
+const NETWORK: &str = "[Match]\nName=en*\n[Network]\nAddress=192.0.2.15/24\nGateway=192.0.2.2\n";
+/// Takes the place of `shoal` in `images.sh`, and keeps what the guest must pass to `shoal import`.
+const RECORDER: &str = "#!/bin/sh\nprintf '%s\\n' \"$@\" >\"$0.args\"\ncat >\"$0.tar\"\n";
+
+/// Runs the case with a package of `binary`.
+pub(crate) fn reboot(binary: &Path) -> Result<()> {
+    install(TOOLS)?;
+    let dir = target_dir()?.join("guest");
+    let debian = debian(&dir)?;
+    let deb = Release::new(&dir.join("package"), binary)?.pack_native()?;
+    add_test(&debian, &deb)?;
+    let disk = dir.join("debian.disk");
+    run(Command::new("mkfs.ext4").args(["-q", "-F", "-d"]).args([&debian, &disk]).arg("8G"))?;
+    let outcome = boot(&debian, &disk);
+    fs::remove_file(&disk)?;
+    outcome
+}
+
+/// The guest's files. They are kept between runs.
+fn debian(dir: &Path) -> Result<PathBuf> {
+    let (done, part) = (dir.join("debian"), dir.join("debian.part"));
+    if !done.exists() {
+        run(Command::new("rm").args(["-rf", "--one-file-system"]).arg(&part))?;
+        fs::create_dir_all(dir)?;
+        let mut make = Command::new("mmdebstrap");
+        make.args(["--mode=root", "--variant=apt", "--dpkgopt=force-unsafe-io"]);
+        make.args(["--include", GUEST_PACKAGES, "bookworm"]).arg(&part);
+        run(make.arg("deb http://deb.debian.org/debian bookworm main"))?;
+        fs::rename(&part, &done)?;
+    }
+    Ok(done)
+}
+
+fn add_test(debian: &Path, deb: &Path) -> Result<()> {
+    let test = debian.join("opt/test");
+    fs::create_dir_all(&test)?;
+    fs::copy(deb, test.join("shoal.deb"))?;
+    for script in ["guest/reboot.sh", "guest/apparmor.sh", "it/scenes/prelude.sh"] {
+        run(Command::new("cp").arg(root().join("tests").join(script)).arg(&test))?;
+    }
+    let recorder = test.join("postgres");
+    fs::write(&recorder, RECORDER)?;
+    fs::set_permissions(&recorder, fs::Permissions::from_mode(0o755))?;
+    let images = root().join("examples/compose/images.sh");
+    run(Command::new("sh").env("CLIENT", &recorder).arg(images).arg("postgres"))?;
+    fs::write(debian.join("etc/systemd/system/test.service"), UNIT)?;
+    fs::write(debian.join("etc/systemd/network/80-wire.network"), NETWORK)?;
+    fs::write(debian.join("etc/hostname"), "guest\n")?;
+    run(Command::new("systemctl").arg("--root").arg(debian).args(["enable", "systemd-networkd"]))
+}
+
+/// Shows the guest's console until the guest switches itself off.
+fn boot(debian: &Path, disk: &Path) -> Result<()> {
+    let mut qemu = Command::new("timeout");
+    qemu.args(["--foreground", WALL_TIME_MAX, "qemu-system-x86_64", "-nodefaults", "-nographic"]);
+    // The guest's clock counts instructions, so its timeouts hold however busy this machine is.
+    qemu.args(["-accel", "tcg", "-cpu", "max", "-icount", "shift=0,align=off,sleep=on"]);
+    qemu.args(["-m", "2G", "-serial", "stdio", "-device", "virtio-rng-pci"]);
+    qemu.args(["-netdev", "user,id=wire,restrict=on,net=192.0.2.0/24"]);
+    qemu.args(["-device", "virtio-net-pci,netdev=wire,romfile="]);
+    qemu.arg("-kernel").arg(debian.join("vmlinuz")).arg("-initrd").arg(debian.join("initrd.img"));
+    qemu.arg("-append").arg(
+        "root=/dev/vda rw console=ttyS0 quiet systemd.wants=test.service \
+         systemd.mask=serial-getty@ttyS0.service",
+    );
+    qemu.arg("-drive").arg(format!("file={},if=virtio,format=raw,cache=unsafe", disk.display()));
+    let machine = qemu.stdin(Stdio::null()).stdout(Stdio::piped()).spawn();
+    let mut machine = machine.context("failed to start QEMU")?;
+    let console = machine.stdout.take().context("the machine has no console")?;
+    let mut has_passed = false;
+    for line in BufReader::new(console).split(b'\n').map_while(Result::ok) {
+        let line = String::from_utf8_lossy(&line);
+        // The firmware's escape sequences would clear the user's terminal.
+        println!("{}", line.replace(char::is_control, ""));
+        has_passed |= line.contains(PASSED);
+    }
+    match machine.wait()? {
+        status if !status.success() => bail!("QEMU failed, or took over {WALL_TIME_MAX}: {status}"),
+        _ if !has_passed => bail!("the case `{NAME}` failed"),
+        _ => Ok(()),
+    }
+}
