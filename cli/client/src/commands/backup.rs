@@ -6,8 +6,8 @@ use crate::commands::{authority, print};
 use crate::error::{CliError, Result};
 use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine as _};
 use futures_util::{StreamExt as _, stream};
-use serde_json::Value;
 use shoal_atomic_file::Durability;
+use shoal_wire::docker::swarm::Swarm;
 use shoal_wire::v1::cluster::{
     BACKUP, BACKUP_KEY_HEADER, BackupQuery, RESTORE, RestoreQuery, SURVIVOR, StateSummary,
 };
@@ -23,7 +23,7 @@ pub(super) async fn write(client: &Client, args: BackupArgs) -> Result<()> {
     }
     let backup = fetch(client, &key_file, &file, force).await;
     if is_new && backup.is_err() {
-        // Nothing was sealed with it.
+        // The new key is removed again, because no backup was sealed with it.
         fs::remove_file(&key_file).map_err(CliError::file("remove", &key_file))?;
     } else if is_new {
         eprintln!(
@@ -54,8 +54,8 @@ pub(super) async fn restore(client: &Client, args: RestoreArgs) -> Result<()> {
         return Ok(());
     }
     print("\nSwarm restored: this node is now its only manager.\n")?;
-    let swarm: Value = client.get(&["swarm"]).json().await?;
-    if swarm["Spec"]["EncryptionConfig"]["AutoLockManagers"] == true {
+    let swarm: Swarm = client.get(&["swarm"]).json().await?;
+    if swarm.spec.encryption_config.auto_lock_managers == Some(true) {
         authority::unlock_key(client, false, false).await?;
     }
     Ok(())

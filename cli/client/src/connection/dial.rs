@@ -18,7 +18,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// A daemon as the user names it.
 pub(crate) struct Endpoint {
     pub(crate) host: String,
-    /// Only for TCP.
+    /// The TLS files, which are only used for TCP.
     pub(crate) tls: Option<TlsFiles>,
 }
 
@@ -72,12 +72,12 @@ impl Dialer {
 
     /// Whether the daemon is on this machine.
     pub(crate) fn is_local(&self) -> bool {
-        matches!(self.way, Way::Unix(_))
+        matches!(self.way, Transport::Unix(_))
     }
 
     /// If the daemon is reached through `ssh`: the command that runs its machine's client with these shell `words`.
     pub(crate) fn remote_shoal(&self, words: &str) -> Option<tokio::process::Command> {
-        let Way::Ssh(arguments) = &self.way else { return None };
+        let Transport::Ssh(arguments) = &self.way else { return None };
         let mut ssh = tokio::process::Command::new("ssh");
         ssh.args(arguments).arg(words);
         Some(ssh)
@@ -143,7 +143,7 @@ fn through_ssh(arguments: &[String]) -> io::Result<UnixStream> {
     ssh.args(arguments).arg("system dial-stdio").stdin(theirs.try_clone()?).stdout(theirs);
     // SAFETY: prctl(2) may be called between fork and exec.
     unsafe { ssh.pre_exec(|| Ok(set_pdeathsig(Signal::SIGTERM)?)) };
-    // It ends with the connection or with us, and the runtime reaps it.
+    // The ssh process exits with the connection or with this process, and tokio reaps it.
     ssh.spawn().map_err(|err| io::Error::other(format!("failed to run `ssh`: {err}")))?;
     ours.set_nonblocking(true)?;
     UnixStream::from_std(ours)

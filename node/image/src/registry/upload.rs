@@ -59,7 +59,7 @@ impl Registry {
         match self.request(Method::POST, &path, &[], Bytes::new()).await {
             Ok(response) if response.status() == StatusCode::CREATED => Ok(true),
             Ok(response) => {
-                // It has begun an upload instead.
+                // The registry has started an upload instead of mounting the blob, so cancel that upload.
                 if let Ok(url) = self.url(&path).and_then(|url| location(&url, &response)) {
                     drop(self.session.write(Method::DELETE, url, &[], &Payload::EMPTY).await);
                 }
@@ -106,7 +106,7 @@ impl Registry {
                 _ if is_passing(&err) => {}
                 _ => return Err(self.explain_write(err)),
             }
-            // Only new ground counts, so that the retries of one blob are bounded.
+            // Only progress beyond the furthest offset resets the count, so that the retries of one blob are bounded.
             if upload.offset >= reset_at {
                 (attempt, reset_at) = (0, upload.offset + RETRY_RESET_BYTES);
             }
