@@ -89,7 +89,7 @@ impl DiskWatch {
     }
 }
 
-/// What the file systems of `data_root` are nearly out of. Blocks.
+/// What the file systems of `data_root` are nearly out of. This call blocks.
 pub(crate) fn disk_shortage(
     data_root: &Path,
     min_free_percent: u8,
