@@ -63,7 +63,10 @@ fn root_fields_of_the_next_version_are_used_once_the_last_node_has_it() {
         run.test.wait_running("manager1", "owned", 1).await;
         // From the managers' disks this time.
         run.install(&next, &MANAGERS_FIRST[..3]).await;
-        assert_eq!(get(run.test, "manager2", "/services/owned").await["Spec"]["Owner"], "ops");
+        assert_eq!(
+            get(run.test, "manager2", "/services/owned").await["Spec"]["Labels"]["owned-by"],
+            "ops"
+        );
         let tasks = get(run.test, "manager3", "/tasks").await.to_string();
         assert!(tasks.contains("run for `ops`"), "{tasks}");
         run.finish().await;
@@ -323,8 +326,11 @@ async fn processes(test: &TestCluster, name: &str) -> BTreeSet<String> {
 
 /// Asks for a service with the next version's setting, and returns the answer.
 async fn create_owned(test: &TestCluster, name: &str) -> String {
-    create(&test.cluster().host(name).unwrap().socket(), json!({ "Name": "owned", "Owner": "ops" }))
-        .await
+    create(
+        &test.cluster().host(name).unwrap().socket(),
+        json!({ "Name": "owned", "Labels": { "owner": "ops" } }),
+    )
+    .await
 }
 
 async fn create(socket: &Path, mut spec: Value) -> String {
