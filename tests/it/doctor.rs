@@ -83,6 +83,8 @@ fn root_doctor_finds_a_taken_port_and_a_full_disk_and_needs_no_daemon() {
 #[test]
 fn root_doctor_names_a_blocked_mesh_port_and_a_dead_node() {
     with_cluster(1, 1, async |test| {
+        test.shoal("manager1", "svc create --name web --mode global -p 80:80 busybox sleep 600")
+            .await;
         finds(test, "manager1", &[], &[]).await;
         finds(test, "worker1", &[], &[]).await;
         let found = doctor(test, "manager1", &[]).await;
@@ -94,8 +96,6 @@ fn root_doctor_names_a_blocked_mesh_port_and_a_dead_node() {
         let rules = "add table inet outer; \
             add chain inet outer in { type filter hook prerouting priority -400; }; \
             add rule inet outer in udp dport 4789 drop";
-        test.shoal("manager1", "svc create -d --name web --mode global -p 80:80 busybox sleep 600")
-            .await;
         test.cluster().host("worker1").unwrap().run(["nft", rules]).await.unwrap();
         finds(test, "manager1", &[], &["error paths: no traffic passes…`worker1`…UDP 4789"]).await;
 

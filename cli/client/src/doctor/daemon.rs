@@ -50,15 +50,18 @@ pub(super) fn silent(error: &CliError, setup: Option<&DaemonSetup>) -> Finding {
 
 /// The daemon's warnings, its membership, and the checks of the cluster.
 pub(super) async fn check(client: &Client, info: &Info, now: Timestamp) -> Vec<Finding> {
-    let warnings = info.warnings.iter().flatten().map(|text| {
-        Check::Daemon.finding(Status::Warning, text.strip_prefix("WARNING: ").unwrap_or(text))
-    });
     let mut found = vec![membership(&info.swarm, &info.shoal_version)];
-    found.extend(warnings);
     if info.swarm.control_available {
         found.extend(of_cluster(client, &info.swarm, now).await);
     } else if info.swarm.local_node_state == "active" {
         found.push(Check::Quorum.skipped("only a manager can check the cluster"));
+    }
+    for text in info.warnings.iter().flatten() {
+        let text = text.strip_prefix("WARNING: ").unwrap_or(text);
+        // The check of the cluster repeats each node's warnings about its firewall, after the node's name.
+        if !found.iter().any(|finding| finding.message.ends_with(text)) {
+            found.push(Check::Daemon.finding(Status::Warning, text));
+        }
     }
     found
 }

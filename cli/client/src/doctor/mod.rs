@@ -6,7 +6,7 @@ mod cluster;
 mod daemon;
 mod kernel;
 mod machine;
-pub(crate) mod paths;
+mod paths;
 pub(crate) mod report;
 mod setup;
 

@@ -7,7 +7,7 @@ use shoal_wire::v1::mesh::{MeshCheck, NodeCheck, Peer, PeerPath};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Judges the paths between the nodes that are ready. The others have a finding of their own.
-pub(crate) fn paths(check: &MeshCheck) -> Vec<Finding> {
+pub(super) fn paths(check: &MeshCheck) -> Vec<Finding> {
     let is_ready = |node: &&NodeCheck| node.state == NodeState::Ready.as_str();
     let ready: Vec<_> = check.nodes.iter().filter(is_ready).collect();
     let mut found: Vec<_> = ready.iter().copied().flat_map(of_node).collect();
@@ -22,7 +22,17 @@ pub(crate) fn paths(check: &MeshCheck) -> Vec<Finding> {
             format!("traffic between `{name}` and {peers} takes a detour by another node");
         found.push(Check::Paths.warning(message, open_ports(node, &others)));
     }
-    Check::Paths.ok_unless(found, "every node that is ready reaches its peers")
+    if found.iter().all(|finding| finding.check != Check::Paths) {
+        found.push(match ready.iter().filter(|node| !node.peers.is_empty()).count() {
+            0 if ready.len() > 1 => Check::Paths
+                .skipped("the nodes answer, but share no network yet whose paths could be tested"),
+            0 => Check::Paths.ok("there is no other node to reach"),
+            count => {
+                Check::Paths.ok(format!("{count} nodes reach all that share a network with them"))
+            }
+        });
+    }
+    found
 }
 
 fn of_node(node: &NodeCheck) -> Vec<Finding> {
@@ -123,6 +133,13 @@ mod tests {
             "allow UDP 4789 between them, in their firewalls and in your provider's",
         );
         assert_eq!(paths(&mesh(PeerPath::None)), [expected]);
+    }
+
+    #[test]
+    fn nodes_without_peers_have_proven_nothing() {
+        let mut check = mesh(PeerPath::Direct);
+        check.nodes.iter_mut().for_each(|node| node.peers.clear());
+        assert_eq!(statuses(&paths(&check)), [Status::Skipped]);
     }
 
     #[test]
