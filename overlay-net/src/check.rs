@@ -35,6 +35,9 @@ pub struct NodeNetCheck {
     pub peers: Vec<PeerCheck>,
     /// Published ports of the cluster that it does not serve, because a process of its own has them.
     pub taken_ports: BTreeSet<HostPort>,
+    /// Sentences about its firewall: closed published ports with the command that opens them, and chains that stop
+    /// containers' traffic.
+    pub firewall_warnings: Vec<String>,
 }
 
 /// One node's way to one peer.

@@ -1,8 +1,8 @@
 //! All networking of a node: now the local bridges, network namespaces, NAT and published ports.
 //!
 //! A plan (pure data: [`local::BridgeSpec`], [`local::ContainerRules`]) says which links and rules there should be; the applier reads the kernel,
-//! and adds or removes what differs. Everything goes through netlink, nftables included: no process is spawned and a
-//! bare machine needs nothing but this binary. Every kernel object carries the instance's tag or link group, and only
+//! and adds or removes what differs. Everything goes through netlink, nftables included: a bare machine needs nothing
+//! but this binary, and only a running firewalld is asked through its own program. Every kernel object carries the instance's tag or link group, and only
 //! such objects are ever deleted. This crate invents no address: subnets and addresses are given to it.
 
 pub mod apply;

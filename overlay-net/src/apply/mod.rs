@@ -18,6 +18,7 @@ mod sources;
 pub use error::ApplyError;
 pub use interface::InterfaceSpec;
 
+use crate::local::firewall::FirewallKeeper;
 use crate::local::netns::connect;
 use crate::local::{InstanceTag, LocalNetError};
 use crate::metrics::Traffic;
@@ -31,6 +32,7 @@ use shoal_model::{ContainerId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::Mutex;
 
 /// Settings for opening a data plane.
@@ -91,6 +93,7 @@ pub struct DataPlane {
     options: Arc<DataPlaneOptions>,
     names: Arc<LinkNames>,
     kernel: Kernel,
+    firewall: Option<FirewallKeeper>,
     in_force: Arc<Mutex<InForce>>,
 }
 
@@ -129,8 +132,14 @@ impl DataPlane {
             ),
             options: Arc::new(options),
             names: Arc::new(names),
+            firewall: None,
             in_force: Arc::default(),
         })
+    }
+
+    /// Makes it follow the host's firewall before it writes its whole table, as it does after `nft flush ruleset`.
+    pub fn behind(self, firewall: Option<FirewallKeeper>) -> Self {
+        Self { firewall, ..self }
     }
 
     /// The names of its devices.
@@ -263,7 +272,9 @@ impl DataPlane {
     /// Writes the whole table. Sticky clients keep their backends, and their time starts again.
     async fn rewrite_filter(&self, filter: &Model) -> Result<(), ApplyError> {
         let (filter, table) = (filter.clone(), self.names.table.clone());
+        let firewall = self.firewall.clone();
         let rewrite = move || {
+            firewall.as_ref().map_or(Ok(()), FirewallKeeper::follow)?;
             let write = |model: &Model| nft::commit(&table, model.replace(FAMILY_INET, &table));
             let learnt = nft::listing::with_learnt(filter.clone(), FAMILY_INET, &table);
             // Another version's maps may not fit.
@@ -472,6 +483,18 @@ impl DataPlane {
         self.commit(batch).await?;
         removed?;
         linked.map(drop)
+    }
+}
+
+/// Returns once the table is found missing, as after `nft flush ruleset`.
+pub(crate) async fn table_lost(table: &str) {
+    const PERIOD: Duration = Duration::from_secs(2);
+    loop {
+        tokio::time::sleep(PERIOD).await;
+        let table = table.to_owned();
+        if let Ok(Ok(false)) = blocking(move || nft::table_exists(FAMILY_INET, &table)).await {
+            return;
+        }
     }
 }
 

@@ -2,8 +2,9 @@
 //!
 //! A change is the difference between two models. Containers share no element, so their models are compared alone.
 
+use super::firewall::FirewallKeeper;
 use super::plan::{BridgeSpec, ContainerRules, HostPolicy, InstanceTag, Transport};
-use super::{foreign, ruleset, sources};
+use super::{ruleset, sources};
 use crate::apply::conntrack;
 use crate::nft::{self, Batch, FAMILY_BRIDGE, Family, Model, NftError, Session, listing};
 use crate::plan::StaleFlows;
@@ -19,6 +20,7 @@ pub(super) struct Filter {
     bridges: Vec<BridgeSpec>,
     containers: BTreeMap<String, ContainerRules>,
     session: Session,
+    firewall: FirewallKeeper,
     /// The tables have been written, and not removed since.
     started: bool,
     /// The kernel can filter on bridges.
@@ -26,13 +28,14 @@ pub(super) struct Filter {
 }
 
 impl Filter {
-    pub(super) fn new(tag: InstanceTag, policy: HostPolicy) -> Self {
+    pub(super) fn new(tag: InstanceTag, policy: HostPolicy, firewall: FirewallKeeper) -> Self {
         Self {
             tag,
             policy,
             bridges: Vec::new(),
             containers: BTreeMap::new(),
             session: Session::default(),
+            firewall,
             started: false,
             sees_frames: true,
         }
@@ -45,8 +48,7 @@ impl Filter {
     ) -> Result<(), NftError> {
         containers.retain(|_, rules| *rules != ContainerRules::default());
         (self.bridges, self.containers) = (bridges, containers);
-        self.replace(&self.whole())?;
-        self.foreign_drops().map(drop)
+        self.replace(&self.whole())
     }
 
     pub(super) fn set_bridge(
@@ -58,11 +60,8 @@ impl Filter {
         self.bridges.retain(|known| known.name != name);
         self.bridges.extend(bridge);
         self.bridges.sort_by(|a, b| a.name.cmp(&b.name));
-        self.change(&before, &self.fixed())?;
-        if self.policy.manage_firewall {
-            self.foreign_drops()?;
-        }
-        Ok(())
+        self.follow_firewall()?;
+        self.change(&before, &self.fixed())
     }
 
     pub(super) fn set_container(
@@ -98,32 +97,22 @@ impl Filter {
         if !found.is_empty() {
             self.replace(&whole)?;
         }
-        if self.policy.manage_firewall {
-            self.foreign_drops()?;
-        }
         Ok(found)
-    }
-
-    pub(super) fn foreign_drops(&mut self) -> Result<Vec<String>, NftError> {
-        let mut links = Vec::new();
-        if self.policy.manage_firewall && self.started {
-            links.push(format!("{}*", self.tag.link_prefix()));
-            links.extend(self.bridges.iter().map(|bridge| bridge.name.clone()));
-        }
-        let mut chains = foreign::settle(&mut self.session, &self.tag, &links)?;
-        chains.retain(|chain| self.has_ipv6() || !chain.starts_with("ip6 "));
-        Ok(chains)
     }
 
     pub(super) fn remove(&mut self) -> Result<(), NftError> {
         self.bridges.clear();
         self.containers.clear();
         self.replace(&Tables::new())?;
-        self.foreign_drops().map(drop)
+        self.firewall.remove()
     }
 
     pub(super) fn has_bridge(&self, name: &str) -> bool {
         self.bridges.iter().any(|bridge| bridge.name == name)
+    }
+
+    fn follow_firewall(&self) -> Result<(), NftError> {
+        self.firewall.set_bridges(self.bridges.iter().map(|bridge| bridge.name.as_str()))
     }
 
     fn has_ipv6(&self) -> bool {
@@ -172,6 +161,10 @@ impl Filter {
 
     /// One transaction for each table: no packet ever meets half of one.
     fn replace(&mut self, tables: &Tables) -> Result<(), NftError> {
+        if !tables.is_empty() {
+            // After `nft flush ruleset`, the gate must be back before the ports are.
+            self.follow_firewall()?;
+        }
         let table = self.tag.table_name();
         for family in [FAMILY_BRIDGE, Family::V4.number(), Family::V6.number()] {
             let mut batch = Batch::new(family, &table);

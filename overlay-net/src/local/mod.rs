@@ -4,9 +4,8 @@ mod bridge;
 mod docker0;
 mod error;
 mod filter;
-mod foreign;
+pub mod firewall;
 mod interface;
-mod legacy;
 pub(crate) mod links;
 mod machine;
 pub mod netns;
@@ -31,6 +30,7 @@ pub use reserve::{HostPorts, PortRequest};
 pub use siblings::{Presence, Turn};
 
 use filter::Filter;
+use firewall::FirewallKeeper;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
@@ -45,6 +45,7 @@ pub struct LocalNet {
     policy: Arc<HostPolicy>,
     /// Locked on blocking threads only.
     filter: Arc<Mutex<Filter>>,
+    firewall: FirewallKeeper,
     retired: Arc<Mutex<Vec<PathBuf>>>,
     /// Held while retired namespaces are unpinned.
     clearing: Arc<tokio::sync::Mutex<()>>,
@@ -76,8 +77,10 @@ impl LocalNet {
             path: PathBuf::from("/proc/self/ns/net"),
             err,
         })?;
+        let firewall = FirewallKeeper::new(tag.clone(), &policy);
         Ok(Self {
-            filter: Arc::new(Mutex::new(Filter::new(tag.clone(), policy.clone()))),
+            filter: Arc::new(Mutex::new(Filter::new(tag.clone(), policy.clone(), firewall.clone()))),
+            firewall,
             policy: Arc::new(policy),
             tag,
             netlink,
@@ -128,12 +131,9 @@ impl LocalNet {
         self.filter(Filter::check_and_repair).await
     }
 
-    /// Other programs' chains that drop what we forward, as `nft` names them.
-    ///
-    /// # Errors
-    /// When the packet filter can't be read or written.
-    pub async fn foreign_drops(&self) -> Result<Vec<String>, LocalNetError> {
-        self.filter(Filter::foreign_drops).await
+    /// This daemon's dealings with the host's firewall.
+    pub fn firewall(&self) -> FirewallKeeper {
+        self.firewall.clone()
     }
 
     /// Makes a network namespace with its loopback up, pinned at `path`.

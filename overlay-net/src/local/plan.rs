@@ -146,8 +146,10 @@ pub struct HostPolicy {
     pub direct_routing: bool,
     /// Mark and mask of packets that may enter every bridge.
     pub accept_mark: Option<(u32, u32)>,
-    /// Put accepts into other programs' chains that drop forwarded packets.
+    /// Let the traffic of containers and of other nodes through the host's firewall.
     pub manage_firewall: bool,
+    /// Published ports answer whatever the firewall's input rules say.
+    pub open_published_ports: bool,
 }
 
 /// How a subnet is reached from beyond its bridge.

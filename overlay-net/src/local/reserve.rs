@@ -4,6 +4,7 @@
 //! never listens makes the kernel refuse any other bind with EADDRINUSE.
 
 use super::error::LocalNetError;
+use super::firewall::ListenPort;
 use super::plan::Transport;
 use nix::sys::socket::{SockaddrStorage, bind, setsockopt, sockopt};
 use std::collections::BTreeMap;
@@ -68,6 +69,13 @@ impl HostPorts {
                 .or_default()
                 .push(held(request, *address, socket));
         }
+    }
+
+    /// All ports that containers hold.
+    pub fn all(&self) -> impl Iterator<Item = ListenPort> {
+        self.0.iter().flat_map(|(&(transport, port), holders)| {
+            holders.iter().map(move |held| ListenPort { address: held.address, transport, port })
+        })
     }
 
     /// Harmless if the container does not hold it.

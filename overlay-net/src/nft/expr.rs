@@ -145,6 +145,18 @@ impl Expr {
         Self::new("ct", data)
     }
 
+    /// The port that the connection was first sent to, before NAT.
+    pub(crate) fn original_port(register: u32) -> Self {
+        const PROTO_DST: u32 = 12;
+        const ORIGINAL: u8 = 0;
+        Self::new("ct", Attrs::default().be32(1, register).be32(2, PROTO_DST).bytes(3, &[ORIGINAL]))
+    }
+
+    /// An extension of iptables, with its `struct xt_…` as `data`.
+    pub(crate) fn iptables_match(name: &str, revision: u32, data: &[u8]) -> Self {
+        Self::new("match", Attrs::default().text(1, name).be32(2, revision).bytes(3, data))
+    }
+
     /// `ct mark`.
     pub(crate) fn connection_mark(register: u32) -> Self {
         Self::conntrack(3, register)

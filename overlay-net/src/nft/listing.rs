@@ -6,61 +6,25 @@ use super::set::Value;
 use super::socket::{NftError, attributes, request, table_exists};
 use std::collections::BTreeMap;
 
-const GET_CHAIN: u16 = 10 << 8 | 4;
-const GET_RULE: u16 = 10 << 8 | 7;
-const GET_ELEMENTS: u16 = 10 << 8 | 13;
-/// `NF_DROP`, as a verdict or a policy.
-const DROP: &[u8] = &[0; 4];
+pub(crate) const GET_TABLE: u16 = 10 << 8 | 1;
+pub(crate) const GET_CHAIN: u16 = 10 << 8 | 4;
+pub(crate) const GET_RULE: u16 = 10 << 8 | 7;
+pub(crate) const GET_ELEMENTS: u16 = 10 << 8 | 13;
+const GET_GENERATION: u16 = 10 << 8 | 16;
 
-/// A base chain at the forward hook.
-pub(crate) struct ForwardChain {
-    pub(crate) table: String,
-    pub(crate) name: String,
-    pub(crate) policy_drops: bool,
+/// A number that changes with every transaction in this network namespace, whoever makes it.
+pub(crate) fn generation() -> Result<u32, NftError> {
+    let answers = request(GET_GENERATION, 0, &Attrs::default(), false).map_err(NftError::Socket)?;
+    Ok(answers.first().map_or(0, |answer| number(answer, &[1])))
 }
 
-/// A rule in the kernel.
-pub(crate) struct ListedRule {
-    pub(crate) handle: u64,
-    pub(crate) comment: String,
-    /// It drops or rejects without a condition.
-    pub(crate) drops_all: bool,
-    outline: Vec<String>,
-}
-
-pub(crate) fn forward_chains(family: u8) -> Result<Vec<ForwardChain>, NftError> {
-    let chains = dump(GET_CHAIN, family, &Attrs::default())?;
-    let forward = chains.iter().filter(|chain| field(chain, &[4, 1]) == 2u32.to_be_bytes());
-    Ok(forward
-        .map(|chain| ForwardChain {
-            table: text(field(chain, &[1])),
-            name: text(field(chain, &[3])),
-            policy_drops: field(chain, &[5]) == DROP,
-        })
-        .collect())
-}
-
-pub(crate) fn rules(family: u8, table: &str, chain: &str) -> Result<Vec<ListedRule>, NftError> {
+/// For each rule of a chain, the names of its expressions.
+fn outlines(family: u8, table: &str, chain: &str) -> Result<Vec<Vec<String>>, NftError> {
     let rules = dump(GET_RULE, family, &Attrs::default().text(1, table).text(2, chain))?;
-    Ok(rules.iter().map(|rule| listed(rule)).collect())
-}
-
-fn listed(rule: &[u8]) -> ListedRule {
-    let expressions = || attributes(field(rule, &[4])).map(|(_, expr)| expr);
-    // The first expression that is more than a note decides. `match` and `target` are iptables' extensions.
-    let drops_all =
-        expressions().find_map(|expr| match (field(expr, &[1]), field(expr, &[2, 1])) {
-            (b"counter\0" | b"log\0", _) | (b"match\0", b"comment\0") => None,
-            (b"reject\0", _) | (b"target\0", b"REJECT\0") => Some(true),
-            (b"immediate\0", _) => Some(field(expr, &[2, 2, 2, 1]) == DROP),
-            _ => Some(false),
-        });
-    ListedRule {
-        handle: field(rule, &[3]).try_into().map_or(0, u64::from_be_bytes),
-        comment: text(field(rule, &[7]).get(2..).unwrap_or_default()),
-        drops_all: drops_all == Some(true),
-        outline: expressions().map(|expr| text(field(expr, &[1]))).collect(),
-    }
+    let outline = |rule: &Vec<u8>| {
+        attributes(field(rule, &[4])).map(|(_, expr)| text(field(expr, &[1]))).collect()
+    };
+    Ok(rules.iter().map(outline).collect())
 }
 
 /// Where the kernel's table is not as `model`: in the kinds of expressions of each rule, or in the keys and data of a
@@ -71,7 +35,7 @@ pub(crate) fn differences(model: &Model, family: u8, table: &str) -> Result<Vec<
     }
     let mut found = Vec::new();
     for (name, chain) in &model.chains {
-        let listed = rules(family, table, name)?.into_iter().map(|rule| rule.outline);
+        let listed = outlines(family, table, name)?.into_iter();
         if !listed.eq(chain.rules.iter().map(|rule| rule.outline())) {
             found.push(format!("chain `{name}` has other rules"));
         }
@@ -111,7 +75,8 @@ fn elements(family: u8, table: &str, set: &str) -> Result<BTreeMap<Vec<u8>, Vec<
         .collect())
 }
 
-fn dump(kind: u16, family: u8, attrs: &Attrs) -> Result<Vec<Vec<u8>>, NftError> {
+/// All objects of a kind that match `attrs`. There are none if their table is gone.
+pub(crate) fn dump(kind: u16, family: u8, attrs: &Attrs) -> Result<Vec<Vec<u8>>, NftError> {
     match request(kind, family, attrs, true) {
         Err(err) if err.raw_os_error() == Some(libc::ENOENT) => Ok(Vec::new()),
         other => other.map_err(NftError::Socket),
@@ -119,12 +84,17 @@ fn dump(kind: u16, family: u8, attrs: &Attrs) -> Result<Vec<Vec<u8>>, NftError> 
 }
 
 /// A nested attribute; empty if it is absent.
-fn field<'a>(bytes: &'a [u8], path: &[u16]) -> &'a [u8] {
+pub(crate) fn field<'a>(bytes: &'a [u8], path: &[u16]) -> &'a [u8] {
     path.iter().fold(bytes, |bytes, wanted| {
         attributes(bytes).find(|(kind, _)| kind == wanted).map_or(&[], |(_, value)| value)
     })
 }
 
-fn text(bytes: &[u8]) -> String {
+/// A nested attribute of 32 bits; zero if it is absent.
+pub(crate) fn number(bytes: &[u8], path: &[u16]) -> u32 {
+    field(bytes, path).try_into().map_or(0, u32::from_be_bytes)
+}
+
+pub(crate) fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).trim_end_matches('\0').to_owned()
 }

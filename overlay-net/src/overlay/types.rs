@@ -4,6 +4,7 @@ use super::choice::WireGuardChoice;
 use crate::apply::ApplyError;
 use crate::dns::DnsOptions;
 use crate::local::InstanceTag;
+use crate::local::firewall::FirewallKeeper;
 use crate::mesh::MeshError;
 use crate::netd::NetdError;
 use ipnet::IpNet;
@@ -40,6 +41,8 @@ pub struct OverlayOptions {
     pub advertise: IpAddr,
     /// UDP ports of the daemons of the cluster, which no container may reach at any node's address.
     pub daemon_ports: BTreeSet<u16>,
+    /// Keeps published ports behind the host's firewall.
+    pub firewall: Option<FirewallKeeper>,
 }
 
 /// A container that is to be in overlay networks.

@@ -9,7 +9,7 @@ use super::path_mtus::PathMtus;
 use super::types::{
     ATTACH_WAIT, OverlayAttach, OverlayAttached, OverlayError, OverlayInterface, OverlayOptions,
 };
-use crate::apply::{DataPlane, InterfaceSpec, View};
+use crate::apply::{DataPlane, InterfaceSpec, View, table_lost};
 use crate::check::{NodeNetCheck, PeerCheck, PeerPath};
 use crate::dns::{self, DnsContainer, Names};
 use crate::local::{LocalNetError, Turn, connect};
@@ -111,7 +111,7 @@ impl Worker {
         });
         let mesh = mesh.await.map_err(OverlayError::Mesh)?;
         let plane = DataPlane::open(members::plane_options(&options, member_index));
-        let plane = plane.map_err(OverlayError::Kernel)?;
+        let plane = plane.map_err(OverlayError::Kernel)?.behind(options.firewall.clone());
         plane.claim().await.map_err(OverlayError::Kernel)?;
         drop(turn);
         let (report, done) = watch::channel(Done::default());
@@ -131,6 +131,7 @@ impl Worker {
         });
         let rounds = Rounds {
             worker: Arc::downgrade(&worker),
+            table: worker.plane.names().table.clone(),
             made: worker.mesh.device_made(),
             generation: worker.netd.generation(),
             suspects: None,
@@ -322,6 +323,7 @@ impl Worker {
         NodeNetCheck {
             peers: self.peers().await,
             taken_ports: BTreeSet::clone(&self.done.borrow().taken_ports),
+            firewall_warnings: Vec::new(),
         }
     }
 
@@ -553,6 +555,8 @@ fn latest<T: Clone>(told: &mut Option<watch::Receiver<Arc<T>>>, recalled: &T) ->
 struct Rounds {
     /// It ends with the last handle.
     worker: Weak<Worker>,
+    /// The name of the packet filter's table.
+    table: String,
     changes: watch::Receiver<Wanted>,
     made: watch::Receiver<u64>,
     generation: watch::Receiver<u64>,
@@ -646,6 +650,7 @@ impl Rounds {
             }
             () = suspicion => {}
             () = narrowing => {}
+            () = table_lost(&self.table) => {}
             () = tokio::time::sleep(pause) => {}
         }
         self.worker.upgrade()

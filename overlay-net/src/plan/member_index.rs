@@ -20,8 +20,8 @@ const MARK_PRIORITIES: u32 = 4;
 
 /// The group of a local network's link is its container's address. These bits make a multicast address in either byte
 /// order, which no container has.
-const GROUP_BITS: u32 = 0xe000_00e0;
-const GROUP_MASK: u32 = 0xf000_00f0;
+pub(crate) const GROUP_BITS: u32 = 0xe000_00e0;
+pub(crate) const GROUP_MASK: u32 = 0xf000_00f0;
 
 /// A member's number in its network namespace. It is local: other nodes can't see it. A member that is alone has 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]

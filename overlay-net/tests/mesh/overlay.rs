@@ -111,6 +111,7 @@ impl Pair {
 /// Starts an overlay, which takes over the host's key and device.
 fn start(host: &Host) -> OverlayHandle {
     let started = OverlayHandle::start(OverlayOptions {
+        firewall: None,
         instance: InstanceTag::derive(&format!("host {}", host.number)),
         node_id: host.node,
         cluster_id: CLUSTER,

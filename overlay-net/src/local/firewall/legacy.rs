@@ -1,16 +1,17 @@
-//! The policy of `FORWARD` in iptables-legacy, which nftables does not show. Read only.
+//! The policies of `INPUT` and `FORWARD` in iptables-legacy, which nftables does not show. Read only.
 //!
 //! The layouts are those of the kernel's `ip_tables.h` and `ip6_tables.h`, on 64-bit machines.
 
+use super::tables::Hook;
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, socket};
 use std::os::fd::AsRawFd as _;
 
 const TABLE: &str = "filter";
 const GET_INFO: i32 = 64;
 const GET_ENTRIES: i32 = 65;
-/// `struct ipt_getinfo`, and the offsets of `underflow[NF_INET_FORWARD]` and `size` in it.
+/// `struct ipt_getinfo`, and the offsets of `underflow` and `size` in it.
 const INFO_BYTES: usize = 84;
-const INFO_POLICY: usize = 64;
+const INFO_POLICIES: usize = 56;
 const INFO_SIZE: usize = 80;
 /// Offsets in `struct ipt_get_entries`.
 const ENTRIES_SIZE: usize = 32;
@@ -33,13 +34,13 @@ const FAMILIES: [Family; 2] = [
     Family { name: "ip6", domain: AddressFamily::Inet6, level: libc::SOL_IPV6, entry_bytes: 168 },
 ];
 
-/// The chains whose policy is to drop.
-pub(super) fn dropping() -> impl Iterator<Item = String> {
-    let found = FAMILIES.iter().filter(|family| policy(family) == Some(DROP));
-    found.map(|family| format!("{}tables-legacy {TABLE} FORWARD", family.name))
+/// The programs, such as `ip6tables-legacy`, in which the policy of the chain at `hook` is to drop.
+pub(super) fn dropping(hook: Hook) -> impl Iterator<Item = String> {
+    let found = FAMILIES.iter().filter(move |family| policy(family, hook) == Some(DROP));
+    found.map(|family| format!("{}tables-legacy", family.name))
 }
 
-fn policy(family: &Family) -> Option<u32> {
+fn policy(family: &Family, hook: Hook) -> Option<u32> {
     // Asking for a table that is not there would create it.
     let names = format!("/proc/thread-self/net/{}_tables_names", family.name);
     std::fs::read_to_string(names).ok()?.lines().find(|name| *name == TABLE)?;
@@ -56,7 +57,7 @@ fn policy(family: &Family) -> Option<u32> {
     let size = number(&info, INFO_SIZE)?;
     let mut entries = vec![0; ENTRIES_TABLE + size as usize];
     entries[ENTRIES_SIZE..][..4].copy_from_slice(&size.to_ne_bytes());
-    let rule = ENTRIES_TABLE + number(&info, INFO_POLICY)? as usize;
+    let rule = ENTRIES_TABLE + number(&info, INFO_POLICIES + 4 * hook as usize)? as usize;
     number(&get(GET_ENTRIES, entries)?, rule + family.entry_bytes + TARGET_VERDICT)
 }
 

@@ -1,0 +1,128 @@
+//! Lets this daemon's traffic through other programs' chains. An accept in our own tables does not overrule their drops.
+//!
+//! Only rules with our comment are ever added to such a chain, or removed from it. firewalld is asked instead, because
+//! since version 2.2 the kernel lets nobody else change its table.
+
+use super::decisions::Decisions;
+use super::gate::OwnLink;
+use super::iptables;
+use super::packet::{Link, Packet};
+use super::report::Firewall;
+use super::tables::{BaseChain, Hook, Table};
+use crate::local::plan::Transport;
+use crate::nft::{Batch, Family, NftError, Rule, Session, Verdict};
+use crate::plan::LinkNames;
+use std::io;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+const FIREWALL_CMD_LIMIT: Duration = Duration::from_secs(10);
+const FIREWALL_CMD_POLL: Duration = Duration::from_millis(20);
+
+/// The traffic that other programs' chains must let through.
+pub(super) struct Accepts<'a> {
+    /// The start of our rules' comments.
+    pub(super) mark: String,
+    pub(super) names: &'a LinkNames,
+    /// Without any, our rules are only removed.
+    pub(super) links: &'a [OwnLink],
+    /// Also accept connections that other machines route to containers' own addresses.
+    pub(super) direct: bool,
+}
+
+impl Accepts<'_> {
+    /// Makes our rules in each chain exactly those that it needs. A chain that refuses doesn't stop the others.
+    pub(super) fn settle(&self, firewall: &Firewall, session: &mut Session) -> Result<(), NftError> {
+        let mut result = Ok(());
+        let chains = firewall.chains(Hook::Forward).chain(firewall.chains(Hook::Input));
+        // firewalld has a further table while it reloads.
+        for (table, base) in chains.filter(|(table, _)| !table.name.starts_with("firewalld")) {
+            let wanted = match drops_by_default(table, base, Link::default()) {
+                true => self.rules(table, base.hook),
+                false => Vec::new(),
+            };
+            let (present, mut batch) = (table.rules(&base.name), Batch::new(table.family, &table.name));
+            for rule in present.iter().filter(|rule| rule.comment.starts_with(&self.mark)) {
+                if !wanted.iter().any(|(comment, _)| *comment == rule.comment) {
+                    batch.delete_rule(&base.name, rule.handle);
+                }
+            }
+            for (comment, accept) in &wanted {
+                if !present.iter().any(|rule| rule.comment == *comment) {
+                    batch.prepend_rule(&base.name, accept, comment);
+                }
+            }
+            result = result.and(session.commit(&table.name, batch));
+        }
+        result
+    }
+
+    /// The rules for one chain, with their comments.
+    fn rules(&self, table: &Table, hook: Hook) -> Vec<(String, Rule)> {
+        let mut rules = Vec::new();
+        let mut add = |what: String, rule: Rule| {
+            rules.push((format!("{}{what}", self.mark), rule.ends(Verdict::Accept)));
+        };
+        for link in self.links.iter().filter(|_| hook == Hook::Forward) {
+            let name = link.pattern();
+            add(format!("from {name}"), link.entering());
+            if self.direct {
+                add(format!("to {name}"), link.leaving());
+            } else if table.is_of_iptables() {
+                let tracked = link.leaving().with(iptables::established_or_translated());
+                add(format!("replies and ports to {name}"), tracked);
+            } else {
+                add(format!("replies to {name}"), link.leaving().established());
+                add(format!("ports to {name}"), link.leaving().destination_was_changed());
+            }
+        }
+        if hook == Hook::Input && !self.links.is_empty() {
+            // Probes, the tunnel and relayed control traffic are all UDP. The host's TCP services stay closed to nodes.
+            let mesh = OwnLink::Named(self.names.mesh.clone());
+            add("from other nodes".to_owned(), mesh.entering().protocol(Transport::Udp.number()));
+        }
+        rules
+    }
+}
+
+fn drops_by_default(table: &Table, base: &BaseChain, input: Link) -> bool {
+    let mut families = Family::BOTH.into_iter().filter(|family| table.sees(*family));
+    families.any(|family| {
+        [Transport::Tcp, Transport::Udp].into_iter().any(|transport| {
+            let packet = Packet { input: input.clone(), ..Packet::new(family, transport) };
+            Decisions::of(table, base, &packet).drops_by_default()
+        })
+    })
+}
+
+/// Those of `links` whose traffic firewalld does not forward. `None`: firewalld is not running.
+pub(super) fn stopped_by_firewalld(firewall: &Firewall, links: &[OwnLink]) -> Option<Vec<OwnLink>> {
+    let (table, base) = firewall.chains(Hook::Forward).find(|(table, _)| table.is_of_firewalld())?;
+    let stopped = |link: &&OwnLink| {
+        drops_by_default(table, base, Link { name: link.pattern(), index: 0 })
+    };
+    Some(links.iter().filter(stopped).cloned().collect())
+}
+
+/// Adds interfaces to firewalld's zone `trusted`, or removes them: `verb` is `add` or `remove`. This changes only its
+/// runtime configuration.
+pub(super) fn trust(verb: &str, links: &[OwnLink]) -> io::Result<()> {
+    if links.is_empty() {
+        return Ok(());
+    }
+    let mut child = Command::new("firewall-cmd")
+        .args(["--quiet", "--zone=trusted"])
+        .args(links.iter().map(|link| format!("--{verb}-interface={}", link.pattern())))
+        .stdin(Stdio::null())
+        .spawn()?;
+    let started = Instant::now();
+    while child.try_wait()?.is_none() {
+        if started.elapsed() > FIREWALL_CMD_LIMIT {
+            child.kill()?;
+        }
+        std::thread::sleep(FIREWALL_CMD_POLL);
+    }
+    let status = child.wait()?;
+    let failure = || io::Error::other(format!("`firewall-cmd` failed with {status}"));
+    status.success().then_some(()).ok_or_else(failure)
+}

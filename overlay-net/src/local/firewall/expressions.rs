@@ -1,0 +1,185 @@
+//! Runs one rule of a firewall on a [`Packet`]: which connections it matches, and what it does with them. Pure.
+//!
+//! A rule that depends on anything else, such as the time or a client's recent connections, matches nothing. The
+//! numbers of attributes are those of the kernel's `nf_tables.h`.
+
+use super::flows::Condition;
+use super::iptables;
+use super::packet::{Byte, Packet, between, known};
+use super::tables::{ForeignRule, Table};
+use crate::nft::attributes;
+use crate::nft::listing::{field, number, text};
+
+/// The verdict register, and four of 16 bytes.
+const REGISTER_BYTES: usize = 80;
+/// The flag that inverts a lookup, or makes a limit match what is over it.
+const INVERTED: u32 = 1;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Action {
+    Accept,
+    /// Also `reject`.
+    Drop,
+    Jump(String),
+    Goto(String),
+    Return,
+}
+
+/// What the rule does, and to which connections. A map of verdicts gives several results, of which the first counts.
+pub(super) fn run(table: &Table, rule: &ForeignRule, packet: &Packet) -> Vec<(Condition, Action)> {
+    let mut machine = Machine {
+        table,
+        packet,
+        registers: [Byte::Unknown; REGISTER_BYTES],
+        condition: Condition::constant(true),
+        results: Vec::new(),
+    };
+    for (_, expression) in attributes(&rule.expressions) {
+        let goes_on = machine.step(expression).is_some() && !machine.condition.parts().is_empty();
+        if !goes_on || !machine.results.is_empty() {
+            break;
+        }
+    }
+    machine.results
+}
+
+struct Machine<'a> {
+    table: &'a Table,
+    packet: &'a Packet,
+    registers: [Byte; REGISTER_BYTES],
+    /// The connections that have matched so far.
+    condition: Condition,
+    results: Vec<(Condition, Action)>,
+}
+
+impl Machine<'_> {
+    /// `None`: the expression is not understood.
+    fn step(&mut self, expression: &[u8]) -> Option<()> {
+        const COUNTER: u32 = 1;
+        let data = field(expression, &[2]);
+        let at = |attribute| number(data, &[attribute]);
+        match text(field(expression, &[1])).as_str() {
+            "counter" | "log" => Some(()),
+            "objref" => (at(1) == COUNTER).then_some(()),
+            "limit" => (at(5) & INVERTED == 0).then_some(()),
+            "connlimit" => (at(2) & INVERTED == 0).then_some(()),
+            // A meter matches as the limit in it does.
+            "dynset" if field(data, &[7]).is_empty() => Some(()),
+            "dynset" => self.step(field(data, &[7])),
+            // Without a register to load, these two set a mark.
+            "meta" | "ct" if at(1) == 0 => Some(()),
+            "meta" => self.store(at(1), &self.packet.meta(at(2))?),
+            "ct" => self.store(at(1), &self.packet.conntrack(at(2))?),
+            "payload" => {
+                let bytes = (at(3)..at(3) + at(4)).map(|offset| self.packet.header(at(2), offset));
+                self.store(at(1), &bytes.collect::<Vec<_>>())
+            }
+            // `fib daddr type` is `local`.
+            "fib" if (at(2), at(3) & 3) == (3, 2) => self.store(at(1), &known(&2u32.to_ne_bytes())),
+            "bitwise" if at(6) == 0 => self.mask(data),
+            "cmp" => self.compare(at(1), at(2), field(data, &[3, 1])),
+            "range" => {
+                let (first, last) = (field(data, &[3, 1]), field(data, &[4, 1]));
+                let inside = between(self.load(at(1), first.len())?, first, last)?;
+                self.require(&inside, at(2) != 0)
+            }
+            "lookup" => self.look_up(data),
+            "match" => {
+                let name = text(field(data, &[1]));
+                self.require(&iptables::condition(&name, at(2), field(data, &[3]))?, false)
+            }
+            "target" if text(field(data, &[1])) != "REJECT" => Some(()),
+            "target" | "reject" => self.end(Action::Drop),
+            "immediate" if at(1) == 0 => self.end(action(field(data, &[2, 2]))?),
+            "immediate" => self.store(at(1), &known(field(data, &[2, 1]))),
+            _ => None,
+        }
+    }
+
+    fn mask(&mut self, data: &[u8]) -> Option<()> {
+        let (masks, flips) = (field(data, &[4, 1]), field(data, &[5, 1]));
+        let bytes = self.load(number(data, &[1]), masks.len())?.iter().zip(masks.iter().zip(flips));
+        let bytes = bytes.map(|(byte, (keep, flip))| match *byte {
+            Byte::Known(value) => Byte::Known((value & keep) ^ flip),
+            Byte::Open { field, index, mask } if *flip == 0 => {
+                Byte::Open { field, index, mask: mask & keep }
+            }
+            Byte::Open { .. } | Byte::Unknown => Byte::Unknown,
+        });
+        self.store(number(data, &[2]), &bytes.collect::<Vec<_>>())
+    }
+
+    /// The operators are, in this order: `==`, `!=`, `<`, `<=`, `>`, `>=`.
+    fn compare(&mut self, register: u32, operator: u32, value: &[u8]) -> Option<()> {
+        let (lowest, highest) = (vec![0; value.len()], vec![0xff; value.len()]);
+        let (first, last) = match operator {
+            0 | 1 => (value, value),
+            2 | 5 => (value, &highest[..]),
+            _ => (&lowest[..], value),
+        };
+        let inside = between(self.load(register, value.len())?, first, last)?;
+        self.require(&inside, matches!(operator, 1 | 2 | 4))
+    }
+
+    fn look_up(&mut self, data: &[u8]) -> Option<()> {
+        let elements = self.table.sets.get(&text(field(data, &[1])))?;
+        let key_bytes = elements.first().map_or(0, |element| element.first.len());
+        let key = self.load(number(data, &[2]), key_bytes)?;
+        let matched = elements.iter().map(|element| between(key, &element.first, &element.last));
+        let matched: Vec<Condition> = matched.collect::<Option<_>>()?;
+        if field(data, &[3]).is_empty() {
+            let members = matched.iter().flat_map(|condition| condition.parts().iter().cloned());
+            return self.require(&Condition::any_of(members), number(data, &[5]) & INVERTED != 0);
+        }
+        let verdicts = matched.iter().zip(elements).filter_map(|(condition, element)| {
+            Some((self.condition.and(condition), action(&element.verdict)?))
+        });
+        self.results = verdicts.collect();
+        // The values of other maps are not followed.
+        (!self.results.is_empty()).then_some(())
+    }
+
+    fn require(&mut self, condition: &Condition, inverted: bool) -> Option<()> {
+        self.condition = match inverted {
+            true => self.condition.without(condition),
+            false => self.condition.and(condition),
+        };
+        Some(())
+    }
+
+    fn end(&mut self, action: Action) -> Option<()> {
+        self.results.push((self.condition.clone(), action));
+        Some(())
+    }
+
+    fn load(&self, register: u32, bytes: usize) -> Option<&[Byte]> {
+        self.registers.get(offset(register)..)?.get(..bytes)
+    }
+
+    /// The kernel fills the last four bytes up with zeros.
+    fn store(&mut self, register: u32, bytes: &[Byte]) -> Option<()> {
+        let place = self.registers.get_mut(offset(register)..)?;
+        let place = place.get_mut(..bytes.len().next_multiple_of(4))?;
+        place.fill(Byte::Known(0));
+        place[..bytes.len()].copy_from_slice(bytes);
+        Some(())
+    }
+}
+
+/// Registers up to 4 have 16 bytes. Those from 8 on are the same memory in pieces of 4 bytes.
+const fn offset(register: u32) -> usize {
+    if register < 8 { register as usize * 16 } else { (register as usize - 4) * 4 }
+}
+
+/// `None` for `continue` and `queue`.
+fn action(verdict: &[u8]) -> Option<Action> {
+    let chain = || text(field(verdict, &[2]));
+    match i32::from_be_bytes(field(verdict, &[1]).try_into().ok()?) {
+        0 => Some(Action::Drop),
+        1 => Some(Action::Accept),
+        -3 => Some(Action::Jump(chain())),
+        -4 => Some(Action::Goto(chain())),
+        -5 => Some(Action::Return),
+        _ => None,
+    }
+}

@@ -1,0 +1,152 @@
+//! The gate: a table of ours that gives a connection to a published port the verdict that the firewall's input chains
+//! would give it. Pure.
+//!
+//! It does not depend on what is published, so a new port is never open before the gate knows of it.
+
+use super::decisions::Decisions;
+use super::flows::{Field, Flows, Ranges};
+use super::packet::{Link, Packet};
+use super::report::Firewall;
+use super::tables::{BaseChain, Hook, Table};
+use crate::local::plan::Transport;
+use crate::nft::keys::Chains;
+use crate::nft::{
+    ChainHook, ChainKind, ChainModel, Element, Expr, Family, Meta, REG0, Rule, SetDefinition, Side,
+    Verdict,
+};
+use crate::plan::{GROUP_BITS, GROUP_MASK};
+use std::collections::BTreeMap;
+
+/// The type and the length of a port as a key.
+const PORT: (u32, u32) = (13, 2);
+
+/// For each input chain that drops something in one family, by a name for it: the chains that repeat it.
+pub(super) type Gate = BTreeMap<String, BTreeMap<String, ChainModel>>;
+
+/// One of this daemon's interfaces, or all whose names start alike.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum OwnLink {
+    Named(String),
+    Prefix(String),
+}
+
+impl OwnLink {
+    /// The name as `iptables` and firewalld take it.
+    pub(super) fn pattern(&self) -> String {
+        match self {
+            Self::Named(name) => name.clone(),
+            Self::Prefix(prefix) => format!("{prefix}+"),
+        }
+    }
+
+    /// Matches packets that come in by it.
+    pub(super) fn entering(&self) -> Rule {
+        Rule::default().input_starts(&self.start(), true)
+    }
+
+    /// Matches packets that leave by it.
+    pub(super) fn leaving(&self) -> Rule {
+        Rule::default().output_starts(&self.start(), true)
+    }
+
+    fn start(&self) -> String {
+        match self {
+            Self::Named(name) => format!("{name}\0"),
+            Self::Prefix(prefix) => prefix.clone(),
+        }
+    }
+}
+
+pub(super) fn plan(firewall: &Firewall, own: &[OwnLink]) -> Gate {
+    let mut links = firewall.links();
+    links.retain(|name, _| !own.iter().any(|it| format!("{name}\0").starts_with(&it.start())));
+    let mut gate = Gate::new();
+    for (table, base) in firewall.chains(Hook::Input) {
+        for family in Family::BOTH.into_iter().filter(|family| table.sees(*family)) {
+            let name = format!("ipv{}_{}_{:.64}_{:.64}", family.suffix(), table.family_word(), table.name, base.name);
+            let mut name = name.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
+            while gate.contains_key(&name) {
+                name.push('_');
+            }
+            let mut chains = Chains(BTreeMap::new());
+            let others = verdicts(table, base, family, &Link::default());
+            let mut by_link = Vec::new();
+            for link in links.values() {
+                let rules = verdicts(table, base, family, link);
+                if rules != others {
+                    let chain = format!("{name}-{}", link.index);
+                    by_link.push(Rule::default().input_is(&link.name).goes_to(&chain));
+                    chains.add(&chain, rules);
+                }
+            }
+            if !by_link.is_empty() || !others.is_empty() {
+                let ports = format!("{name}-ports");
+                chains.add(&ports, [by_link, others].concat());
+                let at = (ChainKind::Filter, ChainHook::Forward, 0);
+                chains.base(&name, at, entrance(family, own, &ports));
+                gate.insert(name, chains.0);
+            }
+        }
+    }
+    gate
+}
+
+/// Sends new connections from outside that NAT has led to one of our interfaces to the chain `ports`.
+fn entrance(family: Family, own: &[OwnLink], ports: &str) -> Vec<Rule> {
+    let of_member_beside = Rule::default()
+        .with(Expr::meta(Meta::InputGroup, REG0))
+        .with(Expr::mask(REG0, &GROUP_MASK.to_ne_bytes()))
+        .with(Expr::equals(REG0, &GROUP_BITS.to_ne_bytes()));
+    let inside = [Rule::default().established(), of_member_beside];
+    let inside = inside.into_iter().chain(own.iter().map(OwnLink::entering));
+    let published = own.iter().map(|link| link.leaving().family(family).destination_was_changed());
+    let published = published.map(|rule| rule.goes_to(ports));
+    inside.map(|rule| rule.ends(Verdict::Accept)).chain(published).collect()
+}
+
+/// The rules for connections that come in by `link`. There are none if the chain accepts them all.
+fn verdicts(table: &Table, base: &BaseChain, family: Family, link: &Link) -> Vec<Rule> {
+    let mut rules = Vec::new();
+    let all = [Transport::Tcp, Transport::Udp, Transport::Sctp].map(|transport| {
+        let packet = Packet { input: link.clone(), ..Packet::new(family, transport) };
+        (transport, Decisions::of(table, base, &packet))
+    });
+    for (transport, decisions) in all.iter().filter(|(_, it)| !it.accepts_all()) {
+        rules.extend(decisions.verdicts.iter().map(|(flows, accepted)| {
+            let verdict = if *accepted { Verdict::Accept } else { Verdict::Drop };
+            matching(family, *transport, flows).ends(verdict)
+        }));
+    }
+    rules
+}
+
+/// NAT has changed the destination by now, so the rule asks connection tracking for the original one.
+fn matching(family: Family, transport: Transport, flows: &Flows) -> Rule {
+    let rule = Rule::default().protocol(transport.number());
+    flows.limited().fold(rule, |rule, field| {
+        let (rule, key) = match field {
+            Field::Source => (rule.address(family, Side::Source, REG0), family.key()),
+            Field::Destination => {
+                (rule.with(Expr::original_destination(family == Family::V4, REG0)), family.key())
+            }
+            Field::Port => (rule.with(Expr::original_port(REG0)), PORT),
+        };
+        rule.with(within(flows.get(field), key))
+    })
+}
+
+/// Matches if the first register, which holds a value of the type `key`, is in `ranges`.
+fn within(ranges: &Ranges, key: (u32, u32)) -> Expr {
+    let bytes = |number: u128| number.to_be_bytes()[..key.1 as usize].to_vec();
+    if let [(first, last)] = ranges.spans()
+        && bytes(*first) == bytes(*last)
+    {
+        return Expr::equals(REG0, &bytes(*first));
+    }
+    let elements = ranges.spans().iter().map(|(first, last)| Element {
+        key: bytes(*first),
+        end: last.checked_add(1).map(bytes),
+        value: None,
+    });
+    Expr::lookup_in(SetDefinition::of(key).ranges(), elements.collect(), REG0, None)
+}

@@ -1,0 +1,204 @@
+//! Keeps the gate and the accept rules in line with the host's firewall while that changes.
+
+use super::accepts::{self, Accepts};
+use super::gate::{self, Gate, OwnLink};
+use super::report::{Firewall, ListenPort};
+use crate::local::plan::{HostPolicy, InstanceTag};
+use crate::nft::{self, Batch, FAMILY_INET, Model, NftError, Session, listing};
+use crate::plan::LinkNames;
+use shoal_model::error::chain;
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+/// Interfaces appear, and elements of sets expire, without a new generation of the rule set.
+const READ_AGAIN: Duration = Duration::from_secs(10);
+/// How long the gate outlasts a firewall. `ufw reload` turns the firewall off for a moment.
+const RELOAD_GRACE: Duration = Duration::from_secs(3);
+
+/// One daemon's dealings with the host's firewall. Cheap to clone. All methods block.
+#[derive(Clone)]
+pub struct FirewallKeeper(Arc<Shared>);
+
+struct Shared {
+    tag: InstanceTag,
+    manage: bool,
+    open_published_ports: bool,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// Empty before the daemon has written its tables, and after it has removed them.
+    links: Vec<OwnLink>,
+    gate: Gate,
+    /// The generation of the rule set before the last complete round, and the time of that round.
+    read: Option<(u32, Instant)>,
+    /// Since when the gate has chains whose firewall is gone.
+    outlived: Option<Instant>,
+    /// The interfaces that firewalld last refused to trust, and when. Each attempt starts a Python program.
+    refused: Option<(Vec<OwnLink>, Instant)>,
+    session: Session,
+}
+
+impl fmt::Debug for FirewallKeeper {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("FirewallKeeper").field(&self.0.tag).finish()
+    }
+}
+
+impl FirewallKeeper {
+    pub(in crate::local) fn new(tag: InstanceTag, policy: &HostPolicy) -> Self {
+        let (manage, open_published_ports) = (policy.manage_firewall, policy.open_published_ports);
+        Self(Arc::new(Shared { tag, manage, open_published_ports, state: Mutex::default() }))
+    }
+
+    /// Follows changes of the firewall. If nothing in nftables has changed, this costs one request to the kernel.
+    /// Whoever writes a table that publishes ports calls this first.
+    ///
+    /// # Errors
+    /// The rules can't be read, or the gate can't be written. The gate then stays as it was.
+    pub fn follow(&self) -> Result<(), NftError> {
+        let mut state = self.state();
+        if state.links.is_empty() {
+            return Ok(());
+        }
+        let generation = listing::generation()?;
+        let is_current = |(read, at): (u32, Instant)| read == generation && at.elapsed() < READ_AGAIN;
+        if state.read.is_some_and(is_current) && state.outlived.is_none() {
+            return Ok(());
+        }
+        let firewall = Firewall::read()?;
+        self.write_gate(&mut state, &firewall)?;
+        self.write_accepts(&mut state, &firewall);
+        state.read = Some((generation, Instant::now()));
+        Ok(())
+    }
+
+    /// Sentences about chains that stop containers' traffic, and about those of `published` that are closed.
+    pub fn warnings(&self, published: Vec<ListenPort>) -> Vec<String> {
+        let firewall = match self.follow().and_then(|()| Firewall::read()) {
+            Ok(firewall) => firewall,
+            Err(err) => return vec![format!("the host's firewall can't be read: {}", chain(&err))],
+        };
+        let way_out = match self.0.manage {
+            true => "the daemon can't change it",
+            false => "the daemon does that, unless `--manage-firewall` or `--iptables` is false",
+        };
+        let mut warnings = Firewall::legacy_warnings();
+        for link in self.state().links.clone().iter().map(OwnLink::pattern) {
+            warnings.extend(firewall.stopping(&link).iter().map(|name| {
+                format!(
+                    "the firewall chain `{name}` drops forwarded packets from `{link}`, so published ports and \
+                     containers' own connections may get no answer: accept their traffic there ({way_out})"
+                )
+            }));
+        }
+        if !self.0.open_published_ports {
+            warnings.extend(firewall.closed_ports(published));
+        }
+        warnings
+    }
+
+    /// Names the daemon's bridges, and follows the firewall.
+    pub(in crate::local) fn set_bridges<'a>(
+        &self,
+        bridges: impl Iterator<Item = &'a str>,
+    ) -> Result<(), NftError> {
+        let prefix = self.0.tag.link_prefix();
+        let named = bridges.filter(|name| !name.starts_with(&prefix));
+        let mut links: Vec<_> = named.map(|name| OwnLink::Named(name.to_owned())).collect();
+        links.push(OwnLink::Prefix(prefix));
+        self.set_links(&mut self.state(), links)?;
+        self.follow()
+    }
+
+    /// Removes the gate and the accept rules, unless the cluster's table is still there to publish ports.
+    pub(in crate::local) fn remove(&self) -> Result<(), NftError> {
+        if nft::table_exists(FAMILY_INET, &LinkNames::of(&self.0.tag).table)? {
+            return self.set_bridges(std::iter::empty());
+        }
+        let mut state = self.state();
+        self.set_links(&mut state, Vec::new())?;
+        self.write_accepts(&mut state, &Firewall::read()?);
+        self.replace_gate(&mut state, Gate::new())
+    }
+
+    fn set_links(&self, state: &mut State, links: Vec<OwnLink>) -> Result<(), NftError> {
+        if state.links == links {
+            return Ok(());
+        }
+        let mut gone = std::mem::replace(&mut state.links, links);
+        gone.retain(|link| self.0.manage && !state.links.contains(link));
+        state.read = None;
+        if !gone.is_empty()
+            && accepts::stopped_by_firewalld(&Firewall::read()?, &[]).is_some()
+            && let Err(err) = accepts::trust("remove", &gone)
+        {
+            tracing::warn!(%err, links = ?gone, "failed to take interfaces out of firewalld's zone `trusted`");
+        }
+        Ok(())
+    }
+
+    fn write_gate(&self, state: &mut State, firewall: &Firewall) -> Result<(), NftError> {
+        let mut gate = match self.0.open_published_ports {
+            true => Gate::new(),
+            false => gate::plan(firewall, &state.links),
+        };
+        let mut outlived = state.gate.clone();
+        outlived.retain(|name, _| !gate.contains_key(name));
+        let since = state.outlived.unwrap_or_else(Instant::now);
+        let is_kept = !outlived.is_empty() && since.elapsed() < RELOAD_GRACE;
+        state.outlived = is_kept.then_some(since);
+        if is_kept {
+            gate.extend(outlived);
+        }
+        self.replace_gate(state, gate)
+    }
+
+    fn replace_gate(&self, state: &mut State, gate: Gate) -> Result<(), NftError> {
+        let table = format!("{}-gate", self.0.tag.table_name());
+        let model = Model { chains: gate.values().flat_map(Clone::clone).collect(), ..Model::default() };
+        let mut batch = Batch::new(FAMILY_INET, &table);
+        if gate.is_empty() {
+            if nft::table_exists(FAMILY_INET, &table)? {
+                batch.delete_table();
+            }
+        } else if gate != state.gate || !listing::differences(&model, FAMILY_INET, &table)?.is_empty() {
+            batch = model.replace(FAMILY_INET, &table);
+        }
+        state.session.commit(&table, batch)?;
+        state.gate = gate;
+        Ok(())
+    }
+
+    /// A failure is not an error of the daemon: [`Self::warnings`] names the chains that still drop.
+    fn write_accepts(&self, state: &mut State, firewall: &Firewall) {
+        let links = if self.0.manage { &state.links[..] } else { &[] };
+        let accepts = Accepts {
+            mark: format!("{} ", self.0.tag.table_name()),
+            names: &LinkNames::of(&self.0.tag),
+            links,
+            direct: self.0.open_published_ports,
+        };
+        if let Err(err) = accepts.settle(firewall, &mut state.session) {
+            tracing::debug!(err = chain(&err), "failed to change a chain of the host's firewall");
+        }
+        let stopped = accepts::stopped_by_firewalld(firewall, links).unwrap_or_default();
+        let is_refused = |(links, at): &(Vec<OwnLink>, Instant)| {
+            *links == stopped && at.elapsed() < READ_AGAIN
+        };
+        if !state.refused.as_ref().is_some_and(is_refused)
+            && let Err(err) = accepts::trust("add", &stopped)
+        {
+            if state.refused.as_ref().is_none_or(|(links, _)| *links != stopped) {
+                tracing::warn!(%err, links = ?stopped, "failed to add interfaces to firewalld's zone `trusted`");
+            }
+            state.refused = Some((stopped, Instant::now()));
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

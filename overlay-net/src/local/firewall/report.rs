@@ -1,0 +1,185 @@
+//! The firewall as it is now, and what users are told about it.
+
+use super::decisions::Decisions;
+use super::legacy;
+use super::packet::{Link, Packet};
+use super::program::{ChainName, Program, spell};
+use super::tables::{self, BaseChain, Hook, Table};
+use crate::local::plan::Transport;
+use crate::nft::{Family, NftError};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr};
+
+/// Warnings about ports in one answer.
+const WARNINGS_MAX: usize = 16;
+/// Stands for the ports that Shoal or the kernel choose.
+const CHOSEN_PORT: u16 = 32_767;
+
+/// A port of this machine that other machines should reach.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ListenPort {
+    /// The unspecified address stands for all.
+    pub address: IpAddr,
+    pub transport: Transport,
+    /// Zero: a free port will be chosen later.
+    pub port: u16,
+}
+
+impl ListenPort {
+    /// A port at all addresses.
+    pub const fn new(transport: Transport, port: u16) -> Self {
+        Self { address: IpAddr::V4(Ipv4Addr::UNSPECIFIED), transport, port }
+    }
+}
+
+/// A reading of other programs' rules in the calling thread's network namespace.
+pub struct Firewall {
+    tables: Vec<Table>,
+    /// The interface of each address, apart from link-local ones.
+    links: BTreeMap<IpAddr, Link>,
+    /// The interface of the default route.
+    uplink: Link,
+}
+
+impl Firewall {
+    /// Reads the rules from the kernel. Blocks for a few milliseconds.
+    ///
+    /// # Errors
+    /// The kernel has no nftables, or the caller is not root.
+    pub fn read() -> Result<Self, NftError> {
+        let tables = tables::read()?;
+        let links = match tables.is_empty() {
+            true => BTreeMap::new(),
+            false => links().map_err(NftError::Socket)?,
+        };
+        let uplink = uplink_name().and_then(|name| links.values().find(|link| link.name == name));
+        Ok(Self { uplink: uplink.cloned().unwrap_or_default(), tables, links })
+    }
+
+    /// The programs that drop connections from other machines, unless a rule allows them.
+    pub fn programs(&self) -> Vec<Program> {
+        let inbound = self.inbound(Ipv4Addr::UNSPECIFIED.into(), Transport::Tcp).into_iter();
+        inbound.filter(|(_, it)| it.drops_by_default()).map(|(program, _)| program).collect()
+    }
+
+    /// The programs that keep other machines from a port. One that a rule opens to certain clients counts as open.
+    pub fn closing(&self, port: ListenPort) -> Vec<Program> {
+        closing(&self.inbound(port.address, port.transport), port.port)
+    }
+
+    /// A sentence for each run of consecutive ports that are closed, with the command that opens it. At most 16.
+    pub fn closed_ports(&self, ports: impl IntoIterator<Item = ListenPort>) -> Vec<String> {
+        let ports: BTreeSet<_> = ports.into_iter().filter(|it| !it.address.is_loopback()).collect();
+        let (ports, mut warnings) = (Vec::from_iter(ports), Vec::new());
+        for group in ports.chunk_by(|a, b| (a.address, a.transport) == (b.address, b.transport)) {
+            let ListenPort { address, transport, .. } = group[0];
+            let inbound = self.inbound(address, transport);
+            let closed = group.iter().map(|it| (it.port, closing(&inbound, it.port)));
+            let closed: Vec<_> = closed.filter(|(_, programs)| !programs.is_empty()).collect();
+            for run in closed.chunk_by(|a, b| a.0 != 0 && a.0 + 1 == b.0 && a.1 == b.1) {
+                let ((first, programs), (last, _)) = (&run[0], &run[run.len() - 1]);
+                let warning = closed_warning(programs, transport, *first, *last);
+                if warnings.len() < WARNINGS_MAX && !warnings.contains(&warning) {
+                    warnings.push(warning);
+                }
+            }
+        }
+        warnings
+    }
+
+    /// A sentence for each chain of iptables-legacy whose policy is to drop. Its rules can be neither read nor changed.
+    pub fn legacy_warnings() -> Vec<String> {
+        let input = legacy::dropping(Hook::Input).map(|program| {
+            format!(
+                "`{program} filter INPUT` drops packets, but published ports go around it, because its rules \
+                 can't be read: switch to iptables-nft, or publish on 127.0.0.1"
+            )
+        });
+        let forward = legacy::dropping(Hook::Forward).map(|program| {
+            format!(
+                "`{program} filter FORWARD` drops packets, so published ports and containers' own connections \
+                 may get no answer: accept their traffic there, or switch to iptables-nft"
+            )
+        });
+        input.chain(forward).collect()
+    }
+
+    /// The forward chains that drop IPv4 connections from an interface to the default route's.
+    pub(super) fn stopping(&self, link: &str) -> Vec<ChainName> {
+        let input = Link { name: link.to_owned(), index: 0 };
+        let packet = Packet::new(Family::V4, Transport::Tcp);
+        let packet = Packet { input, output: self.uplink.clone(), ..packet };
+        let chains = self.chains(Hook::Forward).filter(|(table, base)| {
+            table.sees(Family::V4) && Decisions::of(table, base, &packet).drops_by_default()
+        });
+        chains.map(|(table, base)| ChainName::of(table, base)).collect()
+    }
+
+    pub(super) fn chains(&self, hook: Hook) -> impl Iterator<Item = (&Table, &BaseChain)> {
+        let all = self.tables.iter().flat_map(|it| it.bases.iter().map(move |base| (it, base)));
+        all.filter(move |(_, base)| base.hook == hook)
+    }
+
+    /// The interfaces that have an address, by name.
+    pub(super) fn links(&self) -> BTreeMap<&str, &Link> {
+        let others = self.links.iter().filter(|(address, _)| !address.is_loopback());
+        others.map(|(_, link)| (link.name.as_str(), link)).filter(|it| it.0 != "lo").collect()
+    }
+
+    /// What each input chain does with connections to an address. IPv4 stands for "all addresses".
+    fn inbound(&self, address: IpAddr, transport: Transport) -> Vec<(Program, Decisions)> {
+        let family = if address.is_unspecified() { Family::V4 } else { Family::of(address) };
+        let input = self.links.get(&address).unwrap_or(&self.uplink).clone();
+        let packet = Packet { input, ..Packet::new(family, transport) };
+        let chains = self.chains(Hook::Input).filter(|(table, _)| table.sees(family));
+        let decide = |(table, base)| {
+            let decisions = Decisions::of(table, base, &packet);
+            (Program::of(table, base, &decisions.path), decisions)
+        };
+        chains.map(decide).collect()
+    }
+}
+
+fn closing(inbound: &[(Program, Decisions)], port: u16) -> Vec<Program> {
+    let port = if port == 0 { CHOSEN_PORT } else { port };
+    inbound.iter().filter(|(_, it)| !it.opens(port)).map(|(program, _)| program.clone()).collect()
+}
+
+fn closed_warning(programs: &[Program], transport: Transport, first: u16, last: u16) -> String {
+    let names = programs.iter().map(Program::to_string).collect::<Vec<_>>().join(" and ");
+    if first == 0 {
+        return format!(
+            "{transport} ports that are chosen later are closed by {names}: `shoal info` then prints the \
+             command that opens them"
+        );
+    }
+    let ports = first..=last;
+    let commands = programs.iter().map(|program| program.open_command(transport, &ports));
+    format!(
+        "port {}/{transport} is closed by {names}, so other machines can't reach it. To open it, run as root: {}",
+        spell(&ports, '-'),
+        commands.collect::<Vec<_>>().join(" && ")
+    )
+}
+
+fn links() -> std::io::Result<BTreeMap<IpAddr, Link>> {
+    let found = nix::ifaddrs::getifaddrs()?.filter_map(|interface| {
+        let address = interface.address?;
+        let v4 = address.as_sockaddr_in().map(|v4| IpAddr::V4(v4.ip()));
+        let v6 = address.as_sockaddr_in6().filter(|v6| !v6.ip().is_unicast_link_local());
+        let address = v4.or(v6.map(|v6| IpAddr::V6(v6.ip())))?;
+        // An address can have a label, such as `eth0:1`.
+        let name = interface.interface_name.split(':').next()?.to_owned();
+        Some((address, Link { index: nix::net::if_::if_nametoindex(name.as_str()).ok()?, name }))
+    });
+    Ok(found.collect())
+}
+
+/// The columns of a route are its interface, its destination, five others, and its mask.
+fn uplink_name() -> Option<String> {
+    let routes = std::fs::read_to_string("/proc/thread-self/net/route").ok()?;
+    routes.lines().find_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
+        [name, "00000000", _, _, _, _, _, "00000000", ..] => Some(name.to_owned()),
+        _ => None,
+    })
+}
