@@ -23,19 +23,19 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
-/// A message must be taken within this.
+/// The timeout for sending one message.
 const SEND_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Wait before the feed is opened again with the same manager; doubles up to [`REOPEN_MAX`].
 const REOPEN_MIN: Duration = Duration::from_millis(50);
 
-/// Longest such wait.
+/// The longest wait before the feed is opened again.
 const REOPEN_MAX: Duration = Duration::from_secs(2);
 
-/// Wait before a state is applied again that could not be; doubles up to [`RETRY_MAX`].
+/// The wait before retrying a state that could not be applied. It doubles up to `RETRY_MAX`.
 const RETRY_MIN: Duration = Duration::from_millis(100);
 
-/// Longest such wait.
+/// The longest wait before a state is applied again.
 const RETRY_MAX: Duration = Duration::from_secs(5);
 
 /// How long the start of the tasks waits for the last state to be in force.
@@ -156,7 +156,7 @@ impl FeedLoop {
         }
     }
 
-    /// Takes down all that the cluster has here: its names, its published ports, the ways to its nodes.
+    /// Removes the cluster's names, published ports and routes from this node.
     async fn clear(&self) {
         let state = NetState::default();
         if let Err(err) = keep(&state, &*self.network.disk).await {
@@ -223,9 +223,9 @@ struct Feed<'a> {
     disk: &'a dyn AgentDisk,
     /// The state received so far; `None` before the first message.
     state: Option<NetState>,
-    /// The last update has come to its end.
+    /// Whether the last update has been received completely.
     whole: bool,
-    /// The state is newer than the one last given to the sink.
+    /// Whether the state is newer than the one last given to the sink.
     waiting: bool,
     /// One state at a time: updates that arrive in the meantime are applied together.
     applying: Option<Applying<'a>>,
@@ -265,7 +265,7 @@ impl Feed<'_> {
         self.whole = !more;
         if self.whole {
             self.waiting = true;
-            // The last failure may have been caused by the lack of this.
+            // The last failure may have been caused by the lack of this update, so there is no reason to wait.
             self.retry_at = None;
         }
         Ok(())

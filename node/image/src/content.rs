@@ -5,7 +5,7 @@
 
 use shoal_model::digest::{Algorithm, DOCUMENT_BYTES_MAX, Digest};
 use shoal_model::hash::{Hasher, sha256};
-use shoal_tree::disk::{READ_BYTES, WRITE_BACK_BYTES, is_disk_full, start_write_back};
+use shoal_tree::disk::{WRITE_BACK_BYTES, is_disk_full, start_write_back};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
@@ -41,7 +41,7 @@ pub enum ContentError {
     /// A blob is not there.
     #[error("blob `{}` is missing: pull or load the image again", path.display())]
     Missing {
-        /// Where it should be.
+        /// The path at which the missing content should be.
         path: PathBuf,
     },
     /// New content does not match the requested digest.

@@ -159,7 +159,7 @@ impl Filter {
         if done { Ok(()) } else { self.replace(&self.whole()) }
     }
 
-    /// One transaction for each table: no packet ever meets half of one.
+    /// Replaces each table in one transaction, so that no packet ever meets half a table.
     fn replace(&mut self, tables: &Tables) -> Result<(), NftError> {
         if !tables.is_empty() {
             // After `nft flush ruleset`, the gate must be back before the ports are.

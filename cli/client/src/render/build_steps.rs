@@ -24,7 +24,7 @@ pub(crate) struct Steps {
     /// Lines at the end of the terminal that the next [`Self::draw`] replaces.
     passing: usize,
     warnings: Vec<String>,
-    /// With a space; empty if the build has only one.
+    /// The platform's name with a separating space, or nothing if the build has only one platform.
     platform: String,
 }
 
@@ -54,10 +54,10 @@ impl Steps {
                 self.plain(id, None);
             }
             StepEvent::Cached => {
-                drop(self.running.entry(id).and_modify(|step| step.is_cached = true))
+                self.running.entry(id).and_modify(|step| step.is_cached = true);
             }
             StepEvent::Running => {
-                drop(self.running.entry(id).and_modify(|step| step.is_cached = false))
+                self.running.entry(id).and_modify(|step| step.is_cached = false);
             }
             StepEvent::Output(words) => self.output(id, words, now),
             StepEvent::Pull => {

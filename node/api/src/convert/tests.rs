@@ -1,9 +1,8 @@
 //! Input from real clients is parsed and preserved; output matches Docker's types.
 
 use super::{cluster, container_in, container_out, local_out, node, service, service_spec, task};
-use crate::body::{Place, Typed};
+use crate::body::{Dialect, Place, Typed};
 use crate::error::ApiResult;
-use crate::fields::Fields;
 use bollard_stubs::models as docker;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -41,16 +40,12 @@ fn sent() -> Vec<Sent> {
     serde_json::from_str(include_str!("../../fixtures/docker-client-requests.json")).unwrap()
 }
 
-fn fields(body: &Value) -> Fields {
-    Fields::of(body.clone()).unwrap()
-}
-
 /// Decodes a body, and converts it with `convert`.
 pub(super) fn read<T: DeserializeOwned, U>(
     body: &Value,
     convert: impl FnOnce(T, &Place) -> ApiResult<U>,
 ) -> ApiResult<U> {
-    let Typed(value, at) = Typed::of(fields(body))?;
+    let Typed(value, at) = Typed::of(body.clone(), Dialect::Docker(Default::default()))?;
     convert(value, &at)
 }
 
@@ -211,9 +206,29 @@ fn full_service() -> ServiceSpec {
         start_period_ns: 4,
         start_interval_ns: 5,
     });
+    container.mounts = mounts_of_each_kind();
+    spec.endpoint.ports[0].name = "web".into();
+    spec.endpoint.sticky_s = Some(90);
+    spec.endpoint.ports.push(PortConfig {
+        target: 8080,
+        published: 80,
+        mode: PublishMode::Ingress,
+        addrs: vec!["10.0.0.0/8".parse().unwrap(), "fd00::/8".parse().unwrap()],
+        allow: vec!["192.168.1.1/32".parse().unwrap()],
+        ..PortConfig::default()
+    });
+    // The order says which network published ports lead to.
+    spec.task.networks = vec![
+        NetworkAttachment { network_id: NetworkId::from_bits(2), aliases: vec!["db".into()] },
+        NetworkAttachment { network_id: NetworkId::from_bits(1), aliases: Vec::new() },
+    ];
+    spec
+}
+
+fn mounts_of_each_kind() -> Vec<Mount> {
     let tmpfs = MountKind::Tmpfs { size_bytes: 4096, mode: 0o700 };
     let options = Default::default();
-    container.mounts = vec![
+    vec![
         Mount {
             options: Default::default(),
             kind: MountKind::Bind { source: "/a".into(), propagation: "rshared".into() },
@@ -233,23 +248,7 @@ fn full_service() -> ServiceSpec {
             read_only: false,
         },
         Mount { options, kind: tmpfs, target: "/d".into(), read_only: false },
-    ];
-    spec.endpoint.ports[0].name = "web".into();
-    spec.endpoint.sticky_s = Some(90);
-    spec.endpoint.ports.push(PortConfig {
-        target: 8080,
-        published: 80,
-        mode: PublishMode::Ingress,
-        addrs: vec!["10.0.0.0/8".parse().unwrap(), "fd00::/8".parse().unwrap()],
-        allow: vec!["192.168.1.1/32".parse().unwrap()],
-        ..PortConfig::default()
-    });
-    // The order says which network published ports lead to.
-    spec.task.networks = vec![
-        NetworkAttachment { network_id: NetworkId::from_bits(2), aliases: vec!["db".into()] },
-        NetworkAttachment { network_id: NetworkId::from_bits(1), aliases: Vec::new() },
-    ];
-    spec
+    ]
 }
 
 #[test]

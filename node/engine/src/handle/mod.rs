@@ -235,7 +235,7 @@ impl EngineHandle {
         let free = if renamed.is_ok() { old } else { reserved };
         self.engine.supervisor.send(FreeName(free)).await?;
         if renamed.is_ok() && !entry.info().config.network_requests().is_empty() {
-            // Its neighbours find it by the new name.
+            // Other containers on its networks must resolve the new name.
             entry.address.send(Rewire).await??;
         }
         renamed
@@ -270,7 +270,7 @@ impl EngineHandle {
                 WaitCondition::NextExit => now.exits > before,
                 WaitCondition::Removed => now.info.state.status == ContainerStatus::Dead,
             };
-            // Without a sender the actor has ended: the last snapshot is the last word.
+            // If the sender is gone, the actor has ended and its last snapshot is final.
             drop(snapshots.wait_for(holds).await);
             let last = snapshots.borrow();
             // The client that started it already has the start error. Clients would print it twice.
@@ -292,7 +292,7 @@ impl EngineHandle {
         let volumes = options.volumes;
         match entry.address.send(Remove { volumes }).await {
             Ok(removed) => removed,
-            // With --rm its end has removed it already.
+            // With `--rm`, the container was already removed when it exited.
             Err(_) if entry.snapshots.borrow().gone => Ok(()),
             Err(err) => Err(err.into()),
         }

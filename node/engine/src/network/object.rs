@@ -1,6 +1,7 @@
 //! A local network as it is stored, and what its options mean.
 
 use super::network_request::DEFAULT_NETWORK;
+use crate::config::security::parse_bool;
 use crate::error::{EngineError, Result};
 use crate::network::options::BRIDGE_MTU_DEFAULT;
 use ipnet::IpNet;
@@ -108,13 +109,13 @@ pub struct Network {
     pub driver: Driver,
     pub pools: Vec<Pool>,
     pub internal: bool,
-    /// Only reported: every local network takes standalone containers.
+    /// This flag is only reported, because every local network accepts standalone containers.
     pub attachable: bool,
-    /// Only other networks use it, by `config_from`.
+    /// Whether the network is only a configuration that other networks use through `config_from`.
     pub config_only: bool,
     pub config_from: String,
     pub options: Labels,
-    /// Only reported: the allocator has no options.
+    /// These options are only reported, because the allocator has none.
     pub ipam_options: Labels,
     pub labels: Labels,
 }
@@ -125,7 +126,7 @@ impl Network {
         matches!(self.name.as_str(), DEFAULT_NETWORK | "host" | "none")
     }
 
-    /// Whether it has IPv6, or IPv4.
+    /// Whether the network has a pool for IPv6, or for IPv4 if `ipv6` is false.
     pub fn has_family(&self, ipv6: bool) -> bool {
         self.pools.iter().any(|pool| pool.is_ipv6() == ipv6)
     }
@@ -135,11 +136,7 @@ impl Network {
     }
 
     pub(super) fn switch(&self, key: &str) -> Option<bool> {
-        match self.option(key)?.to_lowercase().as_str() {
-            "1" | "t" | "true" => Some(true),
-            "0" | "f" | "false" => Some(false),
-            _ => None,
-        }
+        parse_bool(&self.option(key)?.to_lowercase())
     }
 
     pub(super) fn address(&self, key: &str) -> Option<IpAddr> {
@@ -166,7 +163,7 @@ impl Network {
             && (ipv6 || self.switch(INHIBIT_IPV4) != Some(true))
     }
 
-    /// Nothing leads out of it.
+    /// Whether no route leads out of the network.
     pub(super) fn is_closed(&self) -> bool {
         self.internal || (self.driver != Driver::Bridge && self.option(PARENT).is_none())
     }

@@ -1,7 +1,7 @@
 //! Takes in an image whose blobs arrive in any order. Each layer is unpacked as far as its blob is whole.
 
 use super::outline::Outline;
-use crate::content::{ContentError, TmpPath, WRITE_BACK_BYTES, start_write_back, sync_dir};
+use crate::content::{ContentError, TmpPath, sync_dir};
 use crate::image::Layer;
 use crate::index::{ImageRecord, Index, Standing};
 use crate::layer::{DOWNLOAD_CHUNKS_MAX, LayerError, Source, StagedLayer, stage_layer};
@@ -14,6 +14,7 @@ use shoal_model::digest::Digest;
 use shoal_model::hash::Hasher;
 use shoal_model::reference::Reference;
 use shoal_tree::disk::READ_BYTES;
+use shoal_tree::disk::{WRITE_BACK_BYTES, start_write_back};
 use shoal_tree::unpack::UnpackError;
 use std::fs::File;
 use std::io;
@@ -47,7 +48,7 @@ pub struct Part {
 /// The names that a new image gets.
 #[derive(Debug, Clone)]
 pub struct Naming {
-    /// With a tag and without a digest, it gets that tag.
+    /// The image's name. If that has a tag and no digest, the image gets the tag.
     pub name: Reference,
     /// No registry is known to have it.
     pub home_made: bool,
@@ -251,7 +252,7 @@ impl Intake {
         parts: &[Arc<Part>],
     ) -> Result<Option<(StagedLayer, Arc<Part>)>, TakeError> {
         let Some(part) = parts.iter().find(|part| part.blob == layer.blob) else { return Ok(None) };
-        // Until the digest is checked, the bytes may be a peer's bomb.
+        // Until the digest is checked, the bytes may be a decompression bomb from a peer.
         let trusted =
             part.bytes.saturating_mul(UNCHECKED_RATIO_MAX).saturating_add(UNCHECKED_BYTES);
         let mut staged = self.unpack(layer, part, trusted).await;

@@ -10,9 +10,7 @@ use crate::render::list::{self, ListStyle};
 use crate::render::plan::printable;
 use serde::Serialize;
 use shoal_model::Timestamp;
-use shoal_wire::v1::stack::{
-    CONTENT, ContentQuery, Deployed, ROLL_BACK, RollbackRequest, StackContent,
-};
+use shoal_wire::v1::stack::{CONTENT, ContentQuery, ROLL_BACK, RollbackRequest, StackContent};
 use similar::TextDiff;
 use std::time::Duration;
 
@@ -87,7 +85,7 @@ pub(super) async fn roll_back(
     flags: &WaitFlags,
 ) -> Result<()> {
     let request = RollbackRequest { to, options: watch::options(flags)? };
-    let deployed: Deployed = client.v1(&ROLL_BACK, &[stack]).raw().body(&request).json().await?;
+    let deployed = client.v1(&ROLL_BACK, &[stack]).body(&request).send().await?;
     if let Some(number) = deployed.restores.filter(|_| !flags.plan) {
         print(&format!("Rolling back stack {stack} to version {number}\n"))?;
     }
