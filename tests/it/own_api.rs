@@ -48,6 +48,7 @@ fn root_every_json_answer_fits_the_openapi_document() {
             ("get /volumes", "", "", ""),
             ("get /tokens", "", "", ""),
             ("post /tokens/rotate", "", "?role=worker", ""),
+            ("post /tokens/single-use", "", "?role=worker", ""),
             ("get /swarm/survivor", "", "", ""),
             ("post /images/push", "", "?name=busybox", ""),
             ("get /registry/repositories", "", &image, ""),
