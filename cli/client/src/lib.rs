@@ -10,6 +10,7 @@ mod commands;
 mod connection;
 mod doctor;
 mod error;
+mod firewall;
 #[cfg(test)]
 mod golden;
 mod help;

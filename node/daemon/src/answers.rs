@@ -13,6 +13,9 @@ const ANSWER_TEXT_BYTES_MAX: usize = 1_024;
 /// Peers, and taken ports, in one network check.
 const ANSWER_ENTRIES_MAX: usize = 4_096;
 
+/// Warnings about the firewall in one network check.
+const ANSWER_WARNINGS_MAX: usize = 32;
+
 /// Bytes of one reading of a node's counters: about 3,000 containers.
 const USAGE_BYTES_MAX: usize = 1 << 20;
 
@@ -20,13 +23,19 @@ pub(crate) fn error(RpcError { code, message }: RpcError) -> RpcError {
     RpcError::new(code, printable(&message, ANSWER_TEXT_BYTES_MAX))
 }
 
-pub(crate) fn net_check(NodeNetCheck { mut peers, taken_ports }: NodeNetCheck) -> NodeNetCheck {
+pub(crate) fn net_check(check: NodeNetCheck) -> NodeNetCheck {
+    let NodeNetCheck { mut peers, taken_ports, firewall_warnings } = check;
     peers.truncate(ANSWER_ENTRIES_MAX);
     peers.shrink_to_fit();
     for peer in &mut peers {
         peer.name = printable(&peer.name, ANSWER_TEXT_BYTES_MAX);
     }
-    NodeNetCheck { peers, taken_ports: taken_ports.into_iter().take(ANSWER_ENTRIES_MAX).collect() }
+    let warnings = firewall_warnings.iter().take(ANSWER_WARNINGS_MAX);
+    NodeNetCheck {
+        peers,
+        taken_ports: taken_ports.into_iter().take(ANSWER_ENTRIES_MAX).collect(),
+        firewall_warnings: warnings.map(|text| printable(text, ANSWER_TEXT_BYTES_MAX)).collect(),
+    }
 }
 
 /// Parses a node's counters. They travel as JSON, so that any version may add one.

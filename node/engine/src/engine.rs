@@ -47,6 +47,12 @@ impl Engine {
         let volumes = volume_dir.load()?;
         let networks = Networks::open(&options)?;
         let facts = host::facts()?;
+        // Containers that already run need the profile for their execs. A start waits for it, and reports a failure.
+        drop(shoal_spawn::spawn_blocking(|| {
+            if let Err(err) = crate::config::apparmor::load_default() {
+                tracing::error!(%err, "failed to load the default AppArmor profile");
+            }
+        }));
 
         let arbiters = Arbiters::start()
             .map_err(EngineError::disk("start threads for", "the engine's actors"))?;

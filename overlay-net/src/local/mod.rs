@@ -79,7 +79,11 @@ impl LocalNet {
         })?;
         let firewall = FirewallKeeper::new(tag.clone(), &policy);
         Ok(Self {
-            filter: Arc::new(Mutex::new(Filter::new(tag.clone(), policy.clone(), firewall.clone()))),
+            filter: Arc::new(Mutex::new(Filter::new(
+                tag.clone(),
+                policy.clone(),
+                firewall.clone(),
+            ))),
             firewall,
             policy: Arc::new(policy),
             tag,

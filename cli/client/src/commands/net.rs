@@ -55,6 +55,12 @@ async fn check(client: &Client, as_json: bool) -> Result<()> {
         print(&(text.map_err(|err| CliError::Protocol(err.to_string()))? + "\n"))?;
     } else {
         print(&list::render(&rows, COLUMNS, &[], &ListStyle::default())?)?;
+        // A closed port may be wanted, so it does not change the exit code.
+        for node in &answer.nodes {
+            for text in &node.firewall_warnings {
+                eprintln!("WARNING: on `{}`, {text}", node.name);
+            }
+        }
     }
     if good { Ok(()) } else { Err(CliError::Exit(EXIT_BAD)) }
 }

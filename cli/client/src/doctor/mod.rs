@@ -8,6 +8,7 @@ mod kernel;
 mod machine;
 pub(crate) mod paths;
 pub(crate) mod report;
+mod security;
 mod setup;
 
 pub(crate) use report::{Check, Finding, Report};
@@ -83,6 +84,8 @@ fn of_machine(setup: &DaemonSetup) -> Vec<Finding> {
     let mut found = kernel::check(Path::new("/"));
     found.extend([machine::disk(setup), machine::clock(), machine::docker(setup)]);
     found.extend(machine::ports(setup));
+    found.extend(security::firewall(setup));
+    found.push(security::modules(Path::new("/")));
     found.extend(setup.config_error.iter().map(|error| {
         let fix = "correct the file, and test it with `shoal daemon --validate`";
         Check::Daemon.error(format!("the daemon can't start: {error}"), fix)

@@ -1,6 +1,6 @@
 //! Turns the answer of `net check` into findings that name the blocked port. Pure.
 
-use super::report::{Check, Finding, quoted};
+use super::report::{Check, Finding, Status, quoted};
 use crate::commands::net::{applied, is_lost};
 use shoal_wire::docker::node::NodeState;
 use shoal_wire::v1::mesh::{MeshCheck, NodeCheck, Peer, PeerPath};
@@ -46,7 +46,10 @@ fn of_node(node: &NodeCheck) -> Vec<Finding> {
             "if that lasts, `journalctl -u shoal` there says why",
         )
     });
-    taken.chain(late).collect()
+    let closed = node.firewall_warnings.iter();
+    let closed =
+        closed.map(|text| Check::Firewall.finding(Status::Warning, format!("on `{name}`, {text}")));
+    taken.chain(closed).chain(late).collect()
 }
 
 /// Groups the bad pairs by the node that is in most of them, so that one closed port gives one finding.

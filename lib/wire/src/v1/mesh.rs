@@ -40,6 +40,8 @@ pub struct NodeCheck {
     pub peers: Vec<Peer>,
     /// Published ports, such as `80/tcp`, that the node can't serve because one of its processes uses them.
     pub taken_ports: Vec<String>,
+    /// What the node's firewall stops. A sentence about a published port has the command that opens it.
+    pub firewall_warnings: Vec<String>,
     /// Why the node gave no report.
     pub error: Option<String>,
 }

@@ -92,7 +92,7 @@ pub(crate) fn inspect(info: &ContainerInfo, version: ApiVersion) -> wire::Contai
         restart_count: info.restart_count,
         driver: "overlay2".into(),
         platform: "linux".into(),
-        app_armor_profile: security.apparmor_profile().unwrap_or_default(),
+        app_armor_profile: security.apparmor_profile().unwrap_or_default().to_owned(),
         exec_ids: non_empty(info.exec_ids.clone()),
         host_config: host_out::host_config(info),
         graph_driver: GraphDriver { name: "overlay2".into(), data: Some(directories.into()) },

@@ -71,8 +71,26 @@ fn matches(view: &ServiceView, filters: &Filters) -> bool {
         && labels_match(&service.spec.labels, filters.get("label"))
 }
 
+/// Warnings about what is new in `spec`: the cost of fencing, and ports that this node's firewall closes.
+pub(super) async fn spec_warnings(
+    api: &Api,
+    spec: &ServiceSpec,
+    before: Option<&ServiceSpec>,
+) -> ApiResult<Vec<String>> {
+    let mut warnings = fencing_warnings(api, spec, before).await?;
+    let is_new = |port: &_| !before.is_some_and(|before| before.endpoint.ports.contains(port));
+    let ports: Vec<_> = spec.endpoint.ports.iter().filter(|port| is_new(*port)).collect();
+    if !ports.is_empty() {
+        let closed = api.engine.port_warnings(&ports).await.into_iter();
+        warnings.extend(
+            closed.map(|text| format!("on this node (`shoal net check` shows all), {text}")),
+        );
+    }
+    Ok(warnings)
+}
+
 /// Warns of the costs of `--on-partition stop`, but only when `spec` has it and the spec `before` did not.
-pub(super) async fn fencing_warnings(
+async fn fencing_warnings(
     api: &Api,
     spec: &ServiceSpec,
     before: Option<&ServiceSpec>,
@@ -115,7 +133,7 @@ async fn create(
     if spec.name.is_empty() {
         spec.name = generated_name(id);
     }
-    warnings.extend(fencing_warnings(&api, &spec, None).await?);
+    warnings.extend(spec_warnings(&api, &spec, None).await?);
     let id = ask(&api, CreateService { id, spec }).await?;
     let answer = wire::ServiceCreated { id: id.to_string(), warnings: warnings.take_or_null() };
     Ok((StatusCode::CREATED, Json(answer)).into_response())
@@ -232,7 +250,7 @@ async fn update(
     };
     spec.registry_auth = registry_auth.or_else(|| kept.and_then(|kept| kept.registry_auth.clone()));
     if !rollback {
-        warnings.extend(fencing_warnings(&api, &spec, Some(&stored.spec)).await?);
+        warnings.extend(spec_warnings(&api, &spec, Some(&stored.spec)).await?);
     }
     let request = UpdateService { id, version, spec, rollback };
     ask(&api, request).await?;

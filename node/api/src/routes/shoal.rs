@@ -211,7 +211,7 @@ fn write_check(
     report: ApiResult<NodeNetCheck>,
 ) -> mesh::NodeCheck {
     let error = report.as_ref().err().map(ToString::to_string);
-    let NodeNetCheck { peers, taken_ports } = report.unwrap_or_default();
+    let NodeNetCheck { peers, taken_ports, firewall_warnings } = report.unwrap_or_default();
     let device = view.and_then(|view| view.wireguard.as_ref());
     mesh::NodeCheck {
         id: node.id.to_string(),
@@ -228,6 +228,7 @@ fn write_check(
         wanted_version: view.map_or(0, |view| view.wanted.0),
         peers: peers.into_iter().map(write_peer).collect(),
         taken_ports: taken_ports.iter().map(ToString::to_string).collect(),
+        firewall_warnings,
         error,
     }
 }

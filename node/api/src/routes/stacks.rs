@@ -1,7 +1,7 @@
 //! Stacks, and the progress of services. The leader decides everything: this only converts, and sends in pieces.
 
 use super::rollouts::write_plan;
-use super::services::{checked_registry_auth, complete, fencing_warnings, network_names};
+use super::services::{checked_registry_auth, complete, network_names, spec_warnings};
 use crate::body::{Dialect, Place, Typed};
 use crate::cluster::{self, ask};
 use crate::convert::{local_network, secret, service_spec, stack_out};
@@ -190,7 +190,7 @@ impl Reader<'_> {
             spec.registry_auth = checked_registry_auth(auth)?;
         }
         let before = self.present.iter().map(|it| &it.service.spec).find(|it| it.name == spec.name);
-        at.warnings().extend(fencing_warnings(self.api, &spec, before).await?);
+        at.warnings().extend(spec_warnings(self.api, &spec, before).await?);
         self.warn(&service.place, at.warnings().take());
         let dependencies = service.depends_on.into_iter().map(|it| Dependency {
             service: it.service,

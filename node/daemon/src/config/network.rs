@@ -71,9 +71,13 @@ pub(super) const TABLE: &[Setting] = &[
             set(&mut o.engine.network.userland_proxy, v)
         }),
     switch("manage-firewall")
-        .does("Add accept rules to other firewall chains that drop forwarded packets", |o, v| {
+        .does("Let containers' own traffic through the host's firewall", |o, v| {
             set(&mut o.engine.network.manage_firewall, v)
         }),
+    switch("open-published-ports").does(
+        "Open all published ports in spite of the host's firewall, as Docker does",
+        |o, v| set(&mut o.engine.network.open_published_ports, v),
+    ),
 ];
 
 fn pools(value: &Value) -> Result<Vec<String>, &'static str> {

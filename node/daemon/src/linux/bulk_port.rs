@@ -118,7 +118,10 @@ impl RpcHandler for BulkHandler {
 /// Reports this node's paths to its peers, and the published ports that other processes use.
 pub(crate) async fn net_check(engine: &EngineHandle) -> Result<NodeNetCheck, RpcError> {
     match engine.overlay() {
-        Some(overlay) => Ok(overlay.check().await),
+        Some(overlay) => {
+            let firewall_warnings = engine.firewall_warnings().await;
+            Ok(NodeNetCheck { firewall_warnings, ..overlay.check().await })
+        }
         None => {
             Err(RpcError::new(ErrorCode::Unavailable, "the node currently has no overlay network"))
         }

@@ -58,7 +58,7 @@ impl OverlaySettings {
         }
     }
 
-    fn options(&self, place: MeshPlace) -> OverlayOptions {
+    fn options(&self, place: MeshPlace, engine: &EngineHandle) -> OverlayOptions {
         let MeshPlace { node_id, cluster_id, addr: mesh, daemon_ports } = place;
         OverlayOptions {
             instance: self.instance.clone(),
@@ -72,6 +72,7 @@ impl OverlaySettings {
             advertise: mesh.ip(),
             spare_ports: if self.wireguard_port.is_some() { 0 } else { MEMBERS_MAX.into() },
             daemon_ports,
+            firewall: Some(engine.firewall()),
         }
     }
 
@@ -83,7 +84,7 @@ impl OverlaySettings {
         addresses: Arc<Addresses>,
     ) -> KernelOverlay {
         let with = |handle| KernelOverlay { instance: self.instance.clone(), handle };
-        let started = OverlayHandle::start(self.options(place)).await;
+        let started = OverlayHandle::start(self.options(place, engine)).await;
         let overlay = match started {
             Ok(overlay) => overlay,
             Err(err) => {

@@ -1,6 +1,7 @@
 //! The container configuration that a user requests. Docker's fields in the engine's own types; the API converts at its
 //! edge.
 
+pub(crate) mod apparmor;
 pub(crate) mod defaults;
 pub(crate) mod merge;
 pub(crate) mod mount;

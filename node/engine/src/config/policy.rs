@@ -1,5 +1,6 @@
 //! The daemon's defaults, checked and applied to containers; and the checks of a new container's host settings.
 
+use crate::config::apparmor;
 use crate::config::defaults::ContainerDefaults;
 use crate::config::{ContainerConfig, HostConfig, IpcSharing, NamespaceMode, NetworkMode};
 use crate::error::{EngineError, Result};
@@ -154,6 +155,7 @@ impl Policy {
         let profile = if self.seccomp.is_empty() { "builtin" } else { &defaults.seccomp_profile };
         let seccomp = format!("seccomp,profile={profile}");
         let names = [
+            apparmor::has_default().then_some("apparmor"),
             Some(seccomp.as_str()),
             self.id_map.is_some().then_some("userns"),
             (!defaults.cgroupns_host).then_some("cgroupns"),

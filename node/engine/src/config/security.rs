@@ -1,9 +1,12 @@
 //! Reads `--security-opt`. A later option overrides an earlier one.
 
 use crate::config::HostConfig;
+use crate::config::apparmor::{self, DEFAULT_PROFILE};
 use crate::error::{EngineError, Result};
 use oci_spec::runtime::{Capability, LinuxSeccomp};
 use shoal_runtime::{seccomp, spec};
+
+const UNCONFINED: &str = "unconfined";
 
 /// The security options of a container.
 #[derive(Debug, Default)]
@@ -53,7 +56,8 @@ impl<'a> Security<'a> {
         if !self.seccomp.is_empty() {
             self.seccomp(capabilities)?;
         }
-        let no_apparmor = !matches!(self.apparmor, "" | "unconfined") && !has_apparmor();
+        let is_named = !matches!(self.apparmor, "" | UNCONFINED | "default");
+        let no_apparmor = is_named && self.apparmor_profile().is_none();
         let warnings = [
             self.has_labels.then_some("SELinux labels are not applied. Option `label` discarded."),
             no_apparmor.then_some("Your kernel does not support AppArmor. Profile discarded."),
@@ -72,10 +76,19 @@ impl<'a> Security<'a> {
         }
     }
 
-    /// The AppArmor profile in effect.
-    pub fn apparmor_profile(&self) -> Option<String> {
-        (!matches!(self.apparmor, "" | "unconfined") && has_apparmor())
-            .then(|| self.apparmor.to_owned())
+    /// The AppArmor profile in effect, which may be `unconfined`. `None` if the machine can't apply it.
+    pub fn apparmor_profile(&self) -> Option<&'a str> {
+        match self.apparmor {
+            "" if self.privileged => apparmor::has_default().then_some(UNCONFINED),
+            UNCONFINED => apparmor::has_default().then_some(UNCONFINED),
+            "" | "default" | "docker-default" => apparmor::has_default().then_some(DEFAULT_PROFILE),
+            name => apparmor::is_enabled().then_some(name),
+        }
+    }
+
+    /// The profile that the runtime must apply.
+    pub(crate) fn apparmor_transition(&self) -> Option<String> {
+        self.apparmor_profile().filter(|name| *name != UNCONFINED).map(str::to_owned)
     }
 
     /// The masked and the read-only paths in effect.
@@ -87,11 +100,6 @@ impl<'a> Security<'a> {
             host.readonly_paths.clone().or_else(|| confined.then(read_only)),
         ]
     }
-}
-
-fn has_apparmor() -> bool {
-    std::fs::read("/sys/module/apparmor/parameters/enabled")
-        .is_ok_and(|text| text.starts_with(b"Y"))
 }
 
 /// Reads a boolean as Go does, and so as Docker does.

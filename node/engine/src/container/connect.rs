@@ -11,6 +11,7 @@ use crate::network::lease::Linked;
 use crate::network::{Lease, Link, NetworkRequest, Wiring, hosts, request};
 use crate::oci::NetworkNamespace;
 use shoal_model::ContainerId;
+use shoal_overlay_net::local::firewall::ListenPort;
 use std::sync::Arc;
 
 pub(crate) fn wiring<'a>(env: &'a Env, record: &'a ContainerRecord) -> Wiring<'a> {
@@ -47,8 +48,14 @@ pub(super) async fn warnings(env: &Env, config: &ContainerConfig) -> Vec<String>
     let mut warnings: Vec<_> = unexposed
         .map(|port| format!("port {port} is not published: it is not in `ExposedPorts`"))
         .collect();
-    if !config.port_requests().is_empty() && !config.network_requests().is_empty() {
-        warnings.extend(env.networks.firewall_warnings().await);
+    let published = config.port_requests().into_iter().map(|(port, binding)| {
+        let (first, last) = binding.host_ports;
+        let chosen = if first == last { first } else { 0 };
+        ListenPort { address: binding.host_ip, transport: port.protocol, port: chosen }
+    });
+    let published: Vec<_> = published.collect();
+    if !published.is_empty() && !config.network_requests().is_empty() {
+        warnings.extend(env.networks.firewall_warnings(published).await);
     }
     warnings
 }

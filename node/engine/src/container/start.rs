@@ -4,7 +4,9 @@ use super::connect::{self, make_network, wiring};
 use super::first_process::FirstProcess;
 use super::record::{ContainerDir, ContainerRecord, Phase, StateRecord};
 use super::streams::PendingAttach;
-use crate::config::{IpcSharing, NamespaceMode, NetworkMode};
+use crate::config::apparmor::{self, DEFAULT_PROFILE};
+use crate::config::security::Security;
+use crate::config::{HostConfig, IpcSharing, NamespaceMode, NetworkMode};
 use crate::disk::{self, Durability, blocking};
 use crate::env::Env;
 use crate::error::{EngineError, ErrorKind, Result, chain};
@@ -157,6 +159,22 @@ async fn make_bundle(input: &StartInput, state: &StateRecord, made: &mut Made) -
     write_bundle(input, env.root_layers(prepared.lower), lease, spec).await
 }
 
+/// A container that should have the default AppArmor profile never starts without it.
+async fn load_profile(host: &HostConfig) -> Result<()> {
+    if Security::of(host)?.apparmor_profile() != Some(DEFAULT_PROFILE) {
+        return Ok(());
+    }
+    let failed = |err| EngineError::Start {
+        exit_code: 128,
+        errno: None,
+        reason: format!(
+            "the AppArmor profile `{DEFAULT_PROFILE}` could not be loaded: {err}; \
+             `--security-opt apparmor=unconfined` runs the container without it"
+        ),
+    };
+    blocking("AppArmor profile", move || apparmor::load_default().map_err(failed)).await
+}
+
 fn start_error(err: &StartError) -> EngineError {
     let errno = if let StartError::Failed(failure) = err { failure.errno } else { None };
     EngineError::Start { exit_code: err.exit_code(), errno, reason: chain(err) }
@@ -188,6 +206,7 @@ struct Prepared {
 /// Layers, the user's number, and the sources of binds.
 async fn prepare(input: &StartInput) -> Result<Prepared> {
     let StartInput { env, record, dir, .. } = input;
+    load_profile(&record.config.host).await?;
     let image = env.image(&record.image_id)?;
     let lower = env.lower(&image).await?;
     let layers = Layers { lower: lower.clone(), upper: Some((dir.upper(), dir.work())) };

@@ -8,12 +8,39 @@ use crate::handle::EngineHandle;
 use crate::info::{Endpoint, NetworkInfo};
 use crate::network::{Network, NetworkCreate, NetworkRequest, request};
 use shoal_model::ContainerId;
+use shoal_model::spec::{PortConfig, PublishMode};
+use shoal_overlay_net::local::firewall::{FirewallKeeper, ListenPort};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 type Member = (ContainerId, String, Endpoint);
 
 impl EngineHandle {
+    /// This daemon's dealings with the host's firewall.
+    pub fn firewall(&self) -> FirewallKeeper {
+        self.engine.env.networks.firewall()
+    }
+
+    /// Sentences about what the host's firewall stops: containers' traffic, and the ports that running containers and the
+    /// cluster's services publish here. Those about ports name the command that opens them.
+    pub async fn firewall_warnings(&self) -> Vec<String> {
+        let mut published = self.engine.env.networks.published_ports();
+        if let Some(joined) = self.engine.env.overlay.now() {
+            let state = joined.handle.state();
+            let ports = state.services.values().flat_map(|service| &service.ports);
+            let ports =
+                ports.filter(|port| port.mode == PublishMode::Ingress && port.published != 0);
+            published.extend(ports.flat_map(ListenPort::of_service));
+        }
+        self.engine.env.networks.firewall_warnings(published).await
+    }
+
+    /// The same for the ports of one service, whether it exists or not.
+    pub async fn port_warnings(&self, ports: &[&PortConfig]) -> Vec<String> {
+        let published = ports.iter().copied().flat_map(ListenPort::of_service).collect();
+        self.engine.env.networks.firewall_warnings(published).await
+    }
+
     /// Makes a local network. Returns its id, and a warning that may be empty.
     ///
     /// # Errors

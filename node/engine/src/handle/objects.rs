@@ -415,7 +415,8 @@ impl EngineHandle {
             ipv4_forwarding: host::forwards_ipv4(),
             warnings: [
                 recover::warnings(&options.data_root, self.image_store()).await?,
-                self.engine.env.networks.firewall_warnings().await,
+                self.firewall_warnings().await,
+                Vec::from_iter(crate::config::apparmor::warning()),
             ]
             .concat(),
         })

@@ -13,6 +13,7 @@ use crate::error::{EngineError, ErrorKind, Result, chain};
 use crate::network::options::NetworkOptions;
 use crate::options::EngineOptions;
 use shoal_model::ContainerId;
+use shoal_overlay_net::local::firewall::{FirewallKeeper, ListenPort};
 use shoal_overlay_net::local::{HostPolicy, HostPorts, Turn};
 use shoal_overlay_net::netd::{LocalFeed, NetdOptions};
 use shoal_overlay_net::{InstanceTag, LocalNet, LocalNetError};
@@ -48,7 +49,8 @@ impl Networks {
             unfiltered_ipv6: !own.ip6tables,
             direct_routing: own.allow_direct_routing,
             accept_mark: own.bridge_accept_fwmark,
-            manage_firewall: own.manage_firewall,
+            manage_firewall: own.manage_firewall && own.iptables,
+            open_published_ports: own.open_published_ports,
         };
         let (dir, netns_dir) = (options.data_root.join("networks"), options.run_root.join("netns"));
         disk::create_dir_all(&dir, 0o700)?;
@@ -131,17 +133,20 @@ impl Networks {
         Ok(network)
     }
 
-    /// One warning for each foreign chain that makes published ports silent.
-    pub(crate) async fn firewall_warnings(&self) -> Vec<String> {
-        let way_out = if self.options.manage_firewall {
-            "the daemon can't change it"
-        } else {
-            "in nftables, the daemon's `--manage-firewall` does that"
-        };
-        match self.local.foreign_drops().await {
-            Ok(chains) => chains.iter().map(|chain| format!("the firewall chain `{chain}` drops forwarded packets, so published ports and containers' own connections may get no answer: accept their traffic there ({way_out})")).collect(),
-            Err(err) => vec![format!("the host's firewall can't be read: {}", chain(&err))],
-        }
+    /// Warnings about chains of the host's firewall that stop containers' traffic, and about those of `published` that it
+    /// keeps closed.
+    pub(crate) async fn firewall_warnings(&self, published: Vec<ListenPort>) -> Vec<String> {
+        let firewall = self.firewall();
+        shoal_spawn::spawn_blocking(move || firewall.warnings(published)).await.unwrap_or_default()
+    }
+
+    pub(crate) fn firewall(&self) -> FirewallKeeper {
+        self.local.firewall()
+    }
+
+    /// The host ports of the running containers.
+    pub(crate) fn published_ports(&self) -> Vec<ListenPort> {
+        self.host_ports().all().collect()
     }
 
     /// Takes an unused network out of the catalogue, so that nobody joins it any more.

@@ -60,8 +60,10 @@ pub struct NetworkOptions {
     pub bridge_accept_fwmark: Option<(u32, u32)>,
     /// The host's IPv6 addresses also serve ports of containers that have only IPv4.
     pub userland_proxy: bool,
-    /// Put a marked accept into other programs' chains that drop forwarded packets.
+    /// Let the traffic of containers and of other nodes through the host's firewall.
     pub manage_firewall: bool,
+    /// Published ports answer whatever the input rules of the host's firewall say.
+    pub open_published_ports: bool,
     /// Call the default bridge `docker0` unless somebody else uses that link.
     pub prefer_docker0: bool,
 }
@@ -93,7 +95,8 @@ impl Default for NetworkOptions {
             allow_direct_routing: false,
             bridge_accept_fwmark: None,
             userland_proxy: true,
-            manage_firewall: false,
+            manage_firewall: true,
+            open_published_ports: false,
             prefer_docker0: false,
         }
     }

@@ -9,6 +9,7 @@ use crate::disk;
 use crate::error::{EngineError, Result, chain};
 use futures_util::FutureExt as _;
 use shoal_overlay_net::LocalNet;
+use shoal_overlay_net::local::firewall::FirewallKeeper;
 use shoal_overlay_net::local::{Presence, Turn};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -17,6 +18,8 @@ use std::time::Duration;
 
 /// How long the packet filter may differ from its model, as it does after `nft flush ruleset`.
 const CHECK_PERIOD: Duration = Duration::from_secs(5);
+/// How long a change of the host's firewall may take to apply to published ports.
+const FIREWALL_PERIOD: Duration = Duration::from_secs(1);
 
 impl Networks {
     /// Ensures that the kernel and netd have the networks and the running containers' resources, and nothing else of ours.
@@ -72,7 +75,9 @@ impl Networks {
                     .map_err(failed("delete a network namespace"))?;
             }
         }
-        self.changing.lock().await.spawn(keep_filter(self.local.clone(), presence).boxed());
+        let mut loops = self.changing.lock().await;
+        loops.spawn(keep_filter(self.local.clone(), presence).boxed());
+        loops.spawn(follow_firewall(self.local.firewall()).boxed());
         Ok(())
     }
 
@@ -143,5 +148,20 @@ async fn keep_filter(local: LocalNet, _presence: Presence) {
             Ok(_) | Err(_) => {}
         }
         failing = checked.is_err();
+    }
+}
+
+async fn follow_firewall(firewall: FirewallKeeper) {
+    let mut failing = false;
+    loop {
+        tokio::time::sleep(FIREWALL_PERIOD).await;
+        let firewall = firewall.clone();
+        let Ok(followed) = shoal_spawn::spawn_blocking(move || firewall.follow()).await else {
+            return;
+        };
+        if let Some(err) = followed.as_ref().err().filter(|_| !failing) {
+            tracing::error!(err = chain(err), "failed to follow the host's firewall");
+        }
+        failing = followed.is_err();
     }
 }

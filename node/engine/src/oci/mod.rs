@@ -275,7 +275,7 @@ fn capability_list(field: &str, names: &[String]) -> Result<(bool, Vec<Capabilit
 fn confine(config: &ContainerConfig, process: &mut Process) -> Result<()> {
     let security = Security::of(&config.host)?;
     process.set_no_new_privileges(security.no_new_privileges.then_some(true));
-    process.set_apparmor_profile(security.apparmor_profile());
+    process.set_apparmor_profile(security.apparmor_transition());
     process.user_mut().set_umask(config.host.umask);
     Ok(())
 }

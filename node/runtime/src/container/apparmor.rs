@@ -7,28 +7,42 @@ use nix::sys::stat::Mode;
 use oci_spec::runtime::Process;
 use std::os::fd::OwnedFd;
 
-/// The profile's name and the file that takes it, if the process has a profile.
-pub(super) struct Transition<'a>(Option<(&'a str, OwnedFd)>);
+/// The request for the profile, if the process has one.
+pub(super) struct Transition<'a>(Option<Request<'a>>);
+
+struct Request<'a> {
+    verb: &'static str,
+    name: &'a str,
+    file: OwnedFd,
+}
 
 fn failed(name: &str, errno: Errno) -> Failure {
     let what = format!("unable to apply apparmor profile `{name}`; load it with apparmor_parser");
     Failure::os(Stage::Kernel, what, errno as i32)
 }
 
+/// Both constructors must run while `/proc` is the host's, because a container could forge the file.
 impl<'a> Transition<'a> {
-    /// Must run while `/proc` is the host's: a container could forge the file.
-    pub(super) fn open(process: &'a Process) -> Result<Self, Failure> {
-        let name = process.apparmor_profile().as_deref().filter(|name| !name.is_empty());
-        let Some(name) = name else { return Ok(Self(None)) };
-        let flags = OFlag::O_WRONLY | OFlag::O_CLOEXEC;
-        let file = open("/proc/thread-self/attr/apparmor/exec", flags, Mode::empty());
-        Ok(Self(Some((name, file.map_err(|errno| failed(name, errno))?))))
+    /// Confines the next program that is executed. Children inherit the request.
+    pub(super) fn at_exec(process: &'a Process) -> Result<Self, Failure> {
+        Self::open(process, "exec", "/proc/thread-self/attr/apparmor/exec")
     }
 
-    /// Requests the profile for the next program that is executed. Children inherit the request.
+    /// Confines the calling process itself.
+    pub(super) fn at_once(process: &'a Process) -> Result<Self, Failure> {
+        Self::open(process, "changeprofile", "/proc/thread-self/attr/apparmor/current")
+    }
+
+    fn open(process: &'a Process, verb: &'static str, path: &str) -> Result<Self, Failure> {
+        let name = process.apparmor_profile().as_deref().filter(|name| !name.is_empty());
+        let Some(name) = name else { return Ok(Self(None)) };
+        let file = open(path, OFlag::O_WRONLY | OFlag::O_CLOEXEC, Mode::empty());
+        Ok(Self(Some(Request { verb, name, file: file.map_err(|errno| failed(name, errno))? })))
+    }
+
     pub(super) fn request(self) -> Result<(), Failure> {
-        let Some((name, file)) = self.0 else { return Ok(()) };
-        let written = nix::unistd::write(file, format!("exec {name}").as_bytes());
+        let Some(Request { verb, name, file }) = self.0 else { return Ok(()) };
+        let written = nix::unistd::write(file, format!("{verb} {name}").as_bytes());
         written.map(drop).map_err(|errno| failed(name, errno))
     }
 }

@@ -60,7 +60,7 @@ fn enter(context: &ExecContext<'_>, stdio: ChildStdio, sync: &ChildSide) -> Resu
     program::prepare_signals(sync)?;
     program::set_title(c"shoal-exec")?;
     sync.enter_groups().map_err(failed("enter the control groups"))?;
-    apparmor::Transition::open(process)?.request()?;
+    apparmor::Transition::at_exec(process)?.request()?;
     if context.namespaces & libc::CLONE_NEWUSER != 0 {
         remap::share_pipes(&stdio)?;
         credentials::raise_limits(process)?;

@@ -143,10 +143,15 @@ fn run(context: &InitContext<'_>, stdio: ChildStdio, sync: &ChildSide) -> Result
     set_names(context.spec)?;
     // The image's own `/dev/null` is not to be relied on.
     let null = devices::open_null()?;
-    let profile = Transition::open(process)?;
+    // The process 1 of `--init` executes no program, so it enters the profile itself. Otherwise the container's
+    // processes could not signal it.
+    let (at_exec, at_once) = match context.shim.init {
+        true => (None, Some(Transition::at_once(process)?)),
+        false => (Some(Transition::at_exec(process)?), None),
+    };
     let remap = context.shim.remap.as_ref().map(Remap::begin).transpose()?;
     let mut system = build_root(context, sync, remap.as_ref())?;
-    profile.request()?;
+    at_exec.map_or(Ok(()), Transition::request)?;
     if let Some(remap) = remap {
         set_kernel(context, &system, null)?;
         remap::share_pipes(&stdio)?;
@@ -159,6 +164,7 @@ fn run(context: &InitContext<'_>, stdio: ChildStdio, sync: &ChildSide) -> Result
     }
     credentials::enter_directory(process)?;
     let ready = program::Prepared::new(process, context.seccomp, sync)?;
+    at_once.map_or(Ok(()), Transition::request)?;
     program::report(sync, &Message::Ready)?;
     sync.expect(&Message::Start)
         .map_err(|e| Failure::os(Stage::Exec, "wait for the start", e as i32))?;

@@ -32,16 +32,20 @@ pub(super) struct Accepts<'a> {
 
 impl Accepts<'_> {
     /// Makes our rules in each chain exactly those that it needs. A chain that refuses doesn't stop the others.
-    pub(super) fn settle(&self, firewall: &Firewall, session: &mut Session) -> Result<(), NftError> {
+    pub(super) fn settle(
+        &self,
+        firewall: &Firewall,
+        session: &mut Session,
+    ) -> Result<(), NftError> {
         let mut result = Ok(());
         let chains = firewall.chains(Hook::Forward).chain(firewall.chains(Hook::Input));
-        // firewalld has a further table while it reloads.
-        for (table, base) in chains.filter(|(table, _)| !table.name.starts_with("firewalld")) {
+        for (table, base) in chains.filter(|(table, _)| !table.is_of_firewalld()) {
             let wanted = match drops_by_default(table, base, Link::default()) {
                 true => self.rules(table, base.hook),
                 false => Vec::new(),
             };
-            let (present, mut batch) = (table.rules(&base.name), Batch::new(table.family, &table.name));
+            let (present, mut batch) =
+                (table.rules(&base.name), Batch::new(table.family, &table.name));
             for rule in present.iter().filter(|rule| rule.comment.starts_with(&self.mark)) {
                 if !wanted.iter().any(|(comment, _)| *comment == rule.comment) {
                     batch.delete_rule(&base.name, rule.handle);
@@ -97,10 +101,10 @@ fn drops_by_default(table: &Table, base: &BaseChain, input: Link) -> bool {
 
 /// Those of `links` whose traffic firewalld does not forward. `None`: firewalld is not running.
 pub(super) fn stopped_by_firewalld(firewall: &Firewall, links: &[OwnLink]) -> Option<Vec<OwnLink>> {
-    let (table, base) = firewall.chains(Hook::Forward).find(|(table, _)| table.is_of_firewalld())?;
-    let stopped = |link: &&OwnLink| {
-        drops_by_default(table, base, Link { name: link.pattern(), index: 0 })
-    };
+    let (table, base) =
+        firewall.chains(Hook::Forward).find(|(table, _)| table.is_of_firewalld())?;
+    let stopped =
+        |link: &&OwnLink| drops_by_default(table, base, Link { name: link.pattern(), index: 0 });
     Some(links.iter().filter(stopped).cloned().collect())
 }
 

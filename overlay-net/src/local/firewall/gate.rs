@@ -63,7 +63,13 @@ pub(super) fn plan(firewall: &Firewall, own: &[OwnLink]) -> Gate {
     let mut gate = Gate::new();
     for (table, base) in firewall.chains(Hook::Input) {
         for family in Family::BOTH.into_iter().filter(|family| table.sees(*family)) {
-            let name = format!("ipv{}_{}_{:.64}_{:.64}", family.suffix(), table.family_word(), table.name, base.name);
+            let name = format!(
+                "ipv{}_{}_{:.64}_{:.64}",
+                family.suffix(),
+                table.family_word(),
+                table.name,
+                base.name
+            );
             let mut name = name.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
             while gate.contains_key(&name) {
                 name.push('_');
@@ -122,7 +128,7 @@ fn verdicts(table: &Table, base: &BaseChain, family: Family, link: &Link) -> Vec
 
 /// NAT has changed the destination by now, so the rule asks connection tracking for the original one.
 fn matching(family: Family, transport: Transport, flows: &Flows) -> Rule {
-    let rule = Rule::default().protocol(transport.number());
+    let rule = Rule::default().family(family).protocol(transport.number());
     flows.limited().fold(rule, |rule, field| {
         let (rule, key) = match field {
             Field::Source => (rule.address(family, Side::Source, REG0), family.key()),

@@ -64,7 +64,8 @@ impl FirewallKeeper {
             return Ok(());
         }
         let generation = listing::generation()?;
-        let is_current = |(read, at): (u32, Instant)| read == generation && at.elapsed() < READ_AGAIN;
+        let is_current =
+            |(read, at): (u32, Instant)| read == generation && at.elapsed() < READ_AGAIN;
         if state.read.is_some_and(is_current) && state.outlived.is_none() {
             return Ok(());
         }
@@ -158,13 +159,16 @@ impl FirewallKeeper {
 
     fn replace_gate(&self, state: &mut State, gate: Gate) -> Result<(), NftError> {
         let table = format!("{}-gate", self.0.tag.table_name());
-        let model = Model { chains: gate.values().flat_map(Clone::clone).collect(), ..Model::default() };
+        let model =
+            Model { chains: gate.values().flat_map(Clone::clone).collect(), ..Model::default() };
         let mut batch = Batch::new(FAMILY_INET, &table);
         if gate.is_empty() {
             if nft::table_exists(FAMILY_INET, &table)? {
                 batch.delete_table();
             }
-        } else if gate != state.gate || !listing::differences(&model, FAMILY_INET, &table)?.is_empty() {
+        } else if gate != state.gate
+            || !listing::differences(&model, FAMILY_INET, &table)?.is_empty()
+        {
             batch = model.replace(FAMILY_INET, &table);
         }
         state.session.commit(&table, batch)?;
@@ -185,9 +189,8 @@ impl FirewallKeeper {
             tracing::debug!(err = chain(&err), "failed to change a chain of the host's firewall");
         }
         let stopped = accepts::stopped_by_firewalld(firewall, links).unwrap_or_default();
-        let is_refused = |(links, at): &(Vec<OwnLink>, Instant)| {
-            *links == stopped && at.elapsed() < READ_AGAIN
-        };
+        let is_refused =
+            |(links, at): &(Vec<OwnLink>, Instant)| *links == stopped && at.elapsed() < READ_AGAIN;
         if !state.refused.as_ref().is_some_and(is_refused)
             && let Err(err) = accepts::trust("add", &stopped)
         {

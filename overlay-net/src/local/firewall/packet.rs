@@ -30,7 +30,11 @@ pub(super) struct Packet {
 pub(super) enum Byte {
     Known(u8),
     /// The bits `mask` of the byte at `index` of a field.
-    Open { field: Field, index: u32, mask: u8 },
+    Open {
+        field: Field,
+        index: u32,
+        mask: u8,
+    },
     Unknown,
 }
 

@@ -47,7 +47,9 @@ impl fmt::Display for ChainName {
 pub enum Program {
     Ufw,
     /// With the zone that other machines are in.
-    Firewalld { zone: String },
+    Firewalld {
+        zone: String,
+    },
     /// Rules that were made with `iptables` or `ip6tables`.
     Iptables(ChainName),
     /// A chain that [`NFTABLES_CONF`] defines.

@@ -7,6 +7,7 @@ use super::program::{ChainName, Program, spell};
 use super::tables::{self, BaseChain, Hook, Table};
 use crate::local::plan::Transport;
 use crate::nft::{Family, NftError};
+use shoal_model::spec::PortConfig;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -29,6 +30,13 @@ impl ListenPort {
     /// A port at all addresses.
     pub const fn new(transport: Transport, port: u16) -> Self {
         Self { address: IpAddr::V4(Ipv4Addr::UNSPECIFIED), transport, port }
+    }
+
+    /// The port that a service publishes, at each of its addresses. A block of addresses counts as its first one.
+    pub fn of_service(port: &PortConfig) -> Vec<Self> {
+        let everywhere = Self::new(port.protocol.into(), port.published);
+        let blocks = port.addrs.iter().map(|block| Self { address: block.addr(), ..everywhere });
+        blocks.chain(port.addrs.is_empty().then_some(everywhere)).collect()
     }
 }
 

@@ -86,7 +86,10 @@ pub(super) fn read() -> Result<Vec<Table>, NftError> {
         let all = dump(GET_TABLE, family, &Attrs::default())?;
         let active = all.iter().filter(|table| number(table, &[2]) & TABLE_DORMANT == 0);
         let names = active.map(|table| text(field(table, &[1])));
-        let names: Vec<_> = names.filter(|name| !name.starts_with("shoal-")).collect();
+        // `firewalld_policy_drop` exists only while firewalld reloads.
+        let is_foreign =
+            |name: &String| !name.starts_with("shoal-") && !name.starts_with("firewalld_");
+        let names: Vec<_> = names.filter(is_foreign).collect();
         if names.is_empty() {
             continue;
         }
@@ -138,7 +141,8 @@ fn elements(messages: &[Vec<u8>]) -> Option<Vec<SetElement>> {
     /// `NFT_DATA_VALUE_MAXLEN`.
     const KEY_BYTES_MAX: usize = 64;
     let listed = messages.iter().flat_map(|message| attributes(field(message, &[3])));
-    let listed = listed.map(|(_, one)| (field(one, &[1, 1]), number(one, &[3]) != INTERVAL_END, one));
+    let listed =
+        listed.map(|(_, one)| (field(one, &[1, 1]), number(one, &[3]) != INTERVAL_END, one));
     let mut listed: Vec<_> = listed.collect();
     if listed.iter().filter(|(_, starts, _)| *starts).count() > SET_ELEMENTS_MAX {
         return None;
@@ -149,7 +153,9 @@ fn elements(messages: &[Vec<u8>]) -> Option<Vec<SetElement>> {
     for (place, (key, _, one)) in listed.iter().enumerate().filter(|(_, (_, starts, _))| *starts) {
         let (first, last) = match (field(one, &[10, 1]), listed.get(place + 1)) {
             _ if key.is_empty() => (vec![0; KEY_BYTES_MAX], vec![0xff; KEY_BYTES_MAX]),
-            ([], Some((next, ..))) if has_ranges && !next.is_empty() => (key.to_vec(), before(next)),
+            ([], Some((next, ..))) if has_ranges && !next.is_empty() => {
+                (key.to_vec(), before(next))
+            }
             ([], _) if has_ranges => (key.to_vec(), vec![0xff; key.len()]),
             ([], _) => (key.to_vec(), key.to_vec()),
             (last, _) => (key.to_vec(), last.to_vec()),

@@ -1,0 +1,72 @@
+//! The default AppArmor profile: whether this machine can have it, and loading it.
+
+use std::io::{self, Write as _};
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::sync::{LazyLock, Mutex, PoisonError};
+
+/// Docker's profile keeps its own name, so that a Docker on the same machine is not affected.
+pub(crate) const DEFAULT_PROFILE: &str = "shoal-default";
+const PROFILE_TEXT: &str = include_str!("shoal-default.apparmor");
+const LOADED_PROFILES: &str = "/sys/kernel/security/apparmor/profiles";
+const PARSERS: [&str; 3] =
+    ["/usr/sbin/apparmor_parser", "/sbin/apparmor_parser", "/usr/bin/apparmor_parser"];
+
+/// The program that compiles profiles, if this daemon may load any. It is looked for once, so that containers and their
+/// execs agree.
+static PARSER: LazyLock<Option<&str>> = LazyLock::new(|| {
+    let may_load = is_enabled() && std::fs::File::open(LOADED_PROFILES).is_ok();
+    PARSERS.into_iter().find(|path| may_load && Path::new(path).exists())
+});
+
+/// Whether the kernel has AppArmor.
+pub(crate) fn is_enabled() -> bool {
+    std::fs::read("/sys/module/apparmor/parameters/enabled")
+        .is_ok_and(|text| text.starts_with(b"Y"))
+}
+
+/// Whether containers get the default profile.
+pub(crate) fn has_default() -> bool {
+    PARSER.is_some()
+}
+
+/// For `info`, on a machine that could confine containers and does not.
+pub(crate) fn warning() -> Option<String> {
+    let text = "containers run without an AppArmor profile, because the daemon can't load one: install the \
+                package `apparmor`, and restart the daemon";
+    (is_enabled() && !has_default()).then(|| text.to_owned())
+}
+
+/// Loads the default profile, if this machine can have it. Blocks.
+///
+/// The first call replaces the text of an earlier version. Later calls load it only if somebody has unloaded it, as
+/// `aa-remove-unknown` does.
+pub(crate) fn load_default() -> io::Result<()> {
+    static IS_OURS: Mutex<bool> = Mutex::new(false);
+    let Some(parser) = *PARSER else { return Ok(()) };
+    let mut is_ours = IS_OURS.lock().unwrap_or_else(PoisonError::into_inner);
+    let is_default = |line: &str| line.split(" (").next() == Some(DEFAULT_PROFILE);
+    if *is_ours && std::fs::read_to_string(LOADED_PROFILES)?.lines().any(is_default) {
+        return Ok(());
+    }
+    let mut command = Command::new(parser);
+    command.args(["--replace", "--skip-cache"]).stdout(Stdio::null());
+    let mut child = command.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+    let written = child.stdin.take().map_or(Ok(()), |mut it| it.write_all(text().as_bytes()));
+    let output = child.wait_with_output()?;
+    if !output.status.success() {
+        return Err(io::Error::other(String::from_utf8_lossy(&output.stderr).trim().to_owned()));
+    }
+    *is_ours = written.is_ok();
+    written
+}
+
+fn text() -> String {
+    // Without a policy version, AppArmor 3 and later don't enforce the rules for sockets. AppArmor 2 has none.
+    let has_versions = Path::new("/etc/apparmor.d/abi/3.0").exists();
+    let version = if has_versions { "abi <abi/3.0>,\n" } else { "" };
+    // Such as `unconfined`, or `name (enforce)`.
+    let own = std::fs::read_to_string("/proc/self/attr/apparmor/current").unwrap_or_default();
+    let own = own.trim_end().split(" (").next().filter(|name| !name.is_empty());
+    format!("{version}@{{daemon}}=\"{}\"\n{PROFILE_TEXT}", own.unwrap_or("unconfined"))
+}
