@@ -1,6 +1,7 @@
 //! Networks on one machine, driven by Docker's client and observed with real traffic.
 
 mod daemons;
+mod firewall;
 mod options;
 mod ports;
 mod scenes;

@@ -71,45 +71,6 @@ fn root_port_holds_ten_thousand_connections_and_passes_datagrams() {
 }
 
 #[test]
-fn root_legacy_forward_policy_is_named() {
-    play(
-        r#"
-        for program in iptables-legacy ip6tables-legacy; do
-            $program -P INPUT DROP; $program -A FORWARD -p tcp -j ACCEPT
-            is '' docker run --rm -p 80 busybox true
-            $program -P FORWARD DROP
-            has "$program filter FORWARD" docker info
-            $program -P FORWARD ACCEPT
-        done
-        "#,
-    );
-}
-
-#[test]
-fn root_foreign_drop_is_named_and_opened_only_on_request() {
-    with_hosts(1, 0, &[], async |test| {
-        on_host(test, r#"
-            neighbour; docker network create net
-            nft 'add table inet wall; add chain inet wall through { type filter hook forward priority 0; policy drop; }'
-            nft list table inet wall >before
-            has 'inet wall through' serve web --network net -p 8000:80; has 'inet wall through' docker info
-            silent wan 192.0.2.1:8000
-            "#).await;
-        crash(test, "nft list table inet wall | cmp before", "--manage-firewall").await;
-        on_host(
-            test,
-            r#"
-            is web get wan 192.0.2.1:8000; silent wan $(end web net)
-            is '' docker run --rm -p 80 busybox true
-            "#,
-        )
-        .await;
-        crash(test, "", "").await;
-        on_host(test, "nft list table inet wall | cmp before").await;
-    });
-}
-
-#[test]
 fn root_packets_without_a_tracked_connection_reach_no_unpublished_port() {
     play(
         r#"

@@ -1,0 +1,101 @@
+//! Published ports and containers' traffic behind rules of `nft` and `iptables`. `systemd/` has ufw and firewalld.
+
+use super::{crash, on_host, play};
+use crate::harness::with_hosts;
+
+/// The kernel is the judge: the same port numbers are published at one address, and served by the host at another.
+#[test]
+fn root_a_published_port_is_open_to_the_clients_that_reach_a_program_of_the_host() {
+    play(
+        r#"
+        neighbour; ip addr add 192.0.2.3/24 dev wan; at wan ip addr add 192.0.2.130/24 dev eth0
+        serve web -p 192.0.2.1:8000:80 -p 192.0.2.1:8001:80 -p 192.0.2.1:9000:80
+        docker run -d --network host busybox sh -c \
+            'for port in 8000 8001 9000; do httpd -p 192.0.2.3:$port; done; exec sleep 999'
+        outside=$(space wan)
+        reached() {
+            for from in 2 130; do for port in 8000 8001 9000; do
+                nsenter --net=$outside curl -so /dev/null --noproxy '*' -m .4 --interface 192.0.2.$from \
+                    192.0.2.$1:$port && echo $from:$port &
+            done; done | sort | xargs
+        }
+        both() { reached 3 >host & reached 1 >published; wait $!; is "$1" cat host; is "$1" cat published; }
+        # `info` makes the daemon read the firewall at once. What `nft` lists must load again.
+        opens() { docker info >/dev/null 2>&1; soon both "$1"
+            nft list $(nft list tables | grep gate) >saved; grep -q hook saved; nft -c -f saved; }
+        rules() {
+            nft -f - <<END
+add table inet wall
+delete table inet wall
+table inet wall {
+    set few { type ipv4_addr; flags interval; elements = { 10.0.0.0/8, 192.0.2.128/25 }; }
+    chain far { ip saddr != @few return; tcp dport 9000 accept; }
+    chain input { type filter hook input priority 0; policy $1; ct state established accept; iif lo accept
+        $2
+    }
+}
+END
+        }
+        iptables -P INPUT DROP; iptables -A INPUT -i lo -j ACCEPT; iptables -A INPUT -m conntrack --ctstate ESTABLISHED -j ACCEPT
+        iptables -A INPUT -s 192.0.2.128/25 -p tcp --syn --dport 8001 -j REJECT
+        iptables -A INPUT -m conntrack --ctstate NEW -p tcp -m multiport --dports 22,7000:8001 -j ACCEPT
+        opens '130:8000 2:8000 2:8001'
+        has 'iptables -t filter -I INPUT -p tcp --dport 9000 -j ACCEPT' docker info
+        iptables -F INPUT; iptables -A INPUT -j ACCEPT; iptables -I INPUT -p udp -j DROP
+        rules drop 'tcp dport { 22, 8001 } limit rate 100/second accept; jump far'
+        opens '130:8001 130:9000 2:8001'
+        rules accept 'ip saddr . tcp dport { 192.0.2.2 . 8000, 192.0.2.130 . 8001 } drop; tcp dport > 8001 reject'
+        opens '130:8000 2:8001'
+        rules drop 'iifname "wa*" tcp dport vmap { 8000-8001 : accept, 9000 : goto far }; tcp dport 9000 accept'
+        opens '130:8000 130:8001 130:9000 2:8000 2:8001'
+        rules drop 'iifname "other" accept; ip daddr 192.0.2.0/30 ip saddr & 255.255.255.128 == 192.0.2.0 accept'
+        opens '2:8000 2:8001 2:9000'
+        "#,
+    );
+}
+
+#[test]
+fn root_closed_ports_are_named_with_their_command_and_one_setting_opens_them() {
+    with_hosts(1, 0, &[], async |test| {
+        on_host(test, r#"
+            neighbour; docker network create --ipv6 net
+            nft 'add table inet wall; add chain inet wall through { type filter hook forward priority 0; policy drop; }
+                add chain inet wall input { type filter hook input priority 0; policy drop; }
+                add rule inet wall input iif lo accept; add rule inet wall input ct state established accept
+                add rule inet wall input meta l4proto ipv6-icmp accept'
+            serve web --network net -p 8000:80 -p 8001:80 -p 8003:80 2>warned
+            has 'port 8000-8001/tcp is closed' cat warned; has 'port 8003/tcp is closed' docker info
+            has 'chosen later' docker run --rm -p 80 busybox true
+            is '' docker run --rm -p 127.0.0.1:8002:80 busybox true
+            is wan get web 192.0.2.2; is web get host 127.0.0.1:8000
+            silent wan 192.0.2.1:8000; silent wan '[fd02::1]:8000'
+            sh -c "$(sed -n '/8000-8001/s/.*as root: //p' warned)"
+            soon is web get wan 192.0.2.1:8000 1; is web get wan '[fd02::1]:8001'; silent wan 192.0.2.1:8003
+            "#).await;
+        crash(test, "silent wan 192.0.2.1:8003", "--open-published-ports").await;
+        let script = "is web get wan 192.0.2.1:8003; silent wan $(end web net)
+            is '' docker run --rm -p 80 busybox true";
+        on_host(test, script).await;
+        crash(test, "", "--manage-firewall=false").await;
+        let script = "nft list table inet wall >after; no_match shoal after; silent web 192.0.2.2
+            has 'inet wall through' docker info";
+        on_host(test, script).await;
+    });
+}
+
+#[test]
+fn root_legacy_policies_are_named() {
+    play(
+        r#"
+        for program in iptables-legacy ip6tables-legacy; do
+            $program -A FORWARD -p tcp -j ACCEPT
+            is '' docker run --rm -p 80 busybox true
+            for chain in INPUT FORWARD; do
+                $program -P $chain DROP
+                has "$program filter $chain" docker info
+                $program -P $chain ACCEPT
+            done
+        done
+        "#,
+    );
+}
