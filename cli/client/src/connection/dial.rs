@@ -72,12 +72,12 @@ impl Dialer {
 
     /// Whether the daemon is on this machine.
     pub(crate) fn is_local(&self) -> bool {
-        matches!(self.way, Way::Unix(_))
+        matches!(self.way, Transport::Unix(_))
     }
 
     /// If the daemon is reached through `ssh`: the command that runs its machine's client with these shell `words`.
     pub(crate) fn remote_shoal(&self, words: &str) -> Option<tokio::process::Command> {
-        let Way::Ssh(arguments) = &self.way else { return None };
+        let Transport::Ssh(arguments) = &self.way else { return None };
         let mut ssh = tokio::process::Command::new("ssh");
         ssh.args(arguments).arg(words);
         Some(ssh)

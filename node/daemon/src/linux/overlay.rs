@@ -127,7 +127,7 @@ pub(crate) fn docker_is_in_swarm() -> bool {
     Path::new(DOCKER_SWARM_STATE).exists()
 }
 
-/// Leaves Swarm's port to Swarm. After a reboot Docker may start later, and it can't take another one.
+/// Avoids Swarm's port if Docker is in a swarm. After a reboot Docker may start later, and it can't use another port.
 pub(crate) fn default_mesh_port(port: u16) -> u16 {
     if port == DEFAULT_DATA_PATH_PORT && docker_is_in_swarm() { port + 1 } else { port }
 }

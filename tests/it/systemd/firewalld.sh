@@ -1,0 +1,2 @@
+FIREWALL=firewalld
+. "$(dirname "$0")/firewall.sh"
