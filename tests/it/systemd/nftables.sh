@@ -1,0 +1,2 @@
+FIREWALL=nftables
+. "$(dirname "$0")/firewall.sh"

@@ -1,0 +1,2 @@
+FIREWALL=ufw
+. "$(dirname "$0")/firewall.sh"
