@@ -17,7 +17,7 @@ const DEPTH_MAX: usize = 32;
 pub(super) struct Decisions {
     /// Connections, and whether they are accepted.
     pub(super) verdicts: Vec<(Flows, bool)>,
-    /// The chains that connections of any source and to any port pass through.
+    /// The chains that most connections pass through.
     pub(super) path: Vec<String>,
 }
 
@@ -79,7 +79,7 @@ impl Walk<'_> {
         if depth > DEPTH_MAX {
             return None;
         }
-        if live == Condition::constant(true) {
+        if live.parts().iter().any(|flows| Field::ALL.iter().all(|it| flows.get(*it).is_most())) {
             self.found.path.push(name.to_owned());
         }
         for rule in self.table.rules(name) {

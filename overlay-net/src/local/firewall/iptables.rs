@@ -49,8 +49,8 @@ pub(super) fn condition(name: &str, revision: u32, data: &[u8]) -> Option<Condit
 /// `struct xt_multiport_v1`: a direction, a count, 15 ports, 15 flags that start a range, and the inversion.
 fn multiport(data: &[u8]) -> Option<Condition> {
     const DESTINATION: u8 = 1;
-    let [DESTINATION, count] = *data.first_chunk()? else { return None };
-    let numbers = data.get(2..32)?.as_chunks().0.iter().map(|port| u16::from_ne_bytes(*port));
+    let [DESTINATION, count] = *data.first_chunk::<2>()? else { return None };
+    let numbers = data.get(2..32)?.as_chunks::<2>().0.iter().map(|port| u16::from_ne_bytes(*port));
     let mut entries = numbers.zip(data.get(32..47)?).take(count.into());
     let mut ranges = Vec::new();
     while let Some((first, starts_range)) = entries.next() {
