@@ -78,6 +78,7 @@ mod spreading;
 mod stacks;
 mod stories;
 mod stubborn;
+mod systemd;
 mod terminals;
 mod trouble;
 mod tunnels;

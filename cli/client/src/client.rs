@@ -29,8 +29,8 @@ use tokio_util::io::StreamReader;
 /// The version of the Engine API that this client speaks.
 const API_VERSION: &str = "1.51";
 
-/// Longest response of a task's node that is read as a whole. That node is not trusted like the user's own daemon.
-const TASK_ANSWER_BYTES_MAX: usize = 1 << 20;
+/// Longest response that is read as a whole from a daemon that is not trusted like the user's own.
+const UNTRUSTED_BYTES_MAX: usize = 1 << 20;
 const TASK_MESSAGE_CHARS_MAX: usize = 2_000;
 
 /// A body in pieces, as they arrive.
@@ -43,6 +43,7 @@ pub(crate) struct Client {
     pub(crate) context: String,
     pub(crate) api_version: String,
     debug: bool,
+    is_trusted: bool,
     /// Requests go on to the node of this task.
     task: Option<String>,
 }
@@ -56,8 +57,21 @@ impl Client {
             api_version: config::variable("DOCKER_API_VERSION")
                 .unwrap_or_else(|| API_VERSION.to_owned()),
             debug: flags.debug || flags.log_level.as_deref() == Some("debug"),
+            is_trusted: true,
             task: None,
         })
+    }
+
+    /// A client for a daemon that the user has not chosen to work with, such as a worker's. Its answers are bounded.
+    pub(crate) fn untrusted(dialer: Dialer) -> Self {
+        Self {
+            dialer: Arc::new(dialer),
+            context: String::new(),
+            api_version: API_VERSION.to_owned(),
+            debug: false,
+            is_trusted: false,
+            task: None,
+        }
     }
 
     /// A client for the execs and files of a task, through this client's manager.
@@ -73,7 +87,7 @@ impl Client {
     }
 
     fn answer_bytes_max(&self) -> usize {
-        if self.task.is_some() { TASK_ANSWER_BYTES_MAX } else { usize::MAX }
+        if self.task.is_some() || !self.is_trusted { UNTRUSTED_BYTES_MAX } else { usize::MAX }
     }
 
     /// A request to Docker's API. The segments of `path` are escaped.

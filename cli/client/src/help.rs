@@ -7,7 +7,7 @@ const GROUPS: [(&str, &str); 5] = [
     ("Applications in a cluster", "stack service secret config"),
     (
         "The cluster and its machines",
-        "init join join-token leave node swarm net doctor daemon playground",
+        "machine install uninstall init join join-token leave node swarm net doctor daemon playground",
     ),
     (
         "Containers on one machine",

@@ -13,9 +13,11 @@ mod error;
 #[cfg(test)]
 mod golden;
 mod help;
+mod install;
 mod invocation;
 mod json;
 mod local_time;
+mod machine;
 mod program;
 mod render;
 mod repository;
@@ -56,7 +58,7 @@ pub fn grammar(daemon_flags: fn(clap::Command) -> clap::Command) -> clap::Comman
 }
 
 /// Parses this process's command line and runs it. `daemon_flags` completes the command `daemon`, and `serve` is
-/// called before any thread exists. `read_setup` is for `doctor`.
+/// called before any thread exists. `read_setup` is for `doctor` and `uninstall`.
 // Not inlined, so that its stack is not part of every shim.
 #[inline(never)]
 pub fn main(
@@ -88,6 +90,8 @@ pub fn main(
             let printed = commands::print(&String::from_utf8_lossy(&script));
             printed.map_or_else(|err| err.exit_code(), |()| ExitCode::SUCCESS)
         }
+        Command::Install(args) => install::install(&args, grammar())
+            .map_or_else(|err| err.report(), |()| ExitCode::SUCCESS),
         _ => client_main(cli, read_setup),
     }
 }
@@ -107,6 +111,7 @@ fn client_main(cli: Cli, read_setup: ReadSetup) -> ExitCode {
             served.map_err(error::CliError::io(format!("serve on port {port}")))
         }
         Command::Doctor(args) => runtime.block_on(doctor::run(&cli.flags, args, read_setup)),
+        Command::Uninstall(args) => runtime.block_on(install::uninstall(&args, &read_setup(None))),
         _ => runtime.block_on(commands::dispatch(cli)),
     };
     // An abandoned read of standard input must not keep the process alive.

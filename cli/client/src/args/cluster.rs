@@ -107,6 +107,18 @@ pub(crate) struct NodeUpdateArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct InitArgs {
+    #[command(flatten)]
+    pub(crate) founding: FoundingFlags,
+    /// Make this manager the only one, after the others are lost for good
+    #[arg(long)]
+    pub(crate) force_new_cluster: bool,
+    /// Only show what the new cluster would keep and lose
+    #[arg(long, requires = "force_new_cluster")]
+    pub(crate) dry_run: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct FoundingFlags {
     /// Address advertised to other nodes
     #[arg(long)]
     pub(crate) advertise_addr: Option<String>,
@@ -139,12 +151,6 @@ pub(crate) struct InitArgs {
     pub(crate) autolock: bool,
     #[command(flatten)]
     pub(crate) settings: SettingFlags,
-    /// Make this manager the only one, after the others are lost for good
-    #[arg(long)]
-    pub(crate) force_new_cluster: bool,
-    /// Only show what the new cluster would keep and lose
-    #[arg(long, requires = "force_new_cluster")]
-    pub(crate) dry_run: bool,
 }
 
 #[derive(Debug, Args)]

@@ -13,6 +13,7 @@ pub(crate) mod container;
 pub(crate) mod daemon;
 pub(crate) mod groups;
 pub(crate) mod image;
+pub(crate) mod machine;
 pub(crate) mod network;
 mod output;
 pub(crate) mod playground;
@@ -59,6 +60,9 @@ pub(crate) enum Command {
     /// Manage nodes
     #[command(subcommand)]
     Node(cluster::NodeCommand),
+    /// Set up, upgrade, reboot and remove the cluster's machines, over ssh
+    #[command(subcommand)]
+    Machine(machine::MachineCommand),
     #[command(flatten)]
     Membership(groups::SwarmCommand),
     /// Manage the cluster: membership, settings, keys and backups
@@ -128,6 +132,10 @@ pub(crate) enum Command {
         /// Shell to generate the script for
         shell: clap_complete::Shell,
     },
+    /// Install Shoal on this machine, and start its daemon
+    Install(machine::InstallArgs),
+    /// Stop all containers, and remove Shoal from this machine; its data stays
+    Uninstall(machine::UninstallArgs),
     /// Run the daemon
     Daemon(daemon::DaemonArgs),
     /// Try out a multi-host cluster on this machine

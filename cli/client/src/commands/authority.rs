@@ -84,7 +84,7 @@ pub(super) async fn unlock(client: &Client) -> Result<()> {
     client.post(&["swarm", "unlock"]).body(&UnlockKey { unlock_key: Sensitive(key) }).send().await
 }
 
-pub(super) async fn unlock_key(client: &Client, rotate: bool, quiet: bool) -> Result<()> {
+pub(crate) async fn unlock_key(client: &Client, rotate: bool, quiet: bool) -> Result<()> {
     if rotate {
         write(client, &inspect(client).await?, true).await?;
         if !quiet {

@@ -77,7 +77,7 @@ fn done(what: &str, name: &str) -> Result<()> {
     Ok(())
 }
 
-fn check_free(name: &str) -> Result<()> {
+pub(crate) fn check_free(name: &str) -> Result<()> {
     let allowed =
         |(at, c): (usize, char)| c.is_ascii_alphanumeric() || at > 0 && "_.+-".contains(c);
     if name.len() < 2 || !name.char_indices().all(allowed) {
@@ -123,7 +123,7 @@ fn from_options(flags: &GlobalFlags, options: &[String]) -> Result<Context> {
     Context::new(DEFAULT, &Endpoint { host, tls: Some(tls) })
 }
 
-fn choose(name: &str) -> Result<()> {
+pub(crate) fn choose(name: &str) -> Result<()> {
     let mut file = ConfigFile::load()?;
     match name {
         DEFAULT => file.content.remove("currentContext"),
@@ -132,7 +132,7 @@ fn choose(name: &str) -> Result<()> {
     file.save()
 }
 
-fn warn_of_variable() {
+pub(crate) fn warn_of_variable() {
     let name = host_variable();
     if config::variable(name).is_some() {
         eprintln!("Warning: {name} overrides the active context: unset it, or use --context");
@@ -148,11 +148,16 @@ fn remove(name: &str, current: &str, force: bool) -> Result<()> {
         _ if !context::exists(name) => return refuse("does not exist"),
         _ => {}
     }
+    forget(name)?;
+    print(&format!("{name}\n"))
+}
+
+/// Removes a context, even the current one.
+pub(crate) fn forget(name: &str) -> Result<()> {
     if config::setting("currentContext") == name {
         choose(DEFAULT)?;
     }
-    context::remove(name)?;
-    print(&format!("{name}\n"))
+    context::remove(name)
 }
 
 fn ls(flags: &GlobalFlags, current: &str, format: Option<&str>, quiet: bool) -> Result<()> {

@@ -26,6 +26,7 @@ pub(crate) async fn dispatch(Cli { flags, command, .. }: Cli) -> Result<()> {
     match command {
         Command::Playground(command) => playground::dispatch(command).await,
         Command::Context(command) => context::dispatch(&flags, command).await,
+        Command::Machine(command) => crate::machine::dispatch(&flags, command).await,
         Command::Logout(args) => registry::logout(args),
         Command::Stack(StackCommand::Config(args)) => stack::config(&args),
         command => on_daemon(&Client::new(&flags)?, command).await,
@@ -80,6 +81,9 @@ async fn on_daemon(client: &Client, command: Command) -> Result<()> {
         | Command::Context(_)
         | Command::Doctor(_)
         | Command::Logout(_)
+        | Command::Machine(_)
+        | Command::Install(_)
+        | Command::Uninstall(_)
         | Command::Daemon(_)
         | Command::Playground(_)
         | Command::Shim(_)

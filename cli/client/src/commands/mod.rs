@@ -1,12 +1,12 @@
 //! The client commands: parse, one request, render.
 
-mod authority;
+pub(crate) mod authority;
 mod backup;
 mod build;
 mod build_session;
 mod change;
 pub(crate) mod container;
-mod context;
+pub(crate) mod context;
 pub(crate) mod converge;
 mod copy;
 mod create;
@@ -91,7 +91,7 @@ pub(crate) fn filters(texts: &[String]) -> Result<Option<HashMap<String, Vec<Str
 }
 
 /// Adds the user's `--filter` flags to a request for a list.
-fn filtered(call: crate::client::Call, texts: &[String]) -> Result<crate::client::Call> {
+pub(crate) fn filtered(call: crate::client::Call, texts: &[String]) -> Result<crate::client::Call> {
     let encoded = filters(texts)?.as_ref().map(serde_json::to_string).transpose();
     Ok(call.query(&[("filters", encoded.map_err(crate::client::protocol)?)]))
 }

@@ -143,7 +143,7 @@ fn row(node: &Node, swarm: &SwarmInfo) -> Value {
 }
 
 /// Changes a node's spec by `work`, which returns whether there is anything to change.
-async fn change(
+pub(crate) async fn change(
     client: &Client,
     name: &str,
     work: impl Fn(&mut NodeSpec) -> Result<bool>,

@@ -1,6 +1,8 @@
 //! Membership: init, join, join-token, leave.
 
-use crate::args::cluster::{Availability, InitArgs, JoinArgs, JoinTokenArgs, LeaveArgs, Role};
+use crate::args::cluster::{
+    Availability, FoundingFlags, InitArgs, JoinArgs, JoinTokenArgs, LeaveArgs, Role,
+};
 use crate::args::groups::{SwarmCommand, SwarmGroup};
 use crate::client::Client;
 use crate::commands::{authority, backup, print};
@@ -34,24 +36,8 @@ pub(crate) async fn init(client: &Client, args: InitArgs) -> Result<()> {
     if args.dry_run {
         return backup::preview(client).await;
     }
-    let mut spec = SwarmSpec::default();
-    let block = Form::plain("a block such as 10.20.0.0/16");
-    spec.shoal.mesh_pool = settings::read("--mesh-pool", &args.mesh_pool, block)?;
-    spec.shoal.key_rotation_seconds =
-        settings::read("--key-rotation", &args.key_rotation, SECONDS)?;
-    authority::apply_settings(&mut spec, &args.settings)?;
-    let request = InitRequest {
-        spec,
-        force_new_cluster: args.force_new_cluster,
-        listen_addr: args.listen_addr.unwrap_or_default(),
-        advertise_addr: args.advertise_addr.unwrap_or_default(),
-        data_path_addr: args.data_path_addr.unwrap_or_default(),
-        default_addr_pool: args.address_pools,
-        data_path_port: args.data_path_port.unwrap_or_default(),
-        subnet_size: args.subnet_length.unwrap_or_default(),
-        auto_lock_managers: args.autolock,
-        availability: args.availability.map(availability),
-    };
+    let request =
+        InitRequest { force_new_cluster: args.force_new_cluster, ..init_request(args.founding)? };
     let node = client.post(&["swarm", "init"]).body(&request).json::<String>().await?;
     let node = node.trim().trim_matches('"').to_owned();
     print(&format!("Swarm initialized: current node ({node}) is now a manager.\n\n"))?;
@@ -60,11 +46,32 @@ pub(crate) async fn init(client: &Client, args: InitArgs) -> Result<()> {
     print(
         "\nTo add a manager to this swarm, run 'shoal join-token manager' and follow the instructions.\n",
     )?;
-    if args.autolock {
+    if request.auto_lock_managers {
         print("\n")?;
         authority::unlock_key(client, false, false).await?;
     }
     Ok(())
+}
+
+pub(crate) fn init_request(args: FoundingFlags) -> Result<InitRequest> {
+    let mut spec = SwarmSpec::default();
+    let block = Form::plain("a block such as 10.20.0.0/16");
+    spec.shoal.mesh_pool = settings::read("--mesh-pool", &args.mesh_pool, block)?;
+    spec.shoal.key_rotation_seconds =
+        settings::read("--key-rotation", &args.key_rotation, SECONDS)?;
+    authority::apply_settings(&mut spec, &args.settings)?;
+    Ok(InitRequest {
+        spec,
+        force_new_cluster: false,
+        listen_addr: args.listen_addr.unwrap_or_default(),
+        advertise_addr: args.advertise_addr.unwrap_or_default(),
+        data_path_addr: args.data_path_addr.unwrap_or_default(),
+        default_addr_pool: args.address_pools,
+        data_path_port: args.data_path_port.unwrap_or_default(),
+        subnet_size: args.subnet_length.unwrap_or_default(),
+        auto_lock_managers: args.autolock,
+        availability: args.availability.map(availability),
+    })
 }
 
 pub(super) const fn availability(flag: Availability) -> node::Availability {

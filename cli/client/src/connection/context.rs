@@ -50,6 +50,13 @@ impl Context {
         }
     }
 
+    pub(crate) fn with_host(mut self, host: &str) -> Self {
+        if let Some(stored) = self.meta.pointer_mut("/Endpoints/docker/Host") {
+            *stored = host.into();
+        }
+        self
+    }
+
     /// Certificates go first: a context must never be seen without them.
     pub(crate) fn save_as(mut self, name: &str) -> Result<()> {
         for file in tls::FILES {

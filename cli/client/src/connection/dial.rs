@@ -7,10 +7,12 @@ use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::Signal;
 use std::io;
 use std::os::fd::OwnedFd;
+use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
+use tokio::process::Command;
 use tokio_rustls::TlsConnector;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -40,6 +42,8 @@ enum Transport {
     },
     /// The arguments of `ssh`, up to the name of the remote client and its flags.
     Ssh(Vec<String>),
+    /// All arguments of an `ssh` whose messages are not shown.
+    QuietSsh(Vec<String>),
 }
 
 impl Dialer {
@@ -70,15 +74,20 @@ impl Dialer {
         Ok(Self { host: host.clone(), way })
     }
 
+    /// For a caller that polls, and reports failures itself. The remote command must relay its standard streams.
+    pub(crate) const fn quiet_ssh(host: String, arguments: Vec<String>) -> Self {
+        Self { host, way: Transport::QuietSsh(arguments) }
+    }
+
     /// Whether the daemon is on this machine.
     pub(crate) fn is_local(&self) -> bool {
-        matches!(self.way, Way::Unix(_))
+        matches!(self.way, Transport::Unix(_))
     }
 
     /// If the daemon is reached through `ssh`: the command that runs its machine's client with these shell `words`.
-    pub(crate) fn remote_shoal(&self, words: &str) -> Option<tokio::process::Command> {
-        let Way::Ssh(arguments) = &self.way else { return None };
-        let mut ssh = tokio::process::Command::new("ssh");
+    pub(crate) fn remote_shoal(&self, words: &str) -> Option<Command> {
+        let Transport::Ssh(arguments) = &self.way else { return None };
+        let mut ssh = Command::new("ssh");
         ssh.args(arguments).arg(words);
         Some(ssh)
     }
@@ -98,7 +107,12 @@ impl Dialer {
     async fn open(&self) -> io::Result<Box<dyn Stream>> {
         match &self.way {
             Transport::Unix(path) => Ok(Box::new(UnixStream::connect(path).await?)),
-            Transport::Ssh(arguments) => Ok(Box::new(through_ssh(arguments)?)),
+            Transport::Ssh(arguments) => Ok(Box::new(through_ssh(
+                Command::new("ssh").args(arguments).arg("system dial-stdio"),
+            )?)),
+            Transport::QuietSsh(arguments) => Ok(Box::new(through_ssh(
+                Command::new("ssh").args(arguments).stderr(Stdio::null()),
+            )?)),
             Transport::Tcp { name, port, tls } => {
                 let stream = TcpStream::connect((name.as_str(), *port)).await?;
                 stream.set_nodelay(true)?;
@@ -136,11 +150,10 @@ fn ssh_arguments(text: &str) -> Option<Vec<String>> {
     Some(words)
 }
 
-fn through_ssh(arguments: &[String]) -> io::Result<UnixStream> {
+fn through_ssh(ssh: &mut Command) -> io::Result<UnixStream> {
     let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
     let theirs = OwnedFd::from(theirs);
-    let mut ssh = tokio::process::Command::new("ssh");
-    ssh.args(arguments).arg("system dial-stdio").stdin(theirs.try_clone()?).stdout(theirs);
+    ssh.stdin(theirs.try_clone()?).stdout(theirs);
     // SAFETY: prctl(2) may be called between fork and exec.
     unsafe { ssh.pre_exec(|| Ok(set_pdeathsig(Signal::SIGTERM)?)) };
     // It ends with the connection or with us, and the runtime reaps it.

@@ -84,6 +84,8 @@ const PACKAGES: &[(&str, &str)] = &[
     ("postgresql", "pg_ctlcluster"),
     ("socat", "socat"),
     ("procps", "sysctl"),
+    ("mmdebstrap", "mmdebstrap"),
+    ("binutils", "strip"),
     ("tzdata", "/usr/share/zoneinfo/Asia/Kolkata"),
 ];
 /// What the machine of `guest` is made with.
@@ -99,7 +101,6 @@ const LONG_PACKAGES: &[(&str, &str)] = &[
     ("haproxy", "haproxy"),
     ("mosquitto", "mosquitto"),
     ("mosquitto-clients", "mosquitto_pub"),
-    ("mmdebstrap", "mmdebstrap"),
     ("dpkg-dev", "dpkg-scanpackages"),
 ];
 /// What installs the libraries of `clients`.
@@ -254,7 +255,15 @@ fn require_root() -> Result<()> {
 fn test(filters: &[&str]) -> Result<()> {
     require_root()?;
     install_packages(&[])?;
+    if filters.is_empty() {
+        make_debian_root()?;
+    }
     Suite::build()?.run(filters)
+}
+
+/// The tests with systemd would do this themselves, but then it would slow down the tests that run beside them.
+fn make_debian_root() -> Result<()> {
+    run(&mut Command::new(root().join("tests/it/systemd/debian-root.sh")))
 }
 
 fn ci() -> Result<()> {
@@ -262,6 +271,7 @@ fn ci() -> Result<()> {
     deny::deny()?;
     check()?;
     install_packages(&[VIRTUALENV_PACKAGE])?;
+    make_debian_root()?;
     let installed = clients::install_everyday()?;
     let suite = Suite::build()?;
     suite.run(&[])?;

@@ -1,0 +1,119 @@
+//! `shoal install`, `shoal uninstall` and `shoal machine …`.
+
+use crate::args::cluster::{FoundingFlags, Role};
+use crate::connection::destination::Destination;
+use clap::{Args, Subcommand};
+use std::path::PathBuf;
+
+#[derive(Debug, Args)]
+pub(crate) struct InstallArgs {
+    /// Only show what would change
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Add this user to the group `shoal`, whose members may use the daemon and so become root
+    #[arg(long, value_name = "NAME")]
+    pub(crate) user: Option<String>,
+    /// Only write the files of a package, below DIR/usr
+    #[arg(long, value_name = "DIR", conflicts_with = "user")]
+    pub(crate) root: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct UninstallArgs {
+    /// Only show what would change
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Also delete all images, containers and volumes, the settings and the group
+    #[arg(long)]
+    pub(crate) purge: bool,
+    /// Purge even if the machine has not left its cluster
+    #[arg(short, long, requires = "purge")]
+    pub(crate) force: bool,
+}
+
+#[derive(Debug, Subcommand)]
+#[command(defer = true)]
+pub(crate) enum MachineCommand {
+    /// Install Shoal on a machine, create a cluster there, and switch to a context for it
+    Init(Box<MachineInitArgs>),
+    /// Install Shoal on machines, and join them to the cluster
+    Add(AddArgs),
+    /// Upgrade all nodes to this binary, one after the other
+    Upgrade(UpgradeArgs),
+    /// Reboot the machines of nodes, one after the other
+    Reboot(RebootArgs),
+    /// Drain nodes, take them out of the cluster, and uninstall Shoal there
+    #[command(visible_alias = "remove")]
+    Rm(RemoveArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct BinaryFlags {
+    /// Send this binary instead of the running one; repeat it for several architectures
+    #[arg(long = "binary", value_name = "FILE")]
+    pub(crate) files: Vec<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct MachineInitArgs {
+    /// Name of the new context (default: the host)
+    #[arg(long)]
+    pub(crate) name: Option<String>,
+    #[command(flatten)]
+    pub(crate) binaries: BinaryFlags,
+    #[command(flatten)]
+    pub(crate) founding: FoundingFlags,
+    /// Where ssh logs in, as root or as a user with sudo; HOST may end in :PORT
+    #[arg(value_name = "USER@HOST")]
+    pub(crate) destination: Destination,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct AddArgs {
+    /// Role of the new nodes
+    #[arg(long, default_value = "worker")]
+    pub(crate) role: Role,
+    /// Address or interface advertised to other nodes (default: the one that leads to the managers)
+    #[arg(long)]
+    pub(crate) advertise_addr: Option<String>,
+    /// Address or interface for traffic between containers (default: the advertised address)
+    #[arg(long)]
+    pub(crate) data_path_addr: Option<String>,
+    #[command(flatten)]
+    pub(crate) binaries: BinaryFlags,
+    /// Where ssh logs in, as root or as a user with sudo; HOST may end in :PORT
+    #[arg(required = true, value_name = "USER@HOST")]
+    pub(crate) destinations: Vec<Destination>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct UpgradeArgs {
+    #[command(flatten)]
+    pub(crate) binaries: BinaryFlags,
+    /// How long each new daemon must keep running before the next node's turn
+    #[arg(long, value_name = "DURATION", default_value = "10s")]
+    pub(crate) monitor: String,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct RebootArgs {
+    /// Reboot a manager even if the cluster has no quorum meanwhile
+    #[arg(short, long)]
+    pub(crate) force: bool,
+    /// Names or IDs
+    #[arg(required = true, value_name = "NODE")]
+    pub(crate) nodes: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct RemoveArgs {
+    /// Also delete all images, containers and volumes on the machines
+    #[arg(long)]
+    pub(crate) purge: bool,
+    /// Remove a node even if it holds volumes of services, or is the last one
+    #[arg(short, long)]
+    pub(crate) force: bool,
+    /// Names or IDs
+    #[arg(required = true, value_name = "NODE")]
+    pub(crate) nodes: Vec<String>,
+}

@@ -1,0 +1,110 @@
+//! The machine's own programs: systemd, and the tools for groups.
+
+use super::files::{PACKAGE_BINARY, PACKAGE_UNITS};
+use crate::error::{CliError, Result};
+use std::fs::File;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+pub(super) const UNIT: &str = "shoal.service";
+/// The daemon lets the members of this group use its socket.
+pub(super) const GROUP: &str = "shoal";
+/// The running program, even if its file was replaced.
+pub(super) const OWN_BINARY: &str = "/proc/self/exe";
+const LOCK: &str = "/run/shoal-install.lock";
+
+/// The right to change the installation, until it is dropped.
+pub(super) struct Installation {
+    /// The files belong to the package manager.
+    pub(super) is_packaged: bool,
+    _lock: File,
+}
+
+impl Installation {
+    /// Waits for another run to end: one that has lost its ssh connection carries on.
+    pub(super) fn lock() -> Result<Self> {
+        if !nix::unistd::geteuid().is_root() {
+            return Err(CliError::refused("only root can do this: run the command with `sudo`"));
+        }
+        if !Path::new("/run/systemd/system").exists() {
+            return Err(CliError::refused(
+                "this machine does not run systemd: have its own service manager start `shoal daemon`",
+            ));
+        }
+        let is_packaged = PACKAGE_UNITS.iter().any(|unit| Path::new(unit).exists());
+        if is_packaged && !is_same_file(OWN_BINARY, PACKAGE_BINARY) {
+            return Err(CliError::Refused(format!(
+                "Shoal was installed from a package: use the package manager, or `{PACKAGE_BINARY}`"
+            )));
+        }
+        let lock = File::options().append(true).create(true).mode(0o600).open(LOCK);
+        let lock = lock.and_then(|lock| lock.lock().map(|()| lock));
+        Ok(Self { is_packaged, _lock: lock.map_err(CliError::file("lock", LOCK.as_ref()))? })
+    }
+}
+
+/// What systemd knows about a unit. One that does not exist is neither active nor enabled.
+#[derive(Default)]
+pub(super) struct Unit {
+    pub(super) is_active: bool,
+    /// It is not starting or stopping either.
+    pub(super) is_stopped: bool,
+    pub(super) is_enabled: bool,
+    pub(super) needs_reload: bool,
+    pub(super) file: PathBuf,
+    pid: u32,
+}
+
+impl Unit {
+    pub(super) fn of(name: &str) -> Result<Self> {
+        let wanted = "--property=ActiveState,UnitFileState,NeedDaemonReload,FragmentPath,MainPID";
+        let mut unit = Self::default();
+        for line in output(&["systemctl", "show", wanted, name])?.lines() {
+            match line.split_once('=') {
+                Some(("ActiveState", state)) => {
+                    unit.is_active = matches!(state, "active" | "reloading");
+                    unit.is_stopped = matches!(state, "inactive" | "failed");
+                }
+                Some(("UnitFileState", state)) => unit.is_enabled = state == "enabled",
+                Some(("NeedDaemonReload", answer)) => unit.needs_reload = answer == "yes",
+                Some(("FragmentPath", path)) => unit.file = path.into(),
+                Some(("MainPID", pid)) => unit.pid = pid.parse().unwrap_or_default(),
+                _ => {}
+            }
+        }
+        Ok(unit)
+    }
+
+    pub(super) fn runs(&self, binary: &Path) -> bool {
+        is_same_file(format!("/proc/{}/exe", self.pid), binary)
+    }
+}
+
+pub(super) fn is_same_file(one: impl AsRef<Path>, other: impl AsRef<Path>) -> bool {
+    let identity = |path: &Path| std::fs::metadata(path).ok().map(|it| (it.dev(), it.ino()));
+    identity(one.as_ref()).is_some_and(|one| Some(one) == identity(other.as_ref()))
+}
+
+pub(super) fn has_group() -> bool {
+    run(&["getent", "group", GROUP]).is_ok()
+}
+
+pub(super) fn run(words: &[&str]) -> Result<()> {
+    output(words).map(drop)
+}
+
+/// Runs a program, which is the first of `words`. If it fails, the error quotes it.
+pub(super) fn output(words: &[&str]) -> Result<String> {
+    let line = words.join(" ");
+    let mut command = Command::new(words.first().copied().unwrap_or_default());
+    // After `su`, the user's PATH lacks the directories of root's tools.
+    command.env("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin");
+    let output = command.args(words.iter().skip(1)).stdin(Stdio::null()).output();
+    let output = output.map_err(CliError::io(format!("run `{line}`")))?;
+    if !output.status.success() {
+        let (status, said) = (output.status, String::from_utf8_lossy(&output.stderr));
+        return Err(CliError::Refused(format!("`{line}` failed ({status}): {}", said.trim())));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}

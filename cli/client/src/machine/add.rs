@@ -1,0 +1,187 @@
+//! `shoal machine add`
+
+use super::binary::Binaries;
+use super::cluster::{Cluster, is_leader, is_reachable_manager, name};
+use super::health::absence;
+use super::progress::{describe, failure, retry, say, wait_for, within};
+use super::remote::{INACTIVE, Machine};
+use crate::args::GlobalFlags;
+use crate::args::cluster::Role;
+use crate::args::machine::AddArgs;
+use crate::commands::print;
+use crate::error::{CliError, Result};
+use futures_util::{StreamExt as _, stream};
+use shoal_model::node::FULL_MESH_LABEL;
+use shoal_wire::docker::node::{Node, NodeRole};
+use shoal_wire::docker::swarm::JoinRequest;
+use shoal_wire::docker::value::Sensitive;
+use shoal_wire::v1::ErrorCode;
+use shoal_wire::v1::cluster::{self as v1, CREATE_TOKEN, CreateTokenQuery};
+use shoal_wire::v1::mesh::{CHECK, MeshCheck, NodeCheck, PeerPath};
+use std::time::Duration;
+
+const MACHINES_AT_ONCE_MAX: usize = 4;
+const JOIN_MAX: Duration = Duration::from_secs(120);
+/// A new manager copies the whole store in this time.
+const READY_MAX: Duration = Duration::from_secs(120);
+/// WireGuard repeats a handshake every 5 s, and a node turns to a relay after 12 s.
+const MESH_MAX: Duration = Duration::from_secs(15);
+/// Marks the labels that this command sets for its check.
+const LABEL_VALUE: &str = "machine-add";
+
+pub(super) async fn add(flags: &GlobalFlags, args: &AddArgs) -> Result<()> {
+    let (binaries, cluster) = (Binaries::load(&args.binaries)?, Cluster::open(flags).await?);
+    let (mut machines, mut errors) = (Vec::<Machine>::new(), Vec::new());
+    // One login at a time, because ssh may ask questions.
+    for destination in &args.destinations {
+        match Machine::connect(destination, &destination.host).await {
+            Ok(machine) if machines.iter().any(|it| it.destination() == destination) => {
+                drop(machine)
+            }
+            Ok(machine) => machines.push(machine),
+            Err(error) => errors.push(failure(&destination.host, &error)),
+        }
+    }
+    let work = machines.iter().map(async |machine| {
+        let added = add_one(&cluster, machine, args, &binaries).await;
+        added.map_err(|error| failure(&machine.name, &error))
+    });
+    let mut added = Vec::new();
+    for outcome in stream::iter(work).buffered(MACHINES_AT_ONCE_MAX).collect::<Vec<_>>().await {
+        match outcome {
+            Ok(node) => added.push(node),
+            Err(error) => errors.push(error),
+        }
+    }
+    if !added.is_empty() {
+        errors.extend(check_mesh(&cluster, &added).await.err().map(|it| failure("mesh", &it)));
+    }
+    for node in &added {
+        let role = node.spec.role.unwrap_or_default();
+        print(&format!("{} is a {role} of the cluster.\n", name(node)))?;
+    }
+    if !errors.is_empty() {
+        let texts: Vec<_> = errors.iter().map(describe).collect();
+        return Err(CliError::Several(texts.join("\nshoal: ")));
+    }
+    if cluster.nodes().await?.iter().filter(|node| node.manager_status.is_some()).count() == 2 {
+        say("WARNING", "two managers stop working if either fails: add a third one");
+    }
+    Ok(())
+}
+
+async fn add_one(
+    cluster: &Cluster,
+    machine: &Machine,
+    args: &AddArgs,
+    binaries: &Binaries,
+) -> Result<Node> {
+    // A member keeps its binary: changing that is the job of `machine upgrade`, with its checks.
+    if !(machine.facts.is_daemon_running && member(cluster, machine).await?.is_some()) {
+        machine.install(binaries).await?;
+    }
+    if member(cluster, machine).await?.is_none() {
+        machine.say("joining");
+        join(cluster, machine, args).await?;
+    }
+    let left = || CliError::refused("it has left the cluster again");
+    let node = member(cluster, machine).await?.ok_or_else(left)?;
+    cluster.remember(&node.id, machine.destination()).await?;
+    let is_manager = node.spec.role == Some(NodeRole::Manager);
+    if args.role == Role::Manager && !is_manager {
+        let hint = format!("`shoal node promote {}` makes it a manager", node.id);
+        return Err(CliError::Refused(format!("it is already a worker: {hint}")));
+    }
+    wait_for("the node to be ready", READY_MAX, async || {
+        let node = cluster.node(&node.id).await?;
+        if is_manager && !is_reachable_manager(&node) {
+            return Err(CliError::refused("the leader does not reach it: open its UDP port 2377"));
+        }
+        absence(&node).map_or(Ok(node), |problem| Err(CliError::Refused(problem)))
+    })
+    .await
+}
+
+/// The machine's node. `None` if it is in no cluster, and an error if it is in another.
+async fn member(cluster: &Cluster, machine: &Machine) -> Result<Option<Node>> {
+    let info = machine.membership().await?;
+    if info.local_node_state == INACTIVE {
+        return Ok(None);
+    }
+    let node = cluster.nodes().await?.into_iter().find(|node| node.id == info.node_id);
+    node.map(Some).ok_or_else(|| {
+        CliError::Refused(format!(
+            "it is already part of another cluster, or was removed from this one: take it out with \
+             `shoal --host {} leave`\n{}",
+            machine.destination().url(),
+            info.error
+        ))
+    })
+}
+
+async fn join(cluster: &Cluster, machine: &Machine, args: &AddArgs) -> Result<()> {
+    let leader =
+        cluster.nodes().await?.into_iter().find(is_leader).and_then(|it| it.manager_status);
+    let leader = leader.ok_or_else(|| CliError::refused("the cluster has no leader: try again"))?;
+    let role = if args.role == Role::Manager { v1::Role::Manager } else { v1::Role::Worker };
+    let query = CreateTokenQuery { role };
+    let token = retry(async || cluster.client.v1(&CREATE_TOKEN, &[]).query(&query).send().await);
+    let request = JoinRequest {
+        remote_addrs: vec![leader.addr.clone()],
+        join_token: Sensitive(token.await?.token),
+        advertise_addr: args.advertise_addr.clone().unwrap_or_default(),
+        data_path_addr: args.data_path_addr.clone().unwrap_or_default(),
+        ..JoinRequest::default()
+    };
+    let joined = machine.client()?.post(&["swarm", "join"]).body(&request).send();
+    within(JOIN_MAX, joined).await.map_err(|error| match error {
+        CliError::Daemon { code: ErrorCode::Unavailable, message, .. } => {
+            let (host, port) = leader.addr.rsplit_once(':').unwrap_or_default();
+            CliError::Refused(format!(
+                "{message}\ncheck that it may reach UDP port {port} of {host}"
+            ))
+        }
+        error => error,
+    })
+}
+
+/// Has the new nodes shake hands with all others, which they would otherwise do only once they share a network.
+async fn check_mesh(cluster: &Cluster, added: &[Node]) -> Result<()> {
+    say("mesh", "checking the paths between the nodes");
+    for node in added {
+        cluster.add_label(&node.id, FULL_MESH_LABEL, LABEL_VALUE).await?;
+    }
+    let checked = wait_for("all paths", MESH_MAX, async || {
+        let check = cluster.client.v1(&CHECK, &[]).send().await?;
+        match blocked_paths(&check, added).join("\n") {
+            blocked if blocked.is_empty() => Ok(()),
+            blocked => Err(CliError::Refused(format!(
+                "some are blocked. Open these ports, also in your provider's firewall, and run the \
+                 same command again\n{blocked}"
+            ))),
+        }
+    })
+    .await;
+    let removed = cluster.remove_label(FULL_MESH_LABEL, LABEL_VALUE).await;
+    checked.and(removed)
+}
+
+fn blocked_paths(check: &MeshCheck, added: &[Node]) -> Vec<String> {
+    let is_added = |node: &&NodeCheck| added.iter().any(|it| it.id == node.id);
+    let mut blocked = Vec::new();
+    for node in check.nodes.iter().filter(is_added) {
+        if let Some(error) = &node.error {
+            blocked.push(format!("UDP port 2378 of `{}` gives no answer: {error}", node.name));
+            continue;
+        }
+        for other in check.nodes.iter().filter(|it| it.id != node.id && it.state == "ready") {
+            let peer = node.peers.iter().find(|peer| peer.id == other.id);
+            if peer.is_none_or(|peer| peer.path == PeerPath::None || peer.suspect) {
+                let port = other.wire_guard.as_ref().map_or(0, |device| device.port);
+                let (from, to) = (&node.name, &other.name);
+                blocked.push(format!("UDP port {port} is blocked between `{from}` and `{to}`"));
+            }
+        }
+    }
+    blocked
+}

@@ -1,0 +1,170 @@
+//! The cluster that the user's context names, and the way from its nodes to their machines.
+
+use super::progress::{failure, retry};
+use super::remote::Machine;
+use super::ssh::Ssh;
+use crate::args::GlobalFlags;
+use crate::client::Client;
+use crate::commands::node::change;
+use crate::commands::swarm::membership;
+use crate::connection::destination::Destination;
+use crate::error::{CliError, Result};
+use shoal_model::error::printable;
+use shoal_wire::docker::node::{Node, NodeSpec, Reachability};
+use shoal_wire::docker::swarm::UnlockKey;
+use std::sync::Arc;
+
+/// The label of a node that says where ssh reaches its machine, as `[USER@]HOST[:PORT]`.
+const SSH_LABEL: &str = "shoal.ssh";
+const RELAY: &str = "shoal system dial-stdio";
+const NAME_CHARS_MAX: usize = 64;
+
+pub(super) struct Cluster {
+    pub(super) client: Client,
+    /// The node that answers `client`.
+    pub(super) node_id: String,
+    /// Carries the requests, if the context goes through ssh.
+    pub(super) ssh: Option<Ssh>,
+}
+
+impl Cluster {
+    pub(super) async fn open(flags: &GlobalFlags) -> Result<Self> {
+        let client = Client::new(flags)?;
+        let destination = client.dialer.host.strip_prefix("ssh://").and_then(|it| it.parse().ok());
+        match destination {
+            Some(destination) => Self::through(&client, &destination).await,
+            None => Self::at(client, None).await,
+        }
+    }
+
+    /// Talks to the manager at `destination`, with the other settings of `client`.
+    pub(super) async fn through(client: &Client, destination: &Destination) -> Result<Self> {
+        let opened = async {
+            let (ssh, mut client) = (Ssh::connect(destination).await?, client.clone());
+            client.dialer = Arc::new(ssh.dialer(RELAY));
+            Self::at(client, Some(ssh)).await
+        };
+        opened.await.map_err(|error| failure(&destination.host, &error))
+    }
+
+    pub(super) async fn at(client: Client, ssh: Option<Ssh>) -> Result<Self> {
+        let info = membership(&client).await?;
+        if !info.control_available {
+            return Err(CliError::Refused(format!(
+                "the daemon at {} is not a manager: choose one with `shoal context use`, or create a \
+                 cluster with `shoal machine init`",
+                client.dialer.host
+            )));
+        }
+        Ok(Self { client, node_id: info.node_id, ssh })
+    }
+
+    /// Logs in again after the manager's machine has rebooted. Otherwise each request would log in by itself.
+    pub(super) async fn reconnect(&mut self) -> Result<()> {
+        if let Some(ssh) = &mut self.ssh {
+            *ssh = Ssh::connect(&ssh.destination).await?;
+            self.client.dialer = Arc::new(ssh.dialer(RELAY));
+        }
+        Ok(())
+    }
+
+    pub(super) async fn nodes(&self) -> Result<Vec<Node>> {
+        retry(async || self.client.get(&["nodes"]).json().await).await
+    }
+
+    /// By name or id.
+    pub(super) async fn node(&self, name: &str) -> Result<Node> {
+        retry(async || self.client.get(&["nodes", name]).json().await).await
+    }
+
+    pub(super) async fn change(&self, id: &str, edit: impl Fn(&mut NodeSpec)) -> Result<()> {
+        let differs = |spec: &mut NodeSpec| {
+            let before = spec.clone();
+            edit(spec);
+            Ok(*spec != before)
+        };
+        retry(async || change(&self.client, id, &differs).await).await.map(drop)
+    }
+
+    /// Sets a label, unless the node has it already.
+    pub(super) async fn add_label(&self, id: &str, key: &str, value: &str) -> Result<()> {
+        let add = |spec: &mut NodeSpec| {
+            spec.labels.entry(key.to_owned()).or_insert_with(|| value.to_owned());
+        };
+        self.change(id, add).await
+    }
+
+    /// Removes a label wherever it has this value. With another value it is the user's own.
+    pub(super) async fn remove_label(&self, key: &str, value: &str) -> Result<()> {
+        for node in self.nodes().await? {
+            if node.spec.labels.get(key).is_some_and(|found| found == value) {
+                self.change(&node.id, |spec| drop(spec.labels.remove(key))).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Notes where a node's machine is. The id is that machine's claim, so it can't redirect a node that has an address.
+    pub(super) async fn remember(&self, id: &str, destination: &Destination) -> Result<()> {
+        self.add_label(id, SSH_LABEL, &destination.to_string()).await
+    }
+
+    /// A node that has joined by hand is tried at its address, as the user of the context.
+    pub(super) fn destination(&self, node: &Node) -> Result<Destination> {
+        let label = node.spec.labels.get(SSH_LABEL);
+        let mut found: Destination = label.unwrap_or(&node.status.addr).parse().map_err(|err| {
+            CliError::Refused(format!("its ssh address is invalid: {err}\n{}", how_to_label(node)))
+        })?;
+        if let (None, Some(ssh)) = (label, &self.ssh) {
+            found.user.clone_from(&ssh.destination.user);
+        }
+        Ok(found)
+    }
+
+    /// Logs in to a node's machine, and makes sure that it is the right one.
+    pub(super) async fn machine(&self, node: &Node) -> Result<Machine> {
+        let destination = self.destination(node)?;
+        let machine = Machine::connect(&destination, &name(node)).await?;
+        let id = match machine.facts.is_daemon_running {
+            true => machine.membership().await?.node_id,
+            false => String::new(),
+        };
+        // A daemon that is stopped, is locked or has left can't name its node.
+        let is_named_alike = machine.facts.hostname == node.description.hostname;
+        if id == node.id || (id.is_empty() && is_named_alike) {
+            return Ok(machine);
+        }
+        let hint = how_to_label(node);
+        Err(CliError::Refused(format!("the machine at {destination} is not this node\n{hint}")))
+    }
+
+    /// What a manager needs after a restart if the cluster has autolock. Workers never get it.
+    pub(super) async fn unlock_key(&self, node: &Node) -> Result<Option<UnlockKey>> {
+        if node.manager_status.is_none() {
+            return Ok(None);
+        }
+        let ask = async || self.client.get(&["swarm", "unlockkey"]).json::<UnlockKey>().await;
+        Ok(Some(retry(ask).await?).filter(|key| !key.unlock_key.0.is_empty()))
+    }
+}
+
+/// A node's name for messages. The node chooses it itself.
+pub(super) fn name(node: &Node) -> String {
+    let hostname = &node.description.hostname;
+    printable(if hostname.is_empty() { &node.id } else { hostname }, NAME_CHARS_MAX)
+}
+
+pub(super) fn is_reachable_manager(node: &Node) -> bool {
+    node.manager_status.as_ref().is_some_and(|it| it.reachability == Reachability::Reachable)
+}
+
+pub(super) fn is_leader(node: &Node) -> bool {
+    node.manager_status.as_ref().is_some_and(|it| it.leader)
+}
+
+fn how_to_label(node: &Node) -> String {
+    format!(
+        "set the address with `shoal node update --label-add {SSH_LABEL}=USER@HOST {}`",
+        node.id
+    )
+}

@@ -1,0 +1,124 @@
+//! Whether the cluster can spare a node, and whether it has recovered from that node's absence.
+
+use super::cluster::{Cluster, is_reachable_manager, name};
+use super::progress::{retry, say, wait_for};
+use crate::error::{CliError, Result};
+use futures_util::{StreamExt as _, stream};
+use shoal_wire::docker::node::{Node, NodeState};
+use shoal_wire::docker::service::Service;
+use shoal_wire::v1::mesh::{CHECK, MeshCheck, PeerPath};
+use shoal_wire::v1::progress::PROGRESS;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// sshd allows ten sessions in one connection.
+const REQUESTS_AT_ONCE_MAX: usize = 6;
+
+/// What was wrong with the cluster before the work began. Only other problems stop the work.
+pub(super) struct Baseline(BTreeSet<String>);
+
+impl Baseline {
+    pub(super) async fn of(cluster: &Cluster) -> Result<Self> {
+        let known = retry(async || problems(cluster, &cluster.nodes().await?).await).await?;
+        known.iter().for_each(|problem| say("WARNING", problem));
+        Ok(Self(known))
+    }
+
+    /// Waits until the node `id` is well, and nothing else is worse than before.
+    pub(super) async fn wait(&self, cluster: &Cluster, id: &str, limit: Duration) -> Result<()> {
+        wait_for("the cluster to recover", limit, async || {
+            let nodes: Vec<Node> = cluster.client.get(&["nodes"]).json().await?;
+            if let Some(problem) = nodes.iter().find(|node| node.id == id).and_then(absence) {
+                return Err(CliError::Refused(problem));
+            }
+            let found = problems(cluster, &nodes).await?;
+            let new: Vec<&str> = found.difference(&self.0).map(String::as_str).collect();
+            if new.is_empty() { Ok(()) } else { Err(CliError::Refused(new.join("; "))) }
+        })
+        .await
+    }
+}
+
+/// Each problem has the same text for as long as it lasts.
+async fn problems(cluster: &Cluster, nodes: &[Node]) -> Result<BTreeSet<String>> {
+    let client = &cluster.client;
+    let mut found: BTreeSet<String> = nodes.iter().filter_map(absence).collect();
+    for node in nodes.iter().filter(|node| node.disk_shortage.is_none()) {
+        if node.status.state == NodeState::Ready && !node.status.message.is_empty() {
+            found.insert(format!("node `{}`: {}", name(node), node.status.message));
+        }
+    }
+    found.extend(broken_paths(&client.v1(&CHECK, &[]).send().await?));
+    let services: Vec<Service> = client.get(&["services"]).json().await?;
+    let asked =
+        services.iter().filter(|service| service.job_status.is_none()).map(async |service| {
+            (&service.spec.name, client.v1(&PROGRESS, &[&service.id]).send().await)
+        });
+    for (name, progress) in
+        stream::iter(asked).buffered(REQUESTS_AT_ONCE_MAX).collect::<Vec<_>>().await
+    {
+        if progress.map(|it| it.ready_tasks < it.desired_tasks)? {
+            found.insert(format!("service `{name}` lacks replicas"));
+        }
+    }
+    Ok(found)
+}
+
+/// Why a node does not play its part.
+pub(super) fn absence(node: &Node) -> Option<String> {
+    if node.status.state != NodeState::Ready {
+        return Some(format!("node `{}` is not ready", name(node)));
+    }
+    let is_silent = node.manager_status.is_some() && !is_reachable_manager(node);
+    is_silent.then(|| format!("manager `{}` is not reachable", name(node)))
+}
+
+fn broken_paths(check: &MeshCheck) -> Vec<String> {
+    let mut found = Vec::new();
+    for node in &check.nodes {
+        if node.error.is_some() || (node.applied_version.is_none() && node.wanted_version > 0) {
+            found.push(format!("node `{}` does not report on its networks", node.name));
+        }
+        let lost = node.peers.iter().filter(|peer| peer.suspect || peer.path == PeerPath::None);
+        found.extend(lost.map(|peer| format!("`{}` does not reach `{}`", node.name, peer.name)));
+    }
+    found
+}
+
+/// Why the cluster has no quorum while the node `id` is away. `None`: it keeps it.
+pub(super) fn quorum_loss(nodes: &[Node], id: &str) -> Option<String> {
+    let managers: Vec<_> = nodes.iter().filter(|node| node.manager_status.is_some()).collect();
+    let left = managers.iter().filter(|node| node.id != id && is_reachable_manager(node)).count();
+    let (all, needed) = (managers.len(), managers.len() / 2 + 1);
+    (left < needed && managers.iter().any(|node| node.id == id)).then(|| {
+        format!("the quorum would be lost: {left} of {all} managers would be left, and it takes {needed}")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_wire::docker::node::{ManagerStatus, Reachability};
+
+    /// Each letter is a node: a `r`eachable or `u`nreachable manager, or a `w`orker. The first one goes away.
+    fn keeps_quorum(letters: &str) -> bool {
+        let node = |(number, letter): (usize, char)| {
+            let reachability =
+                if letter == 'r' { Reachability::Reachable } else { Reachability::Unreachable };
+            let status = ManagerStatus { reachability, ..ManagerStatus::default() };
+            let manager_status = (letter != 'w').then_some(status);
+            Node { id: number.to_string(), manager_status, ..Node::default() }
+        };
+        quorum_loss(&letters.chars().enumerate().map(node).collect::<Vec<_>>(), "0").is_none()
+    }
+
+    #[test]
+    fn a_manager_may_go_only_if_a_majority_stays() {
+        for letters in ["wr", "wrru", "rrr", "urr", "rrrr", "rrrru"] {
+            assert!(keeps_quorum(letters), "{letters}");
+        }
+        for letters in ["r", "rww", "rr", "rru", "rrru", "rrruu"] {
+            assert!(!keeps_quorum(letters), "{letters}");
+        }
+    }
+}

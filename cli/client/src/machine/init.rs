@@ -1,0 +1,88 @@
+//! `shoal machine init`
+
+use super::binary::Binaries;
+use super::cluster::Cluster;
+use super::progress::{failure, within};
+use super::remote::{INACTIVE, Machine};
+use crate::args::machine::MachineInitArgs;
+use crate::commands::{authority, context as contexts, print, swarm};
+use crate::connection::context::{self, Context};
+use crate::connection::destination::Destination;
+use crate::connection::dial::Endpoint;
+use crate::error::{CliError, Result};
+use shoal_wire::docker::swarm::InitRequest;
+use std::time::Duration;
+
+const FOUND_MAX: Duration = Duration::from_secs(120);
+
+pub(super) async fn init(args: MachineInitArgs) -> Result<()> {
+    let MachineInitArgs { name, binaries, founding, destination } = args;
+    let (request, binaries) = (swarm::init_request(founding)?, Binaries::load(&binaries)?);
+    let name = name.unwrap_or_else(|| destination.host.replace(':', "-"));
+    let is_saved =
+        context::exists(&name) && Context::load(&name)?.endpoint().host == destination.url();
+    if !is_saved {
+        contexts::check_free(&name)
+            .map_err(|error| CliError::Refused(format!("{error}: choose another with --name")))?;
+    }
+    let plan = Plan { destination: &destination, context: &name, is_saved, request, binaries };
+    plan.carry_out().await.map_err(|error| failure(&destination.host, &error))?;
+    contexts::choose(&name)?;
+    contexts::warn_of_variable();
+    print(&format!(
+        "The cluster is ready. `shoal` and `docker` now use its context, \"{name}\"; \
+         `shoal context use default` switches back.\n\
+         Add machines with `shoal machine add USER@HOST`.\n"
+    ))
+}
+
+struct Plan<'a> {
+    destination: &'a Destination,
+    context: &'a str,
+    /// The context is saved before the cluster is founded. So it tells an earlier run's cluster from a stranger's.
+    is_saved: bool,
+    request: InitRequest,
+    binaries: Binaries,
+}
+
+impl Plan<'_> {
+    async fn carry_out(&self) -> Result<()> {
+        let machine = Machine::connect(self.destination, &self.destination.host).await?;
+        if !(machine.facts.is_daemon_running && self.is_founded(&machine).await?) {
+            machine.install(&self.binaries).await?;
+        }
+        let client = machine.client()?;
+        if !self.is_founded(&machine).await? {
+            if !self.is_saved {
+                let endpoint = Endpoint { host: self.destination.url(), tls: None };
+                Context::new(self.context, &endpoint)?.save_as(self.context)?;
+            }
+            machine.say("creating the cluster");
+            within(FOUND_MAX, client.post(&["swarm", "init"]).body(&self.request).send()).await?;
+        }
+        let finish = async {
+            let cluster = Cluster::at(client, None).await?;
+            cluster.remember(&cluster.node_id, self.destination).await?;
+            if self.request.auto_lock_managers {
+                authority::unlock_key(&cluster.client, false, false).await?;
+            }
+            Ok(())
+        };
+        within(FOUND_MAX, finish).await
+    }
+
+    async fn is_founded(&self, machine: &Machine) -> Result<bool> {
+        let info = machine.membership().await?;
+        if info.local_node_state == INACTIVE {
+            return Ok(false);
+        }
+        if self.is_saved && info.control_available {
+            return Ok(true);
+        }
+        let url = self.destination.url();
+        Err(CliError::Refused(format!(
+            "it is already part of a cluster. To work with that cluster, run `shoal context create \
+             NAME --docker host={url}`; to take the machine out of it, `shoal --host {url} leave`"
+        )))
+    }
+}

@@ -1,0 +1,35 @@
+//! `shoal machine …`: sets up and maintains the machines of a cluster through the system's `ssh`.
+//!
+//! The commands keep no state of their own. Each looks at the machine and the cluster first, and does what is missing,
+//! so the same command finishes the job after any failure. All that a machine says is bounded, and is cleaned before it
+//! is printed. Nothing that it says becomes part of a command.
+
+mod add;
+mod binary;
+mod cluster;
+mod health;
+mod init;
+mod progress;
+mod reboot;
+mod remote;
+mod remove;
+mod ssh;
+mod upgrade;
+
+use crate::args::GlobalFlags;
+use crate::args::machine::MachineCommand;
+use crate::commands::until_interrupted;
+use crate::error::Result;
+
+pub(crate) async fn dispatch(flags: &GlobalFlags, command: MachineCommand) -> Result<()> {
+    until_interrupted(Box::pin(async {
+        match command {
+            MachineCommand::Init(args) => init::init(*args).await,
+            MachineCommand::Add(args) => add::add(flags, &args).await,
+            MachineCommand::Upgrade(args) => upgrade::upgrade(flags, &args).await,
+            MachineCommand::Reboot(args) => reboot::reboot(flags, &args).await,
+            MachineCommand::Rm(args) => remove::remove(flags, &args).await,
+        }
+    }))
+    .await
+}

@@ -1,0 +1,94 @@
+//! Reports of progress and failure, and waiting for a condition.
+
+use crate::error::{CliError, Result};
+use shoal_model::error::printable;
+use shoal_wire::v1::ErrorCode;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+const LINE_CHARS_MAX: usize = 600;
+const LINES_MAX: usize = 30;
+const POLL_PERIOD: Duration = Duration::from_millis(250);
+/// Longest time for one look at a condition.
+const LOOK_MAX: Duration = Duration::from_secs(40);
+/// Long enough for an election.
+const RETRY_MAX: Duration = Duration::from_secs(30);
+
+/// Prints what is happening to a machine.
+pub(super) fn say(machine: &str, text: &str) {
+    eprintln!("{}", cleaned(&format!("{machine}: {text}")));
+}
+
+/// Names the machine in an error, which may quote it.
+pub(super) fn failure(machine: &str, error: &CliError) -> CliError {
+    CliError::Refused(cleaned(&format!("{machine}: {}", describe(error))))
+}
+
+pub(super) fn describe(error: &CliError) -> String {
+    match error {
+        // That is how an ssh connection that breaks shows up in HTTP.
+        CliError::Protocol(cause) => format!(
+            "got no complete answer from the daemon ({cause}): check the connection and the \
+             daemon, and run the command again"
+        ),
+        _ => error.text().unwrap_or_default(),
+    }
+}
+
+/// A bounded text that a terminal only displays. Further lines are indented, so that none can pass for the report on
+/// another machine.
+fn cleaned(text: &str) -> String {
+    let lines = text.lines().map(|line| printable(line, LINE_CHARS_MAX));
+    lines.filter(|line| !line.is_empty()).take(LINES_MAX).collect::<Vec<_>>().join("\n  ")
+}
+
+pub(super) async fn within<T>(limit: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
+    let late = |_| Err(CliError::Refused(format!("no answer within {} s", limit.as_secs())));
+    timeout(limit, work).await.unwrap_or_else(late)
+}
+
+/// Repeats `look` until it succeeds. After `limit`, the error has `what` and the last reason.
+pub(super) async fn wait_for<T>(
+    what: &str,
+    limit: Duration,
+    mut look: impl AsyncFnMut() -> Result<T>,
+) -> Result<T> {
+    let end = Instant::now() + limit;
+    loop {
+        match within(LOOK_MAX, look()).await {
+            Ok(found) => return Ok(found),
+            Err(last) if Instant::now() >= end => {
+                let (seconds, last) = (limit.as_secs(), describe(&last));
+                return Err(CliError::Refused(format!("waited {seconds} s for {what}: {last}")));
+            }
+            Err(_) => sleep(POLL_PERIOD).await,
+        }
+    }
+}
+
+/// Repeats a request while the leader changes or the connection is down. It must be safe to repeat.
+pub(super) async fn retry<T>(mut request: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+    let attempt = async || match request().await {
+        Err(
+            error @ (CliError::Protocol(_)
+            | CliError::Daemon {
+                code: ErrorCode::Unavailable | ErrorCode::OutcomeUnknown,
+                ..
+            }),
+        ) => Err(error),
+        outcome => Ok(outcome),
+    };
+    wait_for("the cluster", RETRY_MAX, attempt).await?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_machines_words_are_bounded_and_only_displayed() {
+        assert_eq!(cleaned("a: \x1b[2Jx\ry\u{9b}z\n\nb: joined\n"), "a:  [2Jx y z\n  b: joined");
+        let flood = cleaned(&format!("{}\n", "x".repeat(10_000)).repeat(1_000));
+        assert!(flood.len() < LINES_MAX * (LINE_CHARS_MAX + 3));
+    }
+}

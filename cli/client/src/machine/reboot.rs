@@ -1,0 +1,90 @@
+//! `shoal machine reboot`
+//!
+//! The daemon itself hands over its tasks and its leadership when its machine shuts down, so nothing is drained here.
+
+use super::cluster::{Cluster, name};
+use super::health::{Baseline, quorum_loss};
+use super::progress::{failure, wait_for};
+use super::remote::Machine;
+use crate::args::GlobalFlags;
+use crate::args::machine::RebootArgs;
+use crate::commands::print;
+use crate::error::{CliError, Result};
+use shoal_wire::docker::node::Node;
+use std::time::Duration;
+
+/// Servers check their memory and their disks for minutes.
+const BOOT_MAX: Duration = Duration::from_secs(900);
+const RECOVERY_MAX: Duration = Duration::from_secs(600);
+/// Firewalls limit the rate of ssh connections: `ufw limit` allows six in 30 s.
+const LOGIN_PAUSE: Duration = Duration::from_secs(6);
+
+pub(super) async fn reboot(flags: &GlobalFlags, args: &RebootArgs) -> Result<()> {
+    let (mut cluster, mut turns) = (Cluster::open(flags).await?, Vec::<(Node, Machine)>::new());
+    for given in &args.nodes {
+        let node = cluster.node(given).await?;
+        if turns.iter().all(|(other, _)| other.id != node.id) {
+            let checked = async {
+                check_quorum(&cluster, &node, args.force).await?;
+                cluster.machine(&node).await
+            };
+            let machine = checked.await.map_err(|error| failure(&name(&node), &error))?;
+            turns.push((node, machine));
+        }
+    }
+    let baseline = Baseline::of(&cluster).await?;
+    for (done, (node, machine)) in turns.iter().enumerate() {
+        if let Err(error) = reboot_one(&mut cluster, &baseline, (node, machine), args.force).await {
+            let rest: Vec<_> = turns.iter().skip(done + 1).map(|(node, _)| name(node)).collect();
+            let error = failure(&machine.name, &error);
+            return Err(match rest.is_empty() {
+                true => error,
+                false => CliError::Refused(format!("{error}\nNot rebooted: {}", rest.join(" "))),
+            });
+        }
+        print(&format!("{} is back.\n", machine.name))?;
+    }
+    Ok(())
+}
+
+async fn check_quorum(cluster: &Cluster, node: &Node, force: bool) -> Result<()> {
+    match quorum_loss(&cluster.nodes().await?, &node.id) {
+        Some(loss) if !force => Err(CliError::Refused(format!(
+            "{loss}. Add managers or bring them back; or use --force, and the cluster replaces no \
+             task until this machine is back"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+async fn reboot_one(
+    cluster: &mut Cluster,
+    baseline: &Baseline,
+    (node, machine): (&Node, &Machine),
+    force: bool,
+) -> Result<()> {
+    let key = cluster.unlock_key(node).await?;
+    // It may have booted since the login, and that boot must not be taken for the one that is ordered here.
+    let old_boot = machine.run("read its boot id", "cat /proc/sys/kernel/random/boot_id").await?;
+    check_quorum(cluster, node, force).await?;
+    machine.say("rebooting");
+    // The delay lets this command report its success before the shutdown ends the connection.
+    let order =
+        "systemd-run --quiet --on-active=1 --timer-property=AccuracySec=100ms systemctl reboot";
+    machine.run("reboot", order).await?;
+    let booted = wait_for("the machine to boot", BOOT_MAX, async || {
+        tokio::time::sleep(LOGIN_PAUSE).await;
+        let again = Machine::connect(machine.destination(), &machine.name).await?;
+        match again.facts.boot_id == old_boot.trim() {
+            true => Err(CliError::refused("it has not shut down")),
+            false => Ok(again),
+        }
+    })
+    .await?;
+    booted.resume(key.as_ref()).await?;
+    if cluster.node_id == node.id {
+        cluster.reconnect().await?;
+    }
+    booted.say("waiting for the node and the services");
+    baseline.wait(cluster, &node.id, RECOVERY_MAX).await
+}

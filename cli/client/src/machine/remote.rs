@@ -1,0 +1,227 @@
+//! A machine on which we are root: what it is, its installation, and its daemon.
+
+use super::binary::{Binaries, Binary};
+use super::progress::{say, wait_for};
+use super::ssh::{Output, Ssh, shell};
+use crate::client::Client;
+use crate::commands::swarm::membership;
+use crate::connection::destination::Destination;
+use crate::doctor::Report;
+use crate::error::{CliError, Result};
+use crate::install::{LOCAL_BINARY, PACKAGE_BINARY, PACKAGE_UNITS};
+use shoal_wire::docker::swarm::UnlockKey;
+use shoal_wire::docker::system::SwarmInfo;
+use std::time::Duration;
+
+/// Values of [`SwarmInfo::local_node_state`].
+pub(super) const INACTIVE: &str = "inactive";
+const ACTIVE: &str = "active";
+const PENDING: &str = "pending";
+const LOCKED: &str = "locked";
+
+/// The client for the machine's own daemon, whatever context root has chosen there.
+pub(super) const SHOAL: &str = "$shoal --host unix:///run/shoal/shoal.sock";
+/// Prints the process id of the daemon, or 0.
+pub(super) const DAEMON_PID: &str = "systemctl show --value --property MainPID shoal.service";
+/// Longest time for a daemon to return to its cluster, or to end a join.
+const SETTLE_MAX: Duration = Duration::from_secs(90);
+
+pub(super) struct Machine {
+    /// For messages.
+    pub(super) name: String,
+    /// At the time of the login.
+    pub(super) facts: Facts,
+    ssh: Ssh,
+}
+
+#[derive(Default)]
+pub(super) struct Facts {
+    pub(super) architecture: String,
+    pub(super) hostname: String,
+    pub(super) boot_id: String,
+    /// A package manager owns Shoal's files.
+    pub(super) is_packaged: bool,
+    pub(super) is_daemon_running: bool,
+    /// An upgrade has replaced the binary, and has neither passed its checks nor been undone.
+    pub(super) has_previous: bool,
+    has_systemd: bool,
+}
+
+impl Machine {
+    pub(super) async fn connect(destination: &Destination, name: &str) -> Result<Self> {
+        let ssh = Ssh::connect(destination).await?;
+        let mut machine = Self { name: name.to_owned(), facts: Facts::default(), ssh };
+        let [unit, other_unit] = PACKAGE_UNITS;
+        let script = format!(
+            "echo architecture $(uname -m); echo hostname $(uname -n); \
+             echo boot $(cat /proc/sys/kernel/random/boot_id); \
+             [ -d /run/systemd/system ] && echo systemd; \
+             [ -e {unit} -o -e {other_unit} ] && echo packaged; \
+             [ -e $shoal.previous ] && echo previous; \
+             systemctl --quiet is-active shoal.service && echo running; true"
+        );
+        let output = machine.try_run(&script, &[]).await?;
+        if !output.succeeded {
+            return Err(CliError::Refused(format!(
+                "failed to become root: log in as root, or let this user run `sudo` without a \
+                 password\n{}",
+                output.stderr
+            )));
+        }
+        machine.facts = Facts::parse(&output.stdout);
+        if !machine.facts.has_systemd {
+            return Err(CliError::refused("it does not run systemd: install Shoal there by hand"));
+        }
+        Ok(machine)
+    }
+
+    pub(super) const fn destination(&self) -> &Destination {
+        &self.ssh.destination
+    }
+
+    pub(super) fn say(&self, text: &str) {
+        say(&self.name, text);
+    }
+
+    /// Runs a one-line script as root, and returns its output. In the script, `$shoal` is the installed binary.
+    /// `action` completes "failed to".
+    pub(super) async fn run(&self, action: &str, script: &str) -> Result<String> {
+        succeeded(action, self.try_run(script, &[]).await?)
+    }
+
+    async fn try_run(&self, script: &str, input: &[u8]) -> Result<Output> {
+        self.ssh.run(&self.as_root(script)?, input).await
+    }
+
+    fn as_root(&self, script: &str) -> Result<String> {
+        let binary = if self.facts.is_packaged { PACKAGE_BINARY } else { LOCAL_BINARY };
+        let command = shell(&format!(
+            "export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin; \
+             shoal={binary}; {script}"
+        ))?;
+        Ok(if self.ssh.is_root { command } else { format!("sudo -n {command}") })
+    }
+
+    /// The machine's daemon. Requests travel inside the connection, so a token or a key is in no command line.
+    pub(super) fn client(&self) -> Result<Client> {
+        let relay = self.as_root(&format!("exec {SHOAL} system dial-stdio"))?;
+        Ok(Client::untrusted(self.ssh.dialer(&relay)))
+    }
+
+    /// The daemon's place in a cluster, once it has ended a start or a join that is under way.
+    pub(super) async fn membership(&self) -> Result<SwarmInfo> {
+        let client = self.client()?;
+        wait_for("its daemon", SETTLE_MAX, async || {
+            let info = membership(&client).await?;
+            match info.local_node_state.as_str() {
+                PENDING => Err(CliError::refused("it is still joining a cluster")),
+                _ => Ok(info),
+            }
+        })
+        .await
+    }
+
+    /// Waits until a daemon that has just started is back in its cluster. A manager with autolock needs the `key`.
+    pub(super) async fn resume(&self, key: Option<&UnlockKey>) -> Result<()> {
+        let client = self.client()?;
+        wait_for("its daemon to return to the cluster", SETTLE_MAX, async || {
+            let info = membership(&client).await?;
+            let state = info.local_node_state.as_str();
+            if let (LOCKED, Some(key)) = (state, key) {
+                client.post(&["swarm", "unlock"]).body(key).send().await?;
+            }
+            match state {
+                ACTIVE => Ok(()),
+                _ => Err(CliError::Refused(format!("its state is `{state}`\n{}", info.error))),
+            }
+        })
+        .await
+    }
+
+    /// Installs Shoal or completes its installation, and returns when the daemon runs.
+    pub(super) async fn install(&self, binaries: &Binaries) -> Result<()> {
+        // The user of a context has no sudo, and so needs the group.
+        let user = if self.ssh.is_root { "" } else { " --user \"$SUDO_USER\"" };
+        let mut script = format!("$shoal install{user}");
+        if self.facts.is_packaged {
+            self.say("keeping the binary of its package");
+        } else {
+            let binary = binaries.for_architecture(&self.facts.architecture)?;
+            if !self.runs(binary).await? {
+                self.stage(binary).await?;
+                script = format!("mv $shoal.new $shoal && {script}");
+            }
+        }
+        self.say("installing");
+        let output = self.try_run(&script, &[]).await?;
+        if output.succeeded && !output.stderr.is_empty() {
+            self.say(&output.stderr);
+        }
+        succeeded("install Shoal", output).map(drop)
+    }
+
+    /// Whether `binary` is installed, and is what the daemon runs.
+    pub(super) async fn runs(&self, binary: &Binary) -> Result<bool> {
+        if !self.facts.is_daemon_running {
+            return Ok(false);
+        }
+        let script =
+            format!("if [ $shoal -ef /proc/$({DAEMON_PID})/exe ]; then sha256sum $shoal; fi");
+        Ok(self.run("read the installed binary", &script).await?.starts_with(&binary.digest))
+    }
+
+    /// Puts `binary` at `$shoal.new`, and has it check the machine. A failure leaves no file behind.
+    pub(super) async fn stage(&self, binary: &Binary) -> Result<()> {
+        let size = binary.bytes.len();
+        self.say(&format!("sending the binary ({} MB)", size.div_ceil(1_000_000)));
+        // A connection that breaks looks like the end of the input, so the size is compared.
+        let script = format!(
+            "umask 022; mkdir -p ${{shoal%/*}}; rm -f $shoal.new*; part=$shoal.new.$$; \
+             cat >$part && [ $(wc -c <$part) = {size} ] && chmod 755 $part && sync $part && \
+             mv $part $shoal.new || {{ rm -f $part; exit 1; }}"
+        );
+        succeeded("store the binary", self.try_run(&script, &binary.bytes).await?)?;
+
+        self.say("checking the machine");
+        let script = "$shoal.new doctor --machine --format json || { rm $shoal.new; exit 1; }";
+        let output = self.try_run(script, &[]).await?;
+        let Ok(report) = serde_json::from_str::<Report>(&output.stdout) else {
+            let said = output.stderr;
+            return Err(CliError::Refused(format!("the binary does not work there\n{said}")));
+        };
+        let problems = report.problems().map(ToString::to_string).collect::<Vec<_>>().join("\n");
+        if report.has_errors() {
+            return Err(CliError::Refused(format!("Shoal can't run there yet\n{problems}")));
+        }
+        if !problems.is_empty() {
+            self.say(&problems);
+        }
+        Ok(())
+    }
+}
+
+impl Facts {
+    fn parse(text: &str) -> Self {
+        let mut facts = Self::default();
+        for line in text.lines() {
+            match line.split_once(' ').unwrap_or((line, "")) {
+                ("architecture", value) => facts.architecture = value.to_owned(),
+                ("hostname", value) => facts.hostname = value.to_owned(),
+                ("boot", value) => facts.boot_id = value.to_owned(),
+                ("systemd", _) => facts.has_systemd = true,
+                ("packaged", _) => facts.is_packaged = true,
+                ("previous", _) => facts.has_previous = true,
+                ("running", _) => facts.is_daemon_running = true,
+                _ => {}
+            }
+        }
+        facts
+    }
+}
+
+fn succeeded(action: &str, output: Output) -> Result<String> {
+    match output.succeeded {
+        true => Ok(output.stdout),
+        false => Err(CliError::Refused(format!("failed to {action}\n{}", output.stderr))),
+    }
+}

@@ -1,0 +1,185 @@
+//! `shoal machine rm`
+//!
+//! The node's record is removed last, because a later run finds the machine by it.
+
+use super::cluster::{Cluster, is_reachable_manager, name};
+use super::health::Baseline;
+use super::progress::{describe, failure, retry, say, wait_for};
+use super::remote::{INACTIVE, Machine, SHOAL};
+use crate::args::GlobalFlags;
+use crate::args::machine::RemoveArgs;
+use crate::commands::{context as contexts, filtered, print};
+use crate::connection::context::{self, Context};
+use crate::error::{CliError, Result};
+use shoal_wire::docker::node::{Availability, Node, NodeRole, NodeState};
+use shoal_wire::docker::task::{Task, TaskState};
+use shoal_wire::docker::value::Updated;
+use shoal_wire::v1::cluster::VOLUMES;
+use std::time::Duration;
+
+const DEMOTION_MAX: Duration = Duration::from_secs(60);
+const DRAIN_MAX: Duration = Duration::from_secs(600);
+const RECOVERY_MAX: Duration = Duration::from_secs(120);
+
+pub(super) async fn remove(flags: &GlobalFlags, args: &RemoveArgs) -> Result<()> {
+    let (mut cluster, mut nodes) = (Cluster::open(flags).await?, Vec::<Node>::new());
+    for given in &args.nodes {
+        let node = cluster.node(given).await?;
+        if nodes.iter().all(|other| other.id != node.id) {
+            nodes.push(node);
+        }
+    }
+    for (done, node) in nodes.iter().enumerate() {
+        if let Err(error) = remove_one(&mut cluster, &node.id, args).await {
+            let rest: Vec<_> = nodes.iter().skip(done).map(name).collect();
+            let error = failure(&name(node), &error);
+            return Err(CliError::Refused(format!("{error}\nNot removed: {}", rest.join(" "))));
+        }
+        print(&format!("{} is removed.\n", name(node)))?;
+    }
+    Ok(())
+}
+
+async fn remove_one(cluster: &mut Cluster, id: &str, args: &RemoveArgs) -> Result<()> {
+    let (node, mut others) = (cluster.node(id).await?, cluster.nodes().await?);
+    others.retain(|other| other.id != id);
+    if !args.force {
+        refuse_loss(cluster, &node, &others).await?;
+    }
+    let machine = cluster.machine(&node).await.map_err(|error| {
+        CliError::Refused(format!(
+            "{}\nif the machine is gone for good, use `shoal node demote` and `shoal node rm`",
+            describe(&error)
+        ))
+    })?;
+    let purge = if args.purge { " --purge --force" } else { "" };
+    let uninstall = format!("if [ -e $shoal ]; then $shoal uninstall{purge}; fi");
+    if others.is_empty() {
+        // One command, which the machine finishes by itself: no cluster is left for a second run to ask.
+        machine.say("ending the cluster, and uninstalling");
+        machine
+            .run("uninstall", &format!("{SHOAL} leave --force >/dev/null && {uninstall}"))
+            .await?;
+        return forget_context(cluster);
+    }
+    if cluster.node_id == id {
+        move_context(cluster, &others).await?;
+    }
+    demote(cluster, &node).await?;
+    drain(cluster, id).await?;
+    leave(&machine).await?;
+    machine.say("uninstalling");
+    machine.run("uninstall", &uninstall).await?;
+    let delete =
+        async || cluster.client.delete(&["nodes", id]).query(&[("force", true)]).bytes().await;
+    // The answer has a body only for a former manager.
+    let answer: Updated = serde_json::from_slice(&retry(delete).await?).unwrap_or_default();
+    answer.warnings.iter().flatten().for_each(|text| say("WARNING", text));
+    Ok(())
+}
+
+async fn refuse_loss(cluster: &Cluster, node: &Node, others: &[Node]) -> Result<()> {
+    if others.is_empty() {
+        return Err(CliError::refused(
+            "it is the last node: removing it deletes the cluster's services and secrets. Use \
+             --force to do that",
+        ));
+    }
+    let volumes = retry(async || cluster.client.v1(&VOLUMES, &[]).send().await).await?;
+    let held = volumes.iter().filter(|it| it.node_id == node.id && !it.bound_slots.is_empty());
+    let names: Vec<_> = held.map(|volume| format!("`{}`", volume.name)).collect();
+    if names.is_empty() {
+        return Ok(());
+    }
+    Err(CliError::Refused(format!(
+        "services keep their data on it, in the volumes {}: move that data first, or use --force",
+        names.join(", ")
+    )))
+}
+
+/// Turns to another manager, for this command and for the user's later ones.
+async fn move_context(cluster: &mut Cluster, others: &[Node]) -> Result<()> {
+    let manager = others.iter().find(|node| is_reachable_manager(node)).ok_or_else(|| {
+        CliError::refused("it is the only manager: first promote another with `shoal node promote`")
+    })?;
+    let destination = cluster.destination(manager)?;
+    let next = Cluster::through(&cluster.client, &destination).await?;
+    if next.node_id != manager.id {
+        let text = format!("the machine at {destination} is not the node `{}`", name(manager));
+        return Err(CliError::Refused(text));
+    }
+    let context = &cluster.client.context;
+    if cluster.ssh.is_some() && context::exists(context) {
+        Context::load(context)?.with_host(&destination.url()).save_as(context)?;
+        say(&format!("context {context}"), &format!("now leads to {destination}"));
+    }
+    *cluster = next;
+    Ok(())
+}
+
+fn forget_context(cluster: &Cluster) -> Result<()> {
+    let context = &cluster.client.context;
+    if cluster.ssh.is_some() && context::exists(context) {
+        contexts::forget(context)?;
+        say(&format!("context {context}"), "removed");
+    }
+    Ok(())
+}
+
+/// The leader refuses a demotion that would cost the quorum, so this comes before any other change.
+async fn demote(cluster: &Cluster, node: &Node) -> Result<()> {
+    if node.spec.role == Some(NodeRole::Manager) {
+        say(&name(node), "demoting");
+        cluster.change(&node.id, |spec| spec.role = Some(NodeRole::Worker)).await?;
+    }
+    wait_for("the demotion", DEMOTION_MAX, async || {
+        match cluster.node(&node.id).await?.manager_status {
+            Some(_) => Err(CliError::refused("it is still a manager")),
+            None => Ok(()),
+        }
+    })
+    .await
+}
+
+async fn drain(cluster: &Cluster, id: &str) -> Result<()> {
+    let node = cluster.node(id).await?;
+    let set = || cluster.change(id, |spec| spec.availability = Some(Availability::Drain));
+    if node.status.state == NodeState::Down {
+        return set().await;
+    }
+    let baseline = Baseline::of(cluster).await?;
+    say(&name(&node), "draining");
+    set().await?;
+    wait_for("its tasks to stop", DRAIN_MAX, async || {
+        let call = filtered(cluster.client.get(&["tasks"]), &[format!("node={id}")])?;
+        let tasks: Vec<Task> = call.json().await?;
+        let runs =
+            |task: &&Task| matches!(task.status.state, TaskState::Starting | TaskState::Running);
+        match tasks.iter().filter(runs).count() {
+            0 => Ok(()),
+            count => Err(CliError::Refused(format!("{count} are still running"))),
+        }
+    })
+    .await?;
+    baseline.wait(cluster, id, RECOVERY_MAX).await.map_err(|error| {
+        let ways =
+            "`shoal node activate` undoes the drain, and the same command removes the node anyway";
+        CliError::Refused(format!("{}\n{ways}", describe(&error)))
+    })
+}
+
+async fn leave(machine: &Machine) -> Result<()> {
+    if !machine.facts.is_daemon_running {
+        return Ok(());
+    }
+    let client = machine.client()?;
+    // The cluster counts it as a worker by now. Without `force`, the node would first need its new certificate.
+    wait_for("the node to leave", DEMOTION_MAX, async || {
+        if machine.membership().await?.local_node_state == INACTIVE {
+            return Ok(());
+        }
+        machine.say("leaving the cluster");
+        client.post(&["swarm", "leave"]).query(&[("force", true)]).send().await
+    })
+    .await
+}

@@ -1,0 +1,37 @@
+//! Debian machines with systemd as process 1. Each test is a script in `systemd/`; `lib.sh` there has its functions.
+
+use crate::harness::shoal_program;
+use std::process::{Command, Stdio};
+
+macro_rules! machines_test {
+    ($(#[$attribute:meta])* $name:ident, $script:literal) => {
+        #[test]
+        $(#[$attribute])*
+        fn $name() {
+            play($script);
+        }
+    };
+}
+
+machines_test!(root_install_and_uninstall_change_only_what_is_needed, "install");
+machines_test!(root_three_machines_form_a_cluster_are_upgraded_and_removed, "cluster");
+machines_test!(root_the_same_command_finishes_the_job_after_a_failure, "faults");
+machines_test!(
+    #[ignore = "takes minutes"]
+    root_no_request_fails_while_five_machines_reboot,
+    "reboots"
+);
+machines_test!(
+    #[ignore = "takes minutes"]
+    root_machine_commands_survive_being_killed_at_any_step,
+    "kills"
+);
+
+fn play(script: &str) {
+    let script = format!("{}/it/systemd/{script}.sh", env!("CARGO_MANIFEST_DIR"));
+    let mut command = Command::new("timeout");
+    command.args(["900", "bash", &script]).env("SHOAL", shoal_program()).stdin(Stdio::null());
+    let output = command.output().unwrap();
+    println!("{}", String::from_utf8_lossy(&output.stdout));
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}

@@ -1,0 +1,57 @@
+#!/usr/bin/env bash
+# Three empty machines become a cluster, run a service, are upgraded, rebooted and removed.
+. "$(dirname "$0")/lib.sh"
+containers() { for number in 1 2 3; do on $number pgrep httpd || true; done; }
+runs() { on "$1" sh -c 'cat /proc/$(systemctl show --value --property MainPID shoal)/exe' | cmp - "$2"; }
+labels() { shoal node inspect --format '{{.Spec.Labels}}' m1 m2 m3; }
+up 1 2 3
+make_stack 3
+
+start=$SECONDS
+shoal machine init admin@m1
+shoal machine add --role manager root@m2 admin@m3
+shoal stack deploy -c "$LAB/compose.yaml" shop
+for number in 1 2 3; do answers $number; done
+echo "From three empty machines to a service that answers: $((SECONDS - start)) s"
+prints $'map[shoal.ssh:admin@m1]\nmap[shoal.ssh:root@m2]\nmap[shoal.ssh:admin@m3]' labels
+
+# The next version does not start on the second node. That node goes back, and the third is not touched.
+before=$(containers)
+{ cat "$SHOAL" && echo next; } >"$LAB/next"
+prints Leader shoal node ls --filter name=m1 --format '{{.ManagerStatus}}'
+on 3 sh -ec 'mkdir /run/systemd/system/shoal.service.d; cat >/run/systemd/system/shoal.service.d/break.conf; systemctl daemon-reload' <<END
+[Service]
+ExecStartPre=/bin/sh -c '! tail -c 5 /usr/local/bin/shoal | grep next'
+END
+refuses 'it runs the old binary again' shoal machine upgrade --monitor 0s --binary "$LAB/next"
+runs 1 "$SHOAL"
+runs 2 "$LAB/next"
+runs 3 "$SHOAL"
+says hold-feature-level labels
+
+on 3 sh -c 'rm -r /run/systemd/system/shoal.service.d; systemctl daemon-reload'
+says 'm2: up to date' shoal machine upgrade --monitor 0s --binary "$LAB/next"
+for number in 1 2 3; do runs $number "$LAB/next"; done
+prints $'map[shoal.ssh:admin@m1]\nmap[shoal.ssh:root@m2]\nmap[shoal.ssh:admin@m3]' labels
+prints "$before" containers
+
+# The context leads to m1, so these two commands lose their own way into the cluster.
+boot=$(boot_id 1)
+shoal machine reboot m1
+has_booted_since 1 "$boot"
+answers 1
+
+shoal machine rm m1
+eventually is_clean 1
+on 1 test -d /var/lib/shoal/images
+prints $'m2\nm3' shoal node ls --format '{{.Hostname}}'
+answers 2
+
+refuses 'the quorum would be lost' shoal machine reboot m2
+refuses 'it is the last node' shoal machine rm --purge m3 m2
+shoal machine rm --purge --force m2
+for number in 2 3; do
+    eventually is_clean $number
+    on $number test ! -e /var/lib/shoal
+done
+prints default shoal context ls -q
