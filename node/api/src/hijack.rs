@@ -210,7 +210,7 @@ impl Session {
                 // A client may read nothing until it has sent everything, even if the program takes no more.
                 discard(&mut reader).await;
                 if is_exec {
-                    // Its program would lose its terminal or its pipes.
+                    // Ending the session would take the terminal or the pipes away from the exec's program.
                     return std::future::pending().await;
                 }
                 // A silent container would keep the session of a client that is gone.
@@ -294,7 +294,7 @@ impl DetachKeys {
         Self { keys: Vec::new(), typed: 0 }
     }
 
-    /// Only a terminal has keys.
+    /// Keeps the detach keys only for a terminal.
     pub(crate) fn if_terminal(self, tty: bool) -> Self {
         if tty { self } else { Self::none() }
     }

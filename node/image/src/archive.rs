@@ -26,7 +26,7 @@ use shoal_tree::compression::{Compression, decompressed, magic};
 use shoal_tree::unpack::clean;
 use shoal_tree::{Kind, TarError, TarReader};
 use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufRead, BufReader};
 use std::sync::Arc;
 use tokio::io::AsyncRead;
 
@@ -42,13 +42,13 @@ pub(crate) const NAME_ANNOTATIONS: [&str; 2] =
 /// Why an archive was not loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
-    /// It is not a readable tar archive.
+    /// The input is not a readable tar archive.
     #[error("failed to read the image archive")]
     Tar(#[from] TarError),
-    /// Its compression is not one of ours.
+    /// The archive could not be decompressed.
     #[error("failed to decompress the image archive")]
     Decompress(#[source] Box<LayerError>),
-    /// It is an archive, but not of images.
+    /// The input is a tar archive, but contains no images.
     #[error("the archive contains no image: it has neither a `manifest.json` nor an `index.json`")]
     NotAnImage,
     /// A part is not there.
@@ -67,7 +67,7 @@ pub enum LoadError {
     #[error("`{path}` in the archive is malformed")]
     Json {
         path: String,
-        /// Where it is wrong.
+        /// The parser's error, which says where the document is wrong.
         #[source]
         err: serde_json::Error,
     },
@@ -271,7 +271,7 @@ impl Spool {
         inner: &Arc<crate::store::Inner>,
         platforms: &[Platform],
     ) -> Result<(Vec<Found>, Hold), LoadError> {
-        // Before anything gets its final name: one sync for all of it.
+        // One sync covers all staged files, before any of them gets its final name.
         inner.content.sync()?;
         let staged = self.parts.values().filter_map(|part| match part {
             Part::File(blob) => Some(blob.digest.clone()),

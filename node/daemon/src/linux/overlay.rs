@@ -28,7 +28,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::MissedTickBehavior;
 
-/// Time between two looks at the machine's own routes.
+/// How often the machine's own routes are read.
 const ROUTES_PERIOD: Duration = Duration::from_secs(30);
 /// Longest time for one manager to answer a request for addresses.
 const ATTACH_DEADLINE: Duration = Duration::from_secs(5);
@@ -229,13 +229,13 @@ impl NetworkSink for Sink {
 
 /// Asks the managers for addresses of this node's own containers.
 pub(super) struct Addresses {
-    /// Not all ports of the node: the holder of this may outlive them.
+    /// Only the connector is kept, rather than all of the node's ports, because this value may outlive them.
     pub(super) calls: Arc<dyn Connector>,
     pub(super) managers: KnownManagers,
 }
 
 impl Addresses {
-    /// The managers one after the other, the last leader first, until one decides.
+    /// Asks the managers one after the other, the last leader first, until one decides.
     async fn ask<R: Request>(&self, request: R) -> Result<R::Response, RpcError> {
         let request: ControlRequest = request.into();
         let managers = (self.managers)();
@@ -268,12 +268,12 @@ impl Attacher for Addresses {
         &self,
         container: ContainerId,
         name: &str,
-        wishes: &[AttachmentRequest],
+        requests: &[AttachmentRequest],
     ) -> Result<Attachment, RpcError> {
         let request = AttachContainer {
             container_id: container,
             name: name.to_owned(),
-            attachments: wishes.to_vec(),
+            attachments: requests.to_vec(),
         };
         self.ask(request).await
     }

@@ -109,7 +109,7 @@ pub(crate) async fn recover(env: &Arc<Env>) -> Result<Vec<Found>> {
             note(&book, &attempts)?;
             continue;
         }
-        // Before the attempt: an abort in the middle of it must count.
+        // The attempt is recorded before it begins, so that it counts even if the daemon aborts during it.
         note(&book, &attempts)?;
         match recover_one(env, &name, path).await {
             Ok(one) => {
@@ -132,7 +132,7 @@ pub(crate) async fn recover(env: &Arc<Env>) -> Result<Vec<Found>> {
     for name in gone.keys() {
         attempts.0.remove(name);
     }
-    // Before anything else may end the daemon: it would count against the containers that are well.
+    // Successes are recorded at once, or a later crash of the daemon would count against healthy containers.
     note(&book, &attempts)?;
     // Only now is it known which volumes other containers use.
     env.sources.sweep().await?;
@@ -187,7 +187,7 @@ async fn clear_half_made(env: &Env, name: &str, path: &Path) -> Result<()> {
         let record_path = ContainerDir::at(path.to_owned()).record_path();
         match disk::read_record::<ContainerRecord>(&record_path) {
             Ok(Some(record)) => volumes = record.anonymous_volumes(),
-            // It was cut short after its volumes were gone.
+            // The removal was interrupted after the volumes were already gone.
             Ok(None) => {}
             Err(err) => {
                 tracing::warn!(err = chain(&err), "a half-removed container's record can't be read")
@@ -347,7 +347,7 @@ async fn settle(
     let was_running = matches!(state.phase, Phase::Running | Phase::Paused);
     match existing {
         Existing::Alive(shim) if was_running => {
-            // It may have ended meanwhile: then its exit is collected as after any run.
+            // If the container has exited in the meantime, its exit is collected as after any run.
             tracing::info!(container_id = %record.id, "container found running");
             align_freezer(record.id, &shim, state.phase).await;
             return Some(shim);

@@ -115,7 +115,7 @@ impl Overlay {
         matches!(&*self.slot.borrow(), Slot::Expected)
     }
 
-    /// Until it is known whether there are networks of a cluster, however long that takes.
+    /// Waits, without a timeout, until it is known whether this node has networks of a cluster.
     pub(crate) async fn settled(&self) {
         let mut slots = self.slot.subscribe();
         // The sender lives as long as this.
@@ -149,12 +149,12 @@ impl Overlay {
         joined: &Joined,
         container: ContainerId,
         name: &str,
-        wishes: &[AttachmentRequest],
+        requests: &[AttachmentRequest],
     ) -> Result<Vec<Endpoint>> {
         self.returns.cancel(container).await?;
-        match joined.attacher.attach(container, name, wishes).await {
+        match joined.attacher.attach(container, name, requests).await {
             Ok(attachment) => Ok(attachment.endpoints),
-            Err(err) => Err(attach_error(wishes, err)),
+            Err(err) => Err(attach_error(requests, err)),
         }
     }
 
@@ -177,7 +177,7 @@ impl Overlay {
 
 async fn detach(joined: &Joined, container: ContainerId) {
     if let Err(err) = joined.handle.detach(container).await {
-        // Its interfaces go with its namespace; the rest is found at the next start of the daemon.
+        // The interfaces vanish with the namespace, and the daemon cleans up the rest at its next start.
         tracing::warn!(container_id = %container, err = chain(&err), "a container did not leave its networks cleanly");
     }
 }
@@ -212,8 +212,8 @@ fn overlay_error(err: &OverlayError) -> EngineError {
     EngineError::Network { action: "attach the container to its networks", reason: chain(err) }
 }
 
-fn attach_error(wishes: &[AttachmentRequest], err: RpcError) -> EngineError {
-    let names: Vec<&str> = wishes.iter().map(|wish| wish.network.as_str()).collect();
+fn attach_error(requests: &[AttachmentRequest], err: RpcError) -> EngineError {
+    let names: Vec<&str> = requests.iter().map(|request| request.network.as_str()).collect();
     let kind = match err.code {
         ErrorCode::NotFound => ErrorKind::NotFound,
         ErrorCode::InvalidArgument => ErrorKind::InvalidArgument,

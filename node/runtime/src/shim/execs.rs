@@ -90,14 +90,14 @@ impl Shim {
         match sent {
             Ok(()) => Ok(exec),
             Err(failure) => {
-                // It waits for our word; the loop reaps it as an unknown child.
+                // The child would wait for our message forever. The event loop reaps it as an unknown child.
                 container::pidfd_send_signal(exec.pidfd.as_fd(), libc::SIGKILL).ok();
                 Err(failure)
             }
         }
     }
 
-    /// Messages of an exec'ed process while it is made.
+    /// Handles the messages of an exec'ed process while it is being set up.
     pub(super) fn hear_exec(&mut self, pid: i32) {
         let Some(at) = self.execs.iter().position(|exec| exec.pid == pid) else {
             return;
@@ -143,7 +143,7 @@ impl Shim {
             return;
         };
         let exec = &mut self.execs[at];
-        // The supervisor waits until now, so that an exec needs only two places under the container's process limit.
+        // The supervisor waits until now, so that an exec counts as only two processes against the container's limit.
         if let Some(supervisor) = exec.successor.take()
             && exec.sync.as_ref().is_some_and(|sync| sync.send(&Message::Start).is_ok())
         {
@@ -173,7 +173,7 @@ impl Shim {
 
     pub(super) fn kill_exec(&self, pid: i32, signal: i32) {
         if let Some(exec) = self.execs.iter().find(|exec| exec.pid == pid) {
-            // It may have ended a moment ago: its end is on the way to the client.
+            // The process may have just exited, in which case its exit is already on the way to the client.
             container::pidfd_send_signal(exec.pidfd.as_fd(), signal).ok();
         }
     }

@@ -61,14 +61,14 @@ impl Tun {
         Ok(Self { fd, udp_offload })
     }
 
-    /// The link goes when this is dropped.
+    /// Makes the link non-persistent, so that it disappears when this value is dropped.
     pub(super) fn forget(&self) -> io::Result<()> {
         // SAFETY: TUNSETPERSIST takes a number by value.
         unsafe { tun_set_persist(self.fd.as_raw_fd(), 0) }?;
         Ok(())
     }
 
-    /// It takes and gives large packets of UDP.
+    /// Whether the device supports segmentation offload for UDP, in both directions.
     pub(super) fn udp_offload(&self) -> bool {
         self.udp_offload
     }
