@@ -22,6 +22,7 @@ mod preflight;
 mod process;
 mod roots;
 mod service;
+mod systemd;
 #[cfg(test)]
 mod tests;
 
