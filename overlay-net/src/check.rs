@@ -35,6 +35,9 @@ pub struct NodeNetCheck {
     pub peers: Vec<PeerCheck>,
     /// Published ports of the cluster that the node does not serve, because one of its processes uses them.
     pub taken_ports: BTreeSet<HostPort>,
+    /// Sentences about its firewall: closed published ports with the command that opens them, and chains that stop
+    /// containers' traffic.
+    pub firewall_warnings: Vec<String>,
 }
 
 /// The state of one node's path to one peer.
