@@ -60,6 +60,8 @@ pub(crate) struct Expr {
 
 const CMP_EQ: u32 = 0;
 const CMP_NEQ: u32 = 1;
+const CMP_LTE: u32 = 3;
+const CMP_GTE: u32 = 5;
 
 impl Expr {
     fn new(name: &'static str, data: Attrs) -> Self {
@@ -99,6 +101,14 @@ impl Expr {
 
     pub(crate) fn equals(register: u32, value: &[u8]) -> Self {
         Self::compare(CMP_EQ, register, value)
+    }
+
+    pub(crate) fn at_least(register: u32, value: &[u8]) -> Self {
+        Self::compare(CMP_GTE, register, value)
+    }
+
+    pub(crate) fn at_most(register: u32, value: &[u8]) -> Self {
+        Self::compare(CMP_LTE, register, value)
     }
 
     pub(crate) fn differs(register: u32, value: &[u8]) -> Self {

@@ -17,9 +17,6 @@ use crate::nft::{
 use crate::plan::{GROUP_BITS, GROUP_MASK};
 use std::collections::BTreeMap;
 
-/// The type and the length of a port as a key.
-const PORT: (u32, u32) = (13, 2);
-
 /// For each input chain that drops something in one family, by a name for it: the chains that repeat it.
 pub(super) type Gate = BTreeMap<String, BTreeMap<String, ChainModel>>;
 
@@ -118,41 +115,53 @@ fn verdicts(table: &Table, base: &BaseChain, family: Family, link: &Link) -> Vec
         (transport, Decisions::of(table, base, &packet))
     });
     for (transport, decisions) in all.iter().filter(|(_, it)| !it.accepts_all()) {
-        rules.extend(decisions.verdicts.iter().map(|(flows, accepted)| {
+        for (flows, accepted) in &decisions.verdicts {
             let verdict = if *accepted { Verdict::Accept } else { Verdict::Drop };
-            matching(family, *transport, flows).ends(verdict)
-        }));
+            let matches = matching(family, *transport, flows).into_iter();
+            rules.extend(matches.map(|rule| rule.ends(verdict)));
+        }
     }
     rules
 }
 
-/// NAT has changed the destination by now, so the rule asks connection tracking for the original one.
-fn matching(family: Family, transport: Transport, flows: &Flows) -> Rule {
-    let rule = Rule::default().family(family).protocol(transport.number());
-    flows.limited().fold(rule, |rule, field| {
-        let (rule, key) = match field {
-            Field::Source => (rule.address(family, Side::Source, REG0), family.key()),
-            Field::Destination => {
-                (rule.with(Expr::original_destination(family == Family::V4, REG0)), family.key())
-            }
-            Field::Port => (rule.with(Expr::original_port(REG0)), PORT),
-        };
-        rule.with(within(flows.get(field), key))
-    })
+/// Rules that together match `flows`. NAT has changed the destination by now, so they ask connection tracking for the
+/// original one.
+fn matching(family: Family, transport: Transport, flows: &Flows) -> Vec<Rule> {
+    let [sources, destinations, ports] = Field::ALL.map(|field| flows.get(field));
+    let mut rule = Rule::default().family(family).protocol(transport.number());
+    if !sources.is_any() {
+        rule = rule.address(family, Side::Source, REG0).with(within(family, sources));
+    }
+    if !destinations.is_any() {
+        let original = Expr::original_destination(family == Family::V4, REG0);
+        rule = rule.with(original).with(within(family, destinations));
+    }
+    if ports.is_any() {
+        return vec![rule];
+    }
+    // Each range has its own rule, because `nft` 1.0.6 lists a set of original ports in a form that it can't load.
+    let to_ports = ports.spans().iter().map(|(first, last)| {
+        let [first, last] = [first, last].map(|number| leading_bytes(*number, 2));
+        let rule = rule.clone().with(Expr::original_port(REG0));
+        match first == last {
+            true => rule.with(Expr::equals(REG0, &first)),
+            false => rule.with(Expr::at_least(REG0, &first)).with(Expr::at_most(REG0, &last)),
+        }
+    });
+    to_ports.collect()
 }
 
-/// Matches if the first register, which holds a value of the type `key`, is in `ranges`.
-fn within(ranges: &Ranges, key: (u32, u32)) -> Expr {
-    let bytes = |number: u128| number.to_be_bytes()[..key.1 as usize].to_vec();
-    if let [(first, last)] = ranges.spans()
-        && bytes(*first) == bytes(*last)
-    {
-        return Expr::equals(REG0, &bytes(*first));
-    }
+/// Matches if the address in the first register is in `ranges`.
+fn within(family: Family, ranges: &Ranges) -> Expr {
+    let address = |number| leading_bytes(number, family.address_bytes() as usize);
     let elements = ranges.spans().iter().map(|(first, last)| Element {
-        key: bytes(*first),
-        end: last.checked_add(1).map(bytes),
+        key: address(*first),
+        end: last.checked_add(1).map(address),
         value: None,
     });
-    Expr::lookup_in(SetDefinition::of(key).ranges(), elements.collect(), REG0, None)
+    Expr::lookup_in(SetDefinition::of(family.key()).ranges(), elements.collect(), REG0, None)
+}
+
+fn leading_bytes(number: u128, count: usize) -> Vec<u8> {
+    number.to_be_bytes()[..count].to_vec()
 }
