@@ -1,6 +1,6 @@
 //! Published ports.
 
-use super::{HOST, crash, on_host, play};
+use super::{HOST, play};
 use crate::harness::{SOON, with_hosts};
 use crate::spaces::Space;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
