@@ -126,30 +126,28 @@ removal_keeps_the_data() {
     test -e /var/lib/shoal/volumes/task/_data/PG_VERSION
 }
 
+# A boot is slow, so the steps after a failed one run too. In a condition, bash would ignore the failures inside a step.
 steps() {
     for name; do
         step "${name//_/ }"
-        "$name"
+        "$name" &
+        wait $! && continue
+        step "FAILED: $name" | tee -a failures.txt
+        journalctl --no-pager -n 20 -u shoal -u shoal-containers
     done
 }
 
-give_up() {
-    journalctl --no-pager -n 60 -u shoal -u shoal-containers || true
-    systemctl poweroff --force
-}
-
-trap give_up EXIT
+trap 'systemctl poweroff' EXIT
 plug_in_a_visitor
-if [ ! -e rebooted ]; then
+if [ ! -e failures.txt ]; then
+    touch failures.txt
     steps package_is_installed databases_start published_ports_wait_for_the_firewall containers_are_confined \
         an_upgrade_restarts_only_the_daemon clients_stay_connected
-    touch rebooted
     trap - EXIT
     step rebooting
     systemctl reboot
 else
     steps everything_is_back databases_needed_no_recovery removal_keeps_the_data
-    trap - EXIT
+    no_match FAILED failures.txt
     step the reboot passed
-    systemctl poweroff
 fi
