@@ -102,6 +102,7 @@ pub enum NetRecord {
 }
 
 impl NetRecord {
+    /// The key under which the object is sent and removed.
     pub const fn key(&self) -> NetKey {
         match self {
             Self::Node(node) => NetKey::Node(node.id),

@@ -20,7 +20,7 @@ build() { shoal build -t built "$@" .; }
 within() { shoal run --rm --entrypoint sh built -ec "$1"; }
 ran() { build "$@" >../said && grep 'Running in' ../said | wc -l; }
 soon() { for i in $(seq 300); do eval "$1" && return; sleep .1; done; echo "never: $1" >&2; exit 1; }
-nothing_left() { left=$(shoal ps -aq && ls $(shoal info -f '{{.DockerRootDir}}')/build/tmp) && test -z "$left"; }
+nothing_left() { left=$(shoal ps -aq && find $(shoal info -f '{{.DockerRootDir}}')/build -path '*/build/tmp/*') && test -z "$left"; }
 "#;
 
 fn scene(script: &str) {

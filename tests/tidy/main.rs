@@ -256,6 +256,8 @@ fn public_types_and_functions_are_documented() {
         let mut documented = false;
         for line in std::fs::read_to_string(&path).expect("text").lines().map(str::trim) {
             let kind = line.strip_prefix("pub ").and_then(|rest| rest.split(' ').next());
+            // An endpoint of the API has its description as an argument, from which the reference is made.
+            documented |= line.starts_with("pub const") && line.contains(": Endpoint");
             if !documented && kind.is_some_and(|kind| KINDS.contains(&kind)) {
                 bare.push(format!("{}: {line}", path.display()));
             }

@@ -257,6 +257,7 @@ impl Identity {
         Self::trusting(key, response.certificate_der.clone(), trust)
     }
 
+    /// The node's private key.
     pub fn key(&self) -> &NodeKey {
         &self.0.key
     }
@@ -266,6 +267,7 @@ impl Identity {
         &self.0.peer
     }
 
+    /// The node that the certificate names.
     pub fn node_id(&self) -> NodeId {
         self.0.peer.node_id
     }
@@ -275,6 +277,7 @@ impl Identity {
         self.0.peer.role
     }
 
+    /// The cluster that the certificate names.
     pub fn cluster_id(&self) -> ClusterId {
         self.0.peer.cluster_id
     }

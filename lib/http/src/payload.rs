@@ -26,6 +26,7 @@ pub enum Payload {
 }
 
 impl Payload {
+    /// The body of a request that has none.
     pub const EMPTY: Self = Self::Bytes(Bytes::new());
 
     pub(crate) fn len(&self) -> u64 {

@@ -5,6 +5,7 @@ use std::io::{self, BufRead, Cursor, Read};
 
 /// The largest zstd window that is accepted, as a power of two: 128 MiB, the format's own recommendation.
 const ZSTD_WINDOW_LOG_MAX: u32 = 27;
+/// How many bytes at the start of a stream tell its compression.
 pub const MAGIC_BYTES: u64 = 6;
 
 /// The content of an archive in any compression that Docker knows.
@@ -45,6 +46,7 @@ impl Compression {
         }
     }
 
+    /// Wraps `source` in a reader that decompresses it.
     pub fn decoder<'a>(self, source: impl BufRead + 'a) -> io::Result<Box<dyn Read + 'a>> {
         Ok(match self {
             Self::None => Box::new(source),
@@ -57,6 +59,7 @@ impl Compression {
         })
     }
 
+    /// The OCI media type of a layer with this compression.
     pub fn media_type(self) -> &'static str {
         match self {
             Self::None => "application/vnd.oci.image.layer.v1.tar",

@@ -174,6 +174,7 @@ pub struct TarReader<R> {
 }
 
 impl<R: BufRead> TarReader<R> {
+    /// A reader of the uncompressed archive `source`.
     pub fn new(source: R) -> Self {
         Self { source, remaining: 0, padding: 0, entry: 0 }
     }

@@ -104,6 +104,7 @@ impl RaftKey {
         disk.replace(path, &[&[KEY_FORMAT, KEY_PLAIN], &self.as_bytes()[..]].concat()).map_err(fail)
     }
 
+    /// The secret bytes of the key.
     pub const fn as_bytes(&self) -> &[u8; KEY_BYTES] {
         &self.0.0
     }

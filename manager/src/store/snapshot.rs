@@ -134,6 +134,7 @@ pub struct Importer {
 }
 
 impl Importer {
+    /// An importer that has seen no page.
     pub fn new() -> Self {
         Self::default()
     }

@@ -5,8 +5,10 @@ use crate::define::{objects, optional_word, words};
 use serde::{Deserialize as _, Deserializer};
 
 words! {
+    /// What the source of a mount is.
     pub enum MountType { Volume = "volume", Bind = "bind", Tmpfs = "tmpfs", Image = "image" }
 
+    /// How mounts below a bind mount pass between host and container; see `mount_namespaces(7)`.
     pub enum Propagation {
         Private = "private",
         RecursivePrivate = "rprivate",
@@ -36,6 +38,7 @@ objects! {
         cluster_options: Unsupported,
     }
 
+    /// The options of a mount of the type `bind`.
     pub struct BindOptions {} omitempty {
         #[serde(deserialize_with = "optional_word")]
         propagation: Option<Propagation>,
@@ -46,6 +49,7 @@ objects! {
         read_only_force_recursive: bool,
     }
 
+    /// The options of a mount of the type `volume`.
     pub struct VolumeOptions {} omitempty {
         /// Leaves an empty volume empty, instead of filling it from the image.
         no_copy: bool,
@@ -54,6 +58,7 @@ objects! {
         driver_config: Driver,
     }
 
+    /// The options of a mount of the type `tmpfs`.
     pub struct TmpfsOptions {} omitempty {
         size_bytes: i64,
         /// Permission bits.
@@ -62,6 +67,7 @@ objects! {
         options: Vec<Vec<String>>,
     }
 
+    /// The options of a mount of the type `image`.
     pub struct ImageOptions {} omitempty { subpath: String }
 }
 

@@ -5,12 +5,16 @@ use super::value::{Base64, Labels, Time, Version};
 use crate::define::{objects, words};
 
 words! {
+    /// Whether a node is a member of Raft.
     pub enum NodeRole { Worker = "worker", Manager = "manager" }
+    /// Whether a node gets new tasks, and whether it keeps those that it has.
     pub enum Availability { Active = "active", Pause = "pause", Drain = "drain" }
+    /// Whether the leader reaches a manager.
     pub enum Reachability { Unknown = "unknown", Unreachable = "unreachable", Reachable = "reachable" }
     /// What the file system of a node's data root is nearly out of.
     pub enum DiskShortage { Space = "Space", Inodes = "Inodes" }
 
+    /// Whether a node has a session with the managers.
     pub enum NodeState {
         Unknown = "unknown",
         Down = "down",
@@ -22,6 +26,7 @@ words! {
 }
 
 objects! {
+    /// What the user sets on a node.
     pub struct NodeSpec {
         labels: Labels,
         /// Required.
@@ -30,6 +35,7 @@ objects! {
         availability: Option<Availability>,
     } omitempty { name: String }
 
+    /// A node, in a list or inspected.
     pub struct Node {
         #[serde(rename = "ID")]
         id: String,
@@ -46,6 +52,7 @@ objects! {
         disk_shortage: Option<DiskShortage>,
     }
 
+    /// What a node reports about its machine.
     pub struct NodeDescription {} omitempty {
         hostname: String,
         platform: Platform,
@@ -55,14 +62,18 @@ objects! {
         tls_info: Option<TlsInfo>,
     }
 
+    /// What a node reports about its daemon.
     pub struct EngineDescription { engine_version: String, plugins: Vec<Plugin> } omitempty {
         labels: Labels,
     }
 
+    /// A driver that a node has.
     pub struct Plugin { #[serde(rename = "Type")] kind: String, name: String }
 
+    /// What the managers observe of a node.
     pub struct NodeStatus { state: NodeState, addr: String } omitempty { message: String }
 
+    /// A manager's place in Raft.
     pub struct ManagerStatus { reachability: Reachability, addr: String } omitempty { leader: bool }
 
     /// The roots that a node or the cluster trusts, and the one that signs its certificates.

@@ -6,6 +6,7 @@ use super::value::{Base64, Driver, Labels, Time, Version};
 use crate::define::objects;
 
 objects! {
+    /// A secret or a config as the user declares it.
     pub struct SecretSpec { name: String, labels: Labels } omitempty {
         /// Answers have it only for a config.
         data: Option<Base64>,
@@ -16,6 +17,7 @@ objects! {
         shoal: SecretSettings,
     }
 
+    /// A secret or a config, in a list or inspected.
     pub struct Secret {
         #[serde(rename = "ID")]
         id: String,

@@ -8,13 +8,18 @@ use crate::define::{objects, words};
 use std::collections::BTreeMap;
 
 words! {
+    /// What an update does when too many of its tasks fail.
     pub enum FailureAction { Pause = "pause" | "", Continue = "continue", Rollback = "rollback" }
+    /// Whether an old task stops before its replacement starts.
     pub enum UpdateOrder { StopFirst = "stop-first" | "", StartFirst = "start-first" }
+    /// Whether a service's name resolves to a virtual address or to its tasks.
     pub enum EndpointMode { Vip = "vip" | "", DnsRoundRobin = "dnsrr" }
+    /// Whether a port answers on every node, or only on the nodes of the tasks.
     pub enum PublishMode { Ingress = "ingress" | "", Host = "host" }
     /// A service can't publish SCTP.
     pub enum Protocol { Tcp = "tcp" | "", Udp = "udp", Sctp = "sctp" }
 
+    /// How far an update or a rollback has come.
     pub enum UpdateState {
         Updating = "updating" | "",
         Paused = "paused",
@@ -50,13 +55,16 @@ objects! {
         global_job: Option<Global>,
     }
 
+    /// A fixed number of tasks that keep running.
     pub struct Replicated {} omitempty {
         /// Without it, a new service gets one replica and an existing one keeps its number.
         replicas: Option<u64>,
     }
 
+    /// One task on each eligible node.
     pub struct Global {}
 
+    /// A fixed number of tasks that run to completion.
     pub struct ReplicatedJob {} omitempty {
         /// The default is 1.
         max_concurrent: Option<u64>,
@@ -74,8 +82,10 @@ objects! {
         order: UpdateOrder,
     } omitempty { delay: Nanos, monitor: Nanos }
 
+    /// How clients reach a service.
     pub struct EndpointSpec {} omitempty { mode: Option<EndpointMode>, ports: Vec<PortConfig> }
 
+    /// A published port.
     pub struct PortConfig {
         protocol: Protocol,
         target_port: u16,
@@ -87,6 +97,7 @@ objects! {
         shoal: PortSettings,
     }
 
+    /// A service, in a list or inspected.
     pub struct Service {
         #[serde(rename = "ID")]
         id: String,
@@ -104,6 +115,7 @@ objects! {
         shoal: ServiceDetails,
     }
 
+    /// The ports and virtual addresses that the cluster has given to a service.
     pub struct Endpoint { spec: EndpointSpec } omitempty {
         /// The published ports, with the numbers that were assigned.
         ports: Vec<PortConfig>,
@@ -111,14 +123,18 @@ objects! {
         virtual_ips: Vec<VirtualIp>,
     }
 
+    /// A service's address in one network.
     pub struct VirtualIp { #[serde(rename = "NetworkID")] network_id: String, addr: String }
 
+    /// The state of a service's last update or rollback.
     pub struct UpdateStatus { state: UpdateState, started_at: Time, message: String } omitempty {
         completed_at: Option<Time>,
     }
 
+    /// The counts of a service's tasks.
     pub struct ServiceStatus { running_tasks: u64, desired_tasks: u64, completed_tasks: u64 }
 
+    /// Which run of a job is the current one, and when it began.
     pub struct JobStatus { job_iteration: Version, last_execution: Time }
 
     /// What Shoal tells about a service beyond Docker's fields.
@@ -134,6 +150,7 @@ objects! {
 }
 
 impl ServiceSpec {
+    /// The ports that the spec publishes.
     pub fn ports(&self) -> &[PortConfig] {
         self.endpoint_spec.as_ref().map_or(&[], |endpoint| &endpoint.ports)
     }
@@ -149,6 +166,7 @@ impl HasSettings for ServiceSpec {
 }
 
 impl ServiceMode {
+    /// Whether the tasks run to completion.
     pub const fn is_job(&self) -> bool {
         self.replicated_job.is_some() || self.global_job.is_some()
     }

@@ -23,11 +23,13 @@ objects! {
         shoal: ClusterSettings,
     }
 
+    /// How many ended tasks the cluster keeps.
     pub struct Orchestration {} omitempty {
         /// Ended tasks that are kept of each slot; negative: all.
         task_history_retention_limit: Option<i64>,
     }
 
+    /// When managers take snapshots, and their timing of elections.
     pub struct Raft {
         snapshot_interval: u64,
         log_entries_for_slow_followers: u64,
@@ -35,13 +37,16 @@ objects! {
         heartbeat_tick: u32,
     } omitempty { keep_old_snapshots: Option<u64> }
 
+    /// How often nodes send heartbeats.
     pub struct Dispatcher { heartbeat_period: Nanos }
 
     /// Not supported: each node's own log driver is the default.
     pub struct TaskDefaults {} omitempty { log_driver: Driver }
 
+    /// Whether managers need the unlock key after a restart.
     pub struct EncryptionConfig {} omitempty { auto_lock_managers: Option<bool> }
 
+    /// The settings of the cluster's certificate authority.
     pub struct CaConfig {
         node_cert_expiry: Nanos,
         /// A new number makes a new root.
@@ -56,6 +61,7 @@ objects! {
         signing_ca_key: Sensitive,
     }
 
+    /// An authority outside of the cluster that signs the certificates of nodes.
     pub struct ExternalCa {
         /// `cfssl`.
         protocol: String,
@@ -67,6 +73,7 @@ objects! {
         ca_cert: String,
     }
 
+    /// The cluster, as `GET /swarm` answers.
     pub struct Swarm {
         #[serde(rename = "ID")]
         id: String,
@@ -85,8 +92,10 @@ objects! {
         join_tokens: Option<JoinTokens>,
     }
 
+    /// The token that a joining node needs for each role.
     pub struct JoinTokens { worker: Sensitive, manager: Sensitive }
 
+    /// The body of `POST /swarm/init`.
     pub struct InitRequest { spec: SwarmSpec } omitempty {
         listen_addr: String,
         advertise_addr: String,
@@ -103,6 +112,7 @@ objects! {
         subnet_size: u8,
     }
 
+    /// The body of `POST /swarm/join`.
     pub struct JoinRequest { remote_addrs: Vec<String>, join_token: Sensitive } omitempty {
         listen_addr: String,
         advertise_addr: String,

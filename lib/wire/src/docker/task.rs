@@ -26,6 +26,7 @@ words! {
 }
 
 objects! {
+    /// A task, in a list or inspected.
     pub struct Task {
         #[serde(rename = "ID")]
         id: String,
@@ -50,6 +51,7 @@ objects! {
         networks_attachments: Vec<NetworkAttachment>,
     }
 
+    /// What was last observed of a task.
     pub struct TaskStatus {
         timestamp: Time,
         state: TaskState,
@@ -57,6 +59,7 @@ objects! {
         port_status: PortStatus,
     } omitempty { err: String, container_status: Option<ContainerStatus> }
 
+    /// A task's current or last container.
     pub struct ContainerStatus {
         #[serde(rename = "ContainerID")]
         container_id: String,
@@ -82,6 +85,7 @@ objects! {
         task_id: String,
     }
 
+    /// The end of one of a task's containers.
     pub struct Exit {
         #[serde(rename = "ContainerID")]
         container_id: String,
@@ -90,6 +94,7 @@ objects! {
         reason: String,
     }
 
+    /// A task's addresses in one network.
     pub struct NetworkAttachment { network: SwarmNetwork, addresses: Vec<String> }
 
     /// A network as a task shows it. One that was removed has only its id.
@@ -103,6 +108,7 @@ objects! {
         ipam_options: IpamOptions,
     }
 
+    /// The settings of a network, as a task shows them.
     pub struct SwarmNetworkSpec {
         name: String,
         labels: Labels,
@@ -117,10 +123,13 @@ objects! {
         scope: String,
     }
 
+    /// A network's driver with its options.
     pub struct NetworkDriver { name: String, options: Labels }
 
+    /// A network's subnets, and the driver that gives out their addresses.
     pub struct IpamOptions { driver: Driver } omitempty { configs: Vec<Subnet> }
 
+    /// One subnet of a network.
     pub struct Subnet { subnet: String, gateway: String } omitempty {
         #[serde(rename = "IPRange")]
         ip_range: String,

@@ -7,12 +7,16 @@ use crate::define::{objects, words};
 use serde::{Deserialize as _, Deserializer, Serializer};
 
 words! {
+    /// Which exits are followed by a restart.
     pub enum RestartCondition { Any = "any" | "", None = "none", OnFailure = "on-failure" }
+    /// Which seccomp filter a task gets.
     pub enum SeccompMode { Default = "default" | "", Unconfined = "unconfined", Custom = "custom" }
+    /// Whether a task gets the default profile of `AppArmor`.
     pub enum AppArmorMode { Default = "default" | "", Disabled = "disabled" }
 }
 
 objects! {
+    /// The template of each task of a service.
     pub struct TaskSpec {
         container_spec: ContainerSpec,
         /// A new number replaces every task.
@@ -30,6 +34,7 @@ objects! {
         network_attachment_spec: Unsupported,
     }
 
+    /// A task's container.
     pub struct ContainerSpec {
         image: String,
         #[serde(rename = "DNSConfig")]
@@ -74,12 +79,14 @@ objects! {
         oom_score_adj: i64,
     }
 
+    /// What goes into a container's `resolv.conf`.
     pub struct DnsConfig {} omitempty {
         nameservers: Vec<String>,
         search: Vec<String>,
         options: Vec<String>,
     }
 
+    /// The security settings of a task's container.
     pub struct Privileges { no_new_privileges: bool } omitempty {
         seccomp: Option<Seccomp>,
         app_armor: Option<AppArmor>,
@@ -88,11 +95,13 @@ objects! {
         credential_spec: Unsupported,
     }
 
+    /// A task's seccomp filter.
     pub struct Seccomp { mode: SeccompMode } omitempty {
         /// A profile in JSON, for the mode `custom`.
         profile: Base64,
     }
 
+    /// A task's profile of `AppArmor`.
     pub struct AppArmor { mode: AppArmorMode }
 
     /// Only `Disable` is supported.
@@ -126,6 +135,7 @@ objects! {
         file: FileTarget,
     } omitempty { runtime: Option<Unsupported> }
 
+    /// The name, owner and mode of a secret or a config in the container.
     pub struct FileTarget {
         /// The path. That of a secret may be relative to /run/secrets.
         name: String,
@@ -138,6 +148,7 @@ objects! {
         mode: u32,
     }
 
+    /// What a task may use at most, and what the scheduler reserves for it.
     pub struct ResourceRequirements { limits: Limits, reservations: Reservations } omitempty {
         /// Swap on top of the memory limit; -1: unlimited.
         swap_bytes: Option<i64>,
@@ -167,10 +178,13 @@ objects! {
         discrete_resource_spec: Option<DiscreteResource>,
     }
 
+    /// One resource with a name, such as one GPU.
     pub struct NamedResource { kind: String, value: String }
 
+    /// A number of interchangeable resources of one kind.
     pub struct DiscreteResource { kind: String, value: u64 }
 
+    /// When, and how often, an ended task is restarted.
     pub struct RestartPolicy { condition: RestartCondition } omitempty {
         delay: Option<Nanos>,
         /// Within the window; zero: no limit.
@@ -178,6 +192,7 @@ objects! {
         window: Option<Nanos>,
     }
 
+    /// Which nodes may run the tasks, and how the tasks are spread over them.
     pub struct Placement {} omitempty {
         constraints: Vec<String>,
         preferences: Vec<PlacementPreference>,
@@ -186,20 +201,25 @@ objects! {
         platforms: Vec<Platform>,
     }
 
+    /// One level of spreading. Earlier ones count more.
     pub struct PlacementPreference { spread: Spread }
 
+    /// Spreads tasks evenly over the values of a label.
     pub struct Spread {
         /// `node.labels.NAME` or `engine.labels.NAME`.
         spread_descriptor: String,
     }
 
+    /// An architecture and an operating system, by the names that images use.
     pub struct Platform { architecture: String, #[serde(rename = "OS")] os: String }
 
+    /// A network of a task, with the task's aliases in it.
     pub struct NetworkAttachmentConfig {
         /// The name or the id of a network.
         target: String,
     } omitempty { aliases: Vec<String>, driver_opts: Labels }
 
+    /// Where a task's output goes.
     pub struct LogDriver { name: String, options: Labels }
 }
 
@@ -211,11 +231,13 @@ impl FileTarget {
 }
 
 impl GenericResource {
+    /// A number of resources of the kind `kind`.
     pub fn discrete(kind: &str, value: u64) -> Self {
         let discrete = DiscreteResource { kind: kind.to_owned(), value };
         Self { discrete_resource_spec: Some(discrete), named_resource_spec: None }
     }
 
+    /// The resource `value` of the kind `kind`.
     pub fn named(kind: &str, name: &str) -> Self {
         let named = NamedResource { kind: kind.to_owned(), value: name.to_owned() };
         Self { named_resource_spec: Some(named), discrete_resource_spec: None }
@@ -223,6 +245,7 @@ impl GenericResource {
 }
 
 impl PlacementPreference {
+    /// Spreads by the label `descriptor`, such as `node.labels.zone`.
     pub fn spread(descriptor: &str) -> Self {
         Self { spread: Spread { spread_descriptor: descriptor.to_owned() } }
     }

@@ -79,6 +79,7 @@ pub struct Slot {
     pub slot: u64,
 }
 
+/// The parameters of [`UPDATE_SECRET`] and [`UPDATE_CONFIG`].
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct VersionQuery {
@@ -103,6 +104,7 @@ pub enum TokenState {
     UsedUp,
 }
 
+/// The parameters of [`ROTATE_TOKEN`].
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RotateTokenQuery {
@@ -128,6 +130,7 @@ pub struct NewToken {
     pub token: String,
 }
 
+/// The parameters of [`BACKUP`].
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct BackupQuery {
@@ -136,6 +139,7 @@ pub struct BackupQuery {
     pub force: bool,
 }
 
+/// The parameters of [`RESTORE`].
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RestoreQuery {

@@ -33,6 +33,7 @@ pub const DELETE_MANIFEST: Endpoint<Deleted, ImageQuery> =
     Endpoint::new(Method::Delete, "/registry/manifest", "Deletes an image from its registry.")
         .headers(REGISTRY_AUTH);
 
+/// The parameters of the routes that concern one image or repository.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ImageQuery {

@@ -92,6 +92,7 @@ pub enum PeerPath {
     None,
 }
 
+/// The parameters of [`ROTATE_KEYS`].
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RotateKeysQuery {

@@ -114,6 +114,7 @@ pub enum Rollout {
     Failed,
 }
 
+/// The parameters of [`DIFF`].
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct DiffQuery {
@@ -123,6 +124,7 @@ pub struct DiffQuery {
     pub to: Option<u64>,
 }
 
+/// The parameters of [`STEER`].
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SteerQuery {
@@ -185,6 +187,7 @@ pub struct NewRun {
     pub run: Option<u64>,
 }
 
+/// The parameters of [`REBIND_VOLUME`].
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RebindQuery {
@@ -208,6 +211,7 @@ pub struct ChosenTask {
     pub container_id: String,
 }
 
+/// The parameters of [`TUNNEL`].
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct TunnelQuery {

@@ -41,6 +41,7 @@ pub const FORGET: Endpoint = Endpoint::new(
 );
 
 words! {
+    /// What a service of `depends_on` has to reach before its dependant is released.
     pub enum DependencyCondition {
         Started = "service_started",
         Healthy = "service_healthy",
@@ -65,6 +66,7 @@ words! {
         Skipped = "skipped",
     }
 
+    /// What a deployment does to a network, a secret or a config.
     pub enum ChangeAction { Create = "create", NewVersion = "new_version", NewLabels = "new_labels" }
 }
 
@@ -223,6 +225,7 @@ objects! {
     }
 }
 
+/// The parameters of [`CONTENT`].
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ContentQuery {

@@ -17,6 +17,7 @@ pub const WATCH: Endpoint<Lines<WatchLine>, WatchQuery> = Endpoint::new(
     "Streams the cluster's objects, and then each one that changes. Any manager can resume the stream.",
 );
 
+/// The parameters of [`WATCH`].
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct WatchQuery {

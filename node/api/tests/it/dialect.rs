@@ -29,7 +29,7 @@ async fn answers_follow_the_version() {
     let server = with_busybox().await;
     let body = json!({"image": "busybox", "name": "box", "Cmd": null, "HostConfig": {"Hat": 1, "Annotations": {"a": "b"}}});
     let created = send(&server, "POST /containers/create?name=box", body).await;
-    let ignored = ["HostConfig.Hat", "name"].map(|it| format!("unknown field `{it}` was ignored"));
+    let ignored = ["name", "HostConfig.Hat"].map(|it| format!("unknown field `{it}` was ignored"));
     assert_eq!(created["Warnings"], json!(ignored));
     for (path, field, with, without) in [
         ("/containers/json?all=1", "/0/Health/Status", 52, 51),
