@@ -40,7 +40,7 @@ usage: cargo xtask COMMAND
                    run a fuzz target on one input
   bench NAME [ARG…] run a benchmark with the `dist` profile: scheduler, raft, runtime, image; with the whole product, as root:
                    cluster [network], failover, busy, run, dockerfile, images, agents, overlay [traffic|rolling|requests|tables],
-                   netstate [SERVICES], spread [shoal|swarm] [MB], updates [shoal|swarm] [REPLICAS], stack,
+                   netstate [SERVICES], spread [shoal|swarm] [MB], updates [shoal|swarm] [REPLICAS], stack, lookups [SERVICES],
                    beside PATH [containers|services|failover|OVERLAY PART]… [PAIRS] (in turn with another build of shoal)
   bench build [COMMIT…]
                    time the first build and rebuilds of these commits and of HEAD
@@ -351,7 +351,7 @@ fn bench(name: &str, further: &[&str]) -> Result<()> {
         "runtime" => "shoal-runtime",
         "image" => "shoal-image",
         "beside" | "cluster" | "failover" | "busy" | "run" | "dockerfile" | "images" | "agents"
-        | "spread" | "overlay" | "netstate" | "stack" | "updates" => {
+        | "spread" | "overlay" | "netstate" | "stack" | "updates" | "lookups" => {
             return run(measurer()?.arg(name).args(further));
         }
         other => bail!("there is no benchmark `{other}`\n{USAGE}"),
