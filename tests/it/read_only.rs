@@ -20,7 +20,7 @@ const OBJECTS: &str = r#"
     docker exec web echo hunter2
     docker run --name broken busybox hunter2 || true
     shoal svc create -d --name web --stop-signal KILL -e KEY=hunter2 --log-opt tag=hunter2 --log-driver json-file \
-        --secret web --config web --network web --label shoal.readiness='echo hunter2' \
+        --secret web --config web --network web --label shoal.readiness='cmd:echo hunter2' \
         --health-cmd 'echo hunter2' busybox sh -c 'sleep 600 # hunter2'
     shoal svc update -d --label-add shown=yes web
     shoal svc create -d --name broken --restart-condition none \
@@ -98,6 +98,7 @@ fn root_any_user_of_a_container_can_read_through_the_mounted_socket_also_after_a
             socket.display()
         );
         test.shoal("manager1", &run).await;
+        test.cluster_mut().host_mut("manager1").unwrap().stop_daemon().await.unwrap();
         test.cluster_mut().restart_daemon("manager1").await.unwrap();
         // The descriptor leads to the file that the container has, past the directory that guards it on the host.
         let script = format!(
