@@ -117,7 +117,8 @@ impl Params {
         let (filters, unknown): (Filters, Filters) =
             self.all_filters()?.into_iter().partition(|(key, _)| known.contains(&key.as_str()));
         if !unknown.is_empty() {
-            tracing::info!(filters = ?unknown.keys(), "unknown filters were ignored");
+            // A reader chooses these keys, and must not be able to fill the log with them.
+            tracing::debug!(filters = ?unknown.keys(), "unknown filters were ignored");
         }
         Ok(filters)
     }

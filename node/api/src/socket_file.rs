@@ -4,7 +4,7 @@ use crate::socket_keeper::{self, SocketInode, parked_path, remove};
 use shoal_spawn::AbortOnDropHandle;
 use std::io;
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _};
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 use std::time::Duration;
@@ -42,9 +42,9 @@ impl SocketFile {
                 (UnixListener::bind(&temporary)?.into(), None, temporary)
             }
         };
-        std::fs::set_permissions(&hidden, std::fs::Permissions::from_mode(mode))?;
+        socket_keeper::set_mode(&hidden, mode)?;
         let gid = gid.unwrap_or_else(|| nix::unistd::getegid().as_raw());
-        std::os::unix::fs::chown(&hidden, None, Some(gid))?;
+        std::os::unix::fs::lchown(&hidden, None, Some(gid))?;
         let inode = hidden.symlink_metadata()?.ino();
         std::fs::rename(&hidden, &path)?;
         let (file, needed) = (SocketInode { path, inode }, inherited.is_some());

@@ -9,10 +9,11 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use http::StatusCode;
 use nix::sys::socket::{ControlMessage, ControlMessageOwned, MsgFlags, recvmsg, sendmsg};
+use nix::sys::stat::{FchmodatFlags, Mode, fchmodat};
 use shoal_engine::OWN_PROGRAM;
 use std::io::{self, IoSlice, IoSliceMut};
 use std::os::fd::{AsFd as _, AsRawFd as _, FromRawFd as _, OwnedFd, RawFd};
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::net::{UnixListener as StdListener, UnixStream as StdStream};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -78,12 +79,19 @@ pub(crate) fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
+/// Sets the mode of a socket's file, and refuses a symbolic link. A container that has the directory mounted could
+/// otherwise lead the change to any file of the host.
+pub(crate) fn set_mode(path: &Path, mode: u32) -> io::Result<()> {
+    let mode = Mode::from_bits_truncate(mode);
+    Ok(fchmodat(nix::fcntl::AT_FDCWD, path, mode, FchmodatFlags::NoFollowSymlink)?)
+}
+
 /// Starts a keeper for `listener`. Returns the connection that tells it that this daemon runs.
 pub(crate) fn start(file: &SocketInode, listener: &OwnedFd) -> io::Result<StdStream> {
     let path = control_path(&file.path);
     remove(&path)?;
     let control = StdListener::bind(&path)?;
-    std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600))?;
+    set_mode(&path, 0o600)?;
     let connection = StdStream::connect(&path)?;
     let mut command = tokio::process::Command::new(OWN_PROGRAM);
     command.arg0("shoal").args(["socket-keeper", "--"]).arg(&file.path);
@@ -191,5 +199,21 @@ async fn refuse_clients(listener: &OwnedFd) -> io::Result<()> {
             // A lack of descriptors or memory passes, and must not cost the socket.
             Err(_) => tokio::time::sleep(WATCH_PERIOD).await,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mode_is_set_on_a_socket_but_never_through_a_link() {
+        let dir = tempfile::tempdir().unwrap();
+        let (socket, link) = (dir.path().join("socket"), dir.path().join("link"));
+        let _listener = StdListener::bind(&socket).unwrap();
+        std::os::unix::fs::symlink(&socket, &link).unwrap();
+        set_mode(&socket, 0o600).unwrap();
+        set_mode(&link, 0o666).unwrap_err();
+        assert_eq!(socket.metadata().unwrap().mode() & 0o777, 0o600);
     }
 }

@@ -4,6 +4,7 @@ use crate::edge::caller::Caller;
 use crate::ops::ClusterOps;
 use shoal_engine::EngineHandle;
 use std::sync::Arc;
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 /// State shared by all handlers.
@@ -17,6 +18,8 @@ pub(crate) struct Api {
     pub(crate) cluster: Arc<dyn ClusterOps>,
     pub(crate) version: Arc<str>,
     pub(crate) git_commit: Arc<str>,
+    /// Bounds the requests of readers that are worked on at a time.
+    pub(crate) reader_turns: Arc<Semaphore>,
     /// Ends streams that would otherwise outlive the server.
     pub(crate) stopping: CancellationToken,
 }
