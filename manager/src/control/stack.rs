@@ -42,7 +42,7 @@ impl Handler for GetStack {
     async fn handle(self, call: Call<'_>) -> Result<StackView, Failure> {
         let stack = find(call.state, &self.0)?;
         Ok(StackView {
-            versions: stack.versions().cloned().collect(),
+            versions: earlier(stack).chain([&stack.current]).cloned().collect(),
             members: Order::new(call.state, stack, call.context.clock.now()).views(stack),
             pruned: stack.deployment.pruned.clone(),
             error: stack.deployment.error.clone(),
@@ -247,10 +247,15 @@ fn numbered(stack: &Stack, number: u64) -> Result<&StackVersion, Failure> {
     })
 }
 
+/// The earlier versions, without the record of an earlier deployment of the current one.
+fn earlier(stack: &Stack) -> impl DoubleEndedIterator<Item = &StackVersion> {
+    stack.earlier.iter().filter(move |version| version.number != stack.current.number)
+}
+
 /// The newest earlier version that completed, or else the one before the current.
 fn last_good(stack: &Stack) -> Result<&StackVersion, Failure> {
-    let completed = stack.earlier.iter().rfind(|it| it.state == DeploymentState::Completed);
-    completed.or(stack.earlier.last()).ok_or_else(|| {
+    let completed = earlier(stack).rfind(|it| it.state == DeploymentState::Completed);
+    completed.or_else(|| earlier(stack).next_back()).ok_or_else(|| {
         Failure::precondition(format!("stack `{}` has no earlier version", stack.name))
     })
 }

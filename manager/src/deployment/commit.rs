@@ -57,8 +57,18 @@ pub(crate) fn next_stack(
         state: DeploymentState::Preparing,
     };
     let mut earlier = before.map(|stack| stack.earlier.clone()).unwrap_or_default();
-    match before.map(|stack| stack.current.clone()) {
+    // A version that has completed stays a target for rollbacks, also if deploying it again does not complete. So its
+    // completed record is kept among the earlier ones, under the same number.
+    let last = before.map(|stack| {
+        let completed = earlier.pop_if(|it| it.number == stack.current.number);
+        let is_needed = stack.current.state != DeploymentState::Completed;
+        completed.filter(|_| is_needed).unwrap_or_else(|| stack.current.clone())
+    });
+    match last {
         Some(old) if has_content_of(state, steps, &old) => {
+            if old.state == DeploymentState::Completed {
+                earlier.push(old.clone());
+            }
             let StackVersion { deployment_id, bytes, state, .. } = current;
             current = StackVersion { deployment_id, bytes, state, ..old };
         }

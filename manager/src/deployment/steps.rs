@@ -136,11 +136,12 @@ impl<'a> Steps<'a> {
         let is_forced = old.schedule.is_none() && (restart || (old.job.is_some() && has_failed()));
         spec.task.force_update = old.task.force_update.saturating_add(is_forced.into());
         let mut spec = service::pinned(state, &spec, Some(old));
+        // A rollback writes old data as a new revision. A service that still has that data needs no new tasks.
         let is_stale = |used: &SecretRef| {
             state.secret(used.id).is_some_and(|secret| {
                 is_of(self.name, &secret.spec.labels)
                     && secret.spec.on_change == OnChange::Restart
-                    && used.revision < secret.newest.number
+                    && secret.revision(used.revision).data != secret.newest.data
             })
         };
         // New data is no reason for a job to do its work again. Its next run gets the newest anyway.

@@ -14,9 +14,12 @@ use shoal_model::command::{
     ACTIONS_PER_COMMAND_MAX, Command, Object, ObjectKey, Outcome, StoreAction,
 };
 use shoal_model::control::Phase;
+use shoal_model::netstate::STACK_LABEL;
 use shoal_model::object::StoreObject as _;
-use shoal_model::stack::{Content, DeploymentState, Member, SecretData, Stack, StackPart, Stage};
-use shoal_model::{Author, Meta, ServiceSpec, Timestamp, codec};
+use shoal_model::stack::{
+    Content, Deployment, DeploymentState, Member, SecretData, Stack, StackPart, Stage,
+};
+use shoal_model::{Author, Meta, Service, ServiceSpec, Timestamp, codec};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -252,7 +255,22 @@ impl Entry {
         Ok(())
     }
 
+    /// Releases one member. If that is refused, the obsolete services that were in its way stay.
     fn release(&mut self, steps: &Steps<'_>, order: &Order<'_>, at: usize) -> Result<(), NotTaken> {
+        let Deployment { obsolete, pruned, .. } = &self.stack.deployment;
+        let (state, obsolete) = (self.state.clone(), obsolete.clone());
+        let (actions, pruned) = (self.actions.len(), pruned.len());
+        let outcome = self.replace(steps, order, at);
+        if matches!(outcome, Err(NotTaken::Refused(_))) {
+            (self.state, self.stack.deployment.obsolete) = (state, obsolete);
+            self.actions.truncate(actions);
+            self.stack.deployment.pruned.truncate(pruned);
+        }
+        outcome
+    }
+
+    /// Prunes what is in the way of a member, and gives the member its new spec.
+    fn replace(&mut self, steps: &Steps<'_>, order: &Order<'_>, at: usize) -> Result<(), NotTaken> {
         let Some(service) = order.services.get(at) else { return Ok(()) };
         self.prune_services(Some(&service.spec))?;
         let (name, before) = (&service.spec.name, self.state.clone());
@@ -267,6 +285,16 @@ impl Entry {
             let old = live(&self.state, id);
             let old = old.filter(|old| before.is_none_or(|new| is_in_the_way(old, new)));
             let Some(old) = old else { continue };
+            // Somebody who has written the service since the commit wants to keep it.
+            let is_changed = old.history.changed_at > Some(self.stack.deployment.started_at);
+            if (is_changed && !has_rolled_itself_back(old))
+                || !is_of(&self.stack.name, &old.spec.labels)
+            {
+                return Err(NotTaken::Refused(format!(
+                    "service `{}` is not pruned, because another command has changed it meanwhile: deploy again",
+                    old.spec.name
+                )));
+            }
             let (removal, what) = (service::removal(old), format!("service {}", old.spec.name));
             self.take(vec![removal])?;
             self.stack.deployment.obsolete.retain(|other| *other != id);
@@ -331,20 +359,27 @@ impl Entry {
 }
 
 /// Why a waiting member is left alone: somebody has written it since the commit, and the later write wins. Scaling
-/// and the rollback of an earlier update don't count.
+/// and the automatic rollback of an earlier update don't count.
 fn interference(state: &State, member: &Member) -> Option<String> {
     let service = state.service_by_name(&member.name)?;
-    let rolls_back = service.update_status.as_ref().is_some_and(|it| it.state.is_rollback());
-    (member.earlier_specs != Some(service.history.replaced) && !rolls_back)
+    (member.earlier_specs != Some(service.history.replaced) && !has_rolled_itself_back(service))
         .then(|| "not deployed: it was changed by another command meanwhile".to_owned())
+}
+
+/// Whether the service has its spec from an automatic rollback. One that a user asks for has an author.
+fn has_rolled_itself_back(service: &Service) -> bool {
+    let rolls_back = service.update_status.as_ref().is_some_and(|it| it.state.is_rollback());
+    rolls_back && service.history.author.is_none()
 }
 
 /// Deletes abandoned parts and stacks, and the secret data in the versions that are no longer being deployed.
 fn cleanup(state: &State, now: Timestamp) -> Vec<StoreAction> {
     let has_expired = |meta: &Meta| now.since(meta.updated_at) >= EXPIRY;
     let removal = |key, meta: &Meta| StoreAction::Remove { key, version: Some(meta.version) };
+    let in_use = stacks_in_use(state);
     let stacks = state.stacks().filter(|stack| {
-        !stack.current.state.is_running() && has_expired(&stack.meta) && is_empty(state, stack)
+        let is_empty = !in_use.contains(&stack.name);
+        !stack.current.state.is_running() && has_expired(&stack.meta) && is_empty
     });
     let parts = state.stack_parts().filter_map(|part| match state.version_of(part) {
         None => has_expired(&part.meta).then(|| removal(part.key(), &part.meta)),
@@ -365,11 +400,12 @@ fn cleanup(state: &State, now: Timestamp) -> Vec<StoreAction> {
     fitting.collect()
 }
 
-fn is_empty(state: &State, stack: &Stack) -> bool {
+/// The names of the stacks that have a service, a network, a secret or a config.
+fn stacks_in_use(state: &State) -> BTreeSet<&String> {
     let services = state.services().map(|it| &it.spec.labels);
     let networks = state.networks().map(|it| &it.spec.labels);
     let secrets = state.secrets().map(|it| &it.spec.labels);
-    !services.chain(networks).chain(secrets).any(|labels| is_of(&stack.name, labels))
+    services.chain(networks).chain(secrets).filter_map(|labels| labels.get(STACK_LABEL)).collect()
 }
 
 fn written_key(action: &StoreAction) -> Option<ObjectKey> {

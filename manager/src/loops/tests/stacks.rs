@@ -3,18 +3,20 @@
 use super::world::World;
 use crate::deployment::commit::{next_stack, trial};
 use crate::deployment::steps::Steps;
-use crate::loops::deployer::EXPIRY;
+use crate::loops::deployer::{Deployer, EXPIRY};
 use crate::loops::forecast::Forecast;
+use crate::loops::runner::{Moment, Reconciler as _};
 use crate::testing::CountingIds;
 use shoal_model::cluster::Redacted;
-use shoal_model::command::{Object, StoreAction};
+use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::control::request::DeployStack;
+use shoal_model::mount::MountOptions;
 use shoal_model::netstate::STACK_LABEL;
 use shoal_model::secret::{OnChange, SecretKind, SecretRef, SecretSpec};
-use shoal_model::spec::{Job, RestartCondition};
+use shoal_model::spec::{Job, Mount, MountKind, RestartCondition};
 use shoal_model::stack::{
-    Condition, Content, Dependency, DeployOptions, Item, SecretData, StackPart, StackSecret,
-    StackService,
+    Condition, Content, Dependency, DeployOptions, DeploymentState, Item, SecretData, StackPart,
+    StackSecret, StackService,
 };
 use shoal_model::{DeploymentId, Labels, Meta, SecretId, ServiceSpec, TaskState};
 use std::sync::Arc;
@@ -100,6 +102,74 @@ fn a_later_change_of_a_waiting_service_wins() {
     world.wait(LONG);
     assert!(stages(&world).contains("changed by another command"));
     assert_eq!(web(&world), ["1 1"]);
+}
+
+#[test]
+fn restored_data_does_not_restart_a_service_that_never_lost_it() {
+    let mut world = deployed();
+    let before = world.service("web").spec_version;
+    hold_db(&mut world, "2");
+    deploy(&mut world, shop("1"), PRUNE);
+    world.starting.clear();
+    world.wait(LONG);
+    assert_eq!((world.service("web").spec_version, stages(&world)), (before, CONVERGED.to_owned()));
+    assert_eq!(web(&world), ["1 1"]);
+}
+
+#[test]
+fn a_completed_version_stays_completed_if_deploying_it_again_does_not_end() {
+    let mut world = deployed();
+    for version in ["1", "1", "2"] {
+        deploy(&mut world, shop(version), PRUNE);
+    }
+    let stack = world.state.stack_by_name("shop").unwrap();
+    let earlier: Vec<_> = stack.earlier.iter().map(|it| (it.number, it.state)).collect();
+    assert_eq!(earlier, [(1, DeploymentState::Completed)]);
+}
+
+#[test]
+fn an_obsolete_service_that_was_changed_meanwhile_is_not_pruned() {
+    let mut world = deployed();
+    world.starting.insert(world.service("db").id);
+    deploy(&mut world, vec![service("db", "2", &[]), service("new", "2", &["db"])], PRUNE);
+    world.wait(Duration::from_secs(1));
+    let now = world.wall();
+    world.change_service("web", |web| {
+        let mut spec = web.spec.clone();
+        spec.labels.insert("by".to_owned(), "hand".to_owned());
+        web.set_spec(spec, false, now);
+    });
+    world.starting.clear();
+    world.wait(LONG);
+    assert!(stages(&world).starts_with("Failed"), "{}", stages(&world));
+    assert_eq!(web(&world), ["1 1"]);
+}
+
+#[test]
+fn a_service_is_not_pruned_for_a_successor_that_is_refused() {
+    let with_data = |mut item: Item| {
+        let Content::Service(it) = &mut item.content else { unreachable!() };
+        let kind = MountKind::Bind { source: "/data".to_owned(), propagation: String::new() };
+        let (target, options) = ("/data".to_owned(), MountOptions::default());
+        it.spec.task.container.mounts.push(Mount { kind, target, read_only: false, options });
+        item
+    };
+    let mut world = World::new();
+    world.add_node("a", &[]);
+    deploy(&mut world, vec![with_data(service("old", "1", &[]))], PRUNE);
+    world.wait(LONG);
+    let mut items = shop("1");
+    items[2] = with_data(items[2].clone());
+    deploy(&mut world, items, PRUNE);
+    // The first pass writes the secret, which is then removed before the turn of its service.
+    let now = Moment { wall: world.wall(), elapsed: Duration::ZERO };
+    let pass = Deployer::default().plan(&world.state, now, &CountingIds::after(1 << 41));
+    world.apply(pass.actions);
+    let key = ObjectKey::Secret(world.state.secrets().next().unwrap().id);
+    world.apply(vec![StoreAction::Remove { key, version: None }]);
+    world.wait(LONG);
+    assert!(stages(&world).starts_with("Failed Converged Skipped"), "{}", stages(&world));
+    assert!(world.state.service_by_name("old").is_some());
 }
 
 #[test]
