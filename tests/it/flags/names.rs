@@ -39,7 +39,9 @@ fn root_a_network_mode_refuses_what_it_cannot_do_and_waits_for_its_container() {
         fails 'port exposing' $docker create --net container:later --expose 80 busybox true
         fails 'hostname and the network mode' $docker create --net container:later -h x busybox true
         has 'ports are discarded' $docker create --net none -p 80 busybox true
-        shoal create --name early --net container:later --pid container:later busybox hostname
+        fails 'No such container: later' shoal create --pid container:later busybox true
+        fails 'No such container: later' shoal create --ipc container:later busybox true
+        shoal create --name early --net container:later busybox hostname
         fails 'No such container: later' shoal start early
         idle later --hostname donor
         is donor shoal start -a early

@@ -294,10 +294,13 @@ async fn other_container(env: &Env, field: &str, name: &str) -> Result<Peer> {
     })
 }
 
-/// The id of the container whose namespace is joined. If there is none yet, the name stays, and each start looks for it.
-async fn joined_container(env: &Env, field: &str, name: &str) -> Result<String> {
+/// The id of the container whose network is joined. If there is none yet, the name stays, and each start looks for it.
+async fn joined_container(env: &Env, name: &str) -> Result<String> {
     if name.is_empty() {
-        return Err(EngineError::invalid(field, "invalid container format container:<name|id>"));
+        return Err(EngineError::invalid(
+            "network mode",
+            "invalid container format container:<name|id>",
+        ));
     }
     match env.find_container(name).await {
         Err(EngineError::NoSuch { .. }) => Ok(name.to_owned()),
@@ -308,17 +311,18 @@ async fn joined_container(env: &Env, field: &str, name: &str) -> Result<String> 
 async fn resolve_network(env: &Env, mode: &NetworkMode) -> Result<NetworkMode> {
     match mode {
         NetworkMode::Container(name) => {
-            Ok(NetworkMode::Container(joined_container(env, "network mode", name).await?))
+            Ok(NetworkMode::Container(joined_container(env, name).await?))
         }
         other => Ok(other.clone()),
     }
 }
 
 /// Replaces the names of containers whose namespaces are joined with their ids, which no rename changes.
+/// As in Docker, these containers must exist already.
 async fn resolve_namespaces(env: &Env, host: &mut HostConfig) -> Result<()> {
     for (field, mode) in [("PID mode", &mut host.pid_mode), ("IPC mode", &mut host.ipc_mode)] {
         if let NamespaceMode::Container(name) = mode {
-            *name = joined_container(env, field, name).await?;
+            *name = other_container(env, field, name).await?.id.to_string();
         }
     }
     Ok(())
