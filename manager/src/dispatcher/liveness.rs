@@ -35,13 +35,15 @@ pub struct Liveness {
 struct LastContact {
     at: Instant,
     deaf: Duration,
+    /// The contact was a good-bye.
+    signed_off: bool,
 }
 
 impl Liveness {
     /// Starts when the leader starts: every node has a full down limit from here.
     pub fn new(now: Instant) -> Self {
         Self {
-            started: LastContact { at: now, deaf: Duration::ZERO },
+            started: LastContact { at: now, deaf: Duration::ZERO, signed_off: false },
             nodes: BTreeMap::new(),
             last_look: now,
             deaf: Duration::ZERO,
@@ -51,10 +53,16 @@ impl Liveness {
     /// The node gave a sign of life.
     pub fn heard(&mut self, node_id: NodeId, now: Instant) {
         let deaf = self.deaf;
-        self.nodes.insert(node_id, LastContact { at: now, deaf });
+        self.nodes.insert(node_id, LastContact { at: now, deaf, signed_off: false });
     }
 
-    /// Stops tracking a node that has signed off or was removed.
+    /// The node said good-bye. It counts as unheard, but its silence begins only now. Otherwise the watchdog would judge
+    /// it while the good-bye is on its way into the store, and overwrite that.
+    pub fn signed_off(&mut self, node_id: NodeId, now: Instant) {
+        self.nodes.insert(node_id, LastContact { at: now, deaf: self.deaf, signed_off: true });
+    }
+
+    /// Stops tracking a node that was removed.
     pub fn forget(&mut self, node_id: NodeId) {
         self.nodes.remove(&node_id);
     }
@@ -65,7 +73,7 @@ impl Liveness {
         self.last_look = now;
         if late >= LATENESS_FORGIVEN_ALL {
             let deaf = self.deaf;
-            self.started = LastContact { at: now, deaf };
+            self.started = LastContact { at: now, deaf, signed_off: false };
             self.nodes.clear();
         } else if late > LATENESS_IGNORED {
             self.deaf += late;
@@ -78,9 +86,9 @@ impl Liveness {
         self.since(heard, now)
     }
 
-    /// Whether the node was heard since this leader leads.
+    /// Whether the node was heard since this leader leads, and has not signed off.
     pub fn was_heard(&self, node_id: NodeId) -> bool {
-        self.nodes.contains_key(&node_id)
+        self.nodes.get(&node_id).is_some_and(|contact| !contact.signed_off)
     }
 
     fn since(&self, heard: LastContact, now: Instant) -> Duration {
@@ -114,6 +122,15 @@ mod tests {
         assert!(liveness.was_heard(NODE));
         look_until(&mut liveness, start, 1050, 4000);
         assert_eq!(liveness.silence(NODE, at(start, 4000)), Duration::from_secs(3));
+    }
+
+    #[test]
+    fn the_silence_of_a_node_that_signs_off_begins_with_its_goodbye() {
+        let start = Instant::now();
+        let mut liveness = Liveness::new(start);
+        liveness.signed_off(NODE, at(start, 9000));
+        assert!(!liveness.was_heard(NODE));
+        assert_eq!(liveness.silence(NODE, at(start, 9050)), Duration::from_millis(50));
     }
 
     #[test]

@@ -447,7 +447,7 @@ impl Active {
         if self.term.context.budgets.admit(node_id, Lane::Node, &action).is_ok() {
             info!(%node_id, "node signed off");
             let mut live = lock(&self.term.live);
-            live.liveness.forget(node_id);
+            live.liveness.signed_off(node_id, Instant::now());
             self.report(vec![action], None);
         }
     }
