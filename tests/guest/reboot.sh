@@ -120,7 +120,7 @@ databases_needed_no_recovery() {
 
 removal_keeps_the_data() {
     dpkg --purge shoal
-    prints 0 eval 'pgrep -c "shoal|postgres|httpd" || true'
+    soon eval 'ps -eo comm= >left.txt && no_match -E "shoal|postgres|httpd" left.txt'
     prints '' systemctl list-units --no-legend 'shoal*'
     no_match 2377 <(ufw status)
     test -e /var/lib/shoal/volumes/task/_data/PG_VERSION

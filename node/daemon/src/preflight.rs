@@ -44,11 +44,13 @@ pub fn preflight(data_root: Option<&Path>) -> Preflight {
     let bulk = options.bulk_port.unwrap_or(options.listen.port().saturating_add(1));
     let mesh = options.wireguard_port.unwrap_or_else(|| default_mesh_port(DEFAULT_DATA_PATH_PORT));
     let nearest = data_root.ancestors().find(|dir| dir.exists()).unwrap_or(&data_root);
+    // If the data root is closed to this user, assume that it is in use, so that its ports cause no false alarm.
+    let may_have = |name: &str| data_root.join(name).try_exists().unwrap_or(true);
     Preflight {
         config_error,
         disk_shortage: disk_shortage(nearest, options.min_free_disk_percent, false),
-        has_run: data_root.join("engine-id").exists(),
-        is_member: data_root.join("node.json").exists(),
+        has_run: may_have("engine-id"),
+        is_member: may_have("node.json"),
         ports: [("listen", options.listen), ("bulk-port", at(bulk)), ("wireguard-port", at(mesh))],
         docker_is_in_swarm: docker_is_in_swarm(),
         data_root,

@@ -29,7 +29,9 @@ pub(crate) fn apart_from_docker(root: &Path) -> std::io::Result<PathBuf> {
     let root = if root.is_absolute() { root.to_owned() } else { std::path::absolute(root)? };
     let has = |name: &str| root.join(name).exists();
     let is_default = DOCKER_DEFAULTS.iter().any(|default| root == Path::new(default));
-    let is_dockers = !has("images/lock") && (is_default || DOCKER_MARKS.into_iter().any(has));
+    // `shoal doctor` asks this for any user, and only root can look into `images`.
+    let is_ours = root.join("images/lock").try_exists().unwrap_or(has("format"));
+    let is_dockers = !is_ours && (is_default || DOCKER_MARKS.into_iter().any(has));
     Ok(if is_dockers { root.join(BESIDE_DOCKER) } else { root })
 }
 
