@@ -71,8 +71,11 @@ fn root_closed_ports_are_named_with_their_command_and_one_setting_opens_them() {
             silent wan 192.0.2.1:8000; silent wan '[fd02::1]:8000'
             sh -c "$(sed -n '/8000-8001/s/.*as root: //p' warned)"
             soon is web get wan 192.0.2.1:8000 1; is web get wan '[fd02::1]:8001'; silent wan 192.0.2.1:8003
+            space wan >outside
             "#).await;
-        crash(test, "silent wan 192.0.2.1:8003", "--open-published-ports").await;
+        let without_daemon =
+            "space() { cat outside; }; is web get wan 192.0.2.1:8000; silent wan 192.0.2.1:8003";
+        crash(test, without_daemon, "--open-published-ports").await;
         let script = "is web get wan 192.0.2.1:8003; silent wan $(end web net)
             is '' docker run --rm -p 80 busybox true";
         on_host(test, script).await;

@@ -55,7 +55,7 @@ says 'port 8080/tcp is closed' echo "$said"
 eventually is_closed 1:8080
 run_advice 1 "$said"
 eventually get 1:8080
-eventually prints hello on 1 shoal exec attached wget -T 2 -qO- web
+eventually prints hello on 1 shoal exec attached timeout 2 wget -qO- web
 says '`m2`, port 8080/tcp is closed' on 1 shoal net check
 says '`m2`, port 8080/tcp is closed' on 1 sh -c 'shoal doctor || true'
 
@@ -65,7 +65,7 @@ on 1 shoal run -d --init -p 8082:80 "${server[@]}"
 eventually is_closed 1:8081
 run_advice 1 "$said"
 eventually get 1:8081
-reaches_out
+eventually reaches_out
 
 all_is_as_before() { get 1:8080 && get 1:8081 && reaches_out && is_closed 2:8080 && is_closed 1:8082; }
 reload 1 &

@@ -85,9 +85,11 @@ impl Program {
         let rule = |chain| format!("insert rule {chain} {transport} dport {dash} accept");
         match self {
             Self::Ufw => format!("ufw allow {colon}/{transport}"),
-            Self::Firewalld { zone } => format!(
-                "firewall-cmd --permanent --zone={zone} --add-port={dash}/{transport} && firewall-cmd --reload"
-            ),
+            // `--reload` would interrupt containers' new connections, and discard rules that are not permanent.
+            Self::Firewalld { zone } => {
+                let add = format!("firewall-cmd --zone={zone} --add-port={dash}/{transport}");
+                format!("{add} && {add} --permanent")
+            }
             Self::Iptables(ChainName { family, table, chain }) => format!(
                 "{family}tables -t {table} -I {chain} -p {transport} --dport {colon} -j ACCEPT"
             ),
