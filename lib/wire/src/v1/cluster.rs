@@ -84,6 +84,7 @@ pub struct Slot {
     pub slot: u64,
 }
 
+/// The parameters of [`UPDATE_SECRET`] and [`UPDATE_CONFIG`].
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct VersionQuery {
@@ -108,6 +109,7 @@ pub enum TokenState {
     UsedUp,
 }
 
+/// The parameters of [`ROTATE_TOKEN`].
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RotateTokenQuery {
@@ -139,6 +141,7 @@ pub struct NewToken {
     pub token: String,
 }
 
+/// The parameters of [`BACKUP`].
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct BackupQuery {
@@ -147,6 +150,7 @@ pub struct BackupQuery {
     pub force: bool,
 }
 
+/// The parameters of [`RESTORE`].
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RestoreQuery {
