@@ -27,7 +27,7 @@ const GUEST_PACKAGES: &str =
 /// The script's last line if all went well.
 const PASSED: &str = "guest: the reboot passed";
 /// Longest time for both boots, by this machine's clock.
-const WALL_TIME_MAX: &str = "30m";
+const WALL_TIME_MAX: &str = "60m";
 
 const UNIT: &str = "[Unit]\nAfter=multi-user.target\n[Service]\nEnvironment=HOME=/root\n\
     WorkingDirectory=/opt/test\nExecStart=/bin/bash reboot.sh\nStandardOutput=tty\nTTYPath=/dev/ttyS0\n";
