@@ -74,7 +74,8 @@ wait $!
 eventually all_is_as_before
 on 1 nft flush ruleset
 eventually get 1:8080
-reload 1
+# firewalld can't reload once its table is gone.
+if [ "$FIREWALL" = firewalld ]; then on 1 systemctl restart firewalld; else reload 1; fi
 eventually all_is_as_before
 
 on 2 shoal leave
