@@ -10,7 +10,7 @@ mv "$LAB/bin/ssh" "$LAB/bin/real-ssh"
 cat >"$LAB/bin/ssh" <<'END'
 #!/bin/sh
 echo "$*" >>"$LAB/ssh.log"
-if echo "$*" | grep -sqFf "$LAB/break"; then
+if [ -e "$LAB/break" ] && echo "$*" | grep -qFf "$LAB/break"; then
     head -c 1000000 | real-ssh "$@" >/dev/null 2>&1
     exit 255
 fi
@@ -44,7 +44,7 @@ yes "$(printf '\033]0;title\007')" | head -c 5000000 >&2
 exit 1
 END
 refuses title add
-[[ ${#output} -lt 1000 && $output != *$'\033'* ]]
+[[ ${#output} -lt 2000 && $output != *$'\033'* ]]
 on 2 sh -c 'umount /usr/bin/sudo; rm /usr/local/sbin/sudo'
 
 { head -c 18 "$SHOAL" && if [ "$(uname -m)" = x86_64 ]; then printf '\267\0'; else printf '\76\0'; fi; } >"$LAB/foreign"

@@ -117,9 +117,11 @@ fn write_each(changes: &mut Changes, files: &[File], mode: u32) -> Result<bool> 
 /// Returns when the daemon serves its socket.
 fn restart() -> Result<()> {
     system::run(&["timeout", START_SECONDS_MAX, "systemctl", "restart", UNIT]).map_err(|error| {
-        let log = system::output(&["journalctl", "--unit", UNIT, "--lines=6", "--output=cat"]);
+        // `--unit` would add systemd's own lines, which push the daemon's reason out.
+        let own = format!("_SYSTEMD_UNIT={UNIT}");
+        let log = system::output(&["journalctl", &own, "--lines=6", "--output=cat"]);
         CliError::Refused(format!(
-            "the daemon did not start. The end of `journalctl -u shoal`:\n{}",
+            "the daemon did not start: see `journalctl -u shoal`. Its last lines:\n{}",
             log.unwrap_or_else(|_| error.to_string()).trim()
         ))
     })

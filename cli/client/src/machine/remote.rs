@@ -148,7 +148,10 @@ impl Machine {
         } else {
             let binary = binaries.for_architecture(&self.facts.architecture)?;
             if !self.runs(binary).await? {
-                self.stage(binary).await?;
+                let warnings = self.stage(binary).await?;
+                if !warnings.is_empty() {
+                    self.say(&warnings);
+                }
                 script = format!("mv $shoal.new $shoal && {script}");
             }
         }
@@ -170,8 +173,8 @@ impl Machine {
         Ok(self.run("read the installed binary", &script).await?.starts_with(&binary.digest))
     }
 
-    /// Puts `binary` at `$shoal.new`, and has it check the machine. A failure leaves no file behind.
-    pub(super) async fn stage(&self, binary: &Binary) -> Result<()> {
+    /// Puts `binary` at `$shoal.new`, has it check the machine, and returns its warnings. A failure leaves no file behind.
+    pub(super) async fn stage(&self, binary: &Binary) -> Result<String> {
         let size = binary.bytes.len();
         self.say(&format!("sending the binary ({} MB)", size.div_ceil(1_000_000)));
         // A connection that breaks looks like the end of the input, so the size is compared.
@@ -193,10 +196,7 @@ impl Machine {
         if report.has_errors() {
             return Err(CliError::Refused(format!("Shoal can't run there yet\n{problems}")));
         }
-        if !problems.is_empty() {
-            self.say(&problems);
-        }
-        Ok(())
+        Ok(problems)
     }
 }
 

@@ -25,7 +25,8 @@ const OPTIONS: [&str; 6] = [
 const EXIT_SSH: i32 = 255;
 /// Only the end of a longer output is kept.
 const OUTPUT_BYTES_MAX: usize = 64 << 10;
-const ERROR_LINES_MAX: usize = 10;
+/// Enough for the whole warning about a changed host key.
+const ERROR_LINES_MAX: usize = 20;
 /// The user may have to type a passphrase.
 const LOGIN_MAX: Duration = Duration::from_secs(300);
 /// Enough to send the binary over a slow line, or to stop containers with long grace periods.
