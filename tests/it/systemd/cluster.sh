@@ -15,22 +15,23 @@ for number in 1 2 3; do answers $number; done
 echo "From three empty machines to a service that answers: $((SECONDS - start)) s"
 prints $'map[shoal.ssh:admin@m1]\nmap[shoal.ssh:root@m2]\nmap[shoal.ssh:admin@m3]' labels
 
-# The next version does not start on the second node. That node goes back, and the third is not touched.
+# The next version does not start on the second node. That node goes back, and the leader is not touched.
 before=$(containers)
 { cat "$SHOAL" && echo next; } >"$LAB/next"
-prints Leader shoal node ls --filter name=m1 --format '{{.ManagerStatus}}'
-on 3 sh -ec 'mkdir /run/systemd/system/shoal.service.d; cat >/run/systemd/system/shoal.service.d/break.conf; systemctl daemon-reload' <<END
+order=$(shoal node ls --format '{{.ManagerStatus}} {{.Hostname}}' | sort -k1,1r -k2 | sed 's/.* m//' | xargs)
+read -r first second leader <<<"$order"
+on "$second" sh -ec 'mkdir /run/systemd/system/shoal.service.d; cat >/run/systemd/system/shoal.service.d/break.conf; systemctl daemon-reload' <<END
 [Service]
 ExecStartPre=/bin/sh -c '! tail -c 5 /usr/local/bin/shoal | grep next'
 END
 refuses 'it runs the old binary again' shoal machine upgrade --monitor 0s --binary "$LAB/next"
-runs 1 "$SHOAL"
-runs 2 "$LAB/next"
-runs 3 "$SHOAL"
+runs "$first" "$LAB/next"
+runs "$second" "$SHOAL"
+runs "$leader" "$SHOAL"
 says hold-feature-level labels
 
-on 3 sh -c 'rm -r /run/systemd/system/shoal.service.d; systemctl daemon-reload'
-says 'm2: up to date' shoal machine upgrade --monitor 0s --binary "$LAB/next"
+on "$second" sh -c 'rm -r /run/systemd/system/shoal.service.d; systemctl daemon-reload'
+says "m$first: up to date" shoal machine upgrade --monitor 0s --binary "$LAB/next"
 for number in 1 2 3; do runs $number "$LAB/next"; done
 prints $'map[shoal.ssh:admin@m1]\nmap[shoal.ssh:root@m2]\nmap[shoal.ssh:admin@m3]' labels
 prints "$before" containers

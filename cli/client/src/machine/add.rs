@@ -19,9 +19,13 @@ use shoal_wire::v1::ErrorCode;
 use shoal_wire::v1::cluster::{self as v1, CREATE_TOKEN, CreateTokenQuery};
 use shoal_wire::v1::mesh::{CHECK, MeshCheck, NodeCheck, PeerPath};
 use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
 const MACHINES_AT_ONCE_MAX: usize = 4;
 const JOIN_MAX: Duration = Duration::from_secs(120);
+/// Shorter than the 20 s after which a join through a blocked port fails, so that is not repeated.
+const ELECTION_MAX: Duration = Duration::from_secs(15);
+const JOIN_PAUSE: Duration = Duration::from_millis(500);
 /// A new manager copies the whole store in this time.
 const READY_MAX: Duration = Duration::from_secs(120);
 /// WireGuard repeats a handshake every 5 s, and a node turns to a relay after 12 s.
@@ -119,30 +123,44 @@ async fn member(cluster: &Cluster, machine: &Machine) -> Result<Option<Node>> {
     })
 }
 
+/// A manager that joins at the same time can leave the cluster without a leader for a moment.
 async fn join(cluster: &Cluster, machine: &Machine, args: &AddArgs) -> Result<()> {
-    let leader =
-        cluster.nodes().await?.into_iter().find(is_leader).and_then(|it| it.manager_status);
-    let leader = leader.ok_or_else(|| CliError::refused("the cluster has no leader: try again"))?;
+    let end = Instant::now() + ELECTION_MAX;
+    loop {
+        let leader = wait_for("a leader", ELECTION_MAX, async || {
+            let leader = cluster.nodes().await?.into_iter().find(is_leader);
+            leader
+                .and_then(|it| it.manager_status)
+                .ok_or_else(|| CliError::refused("there is none"))
+        })
+        .await?;
+        match join_at(cluster, machine, &leader.addr, args).await {
+            Err(CliError::Daemon { code: ErrorCode::Unavailable, message, .. }) => {
+                if Instant::now() >= end {
+                    let (host, port) = leader.addr.rsplit_once(':').unwrap_or_default();
+                    let hint = format!("check that it may reach UDP port {port} of {host}");
+                    return Err(CliError::Refused(format!("{message}\n{hint}")));
+                }
+                sleep(JOIN_PAUSE).await;
+            }
+            outcome => return outcome,
+        }
+    }
+}
+
+async fn join_at(cluster: &Cluster, machine: &Machine, addr: &str, args: &AddArgs) -> Result<()> {
     let role = if args.role == Role::Manager { v1::Role::Manager } else { v1::Role::Worker };
     let query = CreateTokenQuery { role };
     let token = retry(async || cluster.client.v1(&CREATE_TOKEN, &[]).query(&query).send().await);
     let request = JoinRequest {
-        remote_addrs: vec![leader.addr.clone()],
+        remote_addrs: vec![addr.to_owned()],
         join_token: Sensitive(token.await?.token),
         advertise_addr: args.advertise_addr.clone().unwrap_or_default(),
         data_path_addr: args.data_path_addr.clone().unwrap_or_default(),
         ..JoinRequest::default()
     };
     let joined = machine.client()?.post(&["swarm", "join"]).body(&request).send();
-    within(JOIN_MAX, joined).await.map_err(|error| match error {
-        CliError::Daemon { code: ErrorCode::Unavailable, message, .. } => {
-            let (host, port) = leader.addr.rsplit_once(':').unwrap_or_default();
-            CliError::Refused(format!(
-                "{message}\ncheck that it may reach UDP port {port} of {host}"
-            ))
-        }
-        error => error,
-    })
+    within(JOIN_MAX, joined).await
 }
 
 /// Has the new nodes shake hands with all others, which they would otherwise do only once they share a network.
