@@ -48,7 +48,7 @@ impl fmt::Debug for FirewallKeeper {
 }
 
 impl FirewallKeeper {
-    pub(in crate::local) fn new(tag: InstanceTag, policy: &HostPolicy) -> Self {
+    pub(crate) fn new(tag: InstanceTag, policy: &HostPolicy) -> Self {
         let (manage, open_published_ports) = (policy.manage_firewall, policy.open_published_ports);
         Self(Arc::new(Shared { tag, manage, open_published_ports, state: Mutex::default() }))
     }
@@ -102,7 +102,7 @@ impl FirewallKeeper {
     }
 
     /// Names the daemon's bridges, and follows the firewall.
-    pub(in crate::local) fn set_bridges<'a>(
+    pub(crate) fn set_bridges<'a>(
         &self,
         bridges: impl Iterator<Item = &'a str>,
     ) -> Result<(), NftError> {
@@ -115,7 +115,7 @@ impl FirewallKeeper {
     }
 
     /// Removes the gate and the accept rules, unless the cluster's table is still there to publish ports.
-    pub(in crate::local) fn remove(&self) -> Result<(), NftError> {
+    pub(crate) fn remove(&self) -> Result<(), NftError> {
         if nft::table_exists(FAMILY_INET, &LinkNames::of(&self.0.tag).table)? {
             return self.set_bridges(std::iter::empty());
         }
