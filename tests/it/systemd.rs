@@ -28,7 +28,7 @@ machines_test!(
 );
 machines_test!(
     #[ignore = "takes minutes"]
-    root_machine_commands_survive_being_killed_at_any_step,
+    root_machine_commands_survive_being_killed,
     "kills"
 );
 

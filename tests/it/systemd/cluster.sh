@@ -8,7 +8,7 @@ up 1 2 3
 make_stack 3
 
 start=$SECONDS
-shoal machine init admin@m1
+shoal machine init --autolock admin@m1
 shoal machine add --role manager root@m2 admin@m3
 shoal stack deploy -c "$LAB/compose.yaml" shop
 for number in 1 2 3; do answers $number; done

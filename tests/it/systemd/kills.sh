@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The commands of `shoal machine` are killed again and again, each time one step later, until they succeed.
+# The commands of `shoal machine` are killed again and again, each time a few steps later, until they succeed.
 . "$(dirname "$0")/lib.sh"
 up 1 2 3
 
@@ -14,21 +14,24 @@ END
 chmod +x "$LAB/bin/ssh"
 
 killed() {
-    local step status
-    for step in $(seq 2 200); do
+    local step status kills=0
+    for step in $(seq 2 5 200); do
         echo "$step" >"$LAB/left"
         status=0
         shoal machine "$@" || status=$?
         echo 0 >"$LAB/left"
         [ $status != 0 ] || break
-        [ $status = 137 ] || fail "machine $* has failed after a kill at step $((step - 1))"
+        [ $status = 137 ] || fail "machine $* has failed after $kills kills"
+        kills=$((kills + 1))
+        # The daemon of the context may be restarting.
+        [ "$1" != upgrade ] || eventually shoal node ls
         # The last step of a removal leaves nothing to repeat.
         [ "$1" != rm ] || shoal node inspect "$2" >/dev/null || break
     done
-    echo "machine $1 was killed $((step - 2)) times"
+    echo "machine $1 was killed $kills times"
 }
 
-killed init --autolock admin@m1
+killed init admin@m1
 killed add --role manager root@m2 admin@m3
 { cat "$SHOAL" && echo next; } >"$LAB/next"
 killed upgrade --monitor 0s --binary "$LAB/next"

@@ -1,7 +1,7 @@
 //! The cluster that the user's context names, and the way from its nodes to their machines.
 
 use super::progress::{failure, retry};
-use super::remote::Machine;
+use super::remote::{LOCKED, Machine};
 use super::ssh::Ssh;
 use crate::args::GlobalFlags;
 use crate::client::Client;
@@ -49,6 +49,11 @@ impl Cluster {
 
     pub(super) async fn at(client: Client, ssh: Option<Ssh>) -> Result<Self> {
         let info = membership(&client).await?;
+        if info.local_node_state == LOCKED {
+            let text =
+                "the manager is locked: run `shoal swarm unlock`, and then this command again";
+            return Err(CliError::refused(text));
+        }
         if !info.control_available {
             return Err(CliError::Refused(format!(
                 "the daemon at {} is not a manager: choose one with `shoal context use`, or create a \

@@ -17,7 +17,7 @@ use std::time::Duration;
 pub(super) const INACTIVE: &str = "inactive";
 const ACTIVE: &str = "active";
 const PENDING: &str = "pending";
-const LOCKED: &str = "locked";
+pub(super) const LOCKED: &str = "locked";
 
 /// The client for the machine's own daemon, whatever context root has chosen there.
 pub(super) const SHOAL: &str = "$shoal --host unix:///run/shoal/shoal.sock";
