@@ -81,12 +81,22 @@ async fn remove_networks(data_root: &Path) -> Result<()> {
 }
 
 fn purge(changes: &mut Changes, data_root: &Path) -> Result<()> {
-    if data_root != Path::new(DATA_ROOT) {
+    let is_chosen = data_root != Path::new(DATA_ROOT);
+    if is_chosen {
         // The user has chosen that directory, and may keep other things in it.
         warn(format!("the data in `{}` stays: delete it yourself", data_root.display()));
     }
-    remove_tree(changes, DATA_ROOT)?;
-    remove_tree(changes, SETTINGS)?;
+    let chosen = std::fs::canonicalize(data_root).ok().filter(|_| is_chosen);
+    for path in [DATA_ROOT, SETTINGS] {
+        // The chosen directory may lie below this one, or this one may be a link into it.
+        let overlaps = match (&chosen, std::fs::canonicalize(path)) {
+            (Some(chosen), Ok(dir)) => chosen.starts_with(&dir) || dir.starts_with(chosen),
+            _ => false,
+        };
+        if !overlaps {
+            remove_tree(changes, path)?;
+        }
+    }
     if system::has_group() {
         changes.make(format!("remove the group {GROUP}"), || system::run(&["groupdel", GROUP]))?;
     }

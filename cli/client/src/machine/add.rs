@@ -90,8 +90,11 @@ async fn add_one(
     }
     let left = || CliError::refused("it has left the cluster again");
     let node = member(cluster, machine).await?.ok_or_else(left)?;
-    cluster.remember(&node.id, machine.destination()).await?;
     let is_manager = node.spec.role == Some(NodeRole::Manager);
+    // A worker that claims a manager's id would later be sent the unlock key, and could become the user's context.
+    if args.role == Role::Manager || !is_manager {
+        cluster.remember(&node.id, machine.destination()).await?;
+    }
     if args.role == Role::Manager && !is_manager {
         let hint = format!("`shoal node promote {}` makes it a manager", node.id);
         return Err(CliError::Refused(format!("it is already a worker: {hint}")));
@@ -125,6 +128,11 @@ async fn member(cluster: &Cluster, machine: &Machine) -> Result<Option<Node>> {
 
 /// A manager that joins at the same time can leave the cluster without a leader for a moment.
 async fn join(cluster: &Cluster, machine: &Machine, args: &AddArgs) -> Result<()> {
+    // All attempts share one token, or a machine could collect tokens by pretending to fail.
+    let role = if args.role == Role::Manager { v1::Role::Manager } else { v1::Role::Worker };
+    let query = CreateTokenQuery { role };
+    let create = async || cluster.client.v1(&CREATE_TOKEN, &[]).query(&query).send().await;
+    let token = retry(create).await?.token;
     let end = Instant::now() + ELECTION_MAX;
     loop {
         let leader = wait_for("a leader", ELECTION_MAX, async || {
@@ -134,7 +142,7 @@ async fn join(cluster: &Cluster, machine: &Machine, args: &AddArgs) -> Result<()
                 .ok_or_else(|| CliError::refused("there is none"))
         })
         .await?;
-        match join_at(cluster, machine, &leader.addr, args).await {
+        match join_at(machine, &leader.addr, &token, args).await {
             Err(CliError::Daemon { code: ErrorCode::Unavailable, message, .. }) => {
                 if Instant::now() >= end {
                     let (host, port) = leader.addr.rsplit_once(':').unwrap_or_default();
@@ -148,13 +156,10 @@ async fn join(cluster: &Cluster, machine: &Machine, args: &AddArgs) -> Result<()
     }
 }
 
-async fn join_at(cluster: &Cluster, machine: &Machine, addr: &str, args: &AddArgs) -> Result<()> {
-    let role = if args.role == Role::Manager { v1::Role::Manager } else { v1::Role::Worker };
-    let query = CreateTokenQuery { role };
-    let token = retry(async || cluster.client.v1(&CREATE_TOKEN, &[]).query(&query).send().await);
+async fn join_at(machine: &Machine, addr: &str, token: &str, args: &AddArgs) -> Result<()> {
     let request = JoinRequest {
         remote_addrs: vec![addr.to_owned()],
-        join_token: Sensitive(token.await?.token),
+        join_token: Sensitive(token.to_owned()),
         advertise_addr: args.advertise_addr.clone().unwrap_or_default(),
         data_path_addr: args.data_path_addr.clone().unwrap_or_default(),
         ..JoinRequest::default()

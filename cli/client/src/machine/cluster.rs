@@ -104,7 +104,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Notes where a node's machine is. The id is that machine's claim, so it can't redirect a node that has an address.
+    /// Notes where a node's machine is. The id is that machine's claim, so it never replaces a label.
     pub(super) async fn remember(&self, id: &str, destination: &Destination) -> Result<()> {
         self.add_label(id, SSH_LABEL, &destination.to_string()).await
     }
@@ -129,8 +129,10 @@ impl Cluster {
             true => machine.membership().await?.node_id,
             false => String::new(),
         };
-        // A daemon that is stopped, is locked or has left can't name its node.
-        let is_named_alike = machine.facts.hostname == node.description.hostname;
+        // A daemon that is stopped, is locked or has left can't name its node. The host name then counts only at a
+        // label's address, because a node chooses its own name, and can connect through somebody else's machine.
+        let is_named_alike = node.spec.labels.contains_key(SSH_LABEL)
+            && machine.facts.hostname == node.description.hostname;
         if id == node.id || (id.is_empty() && is_named_alike) {
             return Ok(machine);
         }

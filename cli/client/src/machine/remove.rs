@@ -52,6 +52,8 @@ async fn remove_one(cluster: &mut Cluster, id: &str, args: &RemoveArgs) -> Resul
             describe(&error)
         ))
     })?;
+    // Once the node has left, a later run recognises its machine only by the label.
+    cluster.remember(id, machine.destination()).await?;
     let purge = if args.purge { " --purge --force" } else { "" };
     let uninstall = format!("if [ -e $shoal ]; then $shoal uninstall{purge}; fi");
     if others.is_empty() {

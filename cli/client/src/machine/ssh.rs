@@ -13,8 +13,12 @@ use tokio::io::{
 };
 use tokio::process::{Child, Command};
 
-const OPTIONS: [&str; 6] = [
+const OPTIONS: [&str; 9] = [
     "-T",
+    // No agent, display or Kerberos ticket is forwarded: a worker could log in to the managers with them.
+    "-a",
+    "-x",
+    "-k",
     "-oConnectTimeout=15",
     "-oServerAliveInterval=10",
     "-oServerAliveCountMax=3",
