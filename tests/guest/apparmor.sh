@@ -54,5 +54,8 @@ printf 'FROM %s\nRUN grep -x "%s" %s\n' "$image" "$confined" $label | shoal buil
 echo 'profile mine flags=(attach_disconnected) { file, signal, }' | apparmor_parser --replace --skip-cache
 is 'mine (enforce)' shoal run --rm --security-opt apparmor=mine "$image" cat $label
 shoal run --rm --security-opt apparmor=missing "$image" true 2>&1 | grep -q 'profile `missing`' || fail "a missing profile"
+shoal run -d --name older "$image" sleep 999 >/dev/null
 printf shoal-default >/sys/kernel/security/apparmor/.remove
+is unconfined shoal exec older cat $label
+shoal rm -f older >/dev/null
 is "$confined" shoal run --rm "$image" cat $label

@@ -8,19 +8,19 @@ use shoal_wire::docker::node::{Node, NodeState};
 use shoal_wire::docker::service::Service;
 use shoal_wire::v1::mesh::{CHECK, MeshCheck, PeerPath};
 use shoal_wire::v1::progress::PROGRESS;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// sshd allows ten sessions in one connection.
 const REQUESTS_AT_ONCE_MAX: usize = 6;
 
-/// What was wrong with the cluster before the work began. Only other problems stop the work.
-pub(super) struct Baseline(BTreeSet<String>);
+/// What was wrong with the cluster before the work began. Only other or larger problems stop the work.
+pub(super) struct Baseline(BTreeMap<String, u64>);
 
 impl Baseline {
     pub(super) async fn of(cluster: &Cluster) -> Result<Self> {
         let known = retry(async || problems(cluster, &cluster.nodes().await?).await).await?;
-        known.iter().for_each(|problem| say("WARNING", problem));
+        known.keys().for_each(|problem| say("WARNING", problem));
         Ok(Self(known))
     }
 
@@ -32,15 +32,20 @@ impl Baseline {
                 return Err(CliError::Refused(problem));
             }
             let found = problems(cluster, &nodes).await?;
-            let new: Vec<&str> = found.difference(&self.0).map(String::as_str).collect();
+            let mut new: Vec<&str> = Vec::new();
+            for (problem, size) in &found {
+                if self.0.get(problem).is_none_or(|known| size > known) {
+                    new.push(problem.as_str());
+                }
+            }
             if new.is_empty() { Ok(()) } else { Err(CliError::Refused(new.join("; "))) }
         })
         .await
     }
 }
 
-/// Each problem has the same text for as long as it lasts.
-async fn problems(cluster: &Cluster, nodes: &[Node]) -> Result<BTreeSet<String>> {
+/// Each problem has the same text for as long as it lasts. Its size is the number of missing replicas, or else 1.
+async fn problems(cluster: &Cluster, nodes: &[Node]) -> Result<BTreeMap<String, u64>> {
     let client = &cluster.client;
     let mut found: BTreeSet<String> = nodes.iter().filter_map(absence).collect();
     for node in nodes.iter().filter(|node| node.disk_shortage.is_none()) {
@@ -49,6 +54,7 @@ async fn problems(cluster: &Cluster, nodes: &[Node]) -> Result<BTreeSet<String>>
         }
     }
     found.extend(broken_paths(&client.v1(&CHECK, &[]).send().await?));
+    let mut found: BTreeMap<String, u64> = found.into_iter().map(|text| (text, 1)).collect();
     let services: Vec<Service> = client.get(&["services"]).json().await?;
     let asked =
         services.iter().filter(|service| service.job_status.is_none()).map(async |service| {
@@ -57,8 +63,9 @@ async fn problems(cluster: &Cluster, nodes: &[Node]) -> Result<BTreeSet<String>>
     for (name, progress) in
         stream::iter(asked).buffered(REQUESTS_AT_ONCE_MAX).collect::<Vec<_>>().await
     {
-        if progress.map(|it| it.ready_tasks < it.desired_tasks)? {
-            found.insert(format!("service `{name}` lacks replicas"));
+        let missing = progress.map(|it| it.desired_tasks.saturating_sub(it.ready_tasks))?;
+        if missing > 0 {
+            found.insert(format!("service `{name}` lacks replicas"), missing);
         }
     }
     Ok(found)

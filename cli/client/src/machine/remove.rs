@@ -44,7 +44,7 @@ async fn remove_one(cluster: &mut Cluster, id: &str, args: &RemoveArgs) -> Resul
     let (node, mut others) = (cluster.node(id).await?, cluster.nodes().await?);
     others.retain(|other| other.id != id);
     if !args.force {
-        refuse_loss(cluster, &node, &others).await?;
+        refuse_loss(cluster, &node, &others, args.purge).await?;
     }
     let machine = cluster.machine(&node).await.map_err(|error| {
         CliError::Refused(format!(
@@ -78,7 +78,7 @@ async fn remove_one(cluster: &mut Cluster, id: &str, args: &RemoveArgs) -> Resul
     Ok(())
 }
 
-async fn refuse_loss(cluster: &Cluster, node: &Node, others: &[Node]) -> Result<()> {
+async fn refuse_loss(cluster: &Cluster, node: &Node, others: &[Node], purge: bool) -> Result<()> {
     if others.is_empty() {
         return Err(CliError::refused(
             "it is the last node: removing it deletes the cluster's services and secrets. Use \
@@ -86,7 +86,9 @@ async fn refuse_loss(cluster: &Cluster, node: &Node, others: &[Node]) -> Result<
         ));
     }
     let volumes = retry(async || cluster.client.v1(&VOLUMES, &[]).send().await).await?;
-    let held = volumes.iter().filter(|it| it.node_id == node.id && !it.bound_slots.is_empty());
+    // No slot is bound to the volume of a global or a removed service, but a purge deletes its data too.
+    let held =
+        volumes.iter().filter(|it| it.node_id == node.id && (purge || !it.bound_slots.is_empty()));
     let names: Vec<_> = held.map(|volume| format!("`{}`", volume.name)).collect();
     if names.is_empty() {
         return Ok(());

@@ -1,5 +1,6 @@
 //! The default AppArmor profile: whether this machine can have it, and loading it.
 
+use oci_spec::runtime::Process;
 use std::io::{self, Write as _};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -59,6 +60,19 @@ pub(crate) fn load_default() -> io::Result<()> {
     }
     *is_ours = written.is_ok();
     written
+}
+
+/// Takes the default profile from an exec if the container's first process `pid` is unconfined: the container is older
+/// than the profile, or somebody has unloaded that. Otherwise the exec could not start, or could not signal the
+/// container's processes, and a health check would fail for a healthy program.
+pub(crate) fn follow_container(process: &mut Process, pid: u32) {
+    if process.apparmor_profile().as_deref() != Some(DEFAULT_PROFILE) {
+        return;
+    }
+    let label = std::fs::read_to_string(format!("/proc/{pid}/attr/apparmor/current"));
+    if label.is_ok_and(|label| label.trim_end() == "unconfined") {
+        process.set_apparmor_profile(None);
+    }
 }
 
 fn text() -> String {

@@ -129,6 +129,7 @@ async fn begin(
     let identity = env.identity(record, dir, &config.user).await?;
     let container = env.policy().complete(&Arc::new(record.config_with_hostname()));
     let mut process = crate::oci::exec_process(&container, config, &identity)?;
+    crate::config::apparmor::follow_container(&mut process, shim.pid());
     if let Some(size) = config.console_size {
         let console =
             oci_spec::runtime::BoxBuilder::default().height(size.height).width(size.width);

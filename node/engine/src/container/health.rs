@@ -164,8 +164,9 @@ async fn probe_process(
     limit: Duration,
 ) -> Result<(i32, String), String> {
     let exec = ExecConfig { cmd, ..ExecConfig::default() };
-    let process = crate::oci::exec_process(&site.config, &exec, &site.identity)
+    let mut process = crate::oci::exec_process(&site.config, &exec, &site.identity)
         .map_err(|err| err.to_string())?;
+    crate::config::apparmor::follow_container(&mut process, site.shim.pid());
     let spec = ExecSpec { process, stdin: false, stdout: true, stderr: true };
     let mut handle = site.shim.probe(spec).await.map_err(|err| crate::error::chain(&err))?;
     let stdio = handle.stdio.take();
