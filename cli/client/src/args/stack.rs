@@ -24,12 +24,14 @@ pub(crate) enum StackCommand {
         /// Do not map IDs to names
         #[arg(long)]
         no_resolve: bool,
+        /// Name of the stack
         stack: String,
     },
     /// List the services of a stack
     Services {
         #[command(flatten)]
         list: ListArgs,
+        /// Name of the stack
         stack: String,
     },
     /// Remove the services, secrets, configs and networks of stacks; volumes stay
@@ -45,6 +47,7 @@ pub(crate) enum StackCommand {
     Logs {
         #[command(flatten)]
         logs: super::container::LogFlags,
+        /// Name of the stack
         stack: String,
     },
     /// List the kept versions of a stack
@@ -55,10 +58,12 @@ pub(crate) enum StackCommand {
         /// Print the resolved file of this version instead
         #[arg(long, value_name = "VERSION", conflicts_with = "format")]
         show: Option<u64>,
+        /// Name of the stack
         stack: String,
     },
     /// Compare two versions of a stack
     Diff {
+        /// Name of the stack
         stack: String,
         /// The older version (default: the one before TO)
         from: Option<u64>,
@@ -72,6 +77,7 @@ pub(crate) enum StackCommand {
         to: Option<u64>,
         #[command(flatten)]
         wait: WaitFlags,
+        /// Name of the stack
         stack: String,
     },
     /// Watch the deployment of a stack until it has ended
@@ -79,6 +85,7 @@ pub(crate) enum StackCommand {
         /// Suppress progress output
         #[arg(short, long)]
         quiet: bool,
+        /// Name of the stack
         stack: String,
     },
     /// Check Compose files, and print them as one
@@ -125,6 +132,7 @@ pub(crate) struct DeployArgs {
     pub(crate) no_build: bool,
     #[command(flatten)]
     pub(crate) wait: WaitFlags,
+    /// Name of the stack
     pub(crate) stack: String,
 }
 

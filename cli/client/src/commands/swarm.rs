@@ -41,7 +41,6 @@ pub(crate) async fn init(client: &Client, args: InitArgs) -> Result<()> {
     let node = client.post(&["swarm", "init"]).body(&request).json::<String>().await?;
     let node = node.trim().trim_matches('"').to_owned();
     print(&format!("Swarm initialized: current node ({node}) is now a manager.\n\n"))?;
-    print("To add a worker to this swarm, run the following command:\n\n")?;
     print_join_command(client, Role::Worker).await?;
     print(
         "\nTo add a manager to this swarm, run 'shoal join-token manager' and follow the instructions.\n",
@@ -162,7 +161,6 @@ pub(crate) async fn join_token(client: &Client, args: JoinTokenArgs) -> Result<(
     if args.quiet {
         return print(&(token(client, args.role).await? + "\n"));
     }
-    print(&format!("To add a {role} to this swarm, run the following command:\n\n"))?;
     print_join_command(client, args.role).await?;
     print("\n")
 }
@@ -172,6 +170,7 @@ async fn print_join_command(client: &Client, role: Role) -> Result<()> {
     let swarm = membership(client).await?;
     let own = swarm.remote_managers.unwrap_or_default().into_iter().next().map(|peer| peer.addr);
     let address = own.unwrap_or(swarm.node_addr);
+    print(&format!("To add a {} to this swarm, run the following command:\n\n", role_word(role)))?;
     print(&format!("    shoal join --token {token} {address}\n"))
 }
 

@@ -16,7 +16,7 @@ use dial::Endpoint;
 use std::path::{Path, PathBuf};
 use tls::TlsFiles;
 
-const SHOAL_SOCKET: &str = "/run/shoal/shoal.sock";
+pub(crate) const SHOAL_SOCKET: &str = "/run/shoal/shoal.sock";
 const DOCKER_SOCKET: &str = "/var/run/docker.sock";
 
 /// The variable that names the daemon. `shoal` has its own, so that it can be used beside Docker.

@@ -35,7 +35,9 @@ fn text(error: &CliError) -> String {
 /// Why the daemon gave no `info`. `setup` is `None` if it is on another machine.
 pub(super) fn silent(error: &CliError, setup: Option<&DaemonSetup>) -> Finding {
     match (error, setup) {
-        (CliError::Connect { .. }, Some(DaemonSetup { has_run: false, .. })) => {
+        (CliError::Connect { socket, .. }, Some(DaemonSetup { has_run: false, .. }))
+            if socket.ends_with(crate::connection::SHOAL_SOCKET) =>
+        {
             Check::Daemon.skipped("Shoal has not run here yet; `shoal install` sets it up")
         }
         (CliError::Denied { .. }, _) => {

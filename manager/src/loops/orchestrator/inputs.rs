@@ -95,7 +95,8 @@ impl<'a> DownNodes<'a> {
         let Some(node) = self.state.node(node_id) else {
             return NodePresence::Lost;
         };
-        if is_released(node, task) {
+        // A service with a longer down limit of its own wants to wait for the machine.
+        if is_released(node, task) && self.grace.is_zero() {
             return NodePresence::Lost;
         }
         if !node.is_down() {

@@ -86,8 +86,14 @@ fn a_shutdown_moves_a_task_before_it_has_stopped() {
 
 #[test]
 fn a_task_that_may_not_run_twice_or_has_nowhere_to_go_outlives_a_shutdown() {
-    let services =
-        ["1 stop", "1 volume=data", "1 job=1", "1 constraint=node.labels.fast==yes", "global"];
+    let services = [
+        "1 stop",
+        "1 volume=data",
+        "1 job=1",
+        "1 down-limit=600",
+        "1 constraint=node.labels.fast==yes",
+        "global",
+    ];
     for service in services {
         let setup = format!("node a fast=yes\nservice db {service}\nnode b");
         check_unharmed(&setup, "shutdown a\nwait 30\nleader\nwait 30\nboot a\nwait 5");

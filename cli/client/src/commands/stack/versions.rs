@@ -4,7 +4,7 @@ use super::watch;
 use crate::args::stack::WaitFlags;
 use crate::client::Client;
 use crate::commands::print;
-use crate::error::Result;
+use crate::error::{CliError, Result};
 use crate::local_time;
 use crate::render::list::{self, ListStyle};
 use crate::render::plan::printable;
@@ -71,7 +71,11 @@ pub(super) async fn diff(
     let versions = watch::status(client, stack).await?.versions;
     let mut numbers = versions.iter().map(|it| it.version);
     let to = to.or_else(|| numbers.clone().next_back()).unwrap_or_default();
-    let from = from.or_else(|| numbers.rfind(|number| *number < to)).unwrap_or(to);
+    let from = from.or_else(|| numbers.rfind(|number| *number < to)).ok_or_else(|| {
+        CliError::Refused(format!(
+            "stack `{stack}` has no version before {to}: `shoal stack history --show {to} {stack}` prints that one"
+        ))
+    })?;
     let (old, new) = (text(client, stack, from).await?, text(client, stack, to).await?);
     let diff = TextDiff::configure().timeout(DIFF_TIME_MAX).diff_lines(old.as_str(), new.as_str());
     let (from, to) = (format!("{stack} version {from}"), format!("{stack} version {to}"));
