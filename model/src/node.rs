@@ -3,7 +3,7 @@
 use crate::cluster::Trust;
 use crate::network::{MeshAddress, WireGuardDescription};
 use crate::resources::{GenericResource, GenericResources};
-use crate::{Labels, Meta, NodeId, RaftNodeId, Resources, Timestamp};
+use crate::{Labels, Meta, NodeId, NodeRole, RaftNodeId, Resources, Timestamp};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};
@@ -20,33 +20,6 @@ pub const MACHINE_NETWORKS_MAX: usize = 256;
 
 /// Maximum number of [`NodeDescription::local_addresses`].
 pub const MACHINE_ADDRESSES_MAX: usize = 256;
-
-/// A node's role in the cluster. A manager also runs tasks unless it is drained.
-#[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
-)]
-pub enum NodeRole {
-    #[default]
-    Worker,
-    /// Takes part in Raft.
-    Manager,
-}
-
-impl NodeRole {
-    /// The word in Docker's API and in constraints.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Worker => "worker",
-            Self::Manager => "manager",
-        }
-    }
-}
-
-impl std::fmt::Display for NodeRole {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.pad(self.as_str())
-    }
-}
 
 /// Whether a node takes tasks.
 #[derive(

@@ -778,14 +778,11 @@ fn cause(exit: &Exit, end: &End) -> ExitCause {
 }
 
 fn describe(exit: &Exit) -> String {
-    if !exit.reason.is_empty() {
-        exit.reason.clone()
-    } else if exit.oom_killed {
-        format!("out of memory: exit code {}", exit.exit_code)
-    } else if exit.exit_code == 0 {
-        "task: exited with code 0".to_owned()
-    } else {
-        format!("task: non-zero exit ({})", exit.exit_code)
+    match exit.exit_code {
+        _ if !exit.reason.is_empty() => exit.reason.clone(),
+        code if exit.oom_killed => format!("out of memory: exit code {code}"),
+        0 => "task: exited with code 0".to_owned(),
+        code => format!("task: non-zero exit ({code})"),
     }
 }
 

@@ -120,6 +120,7 @@ pub struct RotateTokenQuery {
     pub uses: Option<u64>,
 }
 
+/// The parameters of [`CREATE_TOKEN`].
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct CreateTokenQuery {
