@@ -40,7 +40,7 @@ both_ways!(spec::PublishMode, wire::service::PublishMode: Ingress Host);
 both_ways!(spec::RestartCondition, wire::task_spec::RestartCondition: None OnFailure Any);
 both_ways!(spec::OnPartition, wire::settings::OnPartition: Stop Keep);
 both_ways!(schedule::Overlap, wire::settings::Overlap: Skip Queue Replace);
-both_ways!(node::NodeRole, wire::node::NodeRole: Worker Manager);
+both_ways!(shoal_model::NodeRole, wire::node::NodeRole: Worker Manager);
 both_ways!(node::Availability, wire::node::Availability: Active Pause Drain);
 one_way!(spec::Protocol => wire::service::Protocol: Tcp Udp);
 one_way!(node::NodeState => wire::node::NodeState: Unknown Down Ready Disconnected);
