@@ -142,7 +142,7 @@ fn root_a_rotation_of_the_root_waits_for_a_node_that_is_off_and_changes_the_toke
         stop(test, "worker1").await;
         test.docker("manager1", &["swarm", "ca", "--rotate", "--detach"]).await;
         test.docker_script(
-            "for _ in $(seq 300); do docker info 2>&1 | grep -q 'waits for .worker1.$' && exit; sleep 0.05; done; false",
+            "for _ in $(seq 300); do docker info 2>&1 | grep -q 'waits for .worker1.: ' && exit; sleep 0.05; done; false",
         )
         .await;
         assert!(test.refused("manager1", "swarm ca --rotate").await.contains("in progress"));

@@ -100,10 +100,12 @@ fn root_any_user_of_a_container_can_read_through_the_mounted_socket_also_after_a
         test.shoal("manager1", &run).await;
         test.cluster_mut().host_mut("manager1").unwrap().stop_daemon().await.unwrap();
         test.cluster_mut().restart_daemon("manager1").await.unwrap();
+        let pid = test.shoal("manager1", "inspect -f {{.State.Pid}} probe").await;
+        let pid = pid.trim();
         // The descriptor leads to the file that the container has, past the directory that guards it on the host.
         let script = format!(
             r#"
-            exec 3</proc/$(docker inspect -f '{{{{.State.Pid}}}}' probe)/root/
+            exec 3</proc/{pid}/root/
             nobody() {{ setpriv --reuid 65534 --regid 65534 --clear-groups curl -s --unix-socket "$@"; }}
             nobody /proc/self/fd/3/api http://x/_ping; echo
             nobody /proc/self/fd/3/api -o /dev/null -w '%{{http_code}}\n' -X POST http://x/containers/probe/kill
@@ -112,7 +114,8 @@ fn root_any_user_of_a_container_can_read_through_the_mounted_socket_also_after_a
             "#,
             socket.parent().unwrap().display()
         );
-        assert_eq!(test.docker_script(&script).await, "OK\n403\nclosed\n750\n");
+        let host = test.cluster().host("manager1").unwrap();
+        assert_eq!(host.run(["sh", "-ec", &script]).await.unwrap(), "OK\n403\nclosed\n750\n");
     });
 }
 
