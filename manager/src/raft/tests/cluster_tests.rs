@@ -244,7 +244,7 @@ async fn moved_member_is_found_at_its_new_address() {
 async fn undecodable_entry_stops_the_role() {
     let cluster = Cluster::of(1).await;
     let handle = cluster.handle(1);
-    let proposal = Proposal { level: 1, commands: Bytes::from_static(b"\x07\xff\xff\xff").into() };
+    let proposal = Proposal { level: 1, commands: Bytes::from_static(b"\x09\xff\xff\xff").into() };
     assert!(handle.inner.raft.client_write(proposal).await.is_err());
     let reason = stop_reason(&handle).await;
     assert!(reason.contains("can't be decoded"), "{reason}");
