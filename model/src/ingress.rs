@@ -1,0 +1,101 @@
+//! What the proxy of an ingress node is sent, what it counts, and the cluster's settings for it.
+
+use crate::cluster::Redacted;
+use crate::route::{Host, RouteKey, RouteOptions};
+use crate::{ServiceId, TaskId};
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+/// Upper bounds of the buckets of [`RouteCounters::durations`]. One more bucket holds the rest.
+pub const DURATION_BOUNDS_MS: [u64; 11] =
+    [5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000];
+
+/// The cluster's settings that its proxies get.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct ProxySettings {
+    /// Peers whose `X-Forwarded-*` headers are believed.
+    pub trusted_proxies: Vec<IpNet>,
+    /// Connections of [`Self::trusted_proxies`] begin with a header of the PROXY protocol, version 1 or 2.
+    pub proxy_protocol: bool,
+    /// Each request is written to the access log.
+    pub access_log: bool,
+}
+
+/// All that a proxy knows.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct IngressState {
+    pub settings: ProxySettings,
+    pub routes: BTreeMap<RouteKey, ProxyRoute>,
+    /// The ready tasks of each service that a route leads to or asks.
+    pub services: BTreeMap<ServiceId, Backends>,
+    pub certificates: BTreeMap<Host, SiteCertificate>,
+    /// The key authorization for each token of an open HTTP-01 challenge (RFC 8555, section 8.3).
+    pub challenges: BTreeMap<String, String>,
+}
+
+/// A route, with its names resolved.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProxyRoute {
+    pub service_id: ServiceId,
+    /// For the access log and the metrics.
+    pub service_name: String,
+    pub port: u16,
+    pub options: RouteOptions,
+    /// The lines of `htpasswd`, from the secret and from [`RouteOptions::users`]. `Some` always demands a login, even if
+    /// it has no usable line.
+    pub htpasswd: Option<Redacted<String>>,
+    /// The service that [`RouteOptions::forward_auth`] names. While it is missing, the route answers 503.
+    pub auth_service_id: Option<ServiceId>,
+}
+
+/// Where the requests of a service can go.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Backends {
+    pub tasks: Vec<Backend>,
+    /// The share of requests for the [canary](Backend::is_canary) tasks, from 0 to 100.
+    pub canary_percent: u8,
+}
+
+/// A task that is ready for requests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backend {
+    pub task_id: TaskId,
+    pub addr: IpAddr,
+    /// The task runs the version that is being tried.
+    pub is_canary: bool,
+}
+
+/// A certificate of a site, in PEM.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SiteCertificate {
+    /// The site's own certificate comes first.
+    pub chain: String,
+    pub key: Redacted<String>,
+}
+
+/// What a proxy has counted since it started. Routes and tasks that it no longer has are left out.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct ProxyCounters {
+    pub routes: BTreeMap<RouteKey, RouteCounters>,
+    pub tasks: BTreeMap<TaskId, TaskCounters>,
+}
+
+/// The requests of one route.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct RouteCounters {
+    /// Answers by the first digit of their status, from 1xx to 5xx.
+    pub responses: [u64; 5],
+    /// Answers by the time until their head, for each of [`DURATION_BOUNDS_MS`]. The counts are not cumulative.
+    pub durations: [u64; DURATION_BOUNDS_MS.len() + 1],
+    pub duration_sum_us: u64,
+}
+
+/// The requests that were sent to one task.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct TaskCounters {
+    pub requests: u64,
+    /// Answers with a status of 5xx, and requests that the task did not answer.
+    pub errors: u64,
+}

@@ -1,0 +1,240 @@
+//! Routes: which requests from the internet go to which service. See docs/reference/routes.md.
+//!
+//! This is what users declare. [`crate::ingress`] has what the proxies are sent.
+
+use crate::SecretId;
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::str::FromStr;
+
+/// Maximum number of routes of one service.
+pub const ROUTES_PER_SERVICE_MAX: usize = 100;
+/// The longest name in DNS (RFC 1035), and the longest part of one.
+const HOST_BYTES_MAX: usize = 253;
+const LABEL_BYTES_MAX: usize = 63;
+const PATH_BYTES_MAX: usize = 1_024;
+/// No public authority signs names below these.
+const PRIVATE_DOMAINS: [&str; 3] = ["localhost", "internal", "test"];
+
+/// A host name in lower case without a final dot. It may begin with `*.`, which stands for exactly one label.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Host(String);
+
+/// A path that matches itself and everything below it, by whole segments: `/api` matches `/api/a` but not `/apis`.
+/// It begins with a slash, and only `/` ends with one.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct PathPrefix(String);
+
+/// What a route claims. No two routes of a cluster have the same key.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct RouteKey {
+    pub host: Host,
+    pub path: PathPrefix,
+}
+
+/// One route of a service, as the user declares it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RouteSpec {
+    pub key: RouteKey,
+    /// The port of the tasks. It is not used if the route [redirects](RouteOptions::redirect).
+    pub port: u16,
+    pub options: RouteOptions,
+    /// A secret in the format of `htpasswd`. Requests need the name and the password of one of its users.
+    pub basic_auth: Option<RouteSecret>,
+    /// A secret with a certificate, its chain and its key in PEM. `None`: the cluster gets a certificate itself.
+    pub certificate: Option<RouteSecret>,
+}
+
+/// A secret that a route uses. Its newest version counts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RouteSecret {
+    pub id: SecretId,
+    pub name: String,
+}
+
+/// The settings of a route that a proxy gets as they are.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct RouteOptions {
+    /// The task sees the path without the prefix, and the prefix in `X-Forwarded-Prefix`.
+    pub strip_prefix: bool,
+    pub protocol: BackendProtocol,
+    pub tls: RouteTls,
+    /// The clients that may use the route; empty: all.
+    pub allow: Vec<IpNet>,
+    /// Lines of `htpasswd` that stand in the spec itself, as Traefik's labels have them. They count like those of
+    /// [`RouteSpec::basic_auth`].
+    pub users: Vec<String>,
+    pub forward_auth: Option<ForwardAuth>,
+    /// Names and values that are set in every response. An empty value removes the header.
+    pub response_headers: Vec<(String, String)>,
+    /// The name of a cookie that keeps a client with one task.
+    pub sticky_cookie: Option<String>,
+    /// A larger request body is refused with status 413.
+    pub body_bytes_max: Option<u64>,
+    /// Every request is redirected to the same path on this host, over HTTPS, with status 308.
+    pub redirect: Option<Host>,
+}
+
+/// How the proxy speaks to the tasks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum BackendProtocol {
+    /// HTTP/1.1, and HTTP/2 without TLS for requests whose content type is gRPC's.
+    #[default]
+    Http,
+    /// HTTP/2 without TLS for all requests.
+    H2c,
+}
+
+/// What a route does on ports 80 and 443.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum RouteTls {
+    /// HTTPS is served, and HTTP is redirected to it.
+    #[default]
+    Required,
+    /// Only HTTP is served and no certificate is ordered, for a balancer in front that ends TLS.
+    Off,
+}
+
+/// A server that is asked about each request. An answer of 2xx admits it, and any other goes back to the client.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ForwardAuth {
+    /// The name of a service of the cluster. It is reached by plain HTTP, through the mesh.
+    pub service: String,
+    pub port: u16,
+    /// The path and the query of the question.
+    pub path: String,
+    /// Headers of the answer that are passed on to the task. The client's own headers of these names are dropped.
+    pub copy_headers: Vec<String>,
+}
+
+/// A host or a path that no route can have.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum RouteError {
+    #[error(
+        "`{0}` is not a host name: use letters, digits, `-` and `.`, as in `shop.example.com` or \
+         `*.example.com`, and write an international name with `xn--`"
+    )]
+    Host(String),
+    #[error(
+        "`{0}` is not a path prefix: begin with `/`, and use no empty, `.` or `..` segment, and \
+         only letters, digits and `-._~@+`"
+    )]
+    Path(String),
+}
+
+impl Host {
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    pub fn is_wildcard(&self) -> bool {
+        self.0.starts_with("*.")
+    }
+
+    /// Whether the name gets its certificate from the cluster's local authority.
+    pub fn is_private(&self) -> bool {
+        self.0.rsplit('.').next().is_some_and(|top| PRIVATE_DOMAINS.contains(&top))
+    }
+}
+
+impl FromStr for Host {
+    type Err = RouteError;
+
+    fn from_str(text: &str) -> Result<Self, RouteError> {
+        let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
+        let rest = name.strip_prefix("*.").unwrap_or(&name);
+        let is_label = |label: &str| {
+            (1..=LABEL_BYTES_MAX).contains(&label.len())
+                && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+                && !label.starts_with('-')
+                && !label.ends_with('-')
+        };
+        // A last label of digits makes an address, which TLS does not send as a name.
+        let is_address = rest.rsplit('.').next().is_some_and(|top| top.parse::<u64>().is_ok());
+        let is_valid = name.len() <= HOST_BYTES_MAX && rest.split('.').all(is_label) && !is_address;
+        if is_valid { Ok(Self(name)) } else { Err(RouteError::Host(text.to_owned())) }
+    }
+}
+
+impl PathPrefix {
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    pub fn is_root(&self) -> bool {
+        self.0 == "/"
+    }
+}
+
+impl Default for PathPrefix {
+    fn default() -> Self {
+        Self("/".to_owned())
+    }
+}
+
+impl FromStr for PathPrefix {
+    type Err = RouteError;
+
+    fn from_str(text: &str) -> Result<Self, RouteError> {
+        if text.is_empty() || text == "/" {
+            return Ok(Self::default());
+        }
+        let path = text.strip_suffix('/').unwrap_or(text);
+        let is_segment = |segment: &str| {
+            !matches!(segment, "" | "." | "..")
+                && segment.bytes().all(|it| it.is_ascii_alphanumeric() || b"-._~@+".contains(&it))
+        };
+        let is_valid = path.len() <= PATH_BYTES_MAX
+            && path.strip_prefix('/').is_some_and(|rest| rest.split('/').all(is_segment));
+        if is_valid { Ok(Self(path.to_owned())) } else { Err(RouteError::Path(text.to_owned())) }
+    }
+}
+
+impl FromStr for RouteKey {
+    type Err = RouteError;
+
+    /// Reads `HOST[/PATH]`.
+    fn from_str(text: &str) -> Result<Self, RouteError> {
+        let (host, path) = text.split_at(text.find('/').unwrap_or(text.len()));
+        Ok(Self { host: host.parse()?, path: path.parse()? })
+    }
+}
+
+impl RouteSpec {
+    /// A route without options.
+    pub fn new(key: RouteKey, port: u16) -> Self {
+        Self { key, port, options: RouteOptions::default(), basic_auth: None, certificate: None }
+    }
+}
+
+impl fmt::Display for Host {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&self.0)
+    }
+}
+
+impl fmt::Display for RouteKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let path = if self.path.is_root() { "" } else { self.path.as_str() };
+        write!(f, "{}{path}", self.host)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_have_one_form() {
+        let key = |text: &str| text.parse::<RouteKey>().map(|key| key.to_string()).ok();
+        assert_eq!(key("Shop.Example.com./").as_deref(), Some("shop.example.com"));
+        assert_eq!(key("*.a.test/api/v1/").as_deref(), Some("*.a.test/api/v1"));
+        for bad in ["", "*", "a.*.b", "a..b", "-a.b", "a_b.c", "1.2.3.4", "a//", "a/../b", "a/%2f"]
+        {
+            assert_eq!(key(bad), None, "{bad}");
+        }
+    }
+}
