@@ -6,18 +6,15 @@
 //! As in Docker's API, fields are in `PascalCase` with `ID` in capitals, query parameters are in `camelCase`, and times
 //! are RFC 3339 texts. The words of an enum are in `snake_case`. An unknown field or parameter in a request is an error.
 
-pub mod alert;
 pub mod cluster;
 mod endpoint;
 mod error;
 pub mod image;
 pub mod mesh;
-pub mod past;
 pub mod plan;
 pub mod progress;
 pub mod service;
 pub mod stack;
-pub mod status;
 pub mod usage;
 pub mod watch;
 mod word;
