@@ -3,6 +3,7 @@
 
 pub mod allocator;
 pub mod ca_server;
+mod certificates;
 pub mod claims;
 pub mod consensus;
 pub mod context;

@@ -151,6 +151,7 @@ mod serde_bytes_16 {
 }
 
 object_id!(ClusterId);
+object_id!(CertificateId);
 object_id!(
     /// A machine in the cluster. Derived from nothing: made by the CA when the node joins.
     NodeId

@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod author;
+pub mod certificate;
 pub mod cluster;
 pub mod codec;
 pub mod command;
@@ -52,6 +53,7 @@ pub mod zone;
 
 pub use author::Author;
 pub use cluster::{Cluster, ClusterSpec};
+pub use id::CertificateId;
 pub use id::{
     ClusterId, ContainerId, DeploymentId, NetworkId, NodeId, RaftNodeId, SecretId, ServiceId,
     SessionId, StackId, TaskId, VolumeId,

@@ -24,6 +24,8 @@ macro_rules! with_object_kinds {
             Secret(id: $crate::SecretId) = $crate::Secret, secret, secrets;
             Stack(id: $crate::StackId) = $crate::stack::Stack, stack, stacks;
             StackPart(deployment_id: $crate::DeploymentId, index: u32) = $crate::stack::StackPart, stack_part, stack_parts;
+            Certificate(id: $crate::CertificateId) = $crate::certificate::Certificate, certificate, certificates;
+            Issuers = $crate::certificate::Issuers, issuers, all_issuers;
         }
     };
 }
@@ -33,6 +35,8 @@ impl ObjectKey {
     pub const fn feature_level(self) -> u32 {
         match self {
             Self::Cluster { .. }
+            | Self::Certificate(..)
+            | Self::Issuers
             | Self::Node(..)
             | Self::Service(..)
             | Self::Task(..)

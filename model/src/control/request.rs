@@ -4,6 +4,7 @@ use super::plan::ServicePlan;
 use super::progress::{Deployed, ServiceProgress, StackView};
 use super::response::Response;
 use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, ServiceView};
+use crate::certificate::{AcmeSettings, Certificate, Issuers};
 use crate::cluster::Redacted;
 use crate::network::{Attachment, AttachmentRequest, NetworkSpec};
 use crate::node::NodeSpec;
@@ -264,6 +265,14 @@ requests! {
     } -> Deployed;
     /// Stops the deployment of the stack with this name, and forgets its versions. Its objects stay.
     RemoveStack(String) -> ();
+    /// The certificates of routes, without their keys.
+    ListCertificates -> Vec<Certificate>;
+    /// The settings of certificates and the local authority, without keys.
+    GetIssuers -> Issuers;
+    /// Replaces the settings of certificates.
+    SetAcmeSettings(Box<AcmeSettings>) -> ();
+    /// Makes the certificate of this host due now, and ends its back-off.
+    RenewCertificate(String) -> ();
     /// Lets one node join within ten minutes. The cluster's two standing tokens stay as they are.
     CreateJoinToken {
         role: crate::NodeRole,

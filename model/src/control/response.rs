@@ -3,6 +3,7 @@
 use super::plan::ServicePlan;
 use super::progress::{Deployed, ServiceProgress, StackView};
 use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, ServiceView};
+use crate::certificate::{Certificate, Issuers};
 use crate::cluster::RootRotation;
 use crate::codec;
 use crate::rpc::{ErrorCode, RpcError};
@@ -55,6 +56,9 @@ pub enum ControlResponse {
     /// Part of a version of a stack.
     StackItems(Vec<Item>),
     Deployed(Box<Deployed>),
+    /// Part of a list of certificates.
+    Certificates(Vec<Certificate>),
+    Issuers(Box<Issuers>),
 }
 
 /// A value that answers a request.
@@ -146,6 +150,8 @@ impl Response for Cluster {
     }
 }
 
+response!(Certificates(Vec<Certificate>));
+response!(Issuers(Box<Issuers>));
 response!(Node(Box<NodeView>));
 response!(Nodes(Vec<NodeView>));
 response!(Service(Box<ServiceView>));

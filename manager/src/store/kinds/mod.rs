@@ -1,6 +1,7 @@
 //! One file per kind of object: its index entries, its rules, and the actions that change a part of it.
 
 mod attachment;
+mod certificate;
 mod cluster;
 mod lease;
 mod network;

@@ -1,0 +1,58 @@
+//! Certificates and their settings. No answer holds a key.
+
+use super::error::Failure;
+use super::handler::{Call, Handler};
+use crate::certificates::{check_settings, issuers_write};
+use crate::store::State;
+use shoal_model::certificate::{Certificate, Issuers, Source};
+use shoal_model::command::{Object, StoreAction};
+use shoal_model::control::request::{
+    GetIssuers, ListCertificates, RenewCertificate, SetAcmeSettings,
+};
+
+impl Handler for ListCertificates {
+    async fn handle(self, call: Call<'_>) -> Result<Vec<Certificate>, Failure> {
+        Ok(call.state.certificates().map(|it| it.without_keys()).collect())
+    }
+}
+
+impl Handler for GetIssuers {
+    async fn handle(self, call: Call<'_>) -> Result<Issuers, Failure> {
+        Ok(call.state.issuers().map(|it| it.without_keys()).unwrap_or_default())
+    }
+}
+
+impl Handler for SetAcmeSettings {
+    async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+        let changed_at = call.context.clock.now();
+        let decide = |state: &State| {
+            check_settings(&self.0, state).map_err(Failure::invalid)?;
+            let before = state.issuers().map(|it| Issuers::clone(it)).unwrap_or_default();
+            let is_new = before.settings != *self.0;
+            let after = Issuers { settings: (*self.0).clone(), changed_at, ..before };
+            Ok((is_new.then(|| issuers_write(after)).into_iter().collect(), ()))
+        };
+        call.context.propose_decided(call.state, decide).await
+    }
+}
+
+impl Handler for RenewCertificate {
+    async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+        let (Self(name), now) = (self, call.context.clock.now());
+        let decide = |state: &State| {
+            let found = state.certificate_by_name(&name).filter(|it| it.unused_since.is_none());
+            let mut certificate =
+                found.ok_or_else(|| Failure::not_found("certificate", &name))?.clone();
+            if let Source::Secret(secret) = &certificate.source {
+                return Err(Failure::precondition(format!(
+                    "the certificate of `{name}` comes from the secret `{secret}`: update that"
+                )));
+            }
+            certificate.issued.iter_mut().for_each(|issued| issued.renew_at = now);
+            certificate.trouble = None;
+            certificate.orders = certificate.orders.min(1);
+            Ok((vec![StoreAction::Update(Object::Certificate(Box::new(certificate)))], ()))
+        };
+        call.context.propose_decided(call.state, decide).await
+    }
+}

@@ -1,0 +1,289 @@
+//! The certificates of routes, and the authorities that they come from. See `docs/reference/certificates.md`.
+
+use crate::cluster::{Redacted, RootCa};
+use crate::{CertificateId, Meta, Timestamp};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::time::Duration;
+
+/// A secret with this label holds a certificate chain and its key, which routes use for the names that it covers.
+pub const SECRET_LABEL: &str = "shoal.certificate";
+
+/// The top-level domains that no public authority certifies, and the only ones that the local authority can.
+pub const PRIVATE_DOMAINS: [&str; 3] = ["localhost", "internal", "test"];
+
+/// The directory of Let's Encrypt.
+pub const DEFAULT_DIRECTORY: &str = "https://acme-v02.api.letsencrypt.org/directory";
+
+/// Whether the local authority certifies this host.
+pub fn is_private(host: &str) -> bool {
+    host.rsplit('.').next().is_some_and(|top| PRIVATE_DOMAINS.contains(&top))
+}
+
+/// Whether a name in a certificate is good for `host`. A wildcard stands for exactly one label.
+pub fn covers(name: &str, host: &str) -> bool {
+    let parent = host.split_once('.').map(|(_, parent)| parent);
+    name == host || name.strip_prefix("*.").is_some_and(|domain| Some(domain) == parent)
+}
+
+/// The certificate of one host of the routes, and the state of getting the next one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Certificate {
+    pub id: CertificateId,
+    pub meta: Meta,
+    /// The host as routes name it: `shop.example.com` or `*.example.com`.
+    pub name: String,
+    /// Where the next certificate comes from.
+    pub source: Source,
+    /// What is served. It stays until there is a successor, whatever else goes wrong.
+    pub issued: Option<Issued>,
+    /// The order that is under way. A new leader continues it.
+    pub order: Option<Order>,
+    /// The orders since a certificate last lived out a good part of its life. Each is counted before it is sent.
+    pub orders: u32,
+    pub ordered_at: Timestamp,
+    pub trouble: Option<Trouble>,
+    /// Since when no route needs it. It is kept for a route that returns, but neither renewed nor sent to nodes.
+    pub unused_since: Option<Timestamp>,
+}
+
+/// Where a certificate comes from.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Source {
+    /// The authority with this directory.
+    Acme(String),
+    Local,
+    /// The secret with this name.
+    Secret(String),
+}
+
+/// A certificate with its key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Issued {
+    /// DER of each certificate, the host's first.
+    pub chain_der: Vec<Vec<u8>>,
+    /// DER of the key. A secret's may be PKCS#1 or SEC1; all others are PKCS#8.
+    pub key_der: Redacted<Vec<u8>>,
+    pub source: Source,
+    /// The common name of the issuer.
+    pub issuer: String,
+    /// The serial number, in hexadecimal.
+    pub serial: String,
+    pub not_before: Timestamp,
+    pub not_after: Timestamp,
+    /// When its successor is due. Only its owner can renew a secret's.
+    pub renew_at: Timestamp,
+}
+
+/// An order at an ACME authority.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Order {
+    pub url: String,
+    /// PKCS#8 DER of the key that will be certified.
+    pub key_der: Redacted<Vec<u8>>,
+    pub challenge: Option<Challenge>,
+}
+
+/// The proof that the cluster controls a name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Challenge {
+    /// Ingress nodes answer `GET /.well-known/acme-challenge/TOKEN` with `answer`.
+    Http { token: String, answer: String },
+    /// The name's `_acme-challenge` has a TXT record with this value.
+    Dns { value: String },
+}
+
+/// Why a host has no certificate, or no new one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Trouble {
+    /// The cause and the way out, for people.
+    pub message: String,
+    /// The first failure of this row, and the last one that was recorded.
+    pub since: Timestamp,
+    pub last_at: Timestamp,
+    /// No leader asks the authority before this time. `None` while the leader keeps checking by itself.
+    pub retry_at: Option<Timestamp>,
+}
+
+/// The one object with the settings of certificates and the cluster's standing with their authorities.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Issuers {
+    pub meta: Meta,
+    pub settings: AcmeSettings,
+    /// When the settings last changed. Earlier failures say nothing about the new ones.
+    pub changed_at: Timestamp,
+    pub account: Option<Account>,
+    /// The local authority, which is made when the first private name needs it.
+    pub local_root: Option<RootCa>,
+}
+
+/// How certificates are ordered.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct AcmeSettings {
+    /// `None` stands for [`DEFAULT_DIRECTORY`].
+    pub directory: Option<String>,
+    /// PEM of the roots that the directory's server may have, besides the machine's.
+    pub directory_roots: Option<String>,
+    pub email: Option<String>,
+    pub profile: Option<String>,
+    /// The external account binding. Its key is in Base64.
+    pub binding: Option<NamedKey>,
+    pub dns: Option<DnsSettings>,
+    /// The leader does not fetch an HTTP challenge itself before it tells the authority.
+    pub skips_check: bool,
+}
+
+/// A key that its issuer knows by `id`, and that is in the secret with the name `secret`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NamedKey {
+    pub id: String,
+    pub secret: String,
+}
+
+/// How DNS-01 challenges are answered.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DnsSettings {
+    pub provider: DnsProvider,
+    /// The time that a record needs to reach all of the zone's servers.
+    pub wait: Duration,
+    /// All names are proved this way, and not only wildcards.
+    pub is_for_all: bool,
+}
+
+/// Who writes the TXT records.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DnsProvider {
+    /// RFC 2136, at `HOST:PORT`, with a TSIG key in Base64.
+    Update { server: String, key: NamedKey, algorithm: TsigAlgorithm },
+    /// `POST URL/present` and `POST URL/cleanup`. The secret holds the value of `Authorization`.
+    Hook { url: String, secret: Option<String> },
+}
+
+/// The hash of a TSIG key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TsigAlgorithm {
+    Sha256,
+    Sha384,
+    Sha512,
+}
+
+/// The cluster's account with an ACME authority.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Account {
+    pub directory: String,
+    pub url: String,
+    /// PKCS#8 DER of its key.
+    pub key_der: Redacted<Vec<u8>>,
+    /// The address that the authority has.
+    pub email: Option<String>,
+}
+
+impl Certificate {
+    /// What ingress nodes serve for the name.
+    pub fn served(&self) -> Option<&Issued> {
+        self.issued.as_ref().filter(|_| self.unused_since.is_none())
+    }
+
+    /// The token and the answer of the HTTP challenge that ingress nodes must know.
+    pub fn http_challenge(&self) -> Option<(&str, &str)> {
+        match self.order.as_ref()?.challenge.as_ref()? {
+            Challenge::Http { token, answer } => Some((token, answer)),
+            Challenge::Dns { .. } => None,
+        }
+    }
+
+    /// A copy for users.
+    pub fn without_keys(&self) -> Self {
+        let mut copy = self.clone();
+        copy.issued.iter_mut().for_each(|issued| issued.key_der.0.clear());
+        copy.order.iter_mut().for_each(|order| order.key_der.0.clear());
+        copy
+    }
+
+    /// Its state in one word: `valid`, `renewing`, `pending`, `failing`, `expired` or `unused`.
+    pub fn state(&self, now: Timestamp) -> &'static str {
+        match &self.issued {
+            _ if self.unused_since.is_some() => "unused",
+            Some(issued) if issued.not_after < now => "expired",
+            _ if self.trouble.is_some() => "failing",
+            None => "pending",
+            Some(_) if self.order.is_some() => "renewing",
+            Some(_) => "valid",
+        }
+    }
+
+    /// What is wrong or still awaited, as a sentence. `None` if all is well.
+    pub fn problem(&self, now: Timestamp) -> Option<String> {
+        let name = &self.name;
+        let state = match &self.issued {
+            _ if self.unused_since.is_some() => return None,
+            None => format!("`{name}` has no certificate yet"),
+            Some(it) if it.not_after < now => format!("the certificate of `{name}` has expired"),
+            Some(_) if self.trouble.is_some() => {
+                format!("the certificate of `{name}` is not renewed")
+            }
+            Some(it) if matches!(it.source, Source::Secret(_)) && it.renew_at < now => {
+                format!("the certificate of `{name}` expires on {}", it.not_after.format("%F"))
+            }
+            Some(_) => return None,
+        };
+        Some(match (&self.trouble, &self.source) {
+            (Some(Trouble { message, retry_at: Some(at), .. }), _) => {
+                format!("{state}: {message}; the next attempt is at {}", at.format("%F %T UTC"))
+            }
+            (Some(trouble), _) => format!("{state}: {}", trouble.message),
+            (None, Source::Secret(secret)) => format!("{state}: update the secret `{secret}`"),
+            (None, _) => format!("{state}: it is being ordered"),
+        })
+    }
+}
+
+impl Issuers {
+    /// A copy for users.
+    pub fn without_keys(&self) -> Self {
+        let mut copy = self.clone();
+        copy.account.iter_mut().for_each(|account| account.key_der.0.clear());
+        copy.local_root.iter_mut().for_each(|root| root.key_der.0.clear());
+        copy
+    }
+}
+
+impl AcmeSettings {
+    /// The URL of the authority's directory.
+    pub fn directory(&self) -> &str {
+        self.directory.as_deref().unwrap_or(DEFAULT_DIRECTORY)
+    }
+
+    /// The names of the secrets that these settings need.
+    pub fn secrets(&self) -> impl Iterator<Item = &str> {
+        let dns = self.dns.as_ref().and_then(|dns| match &dns.provider {
+            DnsProvider::Update { key, .. } => Some(key.secret.as_str()),
+            DnsProvider::Hook { secret, .. } => secret.as_deref(),
+        });
+        self.binding.iter().map(|key| key.secret.as_str()).chain(dns)
+    }
+}
+
+impl TsigAlgorithm {
+    /// All of them.
+    pub const ALL: [Self; 3] = [Self::Sha256, Self::Sha384, Self::Sha512];
+
+    /// Its name in DNS messages and in servers' configurations.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Sha256 => "hmac-sha256",
+            Self::Sha384 => "hmac-sha384",
+            Self::Sha512 => "hmac-sha512",
+        }
+    }
+}
+
+impl fmt::Display for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Acme(_) => f.write_str("acme"),
+            Self::Local => f.write_str("local"),
+            Self::Secret(name) => write!(f, "secret {name}"),
+        }
+    }
+}
