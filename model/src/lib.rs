@@ -48,6 +48,7 @@ pub mod task;
 pub mod template;
 pub mod testing;
 pub mod time;
+pub mod traefik;
 pub mod volume;
 pub mod zone;
 

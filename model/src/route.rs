@@ -60,6 +60,9 @@ pub struct RouteSecret {
 pub struct RouteOptions {
     /// The task sees the path without the prefix, and the prefix in `X-Forwarded-Prefix`.
     pub strip_prefix: bool,
+    /// The prefix may end within a segment, as Traefik's does: `/admin` also matches `/admin.php`. Only Traefik's labels
+    /// set this, so that a guard covers the same requests here as there.
+    pub partial_segment: bool,
     pub protocol: BackendProtocol,
     pub tls: RouteTls,
     /// The clients that may use the route; empty: all.
