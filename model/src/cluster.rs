@@ -1,5 +1,6 @@
 //! The cluster object: settings, certificate authority, join tokens.
 
+use crate::route::ProxySettings;
 use crate::{ClusterId, Labels, Meta, NodeId, NodeRole, Timestamp, fence};
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
@@ -52,6 +53,9 @@ pub struct ClusterSpec {
     pub old_snapshots_kept: u64,
     /// The user's choice for [`Self::fence_timeout`], in milliseconds; at least twice the lease.
     pub fence_timeout_ms: Option<u64>,
+    pub proxy: ProxySettings,
+    /// Traefik's labels on services make routes.
+    pub traefik_labels: bool,
 }
 
 impl ClusterSpec {
@@ -139,6 +143,8 @@ impl Default for ClusterSpec {
             raft_ticks: RaftTicks::default(),
             old_snapshots_kept: 0,
             fence_timeout_ms: None,
+            proxy: ProxySettings::default(),
+            traefik_labels: false,
         }
     }
 }

@@ -19,7 +19,8 @@ pub use progress::{
 pub use request::{ControlRequest, Request, Steering};
 pub use response::{ControlResponse, PAGE_ITEMS_MAX, Response};
 pub use view::{
-    Explanation, NetworkView, NodeNetworkView, NodeRefusal, NodeView, ServiceView, TaskExplanation,
+    Explanation, NetworkView, NodeNetworkView, NodeRefusal, NodeView, RouteBackend, RouteView,
+    ServiceView, TaskExplanation,
 };
 pub use watch::{WatchEvent, WatchKind, WatchRequest, WatchStart};
 

@@ -3,25 +3,15 @@
 use crate::cluster::Redacted;
 use crate::route::{Host, RouteKey, RouteOptions};
 use crate::{ServiceId, TaskId};
-use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+pub use crate::route::ProxySettings;
+
 /// Upper bounds of the buckets of [`RouteCounters::durations`]. One more bucket holds the rest.
 pub const DURATION_BOUNDS_MS: [u64; 11] =
     [5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000];
-
-/// The cluster's settings that its proxies get.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct ProxySettings {
-    /// Peers whose `X-Forwarded-*` headers are believed.
-    pub trusted_proxies: Vec<IpNet>,
-    /// Connections of [`Self::trusted_proxies`] begin with a header of the PROXY protocol, version 1 or 2.
-    pub proxy_protocol: bool,
-    /// Each request is written to the access log.
-    pub access_log: bool,
-}
 
 /// All that a proxy knows.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]

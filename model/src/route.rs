@@ -2,7 +2,6 @@
 //!
 //! This is what users declare. [`crate::ingress`] has what the proxies are sent.
 
-use crate::SecretId;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -42,17 +41,20 @@ pub struct RouteSpec {
     /// The port of the tasks. It is not used if the route [redirects](RouteOptions::redirect).
     pub port: u16,
     pub options: RouteOptions,
-    /// A secret in the format of `htpasswd`. Requests need the name and the password of one of its users.
-    pub basic_auth: Option<RouteSecret>,
-    /// A secret with a certificate, its chain and its key in PEM. `None`: the cluster gets a certificate itself.
-    pub certificate: Option<RouteSecret>,
+    /// The name of a secret in the format of `htpasswd`. Requests need the name and the password of one of the users in
+    /// its newest version.
+    pub basic_auth: Option<String>,
 }
 
-/// A secret that a route uses. Its newest version counts.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RouteSecret {
-    pub id: SecretId,
-    pub name: String,
+/// The cluster's settings that its proxies get.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct ProxySettings {
+    /// Peers whose `X-Forwarded-*` headers are believed.
+    pub trusted_proxies: Vec<IpNet>,
+    /// Connections of [`Self::trusted_proxies`] begin with a header of the PROXY protocol, version 1 or 2.
+    pub proxy_protocol: bool,
+    /// Each request is written to the access log.
+    pub access_log: bool,
 }
 
 /// The settings of a route that a proxy gets as they are.
@@ -209,7 +211,7 @@ impl FromStr for RouteKey {
 impl RouteSpec {
     /// A route without options.
     pub fn new(key: RouteKey, port: u16) -> Self {
-        Self { key, port, options: RouteOptions::default(), basic_auth: None, certificate: None }
+        Self { key, port, options: RouteOptions::default(), basic_auth: None }
     }
 }
 

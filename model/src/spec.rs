@@ -47,6 +47,8 @@ pub struct ServiceSpec {
     /// An update that makes no progress for this long has failed. `None`: the default; zero: no deadline.
     pub update_deadline_ms: Option<u64>,
     pub omitted: OmittedSections,
+    /// Sorted by key. The store adds those of Traefik's labels.
+    pub routes: Vec<crate::route::RouteSpec>,
 }
 
 /// The optional sections of Docker's spec that the user did not send. This changes nothing about the tasks. Docker

@@ -29,6 +29,7 @@ impl Context {
             ControlRequest::GetIssuers(it) => it.handle(call).await?.into_frames(),
             ControlRequest::SetAcmeSettings(it) => it.handle(call).await?.into_frames(),
             ControlRequest::RenewCertificate(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::ListRoutes(it) => it.handle(call).await?.into_frames(),
             ControlRequest::GetCluster(it) => it.handle(call).await?.into_frames(),
             ControlRequest::UpdateCluster(it) => it.handle(call).await?.into_frames(),
             ControlRequest::CreateJoinToken(it) => it.handle(call).await?.into_frames(),

@@ -20,6 +20,7 @@ mod node;
 mod plan;
 mod propose;
 mod quorum;
+mod route;
 pub(crate) mod secret;
 mod server;
 pub(crate) mod service;

@@ -3,10 +3,12 @@
 use imbl::{OrdMap, OrdSet};
 use shoal_model::netstate::EndpointId;
 use shoal_model::network::Endpoint;
+use shoal_model::route::{RouteKey, RouteSpec};
 use shoal_model::spec::Protocol;
 use shoal_model::volume::SlotKey;
 use shoal_model::{ContainerId, NetworkId, NodeId, Resources, ServiceId, Task, TaskId, VolumeId};
 use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
 
 /// The total usage of the tasks that hold a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -73,6 +75,19 @@ pub(super) struct Indexes {
     pub(super) leases_by_node: OrdSet<(NodeId, NetworkId)>,
     pub(super) attachments_by_node: OrdSet<(NodeId, ContainerId)>,
     pub(super) mesh: OrdMap<IpAddr, NodeId>,
+    /// The claims of services that are not being removed. The first claim to a key counts.
+    pub(super) routes: OrdMap<(RouteKey, RouteOrigin, ServiceId), Arc<RouteSpec>>,
+    pub(super) routes_by_service: OrdMap<ServiceId, Arc<[RouteClaim]>>,
+}
+
+pub(super) type RouteClaim = (RouteOrigin, Arc<RouteSpec>);
+
+/// Where a route is written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum RouteOrigin {
+    Spec,
+    /// These count only while the cluster reads Traefik's labels.
+    Labels,
 }
 
 impl Indexes {

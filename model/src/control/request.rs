@@ -3,7 +3,7 @@
 use super::plan::ServicePlan;
 use super::progress::{Deployed, ServiceProgress, StackView};
 use super::response::Response;
-use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, ServiceView};
+use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, RouteView, ServiceView};
 use crate::certificate::{AcmeSettings, Certificate, Issuers};
 use crate::cluster::Redacted;
 use crate::network::{Attachment, AttachmentRequest, NetworkSpec};
@@ -273,6 +273,10 @@ requests! {
     SetAcmeSettings(Box<AcmeSettings>) -> ();
     /// Makes the certificate of this host due now, and ends its back-off.
     RenewCertificate(String) -> ();
+    /// All routes, or those of one host together with their backends.
+    ListRoutes {
+        host: Option<crate::route::Host>,
+    } -> Vec<RouteView>;
     /// Lets one node join within ten minutes. The cluster's two standing tokens stay as they are.
     CreateJoinToken {
         role: crate::NodeRole,

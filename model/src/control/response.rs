@@ -2,7 +2,7 @@
 
 use super::plan::ServicePlan;
 use super::progress::{Deployed, ServiceProgress, StackView};
-use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, ServiceView};
+use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, RouteView, ServiceView};
 use crate::certificate::{Certificate, Issuers};
 use crate::cluster::RootRotation;
 use crate::codec;
@@ -59,6 +59,8 @@ pub enum ControlResponse {
     /// Part of a list of certificates.
     Certificates(Vec<Certificate>),
     Issuers(Box<Issuers>),
+    /// Part of a list of routes.
+    Routes(Vec<RouteView>),
 }
 
 /// A value that answers a request.
@@ -150,6 +152,7 @@ impl Response for Cluster {
     }
 }
 
+response!(Routes(Vec<RouteView>));
 response!(Certificates(Vec<Certificate>));
 response!(Issuers(Box<Issuers>));
 response!(Node(Box<NodeView>));

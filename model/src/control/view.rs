@@ -1,7 +1,10 @@
 //! Stored objects together with what the leader derives from them.
 
+use crate::certificate::Certificate;
+use crate::ingress::{RouteCounters, TaskCounters};
 use crate::netstate::NetEndpoint;
 use crate::network::{AddressLease, MeshAddress, Network, ServiceVip, WireGuardDescription};
+use crate::route::RouteSpec;
 use crate::task::Refusal;
 use crate::{Node, NodeId, Service, ServiceId, TaskId, Version};
 use serde::{Deserialize, Serialize};
@@ -91,4 +94,36 @@ pub struct NodeRefusal {
     pub node_id: NodeId,
     pub node_name: String,
     pub refusals: Vec<Refusal>,
+}
+
+/// A route with its certificate, its tasks and its traffic.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RouteView {
+    pub spec: RouteSpec,
+    pub service_id: ServiceId,
+    pub service_name: String,
+    /// Traefik's labels made the route.
+    pub from_labels: bool,
+    /// Without keys.
+    pub certificate: Option<Certificate>,
+    /// The number of tasks that get requests.
+    pub ready_tasks: u64,
+    /// These tasks. Lists leave them out.
+    pub backends: Vec<RouteBackend>,
+    /// The sum over the proxies, since each of them started.
+    pub counters: RouteCounters,
+    pub last_minute: TaskCounters,
+    /// Sentences on what keeps the route from working.
+    pub problems: Vec<String>,
+}
+
+/// A task that gets the requests of a route.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RouteBackend {
+    pub task_id: TaskId,
+    /// The task's name, such as `web.3`.
+    pub name: String,
+    pub node_name: String,
+    /// The requests of all routes of its service.
+    pub counters: TaskCounters,
 }

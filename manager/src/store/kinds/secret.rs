@@ -39,7 +39,8 @@ impl Rules for Secret {
     }
 
     fn removal_obstacle(&self, state: &State) -> Option<&'static str> {
-        state.secret_users(self.id).next().map(|_| "a service uses it")
+        let in_route = || state.route_secret_users(self).next().map(|_| "a route uses it");
+        state.secret_users(self.id).next().map(|_| "a service uses it").or_else(in_route)
     }
 }
 

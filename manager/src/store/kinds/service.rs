@@ -4,6 +4,7 @@
 use crate::store::bounds::{self, SERVICE_SPEC_BYTES_MAX};
 use crate::store::indexes::Indexes;
 use crate::store::networks::{clash, is_reserved};
+use crate::store::routes;
 use crate::store::rules::{Rules, invalid, within};
 use crate::store::state::State;
 use crate::store::table::{Indexed, Name};
@@ -30,6 +31,7 @@ impl Indexed for Service {
         if self.pending_delete {
             return;
         }
+        routes::add(self, indexes);
         for port in self.ports.iter().filter(|port| port.published != 0) {
             indexes.published.insert((port.protocol, port.published, self.id));
         }
@@ -45,6 +47,7 @@ impl Indexed for Service {
         if self.pending_delete {
             return;
         }
+        routes::remove(self.id, indexes);
         for port in &self.ports {
             indexes.published.remove(&(port.protocol, port.published, self.id));
         }
@@ -54,6 +57,9 @@ impl Indexed for Service {
         self.pending_delete == before.pending_delete
             && self.spec.task.networks == before.spec.task.networks
             && self.spec.task.local_networks == before.spec.task.local_networks
+            && self.spec.routes == before.spec.routes
+            && self.spec.labels == before.spec.labels
+            && self.spec.endpoint == before.spec.endpoint
             && self.vips == before.vips
             && self.ports == before.ports
     }
@@ -63,6 +69,7 @@ impl Rules for Service {
     fn check(&self, state: &State, before: Option<&Self>) -> Result<(), Rejection> {
         let key = ObjectKey::Service(self.id);
         check_service_addresses(state, self)?;
+        routes::check(state, self)?;
         super::secret::check_references(state, self, before)?;
         within(key, bounds::service_spec_bytes(&self.spec), SERVICE_SPEC_BYTES_MAX)?;
         if before.is_some_and(|before| before.pending_delete) && !self.pending_delete {
