@@ -130,6 +130,7 @@ impl Client {
             version: service.meta.version,
             spec: Box::new(spec.clone()),
             rollback: false,
+            canary: None,
         };
         self.write(id, request, Some(spec)).await;
     }

@@ -51,6 +51,7 @@ pub(crate) fn of(state: &State, service: &Service, now: Timestamp) -> ServicePro
         states,
         rolled_back: rolled_back.map(|update| update.message.clone()),
         last_failure: last_failure(state, service),
+        versions: Vec::new(),
     }
 }
 

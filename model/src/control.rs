@@ -15,6 +15,7 @@ mod watch;
 pub use plan::{PlannedTask, ServicePlan, TaskStep};
 pub use progress::{
     Deployed, MemberView, Phase, ServiceProgress, StackChange, StackView, TaskFailure,
+    VersionProgress,
 };
 pub use request::{ControlRequest, Request, Steering};
 pub use response::{ControlResponse, PAGE_ITEMS_MAX, Response};

@@ -5,7 +5,7 @@ use crate::network::ServiceVip;
 use crate::probe::ProbeKind;
 use crate::schedule::{RunState, Runs};
 use crate::spec::{OnPartition, PortConfig, UpdateConfig, UpdateOrder};
-use crate::{Meta, ServiceId, ServiceSpec, Timestamp};
+use crate::{Meta, ServiceId, ServiceSpec, Task, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -71,6 +71,28 @@ pub struct UpdateStatus {
     pub held: bool,
     /// The default deadline has paused it while a task with data is still starting. It goes on when that start ends.
     pub awaits_start: bool,
+    /// The update is held at a canary until the user promotes or aborts it.
+    pub canary: Option<Canary>,
+}
+
+/// A trial of a service's spec: a few tasks run it beside all those of the last completed version, and get only a share
+/// of the requests of its routes. See docs/guides/canary.md.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Canary {
+    /// The share of requests, from 1 to 100.
+    pub percent: u8,
+    /// The [`Service::spec_version`] before the trial. Tasks of a later one belong to the canary.
+    pub stable_version: u64,
+}
+
+impl Canary {
+    /// The most tasks of a canary. An abort ends them all in one entry.
+    pub const TASKS_MAX: u64 = 500;
+
+    /// How many tasks run beside `stable` tasks, so that none of them has more load than those had.
+    pub fn task_count(self, stable: u64) -> u64 {
+        stable.saturating_mul(self.percent.into()).div_ceil(100).min(Self::TASKS_MAX)
+    }
 }
 
 impl UpdateStatus {
@@ -83,6 +105,7 @@ impl UpdateStatus {
             message: "update in progress".to_owned(),
             held: false,
             awaits_start: false,
+            canary: None,
         }
     }
 
@@ -95,6 +118,7 @@ impl UpdateStatus {
             message,
             held: false,
             awaits_start: false,
+            canary: None,
         }
     }
 }
@@ -126,6 +150,21 @@ pub struct Service {
 }
 
 impl Service {
+    /// The trial of the current spec, if there is one.
+    pub fn canary(&self) -> Option<Canary> {
+        self.update_status.as_ref()?.canary
+    }
+
+    /// Whether the task runs a version that is being tried. Such a task gets requests only from the proxies.
+    pub fn is_canary(&self, task: &Task) -> bool {
+        self.canary().is_some_and(|canary| task.spec_version > canary.stable_version)
+    }
+
+    /// The spec of the tasks that run beside a canary.
+    pub fn stable_spec(&self) -> Option<ServiceSpec> {
+        Some(history::restored(self.canary().and(self.last_good_spec())?, &self.spec))
+    }
+
     /// The settings of the update or rollback in progress.
     pub fn rollout(&self) -> &UpdateConfig {
         let rolls_back = self.update_status.as_ref().is_some_and(|it| it.state.is_rollback());

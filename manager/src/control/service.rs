@@ -3,7 +3,7 @@
 use super::crashes::Crashes;
 use super::error::Failure;
 use super::handler::{Call, Handler};
-use super::validate;
+use super::{canary, validate};
 use crate::store::State;
 use crate::{allocator, expansion};
 use shoal_model::cluster::LEASE_MARGIN_MS;
@@ -62,7 +62,7 @@ impl Handler for CreateService {
 impl Handler for UpdateService {
     /// Changes the spec. A repeated request does not apply the change twice.
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
-        let Self { id, version, spec, rollback } = self;
+        let Self { id, version, spec, rollback, canary } = self;
         let Call { context, state, repeated, .. } = call;
         context
             .propose_decided(state, |state| {
@@ -71,7 +71,10 @@ impl Handler for UpdateService {
                     context.store.same_spec(ObjectKey::Service(id), version, stored.meta.version);
                 let wanted = pinned(state, &spec, Some(&stored.spec));
                 let has_effect = match rollback {
-                    false => wanted == stored.spec,
+                    false => {
+                        wanted == stored.spec
+                            && canary.is_none_or(|_| canary == stored.canary().map(|it| it.percent))
+                    }
                     true => {
                         !is_current
                             && stored
@@ -86,8 +89,14 @@ impl Handler for UpdateService {
                 if !is_current {
                     return Err(Failure::out_of_date("service", &stored.spec.name));
                 }
-                let spec = if rollback { previous_spec(stored)? } else { wanted };
-                Ok((update(state, stored, spec, rollback, context.clock.now())?, ()))
+                let now = context.clock.now();
+                let actions = match (rollback, canary) {
+                    (false, None) => update(state, stored, wanted, false, now),
+                    (false, Some(percent)) => try_out(state, stored, wanted, percent, now),
+                    (true, None) => update(state, stored, previous_spec(stored)?, true, now),
+                    (true, Some(_)) => Err(Failure::invalid("a rollback can't have a canary")),
+                };
+                Ok((actions?, ()))
             })
             .await
     }
@@ -135,11 +144,9 @@ pub(crate) fn update(
     rollback: bool,
     now: Timestamp,
 ) -> Result<Vec<StoreAction>, Failure> {
-    validate::service(&spec, down_limit_min(state))?;
-    check_change(&stored.spec, &spec)?;
-    check_networks(state, &spec)?;
-    check_size(state, &spec)?;
-    validate::task_files(state, &spec, None)?;
+    check_update(state, stored, &spec)?;
+    let ends =
+        canary::ended_by(state, stored, &spec, rollback, replaces_tasks(&stored.spec, &spec))?;
     let is_forced = spec.task.force_update > stored.spec.task.force_update;
     let mut service = changed(stored, spec, now);
     if rollback {
@@ -151,7 +158,33 @@ pub(crate) fn update(
     }
     let mut actions = allocator::service::fill(state, &mut service)?;
     actions.push(written(service));
+    actions.extend(ends);
     Ok(actions)
+}
+
+/// Works like [`update`], but holds the update at a canary that gets `percent` of the requests.
+pub(crate) fn try_out(
+    state: &State,
+    stored: &Service,
+    spec: ServiceSpec,
+    percent: u8,
+    now: Timestamp,
+) -> Result<Vec<StoreAction>, Failure> {
+    check_update(state, stored, &spec)?;
+    let status = canary::status(state, stored, &spec, percent, now)?;
+    let mut service = Service { update_status: Some(status), ..changed(stored, spec, now) };
+    let mut actions = allocator::service::fill(state, &mut service)?;
+    actions.push(written(service));
+    Ok(actions)
+}
+
+fn check_update(state: &State, stored: &Service, spec: &ServiceSpec) -> Result<(), Failure> {
+    validate::service(spec, down_limit_min(state))?;
+    check_change(&stored.spec, spec)?;
+    check_networks(state, spec)?;
+    check_size(state, spec)?;
+    validate::task_files(state, spec, None)?;
+    Ok(())
 }
 
 /// Adds a run of a scheduled job, which the orchestrator begins.
@@ -426,7 +459,7 @@ pub(super) fn view(state: &State, service: &Service, now: Timestamp) -> ServiceV
     let mut wanted_tasks = 0;
     let mut completed_tasks = 0;
     for task in state.tasks_by_service(service.id) {
-        if task.desired == TaskState::Running {
+        if task.desired == TaskState::Running && !service.is_canary(task) {
             // A job of a global service that ended well is not missing.
             wanted_tasks += u64::from(task.status.state <= TaskState::Running);
             running_tasks += u64::from(serves(state, task));

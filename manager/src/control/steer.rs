@@ -1,5 +1,6 @@
 //! The user's hand on a service: pause, resume or abort its update, return to an earlier version, run a job now.
 
+use super::canary;
 use super::error::Failure;
 use super::handler::{Call, Handler};
 use super::service::{live_service, pinned, update, written};
@@ -22,6 +23,7 @@ impl Handler for SteerService {
             let actions = match self.steering {
                 Steering::Pause => pause(stored),
                 Steering::Resume => resume(stored, call.repeated, now),
+                Steering::Promote => promote(stored, call.repeated, now),
                 Steering::Abort => abort(stored, call),
                 Steering::RollBackTo(number) => roll_back_to(stored, number, call),
                 Steering::Run { request } => run(stored, request, now),
@@ -57,6 +59,9 @@ fn pause(stored: &Service) -> Decision {
 
 /// Earlier failures are forgotten, and the deadline starts again.
 fn resume(stored: &Service, repeated: bool, now: Timestamp) -> Decision {
+    if stored.canary().is_some() {
+        return Err(canary::undecided(stored));
+    }
     let status = match unfinished(stored) {
         Err(_) if repeated => return Ok(Vec::new()),
         status => status?.state,
@@ -69,6 +74,21 @@ fn resume(stored: &Service, repeated: bool, now: Timestamp) -> Decision {
         _ => return Ok(Vec::new()),
     };
     Ok(vec![written(Service { update_status: Some(status), ..stored.clone() })])
+}
+
+/// The canary's tasks stay, and take over their slots as the first batch of an ordinary update.
+fn promote(stored: &Service, repeated: bool, now: Timestamp) -> Decision {
+    let name = &stored.spec.name;
+    match stored.canary() {
+        Some(_) => {
+            let update_status = Some(UpdateStatus::updating(now));
+            Ok(vec![written(Service { update_status, ..stored.clone() })])
+        }
+        None if repeated => Ok(Vec::new()),
+        None => Err(Failure::precondition(format!(
+            "service `{name}` has no canary: `shoal svc update --canary 10% … {name}` starts one"
+        ))),
+    }
 }
 
 fn abort(stored: &Service, call: Call<'_>) -> Decision {

@@ -81,7 +81,8 @@ impl World {
 
     async fn update(&self, spec: ServiceSpec, rollback: bool) -> Result<(), RpcError> {
         let version = self.service().await.service.meta.version;
-        let request = UpdateService { id: ID, version, spec: Box::new(spec), rollback };
+        let request =
+            UpdateService { id: ID, version, spec: Box::new(spec), rollback, canary: None };
         self.ask(request).await
     }
 
@@ -279,7 +280,7 @@ async fn an_update_of_an_old_version_is_out_of_sequence() {
     let request = |label: &str| {
         let mut spec = spec("web");
         spec.labels.insert("l".to_owned(), label.to_owned());
-        UpdateService { id: ID, version, spec: Box::new(spec), rollback: false }
+        UpdateService { id: ID, version, spec: Box::new(spec), rollback: false, canary: None }
     };
     // Changes of status leave a version good, and never make it good again.
     let report = |message: &str| {
@@ -293,6 +294,7 @@ async fn an_update_of_an_old_version_is_out_of_sequence() {
             message: message.into(),
             held: false,
             awaits_start: false,
+            canary: None,
         });
         let actions = vec![StoreAction::Update(Object::Service(Box::new(service)))];
         world.consensus.propose(actions)

@@ -1,6 +1,7 @@
 //! How far services and stacks have come, as the leader computes it for all clients.
 
 use super::plan::ServicePlan;
+use crate::ingress::TaskCounters;
 use crate::secret::{OnChange, SecretKind};
 use crate::stack::{Member, StackVersion};
 use crate::{ContainerId, TaskId, TaskState, Timestamp};
@@ -22,6 +23,23 @@ pub struct ServiceProgress {
     /// Why the last update was rolled back, once that rollback has ended.
     pub rolled_back: Option<String>,
     pub last_failure: Option<TaskFailure>,
+    /// The stable version and the canary, while there is one.
+    pub versions: Vec<VersionProgress>,
+}
+
+/// One of the two versions that run during a canary.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct VersionProgress {
+    /// Its number in the service's history.
+    pub number: u64,
+    pub is_canary: bool,
+    pub image: String,
+    /// Its share of the requests.
+    pub percent: u8,
+    pub desired: u64,
+    pub ready: u64,
+    /// What the proxies have sent to its tasks.
+    pub traffic: TaskCounters,
 }
 
 /// The verdict of a [`ServiceProgress`].

@@ -118,6 +118,8 @@ requests! {
         spec: Box<ServiceSpec>,
         /// Return to the previous spec instead.
         rollback: bool,
+        /// Try the spec on this percentage of the requests, and replace no task yet.
+        canary: Option<u8>,
     } -> ();
     /// Remove a service and its tasks.
     RemoveService(ServiceId) -> ();
@@ -300,6 +302,8 @@ pub enum Steering {
         /// Random, so that a repeated request makes one run.
         request: u64,
     },
+    /// Rolls the version of a canary out to all tasks.
+    Promote,
 }
 
 impl UpdateCluster {

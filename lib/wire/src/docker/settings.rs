@@ -13,6 +13,9 @@ use ipnet::{IpNet, Ipv4Net};
 /// the settings in their fields instead of in labels.
 pub const AS_FIELDS: &str = "shoalFields";
 
+/// A parameter of the route that updates a service: the percentage of requests on which the new spec is tried.
+pub const CANARY: &str = "shoalCanary";
+
 words! {
     /// What a node does with a service's tasks while it has no contact to the managers.
     pub enum OnPartition { Keep = "keep", Stop = "stop" }

@@ -35,6 +35,24 @@ objects! {
         /// Why the last update was rolled back, once that rollback has ended.
         rolled_back: Option<String>,
         last_failure: Option<TaskFailure>,
+        /// The stable version and the canary, while there is one; otherwise empty.
+        versions: Vec<VersionProgress>,
+    }
+
+    /// One of the two versions that run during a canary.
+    pub struct VersionProgress {
+        /// Its number in the service's history.
+        version: u64,
+        canary: bool,
+        image: String,
+        /// Its share of the requests.
+        percent: u8,
+        desired_tasks: u64,
+        ready_tasks: u64,
+        /// The requests that the proxies have sent to its tasks.
+        requests: u64,
+        /// Those of them that got a status of 5xx, or no answer.
+        errors: u64,
     }
 
     /// The most recent failure among the tasks of a service.

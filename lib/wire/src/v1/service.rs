@@ -25,7 +25,7 @@ pub const DIFF: Endpoint<Vec<Change>, DiffQuery> = Endpoint::new(
 pub const STEER: Endpoint<(), SteerQuery> = Endpoint::new(
     Method::Post,
     "/services/{name}/rollout",
-    "Pauses, resumes or aborts a service's update, or returns to an earlier version.",
+    "Pauses, resumes, promotes or aborts a service's update, or returns to an earlier version.",
 );
 pub const RUNS: Endpoint<Runs> =
     Endpoint::new(Method::Get, "/services/{name}/runs", "Lists the runs of a scheduled job.");
@@ -133,7 +133,8 @@ pub struct SteerQuery {
     pub to: Option<u64>,
 }
 
-/// What to do with an update. `abort` returns to the last version that reached every task.
+/// What to do with an update. `abort` returns to the last version that reached every task. `promote` rolls out
+/// the version of a canary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum SteerAction {
@@ -141,6 +142,7 @@ pub enum SteerAction {
     Resume,
     Abort,
     Rollback,
+    Promote,
 }
 
 /// The runs of a scheduled job.

@@ -2,7 +2,7 @@
 
 use crate::task_list::Origin;
 use shoal_model::control::{
-    MemberView, Phase, ServiceProgress, StackChange, StackView, TaskFailure,
+    MemberView, Phase, ServiceProgress, StackChange, StackView, TaskFailure, VersionProgress,
 };
 use shoal_model::secret::{OnChange, SecretKind};
 use shoal_model::stack::{Content, DeploymentState, Item, SecretData, StackVersion, Stage};
@@ -26,6 +26,20 @@ pub(crate) fn progress(progress: ServiceProgress) -> progress::Progress {
         summary,
         rolled_back: progress.rolled_back,
         last_failure: progress.last_failure.map(failure),
+        versions: progress.versions.into_iter().map(version_progress).collect(),
+    }
+}
+
+fn version_progress(version: VersionProgress) -> progress::VersionProgress {
+    progress::VersionProgress {
+        version: version.number,
+        canary: version.is_canary,
+        image: version.image,
+        percent: version.percent,
+        desired_tasks: version.desired,
+        ready_tasks: version.ready,
+        requests: version.traffic.requests,
+        errors: version.traffic.errors,
     }
 }
 

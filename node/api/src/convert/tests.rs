@@ -479,6 +479,7 @@ fn services_are_written_in_dockers_types() {
                 message: "m".into(),
                 held: false,
                 awaits_start: false,
+                canary: None,
             }),
             ..testing::service(shoal_model::ServiceId::from_bits(1), spec)
         },

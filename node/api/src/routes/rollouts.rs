@@ -174,6 +174,7 @@ async fn steer(api: Api, call: V1<wire::SteerQuery>) -> ApiResult<()> {
         (wire::SteerAction::Pause, None) => Steering::Pause,
         (wire::SteerAction::Resume, None) => Steering::Resume,
         (wire::SteerAction::Abort, None) => Steering::Abort,
+        (wire::SteerAction::Promote, None) => Steering::Promote,
         (wire::SteerAction::Rollback, Some(number)) => Steering::RollBackTo(number),
         _ => return Err(ApiError::field("to", "give it with the action `rollback`, and no other")),
     };

@@ -23,6 +23,7 @@ use shoal_model::zone::Zone;
 use shoal_model::{NetworkId, ServiceId, ServiceMode, ServiceSpec, fence};
 use shoal_wire::docker::service as wire;
 use shoal_wire::docker::settings::AS_FIELDS;
+use shoal_wire::docker::settings::CANARY;
 use shoal_wire::docker::value::Updated;
 
 /// Maximum bytes of the credentials of a service.
@@ -230,6 +231,10 @@ async fn update(
             ));
         }
     };
+    let canary = params.get(CANARY).map(|text| {
+        text.parse().map_err(|_| ApiError::field(CANARY, format!("`{text}`: expected 1 to 100")))
+    });
+    let canary = canary.transpose()?;
     let auth_from_previous = match params.get("registryAuthFrom") {
         None | Some("" | "spec") => false,
         Some("previous-spec") => true,
@@ -252,7 +257,7 @@ async fn update(
     if !rollback {
         warnings.extend(spec_warnings(&api, &spec, Some(&stored.spec)).await?);
     }
-    let request = UpdateService { id, version, spec, rollback };
+    let request = UpdateService { id, version, spec, rollback, canary };
     ask(&api, request).await?;
     Ok(Json(Updated { warnings: warnings.take_or_null() }).into_response())
 }
