@@ -70,6 +70,8 @@ pub(crate) fn frame(frame: ControlResponse) -> Option<ControlResponse> {
         | Frame::Nodes(_)
         | Frame::Network(_)
         | Frame::Networks(_)
+        | Frame::Certificates(_)
+        | Frame::Issuers(_)
         | Frame::NetworkCheck(_) => frame,
         _ => return None,
     })
