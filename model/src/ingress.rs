@@ -9,6 +9,12 @@ use std::net::IpAddr;
 
 pub use crate::route::ProxySettings;
 
+/// A node's label: `true` makes it an ingress node, and `false` keeps a manager from being one.
+pub const INGRESS_LABEL: &str = "shoal.ingress";
+
+/// The time between two looks at a proxy's counters.
+pub const REPORT_PERIOD: std::time::Duration = std::time::Duration::from_secs(2);
+
 /// Upper bounds of the buckets of [`RouteCounters::durations`]. One more bucket holds the rest.
 pub const DURATION_BOUNDS_MS: [u64; 11] =
     [5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000];
@@ -88,4 +94,14 @@ pub struct TaskCounters {
     pub requests: u64,
     /// Answers with a status of 5xx, and requests that the task did not answer.
     pub errors: u64,
+}
+
+/// What an ingress node tells the leader about its proxy.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct ProxyReport {
+    /// Why the proxy does not serve.
+    pub problem: Option<String>,
+    /// The routes and tasks that have had requests.
+    pub routes: BTreeMap<RouteKey, TaskCounters>,
+    pub tasks: BTreeMap<TaskId, TaskCounters>,
 }

@@ -4,13 +4,16 @@
 //! concerns the node, then with changes; the node reports which version it has applied. From these answers the leader
 //! knows when a change is in force everywhere.
 
+use crate::ingress::{ProxyReport, ProxyRoute, SiteCertificate};
 use crate::network::{Endpoint, NetworkAttachment, ServiceVip, Subnets};
+use crate::route::{Host, ProxySettings, RouteKey};
 use crate::spec::{EndpointMode, OnPartition, PortConfig};
-use crate::{ContainerId, NetworkId, NodeId, ServiceId, TaskId, Version};
+use crate::{CertificateId, ContainerId, NetworkId, NodeId, ServiceId, TaskId, Version};
 use ipnet::{IpNet, Ipv4Net};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
 /// Maximum number of changes in one message; a larger update comes in several.
 pub const NET_CHANGES_PER_MESSAGE_MAX: usize = 2_000;
@@ -31,6 +34,8 @@ pub enum NetFeedRequest {
         /// [`NetUpdate::version`].
         version: Version,
     },
+    /// The state of the node's proxy has changed.
+    Proxy(ProxyReport),
 }
 
 /// A message of the network feed from the leader to the node.
@@ -86,6 +91,10 @@ pub enum NetKey {
     /// A task or a container.
     Endpoint(EndpointId),
     Daemon(NodeId),
+    Routed(ServiceId),
+    Proxy(NodeId),
+    Routes(ServiceId),
+    Site(CertificateId),
 }
 
 /// The unit in which the leader sends changes of the network state.
@@ -99,6 +108,10 @@ pub enum NetRecord {
     /// A task or a container.
     Endpoint(NetEndpoint),
     Daemon(NetDaemon),
+    Routed(NetRouted),
+    Proxy(NetProxy),
+    Routes(NetRoutes),
+    Site(NetSite),
 }
 
 impl NetRecord {
@@ -111,6 +124,10 @@ impl NetRecord {
             Self::Service(service) => NetKey::Service(service.id),
             Self::Endpoint(endpoint) => NetKey::Endpoint(endpoint.id),
             Self::Daemon(daemon) => NetKey::Daemon(daemon.id),
+            Self::Routed(routed) => NetKey::Routed(routed.id),
+            Self::Proxy(proxy) => NetKey::Proxy(proxy.id),
+            Self::Routes(routes) => NetKey::Routes(routes.id),
+            Self::Site(site) => NetKey::Site(site.id),
         }
     }
 
@@ -120,6 +137,9 @@ impl NetRecord {
         let names = |aliases: &[String]| aliases.iter().map(|name| name.len() + 1).sum::<usize>();
         let long = match self {
             Self::Network(_) => 0,
+            Self::Routed(_) | Self::Proxy(_) | Self::Routes(_) | Self::Site(_) => {
+                crate::codec::encode(self).map_or(0, |bytes| bytes.len())
+            }
             Self::Node(node) => node.machine_addrs.len() * size_of::<IpAddr>(),
             Self::Daemon(daemon) => {
                 (daemon.machine_addrs.len() + daemon.sockets.len()) * size_of::<SocketAddr>()
@@ -237,6 +257,62 @@ pub struct NetEndpoint {
     pub hostname: String,
 }
 
+/// A service that proxies send requests to. The nodes of its tasks let these in.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NetRouted {
+    pub id: ServiceId,
+    pub name: String,
+    /// The first network of each of its tasks, which is where proxies reach that task.
+    pub networks: BTreeSet<NetworkId>,
+    /// The ready tasks of a version that is being tried. They are not in rotation.
+    pub canaries: BTreeSet<TaskId>,
+    pub canary_percent: u8,
+}
+
+/// Makes a node run a proxy. Ingress nodes have this record while the cluster has a route.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NetProxy {
+    pub id: NodeId,
+    pub settings: ProxySettings,
+}
+
+/// The routes of one service. The receiver fills in [`ProxyRoute::auth_service_id`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NetRoutes {
+    pub id: ServiceId,
+    /// The value of its [`STACK_LABEL`]; empty if it belongs to no stack.
+    pub stack: String,
+    pub routes: BTreeMap<RouteKey, ProxyRoute>,
+}
+
+impl NetRoutes {
+    /// The names that the service which authenticates the requests of `route` may have. The first that exists counts.
+    pub fn auth_names(&self, route: &ProxyRoute) -> Vec<String> {
+        let Some(auth) = &route.options.forward_auth else { return Vec::new() };
+        let own = (!self.stack.is_empty()).then(|| format!("{}_{}", self.stack, auth.service));
+        own.into_iter().chain([auth.service.clone()]).collect()
+    }
+}
+
+/// What proves that a proxy speaks for a host.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NetSite {
+    pub id: CertificateId,
+    pub host: Host,
+    pub certificate: Option<SiteCertificate>,
+    /// The token and the answer of an open HTTP-01 challenge.
+    pub challenge: Option<(String, String)>,
+}
+
+/// The records that only nodes with a proxy get.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ProxyRecords {
+    /// `None` if the node runs no proxy.
+    pub own: Option<NetProxy>,
+    pub routes: BTreeMap<ServiceId, Arc<NetRoutes>>,
+    pub sites: BTreeMap<CertificateId, Arc<NetSite>>,
+}
+
 /// A node's complete view of the networks.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct NetState {
@@ -248,6 +324,10 @@ pub struct NetState {
     pub services: BTreeMap<ServiceId, NetService>,
     pub endpoints: BTreeMap<EndpointId, NetEndpoint>,
     pub daemons: BTreeMap<NodeId, NetDaemon>,
+    pub routed: BTreeMap<ServiceId, NetRouted>,
+    /// These hold keys and passwords, so they are left out when the state is saved.
+    #[serde(skip)]
+    pub proxy: ProxyRecords,
 }
 
 impl NetState {
@@ -272,6 +352,16 @@ impl NetState {
             NetRecord::Daemon(daemon) => {
                 self.daemons.insert(daemon.id, daemon);
             }
+            NetRecord::Routed(routed) => {
+                self.routed.insert(routed.id, routed);
+            }
+            NetRecord::Proxy(proxy) => self.proxy.own = Some(proxy),
+            NetRecord::Routes(routes) => {
+                self.proxy.routes.insert(routes.id, Arc::new(routes));
+            }
+            NetRecord::Site(site) => {
+                self.proxy.sites.insert(site.id, Arc::new(site));
+            }
         }
     }
 
@@ -295,6 +385,16 @@ impl NetState {
             }
             NetKey::Daemon(id) => {
                 self.daemons.remove(&id);
+            }
+            NetKey::Routed(id) => {
+                self.routed.remove(&id);
+            }
+            NetKey::Proxy(_) => self.proxy.own = None,
+            NetKey::Routes(id) => {
+                self.proxy.routes.remove(&id);
+            }
+            NetKey::Site(id) => {
+                self.proxy.sites.remove(&id);
             }
         }
     }
@@ -321,6 +421,11 @@ impl NetState {
         let services = self.services.values().cloned().map(NetRecord::Service);
         let endpoints = self.endpoints.values().cloned().map(NetRecord::Endpoint);
         let daemons = self.daemons.values().cloned().map(NetRecord::Daemon);
-        nodes.chain(networks).chain(leases).chain(services).chain(endpoints).chain(daemons)
+        let routed = self.routed.values().cloned().map(NetRecord::Routed);
+        let proxy = self.proxy.own.iter().cloned().map(NetRecord::Proxy);
+        let routes = self.proxy.routes.values().map(|it| NetRecord::Routes(NetRoutes::clone(it)));
+        let sites = self.proxy.sites.values().map(|it| NetRecord::Site(NetSite::clone(it)));
+        let mesh = nodes.chain(networks).chain(leases).chain(services).chain(endpoints);
+        mesh.chain(daemons).chain(routed).chain(proxy).chain(routes).chain(sites)
     }
 }

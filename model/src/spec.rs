@@ -580,6 +580,13 @@ impl ServiceSpec {
         self.on_partition.unwrap_or(OnPartition::Keep)
     }
 
+    /// Whether its tasks may be reached through the ingress network: by published ports, or by routes if they have no
+    /// other network.
+    pub fn needs_ingress_network(&self) -> bool {
+        self.endpoint.has_ingress_ports()
+            || (!self.routes.is_empty() && self.task.networks.is_empty())
+    }
+
     /// The host ports that each task occupies on its node.
     pub fn host_ports(&self) -> impl Iterator<Item = (Protocol, u16)> {
         self.endpoint

@@ -327,6 +327,8 @@ pub struct Task {
     pub named_resources: Vec<(String, String)>,
     /// When it last came closer to serving for the first time, by the managers' clock. Set by the store.
     pub advanced_at: Option<Timestamp>,
+    /// Its service had routes when the task was made, so it needs an address that proxies can reach.
+    pub routed: bool,
 }
 
 impl Task {
@@ -338,9 +340,10 @@ impl Task {
         }
     }
 
-    /// Needs an address in a network across hosts: it names some, or publishes a port on every node.
+    /// Needs an address in a network across hosts: it names some, has routes, or publishes a port on every node.
     pub fn needs_network(&self) -> bool {
         !self.spec.networks.is_empty()
+            || self.routed
             || self.ports.iter().any(|port| port.mode == PublishMode::Ingress)
     }
 

@@ -103,6 +103,7 @@ pub fn task_of(id: TaskId, service: &Service) -> Task {
         of_job: service.spec.job.is_some(),
         named_resources: Vec::new(),
         advanced_at: None,
+        routed: false,
     }
 }
 

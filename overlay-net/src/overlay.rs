@@ -1,6 +1,7 @@
 //! The overlay network of one node: the handle that the daemon holds.
 
 mod choice;
+mod ingress;
 mod members;
 mod path_mtus;
 mod types;
@@ -14,8 +15,11 @@ pub use types::{
 use crate::check::NodeNetCheck;
 use crate::local::InstanceTag;
 use crate::metrics::OverlayMetrics;
+use crate::probe::Outlook;
 use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
 use shoal_model::Opaque;
+use shoal_model::ingress::IngressState;
 use shoal_model::netstate::NetState;
 use shoal_model::network::WireGuardDescription;
 use shoal_model::{ContainerId, NodeId, Version};
@@ -61,6 +65,22 @@ impl OverlayHandle {
     /// The state that the kernel has.
     pub fn state(&self) -> Arc<NetState> {
         self.0.state()
+    }
+
+    /// What the proxy of this node needs of `state`, with the tasks that this node has in rotation now.
+    pub fn ingress(&self, state: &NetState) -> IngressState {
+        let Some(own) = &state.proxy.own else { return IngressState::default() };
+        let (suspects, leased) = self.0.doubts();
+        ingress::state(
+            state,
+            &own.settings,
+            Outlook { node_id: own.id, suspects: &suspects, leased },
+        )
+    }
+
+    /// Yields whenever [`Self::ingress`] may give another result for the same state.
+    pub fn rounds(&self) -> BoxStream<'static, ()> {
+        Box::pin(self.0.rounds())
     }
 
     /// The node's WireGuard settings as its peers must know them.

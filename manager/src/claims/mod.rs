@@ -4,11 +4,11 @@
 //! A bad part is clipped or left out and the rest is kept, because an honest node with an unusual report must not lose
 //! its session or its tasks. See docs/explanations/security.md.
 //!
-//! Requests to join, to leave and of the network feed hold no text or list that is kept. Their handlers take them apart
+//! Requests to join and to leave hold no text or list that is kept. Their handlers take them apart
 //! in the same way.
 //!
 //! * `check`: the rules for each message, and `Checked`, which only they can make.
-//! * `description`, `status`, `holdings`, `text`: the rules for the parts of messages.
+//! * `description`, `status`, `holdings`, `proxy`, `text`: the rules for the parts of messages.
 //! * `rivals`: host names and keys that another node has.
 //! * `budget`: how much one node may make the leader write.
 
@@ -16,6 +16,7 @@ mod budget;
 mod check;
 mod description;
 mod holdings;
+mod proxy;
 mod rivals;
 mod status;
 #[cfg(test)]
@@ -25,5 +26,6 @@ mod text;
 pub use budget::Budgets;
 pub(crate) use budget::Lane;
 pub(crate) use check::{Checked, Claim, Reporter};
+pub(crate) use proxy::proxy_report;
 pub(crate) use rivals::yield_to_rivals;
 pub use text::printable;

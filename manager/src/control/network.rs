@@ -177,7 +177,7 @@ fn removable(state: &State, id: NetworkId) -> Result<&Network, Failure> {
     let refuse =
         |what: String| Err(Failure::precondition(format!("network `{name}` is in use by {what}")));
     let publishes = |service: &&Arc<Service>| {
-        network.spec.ingress && !service.pending_delete && service.spec.endpoint.has_ingress_ports()
+        network.spec.ingress && !service.pending_delete && service.spec.needs_ingress_network()
     };
     let publishers = names("service", state.services().filter(publishes).map(|it| &it.spec.name));
     if !publishers.is_empty() {
@@ -396,7 +396,11 @@ pub(super) fn view(state: &State, network: &Network) -> NetworkView {
                 | NetRecord::Network(_)
                 | NetRecord::Lease(_)
                 | NetRecord::Service(_)
-                | NetRecord::Daemon(_) => None,
+                | NetRecord::Daemon(_)
+                | NetRecord::Routed(_)
+                | NetRecord::Proxy(_)
+                | NetRecord::Routes(_)
+                | NetRecord::Site(_) => None,
             })
             .collect(),
     }

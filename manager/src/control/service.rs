@@ -298,6 +298,13 @@ fn check_size(state: &State, spec: &ServiceSpec) -> Result<(), Failure> {
 /// Checks that the networks exist and are user-defined.
 fn check_networks(state: &State, spec: &ServiceSpec) -> Result<(), Failure> {
     let removed = state.cluster().is_some_and(|cluster| cluster.spec.manual_ingress);
+    let is_routed_only = spec.needs_ingress_network() && !spec.endpoint.has_ingress_ports();
+    if is_routed_only && removed && state.ingress_network().is_none() {
+        return Err(Failure::precondition(
+            "`Routes`: no ingress network is present: create one with `shoal network create -d \
+             overlay --ingress ingress`, or give the service a network",
+        ));
+    }
     if spec.endpoint.has_ingress_ports() && removed && state.ingress_network().is_none() {
         return Err(Failure::precondition(
             "`EndpointSpec.Ports`: no ingress network is present: create one with `shoal network \
@@ -395,7 +402,11 @@ fn check_change(old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Failure> {
 /// Running tasks are out of date: their spec, the ports that they publish, or what their node does without managers.
 /// A job also runs again when it is scaled.
 fn replaces_tasks(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    // A task gets its addresses only when it is placed.
+    let gains_address =
+        old.task.networks.is_empty() && !old.needs_ingress_network() && new.needs_ingress_network();
     old.task != new.task
+        || gains_address
         || old.endpoint.ports != new.endpoint.ports
         || old.effective_on_partition() != new.effective_on_partition()
         || (new.job.is_some() && old.mode != new.mode)

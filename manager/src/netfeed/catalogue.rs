@@ -9,7 +9,11 @@
 //! * A service with ports on every node, its endpoints, and the nodes and leases behind them belong to all nodes; and
 //!   the nodes behind them know all nodes. A node with [`FULL_MESH_LABEL`] counts as one of those.
 //! * The addresses of every daemon belong to all nodes.
+//! * A node with a proxy counts as one with [`FULL_MESH_LABEL`]. It also follows the topic of routes and certificates,
+//!   and the networks in which it reaches tasks.
 
+use super::count::count;
+use super::ingress::{self, Targets};
 use super::records::{has_ingress, is_named_by_node, record};
 use crate::store::{Change, Entity, State};
 use shoal_model::command::ObjectKey;
@@ -30,6 +34,8 @@ pub enum Topic {
     Ingress,
     /// Nodes that have tasks behind such ports: any node may send them its clients, so they know every node.
     Entrances,
+    /// The nodes that run a proxy. No other node gets the keys of sites.
+    Proxies,
 }
 
 /// A record with its topics.
@@ -70,6 +76,9 @@ pub struct Catalogue {
     /// How many endpoints behind published ports are on a node, and with an address in which network.
     ingress_nodes: BTreeMap<NodeId, usize>,
     ingress_leases: BTreeMap<(NetworkId, NodeId), usize>,
+    /// The nodes that run a proxy.
+    proxies: BTreeSet<NodeId>,
+    targets: Targets,
 }
 
 impl Catalogue {
@@ -89,6 +98,7 @@ impl Catalogue {
                 .attachments()
                 .map(|one| NetKey::Endpoint(EndpointId::Container(one.container_id))),
         );
+        ingress::dirty_all(state, &mut dirty);
         catalogue.update(state, dirty);
         catalogue
     }
@@ -99,11 +109,19 @@ impl Catalogue {
         let own = self.records.get(&NetKey::Node(node_id));
         let knows_all = self.ingress_nodes.contains_key(&node_id)
             || own.is_some_and(|own| own.topics.contains(&Topic::Ingress));
+        let has_proxy = self.has_proxy(node_id);
         networks
+            .chain(has_proxy.then(|| self.targets.networks()).into_iter().flatten())
             .map(|id| Topic::Network(*id))
             .chain([Topic::Node(node_id), Topic::Ingress])
+            .chain(has_proxy.then_some(Topic::Proxies))
             .chain(knows_all.then_some(Topic::Entrances))
             .collect()
+    }
+
+    /// Whether the node is told to run a proxy.
+    pub fn has_proxy(&self, node_id: NodeId) -> bool {
+        self.proxies.contains(&node_id)
     }
 
     /// The records that a node receives, in order of their keys.
@@ -144,7 +162,7 @@ impl Catalogue {
         dirty: &mut BTreeSet<NetKey>,
         differences: &mut Differences,
     ) {
-        let record = record(state, key);
+        let record = self.targets.need(state, key).then(|| record(state, key)).flatten();
         let topics = match &record {
             Some(record) => self.topics_of(state, record),
             None => BTreeSet::new(),
@@ -165,7 +183,8 @@ impl Catalogue {
                 .as_ref()
                 .map(|record| Published { record: Arc::clone(record), topics: topics.clone() }),
         );
-        self.follow(key, before.as_ref(), record.as_deref(), &topics, dirty, differences);
+        let after = record.as_deref().map(|record| (record, &topics));
+        self.follow(state, key, before.as_ref(), after, dirty, differences);
         differences.records.push(Difference {
             key,
             record,
@@ -179,15 +198,22 @@ impl Catalogue {
         match record {
             NetRecord::Node(node) => {
                 let networks = self.leased.get(&node.id).into_iter().flatten();
-                let is_labelled = state
-                    .node(node.id)
-                    .is_some_and(|it| it.spec.labels.contains_key(FULL_MESH_LABEL));
+                let is_labelled = self.has_proxy(node.id)
+                    || state
+                        .node(node.id)
+                        .is_some_and(|it| it.spec.labels.contains_key(FULL_MESH_LABEL));
                 networks
                     .map(|id| Topic::Network(*id))
                     .chain([Topic::Node(node.id), Topic::Entrances])
                     .chain(ingress(is_labelled || self.ingress_nodes.contains_key(&node.id)))
                     .collect()
             }
+            NetRecord::Routed(routed) => {
+                let networks = routed.networks.iter().map(|id| Topic::Network(*id));
+                networks.chain([Topic::Proxies]).collect()
+            }
+            NetRecord::Proxy(proxy) => BTreeSet::from([Topic::Node(proxy.id)]),
+            NetRecord::Routes(_) | NetRecord::Site(_) => BTreeSet::from([Topic::Proxies]),
             NetRecord::Daemon(_) => BTreeSet::from([Topic::Ingress]),
             NetRecord::Network(network) => BTreeSet::from([Topic::Network(network.id)]),
             NetRecord::Lease(lease) => {
@@ -237,10 +263,10 @@ impl Catalogue {
     /// Finds the other records to re-examine now that this one has changed.
     fn follow(
         &mut self,
+        state: &State,
         key: NetKey,
         before: Option<&Published>,
-        after: Option<&NetRecord>,
-        topics: &BTreeSet<Topic>,
+        after: Option<(&NetRecord, &BTreeSet<Topic>)>,
         dirty: &mut BTreeSet<NetKey>,
         differences: &mut Differences,
     ) {
@@ -265,7 +291,7 @@ impl Catalogue {
                 for (record, topics, more) in was
                     .map(|(record, topics)| (record, topics, false))
                     .into_iter()
-                    .chain(after.map(|record| (record, topics, true)))
+                    .chain(after.map(|(record, topics)| (record, topics, true)))
                 {
                     if let NetRecord::Endpoint(endpoint) = record
                         && topics.contains(&Topic::Ingress)
@@ -276,11 +302,25 @@ impl Catalogue {
             }
             NetKey::Node(node) => {
                 let knew_all = before.is_some_and(|before| before.topics.contains(&Topic::Ingress));
-                if knew_all != topics.contains(&Topic::Ingress) {
+                if knew_all != after.is_some_and(|(_, topics)| topics.contains(&Topic::Ingress)) {
                     differences.followers.insert(node);
                 }
             }
-            NetKey::Network(_) | NetKey::Service(_) | NetKey::Daemon(_) => {}
+            NetKey::Proxy(node) => {
+                match after {
+                    Some(_) => self.proxies.insert(node),
+                    None => self.proxies.remove(&node),
+                };
+                dirty.insert(NetKey::Node(node));
+                differences.followers.insert(node);
+            }
+            NetKey::Routed(_) | NetKey::Routes(_) => {
+                let (before, after) = (before.map(|it| &*it.record), after.map(|it| it.0));
+                if self.targets.replace(state, before, after, dirty) {
+                    differences.followers.extend(&self.proxies);
+                }
+            }
+            NetKey::Network(_) | NetKey::Service(_) | NetKey::Daemon(_) | NetKey::Site(_) => {}
         }
     }
 
@@ -292,9 +332,7 @@ impl Catalogue {
         differences: &mut Differences,
     ) {
         let node = endpoint.node_id;
-        let was_behind = self.ingress_nodes.contains_key(&node);
-        count(&mut self.ingress_nodes, node, more);
-        if was_behind != self.ingress_nodes.contains_key(&node) {
+        if count(&mut self.ingress_nodes, node, more) {
             differences.followers.insert(node);
         }
         dirty.insert(NetKey::Node(node));
@@ -308,17 +346,14 @@ impl Catalogue {
 /// Records of a rank depend on records of lower ranks only.
 const fn rank_of(key: NetKey) -> u8 {
     match key {
-        NetKey::Network(_) | NetKey::Service(_) | NetKey::Endpoint(_) | NetKey::Daemon(_) => 0,
-        NetKey::Lease(..) => 1,
+        NetKey::Network(_)
+        | NetKey::Service(_)
+        | NetKey::Endpoint(_)
+        | NetKey::Daemon(_)
+        | NetKey::Routes(_)
+        | NetKey::Site(_) => 0,
+        NetKey::Lease(..) | NetKey::Routed(_) | NetKey::Proxy(_) => 1,
         NetKey::Node(_) => 2,
-    }
-}
-
-fn count<K: Ord>(counts: &mut BTreeMap<K, usize>, key: K, more: bool) {
-    let held = counts.remove(&key).unwrap_or(0);
-    let held = if more { held + 1 } else { held.saturating_sub(1) };
-    if held > 0 {
-        counts.insert(key, held);
     }
 }
 
@@ -328,6 +363,7 @@ fn networks_of(endpoint: &NetEndpoint) -> impl Iterator<Item = NetworkId> + '_ {
 
 /// The records that a change of the store concerns at first hand. `state` is the store with the change.
 pub fn dirty(state: &State, change: &Change, dirty: &mut BTreeSet<NetKey>) {
+    ingress::dirty(state, change, dirty);
     match change.key {
         ObjectKey::Node(id) => {
             dirty.extend([NetKey::Node(id), NetKey::Daemon(id)]);

@@ -5,25 +5,31 @@
 //!
 //! * `records`: pure conversion of stored objects into records for nodes.
 //! * [`catalogue`]: all records with whom they concern, kept up to date change by change, pure.
+//! * `ingress`: the records for proxies, pure. `traffic`: what proxies have counted.
 //! * `rotation`: when nodes make new keys, pure.
 //! * `term`: the feeds of one leadership, and what they have applied.
 //! * `stream`: one node's feed.
 
 pub mod catalogue;
+mod count;
+mod ingress;
 mod records;
 mod rotation;
 mod stream;
 mod term;
+mod traffic;
 
 #[cfg(test)]
 mod tests;
 
 pub use catalogue::view;
+pub use ingress::is_ingress_node;
 pub(crate) use records::is_lost;
 pub(crate) use records::record;
 pub use records::{in_rotation, is_reachable};
 pub use term::NotConfirmed;
 pub(crate) use term::{FeedTerm, Leases};
+pub use traffic::{RouteTraffic, Traffic};
 
 use crate::store::{State, Store};
 use shoal_model::control::NodeNetworkView;
@@ -112,6 +118,11 @@ impl NetFeeds {
     /// Every node's report; `None` while this manager does not lead.
     pub fn nodes(&self, state: &State) -> Option<Vec<NodeNetworkView>> {
         self.term().map(|term| term.nodes(state))
+    }
+
+    /// What the proxies of all connected nodes have counted; nothing while this manager does not lead.
+    pub fn traffic(&self) -> Traffic {
+        self.term().map(|term| term.traffic()).unwrap_or_default()
     }
 
     /// Requests a new WireGuard key from `node_id`, or from every node, and returns the nodes notified. `None` while

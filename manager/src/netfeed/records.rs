@@ -1,5 +1,6 @@
 //! Pure conversion of stored objects into records for nodes.
 
+use super::ingress;
 use crate::store::{State, role_now};
 use shoal_model::netstate::{
     EndpointId, GUARDED_PORT_MIN, NetDaemon, NetEndpoint, NetKey, NetLease, NetNetwork, NetNode,
@@ -51,6 +52,10 @@ pub(crate) fn record(state: &State, key: NetKey) -> Option<NetRecord> {
     match key {
         NetKey::Node(id) => node(state.node(id)?).map(NetRecord::Node),
         NetKey::Daemon(id) => daemon(state.node(id)?).map(NetRecord::Daemon),
+        NetKey::Routed(id) => ingress::routed(state, state.service(id)?).map(NetRecord::Routed),
+        NetKey::Proxy(id) => ingress::proxy(state, state.node(id)?).map(NetRecord::Proxy),
+        NetKey::Routes(id) => ingress::routes(state, state.service(id)?).map(NetRecord::Routes),
+        NetKey::Site(id) => ingress::site(state.certificate(id)?).map(NetRecord::Site),
         NetKey::Network(id) => Some(NetRecord::Network(network(state.network(id)?))),
         NetKey::Lease(network, node) => Some(NetRecord::Lease(lease(state.lease(network, node)?))),
         NetKey::Service(id) => service(state.service(id)?).map(NetRecord::Service),

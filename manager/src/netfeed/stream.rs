@@ -75,6 +75,7 @@ impl Active {
                             return Ok(());
                         }
                     }
+                    Some(NetFeedRequest::Proxy(report)) => self.term.reported(self.node_id, self.id, report),
                     Some(NetFeedRequest::Hello) => return Err(FeedError::Protocol),
                     None => return Ok(()),
                 },

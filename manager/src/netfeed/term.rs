@@ -2,10 +2,13 @@
 
 use super::catalogue::{Catalogue, Differences, Topic, dirty};
 use super::rotation::Schedule;
+use super::traffic::{NodeTraffic, Traffic};
+use crate::claims::proxy_report;
 use crate::consensus::WallClock;
 use crate::store::{ChangeBatch, State, Store, WatchItem, Watcher};
 use shoal_model::command::ObjectKey;
 use shoal_model::control::NodeNetworkView;
+use shoal_model::ingress::ProxyReport;
 use shoal_model::netstate::{NetChange, NetKey, NetRecord};
 use shoal_model::{NodeId, Version};
 use std::collections::{BTreeMap, BTreeSet};
@@ -72,6 +75,7 @@ struct Feed {
     applied: Version,
     /// The version last announced to this node as having reached all nodes.
     told: Version,
+    traffic: Option<NodeTraffic>,
 }
 
 /// Updates queued for a node.
@@ -334,6 +338,7 @@ impl FeedTerm {
             concerned: Version(0),
             applied: Version(0),
             told: Version(0),
+            traffic: None,
         };
         feed.complete(inner.handed_out);
         feed.wake.notify_one();
@@ -402,6 +407,24 @@ impl FeedTerm {
             self.progressed();
         }
         true
+    }
+
+    /// Keeps what a node says about its proxy, if it was told to run one.
+    pub(super) fn reported(&self, node_id: NodeId, id: u64, report: ProxyReport) {
+        if !self.lock().catalogue.has_proxy(node_id) {
+            return;
+        }
+        let report = proxy_report(&self.store.view(), report);
+        if let Some(feed) = self.lock().feeds.get_mut(&node_id).filter(|feed| feed.id == id) {
+            feed.traffic = Some(NodeTraffic::after(feed.traffic.take(), report, Instant::now()));
+        }
+    }
+
+    pub(super) fn traffic(&self) -> Traffic {
+        let inner = self.lock();
+        let feeds = inner.feeds.iter().filter(|(node_id, _)| inner.catalogue.has_proxy(**node_id));
+        let nodes = feeds.filter_map(|(node_id, feed)| Some((*node_id, feed.traffic.as_ref()?)));
+        Traffic::of(nodes, Instant::now())
     }
 
     /// Follows whatever may make more confirmed than before.

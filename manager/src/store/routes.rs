@@ -81,6 +81,15 @@ impl State {
         self.in_force(claim.1, claim.2, spec)
     }
 
+    /// The services that claim a route, whether they have it or not.
+    pub(crate) fn route_claimants<'a>(
+        &'a self,
+        key: &'a RouteKey,
+    ) -> impl Iterator<Item = ServiceId> {
+        let claims = self.indexes.routes.range((key.clone(), RouteOrigin::Spec, ServiceId::MIN)..);
+        claims.take_while(move |(claim, _)| claim.0 == *key).map(|(claim, _)| claim.2)
+    }
+
     /// The routes of a host, by path.
     pub fn routes_of_host<'a>(&'a self, host: &'a Host) -> impl Iterator<Item = Route<'a>> {
         let first = RouteKey { host: host.clone(), path: PathPrefix::default() };

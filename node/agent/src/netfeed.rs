@@ -10,6 +10,7 @@ use crate::network::{AgentNetwork, NetworkSink, SinkError, keep, kept};
 use crate::presence::SessionState;
 use crate::session::until;
 use shoal_model::Version;
+use shoal_model::ingress::{ProxyReport, REPORT_PERIOD};
 use shoal_model::netstate::{NetFeedMessage, NetFeedRequest, NetState, NetUpdate};
 use shoal_model::rpc::Method;
 use shoal_transport::{Connector, Expect, RpcSender, StreamError, TransportError};
@@ -164,6 +165,9 @@ impl FeedLoop {
             warn!(err, "failed to delete the saved network state");
         }
         let state = Arc::new(state);
+        if let Err(err) = self.network.sink.route(Arc::clone(&state)).await {
+            warn!(err = %err, "failed to stop the proxy");
+        }
         let mut wait = RETRY_MIN;
         while let Err(err) = self.network.sink.apply(Arc::clone(&state)).await {
             warn!(err = %err, "failed to tear down the networks; retrying");
@@ -192,9 +196,15 @@ impl FeedLoop {
             retry_at: None,
         };
         feed.send(&NetFeedRequest::Hello).await?;
+        let mut report = Box::pin(next_report(feed.sink, None));
         loop {
             feed.begin();
+            let has_proxy = feed.state.as_ref().is_some_and(|state| state.proxy.own.is_some());
             tokio::select! {
+                next = &mut report, if has_proxy => {
+                    feed.send(&NetFeedRequest::Proxy(next.clone())).await?;
+                    report.set(next_report(feed.sink, Some(next)));
+                }
                 message = receiver.recv::<NetFeedMessage>() => {
                     let message = message?.ok_or(FeedError::Ended)?;
                     *served = true;
@@ -203,6 +213,16 @@ impl FeedLoop {
                 applied = finished(&mut feed.applying) => feed.finished(applied).await?,
                 () = until(feed.retry_at) => feed.retry_at = None,
             }
+        }
+    }
+}
+
+/// Waits until the proxy has something else to report than `last`.
+async fn next_report(sink: &dyn NetworkSink, last: Option<ProxyReport>) -> ProxyReport {
+    loop {
+        tokio::time::sleep(REPORT_PERIOD).await;
+        if let Some(report) = sink.proxy_report().await.filter(|it| Some(it) != last.as_ref()) {
+            return report;
         }
     }
 }
@@ -292,7 +312,8 @@ impl Feed<'_> {
             // Saved before the managers are notified: a restarted daemon must not revert to an older state than others
             // rely on.
             let (applied, ()) = tokio::join!(sink.apply(Arc::clone(&state)), keep);
-            applied
+            // The proxy comes second, so that the kernel has the way to each new task.
+            sink.route(state).await.and(applied)
         }));
     }
 

@@ -4,6 +4,7 @@ use crate::disk::{AgentDisk, DiskError};
 use async_trait::async_trait;
 use shoal_model::Version;
 use shoal_model::codec;
+use shoal_model::ingress::ProxyReport;
 use shoal_model::netstate::NetState;
 use std::sync::Arc;
 
@@ -20,6 +21,17 @@ pub struct SinkError {
 pub trait NetworkSink: Send + Sync + 'static {
     /// Applies `state`, and returns the version that is then in force.
     async fn apply(&self, state: Arc<NetState>) -> Result<Version, SinkError>;
+
+    /// Gives the node's proxy its part of a state that came from the leader, and returns when the proxy uses it. A
+    /// saved state lacks that part.
+    async fn route(&self, _state: Arc<NetState>) -> Result<(), SinkError> {
+        Ok(())
+    }
+
+    /// The state of the node's proxy; `None` if it runs none.
+    async fn proxy_report(&self) -> Option<ProxyReport> {
+        None
+    }
 
     /// Notes that every node with a live lease has applied this version.
     async fn confirmed(&self, version: Version);

@@ -62,6 +62,7 @@ struct Done {
     /// The path MTUs that are smaller than the mesh device's.
     narrow: Narrow,
     siblings: Arc<BTreeSet<NodeId>>,
+    suspects: Suspects,
 }
 
 /// The overlay of one node.
@@ -222,6 +223,16 @@ impl Worker {
 
     pub(super) fn state(&self) -> Arc<NetState> {
         self.done.borrow().state.clone().unwrap_or_default()
+    }
+
+    pub(super) fn doubts(&self) -> (Suspects, bool) {
+        (Arc::clone(&self.done.borrow().suspects), self.wanted.borrow().leased)
+    }
+
+    pub(super) fn rounds(&self) -> impl futures_util::Stream<Item = ()> + use<> {
+        futures_util::stream::unfold(self.done.clone(), |mut done| async move {
+            done.changed().await.ok().map(|()| ((), done))
+        })
     }
 
     pub(super) fn mesh_address(&self, node_id: NodeId) -> Option<Ipv4Addr> {
@@ -624,6 +635,7 @@ impl Rounds {
                 let alone = view.siblings.is_empty();
                 done.taken_ports = if alone { view.taken_ports } else { Arc::default() };
                 done.siblings = view.siblings;
+                done.suspects = view.suspects;
                 done.narrow = Arc::clone(&narrow);
                 if in_force {
                     done.state = Some(state);

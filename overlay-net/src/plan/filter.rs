@@ -34,6 +34,10 @@ pub(crate) const STATIC_COUNTERS: [&str; 11] = [
     "unpublished",
 ];
 
+/// The addresses of this node's tasks that proxies send requests to, and the gateway of each.
+const ROUTED: &str = "routed4";
+const ROUTED_GATEWAYS: &str = "routed_gateways4";
+
 const TYPE_ETHER: u32 = 9;
 const TYPE_ZONE: (u32, u32) = (4, 2);
 const TYPE_PROTO: u32 = 12;
@@ -61,6 +65,7 @@ pub(super) fn filter(input: &PlanInput<'_>, names: &LinkNames) -> Model {
             sets.put(&set, range, value);
         }
     }
+    add_routed(input, names, &mut sets, &mut chains);
     balance::add_services(input, &mut sets, &mut chains);
     let counters = STATIC_COUNTERS.into_iter().chain([balance::UDP_FLOWS]);
     Model { counters: counters.map(str::to_owned).collect(), sets: sets.0, chains: chains.0 }
@@ -88,6 +93,8 @@ fn define_sets(sets: &mut Sets) {
         define("hairpin", SetDefinition::of(pair).to(family.value()));
         define("returning", SetDefinition::of(joined(address, TYPE_MARK)));
     }
+    sets.define(ROUTED, SetDefinition::of(Family::V4.key()));
+    sets.define(ROUTED_GATEWAYS, SetDefinition::of(Family::V4.key()).to(Family::V4.value()));
     let published = joined((TYPE_PROTO, 1), port);
     sets.define("daemon_ports", SetDefinition::of(port));
     sets.define("published", SetDefinition::of(published).to(verdict));
@@ -285,6 +292,8 @@ fn source_rules(names: &LinkNames, mesh: Option<MeshAddress>, group: u32) -> Vec
             rules.push(to_mesh(rule, family));
         }
     }
+    let routed = Rule::default().address_in_set(Family::V4, Side::Destination, ROUTED);
+    rules.push(routed.goes_to("to_routed"));
     // Traffic to a sibling's link stays in the cluster.
     rules.push(Rule::default().output_group(group).ends(Verdict::Accept));
     for family in Family::BOTH {
@@ -375,6 +384,12 @@ fn add_forward(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
     }
     let astray = Rule::default().input_is(&names.tunnel);
     rules.push(astray.count("tunnel").ends(Verdict::Drop));
+    // A proxy on another node sends from that node's mesh address.
+    let from_proxy = Rule::default()
+        .input_is(&names.mesh)
+        .address_in_set(Family::V4, Side::Source, "mesh4")
+        .address_in_set(Family::V4, Side::Destination, ROUTED);
+    rules.push(from_proxy.ends(Verdict::Accept));
     // A sibling may not know the networks of this node's containers, so direct traffic to them is filtered here too.
     let sibling = || from_sibling(input, names);
     rules.push(sibling().output_starts(&names.container_prefix, false).ends(Verdict::Accept));
@@ -515,6 +530,34 @@ fn beyond_network(names: &LinkNames) -> Vec<Rule> {
     }
     rules.push(Rule::default().ends(Verdict::Accept));
     rules
+}
+
+/// A task sees every proxy at the gateway of its first network. It can answer that address even if the network is
+/// internal or does not have its default route.
+fn add_routed(input: &PlanInput<'_>, names: &LinkNames, sets: &mut Sets, chains: &mut Chains) {
+    let state = input.state;
+    let own = state.endpoints.values().filter(|task| task.node_id == input.outlook.node_id);
+    let routed = own.filter(|task| task.service.is_some_and(|it| state.routed.contains_key(&it.0)));
+    for end in routed.filter_map(|task| task.endpoints.first()) {
+        let Some(network) = state.networks.get(&end.network_id) else { continue };
+        let address = Range::one(end.ipv4.octets().to_vec());
+        let gateway = Value::Data(network.subnets.gateway.octets().to_vec());
+        sets.put(ROUTED, address.clone(), None);
+        sets.put(ROUTED_GATEWAYS, address, Some(gateway));
+    }
+    // Containers and the clients of published ports keep their addresses.
+    let others = [
+        Rule::default().address_in_set(Family::V4, Side::Source, "subnets4"),
+        Rule::default().input_is(&names.tunnel),
+        Rule::default().destination_was_changed(),
+    ];
+    let from_proxy = Rule::default()
+        .family(Family::V4)
+        .address(Family::V4, Side::Destination, REG0)
+        .with(Expr::lookup(ROUTED_GATEWAYS, REG0, Some(REG0)))
+        .with(Expr::nat(Nat::Source, Family::V4, REG0, None));
+    let others = others.into_iter().map(|rule| rule.ends(Verdict::Accept));
+    chains.add("to_routed", others.chain([from_proxy]).collect());
 }
 
 /// The UDP ports that a node has reported. Its bulk port may move while it runs.

@@ -212,7 +212,9 @@ fn add_peers(
                 continue;
             }
             // A socket that is not bound yet finds a node by the main table.
-            if [peer.mesh.ipv4.into(), IpAddr::V6(peer.mesh.ipv6)].contains(&net.addr()) {
+            // So does the socket of a proxy that looks for a task.
+            let is_node = [peer.mesh.ipv4.into(), IpAddr::V6(peer.mesh.ipv6)].contains(&net.addr());
+            if is_node || input.state.proxy.own.is_some() {
                 let metric = route.metric + u32::from(input.member_index.0);
                 plan.routes.insert(Route { metric, ..route.clone() });
             }

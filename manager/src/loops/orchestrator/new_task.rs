@@ -103,6 +103,7 @@ impl<'a> TaskFactory<'a> {
             of_job: service.spec.job.is_some(),
             named_resources: Vec::new(),
             advanced_at: None,
+            routed: !service.spec.routes.is_empty(),
         }
     }
 }

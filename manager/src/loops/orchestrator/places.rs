@@ -71,6 +71,7 @@ pub(crate) fn is_current(state: &State, service: &Service, task: &Task) -> bool 
     task.spec_version >= service.spec_version
         || (has_spec_of(state, service, task)
             && task.ports == service.ports
+            && (task.needs_network() || service.spec.routes.is_empty())
             && task.on_partition == service.spec.effective_on_partition())
 }
 

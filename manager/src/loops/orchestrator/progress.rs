@@ -285,9 +285,9 @@ impl<'a> Progress<'a> {
     }
 }
 
-/// A task with a published port or a health check is a server, not a job, so even a clean exit is a failure.
+/// A task with a published port, a route or a health check is a server, not a job, so even a clean exit is a failure.
 fn has_failed(task: &Task) -> bool {
-    let is_server = !task.ports.is_empty() || task.spec.has_health_check();
+    let is_server = !task.ports.is_empty() || task.routed || task.spec.has_health_check();
     ended_badly(task) || (is_server && task.status.state == TaskState::Complete)
 }
 

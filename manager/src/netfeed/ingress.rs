@@ -1,0 +1,201 @@
+//! The records for proxies: which nodes run one, the routes, the services behind them, and the certificates.
+
+use super::count::count;
+use crate::store::{Change, Entity, Route, State, role_now};
+use rustls_pki_types::PrivateKeyDer;
+use shoal_model::certificate::{Certificate, Issued};
+use shoal_model::cluster::Redacted;
+use shoal_model::command::ObjectKey;
+use shoal_model::ingress::{INGRESS_LABEL, ProxyRoute, SiteCertificate};
+use shoal_model::netstate::{
+    NetKey, NetProxy, NetRecord, NetRouted, NetRoutes, NetSite, STACK_LABEL,
+};
+use shoal_model::{NetworkId, Node, NodeRole, Service, ServiceSpec, traefik};
+use shoal_transport::files::pem;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Whether the node serves routes. Its label decides, and without one its role.
+pub fn is_ingress_node(node: &Node) -> bool {
+    match node.spec.labels.get(INGRESS_LABEL).map(String::as_str) {
+        Some("true" | "") => true,
+        Some("false") => false,
+        Some(_) | None => role_now(node) == NodeRole::Manager,
+    }
+}
+
+pub(super) fn proxy(state: &State, node: &Node) -> Option<NetProxy> {
+    let settings = state.cluster()?.spec.proxy.clone();
+    is_ingress_node(node).then_some(NetProxy { id: node.id, settings })
+}
+
+pub(super) fn routes(state: &State, service: &Service) -> Option<NetRoutes> {
+    let routes = state.routes_of(service.id).map(|it| (it.spec.key.clone(), route(state, it)));
+    let routes: BTreeMap<_, _> = routes.collect();
+    (!routes.is_empty()).then(|| NetRoutes {
+        id: service.id,
+        stack: service.spec.labels.get(STACK_LABEL).cloned().unwrap_or_default(),
+        routes,
+    })
+}
+
+/// A route whose secret is missing still demands a login, which nobody has.
+fn route(state: &State, Route { service, spec, .. }: Route<'_>) -> ProxyRoute {
+    let mut options = spec.options.clone();
+    let mut lines = std::mem::take(&mut options.users);
+    let demands_login = spec.basic_auth.is_some() || !lines.is_empty();
+    let secret = state.route_secret(spec);
+    lines.extend(secret.map(|it| String::from_utf8_lossy(&it.newest.data.0).into_owned()));
+    ProxyRoute {
+        service_id: service.id,
+        service_name: service.spec.name.clone(),
+        port: spec.port,
+        options,
+        htpasswd: demands_login.then(|| Redacted(lines.join("\n"))),
+        auth_service_id: None,
+    }
+}
+
+pub(super) fn routed(state: &State, service: &Service) -> Option<NetRouted> {
+    let tasks = state.tasks_by_service(service.id).filter(|it| !it.status.state.is_terminal());
+    (!service.pending_delete).then(|| NetRouted {
+        id: service.id,
+        name: service.spec.name.clone(),
+        networks: tasks.filter_map(|task| Some(task.endpoints.first()?.network_id)).collect(),
+        canaries: BTreeSet::new(),
+        canary_percent: 0,
+    })
+}
+
+pub(super) fn site(stored: &Certificate) -> Option<NetSite> {
+    let certificate = stored.served().and_then(in_pem);
+    let challenge = stored.http_challenge().map(|(token, answer)| (token.into(), answer.into()));
+    let host = stored.name.parse().ok().filter(|_| certificate.is_some() || challenge.is_some())?;
+    Some(NetSite { id: stored.id, host, certificate, challenge })
+}
+
+fn in_pem(issued: &Issued) -> Option<SiteCertificate> {
+    let key = issued.key_der.0.as_slice();
+    let label = match PrivateKeyDer::try_from(key).ok()? {
+        PrivateKeyDer::Pkcs1(_) => "RSA PRIVATE KEY",
+        PrivateKeyDer::Sec1(_) => "EC PRIVATE KEY",
+        _ => "PRIVATE KEY",
+    };
+    let chain = issued.chain_der.iter().map(|der| pem("CERTIFICATE", der)).collect();
+    Some(SiteCertificate { chain, key: Redacted(pem(label, key)) })
+}
+
+/// What the catalogue's routes lead to.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(super) struct Targets {
+    /// How many services have routes.
+    services: usize,
+    /// The names of services that authenticate requests, and how many routes ask each.
+    asked: BTreeMap<String, usize>,
+    /// The networks in which proxies reach tasks, and for how many services.
+    networks: BTreeMap<NetworkId, usize>,
+}
+
+impl Targets {
+    pub(super) fn networks(&self) -> impl Iterator<Item = &NetworkId> {
+        self.networks.keys()
+    }
+
+    /// False for the records that exist only for the sake of a route, if there is none.
+    pub(super) fn need(&self, state: &State, key: NetKey) -> bool {
+        match key {
+            NetKey::Proxy(_) => self.services > 0,
+            NetKey::Routed(id) => {
+                state.routes_of(id).next().is_some()
+                    || state.service(id).is_some_and(|it| self.asked.contains_key(&it.spec.name))
+            }
+            _ => true,
+        }
+    }
+
+    /// Notes a changed record. Returns whether the networks have changed.
+    pub(super) fn replace(
+        &mut self,
+        state: &State,
+        before: Option<&NetRecord>,
+        after: Option<&NetRecord>,
+        dirty: &mut BTreeSet<NetKey>,
+    ) -> bool {
+        let had_routes = self.services > 0;
+        let mut moved = false;
+        // The new record counts first, so that what both have is never gone in between.
+        for (record, more) in [(after, true), (before, false)] {
+            match record {
+                Some(NetRecord::Routed(routed)) => {
+                    for id in &routed.networks {
+                        moved |= count(&mut self.networks, *id, more);
+                    }
+                }
+                Some(NetRecord::Routes(routes)) => {
+                    self.services = self.services.saturating_add_signed(if more { 1 } else { -1 });
+                    dirty.insert(NetKey::Routed(routes.id));
+                    for name in routes.routes.values().flat_map(|it| routes.auth_names(it)) {
+                        dirty.extend(state.service_by_name(&name).map(|it| NetKey::Routed(it.id)));
+                        count(&mut self.asked, name, more);
+                    }
+                }
+                _ => {}
+            }
+        }
+        if had_routes != (self.services > 0) {
+            dirty.extend(state.nodes().map(|node| NetKey::Proxy(node.id)));
+        }
+        moved
+    }
+}
+
+/// The records from which all others for proxies follow.
+pub(super) fn dirty_all(state: &State, dirty: &mut BTreeSet<NetKey>) {
+    dirty.extend(state.nodes().map(|node| NetKey::Proxy(node.id)));
+    dirty.extend(state.services().map(|service| NetKey::Routes(service.id)));
+    dirty.extend(state.certificates().map(|certificate| NetKey::Site(certificate.id)));
+}
+
+/// The records that a change of the store concerns at first hand.
+pub(super) fn dirty(state: &State, change: &Change, dirty: &mut BTreeSet<NetKey>) {
+    match (change.key, &change.before, &change.after) {
+        (ObjectKey::Node(id), ..) => dirty.extend([NetKey::Proxy(id)]),
+        (ObjectKey::Certificate(id), ..) => dirty.extend([NetKey::Site(id)]),
+        (_, Some(Entity::Cluster(old)), Some(Entity::Cluster(new))) => {
+            let (old, new) = (&old.spec, &new.spec);
+            if old.proxy != new.proxy || old.traefik_labels != new.traefik_labels {
+                dirty_all(state, dirty);
+            }
+        }
+        (_, before, after) => {
+            for entity in before.iter().chain(after) {
+                dirty_with(state, entity, dirty);
+            }
+        }
+    }
+}
+
+fn dirty_with(state: &State, entity: &Entity, dirty: &mut BTreeSet<NetKey>) {
+    match entity {
+        Entity::Task(task) if !task.endpoints.is_empty() => {
+            dirty.insert(NetKey::Routed(task.service_id));
+        }
+        Entity::Service(service) => {
+            dirty.extend([NetKey::Routes(service.id), NetKey::Routed(service.id)]);
+            if state.reads_traefik_labels() {
+                dirty_rivals(state, &service.spec, dirty);
+            }
+        }
+        Entity::Secret(secret) => {
+            let uses = |it: &Route<'_>| it.spec.basic_auth.as_ref() == Some(&secret.spec.name);
+            dirty.extend(state.routes().filter(uses).map(|it| NetKey::Routes(it.service.id)));
+        }
+        _ => {}
+    }
+}
+
+/// Labels of several services can claim one route, so a change of one may pass it to another.
+fn dirty_rivals(state: &State, spec: &ServiceSpec, dirty: &mut BTreeSet<NetKey>) {
+    for route in spec.routes.iter().chain(&traefik::routes(spec).routes) {
+        dirty.extend(state.route_claimants(&route.key).map(NetKey::Routes));
+    }
+}

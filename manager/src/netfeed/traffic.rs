@@ -1,0 +1,99 @@
+//! What the proxies have counted, as their nodes report it. It lives in the leader's memory only.
+
+use shoal_model::ingress::{ProxyReport, REPORT_PERIOD, TaskCounters};
+use shoal_model::route::RouteKey;
+use shoal_model::{NodeId, TaskId};
+use std::collections::BTreeMap;
+use tokio::time::Instant;
+
+/// The sums over all proxies, each since its start.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Traffic {
+    pub routes: BTreeMap<RouteKey, RouteTraffic>,
+    pub tasks: BTreeMap<TaskId, TaskCounters>,
+    /// The ingress nodes whose proxy does not serve, with the reason.
+    pub problems: BTreeMap<NodeId, String>,
+}
+
+/// The requests of one route.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct RouteTraffic {
+    pub requests: u64,
+    /// Answers with a status of 5xx.
+    pub errors: u64,
+    /// The rate of the last few seconds, rounded up.
+    pub per_second: u64,
+}
+
+/// A node's last report.
+#[derive(Debug)]
+pub(super) struct NodeTraffic {
+    report: ProxyReport,
+    at: Instant,
+    /// The routes of the report before. Without one there is no rate.
+    earlier: Option<BTreeMap<RouteKey, TaskCounters>>,
+}
+
+impl NodeTraffic {
+    pub(super) fn after(last: Option<Self>, report: ProxyReport, now: Instant) -> Self {
+        Self { report, at: now, earlier: last.map(|last| last.report.routes) }
+    }
+
+    /// A node looks once in each period and reports only changes, so silence means that no request came.
+    fn recent(&self, key: &RouteKey, requests: u64, now: Instant) -> u64 {
+        let earlier = self.earlier.as_ref().filter(|_| now < self.at + 2 * REPORT_PERIOD);
+        earlier.map_or(0, |it| requests.saturating_sub(it.get(key).map_or(0, |it| it.requests)))
+    }
+}
+
+impl Traffic {
+    pub(super) fn of<'a>(
+        nodes: impl Iterator<Item = (NodeId, &'a NodeTraffic)>,
+        now: Instant,
+    ) -> Self {
+        let mut all = Self::default();
+        let add = |sum: &mut u64, more: u64| *sum = sum.saturating_add(more);
+        for (node_id, node) in nodes {
+            all.problems.extend(node.report.problem.clone().map(|problem| (node_id, problem)));
+            for (key, counted) in &node.report.routes {
+                let sum = all.routes.entry(key.clone()).or_default();
+                add(&mut sum.requests, counted.requests);
+                add(&mut sum.errors, counted.errors);
+                add(&mut sum.per_second, node.recent(key, counted.requests, now));
+            }
+            for (id, counted) in &node.report.tasks {
+                let sum = all.tasks.entry(*id).or_default();
+                add(&mut sum.requests, counted.requests);
+                add(&mut sum.errors, counted.errors);
+            }
+        }
+        for sum in all.routes.values_mut() {
+            sum.per_second = sum.per_second.div_ceil(REPORT_PERIOD.as_secs());
+        }
+        all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn counts_add_up_without_overflow_and_the_rate_ends_with_the_reports() {
+        let key: RouteKey = "shop.test".parse().unwrap();
+        let report = |requests| ProxyReport {
+            routes: [(key.clone(), TaskCounters { requests, errors: 1 })].into(),
+            ..ProxyReport::default()
+        };
+        let now = Instant::now();
+        let first = |requests| NodeTraffic::after(None, report(requests), now);
+        let busy = NodeTraffic::after(Some(first(100)), report(140), now);
+        let sum = |other: &NodeTraffic, at| {
+            let nodes = [(NodeId::from_bits(1), &busy), (NodeId::from_bits(2), other)];
+            Traffic::of(nodes.into_iter(), at).routes[&key]
+        };
+        assert_eq!(sum(&first(7), now), RouteTraffic { requests: 147, errors: 2, per_second: 20 });
+        assert_eq!(sum(&first(7), now + 2 * REPORT_PERIOD).per_second, 0);
+        assert_eq!(sum(&first(u64::MAX), now).requests, u64::MAX);
+    }
+}
