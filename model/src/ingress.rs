@@ -101,7 +101,7 @@ pub struct TaskCounters {
 pub struct ProxyReport {
     /// Why the proxy does not serve.
     pub problem: Option<String>,
-    /// The routes and tasks that have had requests.
+    /// The routes that have had requests.
     pub routes: BTreeMap<RouteKey, TaskCounters>,
     pub tasks: BTreeMap<TaskId, TaskCounters>,
 }

@@ -19,6 +19,7 @@ use crate::store::{Change, Entity, State};
 use shoal_model::command::ObjectKey;
 use shoal_model::netstate::{EndpointId, NetEndpoint, NetKey, NetRecord, NetState};
 use shoal_model::node::FULL_MESH_LABEL;
+use shoal_model::service::Canary;
 use shoal_model::{NetworkId, Node, NodeId, NodeState, ServiceId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -402,8 +403,10 @@ pub fn dirty(state: &State, change: &Change, dirty: &mut BTreeSet<NetKey>) {
 /// Everything on a node goes out of rotation with it, and comes back with it.
 fn dirty_node(state: &State, id: NodeId, dirty: &mut BTreeSet<NetKey>) {
     let tasks = state.tasks_by_node(id);
-    let with_ends = tasks.filter(|task| !task.endpoints.is_empty());
-    dirty.extend(with_ends.map(|task| NetKey::Endpoint(EndpointId::Task(task.id))));
+    for task in tasks.filter(|task| !task.endpoints.is_empty()) {
+        dirty
+            .extend([NetKey::Endpoint(EndpointId::Task(task.id)), NetKey::Routed(task.service_id)]);
+    }
     let attachments = state.attachments().filter(|one| one.node_id == id);
     dirty.extend(attachments.map(|one| NetKey::Endpoint(EndpointId::Container(one.container_id))));
 }
@@ -424,9 +427,11 @@ fn is_down(entity: &Option<Entity>) -> Option<bool> {
 }
 
 /// The properties of a service that the records of its tasks depend on.
-fn for_endpoints(entity: &Option<Entity>) -> Option<(bool, bool)> {
+fn for_endpoints(entity: &Option<Entity>) -> Option<(bool, bool, Option<Canary>)> {
     match entity {
-        Some(Entity::Service(service)) => Some((has_ingress(service), is_named_by_node(service))),
+        Some(Entity::Service(service)) => {
+            Some((has_ingress(service), is_named_by_node(service), service.canary()))
+        }
         _ => None,
     }
 }

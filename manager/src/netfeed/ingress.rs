@@ -7,9 +7,7 @@ use shoal_model::certificate::{Certificate, Issued};
 use shoal_model::cluster::Redacted;
 use shoal_model::command::ObjectKey;
 use shoal_model::ingress::{INGRESS_LABEL, ProxyRoute, SiteCertificate};
-use shoal_model::netstate::{
-    NetKey, NetProxy, NetRecord, NetRouted, NetRoutes, NetSite, STACK_LABEL,
-};
+use shoal_model::netstate::{NetKey, NetProxy, NetRecord, NetRoutes, NetSite, STACK_LABEL};
 use shoal_model::{NetworkId, Node, NodeRole, Service, ServiceSpec, traefik};
 use shoal_transport::files::pem;
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,17 +51,6 @@ fn route(state: &State, Route { service, spec, .. }: Route<'_>) -> ProxyRoute {
         htpasswd: demands_login.then(|| Redacted(lines.join("\n"))),
         auth_service_id: None,
     }
-}
-
-pub(super) fn routed(state: &State, service: &Service) -> Option<NetRouted> {
-    let tasks = state.tasks_by_service(service.id).filter(|it| !it.status.state.is_terminal());
-    (!service.pending_delete).then(|| NetRouted {
-        id: service.id,
-        name: service.spec.name.clone(),
-        networks: tasks.filter_map(|task| Some(task.endpoints.first()?.network_id)).collect(),
-        canaries: BTreeSet::new(),
-        canary_percent: 0,
-    })
 }
 
 pub(super) fn site(stored: &Certificate) -> Option<NetSite> {

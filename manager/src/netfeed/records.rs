@@ -4,7 +4,7 @@ use super::ingress;
 use crate::store::{State, role_now};
 use shoal_model::netstate::{
     EndpointId, GUARDED_PORT_MIN, NetDaemon, NetEndpoint, NetKey, NetLease, NetNetwork, NetNode,
-    NetRecord, NetService, STACK_LABEL,
+    NetRecord, NetRouted, NetService, STACK_LABEL,
 };
 use shoal_model::spec::PublishMode;
 use shoal_model::{
@@ -52,7 +52,7 @@ pub(crate) fn record(state: &State, key: NetKey) -> Option<NetRecord> {
     match key {
         NetKey::Node(id) => node(state.node(id)?).map(NetRecord::Node),
         NetKey::Daemon(id) => daemon(state.node(id)?).map(NetRecord::Daemon),
-        NetKey::Routed(id) => ingress::routed(state, state.service(id)?).map(NetRecord::Routed),
+        NetKey::Routed(id) => routed(state, state.service(id)?).map(NetRecord::Routed),
         NetKey::Proxy(id) => ingress::proxy(state, state.node(id)?).map(NetRecord::Proxy),
         NetKey::Routes(id) => ingress::routes(state, state.service(id)?).map(NetRecord::Routes),
         NetKey::Site(id) => ingress::site(state.certificate(id)?).map(NetRecord::Site),
@@ -150,20 +150,34 @@ fn service(service: &Service) -> Option<NetService> {
     })
 }
 
+fn routed(state: &State, service: &Service) -> Option<NetRouted> {
+    let tasks = || state.tasks_by_service(service.id).filter(|it| !it.status.state.is_terminal());
+    let canaries = tasks().filter(|task| service.is_canary(task) && in_rotation(state, task));
+    (!service.pending_delete).then(|| NetRouted {
+        id: service.id,
+        name: service.spec.name.clone(),
+        networks: tasks().filter_map(|task| Some(task.endpoints.first()?.network_id)).collect(),
+        canaries: canaries.map(|task| task.id).collect(),
+        canary_percent: service.canary().map_or(0, |canary| canary.percent),
+    })
+}
+
 /// A task has an end in networks from when it got its addresses until it has ended.
 fn task(state: &State, task: &Task) -> Option<NetEndpoint> {
     let node_id = task.node_id?;
     if task.endpoints.is_empty() || task.status.state.is_terminal() {
         return None;
     }
+    // Only a proxy can give a canary its share, so no address or name of the service leads to it.
+    let is_stable = state.service(task.service_id).is_none_or(|it| !it.is_canary(task));
     Some(NetEndpoint {
         id: EndpointId::Task(task.id),
         node_id,
         service: Some((task.service_id, task.slot)),
         name: task.name(),
         endpoints: task.endpoints.clone(),
-        in_rotation: in_rotation(state, task),
-        last_resort: served_when_last_heard(task) && is_lost(state, node_id),
+        in_rotation: is_stable && in_rotation(state, task),
+        last_resort: is_stable && served_when_last_heard(task) && is_lost(state, node_id),
         hostname: hostname(state, task, node_id).unwrap_or_default().to_owned(),
     })
 }

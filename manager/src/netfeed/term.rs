@@ -414,9 +414,11 @@ impl FeedTerm {
         if !self.lock().catalogue.has_proxy(node_id) {
             return;
         }
-        let report = proxy_report(&self.store.view(), report);
+        let state = self.store.view();
+        let report = proxy_report(&state, report);
         if let Some(feed) = self.lock().feeds.get_mut(&node_id).filter(|feed| feed.id == id) {
-            feed.traffic = Some(NodeTraffic::after(feed.traffic.take(), report, Instant::now()));
+            let (last, exists) = (feed.traffic.take(), |id| state.task(id).is_some());
+            feed.traffic = Some(NodeTraffic::after(last, report, exists, Instant::now()));
         }
     }
 

@@ -35,7 +35,17 @@ pub(super) struct NodeTraffic {
 }
 
 impl NodeTraffic {
-    pub(super) fn after(last: Option<Self>, report: ProxyReport, now: Instant) -> Self {
+    /// A proxy forgets a task that leaves rotation. Its last counts stay here for as long as it `exists`.
+    pub(super) fn after(
+        last: Option<Self>,
+        mut report: ProxyReport,
+        exists: impl Fn(TaskId) -> bool,
+        now: Instant,
+    ) -> Self {
+        for (id, counted) in last.iter().flat_map(|it| &it.report.tasks).filter(|it| exists(*it.0))
+        {
+            report.tasks.entry(*id).or_insert(*counted);
+        }
         Self { report, at: now, earlier: last.map(|last| last.report.routes) }
     }
 
@@ -86,8 +96,8 @@ mod tests {
             ..ProxyReport::default()
         };
         let now = Instant::now();
-        let first = |requests| NodeTraffic::after(None, report(requests), now);
-        let busy = NodeTraffic::after(Some(first(100)), report(140), now);
+        let first = |requests| NodeTraffic::after(None, report(requests), |_| true, now);
+        let busy = NodeTraffic::after(Some(first(100)), report(140), |_| true, now);
         let sum = |other: &NodeTraffic, at| {
             let nodes = [(NodeId::from_bits(1), &busy), (NodeId::from_bits(2), other)];
             Traffic::of(nodes.into_iter(), at).routes[&key]
