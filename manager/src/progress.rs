@@ -3,10 +3,12 @@
 use crate::consensus::IdSource;
 use crate::loops::Moment;
 use crate::loops::orchestrator::plan_service;
+use crate::netfeed::in_rotation;
 use crate::store::{State, holds_node};
-use shoal_model::control::{Phase, ServiceProgress, TaskFailure};
+use shoal_model::control::{Phase, ServiceProgress, TaskFailure, VersionProgress};
+use shoal_model::ingress::TaskCounters;
 use shoal_model::service::UpdateState;
-use shoal_model::{Service, ServiceMode, Task, TaskState, Timestamp};
+use shoal_model::{Service, ServiceMode, Task, TaskId, TaskState, Timestamp};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -29,19 +31,24 @@ pub(crate) fn of(state: &State, service: &Service, now: Timestamp) -> ServicePro
     }
     let aim = if is_job { TaskState::Complete } else { TaskState::Running };
     let desired = match service.spec.mode {
-        ServiceMode::Replicated { replicas } => replicas,
+        ServiceMode::Replicated { replicas } => {
+            replicas.saturating_add(service.canary().map_or(0, |it| it.task_count(replicas)))
+        }
         ServiceMode::Global => wanted.len() as u64,
     };
     let update = service.update_status.as_ref();
     let has_arrived = |task: &&Task| shown_state(task) == aim || task.status.state.is_terminal();
     let phase = match update {
-        Some(update) if update.state.is_paused() => Phase::Paused(update.message.clone()),
+        Some(update) if update.state.is_paused() && update.canary.is_none() => {
+            Phase::Paused(update.message.clone())
+        }
         Some(update) if update.state.is_moving() => Phase::Converging,
         _ if wanted.len() as u64 == desired && wanted.iter().all(has_arrived) => {
             final_phase(state, service, &wanted, now)
         }
         _ => Phase::Converging,
     };
+    let phase = canary_failure(state, service, now).map_or(phase, Phase::Failed);
     let rolled_back = update.filter(|update| update.state == UpdateState::RollbackCompleted);
     ServiceProgress {
         phase,
@@ -53,6 +60,70 @@ pub(crate) fn of(state: &State, service: &Service, now: Timestamp) -> ServicePro
         last_failure: last_failure(state, service),
         versions: Vec::new(),
     }
+}
+
+/// The stable version and the canary, with the sums of the `counters` of their tasks. Empty without a canary.
+pub(crate) fn versions(
+    state: &State,
+    service: &Service,
+    counters: &BTreeMap<TaskId, TaskCounters>,
+) -> Vec<VersionProgress> {
+    let Some((canary, stable)) = service.canary().zip(service.history.last_completed()) else {
+        return Vec::new();
+    };
+    let mut old = VersionProgress {
+        number: stable.number,
+        image: stable.spec.task.container.image.clone(),
+        percent: 100_u8.saturating_sub(canary.percent),
+        ..VersionProgress::default()
+    };
+    let mut new = VersionProgress {
+        number: service.history.replaced + 1,
+        is_canary: true,
+        image: service.spec.task.container.image.clone(),
+        percent: canary.percent,
+        ..VersionProgress::default()
+    };
+    for task in state.tasks_by_service(service.id) {
+        let version = match service.is_canary(task) {
+            false => &mut old,
+            true if task.spec_version == service.spec_version => &mut new,
+            true => continue,
+        };
+        version.desired += u64::from(task.desired == TaskState::Running);
+        version.ready += u64::from(in_rotation(state, task));
+        let own = counters.get(&task.id).copied().unwrap_or_default();
+        version.traffic.requests = version.traffic.requests.saturating_add(own.requests);
+        version.traffic.errors = version.traffic.errors.saturating_add(own.errors);
+    }
+    vec![old, new]
+}
+
+/// Why the canary has failed: one of its tasks has crashed or was rejected, and not all of them have served since for a
+/// whole monitor window. It is started again all the same, but nobody should wait for it.
+fn canary_failure(state: &State, service: &Service, now: Timestamp) -> Option<String> {
+    service.canary()?;
+    let own =
+        || state.tasks_by_service(service.id).filter(|it| it.spec_version == service.spec_version);
+    let window = Duration::from_nanos(service.window_ns());
+    let has_lasted =
+        |task: &Task| in_rotation(state, task) && now.since(task.meta.updated_at) >= window;
+    if own().filter(|task| task.desired == TaskState::Running).all(|task| has_lasted(task)) {
+        return None;
+    }
+    let why = own().find_map(|task| match task.status.state {
+        TaskState::Failed | TaskState::Rejected => Some(task.status.err.clone()),
+        _ => task
+            .status
+            .exits
+            .iter()
+            .rfind(|exit| exit.is_crash())
+            .map(|exit| format!("exit code {}", exit.exit_code)),
+    })?;
+    let name = &service.spec.name;
+    Some(format!(
+        "the canary has failed ({why}): correct it with `shoal svc update --canary`, or use `shoal svc rollout abort {name}`"
+    ))
 }
 
 fn shown_state(task: &Task) -> TaskState {

@@ -10,7 +10,7 @@ use shoal_model::{Service, ServiceSpec, TaskState, Timestamp};
 /// The status of a service whose new `spec` is tried on `percent` of the requests. A canary that it has already gets
 /// the new spec and share, and is still compared with the same stable version.
 pub(super) fn status(
-    _state: &State,
+    state: &State,
     stored: &Service,
     spec: &ServiceSpec,
     percent: u8,
@@ -32,6 +32,16 @@ pub(super) fn status(
     let stable = stored.stable_spec().unwrap_or_else(|| stored.spec.clone());
     if let Some(why) = obstacle(&stable, spec) {
         return Err(refuse(why));
+    }
+    if state.routes_of(stored.id).all(|route| route.spec.options.redirect.is_some()) {
+        return Err(refuse(&format!(
+            "only routes can divide requests: first add one with `shoal svc update --route-add HOST:PORT {name}`"
+        )));
+    }
+    if stored.spec.routes != spec.routes {
+        return Err(refuse(
+            "a route counts for both versions at once: change it in an update of its own",
+        ));
     }
     let stable_version = stored.canary().map_or(stored.spec_version, |it| it.stable_version);
     let kept = unfinished.filter(|_| stored.spec.task == spec.task);
@@ -100,7 +110,7 @@ pub(super) fn ended_by(
 }
 
 /// The refusal of what must wait for the end of a canary.
-pub(super) fn undecided(service: &Service) -> Failure {
+pub(crate) fn undecided(service: &Service) -> Failure {
     let name = &service.spec.name;
     Failure::precondition(format!(
         "service `{name}` has a canary: first use `shoal svc rollout promote {name}` or `shoal svc \

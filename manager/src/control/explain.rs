@@ -68,6 +68,12 @@ fn explain_update(
         true => format!("; or undo the update with `shoal svc rollback {name}`"),
         false => String::new(),
     };
+    if status.canary.is_some() {
+        return Some(format!(
+            "{}\n  way out: `shoal svc rollout promote {name}` or `shoal svc rollout abort {name}`",
+            status.message
+        ));
+    }
     if status.state.is_paused() {
         let fix = match status.held {
             true => format!("continue with `shoal svc rollout resume {name}`"),
@@ -105,6 +111,7 @@ fn summary(state: &State, service: &Service, misplaced: usize, now: Timestamp) -
     let running = state
         .tasks_by_service(service.id)
         .filter(|task| task.desired == TaskState::Running && serves(state, task))
+        .filter(|task| !service.is_canary(task))
         .count();
     let wanted = match service.spec.mode {
         _ if service.is_idle() => format!("between two runs, see `shoal svc runs {name}`"),
@@ -129,7 +136,7 @@ fn summary(state: &State, service: &Service, misplaced: usize, now: Timestamp) -
 fn newest_of_slots<'a>(state: &'a State, service: &Service) -> Vec<&'a Task> {
     let mut slots: BTreeMap<_, &Task> = BTreeMap::new();
     for task in state.tasks_by_service(service.id) {
-        let place = (task.slot, (task.slot == 0).then_some(task.node_id));
+        let place = (task.slot, (task.slot == 0).then_some(task.node_id), service.is_canary(task));
         let rank = |task: &Task| {
             let wanted = task.desired <= TaskState::Running;
             (wanted, task.meta.created_at, task.id)

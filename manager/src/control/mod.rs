@@ -5,7 +5,7 @@
 //! from a consistent view, and the store rejects them if that view is outdated. Nothing is locked.
 
 mod answer;
-mod canary;
+pub(crate) mod canary;
 mod certificate;
 mod cluster;
 mod crashes;

@@ -34,7 +34,12 @@ const NAME_BYTES_MAX: usize = 63;
 impl Handler for GetProgress {
     async fn handle(self, call: Call<'_>) -> Result<ServiceProgress, Failure> {
         let service = service::live_service(call.state, self.0)?;
-        Ok(progress::of(call.state, service, call.context.clock.now()))
+        let mut progress = progress::of(call.state, service, call.context.clock.now());
+        if service.canary().is_some() {
+            let counters = call.context.netfeeds.traffic().tasks;
+            progress.versions = progress::versions(call.state, service, &counters);
+        }
+        Ok(progress)
     }
 }
 

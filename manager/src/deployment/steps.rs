@@ -103,6 +103,9 @@ impl<'a> Steps<'a> {
             return service::creation(state, id, &spec, self.now).map_err(named);
         };
         self.check_owner(name, &stored.spec.labels)?;
+        if stored.canary().is_some() {
+            return Err(crate::control::canary::undecided(stored));
+        }
         if stored.spec.mode_name() != spec.mode_name() {
             return Err(Failure::precondition(format!(
                 "the mode of a service can't change: remove it first with `shoal svc rm {name}`"

@@ -25,7 +25,7 @@ pub(crate) enum ServiceCommand {
     Restart(WaitArgs),
     /// Revert a service to its previous spec, or to an earlier version
     Rollback(RollbackArgs),
-    /// Pause, resume or abort the update of a service
+    /// Pause, resume, promote or abort the update of a service
     #[command(subcommand)]
     Rollout(RolloutCommand),
     /// List the versions of a service's spec
@@ -97,8 +97,16 @@ pub(crate) enum RolloutCommand {
     },
     /// Resume a paused update
     Resume(WaitArgs),
+    /// Roll the version of a canary out to all tasks
+    Promote(WaitArgs),
     /// Return to the last version that reached every task
     Abort(WaitArgs),
+}
+
+/// The sign is required, because `--canary 2` may well mean two tasks.
+fn percent(text: &str) -> Result<u8, &'static str> {
+    let number = text.strip_suffix('%').and_then(|number| number.parse().ok());
+    number.filter(|it| (1..=100).contains(it)).ok_or("expected a whole number from 1% to 100%")
 }
 
 #[derive(Debug, Args)]
@@ -382,6 +390,10 @@ pub(crate) struct UpdateArgs {
     /// Roll back to the previous spec
     #[arg(long)]
     pub(crate) rollback: bool,
+    /// Start the new version beside the old one, send it this share of the routes' requests (e.g.
+    /// 10%), and wait for `rollout promote` or `rollout abort`
+    #[arg(long, value_name = "PERCENT", value_parser = percent, conflicts_with_all = ["rollback", "plan"])]
+    pub(crate) canary: Option<u8>,
     /// Add or update an environment variable
     #[arg(long)]
     pub(crate) env_add: Vec<String>,

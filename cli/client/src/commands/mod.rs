@@ -4,6 +4,7 @@ pub(crate) mod authority;
 mod backup;
 mod build;
 mod build_session;
+mod canary;
 mod change;
 pub(crate) mod container;
 pub(crate) mod context;

@@ -83,6 +83,7 @@ pub(super) async fn dispatch(client: &Client, command: RolloutCommand) -> Result
             .await
         }
         RolloutCommand::Resume(args) => steer(client, &args, SteerAction::Resume, None).await,
+        RolloutCommand::Promote(args) => steer(client, &args, SteerAction::Promote, None).await,
         RolloutCommand::Abort(args) => steer(client, &args, SteerAction::Abort, None).await,
     }
 }

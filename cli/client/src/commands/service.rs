@@ -10,8 +10,8 @@ use crate::commands::change::{Attempt, until_current};
 use crate::commands::converge::Goal;
 use crate::commands::pin::Pin;
 use crate::commands::{
-    converge, describe_each, explain, for_each, logs, plan, print, registry, rollout, secret,
-    short_id, style, tasks, until_interrupted,
+    canary, converge, describe_each, explain, for_each, logs, plan, print, registry, rollout,
+    secret, short_id, style, tasks, until_interrupted,
 };
 use crate::error::{CliError, Result};
 use crate::render::list::{self, Column, Row};
@@ -22,8 +22,8 @@ use futures_util::StreamExt;
 use serde_json::{Value, json};
 use shoal_model::secret::SecretKind;
 use shoal_wire::docker::network::Network;
-use shoal_wire::docker::service::{Service, ServiceCreated, ServiceSpec};
-use shoal_wire::docker::settings::AS_FIELDS;
+use shoal_wire::docker::service::{Service, ServiceCreated, ServiceSpec, UpdateState};
+use shoal_wire::docker::settings::{AS_FIELDS, CANARY};
 use shoal_wire::docker::task::Task;
 use shoal_wire::docker::value::Updated;
 use shoal_wire::v1::plan::PlanRequest;
@@ -151,15 +151,23 @@ pub(super) async fn ls(client: &Client, args: ListArgs) -> Result<()> {
 
 /// Shows the tasks of the services that are found, and then reports the others.
 async fn ps(client: &Client, mut args: PsArgs) -> Result<()> {
-    let mut ids: Vec<String> = Vec::new();
+    let (mut ids, mut paused) = (Vec::new(), Vec::new());
     let found = for_each(&args.services, async |name| {
-        ids.push(inspect_one(client, name).await?.id);
+        let service = inspect_one(client, name).await?;
+        if service.update_status.is_some_and(|status| status.state == UpdateState::Paused) {
+            paused.push(service.spec.name);
+        }
+        ids.push(service.id);
         Ok(())
     })
     .await;
     args.list.no_trunc |= args.list.quiet;
     if !ids.is_empty() {
         tasks::print_tasks(client, "service", &ids, &args.list, !args.no_resolve).await?;
+    }
+    // Scripts read the other forms.
+    if !args.list.quiet && args.list.format.is_none() {
+        canary::print_versions(client, &paused).await?;
     }
     found
 }
@@ -234,6 +242,8 @@ struct Sending {
     rollback: bool,
     /// Whether to send the user's credentials for the image's registry.
     with_auth: bool,
+    /// The percentage of requests on which the spec is tried.
+    canary: Option<u8>,
 }
 
 /// Changes a service's spec by `work`.
@@ -262,7 +272,11 @@ async fn send(
 ) -> Result<()> {
     let image = &spec.task_template.container_spec.image;
     let auth = if how.with_auth { registry::credentials(image)? } else { None };
-    let options = (("version", version), ("rollback", how.rollback.then_some("previous")));
+    let options = (
+        ("version", version),
+        ("rollback", how.rollback.then_some("previous")),
+        (CANARY, how.canary),
+    );
     let answer = client
         .post(&["services", name, "update"])
         .query(&options)
@@ -281,7 +295,11 @@ async fn update(client: &Client, args: UpdateArgs) -> Result<()> {
         let changes = PlanRequest { roll_back: vec![args.service], ..Default::default() };
         return plan::show(client, &changes).await;
     }
-    let how = Sending { rollback: args.rollback, with_auth: args.flags.with_registry_auth };
+    let how = Sending {
+        rollback: args.rollback,
+        with_auth: args.flags.with_registry_auth,
+        canary: args.canary,
+    };
     // Do the slow work before reading the service, which must not change between the read and the update.
     let ids = network_ids(client, &args).await?;
     let secrets = secret::resolve(client, SecretKind::Secret, &args.secret_add).await?;
@@ -316,7 +334,15 @@ async fn update(client: &Client, args: UpdateArgs) -> Result<()> {
         return Ok(());
     }
     let goal = if args.rollback { Goal::Rollback } else { Goal::NewSpec };
-    converge::wait(client, &args.service, goal, args.flags.quiet).await
+    converge::wait(client, &args.service, goal, args.flags.quiet).await?;
+    if let Some(percent) = args.canary.filter(|_| !args.flags.quiet) {
+        let name = &args.service;
+        eprintln!(
+            "The canary gets {percent}% of the requests. Compare the versions with `shoal svc ps {name}`,\n\
+             then use `shoal svc rollout promote {name}` or `shoal svc rollout abort {name}`."
+        );
+    }
+    Ok(())
 }
 
 async fn restart(client: &Client, args: WaitArgs) -> Result<()> {
@@ -352,7 +378,7 @@ async fn rollback(client: &Client, args: RollbackArgs) -> Result<()> {
     if to.is_some() {
         return rollout::steer(client, &args, SteerAction::Rollback, to).await;
     }
-    let how = Sending { rollback: true, with_auth: false };
+    let how = Sending { rollback: true, ..Sending::default() };
     change(client, &args.service, how, |_| Ok(())).await?;
     print(&format!("{}\n", args.service))?;
     if args.detach {

@@ -7,6 +7,8 @@ use crate::store::State;
 use shoal_model::spec::OnPartition;
 use shoal_model::{ClusterSpec, NodeId, NodeState, Service, Task, TaskState, Timestamp, fence};
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Everything that a decision about a service may look at.
@@ -18,6 +20,16 @@ pub(crate) struct Inputs<'a> {
     pub(crate) steady_for: Option<Duration>,
     pub(crate) ids: &'a dyn IdSource,
     pub(crate) down_nodes: DownNodes<'a>,
+    /// The spec versions of the tasks that the decision is about: all, except during a canary.
+    pub(crate) versions: RangeInclusive<u64>,
+}
+
+impl<'a> Inputs<'a> {
+    /// The tasks that the decision is about.
+    pub(crate) fn tasks(&self) -> impl Iterator<Item = &'a Arc<Task>> {
+        let all = self.state.tasks_by_service(self.service.id);
+        all.filter(|task| self.versions.contains(&task.spec_version))
+    }
 }
 
 /// Where one task of a service belongs.
@@ -40,6 +52,7 @@ impl Place {
 }
 
 /// Information about the silent nodes.
+#[derive(Clone)]
 pub(crate) struct DownNodes<'a> {
     state: &'a State,
     down_for: &'a BTreeMap<NodeId, Duration>,

@@ -4,6 +4,7 @@
 //! decision has stages, each a pure function: the fate of a place's tasks (`places`, `restart`), which places there
 //! must be (`replicated`, `global`), and which are out of date (`updater`).
 
+mod canary;
 mod cron;
 mod deadline;
 mod global;
@@ -19,6 +20,7 @@ mod updater;
 
 use super::runner::{FULL_PASS_PERIOD, Moment, Pass, Reconciler};
 use crate::consensus::IdSource;
+use crate::expansion;
 use crate::store::{Change, Entity, State};
 use inputs::{DownNodes, Inputs};
 pub(crate) use progress::{ATTEMPTS_PER_PLACE, Obstacle, obstacle};
@@ -66,13 +68,19 @@ pub fn plan_service(
         steady_for,
         ids,
         down_nodes: DownNodes::new(state, service, now.wall, down_for),
+        versions: 0..=u64::MAX,
     };
+    if let Some(trial) = service.canary() {
+        // The mark of an oversized service would replace the canary's status, and with that promote it.
+        let fits = expansion::own_bytes(state, &service.spec).is_ok();
+        return if fits { canary::plan(&inputs, trial) } else { Pass::default() };
+    }
     if let Some(pass) = oversized::plan(&inputs) {
         return pass;
     }
     let fill = || match service.spec.mode {
         ServiceMode::Replicated { replicas } => replicated::plan(&inputs, replicas),
-        ServiceMode::Global => global::plan(&inputs),
+        ServiceMode::Global => global::plan(&inputs, u64::MAX),
     };
     if let Some(schedule) = &service.spec.schedule {
         return cron::plan(&inputs, schedule, fill);

@@ -35,9 +35,12 @@ pub(crate) enum Occupancy {
 }
 
 /// Sorts the tasks of a service into places.
-pub(crate) fn places<'a>(state: &'a State, service: &Service) -> BTreeMap<Place, PlaceTasks<'a>> {
+pub(crate) fn places<'a>(
+    service: &Service,
+    tasks: impl Iterator<Item = &'a Arc<Task>>,
+) -> BTreeMap<Place, PlaceTasks<'a>> {
     let mut places: BTreeMap<Place, PlaceTasks<'a>> = BTreeMap::new();
-    for task in state.tasks_by_service(service.id) {
+    for task in tasks {
         let place = match (&service.spec.mode, task.node_id) {
             (ServiceMode::Global, Some(node_id)) => Place::Node(node_id),
             (ServiceMode::Global, None) | (ServiceMode::Replicated { .. }, _) => {

@@ -65,7 +65,7 @@ impl<'a> Progress<'a> {
     pub(super) fn of(state: &'a State, service: &'a Service, now: Timestamp) -> Self {
         let started_at = service.update_status.as_ref().map_or(now, |status| status.started_at);
         let mut progress = Self { state, service, now, started_at, steps: Vec::new() };
-        let mut steps: Vec<_> = places(state, service)
+        let mut steps: Vec<_> = places(service, state.tasks_by_service(service.id))
             .into_iter()
             .filter(|(_, place)| place.tasks.iter().any(|task| task.desired != TaskState::Remove))
             .map(|(place, tasks)| progress.step(place, tasks))

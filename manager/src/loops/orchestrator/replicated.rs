@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Examines the tasks of every slot, then removes slots or fills them.
 pub(super) fn plan(inputs: &Inputs<'_>, replicas: u64) -> Pass {
     let mut pass = Pass::default();
-    let places = places(inputs.state, inputs.service);
+    let places = places(inputs.service, inputs.tasks());
     let mut taken: BTreeMap<u64, &PlaceTasks<'_>> = BTreeMap::new();
     let mut holes = VacantSlots::default();
     for (place, tasks) in &places {

@@ -71,7 +71,11 @@ impl State {
     /// The services that name the secret, except for those that are being removed.
     pub(crate) fn secret_users(&self, id: SecretId) -> impl Iterator<Item = &Service> {
         let services = self.services().map(|service| &**service);
-        services.filter(move |it| !it.pending_delete && it.spec.task.revision_of(id).is_some())
+        let names = move |spec: &ServiceSpec| spec.task.revision_of(id).is_some();
+        // The stable version beside a canary still gets new tasks.
+        services.filter(move |it| {
+            !it.pending_delete && (names(&it.spec) || it.stable_spec().as_ref().is_some_and(names))
+        })
     }
 
     /// The first reference of `spec` that matches no secret.

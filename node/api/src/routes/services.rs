@@ -22,8 +22,7 @@ use shoal_model::spec::{OnPartition, UpdateOrder};
 use shoal_model::zone::Zone;
 use shoal_model::{NetworkId, ServiceId, ServiceMode, ServiceSpec, fence};
 use shoal_wire::docker::service as wire;
-use shoal_wire::docker::settings::AS_FIELDS;
-use shoal_wire::docker::settings::CANARY;
+use shoal_wire::docker::settings::{AS_FIELDS, CANARY};
 use shoal_wire::docker::value::Updated;
 
 /// Maximum bytes of the credentials of a service.
