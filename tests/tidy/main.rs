@@ -49,6 +49,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "shoal-units",
         ],
     ),
+    ("shoal-ingress", &["shoal-proxy", "shoal-runtime", "shoal-model"]),
     ("shoal-agent", &["shoal-engine", "shoal-image", "shoal-transport", "shoal-model"]),
     (
         "shoal-build",
@@ -82,6 +83,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     (
         "shoal-daemon",
         &[
+            "shoal-ingress",
             "shoal-api",
             "shoal-wire",
             "shoal-agent",

@@ -36,6 +36,7 @@ pub(crate) struct Daemon {
     pub(crate) spread: Spread,
     pub(crate) tunnels: TaskTunnels,
     pub(crate) disk: DiskWatch,
+    pub(crate) proxy: shoal_ingress::ProxyHandle,
     pub(crate) settings: tokio::sync::watch::Sender<std::sync::Arc<DaemonSettings>>,
 }
 
@@ -204,7 +205,7 @@ impl ClusterOps for Daemon {
     }
 
     async fn metrics(&self) -> String {
-        metrics::render(&self.engine, &self.lifecycle, &self.disk).await
+        metrics::render(&self.engine, &self.lifecycle, &self.disk, &self.proxy).await
     }
 }
 

@@ -6,7 +6,7 @@
 use crate::cluster_ops::Daemon;
 use crate::config::{Config, Invocation};
 use crate::lifecycle::{Lifecycle, NodeRecord, agent_folder};
-use crate::linux::{DiskWatch, LinuxMachine, OverlaySettings};
+use crate::linux::{DiskWatch, LinuxMachine, OverlaySettings, proxy_handle};
 use crate::logging::{self, Levels};
 use crate::options::{DaemonOptions, NodeOptions};
 use crate::roots;
@@ -156,6 +156,7 @@ async fn start_engine(options: &DaemonOptions, closing: bool) -> Result<EngineHa
 async fn only_stop_containers(options: &DaemonOptions) -> Result<(), Failure> {
     let engine = start_engine(options, true).await?;
     service::notify_stopping_containers();
+    proxy_handle(&options.engine, &engine).stop().await;
     let stopped = engine.stop_all(options.shutdown_timeout()).await;
     engine.shutdown().await;
     stopped.map_err(|err| format!("failed to stop the containers: {}", chain(&err)))
@@ -177,7 +178,9 @@ async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), 
     let spread = Spread::new(engine.clone(), options.spread, &agent_folder(data_root));
     let (tunnels, tunnel_clients) = TaskTunnels::new(engine.clone());
     let disk = DiskWatch::new(data_root, options.min_free_disk_percent).await;
+    let proxy = proxy_handle(&options.engine, &engine);
     let machine = LinuxMachine {
+        proxy: proxy.clone(),
         disk: disk.clone(),
         engine: engine.clone(),
         spread: spread.clone(),
@@ -186,7 +189,10 @@ async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), 
     };
     let lifecycle = Lifecycle::open(node_options(options)?, Arc::new(machine));
     let settings = tokio::sync::watch::Sender::new(shown(options, roots::engine_id(data_root)));
-    Ok((Arc::new(Daemon { lifecycle, engine, spread, tunnels, disk, settings }), tunnel_clients))
+    Ok((
+        Arc::new(Daemon { lifecycle, engine, spread, tunnels, disk, proxy, settings }),
+        tunnel_clients,
+    ))
 }
 
 async fn run(
@@ -252,6 +258,9 @@ async fn run(
     }
     // The agent renews the lease of `stop` tasks, so it outlasts every wait for a client or a shim.
     lifecycle.shutdown().await;
+    if ending != Ending::Daemon {
+        daemon.proxy.stop().await;
+    }
     if let Some(measuring) = measuring
         && measuring.await.is_err()
     {

@@ -24,6 +24,7 @@ pub(crate) struct LinuxMachine {
     pub(crate) spread: Spread,
     pub(crate) tunnels: TaskTunnels,
     pub(crate) disk: DiskWatch,
+    pub(crate) proxy: shoal_ingress::ProxyHandle,
     pub(crate) overlay: OverlaySettings,
 }
 
@@ -56,6 +57,7 @@ impl Machine for LinuxMachine {
     }
 
     async fn remove_overlay(&self) -> bool {
+        self.proxy.stop().await;
         self.overlay.remove(&self.engine).await
     }
 

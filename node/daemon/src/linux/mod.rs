@@ -8,9 +8,11 @@ mod neighbours;
 mod overlay;
 pub(crate) mod ports;
 mod priority;
+mod proxy;
 pub(crate) mod task_logs;
 pub(crate) mod usage;
 
 pub(crate) use disk::{DiskWatch, disk_shortage};
 pub(crate) use machine::LinuxMachine;
 pub(crate) use overlay::{OverlaySettings, default_mesh_port, docker_is_in_swarm};
+pub(crate) use proxy::proxy_handle;

@@ -1,6 +1,7 @@
 //! The daemon's numbers for monitoring. docs/reference/metrics.md lists them.
 
 mod network;
+mod proxy;
 mod scrape;
 
 use crate::lifecycle::Lifecycle;
@@ -23,6 +24,7 @@ pub(crate) async fn render(
     engine: &EngineHandle,
     lifecycle: &Lifecycle,
     disk: &DiskWatch,
+    proxy: &shoal_ingress::ProxyHandle,
 ) -> String {
     let mut out = Scrape::default();
     write_build(&mut out);
@@ -45,6 +47,14 @@ pub(crate) async fn render(
             Err(_) => tracing::warn!("failed to collect overlay network metrics"),
         }
     }
+    if let Ok(Some(counters)) = tokio::time::timeout(PART_MAX, proxy.counters()).await {
+        proxy::write(&counters, &mut out);
+    }
+    out.gauge(
+        "shoal_proxy_failing",
+        "1 if this node has routes that its proxy does not serve.",
+        u64::from(proxy.problem().is_some()),
+    );
     out.finish()
 }
 

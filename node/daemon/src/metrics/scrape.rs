@@ -56,6 +56,25 @@ impl Scrape {
         self.0.register(name, help.trim_end_matches('.'), Family { kind, samples });
     }
 
+    /// Adds histograms, each with its label's value, its counts and its sum. There is one count more than `bounds`.
+    pub(super) fn histograms<'a>(
+        &mut self,
+        name: &str,
+        help: &str,
+        label: &'static str,
+        bounds: &[f64],
+        samples: impl IntoIterator<Item = (&'a str, &'a [u64], f64)>,
+    ) {
+        let histogram = |(value, counts, sum): (&str, &[u64], f64)| Histogram {
+            labels: vec![(label, value.to_owned())],
+            buckets: bounds.iter().copied().zip(counts.iter().copied()).collect(),
+            count: counts.iter().copied().fold(0, u64::saturating_add),
+            sum,
+        };
+        let histograms = Histograms(samples.into_iter().map(histogram).collect());
+        self.0.register(name, help.trim_end_matches('.'), histograms);
+    }
+
     /// The samples in the Prometheus text format.
     pub(super) fn finish(self) -> String {
         let mut text = String::new();
@@ -96,5 +115,33 @@ impl EncodeMetric for Family {
 
     fn is_empty(&self) -> bool {
         self.samples.is_empty()
+    }
+}
+
+#[derive(Debug)]
+struct Histograms(Vec<Histogram>);
+
+#[derive(Debug)]
+struct Histogram {
+    labels: Vec<(&'static str, String)>,
+    buckets: Vec<(f64, u64)>,
+    count: u64,
+    sum: f64,
+}
+
+impl EncodeMetric for Histograms {
+    fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
+        self.0.iter().try_for_each(|it| {
+            let mut sample = encoder.encode_family(&it.labels)?;
+            sample.encode_histogram::<NoLabelSet>(it.sum, it.count, &it.buckets, None)
+        })
+    }
+
+    fn metric_type(&self) -> MetricType {
+        MetricType::Histogram
+    }
+
+    fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 }

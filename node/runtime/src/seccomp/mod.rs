@@ -7,12 +7,14 @@ mod aarch64;
 mod always;
 mod compile;
 mod docker;
+mod own;
 mod x32;
 mod x86;
 mod x86_64;
 
 pub(crate) use compile::{Program, compile, load};
 pub use docker::{ProfileError, read_profile};
+pub use own::{Condition, allow_only};
 
 use oci_spec::runtime::{
     Arch, Capability, LinuxSeccomp, LinuxSeccompAction, LinuxSeccompArg, LinuxSeccompArgBuilder,

@@ -1,0 +1,79 @@
+//! Takes from the proxy all that it does not need to move bytes between TCP sockets.
+
+use nix::errno::Errno;
+use nix::sys::prctl;
+use nix::unistd::{Gid, Uid, chdir, chroot, setgroups, setresgid, setresuid};
+use shoal_runtime::seccomp::{Condition, allow_only};
+use std::io;
+
+/// `nobody`, as user and as group.
+const NOBODY: u32 = 65_534;
+/// The bits of a socket's type that are not flags.
+const SOCKET_TYPE_MASK: u32 = 0xf;
+
+/// No call here takes a path, starts a program, or reaches another process.
+const ALWAYS: &str = "
+    accept4 connect getpeername getsockname getsockopt setsockopt shutdown recvfrom recvmsg sendto sendmsg
+    read readv write writev close fcntl
+    epoll_create1 epoll_ctl epoll_wait epoll_pwait eventfd2 futex sched_yield sched_getaffinity
+    brk madvise mremap munmap getrandom
+    clock_gettime gettimeofday clock_nanosleep nanosleep restart_syscall
+    rseq set_robust_list sigaltstack rt_sigaction rt_sigprocmask rt_sigreturn getpid gettid exit exit_group";
+
+/// Confines this process, whose working directory must be empty. It must be root, and have one thread.
+pub(crate) fn confine() -> io::Result<()> {
+    // The daemon's unit makes its children the last choice of the OOM killer, and a flood must not cost a database.
+    if let Err(err) = std::fs::write("/proc/self/oom_score_adj", "0") {
+        tracing::debug!(%err, "failed to reset the OOM score");
+    }
+    chroot(".")?;
+    chdir("/")?;
+    empty_bounding_set()?;
+    let (user, group) = (Uid::from_raw(NOBODY), Gid::from_raw(NOBODY));
+    setgroups(&[])?;
+    setresgid(group, group, group)?;
+    // With the last id of root, the kernel takes all capabilities.
+    setresuid(user, user, user)?;
+    if setresuid(Uid::from_raw(0), user, user).is_ok() {
+        return Err(io::Error::other("the process has kept its capabilities"));
+    }
+    // Other processes of `nobody` must not read the keys from its memory.
+    prctl::set_dumpable(false)?;
+    prctl::set_no_new_privs()?;
+    filter()
+}
+
+fn empty_bounding_set() -> io::Result<()> {
+    for capability in 0..libc::c_ulong::from(u64::BITS) {
+        // SAFETY: this prctl takes an integer and touches no memory.
+        match Errno::result(unsafe { libc::prctl(libc::PR_CAPBSET_DROP, capability, 0, 0, 0) }) {
+            // The kernel has no capability of this number.
+            Ok(_) | Err(Errno::EINVAL) => {}
+            Err(errno) => return Err(errno.into()),
+        }
+    }
+    Ok(())
+}
+
+fn filter() -> io::Result<()> {
+    let bits =
+        |argument, mask, value: i32| Condition { argument, mask, value: value.cast_unsigned() };
+    let is = |argument, value| bits(argument, u32::MAX, value);
+    let tcp = |family| [is(0, family), bits(1, SOCKET_TYPE_MASK, libc::SOCK_STREAM), is(2, 0)];
+    let is_not_code = [bits(2, libc::PROT_EXEC.cast_unsigned(), 0)];
+    allow_only(
+        &ALWAYS.split_whitespace().collect::<Vec<_>>(),
+        &[
+            // A unix socket in the abstract namespace needs no path.
+            ("socket", &tcp(libc::AF_INET)),
+            ("socket", &tcp(libc::AF_INET6)),
+            ("mmap", &is_not_code),
+            ("mprotect", &is_not_code),
+            ("clone", &[bits(0, libc::CLONE_THREAD.cast_unsigned(), libc::CLONE_THREAD)]),
+            ("ioctl", &[is(1, libc::FIONBIO as i32)]),
+            ("prctl", &[is(0, libc::PR_SET_NAME)]),
+            // This is how `abort` ends the process.
+            ("tgkill", &[is(0, nix::unistd::getpid().as_raw())]),
+        ],
+    )
+}

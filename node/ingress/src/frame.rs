@@ -1,0 +1,92 @@
+//! The protocol between daemon, keeper and proxy, which may all be of different versions. It is frozen.
+//!
+//! A frame is `u32 LE length of the body | kind | body`. Each request gets one reply, and an unknown one gets [`FAILED`].
+
+use std::io;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+
+/// The keeper's socket in the run root.
+pub(crate) const SOCKET: &str = "proxy.sock";
+/// The messages of keeper and proxy, in the run root.
+pub(crate) const LOG: &str = "proxy.log";
+
+/// Route by this encoded `IngressState`. The first one makes a proxy accept connections.
+pub(crate) const STATE: u8 = 1;
+/// Reply with the encoded `ProxyCounters`.
+pub(crate) const COUNTERS: u8 = 2;
+/// Close the listeners, and exit when the open connections have ended.
+pub(crate) const DRAIN: u8 = 3;
+pub(crate) const DONE: u8 = 128;
+/// The body is a sentence.
+pub(crate) const FAILED: u8 = 129;
+/// The body is a port that another socket has, as `u16 LE`.
+pub(crate) const PORT_TAKEN: u8 = 130;
+
+/// A reply may come from a proxy that has been taken over.
+pub(crate) const REPLY_BYTES_MAX: usize = 32 << 20;
+const REASON_CHARS_MAX: usize = 500;
+
+/// It has no `Debug`, because a state holds keys.
+pub(crate) struct Frame {
+    pub(crate) kind: u8,
+    pub(crate) body: Vec<u8>,
+}
+
+impl Frame {
+    pub(crate) const fn empty(kind: u8) -> Self {
+        Self { kind, body: Vec::new() }
+    }
+
+    pub(crate) fn failed(reason: impl ToString) -> Self {
+        Self { kind: FAILED, body: reason.to_string().into_bytes() }
+    }
+
+    /// The body, made fit for a log or a terminal.
+    pub(crate) fn reason(&self) -> String {
+        let text = String::from_utf8_lossy(&self.body);
+        text.chars().filter(|it| !it.is_control()).take(REASON_CHARS_MAX).collect()
+    }
+
+    pub(crate) async fn write(&self, to: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
+        let [a, b, c, d] = u32::try_from(self.body.len()).map_err(io::Error::other)?.to_le_bytes();
+        to.write_all(&[a, b, c, d, self.kind]).await?;
+        to.write_all(&self.body).await
+    }
+
+    pub(crate) async fn read(
+        from: &mut (impl AsyncRead + Unpin),
+        bytes_max: usize,
+    ) -> io::Result<Self> {
+        let (length, kind) = (from.read_u32_le().await? as usize, from.read_u8().await?);
+        if length > bytes_max {
+            return Err(io::Error::other(format!("a frame of {length} bytes is too long")));
+        }
+        let mut body = vec![0; length];
+        from.read_exact(&mut body).await?;
+        Ok(Self { kind, body })
+    }
+
+    /// Sends this request, and reads its reply.
+    pub(crate) async fn ask(
+        &self,
+        peer: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    ) -> io::Result<Self> {
+        self.write(peer).await?;
+        Self::read(peer, REPLY_BYTES_MAX).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_bytes_of_a_frame_never_change() {
+        let mut bytes = Vec::new();
+        Frame::failed("no").write(&mut bytes).await.unwrap();
+        assert_eq!(bytes, [2, 0, 0, 0, 129, b'n', b'o']);
+        assert_eq!([STATE, COUNTERS, DRAIN, DONE, PORT_TAKEN], [1, 2, 3, 128, 130]);
+        assert_eq!(Frame::read(&mut &bytes[..], 2).await.unwrap().reason(), "no");
+        assert!(Frame::read(&mut &bytes[..], 1).await.is_err());
+    }
+}

@@ -1,0 +1,271 @@
+//! The daemon's side: starts a keeper while there are routes, and sends it each state.
+
+use crate::frame::{COUNTERS, DONE, DRAIN, Frame, LOG, PORT_TAKEN, REPLY_BYTES_MAX, SOCKET, STATE};
+use crate::proxies::ANSWER_TIMEOUT;
+use crate::{log_file, ports};
+use futures_util::future::BoxFuture;
+use shoal_model::codec;
+use shoal_model::ingress::{IngressState, ProxyCounters};
+use std::fs::{self, Permissions};
+use std::io;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::PathBuf;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::AsyncReadExt as _;
+use tokio::net::UnixStream;
+use tokio::process::Command;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::{Instant, sleep_until, timeout};
+
+const QUEUE_MAX: usize = 16;
+/// The keeper may have to wait for a hung proxy first.
+const CALL_TIMEOUT: Duration = ANSWER_TIMEOUT.saturating_mul(2);
+/// The pause before a state that failed is sent again, at first and at most.
+const RETRY_MIN: Duration = Duration::from_millis(50);
+const RETRY_MAX: Duration = Duration::from_secs(5);
+
+/// Names the container or service that has published a TCP port on this machine.
+pub type PortHolder = Box<dyn Fn(u16) -> BoxFuture<'static, Option<String>> + Send + Sync>;
+
+/// Settings for starting a proxy.
+pub struct ProxyOptions {
+    /// The `shoal` binary.
+    pub exe: PathBuf,
+    pub run_root: PathBuf,
+    pub access_log: PathBuf,
+    /// How much it logs: a word for `--log`.
+    pub log: String,
+    pub port_holder: PortHolder,
+}
+
+/// Why the proxy does not route by the last state. It is tried again until it does.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ProxyError {
+    /// Something else has one of the proxy's ports.
+    #[error(
+        "routes need port {port}, which {holder} has: free the port, or make other nodes the ingress nodes"
+    )]
+    PortTaken { port: u16, holder: String },
+    /// The keeper or the proxy did not start, or did not answer.
+    #[error("{reason}; see `{}`", log.display())]
+    Failed { reason: String, log: PathBuf },
+    /// The daemon's runtime is shutting down.
+    #[error("the daemon is stopping")]
+    Stopping,
+}
+
+/// A handle to this node's proxy. It is cheap to clone, and dropping the last clone leaves the proxy running.
+#[derive(Debug, Clone)]
+pub struct ProxyHandle {
+    calls: mpsc::Sender<Call>,
+    problem: watch::Receiver<Option<ProxyError>>,
+}
+
+enum Call {
+    Apply(Arc<IngressState>, oneshot::Sender<Result<(), ProxyError>>),
+    Counters(oneshot::Sender<Option<ProxyCounters>>),
+}
+
+impl ProxyHandle {
+    /// Starts no process. A proxy that is running already keeps its state until the first [`Self::apply`].
+    pub fn start(options: ProxyOptions) -> Self {
+        let (calls, queue) = mpsc::channel(QUEUE_MAX);
+        let (report, problem) = watch::channel(None);
+        let link =
+            Link { options, keeper: None, wanted: None, report, retry_at: None, pause: RETRY_MIN };
+        shoal_spawn::spawn(link.run(queue));
+        Self { calls, problem }
+    }
+
+    /// Returns when the proxy routes by `state`. Without routes, the proxy ends and its ports are free.
+    ///
+    /// # Errors
+    /// When the first attempt fails. More follow, and [`Self::problem`] tells how they went.
+    pub async fn apply(&self, state: Arc<IngressState>) -> Result<(), ProxyError> {
+        self.call(|reply| Call::Apply(state, reply)).await.unwrap_or(Err(ProxyError::Stopping))
+    }
+
+    /// Ends the proxy, if there is one. Requests that have begun get some time to finish.
+    pub async fn stop(&self) {
+        // A failure has been logged.
+        drop(self.apply(Arc::default()).await);
+    }
+
+    /// What the proxy has counted since it started, if one is running. It faces the internet: trust none of it.
+    pub async fn counters(&self) -> Option<ProxyCounters> {
+        self.call(Call::Counters).await.flatten()
+    }
+
+    /// Why the proxy does not route by the last state.
+    pub fn problem(&self) -> Option<String> {
+        self.problem.borrow().as_ref().map(ProxyError::to_string)
+    }
+
+    async fn call<T>(&self, call: impl FnOnce(oneshot::Sender<T>) -> Call) -> Option<T> {
+        let (reply, replied) = oneshot::channel();
+        self.calls.send(call(reply)).await.ok()?;
+        replied.await.ok()
+    }
+}
+
+struct Link {
+    options: ProxyOptions,
+    keeper: Option<UnixStream>,
+    /// `None` until this daemon has been told.
+    wanted: Option<Arc<IngressState>>,
+    report: watch::Sender<Option<ProxyError>>,
+    retry_at: Option<Instant>,
+    pause: Duration,
+}
+
+impl Link {
+    async fn run(mut self, mut queue: mpsc::Receiver<Call>) {
+        loop {
+            let retry = sleep_until(self.retry_at.unwrap_or_else(Instant::now));
+            // A reply has no receiver if its caller was cancelled.
+            tokio::select! {
+                call = queue.recv() => match call {
+                    Some(Call::Apply(state, reply)) => {
+                        self.wanted = Some(state);
+                        drop(reply.send(self.reconcile().await));
+                    }
+                    Some(Call::Counters(reply)) => drop(reply.send(self.counters().await)),
+                    None => return,
+                },
+                () = closed(self.keeper.as_mut()) => {
+                    tracing::warn!("the proxy's keeper has exited");
+                    self.disconnect();
+                }
+                () = retry, if self.retry_at.is_some() => drop(self.reconcile().await),
+            }
+        }
+    }
+
+    fn disconnect(&mut self) {
+        self.keeper = None;
+        self.retry_at = Some(Instant::now() + self.pause);
+    }
+
+    async fn reconcile(&mut self) -> Result<(), ProxyError> {
+        let result = match self.wanted.clone() {
+            Some(state) if state.routes.is_empty() => self.end().await,
+            Some(state) => self.send(&state).await,
+            None => Ok(()),
+        };
+        let problem = result.clone().err();
+        self.retry_at = problem.is_some().then(|| Instant::now() + self.pause);
+        self.pause = if problem.is_some() { RETRY_MAX.min(self.pause * 2) } else { RETRY_MIN };
+        if self.report.send_replace(problem.clone()) != problem {
+            match problem {
+                Some(err) => tracing::error!(%err, "the proxy does not serve this node's routes"),
+                None => tracing::info!("the proxy's problem is gone"),
+            }
+        }
+        result
+    }
+
+    async fn send(&mut self, state: &IngressState) -> Result<(), ProxyError> {
+        let body = codec::encode(state);
+        let body =
+            body.map_err(|err| self.failed(format!("failed to encode the routes: {err}")))?;
+        if !self.connect().await? {
+            self.spawn().map_err(|err| self.failed(format!("failed to start the proxy: {err}")))?;
+            self.connect().await?;
+        }
+        self.ask(&Frame { kind: STATE, body }).await.map(drop)
+    }
+
+    async fn end(&mut self) -> Result<(), ProxyError> {
+        if self.connect().await? {
+            self.ask(&Frame::empty(DRAIN)).await?;
+            self.keeper = None;
+        }
+        Ok(())
+    }
+
+    async fn counters(&mut self) -> Option<ProxyCounters> {
+        self.connect().await.ok().filter(|is_running| *is_running)?;
+        let body = self.ask(&Frame::empty(COUNTERS)).await.ok()?;
+        codec::decode_within(REPLY_BYTES_MAX, &body).ok().map(|(counters, _)| counters)
+    }
+
+    /// Returns whether a keeper is running.
+    async fn connect(&mut self) -> Result<bool, ProxyError> {
+        use io::ErrorKind::{ConnectionRefused, NotFound};
+        if self.keeper.is_none() {
+            match UnixStream::connect(self.options.run_root.join(SOCKET)).await {
+                Ok(keeper) => self.keeper = Some(keeper),
+                Err(err) if matches!(err.kind(), NotFound | ConnectionRefused) => {}
+                Err(err) => return Err(self.failed(format!("failed to reach the proxy: {err}"))),
+            }
+        }
+        Ok(self.keeper.is_some())
+    }
+
+    /// The socket is bound here, so it takes connections at once, and no second keeper is started beside a slow one.
+    fn spawn(&self) -> io::Result<()> {
+        let ProxyOptions { exe, run_root, access_log, log, .. } = &self.options;
+        let path = run_root.join(SOCKET);
+        if path.exists() {
+            fs::remove_file(&path)?;
+        }
+        let control = std::os::unix::net::UnixListener::bind(&path)?;
+        fs::set_permissions(&path, Permissions::from_mode(0o600))?;
+        Command::new(exe)
+            // The name is fixed, because a program called `dockerd` runs the daemon whatever its arguments say.
+            .arg0("shoal")
+            .args(["proxy-keeper", "--log", log, "--run-root"])
+            .arg(run_root)
+            .arg("--access-log")
+            .arg(access_log)
+            .stdin(OwnedFd::from(control))
+            .stdout(Stdio::null())
+            .stderr(log_file::open(&run_root.join(LOG))?)
+            .current_dir("/")
+            .env_clear()
+            .spawn()
+            .map(drop)
+    }
+
+    async fn ask(&mut self, request: &Frame) -> Result<Vec<u8>, ProxyError> {
+        let asked = async {
+            let keeper = self.keeper.as_mut().ok_or(io::ErrorKind::NotConnected)?;
+            timeout(CALL_TIMEOUT, request.ask(keeper)).await?
+        };
+        let reply = asked.await.map_err(|err: io::Error| {
+            self.disconnect();
+            self.failed(format!("the proxy's keeper did not answer: {err}"))
+        })?;
+        match (reply.kind, &reply.body[..]) {
+            (DONE, _) => Ok(reply.body),
+            (PORT_TAKEN, &[low, high]) => Err(self.taken(u16::from_le_bytes([low, high])).await),
+            _ => Err(self.failed(reply.reason())),
+        }
+    }
+
+    async fn taken(&self, port: u16) -> ProxyError {
+        let holder = match (self.options.port_holder)(port).await {
+            Some(holder) => Some(holder),
+            None => {
+                let search = shoal_spawn::spawn_blocking(move || ports::listening_process(port));
+                search.await.ok().flatten()
+            }
+        };
+        ProxyError::PortTaken { port, holder: holder.unwrap_or_else(|| "another process".into()) }
+    }
+
+    fn failed(&self, reason: String) -> ProxyError {
+        ProxyError::Failed { reason, log: self.options.run_root.join(LOG) }
+    }
+}
+
+/// A keeper sends nothing unasked, so a read ends only with the connection.
+async fn closed(keeper: Option<&mut UnixStream>) {
+    match keeper {
+        Some(keeper) => drop(keeper.read(&mut [0]).await),
+        None => std::future::pending().await,
+    }
+}

@@ -1,0 +1,223 @@
+//! `shoal proxy-keeper`: keeps a proxy running, with or without a daemon.
+//!
+//! A keeper stays through upgrades, so it understands nothing that may change: a state is only bytes. It runs proxies
+//! from the binary of the daemon that has sent the last state.
+
+use crate::frame::{COUNTERS, DONE, DRAIN, Frame, LOG, PORT_TAKEN, SOCKET, STATE};
+use crate::proxies::{Launch, Proxies};
+use crate::{log_file, ports};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use std::fs::{self, File};
+use std::io;
+use std::net::TcpListener;
+use std::os::fd::AsFd as _;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::{UnixListener, UnixStream};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::{Instant, interval, sleep_until, timeout};
+
+/// How often the keeper looks whether its socket is still there.
+const WATCH_PERIOD: Duration = Duration::from_secs(1);
+/// The least time between two starts after a crash.
+const RESTART_PERIOD: Duration = Duration::from_millis(500);
+/// How long open connections may go on when the proxy is no longer wanted.
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a daemon may pause in the middle of a frame. It connects again afterwards.
+const FRAME_TIMEOUT: Duration = Duration::from_secs(10);
+const LOG_BYTES_MAX: u64 = 1 << 20;
+const ACCESS_LOG_BYTES_MAX: u64 = 50 << 20;
+
+/// The arguments of the keeper's process. Its standard input is the listening control socket.
+#[derive(Debug, Clone)]
+pub struct KeeperArgs {
+    pub run_root: PathBuf,
+    pub access_log: PathBuf,
+    /// How much the proxy logs: a word for `--log`.
+    pub log: String,
+}
+
+/// Runs the keeper until it is told to stop, is terminated, or its socket is gone.
+///
+/// # Errors
+/// When it can't begin.
+pub fn keeper_main(args: KeeperArgs) -> io::Result<()> {
+    // No terminal and no process group of the daemon may end it.
+    nix::unistd::setsid()?;
+    nix::sys::prctl::set_name(c"shoal")?;
+    let (_, files_max) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    setrlimit(Resource::RLIMIT_NOFILE, files_max, files_max)?;
+    // A core file would hold the keys of the sites.
+    setrlimit(Resource::RLIMIT_CORE, 0, 0)?;
+    let root = args.run_root.join("proxy.root");
+    fs::create_dir_all(&root)?;
+    let access_log = log_file::pipe_to(args.access_log, ACCESS_LOG_BYTES_MAX)?;
+    let control = std::os::unix::net::UnixListener::from(io::stdin().as_fd().try_clone_to_owned()?);
+    control.set_nonblocking(true)?;
+    nix::unistd::dup2_stdin(File::open("/dev/null")?)?;
+    let socket = args.run_root.join(SOCKET);
+    let keeper = Keeper {
+        inode: socket.metadata()?.ino(),
+        socket,
+        launch: Launch { log: args.log, root, access_log },
+        listeners: Vec::new(),
+        state: Frame::empty(STATE),
+        proxies: Proxies::default(),
+        crashed: None,
+        restart_at: Instant::now(),
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    nix::unistd::dup2_stderr(log_file::pipe_to(args.run_root.join(LOG), LOG_BYTES_MAX)?)?;
+    runtime.block_on(async { keeper.run(UnixListener::from_std(control)?).await })
+}
+
+struct Keeper {
+    socket: PathBuf,
+    inode: u64,
+    launch: Launch,
+    /// They stay open while no proxy runs, so connections wait instead of being refused.
+    listeners: Vec<TcpListener>,
+    state: Frame,
+    proxies: Proxies,
+    /// The binary of a proxy that has to be started again.
+    crashed: Option<Arc<File>>,
+    restart_at: Instant,
+}
+
+/// The connection of a daemon.
+struct Daemon {
+    stream: UnixStream,
+    binary: Arc<File>,
+}
+
+impl Daemon {
+    fn new(stream: UnixStream) -> io::Result<Self> {
+        let pid = stream.peer_cred()?.pid().ok_or(io::ErrorKind::NotFound)?;
+        Ok(Self { stream, binary: Arc::new(File::open(format!("/proc/{pid}/exe"))?) })
+    }
+}
+
+impl Keeper {
+    async fn run(mut self, control: UnixListener) -> io::Result<()> {
+        let (mut terminate, mut watch) = (signal(SignalKind::terminate())?, interval(WATCH_PERIOD));
+        let mut daemon: Option<Daemon> = None;
+        loop {
+            tokio::select! {
+                Ok((stream, _)) = control.accept() => daemon = Daemon::new(stream).ok(),
+                () = has_request(daemon.as_ref()) => {
+                    let Some(mut asking) = daemon.take() else { continue };
+                    match self.answer(&mut asking).await {
+                        Ok(DRAIN) => break,
+                        Ok(_) => daemon = Some(asking),
+                        Err(err) => tracing::debug!(%err, "the daemon is gone"),
+                    }
+                }
+                crashed = self.proxies.exited() => self.crashed = crashed.or(self.crashed.take()),
+                () = sleep_until(self.restart_at), if self.crashed.is_some() => self.restart().await,
+                _ = terminate.recv() => break,
+                _ = watch.tick() => if !self.has_socket() { break },
+            }
+        }
+        self.close().await;
+        drop((control, daemon));
+        if timeout(STOP_TIMEOUT, self.proxies.all_exited()).await.is_err() {
+            tracing::info!("closing the connections that are still open");
+        }
+        Ok(())
+    }
+
+    fn has_socket(&self) -> bool {
+        self.socket.metadata().is_ok_and(|found| found.ino() == self.inode)
+    }
+
+    /// Answers one request, and returns its kind.
+    async fn answer(&mut self, daemon: &mut Daemon) -> io::Result<u8> {
+        let request = timeout(FRAME_TIMEOUT, Frame::read(&mut daemon.stream, usize::MAX)).await??;
+        let kind = request.kind;
+        let reply = match kind {
+            STATE => self.apply(request, &daemon.binary).await,
+            COUNTERS => self.proxies.ask_current(&request).await,
+            DRAIN => {
+                self.close().await;
+                Frame::empty(DONE)
+            }
+            _ => Frame::failed(format!("the proxy's keeper does not know request {kind}")),
+        };
+        let written = timeout(FRAME_TIMEOUT, reply.write(&mut daemon.stream)).await;
+        if kind != DRAIN {
+            written??;
+        }
+        Ok(kind)
+    }
+
+    async fn apply(&mut self, state: Frame, binary: &Arc<File>) -> Frame {
+        self.state = state;
+        if self.listeners.is_empty() {
+            match listen() {
+                Ok(listeners) => self.listeners = listeners,
+                Err((port, err)) if err.kind() == io::ErrorKind::AddrInUse => {
+                    return Frame { kind: PORT_TAKEN, body: port.to_le_bytes().into() };
+                }
+                Err((port, err)) => {
+                    return Frame::failed(format!("failed to listen on port {port}: {err}"));
+                }
+            }
+        }
+        let reply = match self.proxies.runs(binary) {
+            true => self.proxies.ask_current(&self.state).await,
+            false => match self.start(binary).await {
+                Ok(()) => Frame::empty(DONE),
+                Err(err) => {
+                    // The proxy of the previous version serves on, if there is one.
+                    self.proxies.ask_current(&self.state).await;
+                    Frame::failed(format!("failed to start the proxy: {err}"))
+                }
+            },
+        };
+        self.proxies.tell_draining(&self.state).await;
+        reply
+    }
+
+    async fn start(&mut self, binary: &Arc<File>) -> io::Result<()> {
+        self.proxies.start(&self.launch, binary, &self.listeners, &self.state).await?;
+        self.crashed = None;
+        Ok(())
+    }
+
+    async fn restart(&mut self) {
+        self.restart_at = Instant::now() + RESTART_PERIOD;
+        if let Some(binary) = self.crashed.clone()
+            && let Err(err) = self.start(&binary).await
+        {
+            tracing::error!(%err, "failed to restart the proxy");
+        }
+    }
+
+    /// Frees the ports and the socket's path for another keeper.
+    async fn close(&mut self) {
+        self.listeners.clear();
+        self.proxies.drain().await;
+        if self.has_socket()
+            && let Err(err) = fs::remove_file(&self.socket)
+        {
+            tracing::warn!(%err, "failed to remove the proxy's socket");
+        }
+    }
+}
+
+/// Takes both ports or none.
+fn listen() -> Result<Vec<TcpListener>, (u16, io::Error)> {
+    ports::PORTS.into_iter().map(|port| ports::listen(port).map_err(|err| (port, err))).collect()
+}
+
+/// Returns when a read would not wait. It takes no byte, so it can be cancelled.
+async fn has_request(daemon: Option<&Daemon>) {
+    use nix::sys::socket::{MsgFlags, recv};
+    use std::os::fd::AsRawFd as _;
+    let Some(Daemon { stream, .. }) = daemon else { return std::future::pending().await };
+    let peek = || Ok(recv(stream.as_raw_fd(), &mut [0], MsgFlags::MSG_PEEK)?);
+    // The read that follows meets the same error.
+    drop(stream.async_io(tokio::io::Interest::READABLE, peek).await);
+}

@@ -1,0 +1,61 @@
+//! Logs of bounded size. A proxy gets a pipe and never the file, so it can't fill the disk or change what it has written.
+
+use std::fs::{self, File};
+use std::io::{self, BufRead as _, BufReader, PipeWriter, Read as _, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+const CHUNK_BYTES: usize = 64 << 10;
+
+/// Opens a log for appending.
+pub(crate) fn open(path: &Path) -> io::Result<File> {
+    File::options().create(true).append(true).mode(0o600).open(path)
+}
+
+/// A pipe whose bytes go to `path`. At `bytes_max` that file replaces `path.1`.
+pub(crate) fn pipe_to(path: PathBuf, bytes_max: u64) -> io::Result<PipeWriter> {
+    let (reader, writer) = io::pipe()?;
+    std::thread::Builder::new().name("log".into()).spawn(move || copy(reader, &path, bytes_max))?;
+    Ok(writer)
+}
+
+fn copy(from: impl io::Read, path: &Path, bytes_max: u64) {
+    let (mut from, mut chunk) = (BufReader::with_capacity(CHUNK_BYTES, from), Vec::new());
+    while let Ok(bytes @ [_, ..]) = from.fill_buf() {
+        chunk.clear();
+        chunk.extend_from_slice(bytes);
+        from.consume(chunk.len());
+        // A file ends with a whole line.
+        if !chunk.ends_with(b"\n") {
+            drop((&mut from).take(CHUNK_BYTES as u64).read_until(b'\n', &mut chunk));
+        }
+        // A full disk loses lines, and must not stop requests.
+        drop(append(path, &chunk, bytes_max));
+    }
+}
+
+/// The file is opened each time, so another program may move or delete it.
+fn append(path: &Path, chunk: &[u8], bytes_max: u64) -> io::Result<()> {
+    if path.metadata().is_ok_and(|file| file.len() >= bytes_max) {
+        fs::rename(path, path.with_added_extension("1"))?;
+    }
+    open(path)?.write_all(chunk)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_log_keeps_its_newest_whole_lines_in_two_files() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("access.log");
+        let lines: String = (0..100_000).map(|number| format!("line {number}\n")).collect();
+        copy(lines.as_bytes(), &path, 100_000);
+        let kept =
+            [dir.path().join("access.log.1"), path].map(|it| fs::read_to_string(it).unwrap());
+        assert!(kept.iter().all(|text| text.starts_with("line ") && text.len() < 200_000));
+        assert!(lines.ends_with(&kept.concat()));
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 2);
+    }
+}

@@ -1,0 +1,158 @@
+//! The keeper's children: the proxy that accepts connections, and earlier ones that finish theirs.
+
+use crate::frame::{DONE, DRAIN, Frame};
+use futures_util::future::select_all;
+use nix::errno::Errno;
+use std::fs::File;
+use std::io::{self, PipeWriter};
+use std::net::TcpListener;
+use std::os::fd::{AsRawFd as _, OwnedFd};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::UnixStream;
+use tokio::process::{Child, Command};
+use tokio::time::timeout;
+
+/// A proxy that is silent for this long is hung, not busy. It is killed, since it would route to tasks that are gone.
+pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+/// A web socket keeps a replaced proxy for as long as it likes. Beyond this number, the oldest proxy is killed.
+const DRAINING_MAX: usize = 4;
+
+/// What a proxy is started with.
+pub(crate) struct Launch {
+    pub(crate) log: String,
+    /// An empty directory, which becomes its root.
+    pub(crate) root: PathBuf,
+    pub(crate) access_log: PipeWriter,
+}
+
+/// The children. They are killed when this is dropped.
+#[derive(Default)]
+pub(crate) struct Proxies {
+    current: Option<Process>,
+    /// The oldest comes first.
+    draining: Vec<Process>,
+}
+
+struct Process {
+    child: Child,
+    control: UnixStream,
+    /// It stays open, because an upgrade replaces the file at its path.
+    binary: Arc<File>,
+}
+
+impl Proxies {
+    /// Whether the current proxy runs `binary`.
+    pub(crate) fn runs(&self, binary: &File) -> bool {
+        let id = |file: &File| file.metadata().ok().map(|it| (it.dev(), it.ino()));
+        self.current.as_ref().is_some_and(|current| id(&current.binary) == id(binary))
+    }
+
+    /// Starts a proxy. The previous one accepts connections until the new one does, and stays if that fails.
+    pub(crate) async fn start(
+        &mut self,
+        launch: &Launch,
+        binary: &Arc<File>,
+        listeners: &[TcpListener],
+        state: &Frame,
+    ) -> io::Result<()> {
+        let mut new = Process::spawn(launch, binary, listeners)?;
+        let reply = new.ask(state).await;
+        if reply.kind != DONE {
+            return Err(io::Error::other(reply.reason()));
+        }
+        tracing::info!(pid = new.child.id(), "a proxy accepts connections");
+        self.drain().await;
+        self.current = Some(new);
+        Ok(())
+    }
+
+    pub(crate) async fn ask_current(&mut self, request: &Frame) -> Frame {
+        match &mut self.current {
+            Some(current) => current.ask(request).await,
+            None => Frame::failed("the proxy is not running"),
+        }
+    }
+
+    /// The open connections of earlier proxies must follow the tasks too.
+    pub(crate) async fn tell_draining(&mut self, state: &Frame) {
+        for process in &mut self.draining {
+            process.ask(state).await;
+        }
+    }
+
+    /// Makes the current proxy close its listeners.
+    pub(crate) async fn drain(&mut self) {
+        let Some(mut old) = self.current.take() else { return };
+        if old.ask(&Frame::empty(DRAIN)).await.kind == DONE {
+            self.draining.push(old);
+        }
+        if self.draining.len() > DRAINING_MAX {
+            self.draining.remove(0);
+        }
+    }
+
+    /// Waits until a proxy exits. If it was the current one, returns its binary.
+    pub(crate) async fn exited(&mut self) -> Option<Arc<File>> {
+        let all = self.draining.iter_mut().chain(&mut self.current);
+        let waits: Vec<_> = all.map(|process| Box::pin(process.child.wait())).collect();
+        if waits.is_empty() {
+            return std::future::pending().await;
+        }
+        let (status, index, _) = select_all(waits).await;
+        let status = status.map_or_else(|err| err.to_string(), |status| status.to_string());
+        if index < self.draining.len() {
+            tracing::info!(status, "an earlier proxy has exited");
+            self.draining.remove(index);
+            return None;
+        }
+        tracing::error!(status, "the proxy has exited");
+        self.current.take().map(|process| process.binary)
+    }
+
+    pub(crate) async fn all_exited(&mut self) {
+        while !self.draining.is_empty() {
+            self.exited().await;
+        }
+    }
+}
+
+impl Process {
+    /// The command line and the standard streams are frozen: `binary` may be of any version.
+    fn spawn(launch: &Launch, binary: &Arc<File>, listeners: &[TcpListener]) -> io::Result<Self> {
+        let (control, theirs) = UnixStream::pair()?;
+        let fds: Vec<_> = listeners.iter().map(TcpListener::as_raw_fd).collect();
+        let mut command = Command::new(format!("/proc/self/fd/{}", binary.as_raw_fd()));
+        command
+            .arg0("shoal")
+            .args(["proxy", "--log", &launch.log])
+            .args(fds.iter().map(ToString::to_string))
+            .stdin(OwnedFd::from(theirs.into_std()?))
+            .stdout(launch.access_log.try_clone()?)
+            .current_dir(&launch.root)
+            .kill_on_drop(true);
+        // SAFETY: the closure only makes system calls, on descriptors that `listeners` keeps open.
+        unsafe {
+            command.pre_exec(move || {
+                for fd in &fds {
+                    Errno::result(libc::fcntl(*fd, libc::F_SETFD, 0))?;
+                }
+                Ok(())
+            });
+        }
+        Ok(Self { child: command.spawn()?, control, binary: binary.clone() })
+    }
+
+    async fn ask(&mut self, request: &Frame) -> Frame {
+        let err = match timeout(ANSWER_TIMEOUT, request.ask(&mut self.control)).await {
+            Ok(Ok(reply)) => return reply,
+            Ok(Err(err)) => err,
+            Err(elapsed) => elapsed.into(),
+        };
+        // This fails only if it has exited already.
+        drop(self.child.start_kill());
+        Frame::failed(format!("the proxy did not answer: {err}"))
+    }
+}
