@@ -3,6 +3,8 @@
 //! A node certificate identifies the node: common name = node id, organisational unit = role,
 //! organisation = cluster id. Everything in a signing request except its key is ignored: the issuer sets the subject.
 
+pub mod site;
+
 use crate::root_key::RootKey;
 pub use crate::x509::sha256;
 use crate::x509::{self, KeyPair, PublicKey, X509Error};

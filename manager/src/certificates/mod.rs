@@ -1,5 +1,15 @@
-//! The leader gets and renews the certificates of routes.
+//! The leader gets and renews the certificates of routes. See `docs/reference/certificates.md`.
+//!
+//! Everything that protects a limit of an authority is in the store: the account, the order with its key, the count of
+//! orders, and the time of the next attempt. The certificate that is served is only ever replaced by a newer one.
 
+mod books;
+mod dns;
+mod keeper;
+mod order;
+mod plan;
 mod settings;
+mod web;
 
+pub(crate) use keeper::run;
 pub(crate) use settings::{check_settings, issuers_write};

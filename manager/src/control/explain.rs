@@ -15,7 +15,7 @@ use shoal_model::{
     NodeState, Service, ServiceMode, Task, TaskId, TaskState, TaskStatus, Timestamp,
 };
 use shoal_scheduler::TaskRequest;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of tasks that one answer explains; the summary counts them all.
 const TASKS_EXPLAINED_MAX: usize = 50;
@@ -50,6 +50,11 @@ fn explain(state: &State, service: &Service, now: Timestamp) -> Explanation {
     let mut summary = summary(state, service, misplaced.len(), now);
     if let Some(update) = explain_update(state, service, placement.as_ref(), &crashes, now) {
         summary = format!("{summary}\n{update}");
+    }
+    let hosts: BTreeSet<_> =
+        state.routes_of(service.id).map(|it| it.spec.key.host.as_str()).collect();
+    for problem in hosts.iter().filter_map(|host| state.certificate_by_name(host)?.problem(now)) {
+        summary = format!("{summary}\n{problem}");
     }
     Explanation { summary, tasks }
 }

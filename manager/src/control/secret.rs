@@ -59,6 +59,14 @@ impl Handler for RemoveSecret {
                 users.join(", ")
             )));
         }
+        let is_needed =
+            |name: &str| secret.spec.kind == SecretKind::Secret && name == secret.spec.name;
+        if call.state.issuers().is_some_and(|it| it.settings.secrets().any(is_needed)) {
+            return Err(Failure::precondition(format!(
+                "secret '{}' is needed for ordering certificates; change `shoal cert config` first",
+                secret.spec.name
+            )));
+        }
         let key = ObjectKey::Secret(id);
         call.context.propose(vec![StoreAction::Remove { key, version: None }]).await
     }

@@ -39,6 +39,7 @@ pub async fn run_all(context: Context) {
     loops.spawn(runner::run(context.clone(), enforcer::Enforcer::default()).boxed());
     loops.spawn(runner::run(context.clone(), reaper::Reaper::default()).boxed());
     loops.spawn(runner::run(context.clone(), deployer::Deployer::default()).boxed());
+    loops.spawn(crate::certificates::run(context.clone()));
     let netfeeds = context.netfeeds.clone();
     let allocator = allocator::AllocatorLoop::new(move || netfeeds.confirmed());
     loops.spawn(runner::run(context.clone(), allocator).boxed());

@@ -3,9 +3,11 @@
 use super::{Invalid, ensure, labels, list_bound, no_nul};
 use crate::expansion::{FileValues, TEMPLATED_FILES_BYTES_MAX, task_count};
 use crate::store::State;
+use shoal_model::certificate::{SECRET_LABEL, Source};
 use shoal_model::container::Signal;
 use shoal_model::secret::{OnChange, SecretKind, SecretSpec, TASK_FILES_BYTES_MAX};
 use shoal_model::{ContainerSpec, Secret, ServiceSpec, template};
+use shoal_transport::ca::site::Site;
 use std::collections::BTreeSet;
 
 const FIELD: &str = "TaskTemplate.ContainerSpec";
@@ -31,6 +33,18 @@ pub(crate) fn secret(spec: &SecretSpec, data: &[u8]) -> Result<(), Invalid> {
     ensure((1..kind.bytes_max()).contains(&data.len()), "Data", || {
         format!("{kind} data must be larger than 0 and less than {} bytes", kind.bytes_max())
     })?;
+    if spec.labels.contains_key(SECRET_LABEL) {
+        ensure(*kind == SecretKind::Secret, SECRET_LABEL, || {
+            "readers see the data of a config: put the certificate and its key in a secret"
+                .to_owned()
+        })?;
+        Site::from_bundle(data, Source::Secret(name.clone())).map_err(|why| {
+            Invalid::new(
+                "Data",
+                format!("secret `{name}` has the label `{SECRET_LABEL}`, but {why}"),
+            )
+        })?;
+    }
     if spec.templated {
         template::check_file(data).map_err(|why| Invalid::new("Data", why))?;
     }

@@ -1,0 +1,158 @@
+//! HTTP for orders: requests to the authority, and the leader's own look at a challenge.
+
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, join_all};
+use http::header::{HOST, LOCATION, RETRY_AFTER};
+use http::{Method, StatusCode};
+use http_body_util::BodyExt as _;
+use instant_acme::{BodyWrapper, BytesResponse, HttpClient, Problem};
+use shoal_http::{Client, Payload, Proxies, Request, Trust, Url, read_body};
+use std::collections::BTreeSet;
+use std::error::Error;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, SystemTime};
+use tokio::time::timeout;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+const BODY_BYTES_MAX: u64 = 256 << 10;
+const ADDRESSES_MAX: usize = 16;
+
+type AnyError = Box<dyn Error + Send + Sync>;
+
+/// The client of one attempt.
+#[derive(Clone)]
+pub(super) struct Web {
+    pub(super) client: Arc<Client>,
+    /// The seconds in the `Retry-After` of the last refusal, which the ACME library does not pass on.
+    asked_wait: Arc<AtomicU64>,
+}
+
+impl Web {
+    pub(super) fn new(trust: Trust) -> Self {
+        let client = Arc::new(Client::new(trust, None, Some(&Proxies::default())));
+        Self { client, asked_wait: Arc::default() }
+    }
+
+    pub(super) fn asked_wait(&self) -> Duration {
+        Duration::from_secs(self.asked_wait.load(Ordering::Relaxed))
+    }
+
+    async fn send(
+        &self,
+        request: http::Request<BodyWrapper<Bytes>>,
+    ) -> Result<(http::response::Parts, Bytes), AnyError> {
+        let (head, body) = request.into_parts();
+        let url = Url::parse(&head.uri.to_string())?;
+        if url.scheme() != "https" {
+            return Err("the authority named a URL without https".into());
+        }
+        let payload = Payload::Bytes(body.collect().await?.to_bytes());
+        let kind = head.headers.get(http::header::CONTENT_TYPE).and_then(|it| it.to_str().ok());
+        let headers: Vec<_> = kind.map(|it| (http::header::CONTENT_TYPE, it)).into_iter().collect();
+        let request = Request { method: &head.method, headers: &headers, payload: &payload };
+        let (head, body) = self.client.once(&url, request, None).await?.into_parts();
+        Ok((head, read_body(http::Response::new(body), BODY_BYTES_MAX).await?))
+    }
+}
+
+impl HttpClient for Web {
+    fn request(
+        &self,
+        request: http::Request<BodyWrapper<Bytes>>,
+    ) -> BoxFuture<'static, Result<BytesResponse, instant_acme::Error>> {
+        let web = self.clone();
+        Box::pin(async move {
+            let sent = timeout(REQUEST_TIMEOUT, web.send(request)).await;
+            let sent = sent.unwrap_or_else(|silence| Err(silence.into()));
+            let (mut parts, body) = sent.map_err(instant_acme::Error::Other)?;
+            let wait = parts.headers.remove(RETRY_AFTER).and_then(|it| seconds(it.to_str().ok()?));
+            // The library adds the value to the time without a check, so it only gets a bounded one.
+            let wait = wait.map(|seconds| seconds.min(30 * 24 * 3600));
+            parts
+                .headers
+                .extend(wait.map(|seconds| (RETRY_AFTER, http::HeaderValue::from(seconds))));
+            if parts.status == StatusCode::TOO_MANY_REQUESTS || parts.status.is_server_error() {
+                web.asked_wait.store(wait.unwrap_or(0), Ordering::Relaxed);
+                let said = serde_json::from_slice::<Problem>(&body).ok().and_then(|it| it.detail);
+                let detail =
+                    said.map_or(parts.status.to_string(), |it| format!("{}: {it}", parts.status));
+                return Err(instant_acme::Error::Api(Problem {
+                    r#type: None,
+                    detail: Some(detail),
+                    status: Some(parts.status.as_u16()),
+                    subproblems: Vec::new(),
+                }));
+            }
+            Ok(BytesResponse { parts, body: Box::new(body) })
+        })
+    }
+}
+
+fn seconds(retry_after: &str) -> Option<u64> {
+    let date =
+        || httpdate::parse_http_date(retry_after).ok()?.duration_since(SystemTime::now()).ok();
+    retry_after.trim().parse().ok().or_else(|| Some(date()?.as_secs()))
+}
+
+/// An error with its causes, in one line.
+pub(super) fn describe(err: &dyn Error) -> String {
+    let mut text = err.to_string();
+    let mut cause = err.source();
+    while let Some(next) = cause {
+        text = format!("{text}: {next}");
+        cause = next.source();
+    }
+    text
+}
+
+/// Fetches a challenge from each address of the host, as the authority will. An address that does not answer is
+/// forgiven if another does: the leader may lack IPv6, and authorities fall back too.
+pub(super) async fn check(host: &str, token: &str, answer: &str) -> Result<(), String> {
+    let found = timeout(CHECK_TIMEOUT * 2, tokio::net::lookup_host((host, 80))).await;
+    let found = found.ok().and_then(Result::ok).into_iter().flatten();
+    let addresses: BTreeSet<IpAddr> = found.map(|it| it.ip()).collect();
+    if addresses.is_empty() {
+        return Err("the name has no address in DNS".to_owned());
+    }
+    // Authorities follow a redirect to HTTPS without looking at the certificate.
+    let client = Client::new(Trust::Anyone, None, None);
+    let path = format!("/.well-known/acme-challenge/{token}");
+    let asked = addresses.iter().take(ADDRESSES_MAX);
+    let fetches = asked.map(|ip| timeout(CHECK_TIMEOUT, fetch(&client, *ip, host, &path)));
+    let mut is_served = false;
+    for (ip, fetched) in addresses.iter().zip(join_all(fetches).await) {
+        match fetched {
+            Ok(Ok(body)) if body.trim_ascii_end() == answer.as_bytes() => is_served = true,
+            Ok(Ok(_)) => {
+                return Err(format!("the name points to {ip}, where another server answers"));
+            }
+            Ok(Err(_)) | Err(_) => {}
+        }
+    }
+    if is_served {
+        return Ok(());
+    }
+    let addresses: Vec<_> = addresses.iter().take(4).map(IpAddr::to_string).collect();
+    Err(format!("the name points to {}, where port 80 does not answer", addresses.join(", ")))
+}
+
+/// The body of the answer, or an empty one for any answer that can't be a challenge's.
+async fn fetch(client: &Client, ip: IpAddr, host: &str, path: &str) -> Result<Bytes, AnyError> {
+    let url = Url::parse(&format!("http://{}{path}", SocketAddr::new(ip, 80)))?;
+    let (method, payload, headers) = (Method::GET, Payload::EMPTY, [(HOST, host)]);
+    let request = Request { method: &method, headers: &headers, payload: &payload };
+    let mut response = client.once(&url, request, None).await?;
+    let location = response.headers().get(LOCATION).and_then(|it| it.to_str().ok());
+    if let Some(location) = location.filter(|_| response.status().is_redirection()) {
+        let target = Url::parse(&format!("http://{host}{path}"))?.join(location)?;
+        let Ok(followed) = client.follow(&target, Request { headers: &[], ..request }, None).await
+        else {
+            return Ok(Bytes::new());
+        };
+        response = followed.0;
+    }
+    Ok(read_body(response, 1024).await.unwrap_or_default())
+}
