@@ -8,6 +8,7 @@
 )]
 
 pub(crate) mod build;
+pub(crate) mod certificate;
 pub(crate) mod cluster;
 pub(crate) mod container;
 pub(crate) mod daemon;
@@ -51,6 +52,9 @@ pub(crate) enum Command {
     /// Manage stacks: the services of Compose files
     #[command(subcommand)]
     Stack(stack::StackCommand),
+    /// Manage the certificates of routes
+    #[command(subcommand)]
+    Cert(certificate::CertCommand),
     /// Manage secrets
     #[command(subcommand)]
     Secret(secret::SecretCommand),

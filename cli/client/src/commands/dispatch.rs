@@ -11,8 +11,8 @@ use crate::client::Client;
 use crate::commands::build::build;
 use crate::commands::prune::{Unused, prune};
 use crate::commands::{
-    container, context, copy, image, inspect, logs, net, network, node, playground, registry,
-    remote, run, secret, service, stack, stats, swarm, system, until_interrupted, volume,
+    certificate, container, context, copy, image, inspect, logs, net, network, node, playground,
+    registry, remote, run, secret, service, stack, stats, swarm, system, until_interrupted, volume,
 };
 use crate::connection::config;
 use crate::error::{CliError, Result};
@@ -36,6 +36,7 @@ async fn on_daemon(client: &Client, command: Command) -> Result<()> {
     match command {
         Command::Service(command) => service::dispatch(client, command).await,
         Command::Stack(command) => stack::dispatch(client, command).await,
+        Command::Cert(command) => certificate::dispatch(client, command).await,
         Command::Secret(command) => secret::dispatch(client, SecretKind::Secret, command).await,
         Command::Config(command) => secret::dispatch(client, SecretKind::Config, command).await,
         Command::Node(command) => node::dispatch(client, command).await,

@@ -5,6 +5,7 @@ mod backup;
 mod build;
 mod build_session;
 mod canary;
+mod certificate;
 mod change;
 pub(crate) mod container;
 pub(crate) mod context;

@@ -4,6 +4,7 @@ mod absent;
 mod archive;
 mod build;
 mod buildkit;
+mod certificates;
 mod container_io;
 mod container_list;
 mod containers;
@@ -44,6 +45,7 @@ pub(crate) fn table() -> Vec<Route> {
         archive::routes,
         build::routes,
         buildkit::routes,
+        certificates::routes,
         container_io::routes,
         container_list::routes,
         containers::routes,

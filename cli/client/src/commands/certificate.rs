@@ -1,0 +1,108 @@
+//! `shoal cert …`: the certificates of routes.
+
+use crate::args::certificate::{CertCommand, ConfigArgs};
+use crate::client::{Client, protocol};
+use crate::commands::{for_each, print, print_objects};
+use crate::error::{CliError, Result};
+use crate::render::list::{self, Column, ListStyle};
+use serde_json::json;
+use shoal_wire::v1::certificate::{
+    AcmeSettings, DnsSettings, LIST, LOCAL_ROOT, RENEW, SET_SETTINGS, SETTINGS,
+};
+
+const COLUMNS: &[Column] = &[
+    ("HOST", "Host"),
+    ("STATE", "State"),
+    ("SOURCE", "Source"),
+    ("ISSUER", "Issuer"),
+    ("EXPIRES", "Expires"),
+];
+
+pub(crate) async fn dispatch(client: &Client, command: CertCommand) -> Result<()> {
+    match command {
+        CertCommand::Ls { format, quiet } => {
+            ls(client, &ListStyle { format: format.as_deref(), quiet: quiet.then_some("Host") })
+                .await
+        }
+        CertCommand::Inspect { format, hosts } => {
+            let all = client.v1(&LIST, &[]).send().await?;
+            let find = |host: &String| {
+                let found = all.iter().find(|it| it.host.eq_ignore_ascii_case(host));
+                found.ok_or_else(|| CliError::daemon(404, format!("no such certificate: {host}")))
+            };
+            print_objects(&hosts.iter().map(find).collect::<Result<Vec<_>>>()?, &format)
+        }
+        CertCommand::Renew { hosts } => {
+            for_each(&hosts, async |host| {
+                client.v1(&RENEW, &[host]).send().await?;
+                print(&format!("{host}\n"))
+            })
+            .await
+        }
+        CertCommand::Root => print(&client.v1(&LOCAL_ROOT, &[]).send().await?.certificate),
+        CertCommand::Config(args) => {
+            let current = client.v1(&SETTINGS, &[]).send().await?;
+            if *args == ConfigArgs::default() {
+                return print(&(serde_json::to_string_pretty(&current).map_err(protocol)? + "\n"));
+            }
+            client.v1(&SET_SETTINGS, &[]).body(&changed(current, *args)?).send().await
+        }
+    }
+}
+
+async fn ls(client: &Client, style: &ListStyle<'_>) -> Result<()> {
+    let all = client.v1(&LIST, &[]).send().await?;
+    let rows = list::rows(all.iter().map(|one| {
+        let issued = one.issued.as_ref();
+        json!({
+            "Host": one.host,
+            "State": one.state,
+            "Source": one.source,
+            "Issuer": issued.map_or("", |it| it.issuer.as_str()),
+            "Expires": issued.and_then(|it| it.not_after.get(..16)).unwrap_or_default().replace('T', " "),
+            "Problem": one.problem.as_deref().unwrap_or_default(),
+        })
+    }));
+    print(&list::render(&rows, COLUMNS, &[], style)?)?;
+    if style.format.is_none() && style.quiet.is_none() {
+        all.iter().flat_map(|one| &one.problem).for_each(|problem| eprintln!("{problem}"));
+    }
+    Ok(())
+}
+
+/// The settings with the options applied.
+fn changed(current: AcmeSettings, args: ConfigArgs) -> Result<AcmeSettings> {
+    let current = if args.reset { AcmeSettings::default() } else { current };
+    let text = |new: Option<String>, old| new.or(old).filter(|it| !it.is_empty());
+    let read = |path: &std::path::Path| {
+        std::fs::read_to_string(path).map_err(CliError::file("read", path))
+    };
+    let roots = args.directory_roots.as_deref().map(read).transpose()?;
+    let mut old = current.dns.unwrap_or_default();
+    if args.dns_hook.is_some() {
+        (old.server, old.key, old.algorithm) = (None, None, None);
+    }
+    if args.dns_server.is_some() {
+        (old.hook, old.hook_secret) = (None, None);
+    }
+    let dns = DnsSettings {
+        server: text(args.dns_server, old.server),
+        key: args.dns_key.or(old.key),
+        algorithm: text(args.dns_algorithm, old.algorithm),
+        hook: text(args.dns_hook, old.hook),
+        hook_secret: text(args.dns_hook_secret, old.hook_secret),
+        wait_seconds: args.dns_wait.or(old.wait_seconds),
+        all: args.dns_all.unwrap_or(old.all),
+    };
+    // A binding is good for one authority only.
+    let is_same = args.directory.is_none() || args.directory == current.directory;
+    Ok(AcmeSettings {
+        directory: text(args.directory, current.directory),
+        directory_roots: text(roots, current.directory_roots),
+        email: text(args.email, current.email),
+        profile: text(args.profile, current.profile),
+        binding: args.binding.or(current.binding.filter(|_| is_same)),
+        dns: Some(dns).filter(|dns| *dns != DnsSettings::default()),
+        skip_check: args.skip_check.unwrap_or(current.skip_check),
+    })
+}

@@ -1,0 +1,115 @@
+//! The certificates of routes, and how they are ordered. No answer holds a key.
+
+use super::endpoint::{Endpoint, Method};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+pub const LIST: Endpoint<Vec<Certificate>> =
+    Endpoint::new(Method::Get, "/certificates", "Lists the certificates of routes, by host.");
+
+pub const RENEW: Endpoint = Endpoint::new(
+    Method::Post,
+    "/certificates/{name}/renew",
+    "Makes the certificate of a host due now, and ends its back-off.",
+);
+
+pub const SETTINGS: Endpoint<AcmeSettings> =
+    Endpoint::new(Method::Get, "/acme", "Shows how certificates are ordered.");
+
+pub const SET_SETTINGS: Endpoint<(), (), AcmeSettings> =
+    Endpoint::new(Method::Put, "/acme", "Replaces the settings for ordering certificates.");
+
+pub const LOCAL_ROOT: Endpoint<LocalRoot> = Endpoint::new(
+    Method::Get,
+    "/local-root",
+    "Shows the root of the authority for private names. It exists once a route has had such a name.",
+);
+
+/// The certificate of one host.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct Certificate {
+    pub host: String,
+    /// `valid`, `renewing`, `pending`, `failing`, `expired` or `unused`.
+    pub state: String,
+    /// Where the next one comes from: `acme`, `local` or `secret NAME`.
+    pub source: String,
+    /// What is wrong or still awaited.
+    pub problem: Option<String>,
+    pub issued: Option<IssuedCertificate>,
+    /// The URL of the order that is under way.
+    pub order: Option<String>,
+    /// The authority is not asked before this time.
+    pub retry_at: Option<String>,
+}
+
+/// What is served for a host.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct IssuedCertificate {
+    pub issuer: String,
+    /// In hexadecimal.
+    pub serial: String,
+    pub not_before: String,
+    pub not_after: String,
+    /// When its successor is due.
+    pub renew_at: String,
+    /// The chain in PEM.
+    pub chain: String,
+}
+
+/// The root of the local authority.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct LocalRoot {
+    /// In PEM.
+    pub certificate: String,
+}
+
+/// How certificates are ordered.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct AcmeSettings {
+    /// The URL of the authority's directory. The default is Let's Encrypt's.
+    pub directory: Option<String>,
+    /// Roots in PEM that the directory's server and the DNS hook may have, besides the machine's.
+    pub directory_roots: Option<String>,
+    pub email: Option<String>,
+    pub profile: Option<String>,
+    /// The external account binding.
+    pub binding: Option<NamedKey>,
+    #[serde(rename = "DNS")]
+    pub dns: Option<DnsSettings>,
+    /// The leader does not fetch an HTTP challenge itself before it tells the authority.
+    pub skip_check: bool,
+}
+
+/// A key in Base64 that is kept in a secret.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct NamedKey {
+    /// The name by which its issuer knows it.
+    #[serde(rename = "ID")]
+    pub id: String,
+    /// The name of the secret.
+    pub secret: String,
+}
+
+/// How DNS-01 challenges are answered: with `Server` and `Key`, or with `Hook`.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct DnsSettings {
+    /// `HOST:PORT` of a server that takes updates (RFC 2136).
+    pub server: Option<String>,
+    pub key: Option<NamedKey>,
+    /// `hmac-sha256` (the default), `hmac-sha384` or `hmac-sha512`.
+    pub algorithm: Option<String>,
+    /// A URL that takes `POST /present` and `POST /cleanup`.
+    pub hook: Option<String>,
+    /// The name of a secret with the value of the hook's `Authorization` header.
+    pub hook_secret: Option<String>,
+    /// The time that a record needs to reach all of the zone's servers. The default is 60.
+    pub wait_seconds: Option<u64>,
+    /// All names are proved through DNS, and not only wildcards.
+    pub all: bool,
+}
