@@ -5,6 +5,7 @@ mod clients;
 mod deny;
 mod fuzz;
 mod package;
+mod proxy;
 mod reboot;
 mod report;
 mod stacks;
@@ -46,6 +47,8 @@ usage: cargo xtask COMMAND
                    cluster [network], failover, busy, run, dockerfile, images, agents, overlay [traffic|rolling|requests|tables],
                    netstate [SERVICES], spread [shoal|swarm] [MB], updates [shoal|swarm] [REPLICAS], stack, lookups [SERVICES],
                    beside PATH [containers|services|failover|OVERLAY PART]… [PAIRS] (in turn with another build of shoal)
+  bench proxy [ROUNDS]
+                   the HTTPS proxy beside Caddy, Traefik and HAProxy (installs them)
   bench build [COMMIT…]
                    time the first build and rebuilds of these commits and of HEAD
   bench report     run the benchmarks of docs/reference/measurements.md, and write its table and chart
@@ -155,6 +158,7 @@ fn main() -> ExitCode {
         ["fuzz", "repeat", target, input] => fuzz::repeat(target, input),
         ["fuzz", minutes, targets @ ..] => fuzz::fuzz(minutes, targets),
         ["bench", "build", commits @ ..] => build_times::measure(commits),
+        ["bench", "proxy", rounds @ ..] => proxy::bench(rounds),
         ["bench", "report"] => report::measure_and_write(),
         ["bench", "redraw"] => report::write(),
         ["bench", name, args @ ..] => bench(name, args),
@@ -311,7 +315,9 @@ fn book() -> Result<()> {
 fn long(filters: &[&str]) -> Result<()> {
     require_root()?;
     install_packages(LONG_PACKAGES)?;
-    let mut command = Suite::build()?.multi_host();
+    let suite = Suite::build()?;
+    proxy::judge(&suite, filters)?;
+    let mut command = suite.multi_host();
     command.args(["--test-threads=1", "--ignored", "--nocapture", "--skip", "soak::"]);
     // The scenes among them need the programs of `clients`.
     for name in [

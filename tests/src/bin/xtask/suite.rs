@@ -44,7 +44,7 @@ impl Suite {
     /// packages has other features, and would compile the dependencies again.
     pub(crate) fn build() -> Result<Self> {
         let output = cargo_for_tests(&["build", "--workspace", "--bins", "--tests"])
-            .args(["--example", "shim", "--example", "netd"])
+            .args(["--example", "shim", "--example", "netd", "--example", "serve"])
             .arg("--message-format=json-render-diagnostics")
             .stderr(Stdio::inherit())
             .output()
@@ -65,6 +65,12 @@ impl Suite {
         let mut command = self.multi_host.command();
         command.env("RUST_TEST_THREADS", CLUSTERS_MAX);
         command
+    }
+
+    /// The command that runs the test program whose source ends with `path`.
+    pub(crate) fn program(&self, path: &str) -> Result<Command> {
+        let found = self.others.iter().find(|program| program.source.ends_with(path));
+        Ok(found.with_context(|| format!("cargo did not build `{path}`"))?.command())
     }
 
     /// Runs these ignored multi-host tests. A name that matches no test is an error, so none is left out unnoticed.
@@ -126,7 +132,7 @@ impl Program {
     fn turn(&self) -> Turn {
         match self.package_dir.file_name().and_then(|name| name.to_str()) {
             Some("chaos") => Turn::Idle,
-            Some("manager") => Turn::Alone,
+            Some("manager" | "proxy") => Turn::Alone,
             Some("overlay-net" | "transport") => Turn::Last,
             _ => Turn::Beside,
         }

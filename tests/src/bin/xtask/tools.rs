@@ -1,8 +1,9 @@
 //! Installs the programs that checks need below `target`, if this machine lacks them.
 
 use crate::{cargo, is_installed, root, run};
-use anyhow::Result;
-use std::path::PathBuf;
+use anyhow::{Context, Result};
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The path of a program that is written in Rust. It is compiled only if conda-forge's build can't be had.
@@ -17,6 +18,27 @@ pub(crate) fn rust_program(name: &str, version: &str) -> Result<PathBuf> {
     let package = format!("{name}@{version}");
     run(cargo(&["install", &package, "--locked", "--debug", "--root"]).arg(&dir))?;
     Ok(dir.join("bin").join(name))
+}
+
+/// The path of a program that is written in Go. `package` is what `go install` takes, with a version.
+pub(crate) fn go_program(name: &str, package: &str) -> Result<PathBuf> {
+    if is_installed(name) {
+        return Ok(name.into());
+    }
+    let dir = root().canonicalize()?.join("target").join(package.replace(['/', '@'], "-"));
+    if !dir.join(name).exists() {
+        run(Command::new("go").args(["install", package]).env("GOBIN", &dir))
+            .with_context(|| format!("install Go, or put `{name}` on the PATH"))?;
+    }
+    Ok(dir.join(name))
+}
+
+/// A value for `PATH` with which these programs are found, too.
+pub(crate) fn path_with(programs: &[PathBuf]) -> Result<OsString> {
+    let dirs = programs.iter().filter_map(|program| program.parent()).filter(|dir| dir.is_dir());
+    let usual = std::env::var_os("PATH").unwrap_or_default();
+    let all = std::env::split_paths(&usual).chain(dirs.map(Path::to_owned));
+    Ok(std::env::join_paths(all)?)
 }
 
 /// The path of `program` in a package of conda-forge. `None` if the machine has no micromamba, or that fails.

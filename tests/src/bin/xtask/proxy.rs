@@ -1,0 +1,46 @@
+//! The HTTPS proxy before other people's judges, and beside its rivals.
+
+use crate::suite::Suite;
+use crate::{cargo, example, install, is_installed, run, tools};
+use anyhow::{Context, Result};
+use std::process::Command;
+
+const JUDGE_PACKAGES: &[(&str, &str)] = &[("testssl.sh", "testssl"), ("chromium", "chromium")];
+const GO_JUDGES: [(&str, &str); 2] = [
+    ("h2spec", "github.com/summerwind/h2spec/cmd/h2spec@v2.2.1+incompatible"),
+    ("grpcurl", "github.com/fullstorydev/grpcurl/cmd/grpcurl@v1.9.3"),
+];
+const BENCH_PACKAGES: &[(&str, &str)] = &[
+    ("nghttp2-client", "h2load"),
+    ("haproxy", "haproxy"),
+    ("nginx", "nginx"),
+    ("openssl", "openssl"),
+    ("curl", "curl"),
+];
+/// From conda-forge: Debian has an old Caddy, and no Traefik.
+const RIVALS: [(&str, &str); 2] = [("caddy", "2.11.2"), ("traefik", "3.7.1")];
+
+/// Runs the ignored tests of the proxy.
+pub(crate) fn judge(suite: &Suite, filters: &[&str]) -> Result<()> {
+    install(JUDGE_PACKAGES)?;
+    let programs = GO_JUDGES.iter().map(|(name, package)| tools::go_program(name, package));
+    let mut command = suite.program("proxy/tests/outside/main.rs")?;
+    command.env("PATH", tools::path_with(&programs.collect::<Result<Vec<_>>>()?)?);
+    run(command.args(["--test-threads=1", "--ignored", "--nocapture"]).args(filters))
+}
+
+pub(crate) fn bench(rounds: &[&str]) -> Result<()> {
+    install(BENCH_PACKAGES)?;
+    let mut programs = Vec::new();
+    for (name, version) in RIVALS.into_iter().filter(|(name, _)| !is_installed(name)) {
+        let program = tools::from_conda_forge(name, version, name);
+        programs.push(
+            program.with_context(|| format!("install micromamba, or put `{name}` on the PATH"))?,
+        );
+    }
+    let mut build = cargo(&["build", "--profile", "dist", "--package", "shoal-proxy"]);
+    run(build.args(["--example", "serve", "--example", "rivals"]))?;
+    run(Command::new(example("rivals", "dist")?)
+        .args(rounds)
+        .env("PATH", tools::path_with(&programs)?))
+}
