@@ -11,10 +11,11 @@ use crate::report::suggestion;
 use crate::stack::{
     Condition, Dependency, LABEL_IMAGE, Namespace, Network, Pull, Secret, Service, Stack,
 };
-use crate::{build, container, deploy, networks, read};
+use crate::{build, container, deploy, networks, read, routes};
 use shoal_model::reference::check_name_or_id;
 use shoal_model::secret::SecretKind;
 use shoal_wire::docker::labels::HasSettings as _;
+use shoal_wire::docker::route::Route;
 use shoal_wire::docker::task_spec::ContainerSpec;
 use shoal_wire::docker::value::Base64;
 use std::collections::{BTreeMap, BTreeSet};
@@ -156,6 +157,7 @@ impl Context<'_> {
             let label = node.get("deploy").and_then(|it| it.get("labels")?.get(&err.label));
             label.unwrap_or(node).refuse(err.reason);
         }
+        self.add_routes(&mut spec.shoal.routes, &mut fields);
         files.spend_on(&spec, node)?;
         let pull = fields.with("pull_policy", |node| pull(node, build.is_some()));
         let pull = if named.is_none() { Some(Pull::Build) } else { pull };
@@ -167,6 +169,17 @@ impl Context<'_> {
             dependencies.filter_map(|(key, it)| it.reported(self.dependency(key, it))?).collect();
         finish(fields);
         Ok(Service { name, place: node.place(), spec, dependencies, build, pull })
+    }
+
+    /// Adds those of `x-routes` to the routes of the label. A secret of the stack is named by its key.
+    fn add_routes(&self, all: &mut Vec<Route>, service: &mut Fields<'_>) {
+        all.extend(routes::routes(service.items("x-routes")));
+        for name in all.iter_mut().filter_map(|route| route.basic_auth.as_mut()) {
+            if let Some((_, declared)) = self.secrets.iter().find(|(key, _)| *key == name.as_str())
+            {
+                name.clone_from(&declared.name);
+            }
+        }
     }
 
     fn image(&self, key: &str, service: &Node) -> Result<String> {

@@ -23,6 +23,7 @@ mod networks;
 mod node;
 mod read;
 mod report;
+mod routes;
 mod short;
 mod stack;
 #[cfg(test)]

@@ -35,6 +35,9 @@ impl Handler for UpdateCluster {
             return Err(Failure::out_of_date("cluster", &stored.spec.name));
         }
         validate::cluster(&self.spec)?;
+        if self.spec.traefik_labels && !stored.spec.traefik_labels {
+            validate::traefik_labels(state)?;
+        }
         if self.spec.mesh_pool != stored.spec.mesh_pool {
             return Err(Failure::invalid(format!(
                 "`MeshPool`: {}: the nodes already use {}: the pool can only be set when the \

@@ -3,43 +3,110 @@
 use super::error::Failure;
 use super::handler::{Call, Handler};
 use super::service::serves;
+use crate::netfeed::{Traffic, is_ingress_node};
 use crate::store::{Route, State};
-use shoal_model::TaskState;
 use shoal_model::control::request::ListRoutes;
 use shoal_model::control::{RouteBackend, RouteView};
+use shoal_model::ingress::TaskCounters;
+use shoal_model::route::RouteTls;
+use shoal_model::{NodeState, ServiceId, Task, TaskState, Timestamp};
+use std::collections::BTreeMap;
 
 impl Handler for ListRoutes {
     async fn handle(self, call: Call<'_>) -> Result<Vec<RouteView>, Failure> {
-        let state = call.state;
+        let (state, traffic) = (call.state, call.context.netfeeds.traffic());
+        let mut viewer = Viewer {
+            state,
+            now: call.context.clock.now(),
+            node_problems: node_problems(state, &traffic),
+            traffic,
+            ready: BTreeMap::new(),
+        };
         Ok(match &self.host {
-            Some(host) => state.routes_of_host(host).map(|it| view(state, it)).collect(),
-            None => state.routes().map(|it| view(state, it)).collect(),
+            Some(host) => state.routes_of_host(host).map(|it| viewer.detailed(it)).collect(),
+            None => state.routes().map(|it| viewer.listed(it)).collect(),
         })
     }
 }
 
-fn view(state: &State, route: Route<'_>) -> RouteView {
-    let Route { service, spec, from_labels } = route;
-    let tasks = state.tasks_by_service(service.id);
-    let ready = tasks.filter(|it| it.desired == TaskState::Running && serves(state, it));
-    let backends: Vec<_> = ready
-        .map(|task| RouteBackend {
-            task_id: task.id,
-            name: format!("{}.{}", service.spec.name, task.slot),
-            node_name: task.node_id.map(|id| state.node_name(id)).unwrap_or_default(),
-            counters: Default::default(),
-        })
-        .collect();
-    RouteView {
-        spec: spec.clone(),
-        service_id: service.id,
-        service_name: service.spec.name.clone(),
-        from_labels,
-        certificate: state.certificate_by_name(spec.key.host.as_str()).map(|it| it.without_keys()),
-        ready_tasks: backends.len() as u64,
-        backends,
-        counters: Default::default(),
-        last_minute: Default::default(),
-        problems: Vec::new(),
+struct Viewer<'a> {
+    state: &'a State,
+    now: Timestamp,
+    traffic: Traffic,
+    node_problems: Vec<String>,
+    /// The ready tasks of each service are counted once, however many routes it has.
+    ready: BTreeMap<ServiceId, u64>,
+}
+
+impl Viewer<'_> {
+    fn listed(&mut self, Route { service, spec, from_labels }: Route<'_>) -> RouteView {
+        let (state, name) = (self.state, &service.spec.name);
+        let count = || ready_tasks(state, service.id).count() as u64;
+        let ready_tasks = *self.ready.entry(service.id).or_insert_with(count);
+        let certificate = state
+            .certificate_by_name(spec.key.host.as_str())
+            .filter(|_| spec.options.tls == RouteTls::Required);
+        let mut problems = self.node_problems.clone();
+        problems.extend(certificate.and_then(|it| it.problem(self.now)));
+        if ready_tasks == 0 && spec.options.redirect.is_none() {
+            problems.push(format!(
+                "service `{name}` has no ready task: `shoal svc explain {name}` says why"
+            ));
+        }
+        let traffic = self.traffic.routes.get(&spec.key).copied().unwrap_or_default();
+        let mut certificate = certificate.map(|it| it.without_keys());
+        if let Some(issued) = certificate.as_mut().and_then(|it| it.issued.as_mut()) {
+            issued.chain_der.clear();
+        }
+        RouteView {
+            spec: spec.clone(),
+            service_id: service.id,
+            service_name: name.clone(),
+            from_labels,
+            certificate,
+            ready_tasks,
+            backends: Vec::new(),
+            counters: TaskCounters { requests: traffic.requests, errors: traffic.errors },
+            per_second: traffic.per_second,
+            problems,
+        }
     }
+
+    fn detailed(&mut self, route: Route<'_>) -> RouteView {
+        let (state, service) = (self.state, route.service);
+        let backends = ready_tasks(state, service.id).map(|task| {
+            let node_name = task.node_id.map(|id| state.node_name(id)).unwrap_or_default();
+            let place = if task.slot == 0 { node_name.clone() } else { task.slot.to_string() };
+            RouteBackend {
+                task_id: task.id,
+                name: format!("{}.{place}", service.spec.name),
+                node_name,
+                counters: self.traffic.tasks.get(&task.id).copied().unwrap_or_default(),
+            }
+        });
+        let backends = backends.collect();
+        RouteView { backends, ..self.listed(route) }
+    }
+}
+
+fn ready_tasks(state: &State, id: ServiceId) -> impl Iterator<Item = &Task> {
+    let tasks = state.tasks_by_service(id).map(|task| &**task);
+    tasks.filter(move |task| task.desired == TaskState::Running && serves(state, task))
+}
+
+/// What keeps ingress nodes from serving any route.
+fn node_problems(state: &State, traffic: &Traffic) -> Vec<String> {
+    let mut nodes = state.nodes().filter(|node| is_ingress_node(node)).peekable();
+    if nodes.peek().is_none() {
+        let fix = "shoal node update --label-add shoal.ingress=true NODE";
+        return vec![format!("no node is an ingress node: choose one with `{fix}`")];
+    }
+    let problems = nodes.filter_map(|node| {
+        let why = match node.status.state {
+            NodeState::Down => "it is down",
+            _ => traffic.problems.get(&node.id)?.as_str(),
+        };
+        Some(format!("ingress node `{}` does not serve: {why}", node.display_name()))
+    });
+    problems.collect()
 }

@@ -67,6 +67,12 @@ impl Handler for RemoveSecret {
                 secret.spec.name
             )));
         }
+        if let Some(route) = call.state.route_secret_users(secret).next() {
+            return Err(Failure::precondition(format!(
+                "secret '{}' is in use by route `{}` of service `{}`: change or remove that route first",
+                secret.spec.name, route.spec.key, route.service.spec.name
+            )));
+        }
         let key = ObjectKey::Secret(id);
         call.context.propose(vec![StoreAction::Remove { key, version: None }]).await
     }

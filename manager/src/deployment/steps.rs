@@ -190,11 +190,15 @@ impl<'a> Steps<'a> {
     }
 }
 
-/// Whether the obsolete service `old` has to be pruned before `new` is released, because it has a port or data of it.
+/// Whether the obsolete service `old` has to be pruned before `new` is released, because it has a port, a route or data of it.
 pub(crate) fn is_in_the_way(old: &Service, new: &ServiceSpec) -> bool {
     let is_taken = |number| number != 0 && old.ports.iter().any(|it| it.published == number);
     let shares_port = new.endpoint.ports.iter().any(|port| is_taken(port.published));
-    shares_port || written_data(new).any(|data| written_data(&old.spec).any(|it| it == data))
+    let shares_route =
+        new.routes.iter().any(|it| old.spec.routes.iter().any(|own| own.key == it.key));
+    shares_port
+        || shares_route
+        || written_data(new).any(|data| written_data(&old.spec).any(|it| it == data))
 }
 
 /// The names of the volumes and the paths of the host that the tasks may write to.

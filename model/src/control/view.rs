@@ -1,7 +1,7 @@
 //! Stored objects together with what the leader derives from them.
 
 use crate::certificate::Certificate;
-use crate::ingress::{RouteCounters, TaskCounters};
+use crate::ingress::TaskCounters;
 use crate::netstate::NetEndpoint;
 use crate::network::{AddressLease, MeshAddress, Network, ServiceVip, WireGuardDescription};
 use crate::route::RouteSpec;
@@ -104,15 +104,16 @@ pub struct RouteView {
     pub service_name: String,
     /// Traefik's labels made the route.
     pub from_labels: bool,
-    /// Without keys.
+    /// Without its keys and its chain.
     pub certificate: Option<Certificate>,
     /// The number of tasks that get requests.
     pub ready_tasks: u64,
     /// These tasks. Lists leave them out.
     pub backends: Vec<RouteBackend>,
     /// The sum over the proxies, since each of them started.
-    pub counters: RouteCounters,
-    pub last_minute: TaskCounters,
+    pub counters: TaskCounters,
+    /// The requests a second, lately.
+    pub per_second: u64,
     /// Sentences on what keeps the route from working.
     pub problems: Vec<String>,
 }

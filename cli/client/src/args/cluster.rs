@@ -188,6 +188,18 @@ pub(crate) struct SettingFlags {
     /// Number of finished tasks kept per slot; -1: all
     #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
     pub(crate) task_history_limit: Option<i64>,
+    /// Believe the forwarded headers of these peers of the ingress nodes; replaces the list; or none
+    #[arg(long, value_name = "CIDR")]
+    pub(crate) trusted_proxy: Vec<String>,
+    /// Expect the PROXY protocol from trusted proxies
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) proxy_protocol: Option<bool>,
+    /// Log each request of the routes on its ingress node
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) access_log: Option<bool>,
+    /// Make routes from Traefik's labels on services
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) traefik_labels: Option<bool>,
 }
 
 #[derive(Debug, Args)]

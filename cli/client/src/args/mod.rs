@@ -19,6 +19,7 @@ pub(crate) mod network;
 mod output;
 pub(crate) mod playground;
 pub(crate) mod resources;
+pub(crate) mod route;
 pub(crate) mod secret;
 pub(crate) mod service;
 pub(crate) mod stack;
@@ -55,6 +56,9 @@ pub(crate) enum Command {
     /// Manage the certificates of routes
     #[command(subcommand)]
     Cert(certificate::CertCommand),
+    /// Show the routes: host names that lead to services
+    #[command(subcommand)]
+    Route(route::RouteCommand),
     /// Manage secrets
     #[command(subcommand)]
     Secret(secret::SecretCommand),

@@ -328,6 +328,11 @@ pub(crate) struct CreateArgs {
     /// published=8080,target=80[,protocol=udp][,mode=ingress|host][,addr=CIDR][,allow=CIDR]
     #[arg(short, long = "publish", value_name = "PORT")]
     pub(crate) ports: Vec<String>,
+    /// Serve a host name over HTTPS: HOST[/PATH]:PORT[,OPTION...]. Options: strip-prefix,
+    /// allow=CIDR, basic-auth=SECRET, forward-auth=SERVICE:PORT[/PATH], auth-header=NAME,
+    /// header=NAME:VALUE, sticky[=COOKIE], max-body=SIZE, redirect=HOST, protocol=h2c, tls=off
+    #[arg(long = "route", value_name = "ROUTE")]
+    pub(crate) routes: Vec<String>,
     /// Add a custom host-to-IP mapping: HOST:IP
     #[arg(long = "host", visible_alias = "add-host", alias = "host-entry")]
     pub(crate) hosts: Vec<String>,
@@ -442,6 +447,12 @@ pub(crate) struct UpdateArgs {
     /// Remove ports by their target, or else their published port: 80, 80-90, 8080:80, 53/udp
     #[arg(long)]
     pub(crate) publish_rm: Vec<String>,
+    /// Add a route, or replace the one with its host and path: HOST[/PATH]:PORT[,OPTION...]
+    #[arg(long, value_name = "ROUTE")]
+    pub(crate) route_add: Vec<String>,
+    /// Remove a route
+    #[arg(long, value_name = "HOST[/PATH]")]
+    pub(crate) route_rm: Vec<String>,
     /// Add a Linux capability
     #[arg(long)]
     pub(crate) cap_add: Vec<String>,

@@ -5,8 +5,9 @@ use crate::client::Client;
 use crate::commands::print;
 use crate::error::{CliError, Result};
 use crate::spec::parse::{self, given};
-use crate::spec::settings::set;
+use crate::spec::settings::{self, set};
 use crate::terminal;
+use shoal_wire::docker::labels::BLOCKS_OR_NONE;
 use shoal_wire::docker::node::{Node, NodeState};
 use shoal_wire::docker::settings::AS_FIELDS;
 use shoal_wire::docker::swarm::{CaConfig, ExternalCa, Swarm, SwarmSpec, UnlockKey};
@@ -38,6 +39,14 @@ pub(super) fn apply_settings(spec: &mut SwarmSpec, flags: &SettingFlags) -> Resu
     set(&mut spec.raft.snapshot_interval, flags.snapshot_interval);
     set(&mut spec.raft.keep_old_snapshots, flags.max_snapshots);
     set(&mut spec.orchestration.task_history_retention_limit, flags.task_history_limit);
+    let trusted = Some(flags.trusted_proxy.join(",")).filter(|_| !flags.trusted_proxy.is_empty());
+    set(
+        &mut spec.shoal.trusted_proxies,
+        settings::read("--trusted-proxy", &trusted, BLOCKS_OR_NONE)?,
+    );
+    set(&mut spec.shoal.proxy_protocol, flags.proxy_protocol);
+    set(&mut spec.shoal.access_log, flags.access_log);
+    set(&mut spec.shoal.traefik_labels, flags.traefik_labels);
     apply_authority(spec.ca_config.get_or_insert_default(), &flags.authority)
 }
 

@@ -12,7 +12,7 @@ use crate::commands::build::build;
 use crate::commands::prune::{Unused, prune};
 use crate::commands::{
     certificate, container, context, copy, image, inspect, logs, net, network, node, playground,
-    registry, remote, run, secret, service, stack, stats, swarm, system, until_interrupted, volume,
+    registry, remote, route, run, secret, service, stack, stats, swarm, system, until_interrupted, volume,
 };
 use crate::connection::config;
 use crate::error::{CliError, Result};
@@ -39,6 +39,7 @@ async fn on_daemon(client: &Client, command: Command) -> Result<()> {
         Command::Cert(command) => certificate::dispatch(client, command).await,
         Command::Secret(command) => secret::dispatch(client, SecretKind::Secret, command).await,
         Command::Config(command) => secret::dispatch(client, SecretKind::Config, command).await,
+        Command::Route(command) => route::dispatch(client, command).await,
         Command::Node(command) => node::dispatch(client, command).await,
         Command::Membership(command) => {
             swarm::dispatch(client, SwarmGroup::Membership(command)).await

@@ -30,6 +30,7 @@ mod reasons;
 pub(crate) mod registry;
 mod remote;
 mod rollout;
+mod route;
 pub(crate) mod run;
 mod secret;
 pub(crate) mod service;

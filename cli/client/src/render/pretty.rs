@@ -144,6 +144,7 @@ pub(crate) fn service(service: &Service, now: Timestamp) -> String {
         format!(" PublishedPort = {published}\n  Protocol = {protocol}\n  TargetPort = {target}\n  PublishMode = {mode}")
     });
     sheet.section("Ports:", ports.collect());
+    sheet.section("Routes:", spec.shoal.routes.iter().map(|it| format!(" {it}")).collect());
     if let Some(check) = &task.container_spec.healthcheck {
         sheet.line(" Healthcheck:\n  Interval = ", &go_duration(check.interval));
         sheet.line("  Retries = ", &check.retries.to_string());

@@ -8,6 +8,7 @@ pub(crate) mod network;
 pub(crate) mod parse;
 pub(crate) mod removal;
 pub(crate) mod resources;
+mod route;
 pub(crate) mod secret;
 pub(crate) mod service;
 pub(crate) mod settings;

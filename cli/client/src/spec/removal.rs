@@ -2,7 +2,7 @@
 //! nothing. Removals come before additions.
 
 use super::endpoint::NetworkIds;
-use super::{network, parse};
+use super::{network, parse, route};
 use crate::args::service::UpdateArgs;
 use crate::error::{CliError, Result};
 use shoal_model::device::Device;
@@ -19,6 +19,9 @@ pub(super) fn apply(spec: &mut ServiceSpec, args: &UpdateArgs, ids: &NetworkIds)
     Flag("--device-rm", &args.device_rm).remove(&mut spec.shoal.devices, |it| device_names(it))?;
     Flag("--label-rm", &args.label_rm).remove_labels(spec, |spec| &mut spec.labels)?;
     ports(spec, &args.publish_rm)?;
+    let key_of = |text: &str| Ok(route::read("--route-rm", text)?.key());
+    Flag("--route-rm", &args.route_rm)
+        .remove_as(&mut spec.shoal.routes, key_of, |it| vec![it.key()])?;
     let task = &mut spec.task_template;
     placement(task, args)?;
     let id_of = |text: &str| {

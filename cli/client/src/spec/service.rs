@@ -38,6 +38,7 @@ pub(crate) fn create(args: &CreateArgs) -> Result<ServiceSpec> {
     };
     endpoint::create(&mut spec, args)?;
     add_devices(&mut spec.shoal.devices, &args.devices);
+    super::route::add(&mut spec.shoal.routes, "--route", &args.routes)?;
     add_generic_resources(&mut spec.task_template, &args.generic_resources)?;
     apply_flags(&mut spec, &args.flags)?;
     Ok(spec)
@@ -109,6 +110,7 @@ pub(crate) fn update(spec: &mut ServiceSpec, args: &UpdateArgs, ids: &NetworkIds
     container.mounts.extend(added);
     endpoint::update(spec, args, ids)?;
     add_devices(&mut spec.shoal.devices, &args.device_add);
+    super::route::add(&mut spec.shoal.routes, "--route-add", &args.route_add)?;
     apply_flags(spec, &args.flags)
 }
 

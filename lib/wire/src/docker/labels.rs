@@ -117,6 +117,13 @@ pub const BLOCKS: Form<Vec<IpNet>> = Form {
     show: |blocks| Vec::from_iter(blocks.iter().map(IpNet::to_string)).join(","),
 };
 
+/// Like [`BLOCKS`], or `none`.
+pub const BLOCKS_OR_NONE: Form<Vec<IpNet>> = Form {
+    expected: "addresses or blocks such as 10.0.0.0/8, or none",
+    parse: |text| if text == "none" { Some(Vec::new()) } else { (BLOCKS.parse)(text) },
+    show: |blocks| if blocks.is_empty() { "none".to_owned() } else { (BLOCKS.show)(blocks) },
+};
+
 /// The labels of one spec, while its settings move.
 pub(crate) struct Transfer<'a> {
     pub(crate) labels: &'a mut Labels,

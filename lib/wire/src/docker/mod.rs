@@ -10,6 +10,7 @@ pub mod mount;
 pub mod network;
 pub mod node;
 pub mod progress;
+pub mod route;
 pub mod secret;
 pub mod service;
 pub mod settings;

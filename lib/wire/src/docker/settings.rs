@@ -3,9 +3,10 @@
 //! Each setting also has a label, by which Docker's client reaches it: see [`super::labels`].
 
 use super::labels::{
-    BLOCKS, BYTES, COUNT, Form, LIST, LabelError, MILLISECONDS, MILLISECONDS_OR_ZERO, SECONDS,
-    TEXT, Transfer,
+    BLOCKS, BLOCKS_OR_NONE, BYTES, COUNT, Direction, Form, LIST, LabelError, MILLISECONDS,
+    MILLISECONDS_OR_ZERO, SECONDS, TEXT, Transfer,
 };
+use super::route::{self, Route};
 use crate::define::{objects, words};
 use ipnet::{IpNet, Ipv4Net};
 
@@ -50,6 +51,8 @@ objects! {
         readiness: Probe,
         /// Restarts a task's container when it fails.
         liveness: Probe,
+        /// The hosts and paths whose requests go to the tasks.
+        routes: Vec<Route>,
     }
 
     /// A readiness or liveness probe. Zero means the default of its kind.
@@ -87,6 +90,15 @@ objects! {
         mesh_pool: Option<Ipv4Net>,
         /// The time after which a node changes its WireGuard key.
         key_rotation_seconds: Option<u32>,
+        /// The peers of the ingress nodes whose `X-Forwarded-*` headers are believed.
+        #[schemars(with = "Option<Vec<String>>")]
+        trusted_proxies: Option<Vec<IpNet>>,
+        /// Connections of trusted proxies begin with a header of the PROXY protocol.
+        proxy_protocol: Option<bool>,
+        /// The ingress nodes log each request.
+        access_log: Option<bool>,
+        /// Traefik's labels on services make routes.
+        traefik_labels: Option<bool>,
     }
 
     /// Shoal's own settings of a secret or a config.
@@ -112,7 +124,23 @@ impl ServiceSettings {
         to.plain("shoal.shm-size", &mut self.shm_size_bytes, BYTES)?;
         to.plain("shoal.cpu-shares", &mut self.cpu_shares, Form::plain("a weight up to 65535"))?;
         self.readiness.transfer("shoal.readiness", to)?;
-        self.liveness.transfer("shoal.liveness", to)
+        self.liveness.transfer("shoal.liveness", to)?;
+        self.transfer_routes(to)
+    }
+
+    fn transfer_routes(&mut self, to: &mut Transfer<'_>) -> Moved {
+        const LABEL: &str = "shoal.routes";
+        let shown = std::mem::take(&mut self.routes);
+        let mut text = Vec::from_iter(shown.iter().map(Route::to_string)).join("; ");
+        let has_label = to.labels.contains_key(LABEL);
+        to.plain(LABEL, &mut text, TEXT)?;
+        self.routes = match to.direction {
+            Direction::ToLabels => Vec::new(),
+            Direction::ToSettings if has_label => route::parse_list(&text)
+                .map_err(|reason| LabelError { label: LABEL.to_owned(), reason })?,
+            Direction::ToSettings => shown,
+        };
+        to.refuse_rest("shoal.route", "all routes go into `shoal.routes`, with `;` between them")
     }
 }
 
@@ -154,6 +182,14 @@ impl ClusterSettings {
             &mut self.mesh_pool,
             Form::plain("a block such as 10.20.0.0/16"),
         )?;
+        to.optional("shoal.trusted-proxies", &mut self.trusted_proxies, BLOCKS_OR_NONE)?;
+        for (label, switch) in [
+            ("shoal.proxy-protocol", &mut self.proxy_protocol),
+            ("shoal.access-log", &mut self.access_log),
+            ("shoal.traefik-labels", &mut self.traefik_labels),
+        ] {
+            to.optional(label, switch, Form::plain("true or false"))?;
+        }
         to.optional("shoal.key-rotation", &mut self.key_rotation_seconds, SECONDS)
     }
 }

@@ -14,6 +14,7 @@ pub mod image;
 pub mod mesh;
 pub mod plan;
 pub mod progress;
+pub mod route;
 pub mod service;
 pub mod stack;
 pub mod usage;

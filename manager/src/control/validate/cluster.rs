@@ -45,6 +45,7 @@ pub fn cluster(spec: &ClusterSpec) -> Result<(), Invalid> {
         format!("`{}`: the cluster is always named `default`", spec.name.escape_debug())
     })?;
     labels("Labels", &spec.labels)?;
+    super::route::proxy(&spec.proxy)?;
     let history = spec.task_history_max;
     let is_allowed = history <= TASK_HISTORY_MAX || history == TASK_HISTORY_ALL;
     ensure(is_allowed, "Orchestration.TaskHistoryRetentionLimit", || {

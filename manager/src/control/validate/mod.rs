@@ -7,6 +7,7 @@ mod names;
 mod network;
 mod node;
 mod ports;
+mod route;
 mod secret;
 mod service;
 #[cfg(test)]
@@ -16,6 +17,7 @@ pub use cluster::cluster;
 pub use names::{image_reference, network_name, service_name, volume_name};
 pub use network::{NETWORKS_PER_CONTAINER_MAX, attachment, network};
 pub use node::node;
+pub(crate) use route::{routes, traefik_labels};
 pub(crate) use secret::{secret, task_files};
 pub use service::service;
 

@@ -59,7 +59,7 @@ impl Indexed for Service {
             && self.spec.task.local_networks == before.spec.task.local_networks
             && self.spec.routes == before.spec.routes
             && self.spec.labels == before.spec.labels
-            && self.spec.endpoint == before.spec.endpoint
+            && self.spec.task.container.labels == before.spec.task.container.labels
             && self.vips == before.vips
             && self.ports == before.ports
     }

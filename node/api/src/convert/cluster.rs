@@ -5,6 +5,7 @@ use crate::body::Place;
 use crate::error::ApiResult;
 use ipnet::Ipv4Net;
 use shoal_model::cluster::{ExternalCa, RootCa, RootRotation, TASK_HISTORY_ALL, Trust};
+use shoal_model::route::ProxySettings;
 use shoal_model::{Cluster, ClusterSpec};
 use shoal_transport::files::pem;
 use shoal_transport::import::{self, ImportError};
@@ -46,6 +47,16 @@ pub(crate) fn read_spec(
         fence_timeout_ms: own.fence_timeout_ms.or(base.fence_timeout_ms),
         mesh_pool: mesh_pool.unwrap_or(base.mesh_pool),
         key_rotation_s: own.key_rotation_seconds.map_or(base.key_rotation_s, u64::from),
+        proxy: ProxySettings {
+            trusted_proxies: own
+                .trusted_proxies
+                .as_ref()
+                .unwrap_or(&base.proxy.trusted_proxies)
+                .clone(),
+            proxy_protocol: own.proxy_protocol.unwrap_or(base.proxy.proxy_protocol),
+            access_log: own.access_log.unwrap_or(base.proxy.access_log),
+        },
+        traefik_labels: own.traefik_labels.unwrap_or(base.traefik_labels),
         task_history_max: history.unwrap_or(base.task_history_max),
         old_snapshots_kept: raft.keep_old_snapshots.unwrap_or(base.old_snapshots_kept),
         autolock: body.encryption_config.auto_lock_managers.unwrap_or(base.autolock),
@@ -174,6 +185,10 @@ fn write_spec(spec: &ClusterSpec) -> wire::SwarmSpec {
             down_limit_ms: Some(spec.down_limit_ms).filter(|it| *it != default.down_limit_ms),
             fence_timeout_ms: spec.fence_timeout_ms,
             mesh_pool: Some(spec.mesh_pool).filter(|it| *it != default.mesh_pool),
+            trusted_proxies: Some(spec.proxy.trusted_proxies.clone()).filter(|it| !it.is_empty()),
+            proxy_protocol: spec.proxy.proxy_protocol.then_some(true),
+            access_log: spec.proxy.access_log.then_some(true),
+            traefik_labels: spec.traefik_labels.then_some(true),
             key_rotation_seconds: key_rotation.and_then(|seconds| seconds.try_into().ok()),
         },
     }

@@ -21,6 +21,7 @@ pub(crate) mod network_out;
 pub(crate) mod node;
 mod oddities;
 mod resources;
+pub(crate) mod route;
 pub(crate) mod secret;
 pub(crate) mod service;
 mod service_networks;

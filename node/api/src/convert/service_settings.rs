@@ -1,6 +1,7 @@
 //! Reads and writes Shoal's own settings of a service.
 
 use super::mirror::Mirror as _;
+use super::route;
 use crate::body::Place;
 use crate::error::ApiResult;
 use shoal_model::ServiceSpec;
@@ -13,6 +14,7 @@ use shoal_wire::go::is_default;
 /// Puts the settings into `spec`. A time zone has no rules yet, because they are in a file.
 pub(super) fn read(settings: ServiceSettings, spec: &mut ServiceSpec, at: &Place) -> ApiResult<()> {
     spec.schedule = read_schedule(&settings, at)?;
+    spec.routes = route::read_all(settings.routes, at)?;
     spec.on_partition = settings.on_partition.map(|it| it.mirror());
     spec.down_limit_ms = settings.down_limit_ms;
     spec.update_deadline_ms = settings.update_deadline_ms;
@@ -43,6 +45,7 @@ pub(super) fn write(spec: &ServiceSpec) -> ServiceSettings {
         devices: container.devices.clone(),
         shm_size_bytes: container.shm_size_bytes,
         cpu_shares: container.cpu_shares,
+        routes: spec.routes.iter().map(route::write).collect(),
     }
 }
 

@@ -47,6 +47,11 @@ fn leaves(spec: &ServiceSpec, networks: &[(NetworkId, NetworkSpec)]) -> Leaves {
     for list in ["Env", "Secrets", "Configs"] {
         all.remove(&format!("{CONTAINER}.{list}"));
     }
+    all.remove("Shoal.Routes");
+    for declared in &spec.routes {
+        let text = super::route::write(declared).to_string();
+        all.insert(format!("Shoal.Routes.{}", declared.key), text.into());
+    }
     for variable in &spec.task.container.env {
         let (name, value) = variable.split_once('=').unwrap_or((variable, ""));
         all.insert(format!("{CONTAINER}.Env.{name}"), value.into());

@@ -8,8 +8,9 @@ use super::caller::Caller;
 use shoal_engine::info::{Health, VolumeInfo};
 use shoal_engine::{ContainerConfig, ContainerInfo, Event, EventType, HostConfig, LogConfig};
 use shoal_model::cluster::{JoinSecret, Redacted, RootCa};
-use shoal_model::control::{ControlResponse, ServiceView, WatchEvent};
+use shoal_model::control::{ControlResponse, RouteView, ServiceView, WatchEvent};
 use shoal_model::probe::ProbeKind;
+use shoal_model::route::{ForwardAuth, RouteOptions, RouteSpec};
 use shoal_model::secret::Revision;
 use shoal_model::service::UpdateStatus;
 use shoal_model::spec::{ContainerSpec, LogDriver, Mount, MountKind};
@@ -63,6 +64,7 @@ pub(crate) fn frame(frame: ControlResponse) -> Option<ControlResponse> {
         Frame::Tasks(it) => Frame::Tasks(it.redacted()),
         Frame::Volume(it) => Frame::Volume(it.redacted()),
         Frame::Volumes(it) => Frame::Volumes(it.redacted()),
+        Frame::Routes(it) => Frame::Routes(it.redacted()),
         Frame::Secrets(it) => Frame::Secrets(it.redacted()),
         Frame::End
         | Frame::SecretFound(_)
@@ -167,7 +169,56 @@ impl Redact for ServiceSpec {
             on_partition: self.on_partition,
             job: self.job,
             schedule: self.schedule,
+            routes: self.routes.redacted(),
             ..Self::default()
+        }
+    }
+}
+
+impl Redact for RouteSpec {
+    fn redacted(self) -> Self {
+        let RouteOptions { forward_auth, users, .. } = self.options;
+        // The query may hold a token.
+        let without_query = |auth: ForwardAuth| ForwardAuth {
+            path: auth.path.split('?').next().unwrap_or_default().to_owned(),
+            ..auth
+        };
+        let options = RouteOptions {
+            strip_prefix: self.options.strip_prefix,
+            partial_segment: self.options.partial_segment,
+            protocol: self.options.protocol,
+            tls: self.options.tls,
+            allow: self.options.allow,
+            users: users.iter().map(|line| hidden(line)).collect(),
+            forward_auth: forward_auth.map(without_query),
+            response_headers: self.options.response_headers,
+            sticky_cookie: self.options.sticky_cookie,
+            body_bytes_max: self.options.body_bytes_max,
+            redirect: self.options.redirect,
+        };
+        Self { key: self.key, port: self.port, options, basic_auth: self.basic_auth }
+    }
+}
+
+impl Redact for RouteView {
+    fn redacted(self) -> Self {
+        // The errors of authorities and of hooks quote their addresses and their answers.
+        let certificate = self.certificate.map(|mut certificate| {
+            certificate.order.iter_mut().for_each(|it| (it.url, it.challenge) = Default::default());
+            certificate.trouble.iter_mut().for_each(|it| it.message = hidden(&it.message));
+            certificate
+        });
+        Self {
+            spec: self.spec.redacted(),
+            service_id: self.service_id,
+            service_name: self.service_name,
+            from_labels: self.from_labels,
+            certificate,
+            ready_tasks: self.ready_tasks,
+            backends: self.backends,
+            counters: self.counters,
+            per_second: self.per_second,
+            problems: self.problems.iter().map(|problem| hidden(problem)).collect(),
         }
     }
 }

@@ -13,6 +13,7 @@ mod image_commit;
 mod image_push;
 mod image_transfer;
 mod images;
+mod ingress;
 mod log_lines;
 mod logs;
 mod networks;
@@ -53,6 +54,7 @@ pub(crate) fn table() -> Vec<Route> {
         image_push::routes,
         image_transfer::routes,
         images::routes,
+        ingress::routes,
         logs::routes,
         networks::routes,
         nodes::routes,

@@ -1,0 +1,17 @@
+//! `--route`, `--route-add` and `--route-rm`.
+
+use super::parse;
+use crate::error::Result;
+use shoal_wire::docker::route::Route;
+
+pub(super) fn read(flag: &str, text: &str) -> Result<Route> {
+    text.parse().map_err(|why: String| parse::invalid(flag, text, &why))
+}
+
+/// The routes of a flag replace those that have their host and path. Two in one command both stay, and are refused.
+pub(super) fn add(routes: &mut Vec<Route>, flag: &str, texts: &[String]) -> Result<()> {
+    let added = parse::each(texts, |text| read(flag, text))?;
+    routes.retain(|old| added.iter().all(|new| new.key() != old.key()));
+    routes.extend(added);
+    Ok(())
+}

@@ -1,0 +1,248 @@
+//! A route of a service, and its text form, which flags, labels and Compose files share:
+//! `HOST[/PATH]:PORT[,OPTION[=VALUE]]…`. Only the syntax is checked here; the managers check the values.
+
+use super::labels::{BLOCKS, BYTES, Form};
+use super::value::Labels;
+use crate::define::{objects, words};
+use ipnet::IpNet;
+use std::fmt;
+use std::str::FromStr;
+
+/// The options of the text form.
+pub const OPTIONS: [&str; 11] = [
+    "strip-prefix",
+    "protocol",
+    "tls",
+    "allow",
+    "basic-auth",
+    "forward-auth",
+    "auth-header",
+    "header",
+    "sticky",
+    "max-body",
+    "redirect",
+];
+
+/// The cookie of `sticky` without a value.
+const STICKY_COOKIE_DEFAULT: &str = "shoal_task";
+
+words! {
+    /// How the proxy speaks to the tasks. With `http`, only gRPC uses HTTP/2.
+    pub enum RouteProtocol { Http = "http", H2c = "h2c" }
+    /// Whether a route is served over HTTPS, or only over HTTP.
+    pub enum RouteTls { On = "on", Off = "off" }
+}
+
+objects! {
+    /// Sends the requests for a host, or for a path of it, to a port of the service's tasks.
+    pub struct Route {
+        /// A host name. It may begin with `*.`, which stands for one label.
+        host: String,
+    } omitempty {
+        /// A prefix of whole segments; empty: all paths.
+        path: String,
+        /// Zero for a route that redirects.
+        port: u16,
+        /// The tasks see the path without the prefix.
+        strip_prefix: bool,
+        protocol: RouteProtocol,
+        #[serde(rename = "TLS")]
+        tls: RouteTls,
+        /// The clients that may use the route; empty: all.
+        #[schemars(with = "Vec<String>")]
+        allow: Vec<IpNet>,
+        /// The name of a secret in the format of `htpasswd`.
+        basic_auth: Option<String>,
+        /// A service that is asked about each request: `SERVICE:PORT[/PATH]`.
+        forward_auth: Option<String>,
+        /// The headers of that service's answer that are passed on to the task.
+        auth_headers: Vec<String>,
+        /// Set in every response. An empty value removes the header.
+        headers: Labels,
+        /// The name of a cookie that keeps a client with one task.
+        sticky_cookie: Option<String>,
+        /// A larger request body is refused.
+        max_body_bytes: Option<u64>,
+        /// The host that every request is redirected to.
+        redirect: Option<String>,
+    }
+}
+
+impl Route {
+    /// `HOST[/PATH]`, which identifies the route, in the form that the managers store.
+    pub fn key(&self) -> String {
+        let host = self.host.trim_end_matches('.').to_ascii_lowercase();
+        host + self.path.trim_end_matches('/')
+    }
+
+    /// Sets one of [`OPTIONS`]. `allow`, `auth-header` and `header` add to what there is.
+    ///
+    /// # Errors
+    /// The option is unknown, or its value is missing or wrong.
+    pub fn set(&mut self, option: &str, value: Option<&str>) -> Result<(), String> {
+        let wrong = |expected: &str| format!("`{option}`: expected {expected}");
+        // An empty value may be a variable that is not set, and must not switch a protection off.
+        let text = |expected| value.filter(|it| !it.is_empty()).ok_or_else(|| wrong(expected));
+        match option {
+            "strip-prefix" => {
+                self.strip_prefix =
+                    value.map_or(Ok(true), str::parse).map_err(|_| wrong("true or false"))?;
+            }
+            "protocol" => self.protocol = read(option, value, &Form::plain("http or h2c"))?,
+            "tls" => self.tls = read(option, value, &Form::plain("on or off"))?,
+            "allow" => self.allow.extend(read(option, value, &BLOCKS)?),
+            "basic-auth" => self.basic_auth = Some(text("the name of a secret")?.to_owned()),
+            "forward-auth" => self.forward_auth = Some(text("SERVICE:PORT[/PATH]")?.to_owned()),
+            "auth-header" => self.auth_headers.push(text("the name of a header")?.to_owned()),
+            "header" => {
+                let pair = value.and_then(|it| it.split_once(':'));
+                let (name, value) = pair.ok_or_else(|| wrong("NAME:VALUE"))?;
+                self.headers.insert(name.trim().to_owned(), value.trim().to_owned());
+            }
+            "sticky" => {
+                self.sticky_cookie = match value {
+                    None | Some("true") => Some(STICKY_COOKIE_DEFAULT.to_owned()),
+                    Some("false") => None,
+                    Some(_) => Some(text("the name of a cookie")?.to_owned()),
+                };
+            }
+            "max-body" => self.max_body_bytes = Some(read(option, value, &BYTES)?.unsigned_abs()),
+            "redirect" => self.redirect = Some(text("a host name")?.to_owned()),
+            _ => return Err(format!("unknown option `{option}`: use {}", OPTIONS.join(", "))),
+        }
+        Ok(())
+    }
+
+    /// The options that are set, each as `OPTION[=VALUE]`.
+    pub fn options(&self) -> Vec<String> {
+        let one = |option: &str, value: Option<String>| value.map(|it| format!("{option}={it}"));
+        let single = [
+            self.strip_prefix.then(|| "strip-prefix".to_owned()),
+            (self.protocol != RouteProtocol::Http).then(|| format!("protocol={}", self.protocol)),
+            (self.tls != RouteTls::On).then(|| format!("tls={}", self.tls)),
+            one("basic-auth", self.basic_auth.clone()),
+            one("forward-auth", self.forward_auth.clone()),
+            one("sticky", self.sticky_cookie.clone()),
+            one("max-body", self.max_body_bytes.map(|bytes| bytes.to_string())),
+            one("redirect", self.redirect.clone()),
+        ];
+        let mut all: Vec<_> = single.into_iter().flatten().collect();
+        all.extend(self.allow.iter().map(|block| format!("allow={block}")));
+        all.extend(self.auth_headers.iter().map(|name| format!("auth-header={name}")));
+        all.extend(self.headers.iter().map(|(name, value)| format!("header={name}:{value}")));
+        all
+    }
+}
+
+fn read<T>(option: &str, value: Option<&str>, form: &Form<T>) -> Result<T, String> {
+    value.and_then(form.parse).ok_or_else(|| format!("`{option}`: expected {}", form.expected))
+}
+
+impl FromStr for Route {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let mut fields = split(text, &[','])?.into_iter().map(unquoted);
+        let mut route = target(&fields.next().unwrap_or_default())?;
+        for field in fields {
+            match field.split_once('=') {
+                Some((option, value)) => route.set(option, Some(value))?,
+                None => route.set(&field, None)?,
+            }
+        }
+        Ok(route)
+    }
+}
+
+/// Reads `HOST[/PATH][:PORT]`, or `HOST:PORT/PATH` as in a URL.
+fn target(text: &str) -> Result<Route, String> {
+    let wrong = || "expected HOST[/PATH]:PORT, such as shop.example.com:8080".to_owned();
+    let (key, port) = match text.split_once(':') {
+        None => (text.to_owned(), 0),
+        Some((front, rest)) => {
+            let (port, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+            if front.contains('/') && !path.is_empty() {
+                return Err(wrong());
+            }
+            (format!("{front}{path}"), port.parse().map_err(|_| wrong())?)
+        }
+    };
+    let (host, path) = key.split_at(key.find('/').unwrap_or(key.len()));
+    if host.is_empty() {
+        return Err(wrong());
+    }
+    Ok(Route { host: host.to_owned(), path: path.to_owned(), port, ..Route::default() })
+}
+
+impl fmt::Display for Route {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", self.host, self.path)?;
+        if self.port != 0 {
+            write!(f, ":{}", self.port)?;
+        }
+        self.options().iter().try_for_each(|option| match option.contains([',', ';', '"']) {
+            true => write!(f, ",\"{}\"", option.replace('"', "\"\"")),
+            false => write!(f, ",{option}"),
+        })
+    }
+}
+
+/// Reads routes with semicolons or line ends between them.
+///
+/// # Errors
+/// The first route that is wrong, and why.
+pub fn parse_list(text: &str) -> Result<Vec<Route>, String> {
+    let items = split(text, &[';', '\n'])?.into_iter().filter(|item| !item.is_empty());
+    items.map(|item| item.parse().map_err(|why| format!("`{item}`: {why}"))).collect()
+}
+
+/// Splits at the separators that are not between double quotes, and trims the parts.
+fn split<'a>(text: &'a str, separators: &[char]) -> Result<Vec<&'a str>, String> {
+    let (mut parts, mut start, mut is_quoted) = (Vec::new(), 0, false);
+    for (at, character) in text.char_indices() {
+        is_quoted ^= character == '"';
+        if !is_quoted && separators.contains(&character) {
+            parts.push(text[start..at].trim());
+            start = at + character.len_utf8();
+        }
+    }
+    parts.push(text[start..].trim());
+    if is_quoted { Err("a double quote is not closed".to_owned()) } else { Ok(parts) }
+}
+
+/// As in CSV, a whole field may stand in double quotes, and two of them inside it mean one.
+fn unquoted(field: &str) -> String {
+    let inner = field.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+    inner.map_or_else(|| field.to_owned(), |inner| inner.replace("\"\"", "\""))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_shown_reads_as_the_same_route() {
+        for text in [
+            "shop.test:8080",
+            "*.shop.test/api:80,strip-prefix,protocol=h2c,tls=off,basic-auth=staff",
+            "a.test:1,forward-auth=login:9/check?a=b,sticky=id,max-body=1024,auth-header=X-User",
+            "www.test,redirect=a.test,allow=10.0.0.0/8,allow=::1/128,header=Server:",
+            r#"a.test:1,"header=Policy:a ""b""; c, d""#,
+        ] {
+            let route: Route = text.parse().unwrap();
+            assert_eq!(route.to_string(), text);
+            assert_eq!(parse_list(&format!("{text}; {text}\n")), Ok(vec![route.clone(), route]));
+        }
+        assert_eq!("a.test:80/api".parse::<Route>(), "a.test/api:80".parse());
+    }
+
+    #[test]
+    fn a_protection_without_a_value_is_refused() {
+        for option in ["allow", "allow=", "basic-auth=", "forward-auth=", "max-body=", "alow=::1"] {
+            assert!(format!("a.test:80,{option}").parse::<Route>().is_err(), "{option}");
+        }
+        for text in ["", ":80", "https://a.test", "a.test/a:80/b", "a.test:65536", "a.test:1,\"x"] {
+            assert!(text.parse::<Route>().is_err(), "{text}");
+        }
+    }
+}

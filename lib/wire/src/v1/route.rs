@@ -1,0 +1,69 @@
+//! The routes of the cluster, with their certificates and their traffic.
+
+use super::endpoint::{Endpoint, Method};
+use crate::docker::route::Route;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+pub const ROUTES: Endpoint<Vec<RouteStatus>, RoutesQuery> =
+    Endpoint::new(Method::Get, "/routes", "Lists the routes, by host and path.");
+
+/// Chooses the routes of a list.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub struct RoutesQuery {
+    /// Only the routes of this host. They come with their `Backends`.
+    pub host: Option<String>,
+}
+
+/// A route that is in force.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct RouteStatus {
+    /// `HOST[/PATH]`.
+    pub name: String,
+    pub spec: Route,
+    #[serde(rename = "ServiceID")]
+    pub service_id: String,
+    pub service_name: String,
+    /// Traefik's labels made the route.
+    pub from_labels: bool,
+    /// The number of users of basic authentication that stand in those labels.
+    pub label_users: u64,
+    /// Null for a route without TLS.
+    pub certificate: Option<RouteCertificate>,
+    /// The number of tasks that get requests.
+    pub ready_tasks: u64,
+    pub backends: Vec<RouteBackend>,
+    /// The requests that the proxies have answered.
+    pub requests: u64,
+    /// Those of them with a status of 5xx.
+    pub errors: u64,
+    /// The rate of the last few seconds, rounded up.
+    pub requests_per_second: u64,
+    /// Sentences on what keeps the route from working.
+    pub problems: Vec<String>,
+}
+
+/// The certificate of a route's host.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct RouteCertificate {
+    /// `valid`, `renewing`, `pending`, `failing` or `expired`.
+    pub state: String,
+    pub issuer: Option<String>,
+    pub expires_at: Option<String>,
+}
+
+/// A task that gets the requests of a route. Its numbers cover all routes of its service.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct RouteBackend {
+    #[serde(rename = "TaskID")]
+    pub task_id: String,
+    pub name: String,
+    pub node_name: String,
+    pub requests: u64,
+    /// Answers with a status of 5xx, and requests that the task did not answer.
+    pub errors: u64,
+}
