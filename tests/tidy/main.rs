@@ -27,6 +27,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("shoal-scheduler", &["shoal-model"]),
     ("shoal-transport", &["shoal-model"]),
     ("shoal-overlay-net", &["shoal-model"]),
+    ("shoal-proxy", &["shoal-model"]),
     ("shoal-manager", &["shoal-http", "shoal-scheduler", "shoal-transport", "shoal-model"]),
     ("shoal-tree", &["shoal-model"]),
     ("shoal-dockerfile", &["shoal-tree", "shoal-model"]),

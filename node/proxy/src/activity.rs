@@ -1,0 +1,102 @@
+//! What goes on in one client's connection, from which follows for how long it may be silent.
+
+use crate::limits::Limits;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How many more requests a client may cancel than it lets be answered. A browser that leaves a page cancels all its
+/// streams at once.
+const CANCELLATIONS: u64 = 500;
+
+pub(crate) struct Activity {
+    accepted: Instant,
+    moved_ms: AtomicU64,
+    begun: AtomicU64,
+    open: AtomicU64,
+    /// The open requests that wait for a backend, and not for the client.
+    waiting: AtomicU64,
+    cancelled: AtomicU64,
+}
+
+impl Activity {
+    pub(crate) fn new() -> Arc<Self> {
+        let [moved_ms, begun, open, waiting, cancelled] = <[AtomicU64; 5]>::default();
+        Arc::new(Self { accepted: Instant::now(), moved_ms, begun, open, waiting, cancelled })
+    }
+
+    pub(crate) fn moved(&self) {
+        self.moved_ms.store(self.accepted.elapsed().as_millis() as u64, Relaxed);
+    }
+
+    pub(crate) fn last_move(&self) -> Instant {
+        self.accepted + Duration::from_millis(self.moved_ms.load(Relaxed))
+    }
+
+    fn is_idle(&self) -> bool {
+        self.open.load(Relaxed) == 0
+    }
+
+    /// When the connection has been silent for too long, unless something moves.
+    pub(crate) fn deadline(&self, limits: &Limits, idle: Duration) -> Instant {
+        let patience = if self.begun.load(Relaxed) == 0 {
+            limits.handshake
+        } else if self.is_idle() {
+            idle
+        } else if self.waiting.load(Relaxed) == 0 {
+            limits.client_silence
+        } else {
+            limits.stream_silence.max(limits.answer * 2 + limits.hold)
+        };
+        self.last_move() + patience
+    }
+
+    /// Whether the client starts requests only to cancel them, which costs it nothing and the backends much.
+    pub(crate) fn is_abusive(&self) -> bool {
+        self.cancelled.load(Relaxed) > CANCELLATIONS + self.begun.load(Relaxed) / 2
+    }
+
+    pub(crate) fn begin(self: &Arc<Self>) -> Open {
+        for count in [&self.begun, &self.open, &self.waiting] {
+            count.fetch_add(1, Relaxed);
+        }
+        self.moved();
+        Open { activity: Arc::clone(self), is_waiting: true, is_answered: false }
+    }
+}
+
+/// One request, from its head to the end of its response.
+pub(crate) struct Open {
+    activity: Arc<Activity>,
+    is_waiting: bool,
+    is_answered: bool,
+}
+
+impl Open {
+    /// A part of the response is there, and the client has to take it.
+    pub(crate) fn delivered(&mut self) {
+        self.is_answered = true;
+        self.activity.moved();
+        if std::mem::take(&mut self.is_waiting) {
+            self.activity.waiting.fetch_sub(1, Relaxed);
+        }
+    }
+
+    /// The client is ready for more than the backend has sent.
+    pub(crate) fn starved(&mut self) {
+        if !std::mem::replace(&mut self.is_waiting, true) {
+            self.activity.waiting.fetch_add(1, Relaxed);
+        }
+    }
+}
+
+impl Drop for Open {
+    fn drop(&mut self) {
+        if !self.is_answered {
+            self.activity.cancelled.fetch_add(1, Relaxed);
+        }
+        self.delivered();
+        self.activity.open.fetch_sub(1, Relaxed);
+    }
+}

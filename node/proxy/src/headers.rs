@@ -1,0 +1,246 @@
+//! Which headers pass, and which the proxy sets. Pure.
+//!
+//! *Invariant:* all that a client may not say is removed before anything is set, so that naming a header in
+//! `Connection` can't remove one of ours.
+
+use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
+use ipnet::IpNet;
+use std::net::IpAddr;
+
+pub(crate) const FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+pub(crate) const PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+pub(crate) const HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+pub(crate) const PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
+pub(crate) const PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
+pub(crate) const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
+
+/// The comma-separated items of all headers called `name`.
+pub(crate) fn items(
+    headers: &HeaderMap,
+    name: HeaderName,
+) -> impl DoubleEndedIterator<Item = &[u8]> {
+    let values = headers.get_all(name).into_iter();
+    values.flat_map(|value| value.as_bytes().split(|byte| *byte == b',')).map(<[u8]>::trim_ascii)
+}
+
+pub(crate) fn has_item(headers: &HeaderMap, name: HeaderName, item: &str) -> bool {
+    items(headers, name).any(|found| found.eq_ignore_ascii_case(item.as_bytes()))
+}
+
+/// Whether the body's framing is one that every parser reads alike.
+pub fn is_plainly_framed(headers: &HeaderMap) -> bool {
+    let mut codings = items(headers, header::TRANSFER_ENCODING);
+    codings.next().is_none_or(|first| first.eq_ignore_ascii_case(b"chunked"))
+        && codings.next().is_none()
+}
+
+fn is_hop_by_hop(name: &HeaderName) -> bool {
+    matches!(
+        name.as_str(),
+        "connection"
+            | "keep-alive"
+            | "proxy-connection"
+            | "proxy-authenticate"
+            | "proxy-authorization"
+            | "te"
+            | "transfer-encoding"
+            | "upgrade"
+            | "http2-settings"
+    )
+}
+
+/// Whether a backend could take `name` for `other`. CGI and its heirs turn every sign into `_`.
+pub(crate) fn is_alias(name: &str, other: &str) -> bool {
+    name.len() == other.len()
+        && std::iter::zip(name.bytes(), other.bytes())
+            .all(|(a, b)| a == b || !(a.is_ascii_alphanumeric() || b.is_ascii_alphanumeric()))
+}
+
+/// Whether a backend could take `name` for something that a proxy has established.
+fn is_claim(name: &str) -> bool {
+    name.get(..12).is_some_and(|start| is_alias(start, "x-forwarded-"))
+        || is_alias(name, "x-real-ip")
+        || name == "forwarded"
+}
+
+pub(crate) fn remove_if(headers: &mut HeaderMap, unwanted: impl Fn(&HeaderName) -> bool) {
+    let names: Vec<_> = headers.keys().filter(|name| unwanted(name)).cloned().collect();
+    for name in names {
+        headers.remove(name);
+    }
+}
+
+/// Removes the headers that are meant for one connection.
+pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
+    if !headers.keys().any(is_hop_by_hop) {
+        return;
+    }
+    if headers.contains_key(header::TRANSFER_ENCODING) {
+        headers.remove(header::CONTENT_LENGTH);
+    }
+    let lists: Vec<_> = headers.get_all(header::CONNECTION).iter().cloned().collect();
+    for item in lists.iter().flat_map(|list| list.as_bytes().split(|byte| *byte == b',')) {
+        if let Ok(name) = str::from_utf8(item.trim_ascii()) {
+            headers.remove(name);
+        }
+    }
+    remove_if(headers, is_hop_by_hop);
+}
+
+/// The other end of a connection.
+pub struct Peer {
+    pub(crate) address: IpAddr,
+    pub(crate) is_tls: bool,
+    text: HeaderValue,
+}
+
+impl Peer {
+    /// Formats the address once for all requests of the connection.
+    pub fn new(address: IpAddr, is_tls: bool) -> Self {
+        let address = address.to_canonical();
+        Self { address, is_tls, text: text(address.to_string()) }
+    }
+}
+
+/// Who sent a request, after the word of trusted proxies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Client {
+    pub address: IpAddr,
+    pub is_secure: bool,
+}
+
+pub(crate) fn is_in(networks: &[IpNet], address: IpAddr) -> bool {
+    networks.iter().any(|network| network.contains(&address))
+}
+
+/// A header's value from text that the proxy has made. It is empty if the text has control characters.
+pub(crate) fn text(text: String) -> HeaderValue {
+    HeaderValue::try_from(text).unwrap_or(HeaderValue::from_static(""))
+}
+
+/// Reads the chain of addresses from its end, for as long as each was written by a trusted proxy.
+fn client(headers: &HeaderMap, peer: &Peer, trusted: &[IpNet]) -> Client {
+    let mut client = Client { address: peer.address, is_secure: peer.is_tls };
+    if !is_in(trusted, peer.address) {
+        return client;
+    }
+    if let Some(scheme) = items(headers, PROTO).next_back() {
+        client.is_secure = scheme.eq_ignore_ascii_case(b"https") || scheme == b"wss";
+    }
+    for item in items(headers, FOR).rev().take(16) {
+        let item = str::from_utf8(item).unwrap_or_default();
+        let with_port = || item.parse::<std::net::SocketAddr>().map(|socket| socket.ip());
+        let Ok(address) = item.parse::<IpAddr>().or_else(|_| with_port()) else { break };
+        client.address = address.to_canonical();
+        if !is_in(trusted, client.address) {
+            break;
+        }
+    }
+    client
+}
+
+/// Turns the headers of a client's request into those for a backend. `host` is what the route was chosen by.
+pub fn forward(
+    headers: &mut HeaderMap,
+    host: &HeaderValue,
+    peer: &Peer,
+    trusted: &[IpNet],
+) -> Client {
+    let client = client(headers, peer, trusted);
+    let wants_trailers = has_item(headers, header::TE, "trailers");
+    strip_hop_by_hop(headers);
+    // `Proxy` becomes `HTTP_PROXY` in CGI. Even a trusted proxy passes on claims that it does not know.
+    remove_if(headers, |name| is_claim(name.as_str()) || name == "proxy");
+    join_cookies(headers);
+    headers.reserve(6);
+    if wants_trailers {
+        headers.insert(header::TE, HeaderValue::from_static("trailers"));
+    }
+    let address = match client.address == peer.address {
+        true => peer.text.clone(),
+        false => text(client.address.to_string()),
+    };
+    let (scheme, usual) = if client.is_secure { ("https", "443") } else { ("http", "80") };
+    let port = host.as_bytes().rsplit(|byte| *byte == b':').next().unwrap_or_default();
+    let is_given = (1..host.len()).contains(&port.len()) && port.iter().all(u8::is_ascii_digit);
+    let port = is_given.then(|| HeaderValue::from_bytes(port).ok()).flatten();
+    headers.insert(header::HOST, host.clone());
+    headers.insert(FOR, address.clone());
+    headers.insert(REAL_IP, address);
+    headers.insert(PROTO, HeaderValue::from_static(scheme));
+    headers.insert(HOST, host.clone());
+    headers.insert(PORT, port.unwrap_or(HeaderValue::from_static(usual)));
+    client
+}
+
+/// HTTP/2 sends each cookie by itself, and HTTP/1.1 allows only one such header.
+fn join_cookies(headers: &mut HeaderMap) {
+    let cookies = headers.get_all(header::COOKIE);
+    if cookies.iter().nth(1).is_some() {
+        let all: Vec<_> = cookies.iter().map(HeaderValue::as_bytes).collect();
+        if let Ok(joined) = HeaderValue::from_bytes(&all.join(&b"; "[..])) {
+            headers.insert(header::COOKIE, joined);
+        }
+    }
+}
+
+pub(crate) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a [u8]> {
+    let mut pairs = headers.get(header::COOKIE)?.as_bytes().split(|byte| *byte == b';');
+    pairs.find_map(|pair| pair.trim_ascii().strip_prefix(name.as_bytes())?.strip_prefix(b"="))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn forwarded(peer: &str, lines: &[(&'static str, &'static str)]) -> (HeaderMap, Client) {
+        let mut headers = HeaderMap::new();
+        for (name, value) in lines {
+            headers.append(*name, HeaderValue::from_static(value));
+        }
+        let (host, peer) = (text("a.test:8443".into()), Peer::new(peer.parse().unwrap(), false));
+        let client = forward(&mut headers, &host, &peer, &["10.0.0.0/8".parse().unwrap()]);
+        (headers, client)
+    }
+
+    #[test]
+    fn a_client_can_neither_forge_nor_remove_what_the_proxy_says() {
+        let lines = [
+            ("connection", "X-Real-IP, host, x-private"),
+            ("x-private", "1"),
+            ("x-forwarded-for", "1.1.1.1"),
+            ("x_forwarded_for", "1.1.1.1"),
+            ("x.real.ip", "1.1.1.1"),
+            ("x-forwarded-proto", "https"),
+            ("x-forwarded-user", "root"),
+            ("forwarded", "for=1.1.1.1"),
+            ("proxy", "evil.test"),
+            ("cookie", "a=1"),
+            ("cookie", "b=2"),
+            ("api_key", "kept"),
+        ];
+        let (headers, _) = forwarded("::ffff:192.0.2.1", &lines);
+        let mut found: Vec<_> = headers
+            .iter()
+            .map(|(name, value)| format!("{name}: {}", value.to_str().unwrap()))
+            .collect();
+        found.sort();
+        let expected = "api_key: kept|cookie: a=1; b=2|host: a.test:8443|x-forwarded-for: 192.0.2.1|\
+            x-forwarded-host: a.test:8443|x-forwarded-port: 8443|x-forwarded-proto: http|x-real-ip: 192.0.2.1";
+        assert_eq!(found.join("|"), expected);
+        assert_eq!(cookie(&headers, "b"), Some(&b"2"[..]));
+    }
+
+    #[test]
+    fn a_chain_counts_only_as_far_as_trusted_proxies_wrote_it() {
+        for (chain, expected) in [
+            ("1.1.1.1, 192.0.2.1, 10.0.0.2", "192.0.2.1"),
+            ("10.9.9.9, 192.0.2.1:4000", "192.0.2.1"),
+            ("1.1.1.1, unknown", "10.0.0.1"),
+        ] {
+            let lines = [("x-forwarded-for", chain), ("x-forwarded-proto", "https")];
+            let client = Client { address: expected.parse().unwrap(), is_secure: true };
+            assert_eq!(forwarded("10.0.0.1", &lines).1, client, "{chain}");
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! The data path of an ingress node: TLS, HTTP/1.1 and HTTP/2 in front, and the tasks of services behind.
+//! docs/reference/proxy.md has its rules.
+//!
+//! It is given listeners and an [`IngressState`]. *Absent:* files, name resolution, the cluster. *Invariants:* every
+//! request is parsed and written anew; the path that chose the route is the path that is forwarded; a new state closes
+//! no client's connection. [`path`], [`router`], [`headers`] and [`preamble::parse`] are pure.
+
+#![forbid(unsafe_code)]
+
+mod access_log;
+mod activity;
+mod exchange;
+mod forward_auth;
+pub mod headers;
+mod limits;
+mod link;
+mod listener;
+mod password;
+pub mod path;
+pub mod preamble;
+mod reply;
+mod request;
+pub mod router;
+mod service;
+mod shared;
+mod table;
+mod task;
+mod tls;
+mod tunnel;
+mod upload;
+
+pub use limits::Limits;
+
+use limits::{Places, lock};
+use shared::Shared;
+use shoal_model::ingress::{IngressState, ProxyCounters};
+use std::pin::Pin;
+use std::sync::mpsc::SyncSender;
+use std::sync::{Arc, Mutex, PoisonError};
+use tokio::net::TcpListener;
+
+/// Ends when something has happened. It need not be awaited.
+pub type Wait = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+/// What the clients of a listener speak.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scheme {
+    Http,
+    Https,
+}
+
+/// The result of [`Proxy::apply`].
+pub struct Applied {
+    /// Sentences about parts of the state that can't be used. The rest is in force.
+    pub problems: Vec<String>,
+    /// Ends when no request is left in a task that has been removed. A stream may never end, so the caller bounds the
+    /// wait. Web sockets are not waited for.
+    pub drained: Wait,
+}
+
+/// A reverse proxy. Clones are the same proxy.
+#[derive(Clone)]
+pub struct Proxy {
+    shared: Arc<Shared>,
+    certificates: Arc<tls::Certificates>,
+    /// Keeps two calls of `apply` apart.
+    applying: Arc<Mutex<()>>,
+}
+
+impl Proxy {
+    /// A proxy without routes. `log` gets the lines of the access log, without a line's end, unless it is full.
+    pub fn new(limits: Limits, log: Option<SyncSender<String>>) -> Self {
+        let shared = Shared {
+            table: Default::default(),
+            connections: Places::new(limits.connections, limits.connections),
+            requests: Places::new(limits.requests, limits.requests_per_address),
+            checker: Default::default(),
+            is_stopping: Default::default(),
+            limits,
+            log,
+        };
+        Self { shared: Arc::new(shared), certificates: Arc::default(), applying: Arc::default() }
+    }
+
+    /// Every request that begins after this call follows `state`.
+    pub fn apply(&self, state: &IngressState) -> Applied {
+        let (_applying, mut problems) = (lock(&self.applying), Vec::new());
+        self.certificates.update(&state.certificates, &mut problems);
+        let old = self.shared.table();
+        let (table, removed) = old.next(state, &mut problems);
+        *self.shared.table.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(table);
+        let drained = Box::pin(async move {
+            for task in removed {
+                task.drained().await;
+            }
+        });
+        Applied { problems, drained }
+    }
+
+    /// Serves `listener` on the current runtime, until [`Self::stop`]. The listener is then closed and not shut down, so
+    /// another process can go on with it.
+    ///
+    /// # Panics
+    /// Outside of a runtime, or if the kernel gives no random numbers.
+    pub fn serve(&self, listener: TcpListener, scheme: Scheme) {
+        let tls = (scheme == Scheme::Https).then(|| {
+            Arc::new(self.certificates.server_config().expect("TLS needs only random numbers"))
+                .into()
+        });
+        let is_stopping = self.shared.is_stopping.subscribe();
+        drop(shoal_spawn::spawn(listener::accept(
+            Arc::clone(&self.shared),
+            listener,
+            tls,
+            is_stopping,
+        )));
+    }
+
+    /// Stops accepting, and asks clients to leave after their requests. The result ends with the last connection. A
+    /// web socket may never end, so the caller bounds the wait.
+    pub fn stop(&self) -> Wait {
+        let is_stopping = self.shared.is_stopping.clone();
+        is_stopping.send_replace(true);
+        Box::pin(async move { is_stopping.closed().await })
+    }
+
+    /// What has been counted for the present routes and tasks.
+    pub fn counters(&self) -> ProxyCounters {
+        self.shared.table().counters()
+    }
+}

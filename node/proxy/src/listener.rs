@@ -1,0 +1,211 @@
+//! From `accept` to the end of a connection.
+
+use crate::activity::Activity;
+use crate::headers::{Peer, is_in};
+use crate::limits::Place;
+use crate::link::{BUFFER_BYTES, Spawner};
+use crate::reply::Ticket;
+use crate::shared::{Connection, Shared};
+use crate::{preamble, request};
+use hyper::body::Incoming;
+use hyper::server::conn::{http1, http2};
+use hyper_util::rt::TokioIo;
+use socket2::SockRef;
+use std::net::IpAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tokio_rustls::TlsAcceptor;
+
+const STREAMS_MAX: u32 = 128;
+const STREAM_WINDOW_BYTES: u32 = 512 * 1024;
+/// Larger than a stream's, so that an upload which a backend does not read leaves room for others.
+const CONNECTION_WINDOW_BYTES: u32 = 2 * STREAM_WINDOW_BYTES;
+const HEADER_LIST_BYTES_MAX: u32 = 32 * 1024;
+/// While the proxy stops, a connection must have idled for so long before it is closed. A busy client is told with its
+/// next response instead, so that no request crosses the close.
+const IDLE_WHILE_STOPPING: Duration = Duration::from_secs(5);
+/// For the last words of HTTP/2.
+const FAREWELL: Duration = Duration::from_secs(1);
+
+pub(crate) async fn accept(
+    shared: Arc<Shared>,
+    listener: TcpListener,
+    tls: Option<TlsAcceptor>,
+    mut is_stopping: watch::Receiver<bool>,
+) {
+    loop {
+        let accepted = tokio::select! {
+            biased;
+            () = stopping(&mut is_stopping) => return,
+            accepted = listener.accept() => accepted,
+        };
+        let Ok((stream, from)) = accepted else {
+            // There is no descriptor or no memory now. The connection waits in the kernel's queue.
+            sleep(Duration::from_millis(50)).await;
+            continue;
+        };
+        let (address, table) = (from.ip().to_canonical(), shared.table());
+        let is_trusted = is_in(&table.settings.trusted_proxies, address);
+        if let Some(place) = shared.connections.take((!is_trusted).then_some(address)) {
+            let arrival = Arrival {
+                shared: Arc::clone(&shared),
+                address,
+                place,
+                has_preamble: is_trusted && table.settings.proxy_protocol,
+                is_stopping: is_stopping.clone(),
+                activity: Activity::new(),
+            };
+            drop(shoal_spawn::spawn(arrival.greet(stream, tls.clone())));
+        }
+    }
+}
+
+async fn stopping(is_stopping: &mut watch::Receiver<bool>) {
+    drop(is_stopping.wait_for(|is_stopping| *is_stopping).await);
+}
+
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+struct Arrival {
+    shared: Arc<Shared>,
+    address: IpAddr,
+    place: Place,
+    has_preamble: bool,
+    is_stopping: watch::Receiver<bool>,
+    activity: Arc<Activity>,
+}
+
+impl Arrival {
+    /// Hands the connection to a new task, which is then not as large as a handshake.
+    async fn greet(mut self, stream: TcpStream, tls: Option<TlsAcceptor>) {
+        let (deadline, is_tls) =
+            (self.activity.last_move() + self.shared.limits.handshake, tls.is_some());
+        let Ok(Some((stream, is_http2))) = timeout_at(deadline, self.handshake(stream, tls)).await
+        else {
+            return;
+        };
+        let Self { shared, address, place, is_stopping, activity, .. } = self;
+        let connection = Arc::new(Connection {
+            shared,
+            peer: Peer::new(address, is_tls),
+            activity,
+            is_stopping,
+            _place: place,
+        });
+        drop(match is_http2 {
+            true => shoal_spawn::spawn(serve_http2(connection, stream)),
+            false => shoal_spawn::spawn(serve_http1(connection, stream)),
+        });
+    }
+
+    /// Also says whether the client speaks HTTP/2.
+    async fn handshake(
+        &mut self,
+        mut stream: TcpStream,
+        tls: Option<TlsAcceptor>,
+    ) -> Option<(Box<dyn Stream>, bool)> {
+        stream.set_nodelay(true).ok()?;
+        // Otherwise the kernel takes megabytes for a slow reader, who then looks silent for minutes.
+        SockRef::from(&stream).set_tcp_notsent_lowat(BUFFER_BYTES as u32).ok()?;
+        if self.has_preamble {
+            self.address = preamble::read(&mut stream, self.address).await?.to_canonical();
+            if !is_in(&self.shared.table().settings.trusted_proxies, self.address) {
+                self.place = self.shared.connections.take(Some(self.address))?;
+            }
+        }
+        let Some(tls) = tls else {
+            let mut start = [0; 4];
+            stream.peek(&mut start).await.ok()?;
+            return Some((Box::new(stream), start == *b"PRI "));
+        };
+        let stream = tls.accept(stream).await.ok()?;
+        let is_http2 = stream.get_ref().1.alpn_protocol() == Some(&b"h2"[..]);
+        Some((Box::new(stream), is_http2))
+    }
+}
+
+/// Answers the requests of one connection.
+struct Handler(Arc<Connection>);
+
+impl hyper::service::Service<hyper::Request<Incoming>> for Handler {
+    type Response = hyper::Response<crate::reply::Reply>;
+    type Error = &'static str;
+    /// Boxed, so that an idle connection has no room for a request.
+    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Self::Error>> + Send>>;
+
+    fn call(&self, request: hyper::Request<Incoming>) -> Self::Future {
+        let connection = Arc::clone(&self.0);
+        if connection.activity.is_abusive() {
+            return Box::pin(std::future::ready(Err("too many cancelled requests")));
+        }
+        let ticket = Ticket { open: connection.activity.begin(), _place: None, entry: None };
+        Box::pin(async move { Ok(request::handle(connection, request, ticket).await) })
+    }
+}
+
+async fn serve_http1(connection: Arc<Connection>, stream: Box<dyn Stream>) {
+    let mut builder = http1::Builder::new();
+    // Head and body are copied into one buffer, and so into one record of TLS.
+    builder.max_buf_size(BUFFER_BYTES).header_read_timeout(None).writev(false);
+    let serving = builder.serve_connection(TokioIo::new(stream), Handler(Arc::clone(&connection)));
+    run(&connection, std::pin::pin!(serving.with_upgrades()), |_| {}).await;
+}
+
+async fn serve_http2(connection: Arc<Connection>, stream: Box<dyn Stream>) {
+    let mut builder = http2::Builder::new(Spawner);
+    builder.max_concurrent_streams(STREAMS_MAX).max_header_list_size(HEADER_LIST_BYTES_MAX);
+    builder
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
+    builder.max_send_buf_size(BUFFER_BYTES);
+    let serving = builder.serve_connection(TokioIo::new(stream), Handler(Arc::clone(&connection)));
+    let mut serving = std::pin::pin!(serving);
+    if run(&connection, serving.as_mut(), |serving| serving.graceful_shutdown()).await == End::Cut {
+        serving.as_mut().graceful_shutdown();
+        drop(tokio::time::timeout(FAREWELL, serving).await);
+    }
+}
+
+#[derive(PartialEq, Eq)]
+enum End {
+    Finished,
+    Cut,
+}
+
+/// Serves until the connection ends, has been silent for too long, or is abused. One timer does for all requests.
+async fn run<F: Future>(
+    connection: &Connection,
+    mut serving: Pin<&mut F>,
+    announce_stop: fn(Pin<&mut F>),
+) -> End {
+    let (limits, activity) = (&connection.shared.limits, &connection.activity);
+    let (mut is_stopping, mut has_announced) = (connection.is_stopping.clone(), false);
+    loop {
+        let idle = if has_announced { limits.idle.min(IDLE_WHILE_STOPPING) } else { limits.idle };
+        let (now, deadline) = (Instant::now(), activity.deadline(limits, idle));
+        if deadline <= now {
+            return End::Cut;
+        }
+        let served = std::future::poll_fn(|context| match activity.is_abusive() {
+            true => std::task::Poll::Ready(End::Cut),
+            false => serving.as_mut().poll(context).map(|_| End::Finished),
+        });
+        tokio::select! {
+            biased;
+            end = served => return end,
+            // Nobody tells us when a shorter limit begins to apply.
+            () = sleep_until(deadline.min(now + idle.min(limits.client_silence))) => {}
+            () = stopping(&mut is_stopping), if !has_announced => {
+                has_announced = true;
+                announce_stop(serving.as_mut());
+            }
+        }
+    }
+}

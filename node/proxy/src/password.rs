@@ -1,0 +1,181 @@
+//! Basic authentication against the lines of `htpasswd`: bcrypt, `$apr1$` and `{SHA}`.
+
+use crate::limits::{Places, lock};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use hyper::StatusCode;
+use hyper::header::HeaderValue;
+use md5::{Digest, Md5};
+use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex};
+use subtle::ConstantTimeEq;
+use tokio::sync::Semaphore;
+
+const CREDENTIALS_BYTES_MAX: usize = 1024;
+/// A check at this cost takes a second or two, and each step doubles it.
+const BCRYPT_COST_MAX: u32 = 14;
+
+/// Hashes are slow on purpose. They are computed one at a time, so guessing takes at most one core, and one address
+/// can fill only a part of the queue.
+pub(crate) struct Checker {
+    queue: Arc<Places>,
+    turn: Arc<Semaphore>,
+}
+
+impl Default for Checker {
+    fn default() -> Self {
+        Self { queue: Places::new(1024, 128), turn: Arc::new(Semaphore::new(1)) }
+    }
+}
+
+pub(crate) struct Users(HashMap<String, User>);
+
+struct User {
+    hash: String,
+    /// A digest of the password that was last right, so that only the first request pays for the hash.
+    known: Mutex<Option<Vec<u8>>>,
+}
+
+impl Users {
+    /// A line that can't be used admits nobody, and is named in `problems`.
+    pub(crate) fn parse(text: &str, problems: &mut Vec<String>) -> Self {
+        let mut users = HashMap::new();
+        for (index, line) in text.lines().map(str::trim).enumerate() {
+            let mut fields = line.split(':');
+            match (fields.next(), fields.next()) {
+                _ if line.is_empty() || line.starts_with('#') => {}
+                (Some(name), Some(hash)) if is_usable(hash) => {
+                    users.insert(name.to_owned(), User { hash: hash.to_owned(), known: Mutex::default() });
+                }
+                _ => problems.push(format!(
+                    "line {} of its users is ignored: write it with `htpasswd -B`, at a cost of at most {BCRYPT_COST_MAX}",
+                    index + 1
+                )),
+            }
+        }
+        Self(users)
+    }
+
+    /// Returns the name of the user whom `authorization` proves.
+    pub(crate) async fn admit(
+        &self,
+        authorization: Option<&HeaderValue>,
+        client: IpAddr,
+        checker: &Checker,
+    ) -> Result<String, StatusCode> {
+        let (name, password) =
+            authorization.and_then(credentials).ok_or(StatusCode::UNAUTHORIZED)?;
+        let user = self.0.get(&name);
+        // An unknown name takes as long as a wrong password.
+        let hash = user.or(self.0.values().next()).ok_or(StatusCode::UNAUTHORIZED)?.hash.clone();
+        let proof = digest(&SHA256, &[hash.as_bytes(), &password].concat()).as_ref().to_vec();
+        let is_known = || {
+            user.is_some_and(|user| {
+                lock(&user.known).as_ref().is_some_and(|known| known.ct_eq(&proof).into())
+            })
+        };
+        if is_known() {
+            return Ok(name);
+        }
+        let _place = checker.queue.take(Some(client)).ok_or(StatusCode::TOO_MANY_REQUESTS)?;
+        let turn = Arc::clone(&checker.turn).acquire_owned().await;
+        if is_known() {
+            return Ok(name);
+        }
+        // The turn ends with the work, even if the client has left by then.
+        let checked = shoal_spawn::spawn_blocking(move || (verify(&password, &hash), turn)).await;
+        let user =
+            user.filter(|_| matches!(checked, Ok((true, _)))).ok_or(StatusCode::UNAUTHORIZED)?;
+        *lock(&user.known) = Some(proof);
+        Ok(name)
+    }
+}
+
+fn credentials(header: &HeaderValue) -> Option<(String, Vec<u8>)> {
+    let (scheme, encoded) = header.to_str().ok()?.split_once(' ')?;
+    if !scheme.eq_ignore_ascii_case("basic") || encoded.len() > CREDENTIALS_BYTES_MAX {
+        return None;
+    }
+    let pair = STANDARD.decode(encoded.trim()).ok()?;
+    let colon = pair.iter().position(|byte| *byte == b':')?;
+    Some((str::from_utf8(&pair[..colon]).ok()?.to_owned(), pair[colon + 1..].to_vec()))
+}
+
+fn is_usable(hash: &str) -> bool {
+    hash.starts_with("{SHA}")
+        || hash.starts_with("$apr1$")
+        || hash.is_ascii()
+            && hash
+                .parse::<bcrypt::HashParts>()
+                .is_ok_and(|parts| parts.get_cost() <= BCRYPT_COST_MAX)
+}
+
+fn verify(password: &[u8], hash: &str) -> bool {
+    let (computed, expected) = if let Some(expected) = hash.strip_prefix("{SHA}") {
+        (STANDARD.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, password)), expected)
+    } else if let Some((salt, expected)) =
+        hash.strip_prefix("$apr1$").and_then(|rest| rest.split_once('$'))
+    {
+        (apr1(password, salt.as_bytes()), expected)
+    } else {
+        return bcrypt::verify(password, hash).unwrap_or(false);
+    };
+    computed.as_bytes().ct_eq(expected.as_bytes()).into()
+}
+
+/// Apache's variant of MD5-crypt, which `htpasswd` writes by default. No maintained crate has it.
+fn apr1(password: &[u8], salt: &[u8]) -> String {
+    const DIGITS: &[u8] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+    let md5 = |parts: &[&[u8]]| -> [u8; 16] { Md5::digest(parts.concat()).into() };
+    let filler: Vec<u8> =
+        md5(&[password, salt, password]).into_iter().cycle().take(password.len()).collect();
+    let lengths = std::iter::successors(Some(password.len()), |rest| Some(rest / 2))
+        .take_while(|rest| *rest > 0);
+    let bits: Vec<u8> = lengths.map(|rest| if rest % 2 == 1 { 0 } else { password[0] }).collect();
+    let mut sum = md5(&[password, b"$apr1$", salt, &filler, &bits]);
+    for round in 0..1000 {
+        let (first, last) =
+            if round % 2 == 1 { (password, &sum[..]) } else { (&sum[..], password) };
+        let salt = if round % 3 == 0 { &[][..] } else { salt };
+        let middle = if round % 7 == 0 { &[][..] } else { password };
+        sum = md5(&[first, salt, middle, last]);
+    }
+    let groups: [&[usize]; 6] =
+        [&[0, 6, 12], &[1, 7, 13], &[2, 8, 14], &[3, 9, 15], &[4, 10, 5], &[11]];
+    let digits = groups.into_iter().flat_map(|group| {
+        let number = group.iter().fold(0, |number, at| number << 8 | usize::from(sum[*at]));
+        (0..=group.len()).map(move |digit| char::from(DIGITS[(number >> (6 * digit)) & 63]))
+    });
+    digits.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn each_kind_of_hash_admits_only_its_password() {
+        let bcrypt = bcrypt::hash_with_salt("test", 4, [7; 16]).unwrap().to_string();
+        let text = format!(
+            "# users\na:$apr1$H6uskkkW$IgXLP6ewTrSuBkTrqE8wj/\nb:{{SHA}}qUqP5cyxm6YcTAhz05Hph5gvu9M=\nc:{bcrypt}\nplain:test\n"
+        );
+        let (mut problems, checker) = (Vec::new(), Checker::default());
+        let users = Users::parse(&text, &mut problems);
+        assert!(matches!(&problems[..], [only] if only.starts_with("line 5 ")), "{problems:?}");
+        for name in ["a", "b", "c", "plain", "nobody"] {
+            for password in ["wrong", "test", "test", "", "wrong"] {
+                let header = format!("Basic {}", STANDARD.encode(format!("{name}:{password}")))
+                    .parse()
+                    .unwrap();
+                let admitted = users.admit(Some(&header), [127, 0, 0, 1].into(), &checker).await;
+                assert_eq!(
+                    admitted.is_ok(),
+                    name.len() == 1 && password == "test",
+                    "{name}:{password}"
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! The one form of a path that is both matched and forwarded.
+
+use std::borrow::Cow;
+
+/// Decodes what needs no escape, and resolves `.` and `..`, as RFC 3986 does. Reserved characters keep their escapes,
+/// because applications tell `%2F` from `/`.
+///
+/// There is no such form of a path with a broken escape, a zero byte, or a `..` that only some backends would see.
+pub fn normalize(path: &str) -> Option<Cow<'_, str>> {
+    if !path.starts_with('/') {
+        return None;
+    }
+    if !path.contains(['%', '\\']) && !path.contains("/.") {
+        return Some(Cow::Borrowed(path));
+    }
+    let decoded = decode(path, |byte| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte))?;
+    let mut normal = String::with_capacity(decoded.len());
+    let mut segments = decoded[1..].split('/').peekable();
+    while let Some(segment) = segments.next() {
+        if segment == ".." {
+            normal.truncate(normal.rfind('/').unwrap_or(0));
+        }
+        if !matches!(segment, "." | "..") {
+            normal.push('/');
+            normal.push_str(segment);
+        } else if segments.peek().is_none() {
+            normal.push('/');
+        }
+    }
+    let hides_dots = loosely(&normal).split('/').any(|segment| matches!(segment, "." | ".."));
+    (!hides_dots).then_some(Cow::Owned(normal))
+}
+
+/// What the most lenient backend makes of a normal path: it decodes every escape, takes `\` for `/`, drops parameters
+/// after `;` and empty segments, and ignores case.
+pub fn loosely(path: &str) -> String {
+    let decoded = decode(path, |byte| byte.is_ascii()).unwrap_or_default();
+    let mut loose = String::with_capacity(decoded.len());
+    for segment in decoded.split(['/', '\\']) {
+        let name = segment.split(';').next().unwrap_or(segment);
+        if !name.is_empty() {
+            loose.push('/');
+            loose.push_str(name);
+        }
+    }
+    loose.make_ascii_lowercase();
+    loose
+}
+
+/// Whether `path` is `prefix` or lies below it. A prefix ends with a whole segment, and has no final `/`.
+pub fn is_below(path: &str, prefix: &str) -> bool {
+    path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+fn decode(path: &str, wanted: fn(u8) -> bool) -> Option<String> {
+    let mut pieces = path.split('%');
+    let mut decoded = String::with_capacity(path.len());
+    decoded.push_str(pieces.next()?);
+    for piece in pieces {
+        let digits = piece.get(..2).filter(|two| two.bytes().all(|b| b.is_ascii_hexdigit()))?;
+        match u8::from_str_radix(digits, 16).ok()? {
+            0 => return None,
+            byte if wanted(byte) => decoded.extend([char::from(byte)]),
+            _ => decoded.extend(["%", digits]),
+        }
+        decoded.push_str(&piece[2..]);
+    }
+    Some(decoded)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_has_one_form_or_none() {
+        for (path, expected) in [
+            ("/", Some("/")),
+            ("/a//b/", Some("/a//b/")),
+            ("/.well-known/x", Some("/.well-known/x")),
+            ("/%61dmin", Some("/admin")),
+            ("/group%2Fproject/%C3%A4%25", Some("/group%2Fproject/%C3%A4%25")),
+            ("/public/../admin", Some("/admin")),
+            ("/public/%2e%2E/admin", Some("/admin")),
+            ("/../../a/./b/..", Some("/a/")),
+            ("/..", Some("/")),
+            ("/public/..%2Fadmin", None),
+            ("/public/..;/admin", None),
+            ("/public\\..\\admin", None),
+            ("/public%5c..%5cadmin", None),
+            ("/a%00", None),
+            ("/a%", None),
+            ("/a%+1", None),
+            ("/%%32%65", None),
+            ("*", None),
+        ] {
+            assert_eq!(normalize(path).as_deref(), expected, "{path}");
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! The body of a response on its way to the client.
+
+use crate::access_log::Entry;
+use crate::activity::Open;
+use crate::headers;
+use crate::limits::Place;
+use crate::task::Lease;
+use bytes::Bytes;
+use hyper::body::{Body, Frame, Incoming, SizeHint};
+use hyper::header::{self, HeaderValue};
+use hyper::{Response, StatusCode, Version};
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+pub(crate) enum Content {
+    Own(Option<Bytes>),
+    Relayed(Incoming, Lease),
+}
+
+/// What lasts from a request's head to the end of its response.
+pub(crate) struct Ticket {
+    pub(crate) open: Open,
+    pub(crate) _place: Option<Place>,
+    pub(crate) entry: Option<Box<Entry>>,
+}
+
+pub(crate) struct Reply {
+    pub(crate) content: Content,
+    pub(crate) ticket: Ticket,
+}
+
+pub(crate) fn text(status: StatusCode, text: String) -> Response<Content> {
+    let mut response = Response::new(Content::Own(Some(text.into())));
+    *response.status_mut() = status;
+    response
+        .headers_mut()
+        .insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
+    response
+}
+
+/// An answer of the proxy itself. It tells strangers nothing about the cluster.
+pub(crate) fn own(status: StatusCode) -> Response<Content> {
+    let mut response = text(status, format!("{status}\n"));
+    if status == StatusCode::UNAUTHORIZED {
+        let challenge = HeaderValue::from_static("Basic realm=\"restricted\", charset=\"UTF-8\"");
+        response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
+    }
+    response
+}
+
+/// A backend's response, to be framed anew.
+pub(crate) fn relayed(
+    mut response: Response<Incoming>,
+    lease: Lease,
+) -> Result<Response<Content>, StatusCode> {
+    if response.status().is_informational() || !headers::is_plainly_framed(response.headers()) {
+        return Err(StatusCode::BAD_GATEWAY);
+    }
+    headers::strip_hop_by_hop(response.headers_mut());
+    *response.version_mut() = Version::HTTP_11;
+    Ok(response.map(|body| Content::Relayed(body, lease)))
+}
+
+impl Body for Reply {
+    type Data = Bytes;
+    type Error = hyper::Error;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
+        let Self { content, ticket } = self.get_mut();
+        let polled = match content {
+            Content::Own(bytes) => Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes)))),
+            Content::Relayed(body, lease) => {
+                let mut polled = Pin::new(&mut *body).poll_frame(context);
+                if let (Poll::Pending, Some(link)) = (&polled, &mut lease.link) {
+                    link.drive(context);
+                    polled = Pin::new(body).poll_frame(context);
+                }
+                polled
+            }
+        };
+        match &polled {
+            Poll::Pending => ticket.open.starved(),
+            Poll::Ready(_) => ticket.open.delivered(),
+        }
+        if let (Some(entry), Poll::Ready(Some(Ok(frame)))) = (&mut ticket.entry, &polled) {
+            entry.line.bytes += frame.data_ref().map_or(0, Bytes::len) as u64;
+        }
+        polled
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match &self.content {
+            Content::Own(bytes) => bytes.is_none(),
+            Content::Relayed(body, _) => body.is_end_stream(),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match &self.content {
+            Content::Own(bytes) => {
+                SizeHint::with_exact(bytes.as_ref().map_or(0, Bytes::len) as u64)
+            }
+            Content::Relayed(body, _) => body.size_hint(),
+        }
+    }
+}

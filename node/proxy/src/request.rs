@@ -1,0 +1,311 @@
+//! One request from its head to the head of its response: route, guards, backend.
+
+use crate::access_log::Entry;
+use crate::exchange::Exchange;
+use crate::headers::{self, Client, is_in, text};
+use crate::link::Kind;
+use crate::reply::{self, Content, Reply, Ticket};
+use crate::router::{Found, host_name};
+use crate::shared::Connection;
+use crate::table::Route;
+use crate::tunnel::Wish;
+use crate::upload::{Rules, Upload};
+use crate::{forward_auth, path};
+use hyper::body::{Body, Incoming};
+use hyper::header::{self, HeaderValue};
+use hyper::http::request::Parts;
+use hyper::{Method, Request, Response, StatusCode, Uri, Version};
+use shoal_model::route::{BackendProtocol, RouteTls};
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::Instant;
+
+type Outcome = Result<Response<Content>, StatusCode>;
+
+const CHALLENGES: &str = "/.well-known/acme-challenge/";
+
+pub(crate) async fn handle(
+    connection: Arc<Connection>,
+    mut request: Request<Incoming>,
+    mut ticket: Ticket,
+) -> Response<Reply> {
+    let started = Instant::now();
+    let (is_head, is_http2) =
+        (request.method() == Method::HEAD, request.version() == Version::HTTP_2);
+    let wish = Wish::of(&mut request);
+    let mut response = match direct(&connection, &mut request, &mut ticket) {
+        Ok(Direction::Route(route, client)) => {
+            let passage = Passage { connection: &connection, route: &route, client };
+            let mut response =
+                passage.run(request, wish, &mut ticket).await.unwrap_or_else(reply::own);
+            set_headers(&route, &mut response);
+            route.count(response.status(), started.elapsed());
+            response
+        }
+        Ok(Direction::Challenge(answer)) => reply::text(StatusCode::OK, answer),
+        Err(status) => reply::own(status),
+    };
+    let status = response.status();
+    let is_own = matches!(response.body(), Content::Own(_));
+    let is_malformed = is_own && matches!(status.as_u16(), 400 | 405 | 408 | 413);
+    if !is_http2 && !status.is_informational() && (is_malformed || *connection.is_stopping.borrow())
+    {
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
+    if is_head && is_own {
+        *response.body_mut() = Content::Own(None);
+    }
+    if let Some(entry) = &mut ticket.entry {
+        entry.line.status = status.as_u16();
+    }
+    ticket.open.delivered();
+    response.map(|content| Reply { content, ticket })
+}
+
+enum Direction {
+    Route(Arc<Route>, Client),
+    Challenge(String),
+}
+
+/// Brings the request into the one form that is matched and forwarded, and finds its route.
+fn direct(
+    connection: &Connection,
+    request: &mut Request<Incoming>,
+    ticket: &mut Ticket,
+) -> Result<Direction, StatusCode> {
+    let (shared, peer) = (&connection.shared, &connection.peer);
+    let table = shared.table();
+    let log = shared.log.as_ref().filter(|_| table.settings.access_log);
+    ticket.entry = log.map(|log| Entry::new(request, peer.address, log));
+    if request.method() == Method::CONNECT {
+        return Err(StatusCode::METHOD_NOT_ALLOWED);
+    }
+    let authority = authority(request).filter(|_| headers::is_plainly_framed(request.headers()));
+    let authority = authority.ok_or(StatusCode::BAD_REQUEST)?;
+    let host = authority.to_str().ok().and_then(host_name).ok_or(StatusCode::BAD_REQUEST)?;
+    let path = path::normalize(request.uri().path()).ok_or(StatusCode::BAD_REQUEST)?;
+    if let Some(answer) =
+        path.strip_prefix(CHALLENGES).and_then(|token| table.challenges.get(token))
+    {
+        return Ok(Direction::Challenge(answer.clone()));
+    }
+    let route = match table.router.find(&host, &path) {
+        Found::Route(route) => Arc::clone(route),
+        Found::Nothing => return Err(StatusCode::NOT_FOUND),
+        Found::Ambiguous => return Err(StatusCode::BAD_REQUEST),
+    };
+    let uri = match (path, request.uri().path_and_query()) {
+        (Cow::Borrowed(_), Some(target)) if target.as_str().starts_with('/') => {
+            target.clone().into()
+        }
+        (path, _) => with_path(request.uri(), &path)?,
+    };
+    *request.uri_mut() = uri;
+    let client =
+        headers::forward(request.headers_mut(), &authority, peer, &table.settings.trusted_proxies);
+    if let Some(entry) = &mut ticket.entry {
+        entry.line.client = client.address;
+        entry.line.service = Some(route.source.service_name.clone());
+    }
+    Ok(Direction::Route(route, client))
+}
+
+/// The target's own authority wins over `Host` (RFC 9112, section 3.2.2).
+fn authority(request: &Request<Incoming>) -> Option<HeaderValue> {
+    let mut hosts = request.headers().get_all(header::HOST).iter();
+    match (request.uri().authority(), hosts.next(), hosts.next()) {
+        (_, _, Some(_)) => None,
+        (Some(authority), ..) => HeaderValue::from_str(authority.as_str()).ok(),
+        (None, host, _) => host.cloned(),
+    }
+}
+
+fn with_path(uri: &Uri, path: &str) -> Result<Uri, StatusCode> {
+    let target = uri.query().map_or_else(|| path.to_owned(), |query| format!("{path}?{query}"));
+    Uri::builder().path_and_query(target).build().map_err(|_| StatusCode::BAD_REQUEST)
+}
+
+fn set_headers(route: &Route, response: &mut Response<Content>) {
+    for (name, _) in &route.response_headers {
+        response.headers_mut().remove(name);
+    }
+    for (name, value) in route.response_headers.iter().filter(|(_, value)| !value.is_empty()) {
+        response.headers_mut().append(name, value.clone());
+    }
+}
+
+/// A request that has a route.
+struct Passage<'a> {
+    connection: &'a Arc<Connection>,
+    route: &'a Route,
+    client: Client,
+}
+
+impl Passage<'_> {
+    async fn run(
+        &self,
+        request: Request<Incoming>,
+        wish: Option<Wish>,
+        ticket: &mut Ticket,
+    ) -> Outcome {
+        let (shared, options) = (&self.connection.shared, &self.route.source.options);
+        let (mut head, body) = request.into_parts();
+        if !options.allow.is_empty() && !is_in(&options.allow, self.client.address) {
+            return Err(StatusCode::FORBIDDEN);
+        }
+        if options.tls == RouteTls::Off && self.connection.peer.is_tls {
+            return Err(StatusCode::NOT_FOUND);
+        }
+        if let Some(redirect) = self.redirect(&head) {
+            return Ok(redirect);
+        }
+        ticket._place = Some(
+            shared.requests.take(Some(self.client.address)).ok_or(StatusCode::TOO_MANY_REQUESTS)?,
+        );
+        if self.route.users.is_some() || options.forward_auth.is_some() {
+            // Boxed, so that requests without a login have a small future.
+            if let Some(refusal) = Box::pin(self.authenticate(&mut head, ticket)).await? {
+                return Ok(refusal);
+            }
+        }
+        let cookie = options.sticky_cookie.as_deref();
+        let sticky =
+            cookie.and_then(|name| headers::cookie(&head.headers, name)).map(<[u8]>::to_vec);
+        let (request, kind) = self.outgoing(head, body, wish.as_ref())?;
+        let exchange = Exchange {
+            service: &self.route.service,
+            kind,
+            sticky: sticky.as_deref(),
+            limits: &shared.limits,
+        };
+        let (response, mut lease) = exchange.run(request).await?;
+        if let Some(entry) = &mut ticket.entry {
+            entry.line.task = Some(lease.task.id);
+        }
+        let token = &lease.task.token;
+        let secure = if self.client.is_secure { "; Secure" } else { "" };
+        let cookie = cookie.filter(|_| sticky.as_deref() != Some(token.as_bytes()));
+        let cookie = cookie.map(|name| {
+            text(format!(
+                "{name}={token}; Path={}; HttpOnly; SameSite=Lax{secure}",
+                self.route.key.path.as_str()
+            ))
+        });
+        let mut response = match wish {
+            Some(wish) if response.status() == StatusCode::SWITCHING_PROTOCOLS => {
+                Box::pin(wish.grant(response, lease, self.connection)).await?
+            }
+            wish => {
+                // A backend that was asked for another protocol may have stopped reading HTTP, whatever it says.
+                lease.is_spoiled = wish.is_some();
+                reply::relayed(response, lease)?
+            }
+        };
+        if let Some(cookie) = cookie {
+            response.headers_mut().append(header::SET_COOKIE, cookie);
+        }
+        Ok(response)
+    }
+
+    fn redirect(&self, head: &Parts) -> Option<Response<Content>> {
+        let options = &self.route.source.options;
+        let host = match &options.redirect {
+            Some(host) => Cow::Borrowed(host.as_str()),
+            None if self.client.is_secure || options.tls == RouteTls::Off => return None,
+            None => {
+                let host = head.headers.get(header::HOST).and_then(|host| host.to_str().ok());
+                host.and_then(host_name).unwrap_or(Cow::Borrowed(self.route.key.host.as_str()))
+            }
+        };
+        let mut response = reply::own(StatusCode::PERMANENT_REDIRECT);
+        response
+            .headers_mut()
+            .insert(header::LOCATION, text(format!("https://{host}{}", head.uri)));
+        Some(response)
+    }
+
+    async fn authenticate(
+        &self,
+        head: &mut Parts,
+        ticket: &mut Ticket,
+    ) -> Result<Option<Response<Content>>, StatusCode> {
+        let shared = &self.connection.shared;
+        if let Some(users) = &self.route.users {
+            let user = users
+                .admit(
+                    head.headers.get(header::AUTHORIZATION),
+                    self.client.address,
+                    &shared.checker,
+                )
+                .await?;
+            head.headers.insert("x-forwarded-user", text(user.clone()));
+            if let Some(entry) = &mut ticket.entry {
+                entry.line.user = Some(user);
+            }
+        }
+        if self.route.source.options.forward_auth.is_none() {
+            return Ok(None);
+        }
+        let authority = self.route.authority.as_ref().ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
+        forward_auth::ask(authority, head, &shared.limits).await
+    }
+
+    /// The request as the task gets it. Its framing follows from the body alone.
+    fn outgoing(
+        &self,
+        mut head: Parts,
+        body: Incoming,
+        wish: Option<&Wish>,
+    ) -> Result<(Request<Upload>, Kind), StatusCode> {
+        let (options, limits) = (&self.route.source.options, &self.connection.shared.limits);
+        let (length, bytes_max) =
+            (body.size_hint().exact(), options.body_bytes_max.unwrap_or(u64::MAX));
+        if length.is_some_and(|length| length > bytes_max) {
+            return Err(StatusCode::PAYLOAD_TOO_LARGE);
+        }
+        if options.strip_prefix && !self.route.key.path.is_root() {
+            let prefix = self.route.key.path.as_str();
+            let rest = head.uri.path().strip_prefix(prefix).unwrap_or_default();
+            let rest = format!("/{}", rest.strip_prefix('/').unwrap_or(rest));
+            // What is left of a partial segment may be `..`.
+            head.uri =
+                with_path(&head.uri, &path::normalize(&rest).ok_or(StatusCode::BAD_REQUEST)?)?;
+            head.headers.insert(headers::PREFIX, text(prefix.to_owned()));
+        }
+        let content_type =
+            head.headers.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
+        let is_grpc = head.version == Version::HTTP_2
+            && matches!(
+                content_type.strip_prefix(b"application/grpc"),
+                Some([] | [b'+' | b';', ..])
+            );
+        let is_http2 = wish.is_none() && (is_grpc || options.protocol == BackendProtocol::H2c);
+        let had_length = head.headers.remove(header::CONTENT_LENGTH).is_some();
+        if body.is_end_stream() {
+            head.headers.extend(had_length.then(|| (header::CONTENT_LENGTH, HeaderValue::from(0))));
+        } else if let Some(length) = length {
+            head.headers.insert(header::CONTENT_LENGTH, length.into());
+        } else if !is_http2 {
+            head.headers.insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+        }
+        head.headers.remove(header::EXPECT);
+        if let Some(wish) = wish {
+            wish.announce(&mut head.headers);
+        }
+        if is_http2 {
+            let host = head.headers.remove(header::HOST).ok_or(StatusCode::BAD_REQUEST)?;
+            let uri =
+                hyper::http::uri::Builder::from(head.uri).scheme("http").authority(host.as_bytes());
+            head.uri = uri.build().map_err(|_| StatusCode::BAD_REQUEST)?;
+        } else {
+            head.headers.remove(header::TE);
+        }
+        // A call of gRPC may be a stream on which the client has nothing to say for long.
+        let silence = if is_grpc { limits.stream_silence } else { limits.client_silence };
+        let rules = Rules { bytes_max, silence, is_http2: head.version == Version::HTTP_2 };
+        head.version = Version::HTTP_11;
+        head.extensions.clear();
+        let body = Upload::new(body, rules, &self.connection.activity);
+        Ok((Request::from_parts(head, body), Kind { port: self.route.source.port, is_http2 }))
+    }
+}

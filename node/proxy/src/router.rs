@@ -1,0 +1,168 @@
+//! From a host and a path to a route. Pure, and as fast with thousands of hosts as with one.
+
+use crate::path::{is_below, loosely};
+use std::borrow::Cow;
+use std::collections::HashMap;
+
+/// The host of a `Host` header, in lower case, without port and final dot. `None` if it is no host.
+pub fn host_name(authority: &str) -> Option<Cow<'_, str>> {
+    let name = match authority.rsplit_once(':') {
+        Some((name, port)) if port.len() <= 5 && port.bytes().all(|b| b.is_ascii_digit()) => name,
+        _ => authority,
+    };
+    let name = name.strip_suffix('.').unwrap_or(name);
+    let is_label = |label: &str| {
+        !label.is_empty() && label.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b))
+    };
+    let is_valid = match name.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+        Some(address) => address.parse::<std::net::Ipv6Addr>().is_ok(),
+        None => name.len() <= 253 && name.split('.').all(is_label),
+    };
+    is_valid.then(|| match name.bytes().any(|byte| byte.is_ascii_uppercase()) {
+        true => Cow::Owned(name.to_ascii_lowercase()),
+        false => Cow::Borrowed(name),
+    })
+}
+
+/// Values by host name. `*.example.com` stands for one more label, as in a certificate.
+pub(crate) struct Hosts<T> {
+    exact: HashMap<String, T>,
+    wildcards: HashMap<String, T>,
+}
+
+impl<T> Default for Hosts<T> {
+    fn default() -> Self {
+        Self { exact: HashMap::new(), wildcards: HashMap::new() }
+    }
+}
+
+impl<T> Hosts<T> {
+    pub(crate) fn entry(&mut self, host: &str) -> std::collections::hash_map::Entry<'_, String, T> {
+        match host.strip_prefix("*.") {
+            Some(parent) => self.wildcards.entry(parent.to_ascii_lowercase()),
+            None => self.exact.entry(host.to_ascii_lowercase()),
+        }
+    }
+
+    /// The value of the name itself, and then that of its wildcard.
+    pub(crate) fn matching(&self, host: &str) -> impl Iterator<Item = &T> {
+        let wildcard = std::iter::once_with(move || self.wildcards.get(host.split_once('.')?.1));
+        self.exact.get(host).into_iter().chain(wildcard.flatten())
+    }
+}
+
+/// Chooses a route: a host's own before those of its wildcard, and of these the longest prefix.
+pub struct Router<T>(Hosts<Vec<Entry<T>>>);
+
+struct Entry<T> {
+    prefix: String,
+    is_partial: bool,
+    /// The prefix as a lenient backend reads it, if the route keeps somebody out.
+    guarded: Option<String>,
+    route: T,
+}
+
+/// How a route's prefix is compared.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Matching {
+    /// The route refuses some clients.
+    pub is_guarded: bool,
+    /// The prefix may end within a segment.
+    pub is_partial: bool,
+}
+
+/// What a [`Router`] finds.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Found<T> {
+    Route(T),
+    Nothing,
+    /// A lenient backend would take the path for one below a guarded route, whose guard it is about to miss.
+    Ambiguous,
+}
+
+impl<T> Default for Router<T> {
+    fn default() -> Self {
+        Self(Hosts::default())
+    }
+}
+
+impl<T> Router<T> {
+    /// Adds a route. The host and the prefix are those of a `RouteKey`.
+    pub fn insert(&mut self, host: &str, prefix: &str, matching: Matching, route: T) {
+        let prefix = prefix.trim_end_matches('/').to_owned();
+        let entries = self.0.entry(host).or_default();
+        let at = entries.partition_point(|entry| entry.prefix.len() >= prefix.len());
+        let guarded = matching.is_guarded.then(|| loosely(&prefix));
+        entries.insert(at, Entry { prefix, is_partial: matching.is_partial, guarded, route });
+    }
+
+    /// Takes the results of [`host_name`] and [`normalize`](crate::path::normalize).
+    pub fn find(&self, host: &str, path: &str) -> Found<&T> {
+        let mut loose = None;
+        for entry in self.0.matching(host).flatten() {
+            let covers = |path: &str, prefix: &str| {
+                is_below(path, prefix) || entry.is_partial && path.starts_with(prefix)
+            };
+            if covers(path, &entry.prefix) {
+                return Found::Route(&entry.route);
+            }
+            if let Some(guarded) = &entry.guarded
+                && covers(loose.get_or_insert_with(|| loosely(path)).as_str(), guarded)
+            {
+                return Found::Ambiguous;
+            }
+        }
+        Found::Nothing
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_most_specific_route_wins_and_no_spelling_passes_a_guard() {
+        let (mut router, open) = (Router::default(), Matching::default());
+        router.insert("shop.test", "/old", Matching { is_partial: true, ..open }, "old");
+        router.insert("shop.test", "/", open, "shop");
+        router.insert("shop.test", "/admin/", Matching { is_guarded: true, ..open }, "admin");
+        router.insert("shop.test", "/admin/open", open, "open");
+        router.insert("api.test", "/v1", open, "v1");
+        router.insert("*.test", "", open, "any");
+        for (host, path, expected) in [
+            ("shop.test", "/", Found::Route(&"shop")),
+            ("shop.test", "/admin", Found::Route(&"admin")),
+            ("shop.test", "/admin/open/x", Found::Route(&"open")),
+            ("shop.test", "/administrator", Found::Route(&"shop")),
+            ("shop.test", "/group%2Fproject", Found::Route(&"shop")),
+            ("shop.test", "//admin", Found::Ambiguous),
+            ("shop.test", "/ADMIN/x", Found::Ambiguous),
+            ("shop.test", "/admin;x/y", Found::Ambiguous),
+            ("shop.test", "/admin%2Fy", Found::Ambiguous),
+            ("shop.test", "/old.php", Found::Route(&"old")),
+            ("api.test", "/v1/x", Found::Route(&"v1")),
+            ("api.test", "/V1", Found::Route(&"any")),
+            ("a.b.test", "/", Found::Nothing),
+            ("test", "/", Found::Nothing),
+        ] {
+            assert_eq!(router.find(host, path), expected, "{host}{path}");
+        }
+    }
+
+    #[test]
+    fn a_host_has_one_form_or_none() {
+        for (authority, expected) in [
+            ("Shop.Test.:443", Some("shop.test")),
+            ("[::1]:80", Some("[::1]")),
+            ("[::1]", Some("[::1]")),
+            ("user@shop.test", None),
+            ("shop.test:80@evil.test", None),
+            ("evil.test/.shop.test", None),
+            ("*.test", None),
+            (".test", None),
+            ("", None),
+        ] {
+            assert_eq!(host_name(authority).as_deref(), expected, "{authority}");
+        }
+    }
+}

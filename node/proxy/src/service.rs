@@ -1,0 +1,138 @@
+//! The tasks of one service, and the choice among them.
+
+use crate::task::{Lease, Task};
+use shoal_model::ingress::Backends;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use tokio::sync::watch;
+
+/// Lives for as long as the service is in the state, so a request that is held sees new tasks.
+#[derive(Default)]
+pub(crate) struct Service {
+    members: watch::Sender<Members>,
+    requests: AtomicUsize,
+    turns: [AtomicUsize; 2],
+}
+
+#[derive(Default)]
+struct Members {
+    source: Backends,
+    /// The usual tasks, and the canaries.
+    groups: [Vec<Arc<Task>>; 2],
+}
+
+/// Spreads the canary's share evenly over every hundred requests.
+fn is_for_canary(request: usize, percent: u8) -> bool {
+    request % 100 * usize::from(percent) % 100 < usize::from(percent)
+}
+
+impl Service {
+    /// Returns the tasks that have left. None of them is chosen after this call.
+    pub(crate) fn update(&self, backends: &Backends) -> Vec<Arc<Task>> {
+        if self.members.borrow().source == *backends {
+            return Vec::new();
+        }
+        let mut old: HashMap<_, _> =
+            self.tasks().into_iter().map(|task| ((task.id, task.address), task)).collect();
+        let mut groups = [Vec::new(), Vec::new()];
+        for backend in &backends.tasks {
+            let task = old.remove(&(backend.task_id, backend.addr));
+            groups[usize::from(backend.is_canary)].push(task.unwrap_or_else(|| Task::new(backend)));
+        }
+        self.members.send_replace(Members { source: backends.clone(), groups });
+        old.into_values().inspect(|task| task.remove()).collect()
+    }
+
+    pub(crate) fn tasks(&self) -> Vec<Arc<Task>> {
+        self.members.borrow().groups.concat()
+    }
+
+    /// Waits for the next change of the tasks.
+    pub(crate) async fn changed(&self) {
+        drop(self.members.subscribe().changed().await);
+    }
+
+    /// Chooses the task of the `sticky` token, or else the less busy of the next two in turn. Tasks that were `tried`
+    /// are left out, and those that could not be reached lately come last.
+    pub(crate) fn choose(&self, sticky: Option<&[u8]>, tried: &[Arc<Task>]) -> Option<Lease> {
+        // The lease is taken while this is borrowed, so whoever removes the task sees it.
+        let members = self.members.borrow();
+        let is_new = |task: &&Arc<Task>| !tried.iter().any(|other| Arc::ptr_eq(task, other));
+        let all = || members.groups.iter().flatten().filter(is_new);
+        if let Some(token) = sticky
+            && let Some(task) =
+                all().find(|task| task.token.as_bytes() == token && !task.is_avoided())
+        {
+            return Some(task.lease());
+        }
+        let first =
+            is_for_canary(self.requests.fetch_add(1, Relaxed), members.source.canary_percent);
+        let in_group = |group: usize| {
+            let tasks = &members.groups[group];
+            let (before, after) =
+                tasks.split_at(self.turns[group].fetch_add(1, Relaxed).checked_rem(tasks.len())?);
+            let usable =
+                after.iter().chain(before).filter(is_new).filter(|task| !task.is_avoided());
+            usable.take(2).min_by_key(|task| task.active())
+        };
+        let chosen = in_group(usize::from(first)).or_else(|| in_group(usize::from(!first)));
+        chosen.or_else(|| all().next()).map(Task::lease)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_model::TaskId;
+    use shoal_model::ingress::Backend;
+    use std::time::Duration;
+
+    /// Task 2 is the canary.
+    fn backends(ids: &[u128]) -> Backends {
+        let backend = |id: &u128| Backend {
+            task_id: TaskId::from_bits(*id),
+            addr: [127, 0, 0, 1].into(),
+            is_canary: *id == 2,
+        };
+        Backends { tasks: ids.iter().map(backend).collect(), canary_percent: 10 }
+    }
+
+    fn shares(service: &Service, sticky: Option<&[u8]>) -> [usize; 3] {
+        let chosen: Vec<_> =
+            (0..100).map(|_| service.choose(sticky, &[]).unwrap().task.id).collect();
+        [0, 1, 2].map(|id| chosen.iter().filter(|it| **it == TaskId::from_bits(id)).count())
+    }
+
+    #[test]
+    fn requests_follow_weights_cookies_load_and_health() {
+        let service = Service::default();
+        service.update(&backends(&[0, 1, 2]));
+        let tasks = service.tasks();
+        let sticky = Some(tasks[1].token.as_bytes());
+        assert_eq!(shares(&service, None), [45, 45, 10]);
+        assert_eq!(shares(&service, sticky), [0, 100, 0]);
+        let busy = tasks[0].lease();
+        assert_eq!(shares(&service, None), [0, 90, 10]);
+        drop(busy);
+        tasks[1].avoid(Duration::from_secs(600));
+        tasks[2].avoid(Duration::from_secs(600));
+        assert_eq!(shares(&service, sticky), [100, 0, 0]);
+        assert_eq!(service.choose(None, &tasks[..2]).unwrap().task.id, tasks[2].id);
+        assert!(service.choose(None, &tasks).is_none());
+    }
+
+    #[tokio::test]
+    async fn a_removed_task_is_drained_when_its_last_request_ends() {
+        let service = Service::default();
+        service.update(&backends(&[0]));
+        let lease = service.choose(None, &[]).unwrap();
+        let removed = service.update(&backends(&[1]));
+        assert_eq!(shares(&service, None), [0, 100, 0]);
+        let mut drained = std::pin::pin!(removed[0].drained());
+        let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+        assert!(drained.as_mut().poll(&mut context).is_pending());
+        drop(lease);
+        assert!(drained.as_mut().poll(&mut context).is_ready());
+    }
+}

@@ -1,0 +1,36 @@
+//! What all connections share, and what the requests of one connection share.
+
+use crate::activity::Activity;
+use crate::headers::Peer;
+use crate::limits::{Limits, Place, Places};
+use crate::password::Checker;
+use crate::table::Table;
+use std::sync::mpsc::SyncSender;
+use std::sync::{Arc, PoisonError, RwLock};
+use tokio::sync::watch;
+
+pub(crate) struct Shared {
+    pub(crate) limits: Limits,
+    pub(crate) table: RwLock<Arc<Table>>,
+    pub(crate) connections: Arc<Places>,
+    pub(crate) requests: Arc<Places>,
+    pub(crate) checker: Checker,
+    pub(crate) log: Option<SyncSender<String>>,
+    /// Each listener and connection holds a receiver, so the channel closes with the last of them.
+    pub(crate) is_stopping: watch::Sender<bool>,
+}
+
+impl Shared {
+    pub(crate) fn table(&self) -> Arc<Table> {
+        Arc::clone(&self.table.read().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+/// A client's connection. A tunnel keeps it, and so counts as one.
+pub(crate) struct Connection {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) peer: Peer,
+    pub(crate) activity: Arc<Activity>,
+    pub(crate) is_stopping: watch::Receiver<bool>,
+    pub(crate) _place: Place,
+}

@@ -1,0 +1,167 @@
+//! An [`IngressState`] in the form that requests use. A new table shares with the old one all that has not changed.
+
+use crate::limits::lock;
+use crate::password::Users;
+use crate::router::{Matching, Router};
+use crate::service::Service;
+use crate::task::Task;
+use hyper::header::{self, HeaderName, HeaderValue};
+use hyper::{StatusCode, Uri};
+use shoal_model::ServiceId;
+use shoal_model::ingress::{
+    Backends, DURATION_BOUNDS_MS, IngressState, ProxyCounters, ProxyRoute, ProxySettings,
+    RouteCounters,
+};
+use shoal_model::route::RouteKey;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+#[derive(Default)]
+pub(crate) struct Table {
+    pub(crate) settings: ProxySettings,
+    pub(crate) router: Router<Arc<Route>>,
+    pub(crate) challenges: BTreeMap<String, String>,
+    routes: HashMap<RouteKey, Arc<Route>>,
+    services: HashMap<ServiceId, Arc<Service>>,
+}
+
+pub(crate) struct Route {
+    pub(crate) key: RouteKey,
+    pub(crate) source: ProxyRoute,
+    pub(crate) service: Arc<Service>,
+    pub(crate) users: Option<Users>,
+    /// `None` although the options ask for it: nobody is admitted.
+    pub(crate) authority: Option<Authority>,
+    pub(crate) response_headers: Vec<(HeaderName, HeaderValue)>,
+    counters: Arc<Mutex<RouteCounters>>,
+    problems: Vec<String>,
+}
+
+/// The server of a forward authentication.
+pub(crate) struct Authority {
+    pub(crate) service: Arc<Service>,
+    pub(crate) port: u16,
+    pub(crate) host: HeaderValue,
+    pub(crate) path: Uri,
+    pub(crate) copied: Vec<HeaderName>,
+}
+
+impl Table {
+    /// The table after this one. Services that both have change at once. Also returns the tasks that have left.
+    pub(crate) fn next(
+        &self,
+        state: &IngressState,
+        problems: &mut Vec<String>,
+    ) -> (Self, Vec<Arc<Task>>) {
+        let mut next = Self {
+            settings: state.settings.clone(),
+            challenges: state.challenges.clone(),
+            ..Self::default()
+        };
+        for (key, source) in &state.routes {
+            for id in source.auth_service_id.iter().chain([&source.service_id]) {
+                next.services
+                    .entry(*id)
+                    .or_insert_with(|| self.services.get(id).cloned().unwrap_or_default());
+            }
+            let route = match self.routes.get(key) {
+                Some(old) if old.source == *source => Arc::clone(old),
+                old => {
+                    let counters = old.map(|old| Arc::clone(&old.counters)).unwrap_or_default();
+                    Arc::new(next.route(key, source, counters))
+                }
+            };
+            problems
+                .extend(route.problems.iter().map(|problem| format!("route `{key}`: {problem}")));
+            let options = &source.options;
+            let is_guarded = route.users.is_some()
+                || options.forward_auth.is_some()
+                || !options.allow.is_empty();
+            let matching = Matching { is_guarded, is_partial: options.partial_segment };
+            next.router.insert(key.host.as_str(), key.path.as_str(), matching, Arc::clone(&route));
+            next.routes.insert(key.clone(), route);
+        }
+        let (none, mut removed) = (Backends::default(), Vec::new());
+        for (id, service) in &next.services {
+            removed.extend(service.update(state.services.get(id).unwrap_or(&none)));
+        }
+        for (_, service) in self.services.iter().filter(|(id, _)| !next.services.contains_key(id)) {
+            removed.extend(service.update(&none));
+        }
+        (next, removed)
+    }
+
+    fn route(
+        &self,
+        key: &RouteKey,
+        source: &ProxyRoute,
+        counters: Arc<Mutex<RouteCounters>>,
+    ) -> Route {
+        let (mut problems, mut response_headers) = (Vec::new(), Vec::new());
+        for (name, value) in &source.options.response_headers {
+            match (name.parse::<HeaderName>(), value.parse::<HeaderValue>()) {
+                (Ok(name), Ok(value)) if !is_framing(&name) => response_headers.push((name, value)),
+                _ => problems.push(format!("the response header `{name}` can't be set")),
+            }
+        }
+        let authority = self.authority(source);
+        if source.options.forward_auth.is_some() && authority.is_none() {
+            problems.push(
+                "it admits nobody, because its forward authentication can't be asked".to_owned(),
+            );
+        }
+        Route {
+            key: key.clone(),
+            source: source.clone(),
+            service: self.services.get(&source.service_id).cloned().unwrap_or_default(),
+            users: source.htpasswd.as_ref().map(|text| Users::parse(&text.0, &mut problems)),
+            authority,
+            response_headers,
+            counters,
+            problems,
+        }
+    }
+
+    fn authority(&self, source: &ProxyRoute) -> Option<Authority> {
+        let auth = source.options.forward_auth.as_ref()?;
+        let copied = auth
+            .copy_headers
+            .iter()
+            .map(|name| name.parse::<HeaderName>().ok().filter(|name| !is_framing(name)));
+        Some(Authority {
+            service: Arc::clone(self.services.get(&source.auth_service_id?)?),
+            port: auth.port,
+            host: format!("{}:{}", auth.service, auth.port).parse().ok()?,
+            path: if auth.path.is_empty() { "/" } else { auth.path.as_str() }.parse().ok()?,
+            copied: copied.collect::<Option<_>>()?,
+        })
+    }
+
+    pub(crate) fn counters(&self) -> ProxyCounters {
+        let tasks = self.services.values().flat_map(|service| service.tasks());
+        ProxyCounters {
+            routes: self
+                .routes
+                .iter()
+                .map(|(key, route)| (key.clone(), lock(&route.counters).clone()))
+                .collect(),
+            tasks: tasks.map(|task| (task.id, task.counters())).collect(),
+        }
+    }
+}
+
+fn is_framing(name: &HeaderName) -> bool {
+    [header::CONTENT_LENGTH, header::TRANSFER_ENCODING, header::CONNECTION, header::UPGRADE]
+        .contains(name)
+}
+
+impl Route {
+    pub(crate) fn count(&self, status: StatusCode, time: Duration) {
+        let micros = time.as_micros() as u64;
+        let mut counters = lock(&self.counters);
+        counters.responses[usize::from(status.as_u16() / 100).clamp(1, 5) - 1] += 1;
+        counters.durations[DURATION_BOUNDS_MS.partition_point(|bound| bound * 1000 < micros)] += 1;
+        counters.duration_sum_us += micros;
+    }
+}

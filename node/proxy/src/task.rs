@@ -1,0 +1,163 @@
+//! One backend: its requests, its idle connections, and whether it can be reached.
+
+use crate::limits::lock;
+use crate::link::{Kind, Link};
+use shoal_model::TaskId;
+use shoal_model::ingress::{Backend, TaskCounters};
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+/// Node closes an idle connection after 5 s.
+const IDLE: Duration = Duration::from_secs(4);
+/// gunicorn closes one after 2 s, and a request that can't be repeated must not cross that on the way.
+const IDLE_FOR_UNREPEATABLE: Duration = Duration::from_secs(1);
+const IDLE_LINKS_MAX: usize = 1024;
+
+pub(crate) struct Task {
+    pub(crate) id: TaskId,
+    pub(crate) address: IpAddr,
+    /// The value of a sticky cookie. It is the same on all nodes, and does not give the task's id away.
+    pub(crate) token: String,
+    active: AtomicU64,
+    requests: AtomicU64,
+    errors: AtomicU64,
+    is_removed: AtomicBool,
+    finished: Notify,
+    pool: Mutex<Pool>,
+}
+
+#[derive(Default)]
+struct Pool {
+    /// The one that was used last comes last.
+    idle: Vec<(Instant, Link)>,
+    is_swept: bool,
+    avoided_until: Option<Instant>,
+}
+
+impl Task {
+    pub(crate) fn new(backend: &Backend) -> Arc<Self> {
+        let digest =
+            ring::digest::digest(&ring::digest::SHA256, backend.task_id.to_string().as_bytes());
+        Arc::new(Self {
+            id: backend.task_id,
+            address: backend.addr,
+            token: digest.as_ref()[..8].iter().map(|byte| format!("{byte:02x}")).collect(),
+            active: AtomicU64::new(0),
+            requests: AtomicU64::new(0),
+            errors: AtomicU64::new(0),
+            is_removed: AtomicBool::new(false),
+            finished: Notify::new(),
+            pool: Mutex::default(),
+        })
+    }
+
+    pub(crate) fn active(&self) -> u64 {
+        self.active.load(SeqCst)
+    }
+
+    pub(crate) fn count(&self, is_error: bool) {
+        self.requests.fetch_add(1, Relaxed);
+        self.errors.fetch_add(u64::from(is_error), Relaxed);
+    }
+
+    pub(crate) fn counters(&self) -> TaskCounters {
+        TaskCounters { requests: self.requests.load(Relaxed), errors: self.errors.load(Relaxed) }
+    }
+
+    /// Other tasks are preferred for that long.
+    pub(crate) fn avoid(&self, time: Duration) {
+        let mut pool = lock(&self.pool);
+        pool.avoided_until = Some(Instant::now() + time);
+        pool.idle.clear();
+    }
+
+    pub(crate) fn is_avoided(&self) -> bool {
+        lock(&self.pool).avoided_until.is_some_and(|until| Instant::now() < until)
+    }
+
+    /// Closes the idle connections, since many servers wait for them when they stop.
+    pub(crate) fn remove(&self) {
+        self.is_removed.store(true, SeqCst);
+        lock(&self.pool).idle.clear();
+    }
+
+    /// Waits until a removed task has no request left.
+    pub(crate) async fn drained(&self) {
+        loop {
+            let finished = self.finished.notified();
+            if self.active() == 0 {
+                return;
+            }
+            finished.await;
+        }
+    }
+
+    pub(crate) fn lease(self: &Arc<Self>) -> Lease {
+        self.active.fetch_add(1, SeqCst);
+        Lease { task: Arc::clone(self), link: None, is_spoiled: false }
+    }
+
+    /// Closes connections that have idled. It runs only while the task is in use.
+    async fn sweep(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(IDLE / 2).await;
+            let mut pool = lock(&self.pool);
+            pool.idle.retain(|(since, _)| since.elapsed() < IDLE);
+            if pool.idle.is_empty() && self.active() == 0 {
+                pool.is_swept = false;
+                return;
+            }
+        }
+    }
+}
+
+/// One request's claim on a task. When it ends, its connection is kept if it is clean.
+pub(crate) struct Lease {
+    pub(crate) task: Arc<Task>,
+    pub(crate) link: Option<Link>,
+    /// The connection is closed in any case.
+    pub(crate) is_spoiled: bool,
+}
+
+impl Lease {
+    pub(crate) fn idle_link(&self, kind: Kind, is_repeatable: bool) -> Option<Link> {
+        let oldest = if is_repeatable { IDLE } else { IDLE_FOR_UNREPEATABLE };
+        loop {
+            let mut pool = lock(&self.task.pool);
+            if !std::mem::replace(&mut pool.is_swept, true) {
+                drop(shoal_spawn::spawn(Arc::clone(&self.task).sweep()));
+            }
+            let at = pool.idle.iter().rposition(|(_, link)| link.kind == kind)?;
+            let (since, mut link) = pool.idle.remove(at);
+            drop(pool);
+            if since.elapsed() >= oldest {
+                return None;
+            }
+            if link.is_reusable() {
+                return Some(link);
+            }
+        }
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        let task = &self.task;
+        if let Some(mut link) = self.link.take()
+            && !self.is_spoiled
+            && link.is_reusable()
+        {
+            let mut pool = lock(&task.pool);
+            if pool.idle.len() < IDLE_LINKS_MAX && !task.is_removed.load(SeqCst) {
+                pool.idle.push((Instant::now(), link));
+            }
+        }
+        if task.active.fetch_sub(1, SeqCst) == 1 && task.is_removed.load(SeqCst) {
+            task.finished.notify_waiters();
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! The certificates of the sites, chosen by the name in the client's hello.
+
+use crate::limits::lock;
+use crate::router::{Hosts, host_name};
+use rustls::ServerConfig;
+use rustls::crypto::ring::{Ticketer, default_provider};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use shoal_model::ingress::SiteCertificate;
+use shoal_model::route::Host;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+#[derive(Default)]
+pub(crate) struct Certificates {
+    by_name: Mutex<Hosts<Arc<CertifiedKey>>>,
+    /// Loading a key is costly, so only new ones are loaded.
+    loaded: Mutex<BTreeMap<Host, (SiteCertificate, Arc<CertifiedKey>)>>,
+}
+
+impl Certificates {
+    /// A host whose new certificate is broken keeps its old one.
+    pub(crate) fn update(
+        &self,
+        wanted: &BTreeMap<Host, SiteCertificate>,
+        problems: &mut Vec<String>,
+    ) {
+        let mut loaded = lock(&self.loaded);
+        loaded.retain(|host, _| wanted.contains_key(host));
+        for (host, site) in wanted {
+            if loaded.get(host).is_none_or(|(old, _)| old != site) {
+                match load(site) {
+                    Ok(key) => drop(loaded.insert(host.clone(), (site.clone(), Arc::new(key)))),
+                    Err(error) => {
+                        problems.push(format!("the certificate of `{host}` can't be used: {error}"))
+                    }
+                }
+            }
+        }
+        let mut by_name = Hosts::default();
+        for (host, (_, key)) in loaded.iter() {
+            by_name.entry(host.as_str()).or_insert(Arc::clone(key));
+        }
+        *lock(&self.by_name) = by_name;
+    }
+
+    pub(crate) fn server_config(self: &Arc<Self>) -> Result<ServerConfig, rustls::Error> {
+        let builder = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+            .with_safe_default_protocol_versions()?;
+        let mut config = builder
+            .with_no_client_auth()
+            .with_cert_resolver(Arc::clone(self) as Arc<dyn ResolvesServerCert>);
+        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), b"http/1.0".to_vec()];
+        config.ticketer = Ticketer::new()?;
+        config.send_tls13_tickets = 1;
+        Ok(config)
+    }
+}
+
+fn load(site: &SiteCertificate) -> Result<CertifiedKey, Box<dyn std::error::Error>> {
+    let chain = CertificateDer::pem_slice_iter(site.chain.as_bytes()).collect::<Result<_, _>>()?;
+    // The parser's message may quote the key.
+    let key = PrivateKeyDer::from_pem_slice(site.key.0.as_bytes())
+        .map_err(|_| "its key is not in PEM")?;
+    Ok(CertifiedKey::from_der(chain, key, &default_provider())?)
+}
+
+impl ResolvesServerCert for Certificates {
+    /// A client that names no known site gets no certificate, and so learns no name.
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let name = host_name(hello.server_name()?)?;
+        lock(&self.by_name).matching(&name).next().cloned()
+    }
+}
+
+impl std::fmt::Debug for Certificates {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Certificates")
+    }
+}

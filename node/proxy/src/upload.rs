@@ -1,0 +1,109 @@
+//! The body of a request on its way to a backend.
+
+use crate::activity::Activity;
+use bytes::Bytes;
+use hyper::StatusCode;
+use hyper::body::{Body, Frame, Incoming, SizeHint};
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use tokio::time::Sleep;
+
+/// What the one who waits for the response learns of the upload.
+#[derive(Default)]
+pub(crate) struct Progress {
+    pub(crate) has_moved: AtomicBool,
+    /// The upload failed by the client's fault.
+    pub(crate) refusal: OnceLock<StatusCode>,
+}
+
+/// The default is an empty body.
+#[derive(Default)]
+pub(crate) struct Upload(Option<Box<Flow>>);
+
+pub(crate) struct Rules {
+    pub(crate) bytes_max: u64,
+    pub(crate) silence: Duration,
+    pub(crate) is_http2: bool,
+}
+
+struct Flow {
+    body: Incoming,
+    rules: Rules,
+    bytes: u64,
+    timer: Option<Pin<Box<Sleep>>>,
+    progress: Arc<Progress>,
+    activity: Arc<Activity>,
+}
+
+impl Upload {
+    pub(crate) fn new(body: Incoming, rules: Rules, activity: &Arc<Activity>) -> Self {
+        Self((!body.is_end_stream()).then(|| {
+            let (progress, activity) = (Arc::default(), Arc::clone(activity));
+            Box::new(Flow { body, rules, bytes: 0, timer: None, progress, activity })
+        }))
+    }
+
+    /// `None` if there is no body.
+    pub(crate) fn progress(&self) -> Option<Arc<Progress>> {
+        self.0.as_ref().map(|flow| Arc::clone(&flow.progress))
+    }
+}
+
+impl Flow {
+    fn poll_data(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Bytes>, StatusCode>> {
+        let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(context) else {
+            let silence = self.rules.silence;
+            let timer = self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(silence)));
+            return timer.as_mut().poll(context).map(|()| Err(StatusCode::REQUEST_TIMEOUT));
+        };
+        self.timer = None;
+        self.progress.has_moved.store(true, Relaxed);
+        self.activity.moved();
+        Poll::Ready(match frame {
+            // hyper ends a body quietly at some resets. The backend must not take the part for the whole.
+            None if self.rules.is_http2 && !self.body.is_end_stream() => {
+                Err(StatusCode::BAD_REQUEST)
+            }
+            None => Ok(None),
+            Some(Err(_)) => Err(StatusCode::BAD_REQUEST),
+            // Trailers are dropped: some backends merge them into the headers, which were checked without them.
+            Some(Ok(frame)) => {
+                let data = frame.into_data().ok();
+                self.bytes += data.as_ref().map_or(0, Bytes::len) as u64;
+                if self.bytes > self.rules.bytes_max {
+                    Err(StatusCode::PAYLOAD_TOO_LARGE)
+                } else {
+                    Ok(data)
+                }
+            }
+        })
+    }
+}
+
+impl Body for Upload {
+    type Data = Bytes;
+    type Error = &'static str;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+        let Some(flow) = &mut self.get_mut().0 else { return Poll::Ready(None) };
+        let data = ready!(flow.poll_data(context)).map_err(|status| {
+            flow.progress.refusal.get_or_init(|| status);
+            "the client's body was refused"
+        });
+        Poll::Ready(data.map(|data| data.map(Frame::data)).transpose())
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.0.as_ref().is_none_or(|flow| !flow.rules.is_http2 && flow.body.is_end_stream())
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.0.as_ref().map_or(SizeHint::with_exact(0), |flow| flow.body.size_hint())
+    }
+}
