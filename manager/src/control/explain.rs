@@ -25,7 +25,11 @@ impl Handler for ExplainService {
         let Self(id) = self;
         let Call { context, state, .. } = call;
         let service = state.service(id).ok_or_else(|| Failure::not_found("service", id))?;
-        Ok(explain(state, service, context.clock.now()))
+        let mut explanation = explain(state, service, context.clock.now());
+        for line in super::route::explain(state, service, &context.netfeeds.traffic()) {
+            explanation.summary = format!("{}\n{line}", explanation.summary);
+        }
+        Ok(explanation)
     }
 }
 

@@ -8,9 +8,10 @@ use crate::store::{Route, State};
 use shoal_model::control::request::ListRoutes;
 use shoal_model::control::{RouteBackend, RouteView};
 use shoal_model::ingress::TaskCounters;
-use shoal_model::route::RouteTls;
-use shoal_model::{NodeState, ServiceId, Task, TaskState, Timestamp};
-use std::collections::BTreeMap;
+use shoal_model::netstate::STACK_LABEL;
+use shoal_model::route::{RouteSpec, RouteTls};
+use shoal_model::{NodeState, Service, ServiceId, Task, TaskState, Timestamp, traefik};
+use std::collections::{BTreeMap, BTreeSet};
 
 impl Handler for ListRoutes {
     async fn handle(self, call: Call<'_>) -> Result<Vec<RouteView>, Failure> {
@@ -53,6 +54,7 @@ impl Viewer<'_> {
                 "service `{name}` has no ready task: `shoal svc explain {name}` says why"
             ));
         }
+        problems.extend(missing_auth_service(state, service, spec));
         let traffic = self.traffic.routes.get(&spec.key).copied().unwrap_or_default();
         let mut certificate = certificate.map(|it| it.without_keys());
         if let Some(issued) = certificate.as_mut().and_then(|it| it.issued.as_mut()) {
@@ -92,6 +94,33 @@ impl Viewer<'_> {
 fn ready_tasks(state: &State, id: ServiceId) -> impl Iterator<Item = &Task> {
     let tasks = state.tasks_by_service(id).map(|task| &**task);
     tasks.filter(move |task| task.desired == TaskState::Running && serves(state, task))
+}
+
+/// What keeps the routes of a service from working, apart from its tasks and its certificates.
+pub(super) fn explain(state: &State, service: &Service, traffic: &Traffic) -> Vec<String> {
+    let routes: Vec<_> = state.routes_of(service.id).collect();
+    let missing: BTreeSet<_> =
+        routes.iter().filter_map(|it| missing_auth_service(state, service, it.spec)).collect();
+    let mut lines = Vec::from_iter(missing);
+    if !routes.is_empty() {
+        lines.extend(node_problems(state, traffic));
+    }
+    if state.reads_traefik_labels() {
+        lines.extend(traefik::routes(&service.spec).notes);
+    }
+    lines
+}
+
+fn missing_auth_service(state: &State, service: &Service, route: &RouteSpec) -> Option<String> {
+    let name = &route.options.forward_auth.as_ref()?.service;
+    let in_stack = service.spec.labels.get(STACK_LABEL).map(|stack| format!("{stack}_{name}"));
+    let exists = in_stack.iter().chain([name]).any(|it| state.service_by_name(it).is_some());
+    (!exists).then(|| {
+        format!(
+            "route `{}` answers 503: `forward-auth` names no service: create `{name}`",
+            route.key
+        )
+    })
 }
 
 /// What keeps ingress nodes from serving any route.

@@ -111,11 +111,6 @@ fn needs(state: &State, spec: &ServiceSpec, route: &RouteSpec) -> Result<(), Str
     require(
         spec.task.node_network.is_none(),
         "the proxy can't reach tasks in the network `host` or `bridge`: use an overlay network, or none",
-    )?;
-    let is_removed = state.cluster().is_some_and(|cluster| cluster.spec.manual_ingress);
-    require(
-        !spec.task.networks.is_empty() || !is_removed || state.ingress_network().is_some(),
-        "the cluster has no ingress network: give the service an overlay network with `--network`",
     )
 }
 

@@ -11,6 +11,7 @@ use super::places::{end, is_current, is_live, probation_left};
 use super::progress::{Progress, Stage, Step};
 use super::restart::{Verdict, judge};
 use crate::allocator::{self, AllocationError};
+use crate::control::validate;
 use crate::loops::runner::Pass;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::service::{UpdateState, UpdateStatus};
@@ -269,6 +270,11 @@ fn fail(inputs: &Inputs<'_>, status: &UpdateStatus, why: &str) -> Vec<StoreActio
     let missing = fallback.as_ref().and_then(|spec| inputs.state.missing_secret(spec));
     if let Some(used) = missing.filter(|_| rolls_back) {
         let why = format!("{why}, and can't roll back: {} `{}` was removed", used.kind, used.name);
+        return vec![paused(service, status, &why)];
+    }
+    let refused = fallback.as_ref().and_then(|spec| validate::routes(inputs.state, spec).err());
+    if let Some(invalid) = refused.filter(|_| rolls_back) {
+        let why = format!("{why}, and can't roll back: {}", invalid.problem);
         return vec![paused(service, status, &why)];
     }
     match &fallback {

@@ -20,7 +20,7 @@ use shoal_model::control::request::{CreateService, RemoveService, UpdateService}
 use shoal_model::network::NetworkSpec;
 use shoal_model::spec::{OnPartition, UpdateOrder};
 use shoal_model::zone::Zone;
-use shoal_model::{NetworkId, ServiceId, ServiceMode, ServiceSpec, fence};
+use shoal_model::{NetworkId, ServiceId, ServiceMode, ServiceSpec, fence, traefik};
 use shoal_wire::docker::service as wire;
 use shoal_wire::docker::settings::{AS_FIELDS, CANARY};
 use shoal_wire::docker::value::Updated;
@@ -71,13 +71,14 @@ fn matches(view: &ServiceView, filters: &Filters) -> bool {
         && labels_match(&service.spec.labels, filters.get("label"))
 }
 
-/// Warnings about what is new in `spec`: the cost of fencing, and ports that this node's firewall closes.
+/// Warnings about what is new in `spec`: the cost of fencing, labels of Traefik, and ports that this node's firewall closes.
 pub(super) async fn spec_warnings(
     api: &Api,
     spec: &ServiceSpec,
     before: Option<&ServiceSpec>,
 ) -> ApiResult<Vec<String>> {
     let mut warnings = fencing_warnings(api, spec, before).await?;
+    warnings.extend(traefik_warnings(api, spec, before).await?);
     let is_new = |port: &_| !before.is_some_and(|before| before.endpoint.ports.contains(port));
     let ports: Vec<_> = spec.endpoint.ports.iter().filter(|port| is_new(*port)).collect();
     if !ports.is_empty() {
@@ -87,6 +88,25 @@ pub(super) async fn spec_warnings(
         );
     }
     Ok(warnings)
+}
+
+/// Names those of Traefik's labels that are not honoured, when the labels come to something new.
+async fn traefik_warnings(
+    api: &Api,
+    spec: &ServiceSpec,
+    before: Option<&ServiceSpec>,
+) -> ApiResult<Vec<String>> {
+    let now = traefik::routes(spec);
+    if now == before.map(traefik::routes).unwrap_or_default() {
+        return Ok(Vec::new());
+    }
+    if cluster::cluster(api).await?.spec.traefik_labels {
+        return Ok(now.notes);
+    }
+    let hint = "the cluster does not read Traefik's labels: unless you run Traefik, use \
+                `shoal swarm update --traefik-labels`";
+    let is_first = before.is_none_or(|before| traefik::routes(before).routes.is_empty());
+    Ok(Vec::from_iter((is_first && !now.routes.is_empty()).then(|| hint.to_owned())))
 }
 
 /// Warns of the costs of `--on-partition stop`, but only when `spec` has it and the spec `before` did not.
