@@ -7,6 +7,8 @@ mod compose;
 mod dns;
 mod dockerfile;
 mod grpc;
+mod headers;
+mod routing;
 mod tar;
 mod target;
 mod templates;
@@ -14,7 +16,7 @@ mod websocket;
 
 pub(crate) use target::Target;
 
-pub(crate) const TARGETS: [Target; 10] = [
+pub(crate) const TARGETS: [Target; 12] = [
     codec::TARGET,
     apply::TARGET,
     tar::TARGET,
@@ -25,4 +27,6 @@ pub(crate) const TARGETS: [Target; 10] = [
     certificates::TARGET,
     dockerfile::TARGET,
     templates::TARGET,
+    routing::TARGET,
+    headers::TARGET,
 ];

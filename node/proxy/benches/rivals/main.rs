@@ -1,0 +1,130 @@
+//! The proxy beside Caddy, Traefik and HAProxy: `cargo xtask bench proxy [ROUNDS]`.
+//!
+//! All have the same certificate and the same nginx behind them, and take turns. The load shares the cores with them,
+//! so the figure that counts is the proxy's own CPU time.
+#![expect(clippy::unwrap_used, reason = "a failed step is a failed measurement")]
+
+mod contenders;
+#[path = "../../tests/outside/process.rs"]
+mod process;
+
+use contenders::Contender;
+use rustls::pki_types::{CertificateDer, pem::PemObject};
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
+use std::process::Command;
+use std::sync::Arc;
+use std::time::Instant;
+
+const REQUESTS: u32 = 40_000;
+const IDLE_CONNECTIONS: u32 = 10_000;
+/// h2load's flags for 32 requests at a time.
+const PROTOCOLS: [(&str, &str); 2] = [("HTTP/1.1", "--h1 -c 32"), ("HTTP/2", "-c 4 -m 8")];
+
+fn main() {
+    let rounds =
+        std::env::args().nth(1).map_or(5, |word| word.parse().expect("a number of rounds"));
+    let files = nix::sys::resource::Resource::RLIMIT_NOFILE;
+    let most = nix::sys::resource::getrlimit(files).unwrap().1;
+    nix::sys::resource::setrlimit(files, most, most).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let (_backend, all) = contenders::start(dir.path());
+    print!("load before: {}", std::fs::read_to_string("/proc/loadavg").unwrap());
+    for (protocol, flags) in PROTOCOLS {
+        println!("\n{protocol:<20} CPU µs/request   requests/s       p99 ms");
+        all.iter().for_each(|one| drop(load(one, flags, REQUESTS / 10, dir.path())));
+        let round = |_| all.iter().map(|one| load(one, flags, REQUESTS, dir.path())).collect();
+        let results: Vec<Vec<_>> = (0..rounds).map(round).collect();
+        for (at, one) in all.iter().enumerate() {
+            let median = |figure: usize| {
+                let mut values: Vec<f64> = results.iter().map(|round| round[at][figure]).collect();
+                values.sort_by(f64::total_cmp);
+                values[values.len() / 2]
+            };
+            println!(
+                "{:<20} {:>14.1} {:>12.0} {:>12.1}",
+                one.name,
+                median(0),
+                median(1),
+                median(2)
+            );
+        }
+    }
+    println!(
+        "\n{:<20} CPU µs/handshake handshakes/s   MiB before   MiB after",
+        "10,000 connections"
+    );
+    let config = client(dir.path());
+    all.into_iter().for_each(|one| hold_connections(&one, &config));
+    print!("\nload after: {}", std::fs::read_to_string("/proc/loadavg").unwrap());
+}
+
+/// The CPU time of all threads of the process so far, in microseconds.
+fn cpu(of: &Contender) -> f64 {
+    let pid = nix::unistd::Pid::from_raw(of.process.0.id().cast_signed());
+    let time = nix::time::clock_getcpuclockid(pid).unwrap().now().unwrap();
+    std::time::Duration::from(time).as_secs_f64() * 1e6
+}
+
+/// Returns the CPU time for a request, the requests a second, and the 99th percentile in milliseconds.
+fn load(one: &Contender, flags: &str, count: u32, dir: &Path) -> Vec<f64> {
+    let (log, port) = (dir.join("requests.log"), one.port);
+    std::fs::write(&log, "").unwrap();
+    let words =
+        format!("{flags} -n {count} --connect-to 127.0.0.1:{port} https://shop.test:{port}/");
+    let (before, start) = (cpu(one), Instant::now());
+    let output = Command::new("h2load").args(words.split(' ')).arg("--log-file").arg(&log).output();
+    let (used, seconds) = (cpu(one) - before, start.elapsed().as_secs_f64());
+    let text = String::from_utf8(output.unwrap().stdout).unwrap();
+    assert!(text.contains(&format!("status codes: {count} 2xx")), "{}: {text}", one.name);
+    assert_eq!(text.contains("Application protocol: h2"), !flags.contains("--h1"), "{text}");
+    let log = std::fs::read_to_string(log).unwrap();
+    let microseconds = |line: &str| line.split('\t').nth(2).unwrap().parse().unwrap();
+    let mut times: Vec<u32> = log.lines().map(microseconds).collect();
+    times.sort_unstable();
+    let count = f64::from(count);
+    vec![used / count, count / seconds, f64::from(times[times.len() * 99 / 100]) / 1e3]
+}
+
+/// A client that makes a full handshake each time.
+fn client(dir: &Path) -> Arc<ClientConfig> {
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(dir.join("site.crt")).unwrap()).unwrap();
+    let builder =
+        ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
+    let builder = builder.with_safe_default_protocol_versions().unwrap();
+    let mut config = builder.with_root_certificates(roots).with_no_client_auth();
+    config.resumption = rustls::client::Resumption::disabled();
+    Arc::new(config)
+}
+
+/// Opens connections from 200 addresses, four at a time, and leaves each idle after one request.
+fn hold_connections(one: &Contender, config: &Arc<ClientConfig>) {
+    let open = |number: u32| {
+        let socket =
+            socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
+        socket.bind(&SocketAddr::from(([127, 0, 1, (number % 200) as u8 + 1], 0)).into()).unwrap();
+        socket.connect(&SocketAddr::from(([127, 0, 0, 1], one.port)).into()).unwrap();
+        socket.set_tcp_nodelay(true).unwrap();
+        let session = ClientConnection::new(config.clone(), "shop.test".try_into().unwrap());
+        let mut stream = StreamOwned::new(session.unwrap(), TcpStream::from(socket));
+        stream.write_all(b"GET / HTTP/1.1\r\nHost: shop.test\r\n\r\n").unwrap();
+        let mut start = [0; 12];
+        stream.read_exact(&mut start).unwrap();
+        assert_eq!(&start, b"HTTP/1.1 200", "{}", one.name);
+        stream.sock
+    };
+    let (memory, before, start) = (one.process.mebibytes("VmRSS"), cpu(one), Instant::now());
+    let _held = std::thread::scope(|scope| {
+        let open_all = || (0..IDLE_CONNECTIONS / 4).map(open).collect::<Vec<_>>();
+        [(); 4].map(|()| scope.spawn(open_all)).map(|thread| thread.join().unwrap())
+    });
+    let count = f64::from(IDLE_CONNECTIONS);
+    let (each, rate) = ((cpu(one) - before) / count, count / start.elapsed().as_secs_f64());
+    let after = one.process.mebibytes("VmRSS");
+    let files = std::fs::read_dir(format!("/proc/{}/fd", one.process.0.id())).unwrap().count();
+    assert!(files > IDLE_CONNECTIONS as usize, "{} has closed connections", one.name);
+    println!("{:<20} {each:>16.0} {rate:>12.0} {memory:>12.0} {after:>11.0}", one.name);
+}

@@ -1,0 +1,54 @@
+//! The proxy without a cluster, for its tests and its benchmark.
+//!
+//! It prints its ports for HTTP and HTTPS on loopback. It then reads states from its input, each after its length, and
+//! prints `served` when one is in force. It ends with its input. `timeout-ms=N` sets all limits on time, and `places=N`
+//! those on connections and requests.
+
+use anyhow::{Result, bail};
+use shoal_proxy::{Limits, Proxy, Scheme};
+use std::io::Read;
+use std::time::Duration;
+
+/// As in the product.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+fn limits() -> Result<Limits> {
+    let mut limits = Limits::default();
+    for word in std::env::args().skip(1) {
+        match word.split_once('=') {
+            Some(("timeout-ms", number)) => {
+                let time = Duration::from_millis(number.parse()?);
+                (limits.handshake, limits.idle, limits.client_silence) = (time, time, time);
+                (limits.answer, limits.stream_silence, limits.hold) = (time, time, time);
+            }
+            Some(("places", number)) => {
+                (limits.connections, limits.requests) = (number.parse()?, number.parse()?);
+            }
+            _ => bail!("`{word}` is not `timeout-ms=N` or `places=N`"),
+        }
+    }
+    Ok(limits)
+}
+
+fn main() -> Result<()> {
+    let runtime = tokio::runtime::Runtime::new()?;
+    let _entered = runtime.enter();
+    let proxy = Proxy::new(limits()?, None);
+    let listen = |scheme| -> Result<u16> {
+        let socket = tokio::net::TcpSocket::new_v4()?;
+        socket.bind(([127, 0, 0, 1], 0).into())?;
+        let port = socket.local_addr()?.port();
+        proxy.serve(socket.listen(4096)?, scheme);
+        Ok(port)
+    };
+    println!("{} {}", listen(Scheme::Http)?, listen(Scheme::Https)?);
+    let mut length = 0_usize.to_le_bytes();
+    while std::io::stdin().read_exact(&mut length).is_ok() {
+        let mut bytes = vec![0; usize::from_le_bytes(length)];
+        std::io::stdin().read_exact(&mut bytes)?;
+        let problems = proxy.apply(&shoal_model::codec::decode(&bytes)?).problems;
+        println!("served{}", problems.concat());
+    }
+    Ok(())
+}

@@ -1,0 +1,17 @@
+//! The proxy as clients and tasks see it: the example `serve` in a process of its own, on loopback.
+//!
+//! Clients and tasks read and write bytes themselves, so that they can send what no library would, and see exactly what
+//! arrives. The ignored tests need other people's programs, and run in `cargo xtask long`.
+#![expect(clippy::unwrap_used, reason = "a failed step is a failed test")]
+
+mod clients;
+mod floods;
+mod frames;
+mod grpc;
+mod options;
+mod process;
+mod site;
+mod slow;
+mod smuggling;
+mod streams;
+mod wire;

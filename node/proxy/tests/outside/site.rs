@@ -1,0 +1,204 @@
+//! A proxy with the host `shop.test`, tasks that record what they are sent, and connections to the proxy.
+
+use crate::process::{self, Process};
+use crate::wire::{Message, PATIENCE, Wire};
+use rustls::pki_types::{CertificateDer, pem::PemObject};
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use shoal_model::ingress::{IngressState, ProxyRoute};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// All time limits of [`Site::impatient`].
+pub(crate) const SHORT: Duration = Duration::from_secs(2);
+
+/// The tasks of a service: one at each address of loopback, of which the state names some.
+#[derive(Clone)]
+pub(crate) struct Tasks {
+    pub(crate) port: u16,
+    /// The head of each request. The made-up header `task` has the last number of the task's address.
+    heads: Arc<Mutex<Vec<Message>>>,
+}
+
+impl Tasks {
+    /// Tasks at 127.0.0.1 to 127.0.0.3. `handle` gets each head, and returns `None` to close the connection.
+    pub(crate) fn start(
+        handle: impl Fn(&Message, &mut Wire) -> Option<()> + Clone + Send + 'static,
+    ) -> Self {
+        let (port, listeners) =
+            std::iter::repeat_with(listeners).take(99).flatten().next().unwrap();
+        let tasks = Self { port, heads: Arc::default() };
+        for (number, listener) in (1..).zip(listeners) {
+            let (heads, handle) = (tasks.heads.clone(), handle.clone());
+            let converse = move |stream: TcpStream| {
+                stream.set_nodelay(true).unwrap();
+                let mut wire = Wire::new(stream);
+                loop {
+                    let mut head = wire.head()?;
+                    head.headers.push(("task".into(), format!("{number}")));
+                    heads.lock().unwrap().push(head.clone());
+                    handle(&head, &mut wire)?;
+                }
+            };
+            std::thread::spawn(move || {
+                for stream in listener.incoming().flatten() {
+                    let converse = converse.clone();
+                    std::thread::spawn(move || -> Option<()> { converse(stream) });
+                }
+            });
+        }
+        tasks
+    }
+
+    pub(crate) fn heads(&self) -> Vec<Message> {
+        self.heads.lock().unwrap().clone()
+    }
+
+    pub(crate) fn last(&self) -> Message {
+        self.heads().pop().expect("a request has reached a task")
+    }
+
+    pub(crate) fn targets(&self) -> Vec<String> {
+        self.heads().iter().map(|head| head.target().to_owned()).collect()
+    }
+}
+
+fn listeners() -> Option<(u16, [TcpListener; 3])> {
+    let first = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = first.local_addr().unwrap().port();
+    let at = |ip| TcpListener::bind((ip, port)).ok();
+    Some((port, [first, at("127.0.0.2")?, at("127.0.0.3")?]))
+}
+
+/// Answers with the request's target and body, and the task's number.
+pub(crate) fn echo(head: &Message, wire: &mut Wire) -> Option<()> {
+    let body = wire.body(head)?;
+    let headers = format!("Task: {}\r\nServer: echo\r\n", head.get("task")?);
+    wire.answer(200, &headers, &format!("{}{body}", head.target()));
+    Some(())
+}
+
+/// The head of a request to `shop.test`. Each line of `headers` has its end.
+pub(crate) fn request(method: &str, target: &str, headers: &str) -> String {
+    format!("{method} {target} HTTP/1.1\r\nHost: shop.test\r\n{headers}\r\n")
+}
+
+pub(crate) fn get(target: &str) -> String {
+    request("GET", target, "")
+}
+
+pub(crate) struct Site {
+    pub(crate) process: Process,
+    pub(crate) http: u16,
+    pub(crate) https: u16,
+    pub(crate) state: IngressState,
+    /// It has `site.crt`.
+    pub(crate) dir: tempfile::TempDir,
+}
+
+impl Site {
+    /// All of `shop.test` leads to the first task at `port`.
+    pub(crate) fn new(port: u16) -> Self {
+        Self::with_args(port, &[])
+    }
+
+    pub(crate) fn echoing() -> (Self, Tasks) {
+        let tasks = Tasks::start(echo);
+        (Self::new(tasks.port), tasks)
+    }
+
+    pub(crate) fn impatient(port: u16) -> Self {
+        Self::with_args(port, &[&format!("timeout-ms={}", SHORT.as_millis())])
+    }
+
+    pub(crate) fn with_args(port: u16, args: &[&str]) -> Self {
+        let program = std::env::current_exe().unwrap().with_file_name("../examples/serve");
+        let (process, http, https) = Process::proxy(&program, args);
+        let (dir, mut state) = (tempfile::tempdir().unwrap(), IngressState::default());
+        let hosts = ["shop.test", "other.test", "*.any.test"];
+        let certificate = process::certificate(dir.path(), "site", &hosts);
+        state.certificates = hosts.map(|host| (host.parse().unwrap(), certificate.clone())).into();
+        let mut site = Self { process, http, https, state, dir };
+        site.route("shop.test", port, |_| {});
+        site
+    }
+
+    pub(crate) fn change(&mut self, change: impl FnOnce(&mut IngressState)) {
+        change(&mut self.state);
+        self.process.serve(&self.state);
+    }
+
+    /// Adds or replaces a route.
+    pub(crate) fn route(&mut self, key: &str, port: u16, adjust: impl FnOnce(&mut ProxyRoute)) {
+        let mut route = process::route(port);
+        adjust(&mut route);
+        self.change(|state| {
+            state.services.entry(route.service_id).or_insert(process::backends(port, &[1]));
+            state.routes.insert(key.parse().unwrap(), route);
+        });
+    }
+
+    /// Names the ready tasks of a service. Nothing listens at numbers above 3.
+    pub(crate) fn ready(&mut self, port: u16, numbers: &[u8]) {
+        self.state.services.insert(process::service(port), process::backends(port, numbers));
+        self.process.serve(&self.state);
+    }
+
+    pub(crate) fn tls(&self, protocol: &str) -> Arc<ClientConfig> {
+        let mut roots = RootCertStore::empty();
+        roots
+            .add(CertificateDer::from_pem_file(self.dir.path().join("site.crt")).unwrap())
+            .unwrap();
+        let builder =
+            ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
+        let builder = builder.with_safe_default_protocol_versions().unwrap();
+        let mut config = builder.with_root_certificates(roots).with_no_client_auth();
+        config.alpn_protocols = vec![protocol.into()];
+        Arc::new(config)
+    }
+
+    pub(crate) fn session(&self, host: &str, protocol: &str) -> ClientConnection {
+        ClientConnection::new(self.tls(protocol), host.to_owned().try_into().unwrap()).unwrap()
+    }
+
+    pub(crate) fn secure(&self, stream: TcpStream, host: &str, protocol: &str) -> Wire {
+        Wire::new(StreamOwned::new(self.session(host, protocol), stream))
+    }
+
+    /// HTTPS from 127.0.0.`client`.
+    pub(crate) fn connect_from(&self, client: u8) -> Wire {
+        self.secure(tcp(client, self.https), "shop.test", "http/1.1")
+    }
+
+    pub(crate) fn connect(&self) -> Wire {
+        self.connect_from(1)
+    }
+
+    pub(crate) fn ask(&self, request: impl AsRef<[u8]>) -> Message {
+        self.connect().ask(request)
+    }
+
+    pub(crate) fn ask_host(&self, host: &str, target: &str) -> Message {
+        let mut wire = self.secure(tcp(1, self.https), host, "http/1.1");
+        wire.ask(get(target).replace("shop.test", host))
+    }
+
+    /// Another client gets its own answer, whatever was tried before.
+    #[track_caller]
+    pub(crate) fn assert_serves_others(&self) {
+        let answer = self.connect_from(99).ask(get("/innocent"));
+        assert_eq!((answer.status(), answer.body.as_str()), (200, "/innocent"));
+    }
+}
+
+/// A connection from 127.0.0.`client`.
+pub(crate) fn tcp(client: u8, port: u16) -> TcpStream {
+    let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
+    socket.bind(&SocketAddr::from(([127, 0, 0, client], 0)).into()).unwrap();
+    socket.connect(&SocketAddr::from(([127, 0, 0, 1], port)).into()).unwrap();
+    let stream = TcpStream::from(socket);
+    stream.set_nodelay(true).unwrap();
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_write_timeout(Some(PATIENCE)).unwrap();
+    stream
+}

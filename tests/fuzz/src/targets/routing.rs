@@ -1,0 +1,80 @@
+//! The proxy's choice of a route. An input is a host and a path.
+
+use super::target::{Target, first_parts, joined};
+use shoal_proxy::path::normalize;
+use shoal_proxy::router::{Found, Matching, Router, host_name};
+
+pub(super) const TARGET: Target = Target {
+    name: "routing",
+    run,
+    seeds,
+    words: "\n~~~\n shop.test :443 /admin /open /.. /. // %2e %2F %5c %25 %3b %61 ; \\",
+};
+
+fn run(input: &[u8]) {
+    let [authority, path] = first_parts(input).map(String::from_utf8_lossy);
+    let (Some(host), Some(path)) = (host_name(&authority), normalize(&path)) else { return };
+    assert_eq!(host_name(&host).as_ref(), Some(&host), "a second proxy reads the same host");
+    assert_eq!(normalize(&path).as_ref(), Some(&path), "a second proxy reads the same path");
+
+    let mut router = Router::default();
+    for (host, prefix) in [("shop.test", "/"), ("shop.test", "/open"), ("*.test", "/")] {
+        router.insert(host, prefix, Matching::default(), (host, prefix));
+    }
+    let guarded = Matching { is_guarded: true, is_partial: false };
+    router.insert("shop.test", "/admin", guarded, ("shop.test", "/admin"));
+    let Found::Route((pattern, prefix)) = router.find(&host, &path) else { return };
+    let labels: Vec<_> = host.split('.').collect();
+    assert!(matches!(
+        (*pattern, &labels[..]),
+        ("shop.test", ["shop", "test"]) | ("*.test", [_, "test"])
+    ));
+    assert!(path.starts_with(prefix));
+    if host == "shop.test" && *prefix != "/admin" {
+        for habits in 0..32 {
+            let read = as_a_task_reads(&path, habits);
+            assert_ne!(
+                read.first().map(String::as_str),
+                Some("admin"),
+                "`{path}` passes the guard"
+            );
+        }
+    }
+}
+
+/// The segments of a path, for a server that has each habit whose bit is set.
+fn as_a_task_reads(path: &str, habits: u8) -> Vec<String> {
+    let has = |bit: u8| habits & (1 << bit) != 0;
+    let without_parameters = |path: &str| {
+        path.split('/').filter_map(|it| it.split(';').next()).collect::<Vec<_>>().join("/")
+    };
+    let mut path = if has(0) { without_parameters(path) } else { path.to_owned() };
+    if has(1) {
+        path = percent_encoding::percent_decode_str(&path).decode_utf8_lossy().into_owned();
+    }
+    if has(2) {
+        path = path.replace('\\', "/");
+    }
+    if has(3) {
+        path = without_parameters(&path);
+    }
+    if has(4) {
+        path.make_ascii_lowercase();
+    }
+    let mut segments = Vec::new();
+    for segment in path.split('/') {
+        match segment {
+            "" | "." => {}
+            ".." => drop(segments.pop()),
+            name => segments.push(name.to_owned()),
+        }
+    }
+    segments
+}
+
+fn seeds() -> Vec<Vec<u8>> {
+    let paths =
+        ["/", "/admin/a", "/open/%2e%2e/admin", "/a/..;/admin", "//Admin%2Fa", "/open;a/b%20c"];
+    let hosts = ["Shop.test.:443", "a.test", "[::1]:80"];
+    hosts.iter().flat_map(|host| paths.map(|path| joined(&[*host, path]))).collect()
+}
