@@ -15,6 +15,9 @@ pub const INGRESS_LABEL: &str = "shoal.ingress";
 /// The time between two looks at a proxy's counters.
 pub const REPORT_PERIOD: std::time::Duration = std::time::Duration::from_secs(2);
 
+/// The TCP ports of a proxy, for HTTP and for HTTPS.
+pub const PROXY_PORTS: [u16; 2] = [80, 443];
+
 /// Upper bounds of the buckets of [`RouteCounters::durations`]. One more bucket holds the rest.
 pub const DURATION_BOUNDS_MS: [u64; 11] =
     [5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000];

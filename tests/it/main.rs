@@ -59,6 +59,7 @@ mod own_api;
 mod parameters;
 mod placement;
 mod probes;
+mod proxy_process;
 mod pulls;
 mod reach;
 mod read_only;

@@ -7,6 +7,7 @@ use crate::frame::{COUNTERS, DONE, DRAIN, Frame, LOG, PORT_TAKEN, SOCKET, STATE}
 use crate::proxies::{Launch, Proxies};
 use crate::{log_file, ports};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use shoal_model::ingress::PROXY_PORTS;
 use std::fs::{self, File};
 use std::io;
 use std::net::TcpListener;
@@ -209,7 +210,7 @@ impl Keeper {
 
 /// Takes both ports or none.
 fn listen() -> Result<Vec<TcpListener>, (u16, io::Error)> {
-    ports::PORTS.into_iter().map(|port| ports::listen(port).map_err(|err| (port, err))).collect()
+    PROXY_PORTS.into_iter().map(|port| ports::listen(port).map_err(|err| (port, err))).collect()
 }
 
 /// Returns when a read would not wait. It takes no byte, so it can be cancelled.

@@ -16,4 +16,3 @@ mod proxies;
 
 pub use handle::{PortHolder, ProxyError, ProxyHandle, ProxyOptions};
 pub use keeper::{KeeperArgs, keeper_main};
-pub use ports::PORTS;

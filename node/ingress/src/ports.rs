@@ -7,9 +7,6 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::path::PathBuf;
 use tokio::net::TcpSocket;
 
-/// The ports for HTTP and for HTTPS.
-pub const PORTS: [u16; 2] = [80, 443];
-
 /// Connections wait here while a proxy restarts.
 const BACKLOG: u32 = 4096;
 /// `TCP_LISTEN`, as `/proc/net/tcp` shows it.

@@ -81,8 +81,9 @@ pub(super) async fn spec_warnings(
     warnings.extend(traefik_warnings(api, spec, before).await?);
     let is_new = |port: &_| !before.is_some_and(|before| before.endpoint.ports.contains(port));
     let ports: Vec<_> = spec.endpoint.ports.iter().filter(|port| is_new(*port)).collect();
-    if !ports.is_empty() {
-        let closed = api.engine.port_warnings(&ports).await.into_iter();
+    let is_newly_routed = !spec.routes.is_empty() && before.is_none_or(|it| it.routes.is_empty());
+    if !ports.is_empty() || is_newly_routed {
+        let closed = api.engine.port_warnings(&ports, is_newly_routed).await.into_iter();
         warnings.extend(
             closed.map(|text| format!("on this node (`shoal net check` shows all), {text}")),
         );

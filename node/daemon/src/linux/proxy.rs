@@ -3,6 +3,8 @@
 use futures_util::FutureExt as _;
 use shoal_engine::{EngineHandle, EngineOptions, ListFilter};
 use shoal_ingress::{ProxyHandle, ProxyOptions};
+use shoal_model::spec::{PortConfig, Protocol, PublishMode};
+use shoal_overlay_net::Transport;
 
 /// The access log, in the data root.
 const ACCESS_LOG: &str = "access.log";
@@ -14,13 +16,24 @@ pub(crate) fn proxy_handle(options: &EngineOptions, engine: &EngineHandle) -> Pr
         run_root: options.run_root.clone(),
         access_log: options.data_root.join(ACCESS_LOG),
         log: "info".to_owned(),
-        port_holder: Box::new(move |port| container_with(engine.clone(), port).boxed()),
+        port_holder: Box::new(move |port| publisher(engine.clone(), port).boxed()),
     })
 }
 
-async fn container_with(engine: EngineHandle, port: u16) -> Option<String> {
+/// The service or container that has published a TCP port. Its socket would only lead to the daemon or to netd.
+async fn publisher(engine: EngineHandle, port: u16) -> Option<String> {
+    let is_in_mesh = |it: &PortConfig| {
+        (it.mode, it.protocol, it.published) == (PublishMode::Ingress, Protocol::Tcp, port)
+    };
+    if let Some(state) = engine.overlay().map(|overlay| overlay.state())
+        && let Some(service) = state.services.values().find(|it| it.ports.iter().any(is_in_mesh))
+    {
+        return Some(format!("the service `{}`", service.name));
+    }
     let running = engine.list_shared(ListFilter::default()).await.ok()?;
-    let holder =
-        running.iter().find(|it| it.network.ports.iter().any(|it| it.host_port == port))?;
+    let holder = running.iter().find(|container| {
+        let mut ports = container.network.ports.iter();
+        ports.any(|it| it.host_port == port && it.container.protocol == Transport::Tcp)
+    })?;
     Some(format!("the container `{}`", holder.name))
 }

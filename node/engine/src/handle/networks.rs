@@ -8,12 +8,19 @@ use crate::handle::EngineHandle;
 use crate::info::{Endpoint, NetworkInfo};
 use crate::network::{Network, NetworkCreate, NetworkRequest, request};
 use shoal_model::ContainerId;
+use shoal_model::ingress::PROXY_PORTS;
 use shoal_model::spec::{PortConfig, PublishMode};
+use shoal_overlay_net::Transport;
 use shoal_overlay_net::local::firewall::{FirewallKeeper, ListenPort};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 type Member = (ContainerId, String, Endpoint);
+
+fn proxy_ports(is_used: bool) -> impl Iterator<Item = ListenPort> {
+    let ports = PROXY_PORTS.into_iter().filter(move |_| is_used);
+    ports.map(|port| ListenPort::new(Transport::Tcp, port))
+}
 
 impl EngineHandle {
     /// This daemon's dealings with the host's firewall.
@@ -31,13 +38,15 @@ impl EngineHandle {
             let ports =
                 ports.filter(|port| port.mode == PublishMode::Ingress && port.published != 0);
             published.extend(ports.flat_map(ListenPort::of_service));
+            published.extend(proxy_ports(!state.proxy.routes.is_empty()));
         }
         self.engine.env.networks.firewall_warnings(published).await
     }
 
-    /// The same for the ports of one service, whether it exists or not.
-    pub async fn port_warnings(&self, ports: &[&PortConfig]) -> Vec<String> {
-        let published = ports.iter().copied().flat_map(ListenPort::of_service).collect();
+    /// The same for the ports of one service, whether it exists or not. A route needs those of the proxy.
+    pub async fn port_warnings(&self, ports: &[&PortConfig], is_routed: bool) -> Vec<String> {
+        let published = ports.iter().copied().flat_map(ListenPort::of_service);
+        let published = published.chain(proxy_ports(is_routed)).collect();
         self.engine.env.networks.firewall_warnings(published).await
     }
 

@@ -1,0 +1,26 @@
+//! The proxy as a process: what it may do, what it survives, and when it has its ports. The scripts are in `proxy_process/`.
+
+use std::path::Path;
+
+#[test]
+fn root_the_proxy_has_no_privileges_and_outlives_crashes_and_daemons() {
+    play("life");
+}
+
+#[test]
+#[ignore = "long: waits for the proxy's next try at its ports"]
+fn root_the_holder_of_a_port_that_routes_need_is_named() {
+    play("ports");
+}
+
+#[test]
+#[ignore = "long: copies the binary, and keeps the proxy busy"]
+fn root_an_upgrade_of_the_proxy_fails_no_request() {
+    play("upgrade");
+}
+
+fn play(name: &str) {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("it/proxy_process");
+    let read = |name| std::fs::read_to_string(dir.join(format!("{name}.sh"))).unwrap();
+    crate::host_script::play(&["prelude", name].map(read).concat());
+}

@@ -1,0 +1,64 @@
+# Without routes there is no process, no port and no file.
+is_gone
+is '' find $run -name 'proxy*'
+shop
+soon is hello get
+is hello curl -fsSk --resolve 'shop.test:443:[::1]' https://shop.test/
+
+proxy=$(pids proxy) keeper=$(pids proxy-keeper)
+for thread in /proc/$proxy/task/*; do
+    field() { sed -n "s/^$1:\s*//p" $thread/status | xargs; }
+    for ids in Uid Gid; do is '65534 65534 65534 65534' field $ids; done
+    for set in CapInh CapPrm CapEff CapBnd CapAmb; do is 0000000000000000 field $set; done
+    is '' field Groups
+    is 1 field NoNewPrivs
+    is 2 field Seccomp
+done
+is '' ls -A /proc/$proxy/root/
+is '' ls -A /proc/$proxy/cwd/
+# It has no file open, and its only unix socket leads to the keeper.
+readlink /proc/$proxy/fd/* >open
+no_match -v -e ^socket: -e ^pipe: -e ^anon_inode: open
+is 1 eval "ss -Hxap | grep -c pid=$proxy,"
+refused 'Permission denied' setpriv --reuid 65534 --regid 65534 --clear-groups cat /proc/$proxy/maps
+
+metrics >scrape
+grep '^shoal_route_responses_total{route="shop.test[/]*",code="2xx"} 2$' scrape
+grep '^shoal_route_duration_seconds_bucket{route="shop.test[/]*",le="+Inf"} [1-9]' scrape
+grep '^shoal_proxy_failing 0' scrape
+
+# With the daemon dead, it serves on. A request after its own crash waits, and is not refused.
+crash
+is hello get
+for _ in 1 2; do
+    kill -9 $proxy
+    soon test ! -e /proc/$proxy
+    is hello get
+    proxy=$(pids proxy)
+done
+
+# The next daemon takes both processes over.
+start
+soon shoal svc update -d --route-add more.test:8080 shop
+soon is hello curl -fsSk --resolve more.test:443:127.0.0.1 https://more.test/
+is "$keeper $proxy" echo $(pids proxy-keeper) $(pids proxy)
+
+# A daemon replaces a keeper that has died.
+kill -9 $keeper
+soon test ! -e /proc/$proxy/exe
+soon is hello get
+
+# The ports are freed with the last route, by a daemon that takes its containers along, and by leaving.
+shoal svc rm shop
+soon is_gone
+shop
+soon is hello get
+down
+start --live-restore=false
+down
+soon is_gone
+start
+soon is hello get
+shoal leave --force
+soon is_gone
+down
