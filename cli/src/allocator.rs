@@ -1,4 +1,4 @@
-//! mimalloc for the daemon and netd, and the C library's allocator for every other process.
+//! mimalloc for the daemon, netd and the proxy, and the C library's allocator for every other process.
 //!
 //! Under load, the C library's allocator took a third of the time of Raft's thread. But mimalloc touches a page or more
 //! for each size of block, which doubles the private memory of a shim and slows the start of a client.
@@ -26,7 +26,7 @@ extern "C" fn choose(count: c_int, words: *const *const c_char) {
 /// Must not allocate. A wrong answer costs only time.
 fn is_server<'a>(mut words: impl Iterator<Item = &'a [u8]>) -> bool {
     let (name, command) = (words.next().unwrap_or_default(), words.next());
-    matches!(command, Some(b"daemon" | b"netd")) || name.ends_with(b"dockerd")
+    matches!(command, Some(b"daemon" | b"netd" | b"proxy")) || name.ends_with(b"dockerd")
 }
 
 struct ByRole;

@@ -45,6 +45,10 @@ pub enum Server {
     Shim { bundle: PathBuf },
     /// The data plane of one daemon.
     Netd { run_root: PathBuf, log: String },
+    /// The proxy of an ingress node, with the descriptors of its listeners.
+    Proxy { listeners: [i32; 2] },
+    /// The parent of that proxy.
+    ProxyKeeper { run_root: PathBuf, access_log: PathBuf },
     /// The keeper of a stopped daemon's streams.
     Streams { socket: PathBuf },
     /// The holder of a listening socket between two daemons.
@@ -77,6 +81,8 @@ pub fn main(
         Command::Daemon(args) => serve(Server::Daemon(args.0)),
         Command::Shim(ShimArgs { bundle }) => serve(Server::Shim { bundle }),
         Command::Netd(NetdArgs { run_root, log }) => serve(Server::Netd { run_root, log }),
+        Command::Proxy { http, https } => serve(Server::Proxy { listeners: [http, https] }),
+        Command::ProxyKeeper { run_root, access_log } => serve(Server::ProxyKeeper { run_root, access_log }),
         Command::Streams { socket } => serve(Server::Streams { socket }),
         Command::SocketKeeper { socket, inode } => serve(Server::SocketKeeper { socket, inode }),
         Command::Playground(PlaygroundCommand::HostInit { netns, hostname, tethered }) => {

@@ -20,7 +20,7 @@ use shoal_engine::info::MountPoint;
 use shoal_engine::{ContainerDefaults, EngineHandle, EngineOptions, Event, EventType, ListFilter};
 use shoal_model::error::chain;
 use shoal_spawn::AbortOnDropHandle;
-use std::os::fd::OwnedFd;
+use std::os::fd::{OwnedFd, RawFd};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -110,6 +110,24 @@ pub fn netd_main(run_root: &Path, log: &str) -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// Runs `shoal proxy`. It must be called before any thread is started or any file is opened.
+pub fn proxy_main(listeners: [RawFd; 2]) -> ExitCode {
+    // SAFETY: this process has done nothing yet but parse its arguments, so the inherited descriptors have no owner.
+    logged("proxy", || unsafe { shoal_ingress::proxy_main(listeners) })
+}
+
+/// Runs `shoal proxy-keeper`.
+pub fn proxy_keeper_main(run_root: PathBuf, access_log: PathBuf) -> ExitCode {
+    let args = shoal_ingress::KeeperArgs { run_root, access_log };
+    logged("proxy-keeper", || shoal_ingress::keeper_main(args))
+}
+
+fn logged(name: &str, main: impl FnOnce() -> std::io::Result<()>) -> ExitCode {
+    let ended = logging::start("info", false).and_then(|_| main().map_err(|err| err.to_string()));
+    let ended = ended.inspect_err(|err| eprintln!("shoal {name}: {err}"));
+    ended.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
 
 /// Runs `shoal streams`. `socket` is where the next daemon will listen.

@@ -3,6 +3,7 @@
 //! A frame is `u32 LE length of the body | kind | body`. Each request gets one reply, and an unknown one gets [`FAILED`].
 
 use std::io;
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 /// The keeper's socket in the run root.
@@ -16,12 +17,16 @@ pub(crate) const STATE: u8 = 1;
 pub(crate) const COUNTERS: u8 = 2;
 /// Close the listeners, and exit when the open connections have ended.
 pub(crate) const DRAIN: u8 = 3;
+/// Reply with one byte: 1 if a request is still in a task that a state has removed, and otherwise 0.
+pub(crate) const BUSY: u8 = 4;
 pub(crate) const DONE: u8 = 128;
 /// The body is a sentence.
 pub(crate) const FAILED: u8 = 129;
 /// The body is a port that another socket has, as `u16 LE`.
 pub(crate) const PORT_TAKEN: u8 = 130;
 
+/// How long open connections may go on when no proxy is wanted any more.
+pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// A reply may come from a proxy that has been taken over.
 pub(crate) const REPLY_BYTES_MAX: usize = 32 << 20;
 const REASON_CHARS_MAX: usize = 500;
@@ -85,7 +90,7 @@ mod tests {
         let mut bytes = Vec::new();
         Frame::failed("no").write(&mut bytes).await.unwrap();
         assert_eq!(bytes, [2, 0, 0, 0, 129, b'n', b'o']);
-        assert_eq!([STATE, COUNTERS, DRAIN, DONE, PORT_TAKEN], [1, 2, 3, 128, 130]);
+        assert_eq!([STATE, COUNTERS, DRAIN, BUSY, DONE, PORT_TAKEN], [1, 2, 3, 4, 128, 130]);
         assert_eq!(Frame::read(&mut &bytes[..], 2).await.unwrap().reason(), "no");
         assert!(Frame::read(&mut &bytes[..], 1).await.is_err());
     }

@@ -1,6 +1,6 @@
 //! The daemon's side: starts a keeper while there are routes, and sends it each state.
 
-use crate::frame::{COUNTERS, DONE, DRAIN, Frame, LOG, PORT_TAKEN, REPLY_BYTES_MAX, SOCKET, STATE};
+use crate::frame::{BUSY, COUNTERS, DONE, DRAIN, Frame, LOG, PORT_TAKEN, REPLY_BYTES_MAX, SOCKET, STATE};
 use crate::proxies::ANSWER_TIMEOUT;
 use crate::{log_file, ports};
 use futures_util::future::BoxFuture;
@@ -27,6 +27,8 @@ const CALL_TIMEOUT: Duration = ANSWER_TIMEOUT.saturating_mul(2);
 const RETRY_MIN: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 
+const BUSY_PERIOD: Duration = Duration::from_millis(20);
+
 /// Names the container or service that has published a TCP port on this machine.
 pub type PortHolder = Box<dyn Fn(u16) -> BoxFuture<'static, Option<String>> + Send + Sync>;
 
@@ -36,8 +38,6 @@ pub struct ProxyOptions {
     pub exe: PathBuf,
     pub run_root: PathBuf,
     pub access_log: PathBuf,
-    /// How much it logs: a word for `--log`.
-    pub log: String,
     pub port_holder: PortHolder,
 }
 
@@ -67,6 +67,7 @@ pub struct ProxyHandle {
 enum Call {
     Apply(Arc<IngressState>, oneshot::Sender<Result<(), ProxyError>>),
     Counters(oneshot::Sender<Option<ProxyCounters>>),
+    IsBusy(oneshot::Sender<bool>),
 }
 
 impl ProxyHandle {
@@ -86,6 +87,14 @@ impl ProxyHandle {
     /// When the first attempt fails. More follow, and [`Self::problem`] tells how they went.
     pub async fn apply(&self, state: Arc<IngressState>) -> Result<(), ProxyError> {
         self.call(|reply| Call::Apply(state, reply)).await.unwrap_or(Err(ProxyError::Stopping))
+    }
+
+    /// Returns when no request is left in a task that [`Self::apply`] has removed. A request counts for at most 30 s, and
+    /// a web socket does not count. More states can be applied meanwhile.
+    pub async fn drained(&self) {
+        while self.call(Call::IsBusy).await == Some(true) {
+            tokio::time::sleep(BUSY_PERIOD).await;
+        }
     }
 
     /// Ends the proxy, if there is one. Requests that have begun get some time to finish.
@@ -133,6 +142,10 @@ impl Link {
                         drop(reply.send(self.reconcile().await));
                     }
                     Some(Call::Counters(reply)) => drop(reply.send(self.counters().await)),
+                    Some(Call::IsBusy(reply)) => {
+                        let is_busy = self.query(BUSY).await.is_some_and(|body| body == [1]);
+                        reply.send(is_busy).unwrap_or_default();
+                    }
                     None => return,
                 },
                 () = closed(self.keeper.as_mut()) => {
@@ -187,9 +200,13 @@ impl Link {
     }
 
     async fn counters(&mut self) -> Option<ProxyCounters> {
-        self.connect().await.ok().filter(|is_running| *is_running)?;
-        let body = self.ask(&Frame::empty(COUNTERS)).await.ok()?;
+        let body = self.query(COUNTERS).await?;
         codec::decode_within(REPLY_BYTES_MAX, &body).ok().map(|(counters, _)| counters)
+    }
+
+    async fn query(&mut self, kind: u8) -> Option<Vec<u8>> {
+        self.connect().await.ok().filter(|is_running| *is_running)?;
+        self.ask(&Frame::empty(kind)).await.ok()
     }
 
     /// Returns whether a keeper is running.
@@ -207,7 +224,7 @@ impl Link {
 
     /// The socket is bound here, so it takes connections at once, and no second keeper is started beside a slow one.
     fn spawn(&self) -> io::Result<()> {
-        let ProxyOptions { exe, run_root, access_log, log, .. } = &self.options;
+        let ProxyOptions { exe, run_root, access_log, .. } = &self.options;
         let path = run_root.join(SOCKET);
         if path.exists() {
             fs::remove_file(&path)?;
@@ -217,7 +234,7 @@ impl Link {
         Command::new(exe)
             // The name is fixed, because a program called `dockerd` runs the daemon whatever its arguments say.
             .arg0("shoal")
-            .args(["proxy-keeper", "--log", log, "--run-root"])
+            .args(["proxy-keeper", "--run-root"])
             .arg(run_root)
             .arg("--access-log")
             .arg(access_log)

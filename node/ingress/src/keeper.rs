@@ -3,7 +3,7 @@
 //! A keeper stays through upgrades, so it understands nothing that may change: a state is only bytes. It runs proxies
 //! from the binary of the daemon that has sent the last state.
 
-use crate::frame::{COUNTERS, DONE, DRAIN, Frame, LOG, PORT_TAKEN, SOCKET, STATE};
+use crate::frame::{BUSY, DONE, DRAIN, Frame, LOG, PORT_TAKEN, SOCKET, STATE, STOP_TIMEOUT};
 use crate::proxies::{Launch, Proxies};
 use crate::{log_file, ports};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
@@ -24,8 +24,6 @@ use tokio::time::{Instant, interval, sleep_until, timeout};
 const WATCH_PERIOD: Duration = Duration::from_secs(1);
 /// The least time between two starts after a crash.
 const RESTART_PERIOD: Duration = Duration::from_millis(500);
-/// How long open connections may go on when the proxy is no longer wanted.
-const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a daemon may pause in the middle of a frame. It connects again afterwards.
 const FRAME_TIMEOUT: Duration = Duration::from_secs(10);
 const LOG_BYTES_MAX: u64 = 1 << 20;
@@ -36,8 +34,6 @@ const ACCESS_LOG_BYTES_MAX: u64 = 50 << 20;
 pub struct KeeperArgs {
     pub run_root: PathBuf,
     pub access_log: PathBuf,
-    /// How much the proxy logs: a word for `--log`.
-    pub log: String,
 }
 
 /// Runs the keeper until it is told to stop, is terminated, or its socket is gone.
@@ -62,7 +58,7 @@ pub fn keeper_main(args: KeeperArgs) -> io::Result<()> {
     let keeper = Keeper {
         inode: socket.metadata()?.ino(),
         socket,
-        launch: Launch { log: args.log, root, access_log },
+        launch: Launch { root, access_log },
         listeners: Vec::new(),
         state: Frame::empty(STATE),
         proxies: Proxies::default(),
@@ -139,12 +135,13 @@ impl Keeper {
         let kind = request.kind;
         let reply = match kind {
             STATE => self.apply(request, &daemon.binary).await,
-            COUNTERS => self.proxies.ask_current(&request).await,
+            BUSY => Frame { kind: DONE, body: vec![self.proxies.is_any_busy().await.into()] },
             DRAIN => {
                 self.close().await;
                 Frame::empty(DONE)
             }
-            _ => Frame::failed(format!("the proxy's keeper does not know request {kind}")),
+            // A newer daemon and its proxy may know more requests.
+            _ => self.proxies.ask_current(&request).await,
         };
         let written = timeout(FRAME_TIMEOUT, reply.write(&mut daemon.stream)).await;
         if kind != DRAIN {

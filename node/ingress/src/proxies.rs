@@ -1,6 +1,6 @@
 //! The keeper's children: the proxy that accepts connections, and earlier ones that finish theirs.
 
-use crate::frame::{DONE, DRAIN, Frame};
+use crate::frame::{BUSY, DONE, DRAIN, Frame};
 use futures_util::future::select_all;
 use nix::errno::Errno;
 use std::fs::File;
@@ -22,7 +22,6 @@ const DRAINING_MAX: usize = 4;
 
 /// What a proxy is started with.
 pub(crate) struct Launch {
-    pub(crate) log: String,
     /// An empty directory, which becomes its root.
     pub(crate) root: PathBuf,
     pub(crate) access_log: PipeWriter,
@@ -83,6 +82,15 @@ impl Proxies {
         }
     }
 
+    pub(crate) async fn is_any_busy(&mut self) -> bool {
+        for process in self.draining.iter_mut().chain(&mut self.current) {
+            if process.ask(&Frame::empty(BUSY)).await.body == [1] {
+                return true;
+            }
+        }
+        false
+    }
+
     /// Makes the current proxy close its listeners.
     pub(crate) async fn drain(&mut self) {
         let Some(mut old) = self.current.take() else { return };
@@ -127,7 +135,7 @@ impl Process {
         let mut command = Command::new(format!("/proc/self/fd/{}", binary.as_raw_fd()));
         command
             .arg0("shoal")
-            .args(["proxy", "--log", &launch.log])
+            .arg("proxy")
             .args(fds.iter().map(ToString::to_string))
             .stdin(OwnedFd::from(theirs.into_std()?))
             .stdout(launch.access_log.try_clone()?)

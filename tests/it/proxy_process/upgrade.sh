@@ -1,4 +1,4 @@
-# A daemon from another file replaces the proxy, under load. Open connections stay with the old one, which follows the routes.
+# A daemon from another file replaces the proxy, under load. Open connections stay with the old one.
 shop
 soon is hello get
 old=$(pids proxy)
@@ -26,24 +26,12 @@ progress
 down
 mkdir next
 cp "$program" next/dockerd
-exec 5<>/dev/tcp/127.0.0.1/80
-# `status HOST` asks on that one connection.
-status() {
-    local code line
-    printf 'HEAD / HTTP/1.1\r\nHost: %s\r\n\r\n' $1 >&5
-    read -r _ code _ <&5
-    while read -r line <&5 && [ "$line" != $'\r' ]; do :; done
-    echo $code
-}
-is 404 status more.test
-PATH=$PWD/next:$PATH start 5>&-
+PATH=$PWD/next:$PATH start
 soon eval '[ "$(pids proxy | wc -w)" = 2 ]'
 new=$(pids proxy | xargs -n1 | grep -vx $old)
 soon is $PWD/next/dockerd readlink /proc/$new/exe
 shoal svc update -d --route-add more.test:8080 shop
 soon is hello curl -fsSk --resolve more.test:443:127.0.0.1 https://more.test/
-is 308 status more.test
-exec 5>&-
 progress
 
 # The old proxy exits with its last connection.

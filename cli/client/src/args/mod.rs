@@ -155,6 +155,24 @@ pub(crate) enum Command {
     /// Run the data plane of one daemon
     #[command(hide = true)]
     Netd(daemon::NetdArgs),
+    /// Serve the routes of an ingress node, without privileges
+    #[command(hide = true)]
+    Proxy {
+        /// The descriptor that listens for HTTP
+        http: i32,
+        /// The descriptor that listens for HTTPS
+        https: i32,
+    },
+    /// Keep the proxy of an ingress node running
+    #[command(hide = true)]
+    ProxyKeeper {
+        /// Directory of the control socket
+        #[arg(long)]
+        run_root: std::path::PathBuf,
+        /// Where requests are logged
+        #[arg(long)]
+        access_log: std::path::PathBuf,
+    },
     /// Carry on the open streams of a daemon that has stopped
     #[command(hide = true)]
     Streams {

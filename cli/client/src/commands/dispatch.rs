@@ -89,6 +89,8 @@ async fn on_daemon(client: &Client, command: Command) -> Result<()> {
         | Command::Playground(_)
         | Command::Shim(_)
         | Command::Netd(_)
+        | Command::Proxy { .. }
+        | Command::ProxyKeeper { .. }
         | Command::SocketKeeper { .. }
         | Command::Streams { .. } => {
             Err(CliError::Usage("this command does not talk to a daemon".to_owned()))

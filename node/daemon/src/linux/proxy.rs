@@ -15,7 +15,6 @@ pub(crate) fn proxy_handle(options: &EngineOptions, engine: &EngineHandle) -> Pr
         exe: options.exe.clone(),
         run_root: options.run_root.clone(),
         access_log: options.data_root.join(ACCESS_LOG),
-        log: "info".to_owned(),
         port_holder: Box::new(move |port| publisher(engine.clone(), port).boxed()),
     })
 }

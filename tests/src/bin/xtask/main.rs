@@ -104,6 +104,7 @@ const GUEST_PACKAGES: &[(&str, &str)] =
 const LONG_PACKAGES: &[(&str, &str)] = &[
     ("docker-compose", "docker-compose"),
     ("php-cli", "php"),
+    ("python3", "python3"),
     ("php-pgsql", "/usr/share/doc/php-pgsql"),
     ("prometheus", "prometheus"),
     ("prometheus-node-exporter", "prometheus-node-exporter"),

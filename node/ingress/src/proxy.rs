@@ -1,0 +1,145 @@
+//! `shoal proxy`: gives up every privilege, and then serves its listeners by the states that the keeper sends.
+
+use crate::confine::confine;
+use crate::frame::{BUSY, COUNTERS, DONE, DRAIN, Frame, STATE, STOP_TIMEOUT};
+use nix::sys::resource::{Resource, getrlimit};
+use shoal_model::codec;
+use shoal_model::ingress::IngressState;
+use shoal_proxy::{Limits, Proxy, Scheme};
+use std::io::{self, BufWriter, Write as _};
+use std::net::TcpListener;
+use std::num::NonZero;
+use std::os::fd::{FromRawFd as _, RawFd};
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+use tokio::net::UnixStream;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+/// The machine is also there for its tasks.
+const THREADS_MAX: usize = 16;
+/// More lines of the access log are dropped while the disk is slow.
+const LOG_LINES_MAX: usize = 4096;
+/// After this time, a request in a removed task no longer makes the proxy [`BUSY`].
+const REMOVED_TASK_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Runs the proxy until its keeper is gone, or has told it to drain and the last connection has ended.
+///
+/// # Errors
+/// When it can't be confined. It never serves without that.
+///
+/// # Safety
+/// The process must have one thread, and nothing in it may own `listeners` or standard input.
+pub unsafe fn proxy_main(listeners: [RawFd; 2]) -> io::Result<()> {
+    // SAFETY: the caller promises that these have no other owner.
+    let (listeners, control) = unsafe {
+        let control = std::os::unix::net::UnixStream::from_raw_fd(libc::STDIN_FILENO);
+        (listeners.map(|fd| TcpListener::from_raw_fd(fd)), control)
+    };
+    control.set_nonblocking(true)?;
+    nix::sys::prctl::set_name(c"shoal")?;
+    let threads = std::thread::available_parallelism().map_or(1, NonZero::get).min(THREADS_MAX);
+    let limits = limits(getrlimit(Resource::RLIMIT_NOFILE)?.0);
+    confine()?;
+    let proxy = Proxy::new(limits, Some(access_log()?));
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(threads)
+        .thread_name("shoal")
+        .enable_all()
+        .build()?;
+    let server = Control {
+        proxy,
+        listeners: listeners.into_iter().zip([Scheme::Http, Scheme::Https]).collect(),
+        problems: Vec::new(),
+        removals: Arc::new(()),
+        is_drained: watch::Sender::new(false),
+    };
+    // This thread serves no request, so a large state delays none.
+    let ended = runtime.block_on(async { server.run(UnixStream::from_std(control)?).await });
+    runtime.shutdown_background();
+    ended
+}
+
+/// Connections and requests each take a descriptor. Without spare ones, the proxy could not keep its share for others.
+fn limits(files_max: u64) -> Limits {
+    let (usual, half) = (Limits::default(), usize::try_from(files_max / 2).unwrap_or(usize::MAX));
+    Limits { connections: usual.connections.min(half), requests: usual.requests.min(half / 2), ..usual }
+}
+
+/// Lines that are sent here go to standard output.
+fn access_log() -> io::Result<mpsc::SyncSender<String>> {
+    let (sender, lines) = mpsc::sync_channel::<String>(LOG_LINES_MAX);
+    std::thread::Builder::new().name("log".into()).spawn(move || -> io::Result<()> {
+        // A pipe keeps writes of this size apart from those of an earlier proxy.
+        let mut out = BufWriter::with_capacity(libc::PIPE_BUF, io::stdout());
+        while let Ok(first) = lines.recv() {
+            for line in std::iter::once(first).chain(lines.try_iter()) {
+                out.write_all((line + "\n").as_bytes())?;
+            }
+            out.flush()?;
+        }
+        Ok(())
+    })?;
+    Ok(sender)
+}
+
+struct Control {
+    proxy: Proxy,
+    /// They wait here for the first state.
+    listeners: Vec<(TcpListener, Scheme)>,
+    problems: Vec<String>,
+    /// Each state that has removed a task holds a clone, until the requests in that task have ended.
+    removals: Arc<()>,
+    is_drained: watch::Sender<bool>,
+}
+
+impl Control {
+    async fn run(mut self, mut keeper: UnixStream) -> io::Result<()> {
+        let mut is_drained = self.is_drained.subscribe();
+        loop {
+            let request = tokio::select! {
+                request = Frame::read(&mut keeper, usize::MAX) => request,
+                _ = is_drained.changed() => return Ok(()),
+            };
+            let Ok(request) = request else { break };
+            if self.answer(&request).unwrap_or_else(Frame::failed).write(&mut keeper).await.is_err() {
+                break;
+            }
+        }
+        // No state can reach this process any more, and the next keeper needs the ports.
+        self.listeners.clear();
+        Ok(timeout(STOP_TIMEOUT, self.proxy.stop()).await?)
+    }
+
+    fn answer(&mut self, request: &Frame) -> io::Result<Frame> {
+        let mut body = Vec::new();
+        match request.kind {
+            STATE => self.apply(&codec::decode(&request.body).map_err(io::Error::other)?)?,
+            COUNTERS => body = codec::encode(&self.proxy.counters()).map_err(io::Error::other)?,
+            BUSY => body.push((Arc::strong_count(&self.removals) > 1).into()),
+            DRAIN => {
+                let (stopped, is_drained) = (self.proxy.stop(), self.is_drained.clone());
+                shoal_spawn::spawn(async move {
+                    stopped.await;
+                    is_drained.send_replace(true);
+                });
+            }
+            kind => return Err(io::Error::other(format!("the proxy does not know request {kind}"))),
+        }
+        Ok(Frame { kind: DONE, body })
+    }
+
+    fn apply(&mut self, state: &IngressState) -> io::Result<()> {
+        let (applied, removal) = (self.proxy.apply(state), self.removals.clone());
+        for problem in applied.problems.iter().filter(|it| !self.problems.contains(it)) {
+            tracing::warn!(problem, "a part of the routes can't be used");
+        }
+        self.problems = applied.problems;
+        let drained = timeout(REMOVED_TASK_TIMEOUT, applied.drained);
+        shoal_spawn::spawn(async move { drop((drained.await, removal)) });
+        for (listener, scheme) in self.listeners.drain(..) {
+            self.proxy.serve(tokio::net::TcpListener::from_std(listener)?, scheme);
+        }
+        Ok(())
+    }
+}
