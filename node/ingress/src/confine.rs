@@ -77,3 +77,40 @@ fn filter() -> io::Result<()> {
         ],
     )
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::ErrorKind::Unsupported;
+    use std::net::{TcpListener, TcpStream, UdpSocket};
+    use std::os::unix::net::UnixStream;
+
+    /// The filter binds only the calling thread, so the other tests go on.
+    #[test]
+    fn a_filtered_thread_reaches_nothing_but_tcp() {
+        let server = TcpListener::bind("127.0.0.1:0").unwrap();
+        let addr = server.local_addr().unwrap();
+        let confined = std::thread::spawn(move || {
+            prctl::set_no_new_privs().unwrap();
+            filter().unwrap();
+            // SAFETY: a new anonymous mapping touches no memory that is in use.
+            let code = unsafe {
+                let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
+                libc::mmap(std::ptr::null_mut(), 4096, libc::PROT_EXEC, flags, -1, 0)
+            };
+            assert_eq!(code, libc::MAP_FAILED);
+            let signal = nix::sys::signal::kill(nix::unistd::Pid::from_raw(1), None);
+            let attempts = [
+                std::fs::File::open("/etc/passwd").map(drop),
+                UnixStream::connect("/run/shoal/shoal.sock").map(drop),
+                UdpSocket::bind("127.0.0.1:0").map(drop),
+                TcpListener::bind("127.0.0.1:0").map(drop),
+                std::process::Command::new("/bin/true").status().map(drop),
+                signal.map_err(io::Error::from),
+            ];
+            assert_eq!(attempts.map(|it| it.unwrap_err().kind()), [Unsupported; 6]);
+            std::thread::spawn(move || TcpStream::connect(addr).unwrap()).join().unwrap();
+        });
+        confined.join().unwrap();
+    }
+}
