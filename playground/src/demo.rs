@@ -150,6 +150,7 @@ async fn show(
     progress
         .step("run --network, service reached by name", shop::ask_by_name(cluster, "worker2"))
         .await?;
+    progress.step("svc update --route-add", shop::route(cluster)).await?;
     progress.step("worker host killed, tasks replaced", kill_worker(cluster)).await?;
     print_tables(cluster, "manager1").await?;
     progress.step("published port on the remaining hosts", shop::ask_every_host(cluster)).await?;

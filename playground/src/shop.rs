@@ -23,6 +23,8 @@ const NETWORK: &str = "backend";
 const CLIENT: &str = "worker2";
 /// Name of the service.
 const SERVICE: &str = "shop";
+/// The host name of its route. The cluster signs the certificate of such a private name itself.
+const SITE: &str = "shop.localhost";
 
 /// One answer of the demo's web server.
 struct Answer {
@@ -158,6 +160,39 @@ pub(crate) async fn ask_by_name(
         )));
     }
     Ok(((), format!("{answers} requests to {name} answered")))
+}
+
+/// Gives the service a route, and asks every manager for it over HTTPS, with a check of the certificate.
+pub(crate) async fn route(cluster: &Cluster) -> Result<((), String), PlaygroundError> {
+    let (first, client) = (cluster.host("manager1")?, cluster.host(CLIENT)?);
+    let route = format!("{SITE}:{PORT}");
+    first.shoal(["svc", "update", "--detach", "--route-add", &route, SERVICE]).await?;
+    let root = wait_until_async("the local authority has a root", STEP_MAX, async || {
+        Ok(first.shoal(["cert", "root"]).await.map_err(|error| error.to_string()))
+    })
+    .await?;
+    let (program, times) = (client.exe.display().to_string(), REQUESTS.to_string());
+    let fetch =
+        [&program, "playground", "fetch", "--times", &times, "--https", SITE, "--root", &root];
+    let hosts = cluster.state.hosts.iter();
+    let managers: Vec<_> = hosts.filter(|host| host.name.starts_with("manager")).collect();
+    for manager in &managers {
+        let address = format!("{}:443", manager.address);
+        let what = format!("every replica answers https://{SITE} through {address}");
+        wait_until_async(&what, STEP_MAX, async || {
+            let shown = client.run(fetch.into_iter().chain([address.as_str()])).await;
+            Ok(shown.map_err(|error| error.to_string()).and_then(|shown| {
+                let answers = shown.lines().filter_map(|line| line.split_once(" serves "));
+                let replicas = answers.map(|it| it.0).collect::<BTreeSet<_>>().len();
+                if replicas == REPLICAS { Ok(()) } else { Err(shown) }
+            }))
+        })
+        .await?;
+    }
+    Ok((
+        (),
+        format!("https://{SITE} answers on {} managers with a valid certificate", managers.len()),
+    ))
 }
 
 /// Removes the service: the port is closed on every host that is left. The network stays, for as long as tasks on dead

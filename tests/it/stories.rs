@@ -38,6 +38,12 @@ fn root_updates_are_paused_aborted_and_rolled_back_by_their_own_settings() {
 
 #[test]
 #[ignore = "long: run by `cargo xtask long`"]
+fn root_a_canary_gets_its_share_of_the_routes_only_until_it_is_aborted_or_promoted() {
+    story("canary");
+}
+
+#[test]
+#[ignore = "long: run by `cargo xtask long`"]
 fn root_a_locked_cluster_gets_new_keys_and_outlives_its_quorum() {
     story("keys");
 }

@@ -106,6 +106,12 @@ pub(crate) enum PlaygroundCommand {
     Fetch {
         #[arg(long, default_value_t = 1)]
         times: u32,
+        /// Speak HTTPS, and ask for this host name
+        #[arg(long, requires = "root")]
+        https: Option<String>,
+        /// The authority that must have signed the certificate, in PEM
+        #[arg(long, requires = "https", allow_hyphen_values = true)]
+        root: Option<String>,
         /// HOST:PORT
         address: String,
     },

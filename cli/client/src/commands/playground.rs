@@ -9,6 +9,8 @@ use shoal_playground::{
 };
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::Arc;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::signal::unix::{SignalKind, signal};
 
 fn failed(error: &(dyn std::error::Error + 'static)) -> CliError {
@@ -62,7 +64,9 @@ pub(crate) async fn dispatch(command: PlaygroundCommand) -> Result<()> {
             let removed = async { State::load(&place.dir)?.remove().await }.await;
             removed.map_err(|error| failed(&error))
         }
-        PlaygroundCommand::Fetch { times, address } => fetch(times, &address).await,
+        PlaygroundCommand::Fetch { times, https, root, address } => {
+            fetch(times, &address, https.zip(root)).await
+        }
         PlaygroundCommand::HostInit { .. }
         | PlaygroundCommand::Enter { .. }
         | PlaygroundCommand::Web { .. } => {
@@ -208,9 +212,9 @@ pub(crate) async fn web(port: u16) -> std::io::Result<()> {
 const FETCH_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// Sends `times` requests to the demo's web server, each on its own connection; stops at the first failure.
-async fn fetch(times: u32, address: &str) -> Result<()> {
+async fn fetch(times: u32, address: &str, site: Option<(String, String)>) -> Result<()> {
     for _ in 0..times {
-        let answer = tokio::time::timeout(FETCH_TIMEOUT, fetch_one(address)).await;
+        let answer = tokio::time::timeout(FETCH_TIMEOUT, fetch_one(address, site.as_ref())).await;
         let answer = answer.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()));
         let text = answer.map_err(CliError::io("get an answer"))?;
         let body = text.split_once("\r\n\r\n").map_or("", |(_, body)| body);
@@ -219,12 +223,37 @@ async fn fetch(times: u32, address: &str) -> Result<()> {
     Ok(())
 }
 
-async fn fetch_one(address: &str) -> std::io::Result<String> {
+/// `site` is a host name and the root of its certificate, for HTTPS.
+async fn fetch_one(address: &str, site: Option<&(String, String)>) -> std::io::Result<String> {
+    use rustls::pki_types::{CertificateDer, ServerName, pem::PemObject as _};
+    use std::io::Error;
+    let stream = tokio::net::TcpStream::connect(address).await?;
+    let Some((host, root)) = site else { return exchange(stream, "shop").await };
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(root.as_bytes()).flatten());
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let config = rustls::ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .map_err(Error::other)?
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    let name = ServerName::try_from(host.clone()).map_err(Error::other)?;
+    let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
+    exchange(connector.connect(name, stream).await?, host).await
+}
+
+async fn exchange(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    host: &str,
+) -> std::io::Result<String> {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    let mut stream = tokio::net::TcpStream::connect(address).await?;
-    let request = "GET / HTTP/1.1\r\nhost: shop\r\nconnection: close\r\n\r\n";
+    let request = format!("GET / HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await?;
+    stream.flush().await?;
     let mut text = String::new();
     stream.read_to_string(&mut text).await?;
-    Ok(text)
+    match text.lines().next().unwrap_or_default() {
+        "HTTP/1.1 200 OK" => Ok(text),
+        status => Err(std::io::Error::other(format!("the answer is `{status}`"))),
+    }
 }
