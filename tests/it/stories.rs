@@ -70,6 +70,30 @@ fn root_each_kind_of_update_keeps_its_promise_without_health_image_room_or_rest(
     });
 }
 
+#[test]
+fn root_a_route_answers_over_https_on_each_ingress_node_from_tasks_in_any_network() {
+    https(1, 1, "https reach");
+}
+
+#[test]
+#[ignore = "long: twenty updates"]
+fn root_no_request_of_a_route_fails_in_twenty_rolling_updates() {
+    https(3, 2, "https updates");
+}
+
+#[test]
+#[ignore = "long: restarts five daemons"]
+fn root_no_request_of_a_route_fails_while_daemons_restart_and_few_when_a_worker_dies() {
+    https(3, 2, "https restarts worker_dies");
+}
+
+fn https(managers: u8, workers: u8, line: &str) {
+    with_cluster(managers, workers, async |test| {
+        crate::flow::import(test).await;
+        tell(test, line, &[]).await;
+    });
+}
+
 fn story(line: &str) {
     with_cluster(3, 2, async |test| tell(test, line, &[]).await);
 }
@@ -104,7 +128,9 @@ async fn tell(test: &mut TestCluster, line: &str, variables: &[(&str, String)]) 
         answers.write_all(b"\n").await.unwrap();
     }
     let status = shell.wait().await.unwrap();
-    assert!(status.success(), "{}", std::fs::read_to_string(errors).unwrap());
+    let errors = std::fs::read_to_string(errors).unwrap();
+    assert!(status.success(), "{errors}");
+    eprint!("{errors}");
 }
 
 /// Performs a script's action on a machine.

@@ -9,15 +9,14 @@ use crate::lease::Lease;
 use crate::network::{AgentNetwork, NetworkSink, SinkError, keep, kept};
 use crate::presence::SessionState;
 use crate::session::until;
+use futures_util::future::BoxFuture;
 use shoal_model::Version;
 use shoal_model::ingress::{ProxyReport, REPORT_PERIOD};
 use shoal_model::netstate::{NetFeedMessage, NetFeedRequest, NetState, NetUpdate};
 use shoal_model::rpc::Method;
 use shoal_transport::{Connector, Expect, RpcSender, StreamError, TransportError};
 use std::convert::Infallible;
-use std::future::Future;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -44,6 +43,10 @@ const RESTORE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// For this long after its start, an agent without a lease is assumed to be still finding its managers.
 const FIRST_LEASE_WAIT: Duration = Duration::from_secs(10);
+
+/// How long a task that is to stop may finish the requests of this node's proxy before it gets its signal. Two of these
+/// in a row are shorter than a lease, which is as long as the leader waits.
+const DRAIN_MAX: Duration = Duration::from_secs(4);
 
 /// Why a feed ended or did not begin.
 #[derive(Debug, thiserror::Error)]
@@ -192,6 +195,8 @@ impl FeedLoop {
             whole: false,
             waiting: false,
             applying: None,
+            undrained: None,
+            draining: None,
             failures: 0,
             retry_at: None,
         };
@@ -199,6 +204,7 @@ impl FeedLoop {
         let mut report = Box::pin(next_report(feed.sink, None));
         loop {
             feed.begin();
+            feed.drain();
             let has_proxy = feed.state.as_ref().is_some_and(|state| state.proxy.own.is_some());
             tokio::select! {
                 next = &mut report, if has_proxy => {
@@ -210,7 +216,11 @@ impl FeedLoop {
                     *served = true;
                     feed.take(message).await?;
                 }
-                applied = finished(&mut feed.applying) => feed.finished(applied).await?,
+                applied = finished(&mut feed.applying) => feed.finished(applied),
+                version = finished(&mut feed.draining) => {
+                    feed.draining = None;
+                    feed.send(&NetFeedRequest::Applied { version }).await?;
+                }
                 () = until(feed.retry_at) => feed.retry_at = None,
             }
         }
@@ -227,11 +237,9 @@ async fn next_report(sink: &dyn NetworkSink, last: Option<ProxyReport>) -> Proxy
     }
 }
 
-type Applying<'a> = Pin<Box<dyn Future<Output = Result<Version, SinkError>> + Send + 'a>>;
-
-async fn finished(applying: &mut Option<Applying<'_>>) -> Result<Version, SinkError> {
-    match applying {
-        Some(applying) => applying.await,
+async fn finished<T>(work: &mut Option<BoxFuture<'_, T>>) -> T {
+    match work {
+        Some(work) => work.await,
         None => std::future::pending().await,
     }
 }
@@ -248,7 +256,11 @@ struct Feed<'a> {
     /// Whether the state is newer than the one last given to the sink.
     waiting: bool,
     /// One state at a time: updates that arrive in the meantime are applied together.
-    applying: Option<Applying<'a>>,
+    applying: Option<BoxFuture<'a, Result<Version, SinkError>>>,
+    /// A version that is in force, and waits for its turn in `draining`.
+    undrained: Option<Version>,
+    /// Yields a version when the leader may hear of it. Later states are applied meanwhile.
+    draining: Option<BoxFuture<'a, Version>>,
     failures: u32,
     retry_at: Option<Instant>,
 }
@@ -317,12 +329,23 @@ impl Feed<'_> {
         }));
     }
 
-    async fn finished(&mut self, applied: Result<Version, SinkError>) -> Result<(), FeedError> {
+    fn drain(&mut self) {
+        let Some(version) = self.undrained.take_if(|_| self.draining.is_none()) else { return };
+        let sink = self.sink;
+        self.draining = Some(Box::pin(async move {
+            if tokio::time::timeout(DRAIN_MAX, sink.drained()).await.is_err() {
+                debug!(%version, "requests are still open in tasks that are out of rotation");
+            }
+            version
+        }));
+    }
+
+    fn finished(&mut self, applied: Result<Version, SinkError>) {
         self.applying = None;
         match applied {
             Ok(version) => {
                 self.failures = 0;
-                self.send(&NetFeedRequest::Applied { version }).await
+                self.undrained = Some(version);
             }
             Err(err) => {
                 let factor = 1u32.checked_shl(self.failures).unwrap_or(u32::MAX);
@@ -331,7 +354,6 @@ impl Feed<'_> {
                 self.failures = self.failures.saturating_add(1);
                 self.waiting = true;
                 self.retry_at = Some(Instant::now() + wait);
-                Ok(())
             }
         }
     }

@@ -28,6 +28,9 @@ pub trait NetworkSink: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Waits until the proxy has no request left in a task that is out of rotation.
+    async fn drained(&self) {}
+
     /// The state of the node's proxy; `None` if it runs none.
     async fn proxy_report(&self) -> Option<ProxyReport> {
         None

@@ -53,7 +53,7 @@ impl Machine for LinuxMachine {
         managers: KnownManagers,
     ) -> Arc<dyn Overlay> {
         let addresses = Arc::new(Addresses { calls, managers });
-        Arc::new(self.overlay.start(place, &self.engine, addresses).await)
+        Arc::new(self.overlay.start(place, &self.engine, addresses, self.proxy.clone()).await)
     }
 
     async fn remove_overlay(&self) -> bool {

@@ -3,6 +3,7 @@
 pub(crate) mod bulk_port;
 mod disk;
 mod events;
+mod ingress;
 mod machine;
 mod neighbours;
 mod overlay;

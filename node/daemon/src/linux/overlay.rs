@@ -3,15 +3,18 @@
 //! A machine that can't have an overlay is a node all the same: its containers are refused networks of the cluster,
 //! with the reason.
 
+use super::ingress::Ingress;
 use crate::machine::{KnownManagers, MeshPlace, Overlay};
 use crate::options::DaemonOptions;
 use async_trait::async_trait;
 use shoal_agent::{AgentHandle, NetworkSink, SinkError};
 use shoal_engine::{Attacher, EngineHandle};
+use shoal_ingress::ProxyHandle;
 use shoal_model::cluster::DEFAULT_DATA_PATH_PORT;
 use shoal_model::control::request::{AttachContainer, DetachContainer};
 use shoal_model::control::{ControlRequest, Request, Response};
 use shoal_model::error::chain;
+use shoal_model::ingress::ProxyReport;
 use shoal_model::netstate::NetState;
 use shoal_model::network::{Attachment, AttachmentRequest};
 use shoal_model::node::NodeDescription;
@@ -82,8 +85,13 @@ impl OverlaySettings {
         place: MeshPlace,
         engine: &EngineHandle,
         addresses: Arc<Addresses>,
+        proxy: ProxyHandle,
     ) -> KernelOverlay {
-        let with = |handle| KernelOverlay { instance: self.instance.clone(), handle };
+        let with = |handle: Option<OverlayHandle>| KernelOverlay {
+            instance: self.instance.clone(),
+            ingress: handle.clone().map(|overlay| Arc::new(Ingress::new(overlay, proxy))),
+            handle,
+        };
         let started = OverlayHandle::start(self.options(place, engine)).await;
         let overlay = match started {
             Ok(overlay) => overlay,
@@ -151,12 +159,13 @@ pub(super) struct KernelOverlay {
     instance: InstanceTag,
     /// `None` if this machine can't have an overlay.
     handle: Option<OverlayHandle>,
+    ingress: Option<Arc<Ingress>>,
 }
 
 #[async_trait]
 impl Overlay for KernelOverlay {
     fn sink(&self) -> Option<Arc<dyn NetworkSink>> {
-        Some(Arc::new(Sink(self.handle.clone()?)))
+        Some(Arc::new(Sink(self.handle.clone()?, self.ingress.clone()?)))
     }
 
     async fn describe(&self, description: &mut NodeDescription) {
@@ -176,7 +185,18 @@ impl Overlay for KernelOverlay {
         }
     }
 
-    async fn follow(&self, agent: AgentHandle, mut description: NodeDescription) {
+    async fn follow(&self, agent: AgentHandle, description: NodeDescription) {
+        let ingress = async {
+            if let Some(ingress) = &self.ingress {
+                ingress.follow().await;
+            }
+        };
+        tokio::join!(self.keep_described(agent, description), ingress);
+    }
+}
+
+impl KernelOverlay {
+    async fn keep_described(&self, agent: AgentHandle, mut description: NodeDescription) {
         let mut keys = self.handle.as_ref().map(OverlayHandle::descriptions);
         let mut ticks = tokio::time::interval(ROUTES_PERIOD);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -203,7 +223,7 @@ impl Overlay for KernelOverlay {
 }
 
 /// The overlay as the agent sees it.
-struct Sink(OverlayHandle);
+struct Sink(OverlayHandle, Arc<Ingress>);
 
 fn sink_error(err: &OverlayError) -> SinkError {
     SinkError { reason: chain(err) }
@@ -213,6 +233,18 @@ fn sink_error(err: &OverlayError) -> SinkError {
 impl NetworkSink for Sink {
     async fn apply(&self, state: Arc<NetState>) -> Result<Version, SinkError> {
         self.0.apply(state).await.map_err(|err| sink_error(&err))
+    }
+
+    async fn route(&self, state: Arc<NetState>) -> Result<(), SinkError> {
+        self.1.route(state).await
+    }
+
+    async fn drained(&self) {
+        self.1.drained().await;
+    }
+
+    async fn proxy_report(&self) -> Option<ProxyReport> {
+        Some(self.1.report().await)
     }
 
     async fn confirmed(&self, version: Version) {

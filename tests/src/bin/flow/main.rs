@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! flow serve PORT                          echo and identity by TCP and UDP, until SIGTERM and the last flow's end
+//! flow http PORT                           a web server that names itself and its client
 //! flow tcp ADDR PORT                       one connection with numbers through it, checked byte by byte
 //! flow udp ADDR PORT                       numbered datagrams
 //! flow connect ADDR PORT COUNT PARALLEL    connection after connection; COUNT 0: until told to end
@@ -12,6 +13,7 @@
 //! Clients end when their standard input does, and then say on standard output in JSON what they saw.
 
 mod connect;
+mod http;
 mod ledger;
 mod report;
 mod serve;
@@ -44,6 +46,7 @@ fn main() -> ExitCode {
 fn run(words: &[&str]) -> Result<()> {
     match words {
         ["serve", port] => serve::run(port.parse()?),
+        ["http", port] => http::run(port.parse()?),
         ["ledger", port, dir] => ledger::run(port.parse()?, dir.as_ref()),
         ["tcp", to, port] => tcp::run(place(to, port)?, &until_input_ends()),
         ["udp", to, port] => udp::run(place(to, port)?, &until_input_ends()),

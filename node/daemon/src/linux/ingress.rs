@@ -1,0 +1,86 @@
+//! Keeps the node's proxy in line with the leader's state, and with what the overlay finds out about other nodes.
+
+use futures_util::StreamExt as _;
+use shoal_agent::SinkError;
+use shoal_ingress::ProxyHandle;
+use shoal_model::error::chain;
+use shoal_model::ingress::{IngressState, ProxyReport, RouteCounters, TaskCounters};
+use shoal_model::netstate::NetState;
+use shoal_overlay_net::OverlayHandle;
+use std::sync::Arc;
+use tokio::sync::Mutex;
+
+pub(super) struct Ingress {
+    overlay: OverlayHandle,
+    proxy: ProxyHandle,
+    /// Locked while the proxy takes a state, so that an older one never follows a newer one.
+    states: Mutex<States>,
+}
+
+#[derive(Default)]
+struct States {
+    /// `None` until the leader has sent one. A proxy that an earlier daemon started works on meanwhile.
+    newest: Option<Arc<NetState>>,
+    /// What the proxy is known to use.
+    applied: Option<Arc<IngressState>>,
+}
+
+impl Ingress {
+    pub(super) fn new(overlay: OverlayHandle, proxy: ProxyHandle) -> Self {
+        Self { overlay, proxy, states: Mutex::default() }
+    }
+
+    /// Returns when the proxy routes by `state`.
+    pub(super) async fn route(&self, state: Arc<NetState>) -> Result<(), SinkError> {
+        let mut states = self.states.lock().await;
+        states.newest = Some(state);
+        self.apply(&mut states).await
+    }
+
+    /// Takes the tasks of a node that stops answering out of rotation, without waiting for the managers.
+    pub(super) async fn follow(&self) {
+        let mut rounds = self.overlay.rounds();
+        while rounds.next().await.is_some() {
+            if let Err(err) = self.apply(&mut *self.states.lock().await).await {
+                tracing::debug!(%err, "failed to update the proxy");
+            }
+        }
+    }
+
+    async fn apply(&self, states: &mut States) -> Result<(), SinkError> {
+        let Some(newest) = &states.newest else { return Ok(()) };
+        let wanted = Arc::new(self.overlay.ingress(newest));
+        if states.applied.as_ref() == Some(&wanted) {
+            return Ok(());
+        }
+        states.applied = None;
+        match self.proxy.apply(Arc::clone(&wanted)).await {
+            Ok(()) => states.applied = Some(wanted),
+            // A proxy that does not run sends nothing to any task, so no update has to wait for it.
+            Err(_) if self.proxy.counters().await.is_none() => {}
+            Err(err) => return Err(SinkError { reason: chain(&err) }),
+        }
+        Ok(())
+    }
+
+    pub(super) async fn drained(&self) {
+        self.proxy.drained().await;
+    }
+
+    pub(super) async fn report(&self) -> ProxyReport {
+        let counters = self.proxy.counters().await.unwrap_or_default();
+        let total = |route: RouteCounters| {
+            let [.., errors] = route.responses;
+            TaskCounters {
+                requests: route.responses.iter().fold(0, |a, b| b.saturating_add(a)),
+                errors,
+            }
+        };
+        let routes = counters.routes.into_iter().map(|(key, route)| (key, total(route)));
+        ProxyReport {
+            problem: self.proxy.problem(),
+            routes: routes.filter(|(_, it)| it.requests > 0).collect(),
+            tasks: counters.tasks,
+        }
+    }
+}
