@@ -93,7 +93,7 @@ pub(super) fn is_guarded(options: &RouteOptions) -> bool {
 
 fn blocks(label: Label<'_>) -> Result<Vec<IpNet>, String> {
     let block = |text: &str| text.parse().ok().or(text.parse::<IpAddr>().ok().map(IpNet::from));
-    let all: Option<_> = label.items().map(block).collect();
+    let all: Option<_> = label.items().map(|text| block(text).as_ref().map(IpNet::trunc)).collect();
     all.ok_or_else(|| label.says("expected addresses or blocks such as 10.0.0.0/8"))
 }
 
