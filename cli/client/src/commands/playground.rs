@@ -231,6 +231,7 @@ async fn fetch_one(address: &str, site: Option<&(String, String)>) -> std::io::R
     let Some((host, root)) = site else { return exchange(stream, "shop").await };
     let mut roots = rustls::RootCertStore::empty();
     roots.add_parsable_certificates(CertificateDer::pem_slice_iter(root.as_bytes()).flatten());
+    #[expect(deprecated, reason = "it is the only provider that we link")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = rustls::ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
