@@ -59,14 +59,16 @@ fn filter() -> io::Result<()> {
     let bits =
         |argument, mask, value: i32| Condition { argument, mask, value: value.cast_unsigned() };
     let is = |argument, value| bits(argument, u32::MAX, value);
-    let tcp = |family| [is(0, family), bits(1, SOCKET_TYPE_MASK, libc::SOCK_STREAM), is(2, 0)];
+    let stream = |family| [is(0, family), bits(1, SOCKET_TYPE_MASK, libc::SOCK_STREAM), is(2, 0)];
     let is_not_code = [bits(2, libc::PROT_EXEC.cast_unsigned(), 0)];
     allow_only(
         &ALWAYS.split_whitespace().collect::<Vec<_>>(),
         &[
             // A unix socket in the abstract namespace needs no path.
-            ("socket", &tcp(libc::AF_INET)),
-            ("socket", &tcp(libc::AF_INET6)),
+            ("socket", &stream(libc::AF_INET)),
+            ("socket", &stream(libc::AF_INET6)),
+            // Tokio makes one for signals. Unlike a datagram socket, it can never get another peer.
+            ("socketpair", &stream(libc::AF_UNIX)),
             ("mmap", &is_not_code),
             ("mprotect", &is_not_code),
             ("clone", &[bits(0, libc::CLONE_THREAD.cast_unsigned(), libc::CLONE_THREAD)]),
