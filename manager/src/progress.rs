@@ -84,7 +84,11 @@ pub(crate) fn versions(
         percent: canary.percent,
         ..VersionProgress::default()
     };
-    for task in state.tasks_by_service(service.id) {
+    // A task that ended before the trial may be that of an earlier canary.
+    let began = service.update_status.as_ref().map(|status| status.started_at);
+    let counts =
+        |task: &Task| task.desired <= TaskState::Running || Some(task.meta.updated_at) > began;
+    for task in state.tasks_by_service(service.id).filter(|task| counts(task)) {
         let version = match service.is_canary(task) {
             false => &mut old,
             true if task.spec_version == service.spec_version => &mut new,
@@ -95,6 +99,12 @@ pub(crate) fn versions(
         let own = counters.get(&task.id).copied().unwrap_or_default();
         version.traffic.requests = version.traffic.requests.saturating_add(own.requests);
         version.traffic.errors = version.traffic.errors.saturating_add(own.errors);
+    }
+    // The proxies give the share of a version without a ready task to the other one.
+    match (old.ready, new.ready) {
+        (0, 1..) => (old.percent, new.percent) = (0, 100),
+        (1.., 0) => (old.percent, new.percent) = (100, 0),
+        _ => {}
     }
     vec![old, new]
 }

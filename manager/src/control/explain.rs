@@ -6,6 +6,7 @@ use super::handler::{Call, Handler};
 use super::service::serves;
 use crate::loops::orchestrator::{Obstacle, obstacle};
 use crate::loops::scheduler::{cluster_of, request_of};
+use crate::progress;
 use crate::store::State;
 use shoal_model::control::request::ExplainService;
 use shoal_model::control::{Explanation, TaskExplanation};
@@ -77,10 +78,14 @@ fn explain_update(
         true => format!("; or undo the update with `shoal svc rollback {name}`"),
         false => String::new(),
     };
-    if status.canary.is_some() {
+    if let [stable, canary] = &progress::versions(state, service, &BTreeMap::new())[..] {
+        let share = match (stable.ready, canary.ready) {
+            (_, 0) => "the canary has no ready task, and gets no requests",
+            (0, _) => "the stable version has no ready task, so the canary gets all requests",
+            _ => &status.message,
+        };
         return Some(format!(
-            "{}\n  way out: `shoal svc rollout promote {name}` or `shoal svc rollout abort {name}`",
-            status.message
+            "{share}\n  way out: `shoal svc rollout promote {name}` or `shoal svc rollout abort {name}`"
         ));
     }
     if status.state.is_paused() {

@@ -35,6 +35,10 @@ impl Service {
         }
         let mut old: HashMap<_, _> =
             self.tasks().into_iter().map(|task| ((task.id, task.address), task)).collect();
+        // The counts of two versions compare only if they begin at the same time.
+        if self.members.borrow().source.canary_percent == 0 && backends.canary_percent > 0 {
+            old.values().for_each(|task| task.reset_counters());
+        }
         let mut groups = [Vec::new(), Vec::new()];
         for backend in &backends.tasks {
             let task = old.remove(&(backend.task_id, backend.addr));

@@ -64,6 +64,11 @@ impl Task {
         self.errors.fetch_add(u64::from(is_error), Relaxed);
     }
 
+    pub(crate) fn reset_counters(&self) {
+        self.requests.store(0, Relaxed);
+        self.errors.store(0, Relaxed);
+    }
+
     pub(crate) fn counters(&self) -> TaskCounters {
         TaskCounters { requests: self.requests.load(Relaxed), errors: self.errors.load(Relaxed) }
     }

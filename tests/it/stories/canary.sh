@@ -17,19 +17,20 @@ shoal svc create -q --name web --replicas 3 --stop-signal KILL -e V=1 -p 8080:80
     --no-resolve-image busybox sh -c "$serve"
 soon eval 'shoal cert root > root.pem'
 soon is 1 routed 1
+is 1 seen routed 300
 before=$(stable_tasks)
 
 has 'rollout promote web' shoal svc update --canary 20% --env-add V=bad web
 soon is '1 bad' seen routed 30
 routed 200 > answers
 is 200 lines cat answers
-# 40 on average. A fair draw is outside of these bounds less than once in a million runs.
-bad=$(grep -c bad answers)
-((bad > 12 && bad < 72))
+is 40 grep -c bad answers
+is 1 shoal svc exec web sh -c 'echo $V'
 is 1 seen published
 is 3/3 replicas web
 soon eval 'row canary | grep -E " 1/1 20% ([1-9][0-9]+) \1 \(100.0%\)"'
-soon eval 'row stable | grep -E " 3/3 80% [1-9][0-9]{2,} 0 ?$"'
+# The 300 requests from before the canary don't count.
+soon eval 'row stable | grep -E " 3/3 80% [1-3][0-9]{2} 0 ?$"'
 has 'rollout abort web' shoal svc explain web
 refused 'has a canary' update --env-add V=3 web
 shoal svc rollout abort -q web

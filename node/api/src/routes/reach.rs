@@ -161,6 +161,8 @@ async fn candidates(api: &Api, text: &str) -> ApiResult<Vec<Task>> {
         found => found?.service,
     };
     let mut tasks = cluster::tasks(api, Some(service.id), None).await?;
+    // A script that names the service must not run in an untried version. A canary is reached by its id.
+    tasks.retain(|task| !service.is_canary(task));
     match place.map(|place| (place, place.parse::<u64>())) {
         None => {}
         Some((_, Ok(slot))) => tasks.retain(|task| task.slot == slot),
