@@ -15,6 +15,11 @@ fn root_secrets_and_configs_reach_only_their_nodes_in_each_version() {
 }
 
 #[test]
+fn root_routes_are_declared_in_each_way_and_refused_with_the_way_out() {
+    with_cluster(1, 0, async |test| tell(test, "routes", &[]).await);
+}
+
+#[test]
 fn root_jobs_keep_their_concurrency_and_schedules_their_overlap() {
     story("jobs");
 }

@@ -54,7 +54,7 @@ impl Viewer<'_> {
                 "service `{name}` has no ready task: `shoal svc explain {name}` says why"
             ));
         }
-        problems.extend(missing_auth_service(state, service, spec));
+        problems.extend(obstacle(state, service, spec));
         let traffic = self.traffic.routes.get(&spec.key).copied().unwrap_or_default();
         let mut certificate = certificate.map(|it| it.without_keys());
         if let Some(issued) = certificate.as_mut().and_then(|it| it.issued.as_mut()) {
@@ -100,7 +100,7 @@ fn ready_tasks(state: &State, id: ServiceId) -> impl Iterator<Item = &Task> {
 pub(super) fn explain(state: &State, service: &Service, traffic: &Traffic) -> Vec<String> {
     let routes: Vec<_> = state.routes_of(service.id).collect();
     let missing: BTreeSet<_> =
-        routes.iter().filter_map(|it| missing_auth_service(state, service, it.spec)).collect();
+        routes.iter().filter_map(|it| obstacle(state, service, it.spec)).collect();
     let mut lines = Vec::from_iter(missing);
     if !routes.is_empty() {
         lines.extend(node_problems(state, traffic));
@@ -111,16 +111,24 @@ pub(super) fn explain(state: &State, service: &Service, traffic: &Traffic) -> Ve
     lines
 }
 
-fn missing_auth_service(state: &State, service: &Service, route: &RouteSpec) -> Option<String> {
-    let name = &route.options.forward_auth.as_ref()?.service;
-    let in_stack = service.spec.labels.get(STACK_LABEL).map(|stack| format!("{stack}_{name}"));
-    let exists = in_stack.iter().chain([name]).any(|it| state.service_by_name(it).is_some());
-    (!exists).then(|| {
-        format!(
-            "route `{}` answers 503: `forward-auth` names no service: create `{name}`",
-            route.key
-        )
-    })
+/// Why the proxies can't reach the route's service, or the one that it asks about each request.
+fn obstacle(state: &State, service: &Service, route: &RouteSpec) -> Option<String> {
+    let without_address = |service: &Service| {
+        let (name, spec) = (&service.spec.name, &service.spec);
+        (spec.task.networks.is_empty() && !spec.needs_ingress_network()).then(|| {
+            format!("service `{name}` is in no overlay network: add one with `--network-add`")
+        })
+    };
+    let of_auth = || {
+        let name = &route.options.forward_auth.as_ref()?.service;
+        let in_stack = service.spec.labels.get(STACK_LABEL).map(|stack| format!("{stack}_{name}"));
+        match in_stack.iter().chain([name]).find_map(|it| state.service_by_name(it)) {
+            Some(asked) => without_address(asked),
+            None => Some(format!("`forward-auth` names service `{name}`, which does not exist")),
+        }
+    };
+    let own = without_address(service).filter(|_| route.options.redirect.is_none());
+    own.or_else(of_auth).map(|why| format!("route `{}` answers 503: {why}", route.key))
 }
 
 /// What keeps ingress nodes from serving any route.

@@ -175,7 +175,7 @@ pub(crate) fn trial(
     let (services, obsolete) = (steps.services(), stack.deployment.obsolete.clone());
     let prune = |copy: &mut Forecast, before: Option<&shoal_model::ServiceSpec>| {
         let old = obsolete.iter().filter_map(|id| live(&copy.state, *id));
-        let due = old.filter(|old| before.is_none_or(|new| is_in_the_way(old, new)));
+        let due = old.filter(|old| before.is_none_or(|new| is_in_the_way(&copy.state, old, new)));
         let actions = due.map(service::removal).collect();
         apply(copy, Ok(actions))
     };

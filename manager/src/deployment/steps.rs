@@ -191,11 +191,15 @@ impl<'a> Steps<'a> {
 }
 
 /// Whether the obsolete service `old` has to be pruned before `new` is released, because it has a port, a route or data of it.
-pub(crate) fn is_in_the_way(old: &Service, new: &ServiceSpec) -> bool {
+pub(crate) fn is_in_the_way(state: &State, old: &Service, new: &ServiceSpec) -> bool {
     let is_taken = |number| number != 0 && old.ports.iter().any(|it| it.published == number);
     let shares_port = new.endpoint.ports.iter().any(|port| is_taken(port.published));
-    let shares_route =
-        new.routes.iter().any(|it| old.spec.routes.iter().any(|own| own.key == it.key));
+    let labelled = || shoal_model::traefik::routes(new).routes;
+    let is_held = |key: &shoal_model::route::RouteKey| {
+        state.route(key).is_some_and(|route| route.service.id == old.id)
+    };
+    let shares_route = new.routes.iter().any(|it| is_held(&it.key))
+        || (state.reads_traefik_labels() && labelled().iter().any(|it| is_held(&it.key)));
     shares_port
         || shares_route
         || written_data(new).any(|data| written_data(&old.spec).any(|it| it == data))

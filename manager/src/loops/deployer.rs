@@ -283,7 +283,8 @@ impl Entry {
     fn prune_services(&mut self, before: Option<&ServiceSpec>) -> Result<(), NotTaken> {
         for id in self.stack.deployment.obsolete.clone() {
             let old = live(&self.state, id);
-            let old = old.filter(|old| before.is_none_or(|new| is_in_the_way(old, new)));
+            let old =
+                old.filter(|old| before.is_none_or(|new| is_in_the_way(&self.state, old, new)));
             let Some(old) = old else { continue };
             // Somebody who has written the service since the commit wants to keep it.
             let is_changed = old.history.changed_at > Some(self.stack.deployment.started_at);

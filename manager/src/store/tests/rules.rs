@@ -35,6 +35,35 @@ fn an_update_from_an_old_version_is_refused() {
 }
 
 #[test]
+fn a_route_has_one_holder_and_a_spec_wins_over_labels() {
+    let key = || "a.test/api".parse::<shoal_model::route::RouteKey>().unwrap();
+    let routed = |id, name| {
+        let mut service = service(id, name);
+        service.spec.routes = vec![shoal_model::route::RouteSpec::new(key(), 80)];
+        service
+    };
+    let (mut log, mut labelled) = (Log::with_nodes(), service(2, "labelled"));
+    for (name, value) in [
+        ("traefik.http.routers.a.rule", "Host(`a.test`) && PathPrefix(`/api`)"),
+        ("traefik.http.services.a.loadbalancer.server.port", "80"),
+    ] {
+        labelled.spec.labels.insert(name.to_owned(), value.to_owned());
+    }
+    log.ok(vec![create(Object::Service(Box::new(labelled)))]);
+    assert_eq!(log.state.route_claimants(&key()).count(), 1);
+    assert_eq!(log.state.routes().count(), 0, "the cluster does not read the labels");
+    log.ok(vec![create(Object::Service(Box::new(routed(3, "first"))))]);
+    let second = || create(Object::Service(Box::new(routed(4, "second"))));
+    let refused = log.refused(vec![second()]);
+    assert!(matches!(&refused, Rejection::NameTaken { holder, .. } if holder == "first"));
+    let first = Service::clone(log.state.service_by_name("first").unwrap());
+    let leaving = Service { pending_delete: true, ..first };
+    log.ok(vec![StoreAction::Update(Object::Service(Box::new(leaving))), second()]);
+    let holders: Vec<_> = log.state.routes().map(|it| it.service.spec.name.as_str()).collect();
+    assert_eq!(holders, ["second"]);
+}
+
+#[test]
 fn names_are_unique_and_free_again_once_the_holder_goes() {
     let mut log = Log::with_nodes();
     let second = || create(Object::Service(Box::new(service(2, "web"))));
