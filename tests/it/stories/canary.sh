@@ -53,3 +53,25 @@ is 3 lines stable_tasks
 
 refused 'the canary has failed' shoal svc update --canary 50% --args false web
 is 2 seen routed 20
+
+# Other changes during a canary don't reach the stable tasks, and these keep what they need to be replaced.
+shoal svc rollout abort -q web
+echo one | shoal secret create old -
+echo one | shoal secret create new -
+shoal svc update -q --secret-add old --update-parallelism 0 web
+before=$(stable_tasks)
+shoal svc update -q --canary 100% --env-add V=3 --secret-rm old --secret-add new web
+refused 'is in use' shoal secret rm old
+for label in $(seq 12); do update --label-add n=$label web; done
+echo two | shoal secret update new -
+soon is 'two two two' everywhere within web sh -c '[ $V = 2 ] || cat /run/secrets/new'
+is "$(echo $before)" eval 'comm -12 <(stable_tasks) <(echo "$before")'
+shoal svc scale web=4
+soon eval 'row stable | grep " 4/4 0% "'
+is 2 seen published
+
+# A canary without room is explained, and gets no requests.
+shoal svc update -d --canary 100% --reserve-memory 1000g web
+soon has 'the canary has no ready task' shoal svc explain web
+soon has 'free memory' shoal svc explain web
+soon is 2 seen routed 20
