@@ -5,6 +5,7 @@ use nix::sys::prctl;
 use nix::unistd::{Gid, Uid, chdir, chroot, setgroups, setresgid, setresuid};
 use shoal_runtime::seccomp::{Condition, allow_only};
 use std::io;
+use std::os::fd::RawFd;
 
 /// `nobody`, as user and as group.
 const NOBODY: u32 = 65_534;
@@ -19,6 +20,20 @@ const ALWAYS: &str = "
     brk madvise mremap munmap getrandom
     clock_gettime gettimeofday clock_nanosleep nanosleep restart_syscall
     rseq set_robust_list sigaltstack rt_sigaction rt_sigprocmask rt_sigreturn getpid gettid exit exit_group";
+
+/// Closes all descriptors but the standard streams and `kept`. Whoever started the daemon may have left any file open.
+///
+/// # Safety
+/// Nothing in this process may own another descriptor.
+pub(crate) unsafe fn close_inherited(kept: &[RawFd]) -> io::Result<()> {
+    let names = std::fs::read_dir("/proc/self/fd")?.flatten().map(|entry| entry.file_name());
+    let open: Vec<RawFd> = names.filter_map(|name| name.to_str()?.parse().ok()).collect();
+    for fd in open.into_iter().filter(|fd| *fd > libc::STDERR_FILENO && !kept.contains(fd)) {
+        // SAFETY: it has no owner. That of the listing is closed already, which only makes this call fail.
+        unsafe { libc::close(fd) };
+    }
+    Ok(())
+}
 
 /// Confines this process, whose working directory must be empty. It must be root, and have one thread.
 pub(crate) fn confine() -> io::Result<()> {

@@ -1,6 +1,6 @@
 //! `shoal proxy`: gives up every privilege, and then serves its listeners by the states that the keeper sends.
 
-use crate::confine::confine;
+use crate::confine::{close_inherited, confine};
 use crate::frame::{BUSY, COUNTERS, DONE, DRAIN, Frame, STATE, STOP_TIMEOUT};
 use nix::sys::resource::{Resource, getrlimit};
 use shoal_model::codec;
@@ -29,10 +29,11 @@ const REMOVED_TASK_TIMEOUT: Duration = Duration::from_secs(30);
 /// When it can't be confined. It never serves without that.
 ///
 /// # Safety
-/// The process must have one thread, and nothing in it may own `listeners` or standard input.
+/// The process must have one thread, and nothing in it may own a descriptor.
 pub unsafe fn proxy_main(listeners: [RawFd; 2]) -> io::Result<()> {
-    // SAFETY: the caller promises that these have no other owner.
+    // SAFETY: the caller promises that no descriptor has an owner.
     let (listeners, control) = unsafe {
+        close_inherited(&listeners)?;
         let control = std::os::unix::net::UnixStream::from_raw_fd(libc::STDIN_FILENO);
         (listeners.map(|fd| TcpListener::from_raw_fd(fd)), control)
     };
@@ -63,7 +64,11 @@ pub unsafe fn proxy_main(listeners: [RawFd; 2]) -> io::Result<()> {
 /// Connections and requests each take a descriptor. Without spare ones, the proxy could not keep its share for others.
 fn limits(files_max: u64) -> Limits {
     let (usual, half) = (Limits::default(), usize::try_from(files_max / 2).unwrap_or(usize::MAX));
-    Limits { connections: usual.connections.min(half), requests: usual.requests.min(half / 2), ..usual }
+    Limits {
+        connections: usual.connections.min(half),
+        requests: usual.requests.min(half / 2),
+        ..usual
+    }
 }
 
 /// Lines that are sent here go to standard output.
@@ -102,7 +107,8 @@ impl Control {
                 _ = is_drained.changed() => return Ok(()),
             };
             let Ok(request) = request else { break };
-            if self.answer(&request).unwrap_or_else(Frame::failed).write(&mut keeper).await.is_err() {
+            if self.answer(&request).unwrap_or_else(Frame::failed).write(&mut keeper).await.is_err()
+            {
                 break;
             }
         }
@@ -124,7 +130,9 @@ impl Control {
                     is_drained.send_replace(true);
                 });
             }
-            kind => return Err(io::Error::other(format!("the proxy does not know request {kind}"))),
+            kind => {
+                return Err(io::Error::other(format!("the proxy does not know request {kind}")));
+            }
         }
         Ok(Frame { kind: DONE, body })
     }

@@ -27,6 +27,10 @@ grep '^shoal_route_responses_total{route="shop.test[/]*",code="2xx"} 2$' scrape
 grep '^shoal_route_duration_seconds_bucket{route="shop.test[/]*",le="+Inf"} [1-9]' scrape
 grep '^shoal_proxy_failing 0' scrape
 
+shoal swarm update --access-log
+soon eval 'get index.html && grep /index.html /var/lib/node/access.log'
+is 600 stat -c %a /var/lib/node/access.log
+
 # With the daemon dead, it serves on. A request after its own crash waits, and is not refused.
 crash
 is hello get

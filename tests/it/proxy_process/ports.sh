@@ -8,7 +8,7 @@ soon says 'routes need port 80, which the container `old` has' shoal route ls
 says '^shoal_proxy_failing 1' metrics
 docker rm -f old
 soon says "routes need port 443, which the process .python3. (pid $python) has" shoal route ls
-curl -fs http://127.0.0.1:443/
+curl -fso /dev/null http://127.0.0.1:443/
 shoal svc rm shop
 soon says '^shoal_proxy_failing 0' metrics
 kill $python
@@ -23,8 +23,8 @@ refused 'port is already allocated' docker run --rm -p 443:80 busybox true
 
 # A firewall that closes the ports is named, with the command that opens them.
 nft 'add table inet filter; add chain inet filter input { type filter hook input priority 0; }; add rule inet filter input iifname != lo tcp dport 443 drop'
-says 'TCP port 443 .*closed' shoal info
-says 'TCP port 443 .*closed' shoal svc create -d --name blog --no-resolve-image --stop-signal KILL --route blog.test:80 busybox sleep 600
+says 'port 443/tcp is closed' shoal info
+says 'port 443/tcp is closed' shoal svc create -d --name blog --no-resolve-image --stop-signal KILL --route blog.test:80 busybox sleep 600
 
 # `shoal uninstall` ends the proxy in this way.
 down

@@ -2,7 +2,7 @@
 program=$1 run=/run/node
 trap 'code=$?; [ $code = 0 ] || tail -n 5 $run/proxy.log; kill $(jobs -p) 2>/dev/null || true; exit $code' EXIT
 shoal() { "$program" --host unix:///run/docker.sock "$@"; }
-start() { up --exec-root $run --data-root /var/lib/node "$@"; }
+start() { up --exec-root $run --data-root /var/lib/node "${1:---live-restore}"; }
 pids() { pgrep --ns $$ --nslist net -f "^shoal $1 " | xargs; }
 get() { curl -fsSk -m 20 --resolve shop.test:443:127.0.0.1 "https://shop.test/$1" "${@:2}"; }
 says() { "${@:2}" >said 2>&1 || true; grep -- "$1" said || { cat said; false; }; }
@@ -16,5 +16,6 @@ shop() {
         printf "#!/bin/sh\necho Content-Type: text/plain; echo; echo first; until [ -e /tmp/go ]; do sleep 0.1; done; echo last" >cgi-bin/slow
         chmod +x cgi-bin/slow; exec httpd -f -p 8080'
 }
-start
+# The proxy must not inherit this file.
+start 7<script
 shoal init --advertise-addr "$(hostname -I | cut -d' ' -f1)"
