@@ -20,6 +20,29 @@ fn root_routes_are_declared_in_each_way_and_refused_with_the_way_out() {
 }
 
 #[test]
+fn root_certificates_come_from_the_local_authority_or_from_a_secret() {
+    with_cluster(1, 0, async |test| tell(test, "certificates", &[]).await);
+}
+
+#[test]
+#[ignore = "long: waits for two-minute certificates to be renewed"]
+fn root_acme_certificates_are_issued_renewed_and_replaced_when_revoked() {
+    with_cluster(1, 1, async |test| tell(test, "acme issued renewed revoked", &[]).await);
+}
+
+#[test]
+#[ignore = "long: needs Pebble and Knot"]
+fn root_acme_copes_with_wrong_names_wildcards_and_an_authority_in_trouble() {
+    with_cluster(1, 1, async |test| tell(test, "acme elsewhere wildcards down", &[]).await);
+}
+
+#[test]
+#[ignore = "long: kills the leader at each step of an order"]
+fn root_acme_orders_and_limits_outlive_their_leader() {
+    with_cluster(3, 1, async |test| tell(test, "acme killed limited", &[]).await);
+}
+
+#[test]
 fn root_jobs_keep_their_concurrency_and_schedules_their_overlap() {
     story("jobs");
 }

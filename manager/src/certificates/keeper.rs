@@ -111,6 +111,7 @@ impl Keeper {
             (Some(Entity::Service(old)), Some(Entity::Service(new)), _)
                 if old.pending_delete == new.pending_delete
                     && old.spec.routes == new.spec.routes
+                    && old.spec.task.container.labels == new.spec.task.container.labels
                     && old.spec.labels == new.spec.labels =>
             {
                 return false;

@@ -110,6 +110,7 @@ const LONG_PACKAGES: &[(&str, &str)] = &[
     ("prometheus-node-exporter", "prometheus-node-exporter"),
     ("haproxy", "haproxy"),
     ("mosquitto", "mosquitto"),
+    ("knot", "knotd"),
     ("mosquitto-clients", "mosquitto_pub"),
     ("dpkg-dev", "dpkg-scanpackages"),
 ];
@@ -319,6 +320,10 @@ fn long(filters: &[&str]) -> Result<()> {
     let suite = Suite::build()?;
     proxy::judge(&suite, filters)?;
     let mut command = suite.multi_host();
+    let pebble = ["pebble", "pebble-challtestsrv"].map(|name| {
+        tools::go_program(name, &format!("github.com/letsencrypt/pebble/v2/cmd/{name}@v2.10.1"))
+    });
+    command.env("PATH", tools::path_with(&pebble.into_iter().collect::<Result<Vec<_>>>()?)?);
     command.args(["--test-threads=1", "--ignored", "--nocapture", "--skip", "soak::"]);
     // The scenes among them need the programs of `clients`.
     for name in [
