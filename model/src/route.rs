@@ -131,10 +131,12 @@ pub enum RouteError {
 }
 
 impl Host {
+    /// The name, with the `*.` of a wildcard.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
+    /// Whether the name begins with `*.`.
     pub fn is_wildcard(&self) -> bool {
         self.0.starts_with("*.")
     }
@@ -165,10 +167,12 @@ impl FromStr for Host {
 }
 
 impl PathPrefix {
+    /// The path, with its first slash.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
+    /// Whether the prefix matches every path.
     pub fn is_root(&self) -> bool {
         self.0 == "/"
     }

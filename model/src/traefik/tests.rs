@@ -1,3 +1,5 @@
+//! Labels as people write them, and the routes that they come to.
+
 use super::*;
 use crate::route::RouteOptions;
 
