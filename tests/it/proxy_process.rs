@@ -19,6 +19,12 @@ fn root_an_upgrade_of_the_proxy_fails_no_request() {
     play("upgrade");
 }
 
+#[test]
+#[ignore = "long: a proxy may be silent for 30 s"]
+fn root_a_hung_proxy_is_replaced_and_none_outlives_its_socket() {
+    play("hang");
+}
+
 fn play(name: &str) {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("it/proxy_process");
     let read = |name| std::fs::read_to_string(dir.join(format!("{name}.sh"))).unwrap();

@@ -16,10 +16,13 @@ for thread in /proc/$proxy/task/*; do
 done
 is '' ls -A /proc/$proxy/root/
 is '' ls -A /proc/$proxy/cwd/
-# It has no file open, and its only unix socket leads to the keeper.
+# It has no file open, and its unix sockets lead only to the keeper or to itself.
 readlink /proc/$proxy/fd/* >open
 no_match -v -e ^socket: -e ^pipe: -e ^anon_inode: open
-is 1 eval "ss -Hxap | grep -c pid=$proxy,"
+readlink /proc/$keeper/fd/* >>open
+peers=$(ss -Hxap | awk "/pid=$proxy,/ { print \$8 }")
+[ -n "$peers" ]
+for peer in $peers; do grep -qF "socket:[$peer]" open; done
 refused 'Permission denied' setpriv --reuid 65534 --regid 65534 --clear-groups cat /proc/$proxy/maps
 
 metrics >scrape
