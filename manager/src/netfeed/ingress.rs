@@ -22,7 +22,7 @@ pub fn is_ingress_node(node: &Node) -> bool {
 }
 
 pub(super) fn proxy(state: &State, node: &Node) -> Option<NetProxy> {
-    let settings = state.cluster()?.spec.proxy.clone();
+    let settings = state.cluster().map(|it| it.spec.proxy.clone()).unwrap_or_default();
     is_ingress_node(node).then_some(NetProxy { id: node.id, settings })
 }
 

@@ -27,7 +27,7 @@ reach() {
   # The proxy's way to a task is closed to the containers of its node.
   address=$(docker inspect -f '{{range .NetworksAttachments}}{{index .Addresses 0}}{{end}}' $before)
   has inner nsenter --net=$NETNS/manager1 curl -fsS --noproxy '*' -m 10 http://${address%/*}:8080
-  refused 'timed out' docker run --rm busybox wget -T 1 -qO- http://${address%/*}:8080
+  is 143 docker run --rm busybox sh -c "timeout 1 wget -qO- http://${address%/*}:8080; echo \$?"
 
   # A task without any network is replaced by one that has an address. A service without a route can guard another.
   web plain --hostname plain
@@ -59,7 +59,7 @@ load() {
   for node in manager1 manager2 manager3; do
     for kind in --h1 -m1; do
       while [ ! -e enough ] && kill -0 $$; do
-        nsenter --net=$NETNS/$node h2load $kind -c $CLIENTS --rps 10 -D 8 -N 6 --connect-to 127.0.0.1:443 \
+        nsenter --net=$NETNS/$node h2load $kind -c $CLIENTS -n $((40 * CLIENTS)) --rps 10 -N 20 --connect-to 127.0.0.1:443 \
           https://shop.test/ https://shop.test/slow
       done >load.$node$kind 2>&1 8>&- 9<&- &
       loaders+=" $!"
@@ -67,12 +67,12 @@ load() {
   done
   sleep 1
 }
-# Sets `failed`. A run in which no request succeeds counts as a failure too.
+# Sets `failed`. A request without an answer counts as failed, and so do those that its client had yet to send.
 unload() {
   touch enough
   wait $loaders
   local counts
-  counts=$(awk '/^requests:/ { good += $8; bad += $10 + ($8 == 0) } END { print good + 0, bad + 0 }' load.*)
+  counts=$(awk '/^requests:/ { good += $8; bad += $2 - $8 } END { print good + 0, bad + 0 }' load.*)
   failed=${counts#* }
   echo "$1: ${counts% *} requests succeeded, $failed failed" >&2
   [ ${counts% *} -gt 100 ]
@@ -122,7 +122,7 @@ worker_dies() {
   is 2 lines names manager1 shop.test -m 2
   has Ready docker node ls -f name=worker2
   unload 'a dead worker'
-  # Each client has one request open at a time.
+  # Each client has one request open at a time, and none may hang.
   [ $failed -le $((6 * CLIENTS)) ]
 }
 

@@ -1,5 +1,6 @@
 //! The feed over a real store: incremental updates add up to the full state.
 
+mod ingress;
 mod world;
 
 use super::stream::messages;
@@ -407,6 +408,9 @@ async fn waiting_ends_at_the_deadline_with_the_names_of_those_who_did_not_answer
 enum Step {
     Service(u128, Vec<u128>, bool),
     ToggleIngress(u128),
+    Route(u128, Option<u128>),
+    Unroute(u128),
+    Label(u128, bool),
     Retire(u128),
     RemoveService(u128),
     Task(u128, u128, u128),
@@ -446,6 +450,9 @@ fn step() -> impl Strategy<Value = Step> {
                 Step::Service(id, networks.into_iter().collect(), ingress)
             }),
         2 => service.clone().prop_map(Step::ToggleIngress),
+        3 => (service.clone(), prop::option::of(service.clone())).prop_map(|(a, b)| Step::Route(a, b)),
+        1 => service.clone().prop_map(Step::Unroute),
+        3 => (node.clone(), any::<bool>()).prop_map(|(a, b)| Step::Label(a, b)),
         1 => service.clone().prop_map(Step::Retire),
         1 => service.clone().prop_map(Step::RemoveService),
         6 => (task.clone(), service, node.clone()).prop_map(|(a, b, c)| Step::Task(a, b, c)),
@@ -478,6 +485,9 @@ impl Scene {
         match step {
             Step::Service(id, networks, ingress) => world.add_service(id, &networks, ingress),
             Step::ToggleIngress(id) => world.toggle_ingress(id),
+            Step::Route(id, guard) => world.set_routes(id, vec![world::route(id, guard)]),
+            Step::Unroute(id) => world.set_routes(id, Vec::new()),
+            Step::Label(id, is_ingress) => world.set_ingress(id, is_ingress),
             Step::Retire(id) => world.retire_service(id),
             Step::RemoveService(id) => entry(remove(ObjectKey::Service(ServiceId::from_bits(id)))),
             Step::Task(id, service, node) => world.add_task(id, service, node),

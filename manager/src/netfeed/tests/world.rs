@@ -2,11 +2,13 @@
 
 use crate::store::Store;
 use shoal_model::command::{Command, Object, ObjectKey, Outcome, StoreAction};
+use shoal_model::ingress::INGRESS_LABEL;
 use shoal_model::network::{
     AddressLease, Attachment, Endpoint, INGRESS_NETWORK, MeshAddress, Network, NetworkAttachment,
     NetworkSpec, Subnets, WireGuardBackend, WireGuardDescription,
 };
 use shoal_model::node::NodeDescription;
+use shoal_model::route::{ForwardAuth, RouteSpec};
 use shoal_model::spec::{EndpointSpec, PortConfig, Protocol, PublishMode};
 use shoal_model::{
     ContainerId, Meta, NetworkId, Node, NodeId, NodeState, NodeStatus, Service, ServiceId,
@@ -87,6 +89,26 @@ impl World {
         let mut node = Node::clone(self.store.view().node(node_id(number)).unwrap());
         node.spec.labels = keys.iter().map(|key| ((*key).to_owned(), String::new())).collect();
         self.ok(vec![StoreAction::Update(Object::Node(Box::new(node)))]);
+    }
+
+    pub(super) fn set_routes(&mut self, number: u128, routes: Vec<RouteSpec>) -> bool {
+        let view = self.store.view();
+        let Some(service) = view.service(ServiceId::from_bits(number)) else {
+            return false;
+        };
+        let mut service = Service::clone(service);
+        service.spec.routes = routes;
+        self.apply(vec![StoreAction::Update(Object::Service(Box::new(service)))])
+    }
+
+    pub(super) fn set_ingress(&mut self, number: u128, is_ingress: bool) -> bool {
+        let view = self.store.view();
+        let Some(node) = view.node(node_id(number)) else {
+            return false;
+        };
+        let mut node = Node::clone(node);
+        node.spec.labels.insert(INGRESS_LABEL.to_owned(), is_ingress.to_string());
+        self.apply(vec![StoreAction::Update(Object::Node(Box::new(node)))])
     }
 
     pub(super) fn set_hostname(&mut self, number: u128, hostname: &str) {
@@ -248,6 +270,18 @@ pub(super) fn attachment(number: u128, network: u128, node: u128) -> StoreAction
             aliases: Vec::new(),
         }],
     })))
+}
+
+/// The route of a service, which asks the service `guard` about each request.
+pub(super) fn route(number: u128, guard: Option<u128>) -> RouteSpec {
+    let mut route = RouteSpec::new(format!("site{number}.test").parse().unwrap(), 80);
+    route.options.forward_auth = guard.map(|guard| ForwardAuth {
+        service: format!("service{guard}"),
+        port: 80,
+        path: "/".to_owned(),
+        copy_headers: Vec::new(),
+    });
+    route
 }
 
 fn port(number: u128) -> PortConfig {

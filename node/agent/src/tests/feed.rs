@@ -27,6 +27,9 @@ struct FakeSink {
     /// Attempts that fail before one succeeds.
     failures: Mutex<u32>,
     takes: Mutex<Duration>,
+    /// The versions that the proxy was given, and how long its requests stay in tasks.
+    routed: Mutex<Vec<u64>>,
+    drains: Mutex<Duration>,
 }
 
 impl FakeSink {
@@ -56,6 +59,18 @@ impl NetworkSink for FakeSink {
         let version = state.version;
         self.states.lock().unwrap().push(state);
         Ok(version)
+    }
+
+    async fn route(&self, state: Arc<NetState>) -> Result<(), SinkError> {
+        self.routed.lock().unwrap().push(state.version.0);
+        Ok(())
+    }
+
+    async fn drained(&self) {
+        let drains = *self.drains.lock().unwrap();
+        if !drains.is_zero() {
+            tokio::time::sleep(drains).await;
+        }
     }
 
     async fn confirmed(&self, version: Version) {
@@ -183,7 +198,23 @@ async fn a_state_is_applied_kept_and_acknowledged() {
     let again = Scene::with(Arc::clone(&sink), scene.disk).await;
     assert_eq!(sink.versions(), [9], "the last state is in force before any manager is found");
     assert_eq!(networks(&sink.last()), [2, 3]);
+    assert_eq!(*sink.routed.lock().unwrap(), [0; 0], "a saved state would end the proxy");
     drop(again);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_acknowledgement_waits_a_while_for_open_requests_and_later_states_do_not() {
+    let mut scene = Scene::new().await;
+    let (_manager, mut feed) = scene.feed().await;
+    *scene.sink.drains.lock().unwrap() = Duration::from_secs(3_600);
+    let begun = tokio::time::Instant::now();
+    send(&mut feed, COMPLETE, 5, vec![network(1)]).await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    send(&mut feed, CHANGE, 6, vec![network(2)]).await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(*scene.sink.routed.lock().unwrap(), [5, 6]);
+    assert_eq!(applied(&mut feed).await, 5);
+    assert_eq!(begun.elapsed().as_secs(), 4);
 }
 
 #[tokio::test(start_paused = true)]
