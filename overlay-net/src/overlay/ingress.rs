@@ -59,3 +59,86 @@ fn backends(
     let canaries = trusted.filter_map(backend).filter(|it| it.is_canary);
     Backends { tasks: stable.chain(canaries).collect(), canary_percent: routed.canary_percent }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_model::netstate::{NetRecord, NetRoutes};
+    use shoal_model::network::Endpoint;
+    use shoal_model::route::{ForwardAuth, RouteOptions};
+    use shoal_model::{NetworkId, NodeId, TaskId};
+    use std::collections::BTreeSet;
+
+    const CANARY: u8 = 4;
+
+    fn routed(number: u128, name: &str) -> NetRecord {
+        NetRecord::Routed(NetRouted {
+            id: ServiceId::from_bits(number),
+            name: name.to_owned(),
+            networks: BTreeSet::new(),
+            canaries: [TaskId::from_bits(CANARY.into())].into(),
+            canary_percent: 10,
+        })
+    }
+
+    /// A task of service 1, on the node with its own number.
+    fn task(number: u8, in_rotation: bool) -> NetRecord {
+        let (network_id, ipv4) = (NetworkId::from_bits(1), [10, 0, 0, number].into());
+        NetRecord::Endpoint(NetEndpoint {
+            id: EndpointId::Task(TaskId::from_bits(number.into())),
+            node_id: NodeId::from_bits(number.into()),
+            service: Some((ServiceId::from_bits(1), number.into())),
+            name: String::new(),
+            endpoints: vec![Endpoint { network_id, ipv4, ipv6: None, aliases: Vec::new() }],
+            in_rotation,
+            last_resort: false,
+            hostname: String::new(),
+        })
+    }
+
+    fn state_of(records: &[NetRecord], suspects: &[u128]) -> IngressState {
+        let mut net = NetState::default();
+        records.iter().cloned().for_each(|record| net.put(record));
+        let suspects = &suspects.iter().copied().map(NodeId::from_bits).collect();
+        let outlook = Outlook { node_id: NodeId::from_bits(9), suspects, leased: true };
+        state(&net, &ProxySettings::default(), outlook)
+    }
+
+    #[test]
+    fn ready_tasks_and_canaries_get_requests_unless_their_node_is_silent() {
+        let records =
+            [routed(1, "shop"), task(1, true), task(2, true), task(3, false), task(CANARY, false)];
+        for (suspects, wanted) in [
+            (&[][..], &[(1, false), (2, false), (4, true)][..]),
+            (&[2, 4], &[(1, false)]),
+            (&[1, 2], &[(2, false), (4, true)]),
+        ] {
+            let state = state_of(&records, suspects);
+            let tasks = state.services[&ServiceId::from_bits(1)].tasks.iter();
+            let tasks: Vec<_> = tasks.map(|it| (it.task_id.bits(), it.is_canary)).collect();
+            assert_eq!(tasks, wanted, "{suspects:?}");
+        }
+    }
+
+    #[test]
+    fn a_route_asks_the_service_of_its_own_stack_first() {
+        let id = ServiceId::from_bits(1);
+        let (service, path) = ("auth".to_owned(), "/".to_owned());
+        let forward_auth = Some(ForwardAuth { service, port: 80, path, copy_headers: Vec::new() });
+        let route = ProxyRoute {
+            service_id: id,
+            service_name: String::new(),
+            port: 80,
+            options: RouteOptions { forward_auth, ..RouteOptions::default() },
+            htpasswd: None,
+            auth_service_id: None,
+        };
+        let routes = [("shop.test".parse().unwrap(), route)].into();
+        let routes = NetRecord::Routes(NetRoutes { id, stack: "shop".to_owned(), routes });
+        let records = [routes, routed(2, "auth"), routed(3, "shop_auth")];
+        for (count, wanted) in [(1, None), (2, Some(2)), (3, Some(3))] {
+            let route = state_of(&records[..count], &[]).routes.into_values().next().unwrap();
+            assert_eq!(route.auth_service_id, wanted.map(ServiceId::from_bits));
+        }
+    }
+}

@@ -51,16 +51,18 @@ reach() {
 }
 
 # Kept-alive HTTP/1.1 and HTTP/2 at each manager, with quick and slow requests, until `unload`.
+# Two of them get POST, which a proxy must not send twice, so that no retry hides a task that stopped too early.
 CLIENTS=4
 load() {
   rm -f enough load.*
   loaders=
-  local node kind
+  local node kind method
   for node in manager1 manager2 manager3; do
+    [ $node = manager3 ] && method=GET || method=POST
     for kind in --h1 -m1; do
       while [ ! -e enough ] && kill -0 $$; do
         nsenter --net=$NETNS/$node h2load $kind -c $CLIENTS -n $((40 * CLIENTS)) --rps 10 -N 20 --connect-to 127.0.0.1:443 \
-          https://shop.test/ https://shop.test/slow
+          -H ":method: $method" https://shop.test/ https://shop.test/slow
       done >load.$node$kind 2>&1 8>&- 9<&- &
       loaders+=" $!"
     done
