@@ -47,8 +47,10 @@ fn main() -> Result<()> {
     while std::io::stdin().read_exact(&mut length).is_ok() {
         let mut bytes = vec![0; usize::from_le_bytes(length)];
         std::io::stdin().read_exact(&mut bytes)?;
-        let problems = proxy.apply(&shoal_model::codec::decode(&bytes)?).problems;
-        println!("served{}", problems.concat());
+        for problem in proxy.apply(&shoal_model::codec::decode(&bytes)?).problems {
+            eprintln!("{problem}");
+        }
+        println!("served");
     }
     Ok(())
 }

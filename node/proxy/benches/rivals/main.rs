@@ -92,6 +92,7 @@ fn load(one: &Contender, flags: &str, count: u32, dir: &Path) -> Vec<f64> {
 fn client(dir: &Path) -> Arc<ClientConfig> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(dir.join("site.crt")).unwrap()).unwrap();
+    #[expect(deprecated, reason = "it is the only provider that we link")]
     let builder =
         ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
     let builder = builder.with_safe_default_protocol_versions().unwrap();

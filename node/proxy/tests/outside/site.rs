@@ -149,6 +149,7 @@ impl Site {
         roots
             .add(CertificateDer::from_pem_file(self.dir.path().join("site.crt")).unwrap())
             .unwrap();
+        #[expect(deprecated, reason = "it is the only provider that we link")]
         let builder =
             ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
         let builder = builder.with_safe_default_protocol_versions().unwrap();
