@@ -41,7 +41,9 @@ fn serve(server: Server) -> ExitCode {
         Server::Shim { bundle } => shim(bundle),
         Server::Netd { run_root, log } => shoal_daemon::netd_main(&run_root, &log),
         Server::Proxy { listeners } => shoal_daemon::proxy_main(listeners),
-        Server::ProxyKeeper { run_root, access_log } => shoal_daemon::proxy_keeper_main(run_root, access_log),
+        Server::ProxyKeeper { run_root, access_log } => {
+            shoal_daemon::proxy_keeper_main(run_root, access_log)
+        }
         Server::Streams { socket } => shoal_daemon::streams_main(&socket),
         Server::SocketKeeper { socket, inode } => shoal_daemon::socket_keeper_main(socket, inode),
     }

@@ -82,7 +82,9 @@ pub fn main(
         Command::Shim(ShimArgs { bundle }) => serve(Server::Shim { bundle }),
         Command::Netd(NetdArgs { run_root, log }) => serve(Server::Netd { run_root, log }),
         Command::Proxy { http, https } => serve(Server::Proxy { listeners: [http, https] }),
-        Command::ProxyKeeper { run_root, access_log } => serve(Server::ProxyKeeper { run_root, access_log }),
+        Command::ProxyKeeper { run_root, access_log } => {
+            serve(Server::ProxyKeeper { run_root, access_log })
+        }
         Command::Streams { socket } => serve(Server::Streams { socket }),
         Command::SocketKeeper { socket, inode } => serve(Server::SocketKeeper { socket, inode }),
         Command::Playground(PlaygroundCommand::HostInit { netns, hostname, tethered }) => {

@@ -1,6 +1,8 @@
 //! The daemon's side: starts a keeper while there are routes, and sends it each state.
 
-use crate::frame::{BUSY, COUNTERS, DONE, DRAIN, Frame, LOG, PORT_TAKEN, REPLY_BYTES_MAX, SOCKET, STATE};
+use crate::frame::{
+    BUSY, COUNTERS, DONE, DRAIN, Frame, LOG, PORT_TAKEN, REPLY_BYTES_MAX, SOCKET, STATE,
+};
 use crate::proxies::ANSWER_TIMEOUT;
 use crate::{log_file, ports};
 use futures_util::future::BoxFuture;

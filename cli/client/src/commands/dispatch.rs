@@ -12,7 +12,8 @@ use crate::commands::build::build;
 use crate::commands::prune::{Unused, prune};
 use crate::commands::{
     certificate, container, context, copy, image, inspect, logs, net, network, node, playground,
-    registry, remote, route, run, secret, service, stack, stats, swarm, system, until_interrupted, volume,
+    registry, remote, route, run, secret, service, stack, stats, swarm, system, until_interrupted,
+    volume,
 };
 use crate::connection::config;
 use crate::error::{CliError, Result};
