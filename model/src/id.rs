@@ -172,6 +172,10 @@ object_id!(
     VolumeId
 );
 object_id!(
+    /// One backup, or one replacement of a volume's data.
+    OperationId
+);
+object_id!(
     /// A network across hosts.
     NetworkId
 );

@@ -57,7 +57,7 @@ pub use cluster::{Cluster, ClusterSpec};
 pub use id::CertificateId;
 pub use id::{
     ClusterId, ContainerId, DeploymentId, NetworkId, NodeId, RaftNodeId, SecretId, ServiceId,
-    SessionId, StackId, TaskId, VolumeId,
+    OperationId, SessionId, StackId, TaskId, VolumeId,
 };
 pub use meta::{Labels, Meta, Version};
 pub use netstate::NetState;

@@ -97,6 +97,7 @@ pub struct NodeDescription {
     /// What the leader has changed or left out in the node's report, in words for the user. A node's own entries are
     /// discarded.
     pub corrections: Vec<String>,
+    pub volumes: crate::volume::VolumeSupport,
 }
 
 /// What the file system of a node's data root is nearly out of.

@@ -22,6 +22,8 @@ pub enum Method {
     Attach = 14,
     /// The locations of images ([`crate::images::ImageRequest`]).
     Images = 15,
+    /// The node's orders about volumes, and its reports ([`crate::volume::feed`]).
+    VolumeFeed = 16,
     /// Raft: append entries.
     RaftAppend = 20,
     RaftVote = 21,
@@ -49,6 +51,12 @@ pub enum Method {
     Pieces = 63,
     /// The node is to get an image ([`crate::images::TakeImage`]).
     TakeImage = 64,
+    /// The files of a volume that moves, from its holder to the target.
+    VolumeFiles = 65,
+    /// A snapshot of a volume, from its holder to a standby copy.
+    VolumeSnapshot = 66,
+    /// The backups in a repository ([`crate::volume::feed::BackupQuery`]).
+    ListBackups = 67,
     /// A tunnel into a task ([`crate::reach::ReachRequest`]).
     Reach = 100,
     /// Raft: the members according to the called manager's log.
@@ -73,7 +81,7 @@ pub enum Access {
 
 impl Method {
     /// All methods.
-    pub const ALL: [Self; 24] = [
+    pub const ALL: [Self; 28] = [
         Self::Join,
         Self::Readmit,
         Self::RenewCertificate,
@@ -98,6 +106,10 @@ impl Method {
         Self::Pieces,
         Self::TakeImage,
         Self::Reach,
+        Self::VolumeFeed,
+        Self::VolumeFiles,
+        Self::VolumeSnapshot,
+        Self::ListBackups,
     ];
 
     /// The one table of who may call what.
@@ -107,9 +119,14 @@ impl Method {
             // A certificate is enough, because these handlers look up the key and tell a removed node that it is
             // removed.
             Self::RenewCertificate | Self::Session => Access::Certificate,
-            Self::Leave | Self::NetFeed | Self::Attach | Self::Images | Self::Pieces => {
-                Access::Node
-            }
+            Self::Leave
+            | Self::NetFeed
+            | Self::Attach
+            | Self::Images
+            | Self::Pieces
+            | Self::VolumeFeed
+            | Self::VolumeFiles
+            | Self::VolumeSnapshot => Access::Node,
             Self::RaftAppend
             | Self::RaftVote
             | Self::RaftSnapshot
@@ -124,6 +141,7 @@ impl Method {
             | Self::NetCheck
             | Self::Usage
             | Self::TakeImage
+            | Self::ListBackups
             | Self::Reach => Access::Manager,
         }
     }

@@ -49,6 +49,8 @@ pub struct ServiceSpec {
     pub omitted: OmittedSections,
     /// Sorted by key. The store adds those of Traefik's labels.
     pub routes: Vec<crate::route::RouteSpec>,
+    /// Settings for the volumes that its tasks mount, by the name in the mount. A change of them replaces no task.
+    pub volumes: std::collections::BTreeMap<String, crate::volume::VolumePolicy>,
 }
 
 /// The optional sections of Docker's spec that the user did not send. This changes nothing about the tasks. Docker

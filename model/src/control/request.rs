@@ -10,9 +10,11 @@ use crate::network::{Attachment, AttachmentRequest, NetworkSpec};
 use crate::node::NodeSpec;
 use crate::secret::{SecretKind, SecretSpec};
 use crate::stack::{DeployOptions, Item};
-use crate::volume::SlotKey;
+use crate::volume::credentials::Credentials;
+use crate::volume::status::BackupChoice;
+use crate::volume::{Repository, Source, VolumePolicy};
 use crate::{
-    Cluster, ClusterSpec, ContainerId, DeploymentId, NetworkId, NodeId, Secret, SecretId,
+    Cluster, ClusterSpec, ContainerId, DeploymentId, NetworkId, NodeId, OperationId, Secret, SecretId,
     ServiceId, ServiceSpec, Task, TaskId, Timestamp, Version, Volume, VolumeId,
 };
 use serde::{Deserialize, Serialize};
@@ -139,12 +141,17 @@ requests! {
     RemoveVolume {
         id: VolumeId,
     } -> ();
-    /// Give a slot a fresh volume instead of the bound one, whose data stays where it is.
-    RebindVolume {
-        slot: SlotKey,
-        name: String,
-        /// The operator's word that the volume's node is switched off, which is needed while that node is silent.
-        node_is_off: bool,
+    /// Start an operation on a volume's data. The caller follows it in the volume's status.
+    ReplaceVolumeData {
+        volume_id: VolumeId,
+        /// The caller chooses the id, so that a repeated request starts one operation.
+        id: OperationId,
+        source: Source,
+        /// `None`: the leader chooses. That is the node of the best copy for a failover, another node that fits for a
+        /// move, and otherwise the holder if it answers.
+        target: Option<NodeId>,
+        /// The operator's word that the holder is switched off, which is needed while it is silent.
+        holder_is_off: bool,
     } -> ();
     /// All networks across hosts.
     ListNetworks -> Vec<NetworkView>;
@@ -285,6 +292,33 @@ requests! {
         /// Made by the caller, so that a repeated request makes one token.
         secret: Redacted<String>,
     } -> ();
+    /// Give up the operation on a volume, unless it has made its switch.
+    CancelVolumeOperation(VolumeId) -> ();
+    UpdateVolume {
+        id: VolumeId,
+        /// The policy that the change was made from. The volume's version would not do: each copy changes it.
+        before: Box<VolumePolicy>,
+        policy: Box<VolumePolicy>,
+    } -> ();
+    /// Back a volume up now, by its policy. The caller follows that in the volume's status.
+    BackUpVolume {
+        volume_id: VolumeId,
+        /// The caller chooses the id, so that a repeated request makes one backup.
+        id: OperationId,
+    } -> ();
+    /// Make a volume from a backup. If the restore fails, the volume stays closed and shows the error until it is removed
+    /// or the request is made again.
+    RestoreNewVolume {
+        volume_id: VolumeId,
+        id: OperationId,
+        name: String,
+        /// `None`: the leader chooses.
+        node_id: Option<NodeId>,
+        repository: Repository,
+        choice: BackupChoice,
+    } -> ();
+    /// The credentials in the secret with this name. They are for a manager's daemon, which never shows them.
+    GetBackupCredentials(String) -> Credentials;
 }
 
 /// The action of a [`SteerService`].

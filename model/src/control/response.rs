@@ -8,6 +8,7 @@ use crate::cluster::RootRotation;
 use crate::codec;
 use crate::rpc::{ErrorCode, RpcError};
 use crate::stack::Item;
+use crate::volume::credentials::Credentials;
 use crate::{Attachment, Cluster, NetworkId, Secret, SecretId, ServiceId, Task, Volume};
 use serde::{Deserialize, Serialize};
 
@@ -61,6 +62,7 @@ pub enum ControlResponse {
     Issuers(Box<Issuers>),
     /// Part of a list of routes.
     Routes(Vec<RouteView>),
+    BackupCredentials(Box<Credentials>),
 }
 
 /// A value that answers a request.
@@ -152,6 +154,7 @@ impl Response for Cluster {
     }
 }
 
+response!(BackupCredentials(Box<Credentials>));
 response!(Routes(Vec<RouteView>));
 response!(Certificates(Vec<Certificate>));
 response!(Issuers(Box<Issuers>));

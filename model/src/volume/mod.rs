@@ -1,5 +1,13 @@
 //! Volumes: where data lives.
 
+pub mod credentials;
+pub mod feed;
+pub mod policy;
+pub mod status;
+
+pub use policy::{BackupPolicy, CopyPolicy, Repository, Retention, VolumePolicy};
+pub use status::{Fate, Layout, Operation, Source, Step, VolumeStatus};
+
 use crate::{Labels, Meta, NodeId, ServiceId, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -26,15 +34,17 @@ pub struct SlotName {
     pub slot: u64,
 }
 
-/// A named volume on one node. There is one object per (name, node); the data never moves.
+/// A named volume. Several nodes may each have their own of one name, as those of a global service do.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Volume {
     pub id: VolumeId,
     pub meta: Meta,
     /// Unique on its node.
     pub name: String,
-    /// Where the data is.
+    /// The holder: the only node whose tasks may write the data.
     pub node_id: NodeId,
+    /// Starts at 1, and grows by one with each [`Operation`] that replaces the data or its holder.
+    pub epoch: u64,
     /// `local`.
     pub driver: String,
     /// Set by the user.
@@ -47,8 +57,41 @@ pub struct Volume {
     pub materialized: bool,
     /// The slots that have used it, including those of removed services; the oldest first.
     pub used_by: Vec<SlotName>,
-    /// Services whose slots no longer wait for it, because the user has asked for a fresh volume.
-    pub declined_by: BTreeSet<ServiceId>,
+    pub policy: VolumePolicy,
+    /// What a service last declared in [`crate::ServiceSpec::volumes`]. A declaration is applied when it changes, so
+    /// that it does not undo the user's commands.
+    pub declared: VolumePolicy,
+    pub status: VolumeStatus,
+}
+
+/// What a node can do with volumes.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct VolumeSupport {
+    pub btrfs: BtrfsSupport,
+    /// The volume plugins that it has found, sorted by name.
+    pub plugins: Vec<VolumePlugin>,
+}
+
+/// Whether a node can have volumes with [`Layout::Btrfs`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum BtrfsSupport {
+    /// The programs `btrfs` and `mkfs.btrfs` are not installed.
+    #[default]
+    NoPrograms,
+    /// The kernel has no btrfs, or no loop devices.
+    NoKernel,
+    /// In an image on a loop device, which needs [`CopyPolicy::size_bytes`].
+    Image,
+    /// The data root is btrfs.
+    Native,
+}
+
+/// A volume plugin of Docker.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumePlugin {
+    pub name: String,
+    /// Its scope is `global`: a volume of one name is the same on all nodes.
+    pub is_global: bool,
 }
 
 /// Why a slot that is not bound yet belongs to an existing volume, the strongest reason first.
@@ -65,6 +108,37 @@ pub enum Claim {
 }
 
 impl Volume {
+    /// A volume in its first epoch, which no slot has used yet.
+    pub fn new(id: VolumeId, name: String, node_id: NodeId) -> Self {
+        Self {
+            id,
+            meta: Meta::default(),
+            name,
+            node_id,
+            epoch: 1,
+            driver: "local".to_owned(),
+            labels: Labels::new(),
+            options: Labels::new(),
+            bound_slots: BTreeSet::new(),
+            materialized: false,
+            used_by: Vec::new(),
+            policy: VolumePolicy::default(),
+            declared: VolumePolicy::default(),
+            status: VolumeStatus::default(),
+        }
+    }
+
+    /// Whether an operation keeps all tasks from the volume.
+    pub fn is_closed(&self) -> bool {
+        let closes = |it: &Operation| it.step > Step::Staging || it.is_holder_off || !self.materialized;
+        self.status.operation.as_ref().is_some_and(closes)
+    }
+
+    /// The layout that the target of an operation gives the data.
+    pub fn wanted_layout(&self) -> Layout {
+        if self.policy.copies.is_some() { Layout::Btrfs } else { Layout::Directory }
+    }
+
     /// Whether a slot of this service is bound to it.
     pub fn is_bound_to(&self, service_id: ServiceId) -> bool {
         let slot = |slot| SlotKey { service_id, slot };
@@ -77,7 +151,7 @@ impl Volume {
             None
         } else if self.used_by.iter().any(|it| it.slot == slot.slot && it.service == service) {
             Some(Claim::SameSlot)
-        } else if self.is_bound_to(slot.service_id) || self.declined_by.contains(&slot.service_id) {
+        } else if self.is_bound_to(slot.service_id) {
             None
         } else if !self.bound_slots.is_empty() {
             Some(Claim::InUse)

@@ -1,0 +1,80 @@
+//! The content of the secret that opens a repository.
+
+use crate::cluster::Redacted;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The variable with the password that encrypts a repository.
+pub const PASSWORD: &str = "RESTIC_PASSWORD";
+/// The variable with a line of `known_hosts` for an SFTP server.
+pub const SSH_KNOWN_HOSTS: &str = "SSH_KNOWN_HOSTS";
+
+/// The variables that a secret may set. Others, such as `RESTIC_PASSWORD_COMMAND`, would run programs on the node.
+const VARIABLES: [&str; 6] = [
+    PASSWORD,
+    "AWS_ACCESS_KEY_ID",
+    "AWS_SECRET_ACCESS_KEY",
+    "AWS_SESSION_TOKEN",
+    "AWS_DEFAULT_REGION",
+    SSH_KNOWN_HOSTS,
+];
+
+/// The credentials of a repository.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Credentials {
+    /// Always has [`PASSWORD`].
+    pub variables: Redacted<BTreeMap<String, String>>,
+    /// The private key for an SFTP server, in PEM form.
+    pub ssh_key: Option<Redacted<String>>,
+}
+
+impl Credentials {
+    /// Reads lines of the form `NAME=VALUE`, which a private key in PEM form may follow.
+    ///
+    /// # Errors
+    ///
+    /// Says which line is wrong, without quoting it.
+    pub fn parse(content: &[u8]) -> Result<Self, String> {
+        let text = std::str::from_utf8(content).map_err(|_| "it is not text")?;
+        let (lines, key) = text.split_at(text.find("-----BEGIN ").unwrap_or(text.len()));
+        let mut variables = BTreeMap::new();
+        for (number, line) in (1..).zip(lines.lines()) {
+            if line.trim().is_empty() || line.starts_with('#') {
+                continue;
+            }
+            match line.split_once('=') {
+                Some((name, value)) if VARIABLES.contains(&name) && !value.contains('\0') => {
+                    variables.insert(name.to_owned(), value.to_owned());
+                }
+                _ => {
+                    let names = VARIABLES.join(", ");
+                    return Err(format!("line {number} is not NAME=VALUE with one of {names}"));
+                }
+            }
+        }
+        if variables.get(PASSWORD).is_none_or(String::is_empty) {
+            return Err(format!("it has no line {PASSWORD}=…"));
+        }
+        let ssh_key = (!key.is_empty()).then(|| Redacted(format!("{}\n", key.trim_end())));
+        Ok(Self { variables: Redacted(variables), ssh_key })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn variables_and_a_key_are_read() {
+        let read = Credentials::parse(b"# ours\nRESTIC_PASSWORD=a=b\n-----BEGIN KEY\nx=").unwrap();
+        assert_eq!(read.variables.0[PASSWORD], "a=b");
+        assert_eq!(read.ssh_key.unwrap().0, "-----BEGIN KEY\nx=\n");
+    }
+
+    #[test]
+    fn a_secret_can_run_no_program_and_is_never_quoted() {
+        let error = Credentials::parse(b"RESTIC_PASSWORD=a\nRESTIC_PASSWORD_COMMAND=hunter2").unwrap_err();
+        assert!(error.starts_with("line 2 ") && !error.contains("hunter2"), "{error}");
+        assert!(Credentials::parse(b"AWS_ACCESS_KEY_ID=a").is_err());
+    }
+}

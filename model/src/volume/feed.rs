@@ -1,0 +1,110 @@
+//! The stream about volumes between a node and the leader ([`crate::rpc::Method::VolumeFeed`]).
+//!
+//! Both sides send their whole state, at the start and after each change, so a lost message or a new leader needs no
+//! repair. A node works out what to do from the [`Volume`]s alone.
+
+use super::Volume;
+use super::credentials::Credentials;
+use super::policy::Repository;
+use super::status::{Layout, MadeBackup};
+use crate::node::KeyDigest;
+use crate::{NodeId, OperationId, Timestamp, Version, VolumeId};
+use serde::{Deserialize, Serialize};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+/// All volumes that concern a node: it is their holder, has a copy or former data, or is the target of an operation.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeOrders {
+    /// The version of the store. A node ignores orders that are older than those that it has.
+    pub version: Version,
+    pub volumes: Vec<VolumeOrder>,
+}
+
+/// A volume, with what the node needs for its part.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeOrder {
+    pub volume: Volume,
+    /// The other nodes that the volume names.
+    pub peers: Vec<Peer>,
+    /// Only for the holder while a backup is wanted.
+    pub backup_credentials: Option<Credentials>,
+    /// Only for the target while it stages a backup.
+    pub restore_credentials: Option<Credentials>,
+}
+
+/// Another node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Peer {
+    pub node_id: NodeId,
+    /// The address of its bulk port.
+    pub addr: SocketAddr,
+    /// The key that it must show.
+    pub key: Option<KeyDigest>,
+}
+
+/// What a node has done about one of its orders. A node sends a list of these, one for each order.
+///
+/// The leader believes each field only of the node whose part it is, and only for the volume's present epoch.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeReport {
+    pub volume_id: VolumeId,
+    /// The epoch of the order that this answers.
+    pub epoch: u64,
+    /// From the holder, once the data of this epoch is in place. This ends [`super::Step::Activating`].
+    pub held: Option<Held>,
+    /// From a node with a standby copy: how long ago the moment of its newest whole copy was, rounded up.
+    pub copy_age: Option<Duration>,
+    /// From a node with a standby copy: why it does not advance.
+    pub copy_problem: Option<String>,
+    /// From the target of an operation. A holder that sends the data may report [`Progress::Failed`] too.
+    pub operation: Option<(OperationId, Progress)>,
+    /// The node's former data, by its epoch: the name of the local volume, or `None` if there is no such data any more.
+    pub former: Vec<(u64, Option<String>)>,
+}
+
+/// The holder's part of a [`VolumeReport`].
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Held {
+    pub layout: Layout,
+    pub size_bytes: Option<u64>,
+    /// The order asks for failover, and every running container that mounts the volume has a fencing deadline.
+    pub is_fenced: bool,
+    /// The end of the backup that is wanted, or why it failed.
+    pub backup: Option<(OperationId, Result<MadeBackup, String>)>,
+    /// Why the holder can't send to a copy's node.
+    pub copy_problems: Vec<(NodeId, String)>,
+}
+
+/// How far the target of an operation is.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Progress {
+    /// The data is staged and synced. From a holder it still lacks the last difference.
+    Staged,
+    /// The last difference has arrived, is verified, and is synced.
+    Finished,
+    /// No retry helps.
+    Failed(String),
+}
+
+/// Asks a node for the backups in a repository ([`crate::rpc::Method::ListBackups`]). The answer is a list of
+/// [`ListedBackup`], the oldest first.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupQuery {
+    pub repository: Repository,
+    pub credentials: Credentials,
+    /// The name of a volume. `None`: all volumes.
+    pub volume: Option<String>,
+}
+
+/// A backup of a volume, as its repository describes it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListedBackup {
+    /// The id of restic's snapshot.
+    pub snapshot: String,
+    pub at: Timestamp,
+    pub volume: String,
+    pub volume_id: Option<VolumeId>,
+    /// The host name of the node that made it.
+    pub host: String,
+}

@@ -1,0 +1,72 @@
+//! What the user asks for a volume: backups, standby copies and failover.
+
+use crate::schedule::Schedule;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// The secret with a repository's credentials, unless the user names another.
+pub const SECRET_DEFAULT: &str = "backup";
+/// The default of [`BackupPolicy::pause_max`].
+pub const PAUSE_MAX_DEFAULT: Duration = Duration::from_secs(10);
+/// The default of [`CopyPolicy::every`].
+pub const COPY_EVERY_DEFAULT: Duration = Duration::from_secs(60);
+/// The most standby copies that a volume can have.
+pub const COPIES_MAX: u8 = 4;
+
+/// The settings of a volume. They belong to the volume, and so outlive its services.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct VolumePolicy {
+    pub backup: Option<BackupPolicy>,
+    pub copies: Option<CopyPolicy>,
+}
+
+/// A repository of restic, and the secret that opens it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Repository {
+    /// As restic writes it: `s3:HOST/BUCKET`, `sftp:USER@HOST:/PATH`, or an absolute path on the node.
+    pub location: String,
+    /// The name of a secret, whose content is read by [`super::credentials::Credentials::parse`].
+    pub secret: String,
+}
+
+/// Where, when and how a volume is backed up.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupPolicy {
+    pub repository: Repository,
+    /// `None`: only when the user asks.
+    pub schedule: Option<Schedule>,
+    pub keep: Retention,
+    /// The longest time for which the volume's containers are frozen. A backup that needs longer fails. Zero: they
+    /// are never frozen, and the files are read as they are, which suits a dump that [`Self::before`] has written.
+    pub pause_max: Duration,
+    /// A shell command that runs in the task first. If it fails, so does the backup.
+    pub before: Option<String>,
+    /// A shell command that runs in the task once the files have been read, whether that worked or not.
+    pub after: Option<String>,
+}
+
+/// How many backups are kept, as with `restic forget`. If all are zero, none is ever removed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Retention {
+    pub last: u32,
+    pub hourly: u32,
+    pub daily: u32,
+    pub weekly: u32,
+    pub monthly: u32,
+    pub yearly: u32,
+}
+
+/// Standby copies on other nodes, made of btrfs snapshots.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopyPolicy {
+    /// Copies beside the holder's own data, from 1 to [`COPIES_MAX`].
+    pub count: u8,
+    /// The time between two snapshots.
+    pub every: Duration,
+    /// The size of the btrfs image on nodes whose data root is not btrfs. Without it such nodes can't have the volume.
+    pub size_bytes: Option<u64>,
+    /// The most that the holder sends for this volume, to all copies together.
+    pub bytes_per_second_max: Option<u64>,
+    /// The leader fails over by itself to a copy that is at most this old. The volume's tasks are then fenced.
+    pub failover_within: Option<Duration>,
+}

@@ -1,0 +1,181 @@
+//! What is known about a volume's data, and what is being done to it.
+
+use super::policy::Repository;
+use crate::{NodeId, OperationId, Timestamp};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// The observed state of a volume. All times are by the leader's clock.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct VolumeStatus {
+    /// The disk space that the data took when the holder last measured it.
+    pub size_bytes: Option<u64>,
+    pub layout: Layout,
+    /// The nodes that the leader has chosen for standby copies.
+    pub copies: Vec<StandbyCopy>,
+    /// The holder has acknowledged, in this epoch, that it fences every task of the volume. Only then does the leader
+    /// fail over by itself.
+    pub is_failover_armed: bool,
+    pub backups: Backups,
+    /// The replacement of the data that is under way. There is one at a time.
+    pub operation: Option<Operation>,
+    /// How the last operation ended.
+    pub last_operation: Option<Outcome>,
+    /// Data of earlier epochs that is still on a node.
+    pub former: Vec<FormerData>,
+}
+
+/// How a node stores a volume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum Layout {
+    #[default]
+    Directory,
+    /// A subvolume, on the data root or in an image. It has snapshots, so it can have copies.
+    Btrfs,
+}
+
+/// A standby copy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StandbyCopy {
+    pub node_id: NodeId,
+    /// Everything that was written before this time is on that node's disk. `None`: the node has no whole copy yet.
+    pub as_of: Option<Timestamp>,
+    /// Why the copy does not advance.
+    pub problem: Option<String>,
+}
+
+/// The backups of a volume, or of the cluster's state.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Backups {
+    /// Every scheduled time up to this one has been dealt with.
+    pub handled_until: Timestamp,
+    /// The backup that is due or running.
+    pub wanted: Option<OperationId>,
+    pub last_success: Option<BackupRecord>,
+    /// The last attempt, if it failed.
+    pub last_failure: Option<Failure>,
+}
+
+/// A backup that is in its repository.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupRecord {
+    pub id: OperationId,
+    /// When it was finished.
+    pub at: Timestamp,
+    pub made: MadeBackup,
+}
+
+/// What a node says about a backup that it has made.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MadeBackup {
+    /// The id of restic's snapshot.
+    pub snapshot: String,
+    pub size_bytes: u64,
+    /// How much the repository grew.
+    pub added_bytes: u64,
+    /// For how long containers were frozen.
+    pub pause: Duration,
+    /// Trouble that left the backup good, such as a failure to remove old ones.
+    pub warning: Option<String>,
+}
+
+/// An attempt that failed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Failure {
+    pub id: OperationId,
+    pub at: Timestamp,
+    pub reason: String,
+}
+
+/// A replacement of a volume's data: a move, a conversion, a restore, a failover or a reset.
+///
+/// All of them *stage* the new data on the target beside whatever is there, and then *switch* to it by one entry of the
+/// log, which names the new holder and raises the epoch. Before the switch an operation can end without a trace. After
+/// it, the operation can only be finished, or be replaced by another.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Operation {
+    pub id: OperationId,
+    pub source: Source,
+    /// The holder afterwards. It may be the present one.
+    pub target: NodeId,
+    pub step: Step,
+    pub started_at: Timestamp,
+    /// When the volume's tasks were told to stop.
+    pub stopped_at: Option<Timestamp>,
+    /// The holder does not answer and its tasks were given up, by the operator's word or after their fence.
+    pub is_holder_off: bool,
+}
+
+/// Where the data of an [`Operation`] comes from.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Source {
+    /// The holder's data. With the holder as the target, this converts the volume to another [`Layout`].
+    Holder,
+    /// The target's standby copy.
+    Copy,
+    Backup {
+        repository: Repository,
+        choice: BackupChoice,
+    },
+    /// No data at all.
+    Empty,
+}
+
+/// Which backup of a repository is meant.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupChoice {
+    /// The name of the volume that was backed up.
+    pub volume: String,
+    /// That volume's id, if it is known. It tells apart the volumes of one name on several nodes.
+    pub volume_id: Option<crate::VolumeId>,
+    /// The id of restic's snapshot, or the start of it.
+    pub snapshot: Option<String>,
+    /// The newest one that is not after this time. Without both, it is the newest of all.
+    pub at: Option<Timestamp>,
+}
+
+/// The steps of an [`Operation`], in their order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Step {
+    /// The target stages the data, while the tasks go on.
+    Staging,
+    /// The tasks stop. From here on no task gets the volume.
+    Stopping,
+    /// No task runs. The holder sends the last difference, which is verified. Only [`Source::Holder`] has this step.
+    Finishing,
+    /// The switch is made. The new holder puts the staged data in place.
+    Activating,
+}
+
+/// The end of an [`Operation`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outcome {
+    pub id: OperationId,
+    pub source: Source,
+    pub at: Timestamp,
+    /// For how long no task could have the volume.
+    pub stopped_for: Duration,
+    /// Why it was given up. The volume is then as it was.
+    pub error: Option<String>,
+}
+
+/// The data that a node held in an earlier epoch.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FormerData {
+    pub node_id: NodeId,
+    pub epoch: u64,
+    pub fate: Fate,
+    /// The local volume as which the node has set it aside. `None`: the node has not done so yet.
+    pub aside_as: Option<String>,
+}
+
+/// What becomes of [`FormerData`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Fate {
+    /// It may hold writes that are nowhere else, so only the user removes it.
+    Keep,
+    /// It was copied and verified, and stays until a task has run on the new data.
+    KeepUntilRun,
+    /// A task has run on the new data. The node removes it.
+    Discard,
+}
