@@ -3,8 +3,8 @@
 use crate::request::TaskRequest;
 use shoal_model::spec::MountKind;
 use shoal_model::volume::{Claim, SlotKey, claimed};
-use shoal_model::{Labels, Meta, NodeId, Volume, VolumeId};
-use std::collections::{BTreeMap, BTreeSet};
+use shoal_model::{NodeId, Volume, VolumeId};
+use std::collections::BTreeMap;
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Volumes {
@@ -87,17 +87,6 @@ fn planned(request: &TaskRequest, name: &str, node_id: NodeId) -> Volume {
         MountKind::Volume { name: own, options, .. } if own == name => Some(options.clone()),
         MountKind::Volume { .. } | MountKind::Bind { .. } | MountKind::Tmpfs { .. } => None,
     });
-    Volume {
-        id: VolumeId::MIN,
-        meta: Meta::default(),
-        name: name.to_owned(),
-        node_id,
-        driver: String::new(),
-        labels: Labels::new(),
-        options: options.unwrap_or_default(),
-        bound_slots: BTreeSet::new(),
-        materialized: false,
-        used_by: Vec::new(),
-        declined_by: BTreeSet::new(),
-    }
+    let options = options.unwrap_or_default();
+    Volume { options, ..Volume::new(VolumeId::MIN, name.to_owned(), node_id) }
 }

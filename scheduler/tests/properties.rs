@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use shoal_model::spec::{PortConfig, Protocol, PublishMode, TaskSpec};
 use shoal_model::volume::SlotKey;
 use shoal_model::{
-    Availability, Labels, Meta, Node, NodeDescription, NodeId, NodeSpec, NodeState, NodeStatus,
+    Availability, Labels, Node, NodeDescription, NodeId, NodeSpec, NodeState, NodeStatus,
     Resources, ServiceId, Task, TaskId, TaskState, Timestamp, Volume, VolumeId, testing,
 };
 use shoal_scheduler::{Cluster, FAILURES_MAX, TaskRequest, constraint, explain, fits, schedule};
@@ -375,20 +375,12 @@ fn mounting(name: &str) -> Arc<TaskSpec> {
 
 fn volume(id: u128, name: &str, node: u128, slots: &[(u128, u64)]) -> Volume {
     Volume {
-        id: VolumeId::from_bits(id),
-        meta: Meta::default(),
-        name: name.to_owned(),
-        node_id: NodeId::from_bits(node),
-        driver: "local".to_owned(),
-        labels: Labels::new(),
-        options: Labels::new(),
         bound_slots: slots
             .iter()
             .map(|&(service, slot)| SlotKey { service_id: ServiceId::from_bits(service), slot })
             .collect(),
         materialized: true,
-        used_by: Vec::new(),
-        declined_by: Default::default(),
+        ..Volume::new(VolumeId::from_bits(id), name.to_owned(), NodeId::from_bits(node))
     }
 }
 

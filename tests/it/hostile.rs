@@ -18,6 +18,7 @@ use shoal_model::reach::{ReachRequest, Target};
 use shoal_model::reference::Reference;
 use shoal_model::rpc::{Access, Method};
 use shoal_model::session::{NodeMessage, NodeVolumes};
+use shoal_model::volume::feed::{Held, VolumeReport};
 use shoal_model::{ContainerId, NodeDescription, NodeId, NodeRole, TaskId, Version, codec};
 use shoal_transport::ca::{Authority, SigningRequest, Subject};
 use shoal_transport::stream::{ReadHalf, WriteHalf};
@@ -50,6 +51,19 @@ macro_rules! frames {
 /// Raft's first frame, from an invented member, to each id that a manager may have.
 fn to_each_member(request: &[u8]) -> Vec<Vec<u8>> {
     (1..=3u64).map(|to| [&frames!((u64::MAX, to)), request].concat()).collect()
+}
+
+/// Claims to hold a volume that is not the sender's.
+fn false_report() -> VolumeReport {
+    VolumeReport {
+        volume_id: shoal_model::VolumeId::from_bits(1),
+        epoch: u64::MAX,
+        held: Some(Held::default()),
+        copy_age: Some(std::time::Duration::MAX),
+        copy_problem: Some("x".repeat(1 << 16)),
+        operation: None,
+        former: vec![(1, None); 10_000],
+    }
 }
 
 /// Calls that are well-formed, and would do harm if they were obeyed. A new method does not compile without some.
@@ -109,6 +123,11 @@ fn harmful(method: Method, own: &Identity, victim: NodeId) -> Vec<Vec<u8>> {
         Method::RaftMembers | Method::NetCheck | Method::Usage => vec![frames!(())],
         Method::Pieces => vec![frames!(PeerRequest::Documents(image))],
         Method::TakeImage => vec![frames!(TakeImage { name, image })],
+        Method::VolumeFeed => vec![frames!(vec![false_report()])],
+        Method::VolumeFiles | Method::VolumeSnapshot => {
+            vec![frames!((false_report().volume_id, 1u64))]
+        }
+        Method::ListBackups => vec![frames!(("/etc", "backup", none, none, none))],
         Method::Reach => {
             vec![frames!(ReachRequest { task_id: TaskId::from_bits(1), target: Target::Api })]
         }

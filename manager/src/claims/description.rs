@@ -9,6 +9,7 @@ use shoal_model::node::{MACHINE_ADDRESSES_MAX, MACHINE_NETWORKS_MAX};
 use shoal_model::resources::{
     GENERIC_RESOURCES_MAX, GenericResource, GenericResources, is_generic_kind,
 };
+use shoal_model::volume::{VolumePlugin, VolumeSupport};
 use shoal_model::{Labels, NodeDescription, Resources};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -21,6 +22,9 @@ const WORD_BYTES_MAX: usize = 256;
 /// Bytes of all engine labels, where each also counts [`LABEL_BYTES_MIN`].
 const ENGINE_LABELS_BYTES_MAX: usize = 64 << 10;
 const LABEL_BYTES_MIN: usize = 64;
+
+/// The most volume plugins of one node.
+const VOLUME_PLUGINS_MAX: usize = 64;
 
 /// Bytes of a root certificate.
 const ROOT_BYTES_MAX: usize = 32 << 10;
@@ -49,6 +53,7 @@ pub(super) fn bounded(reported: NodeDescription, state: &State) -> NodeDescripti
         disk_shortage,
         is_shutting_down,
         corrections: _,
+        volumes,
     } = reported;
     let mut notes = Corrections::default();
     let is_usable = |addr: &SocketAddr| is_of_machine(state, addr.ip());
@@ -80,6 +85,7 @@ pub(super) fn bounded(reported: NodeDescription, state: &State) -> NodeDescripti
         disk_shortage,
         is_shutting_down,
         corrections: Vec::new(),
+        volumes: notes.fix("volume plugins", &volumes, volume_support),
     };
     description.corrections.extend(notes.into_text());
     description
@@ -155,6 +161,14 @@ fn generic(all: &GenericResources) -> GenericResources {
         kept.insert(kind.clone(), resource);
     }
     kept
+}
+
+/// What a node says about btrfs only decides whether it is offered copies, and constraints still limit that.
+fn volume_support(VolumeSupport { btrfs, plugins }: &VolumeSupport) -> VolumeSupport {
+    let is_plain =
+        |VolumePlugin { name, is_global: _ }: &&VolumePlugin| is_printable(name, WORD_BYTES_MAX);
+    let plugins = plugins.iter().filter(is_plain).take(VOLUME_PLUGINS_MAX).cloned().collect();
+    VolumeSupport { btrfs: *btrfs, plugins }
 }
 
 /// Roots that are too large become empty ones, which are as outdated as any other wrong root.

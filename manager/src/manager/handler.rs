@@ -99,6 +99,10 @@ impl ManagerHandle {
                 | Method::Usage
                 | Method::Pieces
                 | Method::TakeImage
+                | Method::VolumeFeed
+                | Method::VolumeFiles
+                | Method::VolumeSnapshot
+                | Method::ListBackups
                 | Method::Reach,
                 _,
             ) => {

@@ -11,7 +11,7 @@ use shoal_model::spec::MountKind;
 use shoal_model::task::VolumeAttachment;
 use shoal_model::volume::{SlotName, USED_BY_MAX};
 use shoal_model::{
-    Labels, Meta, NodeId, Task, TaskId, TaskSpec, TaskState, TaskStatus, Version, Volume, VolumeId,
+    Labels, NodeId, Task, TaskId, TaskSpec, TaskState, TaskStatus, Version, Volume, VolumeId,
     template,
 };
 use std::collections::BTreeSet;
@@ -117,17 +117,10 @@ impl Transaction<'_> {
         }
         let (driver, options, labels) = volume_settings(task, name);
         self.insert(Volume {
-            id,
-            meta: Meta::default(),
-            name: name.to_owned(),
-            node_id,
             driver,
             labels,
             options,
-            bound_slots: BTreeSet::new(),
-            materialized: false,
-            used_by: Vec::new(),
-            declined_by: BTreeSet::new(),
+            ..Volume::new(id, name.to_owned(), node_id)
         });
         Ok(id)
     }

@@ -4,6 +4,7 @@
 
 use super::{decode, encode};
 use crate::level::BASELINE;
+use crate::volume::feed;
 use crate::{command, control, images, netstate, reach, rpc, session};
 use serde::de::value::{Error, U32Deserializer};
 use serde::de::{self, DeserializeOwned, DeserializeSeed, Visitor};
@@ -42,6 +43,10 @@ const MESSAGES: &[Message] = &[
     message::<images::BuiltStep>("BuiltStep"),
     message::<images::TakeImage>("TakeImage"),
     message::<Vec<(images::Piece, images::PieceHash)>>("Pieces"),
+    message::<feed::VolumeOrders>("VolumeOrders"),
+    message::<feed::VolumeReport>("VolumeReport"),
+    message::<feed::BackupQuery>("BackupQuery"),
+    message::<feed::ListedBackup>("ListedBackup"),
 ];
 
 /// Types that parse a string get the first of these that they accept.

@@ -81,7 +81,6 @@ pub(super) fn step(world: &mut World, line: &str) {
         ["fail", task] => world.report_end(task, TaskState::Failed),
         ["reject", task] => world.report_end(task, TaskState::Rejected),
         ["complete", task] => world.report_end(task, TaskState::Complete),
-        ["rebind", name, slot] => world.unbind(name, slot.parse().unwrap()),
         ["wait", seconds] => {
             world.wait(Duration::from_millis((seconds.parse::<f64>().unwrap() * 1e3) as u64));
         }

@@ -3,7 +3,6 @@
 use crate::allocator;
 use crate::allocator::Addresses;
 use crate::consensus::IdSource;
-use crate::control::volume::rebinding;
 use crate::loops::allocator::AllocatorLoop;
 use crate::loops::deployer::Deployer;
 use crate::loops::enforcer::Enforcer;
@@ -13,7 +12,6 @@ use crate::loops::runner::{Moment, Reconciler};
 use crate::loops::scheduler::SchedulerLoop;
 use crate::store::{State, check_invariants, holds_node};
 use shoal_model::command::{Command, Object, ObjectKey, Outcome, StoreAction};
-use shoal_model::control::request::RebindVolume;
 use shoal_model::network::{
     Attachment, IpamConfig, NetworkAttachment, NetworkSpec, WireGuardBackend, WireGuardDescription,
 };
@@ -519,13 +517,6 @@ impl World {
         self.change_service(name, |service| {
             service.spec.mode = ServiceMode::Replicated { replicas };
         });
-    }
-
-    pub(super) fn unbind(&mut self, name: &str, slot: u64) {
-        let slot = shoal_model::volume::SlotKey { service_id: self.service(name).id, slot };
-        let request = RebindVolume { slot, name: "data".to_owned(), node_is_off: true };
-        let actions = rebinding(&self.state, &self.service(name), &request, self.wall()).unwrap();
-        self.apply(actions);
     }
 
     pub(super) fn forget_node(&mut self, name: &str) {

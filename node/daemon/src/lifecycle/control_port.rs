@@ -48,6 +48,10 @@ impl RpcHandler for ControlHandler {
             | Method::Images
             | Method::Pieces
             | Method::TakeImage
+            | Method::VolumeFeed
+            | Method::VolumeFiles
+            | Method::VolumeSnapshot
+            | Method::ListBackups
             | Method::Reach => {
                 let work = async move { manager.handle(peer, method, stream).await };
                 if shoal_spawn::spawn_on(&self.ordinary, work).await.is_err() {

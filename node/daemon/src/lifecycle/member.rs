@@ -157,6 +157,7 @@ async fn describe(node: &Context, record: &NodeRecord, identity: &Identity) -> N
         is_shutting_down: false,
         trust: Some(identity.trust().clone()),
         corrections: Vec::new(),
+        volumes: shoal_model::volume::VolumeSupport::default(),
     }
 }
 

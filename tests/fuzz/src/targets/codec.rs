@@ -40,6 +40,8 @@ const TYPES: &[fn(&[u8]) -> bool] = &[
     round_trip::<rpc::RpcError>,
     round_trip::<session::ManagerMessage>,
     round_trip::<session::NodeMessage>,
+    round_trip::<shoal_model::volume::feed::VolumeOrders>,
+    round_trip::<Vec<shoal_model::volume::feed::VolumeReport>>,
 ];
 
 fn run(input: &[u8]) {
