@@ -156,8 +156,8 @@ impl EngineRuntime {
                     let name = &volume.name;
                     let reason = format!(
                         "volume `{name}` has data on record but is missing on this node; it is \
-                         not recreated automatically: restore its directory, or rebind the slot \
-                         to a fresh volume"
+                         not recreated automatically: use `shoal volume restore {name}`, or \
+                         `shoal volume reset {name}` for an empty one"
                     );
                     return Err(RuntimeError::Rejected { reason });
                 }

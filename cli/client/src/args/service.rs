@@ -72,20 +72,6 @@ pub(crate) enum ServiceCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Give a slot a fresh volume instead of the one it is bound to
-    RebindVolume {
-        /// Name or ID of the service
-        service: String,
-        /// Slot number
-        #[arg(long)]
-        slot: u64,
-        /// Name of the volume
-        #[arg(long)]
-        volume: String,
-        /// Confirm that the volume's node, which does not answer, is switched off
-        #[arg(long)]
-        node_is_off: bool,
-    },
 }
 
 #[derive(Debug, Subcommand)]

@@ -27,7 +27,7 @@ use shoal_wire::docker::settings::{AS_FIELDS, CANARY};
 use shoal_wire::docker::task::Task;
 use shoal_wire::docker::value::Updated;
 use shoal_wire::v1::plan::PlanRequest;
-use shoal_wire::v1::service::{REBIND_VOLUME, RebindQuery, SteerAction};
+use shoal_wire::v1::service::SteerAction;
 use std::collections::BTreeMap;
 
 const COLUMNS: &[Column] = &[
@@ -80,11 +80,6 @@ pub(crate) async fn dispatch(client: &Client, command: ServiceCommand) -> Result
                 return print(&(text.map_err(|err| CliError::Protocol(err.to_string()))? + "\n"));
             }
             print(&explain::explanation_text(&explanation))
-        }
-        ServiceCommand::RebindVolume { service, slot, volume, node_is_off } => {
-            let query = RebindQuery { slot, name: volume.clone(), node_is_off };
-            client.v1(&REBIND_VOLUME, &[&service]).query(&query).send().await?;
-            print(&format!("{service}.{slot} gets a fresh volume {volume}\n"))
         }
     }
 }

@@ -31,11 +31,6 @@ pub const RUNS: Endpoint<Runs> =
     Endpoint::new(Method::Get, "/services/{name}/runs", "Lists the runs of a scheduled job.");
 pub const RUN_NOW: Endpoint<NewRun> =
     Endpoint::new(Method::Post, "/services/{name}/runs", "Runs a scheduled job now.").status(201);
-pub const REBIND_VOLUME: Endpoint<(), RebindQuery> = Endpoint::new(
-    Method::Post,
-    "/services/{name}/rebind-volume",
-    "Gives a slot a fresh volume instead of the one that it waits for.",
-);
 pub const CHOOSE_TASK: Endpoint<ChosenTask> = Endpoint::new(
     Method::Get,
     "/tasks/{name}",
@@ -187,19 +182,6 @@ pub enum RunState {
 pub struct NewRun {
     /// The run's number. Null if so many runs have followed that it is no longer kept.
     pub run: Option<u64>,
-}
-
-/// The parameters of [`REBIND_VOLUME`].
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct RebindQuery {
-    /// Counts from 1.
-    pub slot: u64,
-    /// The volume's name.
-    pub name: String,
-    /// Confirms that the volume's node is switched off. This is required while that node does not answer.
-    #[serde(default)]
-    pub node_is_off: bool,
 }
 
 /// A task and its newest container.

@@ -151,7 +151,10 @@ fn rejected() {
             must_exist: true,
         }];
         let reason = refusal(&runtime, &missing).await;
-        assert!(reason.contains("volume `data`") && reason.contains("rebind"), "{reason}");
+        assert!(
+            reason.contains("volume `data`") && reason.contains("volume reset data"),
+            "{reason}"
+        );
         let bad = task(&["sleep", "1"], |spec| {
             spec.container.image = "app/UPPER:1".to_owned();
         });

@@ -10,8 +10,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use futures_util::future;
 use shoal_model::cluster::JoinSecret;
 use shoal_model::control::request::{
-    CreateJoinToken, ExplainService, NetworkCheck, RebindVolume, RemoveVolume, RotateNetworkKeys,
-    UpdateCluster,
+    CreateJoinToken, ExplainService, NetworkCheck, RemoveVolume, RotateNetworkKeys, UpdateCluster,
 };
 use shoal_model::control::{NodeNetworkView, NodeRefusal, TaskExplanation};
 use shoal_model::images::{CopyProgress, SecondCopy, Source};
@@ -33,7 +32,6 @@ pub(super) fn routes() -> Vec<Route> {
     vec![
         // Reasons quote the errors of tasks.
         v1(&service::EXPLAIN, ReadSensitive, explain),
-        v1(&service::REBIND_VOLUME, Write, rebind_volume),
         v1(&image::SECOND_COPY, Read, second_copy),
         v1(&image::PUSH, Write, push_image),
         v1(&wire::VOLUMES, Read, volumes),
@@ -99,12 +97,6 @@ async fn nodes_by_name(api: &Api) -> ApiResult<Vec<Node>> {
 fn bulk_addr(node: &Node) -> ApiResult<SocketAddr> {
     let addr = node.description.as_ref().and_then(|description| description.bulk_addr);
     addr.ok_or_else(|| ApiError::unavailable("its address is not known"))
-}
-
-async fn rebind_volume(api: Api, call: V1<service::RebindQuery>) -> ApiResult<()> {
-    let service::RebindQuery { slot, name, node_is_off } = call.query;
-    let service_id = cluster::service(&api, &call.name).await?.service.id;
-    ask(&api, RebindVolume { slot: SlotKey { service_id, slot }, name, node_is_off }).await
 }
 
 async fn second_copy(api: Api, call: V1) -> ApiResult<image::SecondCopy> {
