@@ -1,0 +1,59 @@
+//! Volumes whose data every node can reach (docs/reference/shared-storage.md).
+
+use super::VolumePlugin;
+use crate::Labels;
+use crate::spec::{Mount, MountKind};
+
+/// The label that marks a volume as shared. Its value is one of [`LABEL_VALUES`].
+pub const LABEL: &str = "shoal.shared";
+/// With `true`, the number of replicas says whether there is one writer.
+pub const LABEL_VALUES: [&str; 3] = ["true", ONE_WRITER, MANY_WRITERS];
+
+const ONE_WRITER: &str = "one-writer";
+const MANY_WRITERS: &str = "many-writers";
+
+/// Values of the option `type` that name a network file system.
+const NETWORK_TYPES: [&str; 6] = ["nfs", "nfs4", "cifs", "smb3", "ceph", "glusterfs"];
+
+/// Whether `driver` is the built-in one.
+pub fn is_local_driver(driver: &str) -> bool {
+    matches!(driver, "" | "local")
+}
+
+/// Whether these settings of a volume say that it is the same on all nodes.
+pub fn is_declared(options: &Labels, labels: &Labels) -> bool {
+    labels.contains_key(LABEL)
+        || options.get("type").is_some_and(|kind| NETWORK_TYPES.contains(&kind.as_str()))
+}
+
+impl Mount {
+    /// The plugin that provides the mount's volume.
+    pub fn plugin(&self) -> Option<&str> {
+        match &self.kind {
+            MountKind::Volume { driver, .. } if !is_local_driver(driver) => Some(driver),
+            MountKind::Volume { .. } | MountKind::Bind { .. } | MountKind::Tmpfs { .. } => None,
+        }
+    }
+
+    /// Whether the mount is of a shared volume, on a node that has these plugins.
+    pub fn is_shared(&self, plugins: &[VolumePlugin]) -> bool {
+        let MountKind::Volume { name, driver, options, labels, .. } = &self.kind else {
+            return false;
+        };
+        let is_global = plugins.iter().any(|it| it.is_global && it.name == *driver);
+        !name.is_empty() && (is_global || is_declared(options, labels))
+    }
+
+    /// Whether a task writes to the mount's volume and must be the only one to do so, supposing that it is shared.
+    /// `is_alone`: its service has at most one replica.
+    pub fn has_one_writer(&self, is_alone: bool) -> bool {
+        let MountKind::Volume { name, labels, .. } = &self.kind else { return false };
+        !self.read_only
+            && match labels.get(LABEL).map(String::as_str) {
+                Some(ONE_WRITER) => true,
+                Some(MANY_WRITERS) => false,
+                // A placeholder gives each replica a volume of its own.
+                _ => is_alone || name.contains("{{"),
+            }
+    }
+}

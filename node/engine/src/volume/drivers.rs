@@ -1,0 +1,126 @@
+//! Makes, finds, mounts and removes the volumes of any driver.
+//!
+//! A plugin's volume has an ordinary record here. While it is in use, the plugin's mount is bound to its directory.
+
+use super::mounts::{VolumeRequest, check_volume_name};
+use super::plugins::Plugins;
+use super::{EnsureVolume, GetVolume, RemoveVolume, VolumeActor};
+use crate::disk::blocking;
+use crate::error::{EngineError, Result};
+use crate::info::VolumeInfo;
+use actix::Addr;
+use nix::mount::{MsFlags, mount};
+use shoal_model::Timestamp;
+use shoal_model::volume::sharing::is_local_driver;
+use std::path::{Path, PathBuf};
+
+/// The file beside a volume's directory with the id under which its plugin has mounted it.
+const MOUNT_ID_FILE: &str = "mount-id";
+
+#[derive(Debug, Clone)]
+pub(crate) struct Drivers {
+    pub(crate) plugins: Plugins,
+    pub(crate) volumes: Addr<VolumeActor>,
+}
+
+impl Drivers {
+    /// Makes a volume unless it exists. A name without a driver means a plugin's volume, if one has it.
+    pub(crate) async fn ensure(&self, mut wanted: EnsureVolume) -> Result<VolumeInfo> {
+        let is_named = !wanted.anonymous && !wanted.name.is_empty();
+        if is_named && let Ok(known) = self.volumes.send(GetVolume(wanted.name.clone())).await? {
+            return Ok(known);
+        }
+        let VolumeRequest { driver, options, .. } = &mut wanted.request;
+        if !is_local_driver(driver) {
+            if wanted.name.is_empty() {
+                (wanted.name, wanted.anonymous) = (crate::clock::hex_id(), true);
+            }
+            check_volume_name(&wanted.name)?;
+            self.plugins.find(driver).await?.create(&wanted.name, options).await?;
+        } else if is_named && driver.is_empty() && options.is_empty() {
+            *driver = self.plugins.owner(&wanted.name).await.unwrap_or_default();
+        }
+        self.volumes.send(wanted).await?
+    }
+
+    /// A volume that has a record here, or that a plugin has.
+    pub(crate) async fn find(&self, name: &str) -> Result<VolumeInfo> {
+        let missing = match self.volumes.send(GetVolume(name.to_owned())).await? {
+            Ok(known) => return Ok(known),
+            Err(missing) => missing,
+        };
+        let owner = self.plugins.owner(name).await;
+        owner.map(|driver| unrecorded(name.to_owned(), driver)).ok_or(missing)
+    }
+
+    /// Adds the volumes that only their plugins know.
+    pub(crate) async fn complete(&self, volumes: &mut Vec<VolumeInfo>) {
+        for (driver, names) in self.plugins.list().await {
+            volumes.extend(names.into_iter().map(|name| unrecorded(name, driver.clone())));
+        }
+        // The sort is stable, so a record wins.
+        volumes.sort_by(|one, other| one.name.cmp(&other.name));
+        volumes.dedup_by(|later, first| later.name == first.name);
+    }
+
+    /// Removes an unused volume. With `force`, the record of a plugin that fails or is gone is removed all the same.
+    pub(crate) async fn remove(&self, name: &str, force: bool) -> Result<()> {
+        let volume = self.find(name).await?;
+        let is_plugins = !is_local_driver(&volume.driver);
+        // The actor refuses a volume that is in use. If one is taken into use meanwhile, its plugin refuses.
+        if is_plugins && volume.used_by.is_empty() {
+            let removal = async { self.plugins.find(&volume.driver).await?.remove(name).await };
+            removal.await.or_else(|err| if force { Ok(()) } else { Err(err) })?;
+        }
+        match self.volumes.send(RemoveVolume(name.to_owned())).await? {
+            Err(EngineError::NoSuch { .. }) if is_plugins => Ok(()),
+            removed => removed,
+        }
+    }
+
+    /// Mounts a volume's device or its plugin's directory on its own directory.
+    pub(crate) async fn mount(&self, name: &str) -> Result<()> {
+        let volume = self.volumes.send(GetVolume(name.to_owned())).await??;
+        let VolumeInfo { driver, options, mountpoint: path, .. } = volume;
+        if is_local_driver(&driver) {
+            return blocking("volume mount", move || super::mount_device(&options, &path)).await;
+        }
+        let plugin = self.plugins.find(&driver).await?;
+        let (note, id) = (path.with_file_name(MOUNT_ID_FILE), crate::clock::hex_id());
+        if let Ok(earlier) = std::fs::read_to_string(&note) {
+            // After a reboot the plugin may have forgotten that mount, and refuses.
+            drop(plugin.unmount(name, &earlier).await);
+        }
+        std::fs::write(&note, &id).map_err(EngineError::disk("write", &note))?;
+        let source = plugin.mount(name, &id).await?;
+        blocking("volume mount", move || {
+            let (none, flags) = (None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REC);
+            let bound = mount(Some(&source), &path, none, flags, none);
+            bound.map_err(|errno| EngineError::disk("mount", source)(errno.into()))
+        })
+        .await
+    }
+
+    /// Tells the plugin that the volume at `path` is no longer in use. Any other path needs nothing.
+    pub(crate) async fn release(&self, path: &Path) -> Result<()> {
+        let note = path.with_file_name(MOUNT_ID_FILE);
+        let name = path.parent().and_then(Path::file_name).and_then(|it| it.to_str());
+        let Some((name, id)) = name.zip(std::fs::read_to_string(&note).ok()) else { return Ok(()) };
+        let volume = self.volumes.send(GetVolume(name.to_owned())).await??;
+        self.plugins.find(&volume.driver).await?.unmount(name, &id).await?;
+        std::fs::remove_file(&note).map_err(EngineError::disk("remove", note))
+    }
+}
+
+fn unrecorded(name: String, driver: String) -> VolumeInfo {
+    VolumeInfo {
+        name,
+        driver,
+        mountpoint: PathBuf::new(),
+        created: Timestamp::default(),
+        labels: Default::default(),
+        options: Default::default(),
+        anonymous: false,
+        used_by: Vec::new(),
+    }
+}
