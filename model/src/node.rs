@@ -185,6 +185,11 @@ pub struct Node {
 }
 
 impl Node {
+    /// The volume plugins that it has reported.
+    pub fn volume_plugins(&self) -> &[crate::volume::VolumePlugin] {
+        self.description.as_ref().map_or(&[], |it| &it.volumes.plugins)
+    }
+
     /// The name that a user sees: the given one, else the host name, else the id.
     pub fn display_name(&self) -> String {
         if !self.spec.name.is_empty() {

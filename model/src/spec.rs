@@ -577,9 +577,24 @@ impl ServiceSpec {
     }
 
     /// The partition policy in force. The default is `keep`, also with a named volume: the volume binds its slot to one
-    /// node, so no second copy can start elsewhere, and stopping the task would protect nothing.
+    /// node, so no second copy can start elsewhere, and stopping the task would protect nothing. Only the one writer of
+    /// a shared volume is fenced by default, because it could not move otherwise.
     pub fn effective_on_partition(&self) -> OnPartition {
-        self.on_partition.unwrap_or(OnPartition::Keep)
+        self.on_partition_with(&[])
+    }
+
+    /// [`Self::effective_on_partition`] on a node with these plugins, whose scope may make a volume shared.
+    pub fn on_partition_with(&self, plugins: &[crate::volume::VolumePlugin]) -> OnPartition {
+        let is_fenced = self.one_writer_mounts().any(|mount| mount.is_shared(plugins));
+        self.on_partition.unwrap_or(if is_fenced { OnPartition::Stop } else { OnPartition::Keep })
+    }
+
+    /// The mounts whose volume, if it is shared, only one task may write. A global service's tasks never move.
+    pub fn one_writer_mounts(&self) -> impl Iterator<Item = &Mount> {
+        self.task.container.mounts.iter().filter(|mount| match self.mode {
+            ServiceMode::Replicated { replicas } => mount.has_one_writer(replicas <= 1),
+            ServiceMode::Global => false,
+        })
     }
 
     /// Whether its tasks may be reached through the ingress network: by published ports, or by routes if they have no

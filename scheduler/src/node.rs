@@ -83,6 +83,10 @@ impl NodeEntry {
         self.disk_shortage
     }
 
+    pub(crate) fn plugins(&self) -> &[shoal_model::volume::VolumePlugin] {
+        self.node().map_or(&[], Node::volume_plugins)
+    }
+
     pub(crate) fn is_in_mesh(&self) -> bool {
         self.node.as_ref().is_some_and(|node| node.mesh.is_some())
     }

@@ -3,6 +3,7 @@
 pub mod credentials;
 pub mod feed;
 pub mod policy;
+pub mod sharing;
 pub mod status;
 
 pub use policy::{BackupPolicy, CopyPolicy, Repository, Retention, VolumePolicy};
@@ -14,10 +15,6 @@ use std::collections::BTreeSet;
 
 /// Maximum length of [`Volume::used_by`].
 pub const USED_BY_MAX: usize = 64;
-
-/// Values of the option `type` with which a volume's data is not on its node's disk.
-const TYPES_WITHOUT_LOCAL_DATA: [&str; 7] =
-    ["nfs", "nfs4", "cifs", "smb3", "ceph", "glusterfs", "tmpfs"];
 
 /// The numbered place of a replica of a service; for a global service the slot is 0 and the node decides.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -45,11 +42,13 @@ pub struct Volume {
     pub node_id: NodeId,
     /// Starts at 1, and grows by one with each [`Operation`] that replaces the data or its holder.
     pub epoch: u64,
-    /// `local`.
+    /// `local`, or the name of a plugin.
     pub driver: String,
     /// Set by the user.
     pub labels: Labels,
     pub options: Labels,
+    /// See [`Self::is_shared`].
+    pub shared: bool,
     /// Slots that run only where this volume is.
     pub bound_slots: BTreeSet<SlotKey>,
     /// The node has reported that the directory exists. From then on a task that finds it missing is rejected: it
@@ -119,6 +118,7 @@ impl Volume {
             driver: "local".to_owned(),
             labels: Labels::new(),
             options: Labels::new(),
+            shared: false,
             bound_slots: BTreeSet::new(),
             materialized: false,
             used_by: Vec::new(),
@@ -128,9 +128,23 @@ impl Volume {
         }
     }
 
+    /// Whether the data is on storage that all nodes reach. This object then stands for one node's way to it, and binds
+    /// no slot.
+    pub fn is_shared(&self) -> bool {
+        self.shared
+    }
+
+    /// Whether the data is in the holder's data root, so that it can be moved, copied and backed up.
+    pub fn has_local_data(&self) -> bool {
+        !self.shared
+            && sharing::is_local_driver(&self.driver)
+            && !self.options.contains_key("device")
+    }
+
     /// Whether an operation keeps all tasks from the volume.
     pub fn is_closed(&self) -> bool {
-        let closes = |it: &Operation| it.step > Step::Staging || it.is_holder_off || !self.materialized;
+        let closes =
+            |it: &Operation| it.step > Step::Staging || it.is_holder_off || !self.materialized;
         self.status.operation.as_ref().is_some_and(closes)
     }
 
@@ -146,8 +160,7 @@ impl Volume {
     }
 
     fn claim_of(&self, slot: SlotKey, service: &str) -> Option<Claim> {
-        let kind = self.options.get("type").map_or("", String::as_str);
-        if TYPES_WITHOUT_LOCAL_DATA.contains(&kind) {
+        if self.shared || self.options.get("type").is_some_and(|kind| kind == "tmpfs") {
             None
         } else if self.used_by.iter().any(|it| it.slot == slot.slot && it.service == service) {
             Some(Claim::SameSlot)

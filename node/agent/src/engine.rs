@@ -390,6 +390,10 @@ impl TaskRuntime for EngineRuntime {
         Ok(containers.iter().filter_map(found).collect())
     }
 
+    fn volume_plugins(&self) -> Vec<shoal_model::volume::VolumePlugin> {
+        self.engine.volume_plugins()
+    }
+
     async fn volumes(&self) -> Result<Vec<String>, RuntimeError> {
         let volumes = self.engine.volume_list(BTreeMap::new()).await.map_err(error)?;
         let named = volumes.into_iter().filter(|volume| !volume.anonymous);

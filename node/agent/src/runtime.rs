@@ -196,6 +196,11 @@ pub trait TaskRuntime: Send + Sync + 'static {
     /// Names of the volumes on this node.
     async fn volumes(&self) -> Result<Vec<String>, RuntimeError>;
 
+    /// The volume plugins that answer on this node. It does not wait for any.
+    fn volume_plugins(&self) -> Vec<shoal_model::volume::VolumePlugin> {
+        Vec::new()
+    }
+
     /// Names of the volumes that the user has removed until now, as far as the runtime remembers.
     async fn removed_volumes(&self, _now: Timestamp) -> Result<Vec<String>, RuntimeError> {
         Ok(Vec::new())

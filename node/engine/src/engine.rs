@@ -16,6 +16,8 @@ use crate::info::ContainerStatus;
 use crate::network::Networks;
 use crate::network::overlay::Overlay;
 use crate::options::EngineOptions;
+use crate::volume::drivers::Drivers;
+use crate::volume::plugins::Plugins;
 use crate::volume::sources::Sources;
 use crate::volume::{VolumeActor, VolumeDir};
 use actix::Addr;
@@ -60,15 +62,18 @@ impl Engine {
         let events = arbiters.start_shared(EventBus::new());
         let runtime = tokio::runtime::Handle::current();
         let volumes = arbiters.start_shared(VolumeActor::new(volume_dir, volumes, events.clone()));
+        let drivers =
+            Drivers { plugins: Plugins::new(&options.run_root), volumes: volumes.clone() };
         let env = Arc::new(Env {
             sources: Sources::new(
                 &options.data_root,
                 images.clone(),
-                volumes.clone(),
+                drivers.clone(),
                 events.clone(),
             ),
             policy: tokio::sync::watch::Sender::new(policy),
             volumes,
+            drivers,
             events: events.clone(),
             runtime: runtime.clone(),
             images: images.clone(),

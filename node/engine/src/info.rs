@@ -178,7 +178,18 @@ pub struct MountPoint {
     pub submounts: crate::config::mount::Submounts,
     /// The volume is a file system that is mounted on `source` only while it is in use.
     pub has_device: bool,
+    /// The plugin that provides the volume.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plugin: Option<String>,
     pub image_id: String,
+}
+
+impl MountPoint {
+    /// The driver of a volume, and nothing for another kind of mount.
+    pub fn driver(&self) -> &str {
+        let built_in = if self.kind == MountPointKind::Volume { "local" } else { "" };
+        self.plugin.as_deref().unwrap_or(built_in)
+    }
 }
 
 /// A container's attachment to a network.
@@ -298,9 +309,9 @@ pub struct ExecInfo {
 pub struct VolumeInfo {
     /// Unique on this node.
     pub name: String,
-    /// `local`.
+    /// `local`, or the name of a plugin.
     pub driver: String,
-    /// Where the data is.
+    /// Where the data is. It is empty for a plugin's volume that this engine has never used.
     pub mountpoint: PathBuf,
     pub created: Timestamp,
     /// Set by the user.
@@ -310,6 +321,13 @@ pub struct VolumeInfo {
     pub anonymous: bool,
     /// Containers that mount it.
     pub used_by: Vec<ContainerId>,
+}
+
+impl VolumeInfo {
+    /// Whether the data is on a device or with a plugin, and is mounted only while it is in use.
+    pub fn is_elsewhere(&self) -> bool {
+        self.driver != "local" || self.options.contains_key("device")
+    }
 }
 
 /// A network of this node.
@@ -382,6 +400,8 @@ pub struct InterfaceStats {
 /// The engine and its machine.
 #[derive(Debug, Clone)]
 pub struct EngineInfo {
+    /// The names of the volume plugins that have answered.
+    pub volume_plugins: Vec<String>,
     /// Containers in all.
     pub containers: usize,
     pub containers_running: usize,

@@ -5,6 +5,7 @@ mod constraints;
 mod disk;
 mod network;
 mod platform;
+mod plugin;
 mod ports;
 mod ready;
 mod replicas;
@@ -22,6 +23,7 @@ use disk::DiskFilter;
 use network::NetworkFilter;
 use platform::PlatformFilter;
 pub use platform::platform_matches;
+use plugin::PluginFilter;
 use ports::PortFilter;
 use ready::ReadyFilter;
 use replicas::ReplicasFilter;
@@ -36,6 +38,7 @@ pub(crate) struct Filters<'a> {
     platform: PlatformFilter<'a>,
     constraints: ConstraintFilter<'a>,
     volume: VolumeFilter<'a>,
+    plugin: PluginFilter<'a>,
     disk: DiskFilter,
     resources: ResourceFilter,
     ports: PortFilter<'a>,
@@ -51,6 +54,7 @@ impl<'a> Filters<'a> {
             platform: PlatformFilter::new(&placement.platforms),
             constraints: ConstraintFilter::new(&placement.constraints),
             volume: VolumeFilter::new(cluster, request),
+            plugin: PluginFilter::new(&request.spec),
             disk: DiskFilter::new(cluster, request),
             resources: ResourceFilter::new(&request.spec),
             ports: PortFilter::new(&request.host_ports),
@@ -64,17 +68,19 @@ impl<'a> Filters<'a> {
     pub(crate) fn room(&self, candidate: Candidate<'_>) -> bool {
         candidate.node.disk_shortage().is_none()
             && self.network.admits(candidate)
+            && self.plugin.admits(candidate)
             && self.resources.admits(candidate)
             && self.ports.admits(candidate)
             && self.replicas.admits(candidate)
     }
 
-    fn all(&self) -> [&dyn Filter; 9] {
+    fn all(&self) -> [&dyn Filter; 10] {
         [
             &self.ready,
             &self.platform,
             &self.constraints,
             &self.volume,
+            &self.plugin,
             &self.network,
             &self.disk,
             &self.resources,
@@ -108,7 +114,7 @@ impl<'a> Filters<'a> {
     ) -> Option<Refusal> {
         let refused = candidates.filter(|candidate| !self.volume.admits(*candidate));
         let nodes: Vec<_> = refused.map(|candidate| candidate.node).collect();
-        (!nodes.is_empty()).then(|| refusal(&self.volume, &nodes))
+        (!nodes.is_empty()).then(|| refusal(&self.volume, &self.plugin, &nodes))
     }
 
     /// One refusal per filter over all nodes; a node counts for the first filter that refuses it.

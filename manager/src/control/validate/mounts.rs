@@ -3,6 +3,7 @@
 use super::{Invalid, ensure, labels, list_bound, names, no_nul};
 use shoal_model::ContainerSpec;
 use shoal_model::spec::MountKind;
+use shoal_model::volume::sharing;
 use std::collections::BTreeSet;
 use std::path::{Component, Path};
 
@@ -61,9 +62,13 @@ fn kind(field: &str, kind: &MountKind) -> Result<(), Invalid> {
             if !name.is_empty() {
                 names::volume_name(&format!("{field}.Source"), name)?;
             }
-            let known = matches!(driver.as_str(), "" | "local");
-            ensure(known, &format!("{field}.VolumeOptions.DriverConfig.Name"), || {
-                format!("`{}` is not supported: use `local`", driver.escape_debug())
+            if !driver.is_empty() {
+                names::volume_name(&format!("{field}.VolumeOptions.DriverConfig.Name"), driver)?;
+            }
+            let (label, values) = (sharing::LABEL, sharing::LABEL_VALUES);
+            let is_known = set.get(label).is_none_or(|value| values.contains(&value.as_str()));
+            ensure(is_known, &format!("{field}.VolumeOptions.Labels"), || {
+                format!("`{label}` must be one of {}", values.join(", "))
             })?;
             labels(&format!("{field}.VolumeOptions.Labels"), set)
         }

@@ -137,7 +137,7 @@ fn mount_point(mount: &MountPoint) -> container::MountPoint {
         name: mount.name.clone(),
         source: mount.source.clone(),
         destination: mount.target.clone(),
-        driver: if mount.kind == MountPointKind::Volume { "local" } else { "" }.into(),
+        driver: mount.driver().into(),
         mode: if mount.kind == MountPointKind::Tmpfs { "" } else { &mount.mode }.into(),
         writable: mount.writable,
         propagation: mount.propagation.clone(),

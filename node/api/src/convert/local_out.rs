@@ -66,7 +66,7 @@ pub(crate) fn info(info: EngineInfo, policy: &Policy, version: ApiVersion) -> wi
         driver: info.storage_driver.into(),
         driver_status: vec![vec!["Backing".into(), "overlayfs".into()]],
         plugins: wire::Plugins {
-            volume: vec!["local".into()],
+            volume: ["local".to_owned()].into_iter().chain(info.volume_plugins.clone()).collect(),
             network: NETWORK_DRIVERS.map(String::from).into(),
             authorization: None,
             log: shoal_engine::LOG_DRIVERS.iter().map(ToString::to_string).collect(),

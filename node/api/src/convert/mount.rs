@@ -44,10 +44,6 @@ fn service_mount(at: &Place, mount: Mount) -> ApiResult<Mount> {
         MountKind::Bind { source, .. } if !source.starts_with('/') => {
             return relative("Source", source);
         }
-        MountKind::Volume { driver, .. } if !matches!(driver.as_str(), "" | "local") => {
-            let reason = format!("`{driver}`: only `local` is supported");
-            return Err(at.error("VolumeOptions.DriverConfig.Name", reason));
-        }
         _ => {}
     }
     // The hint has no effect on Linux, so a change of it must not replace the tasks.

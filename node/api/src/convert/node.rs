@@ -66,8 +66,10 @@ pub(crate) fn write(view: &NodeView) -> wire::Node {
 fn description(description: &NodeDescription) -> wire::NodeDescription {
     // Swarm shows the kernel's name of the machine here, not the OCI's.
     let architecture = kernel_architecture(&description.architecture).to_owned();
+    let mut volumes = vec!["local"];
+    volumes.extend(description.volumes.plugins.iter().map(|it| it.name.as_str()));
     let kinds =
-        [("Log", &LOG_DRIVERS[..]), ("Network", &NETWORK_DRIVERS[..]), ("Volume", &["local"][..])];
+        [("Log", &LOG_DRIVERS[..]), ("Network", &NETWORK_DRIVERS[..]), ("Volume", &volumes[..])];
     let plugins = kinds.into_iter().flat_map(|(kind, names)| {
         names
             .iter()

@@ -7,6 +7,9 @@ use crate::error::ApiError;
 use crate::json::Json;
 use axum::extract::Path;
 
+pub(super) const UNMANAGED_PLUGINS: &str = "managed plugins and CSI are not supported: run a volume \
+    plugin as a program, with its socket in `/run/docker/plugins`";
+
 pub(super) fn routes() -> Vec<Route> {
     vec![
         get("/plugins", Read, || async { Json([(); 0]) }),
@@ -18,7 +21,7 @@ pub(super) fn routes() -> Vec<Route> {
 
 async fn plugin(Path(rest): Path<String>) -> ApiError {
     if matches!(rest.as_str(), "create" | "pull" | "privileges") {
-        return ApiError::not_implemented("plugins are not supported");
+        return ApiError::not_implemented(UNMANAGED_PLUGINS);
     }
     let actions = ["/json", "/enable", "/disable", "/upgrade", "/push", "/set"];
     let name = actions.iter().find_map(|action| rest.strip_suffix(action)).unwrap_or(&rest);

@@ -133,7 +133,7 @@ async fn volumes(api: &Api) -> ApiResult<Usage<Volume>> {
         let (mut row, users) = (local_out::volume(&volume), volume.used_by.len());
         let data = row.usage_data.insert(VolumeUsage { size: -1, ref_count: users as i64 });
         // A mounted device takes no space here, and may be a server that does not answer.
-        if !volume.options.contains_key("device") {
+        if !volume.is_elsewhere() {
             let bytes = tree_bytes(volume.mountpoint).await?;
             data.size = bytes.cast_signed();
             add_bytes(&mut usage, bytes, users > 0);

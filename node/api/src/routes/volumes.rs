@@ -28,7 +28,7 @@ pub(super) fn routes() -> Vec<Route> {
 
 async fn list(State(api): State<Api>, params: Params) -> ApiResult {
     let filters = params.filters(&["name", "label", "dangling", "driver"])?;
-    let volumes = api.caller.visible(api.engine.volume_list(filters).await?);
+    let volumes = api.caller.visible(api.engine.volume_list_all(filters).await?);
     let volumes = volumes.iter().map(local_out::volume).collect();
     Ok(Json(wire::VolumeList { volumes, warnings: None }).into_response())
 }
@@ -38,7 +38,7 @@ async fn create(State(api): State<Api>, Typed(body, at): Typed<wire::VolumeCreat
     at.refuse(
         "ClusterVolumeSpec",
         cluster_volume_spec.is_set(),
-        "volume plugins are not supported",
+        crate::routes::absent::UNMANAGED_PLUGINS,
     )?;
     let request = VolumeCreate { name, driver, options: driver_opts, labels };
     let volume = api.engine.volume_create(request).await?;
@@ -46,7 +46,7 @@ async fn create(State(api): State<Api>, Typed(body, at): Typed<wire::VolumeCreat
 }
 
 async fn inspect(State(api): State<Api>, Path(name): Path<String>) -> ApiResult {
-    let volume = api.caller.visible(api.engine.volume_inspect(&name).await?);
+    let volume = api.caller.visible(api.engine.volume_find(&name).await?);
     Ok(Json(local_out::volume(&volume)).into_response())
 }
 
@@ -60,7 +60,7 @@ async fn update(State(api): State<Api>, Path(name): Path<String>, params: Params
     let missing = || ApiError::field("version", "invalid swarm object version: it is missing");
     params.number::<u64>("version")?.ok_or_else(missing)?;
     Err(ApiError::not_found(format!(
-        "volume {name} not found: only cluster volumes can be updated, and volume plugins are not supported"
+        "volume {name} not found: only cluster volumes can be updated, and CSI is not supported"
     )))
 }
 

@@ -113,6 +113,7 @@ async fn undo(env: &Env, id: ContainerId, made_volumes: Vec<String>) {
     let undone = async {
         env.volumes.send(UnuseVolumes(id)).await?;
         for name in made_volumes {
+            // Only the record goes: a plugin's volume may have had data before.
             match env.volumes.send(RemoveVolume(name)).await? {
                 // Another container has started using the new named volume in the meantime.
                 Ok(()) | Err(EngineError::Conflict { .. }) => {}
@@ -374,10 +375,11 @@ async fn mount_points(
                 let (name, anonymous) = (point.name.clone(), point.anonymous);
                 let before = crate::clock::now();
                 let info =
-                    env.volumes.send(EnsureVolume { name, anonymous, request: volume }).await??;
-                made.extend((info.created >= before).then_some(info.name));
+                    env.drivers.ensure(EnsureVolume { name, anonymous, request: volume }).await?;
                 point.source = info.mountpoint.to_string_lossy().into_owned();
-                point.has_device = crate::volume::has_device(&info.options);
+                point.has_device = info.is_elsewhere();
+                point.plugin = Some(info.driver).filter(|driver| driver != "local");
+                made.extend((info.created >= before).then_some(info.name));
             }
             MountPointKind::Image | MountPointKind::Volume | MountPointKind::Tmpfs => {}
         }

@@ -4,7 +4,7 @@ use super::record::{ContainerDir, ContainerRecord};
 use crate::disk::{self, blocking};
 use crate::env::Env;
 use crate::error::{EngineError, Result, chain};
-use crate::volume::{RemoveVolume, UnuseVolumes};
+use crate::volume::UnuseVolumes;
 use shoal_image::ImageLease;
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ pub(super) async fn remove(
     env.volumes.send(UnuseVolumes(record.id)).await?;
     if volumes {
         for name in record.anonymous_volumes() {
-            match env.volumes.send(RemoveVolume(name)).await? {
+            match env.drivers.remove(&name, false).await {
                 // Another container may have it by --volumes-from.
                 Ok(()) | Err(EngineError::Conflict { .. } | EngineError::NoSuch { .. }) => {}
                 Err(err) => {

@@ -240,7 +240,8 @@ async fn prepare(input: &StartInput) -> Result<Prepared> {
 /// A volume's data is never recreated here.
 pub(crate) fn check_source(point: &MountPoint, id_map: Option<&IdMap>) -> Result<()> {
     let path = Path::new(&point.source);
-    if point.kind == MountPointKind::Tmpfs || path.exists() {
+    // A file server that hangs would hold up this thread.
+    if point.kind == MountPointKind::Tmpfs || point.has_device || path.exists() {
         return Ok(());
     }
     match (point.kind, point.create_source) {

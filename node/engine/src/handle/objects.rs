@@ -12,7 +12,7 @@ use crate::images::{self, Pull, PullRequest, image_error, image_event};
 use crate::info::{EngineInfo, VolumeInfo};
 use crate::requests::{EventFilter, Pruned, VolumeCreate};
 use crate::volume::mounts::VolumeRequest;
-use crate::volume::{EnsureVolume, GetVolume, ListVolumes, RemoveVolume};
+use crate::volume::{EnsureVolume, GetVolume, ListVolumes};
 use futures_util::stream::BoxStream;
 use shoal_image::{
     Distribution, Image, ImageStore, LoadedImage, Progress, ProgressSink, Push, PushError, Pushed,
@@ -280,11 +280,11 @@ impl EngineHandle {
     /// Makes a volume; an existing one of the same name is given back.
     ///
     /// # Errors
-    /// A bad name, another driver, options that can't be honoured.
+    /// A bad name, a plugin that is missing or fails, options that can't be honoured.
     pub async fn volume_create(&self, request: VolumeCreate) -> Result<VolumeInfo> {
         let VolumeCreate { name, driver, options, labels } = request;
         let request = VolumeRequest { driver, options, labels };
-        self.engine.env.volumes.send(EnsureVolume { name, anonymous: false, request }).await?
+        self.engine.env.drivers.ensure(EnsureVolume { name, anonymous: false, request }).await
     }
 
     /// A volume by name.
@@ -295,25 +295,35 @@ impl EngineHandle {
         self.engine.env.volumes.send(GetVolume(name.to_owned())).await?.map_err(no_such_volume)
     }
 
-    /// Volumes by name; filters `name label dangling driver`.
+    /// Like [`Self::volume_inspect`], but asks the plugins about a volume that has no record here.
+    ///
+    /// # Errors
+    /// An unknown volume.
+    pub async fn volume_find(&self, name: &str) -> Result<VolumeInfo> {
+        self.engine.env.drivers.find(name).await.map_err(no_such_volume)
+    }
+
+    /// The volume plugins that have answered. It never waits: a new plugin shows in a later call.
+    pub fn volume_plugins(&self) -> Vec<shoal_model::volume::VolumePlugin> {
+        self.engine.env.drivers.plugins.known()
+    }
+
+    /// Like [`Self::volume_list`], with the volumes that only their plugins know.
+    ///
+    /// # Errors
+    /// A bad filter.
+    pub async fn volume_list_all(&self, filters: Filters) -> Result<Vec<VolumeInfo>> {
+        let mut volumes = self.engine.env.volumes.send(ListVolumes).await?;
+        self.engine.env.drivers.complete(&mut volumes).await;
+        filter_volumes(volumes, &filters)
+    }
+
+    /// The volumes that have a record here, by name; filters `name label dangling driver`.
     ///
     /// # Errors
     /// A bad filter.
     pub async fn volume_list(&self, filters: Filters) -> Result<Vec<VolumeInfo>> {
-        check_keys(&filters, &["name", "label", "dangling", "driver"])?;
-        let names = filters.get("name").map_or(&[][..], Vec::as_slice);
-        let patterns = NamePatterns::parse(names)?;
-        let dangling = crate::handle::filters::switch(&filters, "dangling")?;
-        let mut volumes = self.engine.env.volumes.send(ListVolumes).await?;
-        volumes.retain(|volume| {
-            filters.iter().all(|(key, values)| match key.as_str() {
-                "name" => patterns.matches(&volume.name),
-                "label" => labels_match(&volume.labels, values),
-                "driver" => values.contains(&volume.driver),
-                _ => dangling.is_none_or(|wanted| wanted == volume.used_by.is_empty()),
-            })
-        });
-        Ok(volumes)
+        filter_volumes(self.engine.env.volumes.send(ListVolumes).await?, &filters)
     }
 
     /// Removes an unused volume. With `force`, a missing volume is not an error.
@@ -321,7 +331,7 @@ impl EngineHandle {
     /// # Errors
     /// When a container uses it.
     pub async fn volume_remove(&self, name: &str, force: bool) -> Result<()> {
-        match self.engine.env.volumes.send(RemoveVolume(name.to_owned())).await? {
+        match self.engine.env.drivers.remove(name, force).await {
             Err(EngineError::NoSuch { .. }) if force => Ok(()),
             other => other.map_err(no_such_volume),
         }
@@ -342,9 +352,7 @@ impl EngineHandle {
                 .is_none_or(|values| labels_match(&volume.labels, values))
                 && filters.get("label!").is_none_or(|values| !labels_match(&volume.labels, values));
             // As in Docker: removing a volume with a device frees no space, and loses the options.
-            let wanted = wanted
-                && !keep.contains(&volume.name)
-                && !crate::volume::has_device(&volume.options);
+            let wanted = wanted && !keep.contains(&volume.name) && !volume.is_elsewhere();
             if !volume.used_by.is_empty() || !(every || volume.anonymous) || !wanted {
                 continue;
             }
@@ -363,6 +371,22 @@ impl EngineHandle {
         self.engine.env.publish(event.with("reclaimed", pruned.reclaimed_bytes.to_string())).await;
         Ok(pruned)
     }
+}
+
+fn filter_volumes(mut volumes: Vec<VolumeInfo>, filters: &Filters) -> Result<Vec<VolumeInfo>> {
+    check_keys(filters, &["name", "label", "dangling", "driver"])?;
+    let names = filters.get("name").map_or(&[][..], Vec::as_slice);
+    let patterns = NamePatterns::parse(names)?;
+    let dangling = crate::handle::filters::switch(filters, "dangling")?;
+    volumes.retain(|volume| {
+        filters.iter().all(|(key, values)| match key.as_str() {
+            "name" => patterns.matches(&volume.name),
+            "label" => labels_match(&volume.labels, values),
+            "driver" => values.contains(&volume.driver),
+            _ => dangling.is_none_or(|wanted| wanted == volume.used_by.is_empty()),
+        })
+    });
+    Ok(volumes)
 }
 
 /// Docker words this for volumes unlike for other objects.
@@ -394,6 +418,7 @@ impl EngineHandle {
         let facts = &self.engine.facts;
         let options = &self.engine.env.options;
         Ok(EngineInfo {
+            volume_plugins: self.volume_plugins().into_iter().map(|it| it.name).collect(),
             containers,
             containers_running: running,
             containers_paused: paused,

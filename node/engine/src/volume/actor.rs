@@ -3,13 +3,14 @@
 use super::{VolumeDir, VolumeRecord};
 use crate::actors::{AbortOnPanic, MAILBOX_CAPACITY, message};
 use crate::disk::blocking;
-use crate::error::{EngineError, ErrorKind, Result};
+use crate::error::{EngineError, Result};
 use crate::event::bus::{self, EventBus};
 use crate::event::{Event, EventType};
 use crate::info::VolumeInfo;
 use crate::volume::mounts::{VolumeRequest, check_volume_name};
 use actix::{Actor, ActorFutureExt as _, Addr, AtomicResponse, Context, Handler, WrapFuture as _};
 use shoal_model::ContainerId;
+use shoal_model::volume::sharing::is_local_driver;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Marks anonymous volumes for clients.
@@ -86,13 +87,14 @@ impl Handler<EnsureVolume> for VolumeActor {
             labels: request.labels,
             options: request.options,
             anonymous: anonymous || unnamed,
+            plugin: Some(request.driver).filter(|driver| !is_local_driver(driver)),
         };
         let (dir, events) = (self.dir.clone(), self.events.clone());
         let work = async move {
             let made = record.clone();
             blocking("volume creation", move || dir.create(&made)).await?;
             let event = Event::new(EventType::Volume, "create", &record.name, record.created);
-            bus::publish(&events, event.with("driver", "local")).await;
+            bus::publish(&events, event.with("driver", record.driver())).await;
             Ok(record)
         };
         AtomicResponse::new(Box::pin(work.into_actor(self).map(|made: Result<_>, actor, _| {
@@ -108,14 +110,8 @@ fn check(name: &str, request: &VolumeRequest) -> Result<()> {
     if !name.is_empty() {
         check_volume_name(name)?;
     }
-    if !matches!(request.driver.as_str(), "" | "local") {
-        let message = format!(
-            "create {name}: plugin {:?} not found; the only volume driver is `local`",
-            request.driver
-        );
-        return Err(EngineError::Setting { kind: ErrorKind::NotFound, message });
-    }
-    super::options::check(&request.options)
+    // A plugin checks its own options.
+    if is_local_driver(&request.driver) { super::options::check(&request.options) } else { Ok(()) }
 }
 
 /// A volume by name.
@@ -201,11 +197,12 @@ impl Handler<RemoveVolume> for VolumeActor {
             return AtomicResponse::new(Box::pin(std::future::ready(Err(err)).into_actor(self)));
         }
         let (dir, events) = (self.dir.clone(), self.events.clone());
+        let driver = self.get(&name).map_or("", VolumeRecord::driver).to_owned();
         let work = async move {
             let gone = name.clone();
             blocking("volume removal", move || dir.remove(&gone)).await?;
             let event = Event::new(EventType::Volume, "destroy", &name, crate::clock::now());
-            bus::publish(&events, event.with("driver", "local")).await;
+            bus::publish(&events, event.with("driver", driver)).await;
             Ok(name)
         };
         AtomicResponse::new(Box::pin(work.into_actor(self).map(

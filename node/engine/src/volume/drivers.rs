@@ -28,6 +28,12 @@ impl Drivers {
     pub(crate) async fn ensure(&self, mut wanted: EnsureVolume) -> Result<VolumeInfo> {
         let is_named = !wanted.anonymous && !wanted.name.is_empty();
         if is_named && let Ok(known) = self.volumes.send(GetVolume(wanted.name.clone())).await? {
+            let (name, has, asked) = (&known.name, &known.driver, &wanted.request.driver);
+            if !asked.is_empty() && asked != has {
+                return Err(EngineError::conflict(format!(
+                    "volume `{name}` exists with the driver `{has}`, not `{asked}`: choose another name"
+                )));
+            }
             return Ok(known);
         }
         let VolumeRequest { driver, options, .. } = &mut wanted.request;

@@ -2,9 +2,11 @@
 
 mod actor;
 pub(crate) mod copy;
+pub(crate) mod drivers;
 mod fill;
 pub(crate) mod mounts;
 mod options;
+pub(crate) mod plugins;
 pub(crate) mod sources;
 
 pub(crate) use actor::{
@@ -12,7 +14,7 @@ pub(crate) use actor::{
 };
 
 pub(crate) use fill::fill_mount;
-pub(crate) use options::{has_device, mount_device};
+pub(crate) use options::mount_device;
 
 use crate::disk::{self, Durability};
 use crate::error::{EngineError, Result, chain};
@@ -33,6 +35,15 @@ pub(crate) struct VolumeRecord {
     pub(crate) labels: Labels,
     pub(crate) options: BTreeMap<String, String>,
     pub(crate) anonymous: bool,
+    /// The plugin that has the data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) plugin: Option<String>,
+}
+
+impl VolumeRecord {
+    fn driver(&self) -> &str {
+        self.plugin.as_deref().unwrap_or("local")
+    }
 }
 
 /// Where volumes are on disk. Its actor creates and removes one at a time.
@@ -85,7 +96,11 @@ impl VolumeDir {
         let half = self.0.join(".new");
         disk::remove_dir_all(&half)?;
         let made = (|| {
-            let size = record.options.get("size").map(|size| crate::host::quota::parse_size(size));
+            let size = record
+                .options
+                .get("size")
+                .filter(|_| record.plugin.is_none())
+                .map(|size| crate::host::quota::parse_size(size));
             if let Some(bytes) = size.transpose()?.filter(|bytes| *bytes > 0) {
                 disk::create_dir_all(&half, 0o755)?;
                 crate::host::quota::limit(&[&half], bytes)?;
@@ -129,7 +144,7 @@ impl VolumeDir {
     pub(crate) fn info(&self, record: &VolumeRecord) -> VolumeInfo {
         VolumeInfo {
             name: record.name.clone(),
-            driver: "local".to_owned(),
+            driver: record.driver().to_owned(),
             mountpoint: self.data(&record.name),
             created: record.created,
             labels: record.labels.clone(),

@@ -144,6 +144,7 @@ fn point(kind: MountPointKind, target: &str) -> Result<MountPoint> {
         subpath: String::new(),
         submounts: Submounts::Included,
         has_device: false,
+        plugin: None,
         image_id: String::new(),
     })
 }

@@ -47,11 +47,6 @@ pub(super) fn check(options: &Options) -> Result<()> {
     Ok(())
 }
 
-/// Whether the volume's data is elsewhere, and mounted while it is in use.
-pub(crate) fn has_device(options: &Options) -> bool {
-    options.contains_key("device")
-}
-
 /// Blocks, for as long as a server takes. The error leaves out `o`, which may hold a password.
 pub(crate) fn mount_device(options: &Options, target: &Path) -> Result<()> {
     let [kind, device, words] =

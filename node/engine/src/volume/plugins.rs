@@ -296,7 +296,8 @@ impl Plugin {
     }
 
     fn error(&self, method: &str, reason: &str) -> EngineError {
-        let message = format!("plugin `{}` failed at {method}: {}", self.name, printable(reason));
+        let message =
+            format!("plugin `{}` failed at {method}: {}", self.name, printable(reason, 1_000));
         EngineError::Setting { kind: ErrorKind::Internal, message }
     }
 }

@@ -12,7 +12,8 @@ use crate::host::mounts::{is_mounted, unmount};
 use crate::images::resolve_error;
 use crate::images::rootfs::{self, Layers};
 use crate::info::{MountPoint, MountPointKind};
-use crate::volume::{self, GetVolume, ListVolumes, VolumeActor};
+use crate::volume::ListVolumes;
+use crate::volume::drivers::Drivers;
 use actix::Addr;
 use nix::mount::{MsFlags, mount};
 use shoal_image::{ImageLease, ImageStore};
@@ -25,7 +26,7 @@ pub(crate) struct Sources {
     /// Mount points of images and shared memory.
     dir: PathBuf,
     images: ImageStore,
-    volumes: Addr<VolumeActor>,
+    drivers: Drivers,
     events: Addr<EventBus>,
     book: Mutex<Book>,
 }
@@ -53,10 +54,10 @@ impl Sources {
     pub(crate) fn new(
         data_root: &Path,
         images: ImageStore,
-        volumes: Addr<VolumeActor>,
+        drivers: Drivers,
         events: Addr<EventBus>,
     ) -> Self {
-        Self { dir: data_root.join("mounts"), images, volumes, events, book: Mutex::default() }
+        Self { dir: data_root.join("mounts"), images, drivers, events, book: Mutex::default() }
     }
 
     /// Where a running, shareable container has its `/dev/shm`.
@@ -139,13 +140,15 @@ impl Sources {
 
     /// Unmounts what an earlier engine left, and no running container uses.
     pub(crate) async fn sweep(&self) -> Result<()> {
-        let volumes = self.volumes.send(ListVolumes).await?.into_iter();
-        let devices =
-            volumes.filter(|one| volume::has_device(&one.options)).map(|one| one.mountpoint);
+        let volumes = self.drivers.volumes.send(ListVolumes).await?.into_iter();
+        let devices = volumes.filter(|one| one.is_elsewhere()).map(|one| one.mountpoint);
         let own = std::fs::read_dir(&self.dir).into_iter().flatten().flatten();
         let mut paths: Vec<_> = own.map(|entry| entry.path()).chain(devices).collect();
         paths.retain(|path| !self.book().users.contains_key(path));
-        self.release(Held(paths)).await;
+        // The engine's start must not wait for a plugin. It learns of the unmount before the volume's next mount.
+        for path in paths {
+            self.unmount(path).await;
+        }
         Ok(())
     }
 
@@ -173,19 +176,26 @@ impl Sources {
             if *users > 0 {
                 continue;
             }
-            let (point, is_own) = (path.clone(), path.starts_with(&self.dir));
-            let unmounting = blocking("unmount", move || {
-                unmount(&point)?;
-                if is_own { disk::remove_dir_all(&point) } else { Ok(()) }
-            });
-            if let Err(err) = unmounting.await {
-                tracing::warn!(err = chain(&err), "an unused mount is left");
+            self.unmount(path.clone()).await;
+            if let Err(err) = self.drivers.release(&path).await {
+                tracing::warn!(err = chain(&err), "a plugin keeps an unused volume mounted");
             }
             let mut book = self.book();
             // If only the book and this call hold the counter, nobody is waiting for it.
             if Arc::strong_count(&counter) == 2 {
                 book.users.remove(&path);
             }
+        }
+    }
+
+    async fn unmount(&self, point: PathBuf) {
+        let is_own = point.starts_with(&self.dir);
+        let unmounting = blocking("unmount", move || {
+            unmount(&point)?;
+            if is_own { disk::remove_dir_all(&point) } else { Ok(()) }
+        });
+        if let Err(err) = unmounting.await {
+            tracing::warn!(err = chain(&err), "an unused mount is left");
         }
     }
 
@@ -196,10 +206,7 @@ impl Sources {
         disk::create_dir_all(&path, 0o700)?;
         let failed = EngineError::disk("mount", path.clone());
         match source {
-            Source::Device { volume } => {
-                let options = self.volumes.send(GetVolume(volume.to_owned())).await??.options;
-                blocking("volume mount", move || volume::mount_device(&options, &path)).await
-            }
+            Source::Device { volume } => self.drivers.mount(volume).await,
             Source::Image { id } => {
                 let image = self.images.resolve(id).map_err(|err| resolve_error(id, err))?;
                 let mut lower = match self.images.prepare_rootfs(&image).await {
@@ -245,5 +252,5 @@ fn sources(points: &[MountPoint]) -> Vec<(PathBuf, Source<'_>)> {
 
 fn volume_event(action: &str, point: &MountPoint, id: ContainerId) -> Event {
     let event = Event::new(EventType::Volume, action, &point.name, crate::clock::now());
-    event.with("driver", "local").with("container", id.to_string())
+    event.with("driver", point.driver()).with("container", id.to_string())
 }
