@@ -1,6 +1,8 @@
 //! The cluster object: settings, certificate authority, join tokens.
 
 use crate::route::ProxySettings;
+use crate::volume::policy::ClusterBackupPolicy;
+use crate::volume::status::Backups;
 use crate::{ClusterId, Labels, Meta, NodeId, NodeRole, Timestamp, fence};
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
@@ -257,6 +259,8 @@ pub struct Cluster {
     pub former_managers: Vec<FormerManager>,
     /// The newest 64, oldest first.
     pub single_use_tokens: Vec<SingleUseToken>,
+    pub backup_policy: Option<ClusterBackupPolicy>,
+    pub backups: Backups,
 }
 
 /// Maximum length of [`Cluster::former_managers`].

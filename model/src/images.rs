@@ -56,6 +56,9 @@ pub enum ImageRequest {
     Needs(Vec<HeldImage>),
     /// A manager asks whether the images of a service would survive the loss of a node. The answer is a [`SecondCopy`].
     SecondCopy(ServiceId),
+    /// A manager asks whether no registry has this image. The answer is an `Option<bool>`, which is `None` if no node
+    /// has it.
+    IsHomeMade(Digest),
 }
 
 /// An image on a node.

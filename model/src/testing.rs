@@ -29,6 +29,8 @@ pub fn cluster(spec: ClusterSpec) -> Cluster {
         former_fence: None,
         former_managers: Vec::new(),
         single_use_tokens: Vec::new(),
+        backup_policy: None,
+        backups: Default::default(),
         unlock_key: None,
         next_unlock_key: None,
         version_before_key: None,

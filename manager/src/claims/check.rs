@@ -135,7 +135,11 @@ impl Claim for ImageRequest {
                 tags.truncate(ENTRIES_MAX);
                 Self::Permit { peer, image, tags, key }
             }
-            Self::Resolve(_) | Self::Release(_) | Self::Builders | Self::SecondCopy(_) => self,
+            Self::Resolve(_)
+            | Self::Release(_)
+            | Self::Builders
+            | Self::SecondCopy(_)
+            | Self::IsHomeMade(_) => self,
         })
     }
 }

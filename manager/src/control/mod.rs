@@ -8,6 +8,7 @@ mod answer;
 pub(crate) mod canary;
 mod certificate;
 mod cluster;
+mod cluster_backup;
 mod crashes;
 mod error;
 mod execute;

@@ -17,6 +17,7 @@ use crate::context::Context;
 use crate::store::State;
 use catalogue::Catalogue;
 use downloads::Downloads;
+use shoal_model::digest::Digest;
 use shoal_model::images::{
     DownloadPlan, DownloadState, HeldImage, ImageDirectives, ImageRequest, NameClaims, Needs,
     SecondCopy,
@@ -87,6 +88,9 @@ impl Tracker {
             }
             ImageRequest::Needs(held) => stream.reply(&self.needs(caller, &held).await).await,
             ImageRequest::SecondCopy(id) => stream.reply(&self.second_copy(caller, id)).await,
+            ImageRequest::IsHomeMade(image) => {
+                stream.reply(&self.is_home_made(caller, &image).await).await
+            }
             ImageRequest::Release(image) => {
                 let released = self.with(|term, state, now_ms| {
                     require_sharing(state)?;
@@ -168,6 +172,21 @@ impl Tracker {
                 }
             })
         })
+    }
+
+    async fn is_home_made(&self, caller: NodeId, image: &Digest) -> Result<Option<bool>, RpcError> {
+        loop {
+            let answer = self.with(|term, state, now_ms| {
+                require(catalogue::is_manager(state, caller))?;
+                // One voice is enough: a worker that names a registry must not keep an image out of the backups.
+                let voices = term.catalogue.holders(image).map(|(_, held)| held.home_made);
+                Ok(term.is_settled(state, now_ms).then(|| voices.max()))
+            })?;
+            match answer {
+                Some(answer) => return Ok(answer),
+                None => tokio::time::sleep(Duration::from_millis(20)).await,
+            }
+        }
     }
 
     fn guide(&self, caller: NodeId, want: &DownloadState) -> Result<DownloadPlan, RpcError> {

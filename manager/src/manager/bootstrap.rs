@@ -109,6 +109,8 @@ pub fn found(
         former_fence: None,
         former_managers: Vec::new(),
         single_use_tokens: Vec::new(),
+        backup_policy: None,
+        backups: Default::default(),
         unlock_key: None,
         next_unlock_key: request.spec.autolock.then(|| ids.unlock_key()),
         version_before_key: None,

@@ -18,6 +18,7 @@ mod kinds;
 mod networks;
 mod nodes;
 mod removals;
+mod repositories;
 mod routes;
 mod rules;
 pub mod snapshot;

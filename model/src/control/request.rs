@@ -11,11 +11,12 @@ use crate::node::NodeSpec;
 use crate::secret::{SecretKind, SecretSpec};
 use crate::stack::{DeployOptions, Item};
 use crate::volume::credentials::Credentials;
-use crate::volume::status::BackupChoice;
+use crate::volume::policy::ClusterBackupPolicy;
+use crate::volume::status::{BackupChoice, MadeBackup};
 use crate::volume::{Repository, Source, VolumePolicy};
 use crate::{
-    Cluster, ClusterSpec, ContainerId, DeploymentId, NetworkId, NodeId, OperationId, Secret, SecretId,
-    ServiceId, ServiceSpec, Task, TaskId, Timestamp, Version, Volume, VolumeId,
+    Cluster, ClusterSpec, ContainerId, DeploymentId, NetworkId, NodeId, OperationId, Secret,
+    SecretId, ServiceId, ServiceSpec, Task, TaskId, Timestamp, Version, Volume, VolumeId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -319,6 +320,15 @@ requests! {
     } -> ();
     /// The credentials in the secret with this name. They are for a manager's daemon, which never shows them.
     GetBackupCredentials(String) -> Credentials;
+    /// Say how the cluster's own state is backed up. `None` turns that off.
+    SetClusterBackup(Option<Box<ClusterBackupPolicy>>) -> ();
+    /// Make a backup of the cluster's state due now. The leader's daemon makes it.
+    BackUpCluster(OperationId) -> ();
+    /// The leader's daemon says how a backup of the cluster's state has ended.
+    EndClusterBackup {
+        id: OperationId,
+        outcome: Result<MadeBackup, String>,
+    } -> ();
 }
 
 /// The action of a [`SteerService`].

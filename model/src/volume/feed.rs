@@ -29,6 +29,9 @@ pub struct VolumeOrder {
     pub peers: Vec<Peer>,
     /// Only for the holder while a backup is wanted.
     pub backup_credentials: Option<Credentials>,
+    /// This backup may create its repository. Of those that are wanted for one location only one may, because two
+    /// runs of `restic init` at once leave a repository with keys that don't open it.
+    pub may_create_repository: bool,
     /// Only for the target while it stages a backup.
     pub restore_credentials: Option<Credentials>,
 }

@@ -2,6 +2,7 @@
 
 pub mod credentials;
 pub mod feed;
+pub mod place;
 pub mod policy;
 pub mod sharing;
 pub mod status;

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 /// The secret with a repository's credentials, unless the user names another.
 pub const SECRET_DEFAULT: &str = "backup";
+/// The same for the cluster's own state.
+pub const CLUSTER_SECRET_DEFAULT: &str = "cluster-backup";
 /// The default of [`BackupPolicy::pause_max`].
 pub const PAUSE_MAX_DEFAULT: Duration = Duration::from_secs(10);
 /// The default of [`CopyPolicy::every`].
@@ -43,6 +45,16 @@ pub struct BackupPolicy {
     pub before: Option<String>,
     /// A shell command that runs in the task once the files have been read, whether that worked or not.
     pub after: Option<String>,
+}
+
+/// Where and when the cluster's own state is backed up, with the images that no registry has.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterBackupPolicy {
+    /// It holds the cluster's keys, so no volume shares its location or its password.
+    pub repository: Repository,
+    /// `None`: only when the user asks.
+    pub schedule: Option<Schedule>,
+    pub keep: Retention,
 }
 
 /// How many backups are kept, as with `restic forget`. If all are zero, none is ever removed.

@@ -115,6 +115,8 @@ impl Redact for Cluster {
             version_before_key: None,
             former_managers: self.former_managers,
             single_use_tokens: Vec::new(),
+            backup_policy: self.backup_policy,
+            backups: self.backups,
         }
     }
 }

@@ -1,0 +1,92 @@
+//! The credentials of repositories, and who may have them.
+//!
+//! Workers get the credentials of their volumes' repositories. The repository of the cluster's state holds the key of
+//! the authority and all secrets, so it shares neither its location nor its password with one of those.
+
+use super::state::State;
+use shoal_model::secret::SecretKind;
+use shoal_model::volume::credentials::{Credentials, PASSWORD, SSH_KNOWN_HOSTS};
+use shoal_model::volume::place::{Place, is_same_place};
+use shoal_model::volume::{Repository, Source};
+
+impl State {
+    /// The credentials that a node may have for the repository of a volume.
+    ///
+    /// # Errors
+    /// Says what is wrong with the location or the secret, for the user.
+    pub fn volume_credentials(&self, repository: &Repository) -> Result<Credentials, String> {
+        let credentials = self.credentials_of(repository)?;
+        match self.cluster().and_then(|it| it.backup_policy.as_ref()) {
+            Some(policy) => self.keep_apart(&policy.repository, repository).map(|()| credentials),
+            None => Ok(credentials),
+        }
+    }
+
+    /// The credentials of any repository. They are for a manager alone.
+    ///
+    /// # Errors
+    /// Says what is wrong with the location or the secret, for the user.
+    pub fn credentials_of(&self, repository: &Repository) -> Result<Credentials, String> {
+        let place = Place::parse(&repository.location);
+        let place = place.map_err(|why| format!("invalid location of a repository: {why}"))?;
+        let (credentials, secret) = (self.credentials_in(&repository.secret)?, &repository.secret);
+        let has_ssh =
+            credentials.ssh_key.is_some() && credentials.variables.0.contains_key(SSH_KNOWN_HOSTS);
+        if matches!(place, Place::Sftp { .. }) && !has_ssh {
+            return Err(format!(
+                "secret `{secret}` can't open an SFTP repository: it needs a line {SSH_KNOWN_HOSTS}=… from \
+                 `ssh-keyscan`, and then a private key"
+            ));
+        }
+        Ok(credentials)
+    }
+
+    /// Whether the cluster's state may go to `own`.
+    pub(crate) fn check_cluster_repository(&self, own: &Repository) -> Result<(), String> {
+        self.credentials_of(own)?;
+        let declared = self.services().flat_map(|it| it.spec.volumes.values());
+        let policies = self.volumes().map(|it| &it.policy).chain(declared);
+        let restored =
+            self.volumes().filter_map(|it| match &it.status.operation.as_ref()?.source {
+                Source::Backup { repository, .. } => Some(repository),
+                Source::Holder | Source::Copy | Source::Empty => None,
+            });
+        let written = policies.filter_map(|it| Some(&it.backup.as_ref()?.repository));
+        written.chain(restored).try_for_each(|other| self.keep_apart(own, other))
+    }
+
+    fn keep_apart(&self, cluster: &Repository, volume: &Repository) -> Result<(), String> {
+        const WHY: &str =
+            "workers can open the backups of volumes, and those of the cluster hold its keys";
+        if is_same_place(&cluster.location, &volume.location) {
+            return Err(format!(
+                "`{}` can't hold both volumes and the cluster's state: {WHY}: use another location",
+                volume.location
+            ));
+        }
+        let password =
+            |it: &Repository| self.credentials_in(&it.secret).ok()?.variables.0.remove(PASSWORD);
+        if cluster.secret == volume.secret
+            || password(cluster).is_some_and(|it| Some(it) == password(volume))
+        {
+            return Err(format!(
+                "secret `{}` of a volume and secret `{}` of the cluster's state have the same password: {WHY}: use \
+                 a secret with another {PASSWORD}",
+                volume.secret, cluster.secret
+            ));
+        }
+        Ok(())
+    }
+
+    fn credentials_in(&self, name: &str) -> Result<Credentials, String> {
+        let shown = name.escape_debug();
+        let secret = self.secret_by_name(SecretKind::Secret, name).ok_or_else(|| {
+            format!(
+                "secret `{shown}` does not exist: create it with a line {PASSWORD}=…, by `shoal secret create \
+                 {shown} FILE`"
+            )
+        })?;
+        Credentials::parse(&secret.newest.data.0)
+            .map_err(|why| format!("secret `{shown}` can't open a repository: {why}"))
+    }
+}

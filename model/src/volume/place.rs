@@ -1,0 +1,113 @@
+//! Where a repository is. Only these three kinds are taken: others, such as `rclone:`, would run programs on a node.
+
+/// Maximum bytes of a repository's location.
+const LOCATION_BYTES_MAX: usize = 1024;
+
+/// A checked location of a repository.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Place<'a> {
+    /// An absolute path on the node.
+    Folder(&'a str),
+    S3,
+    Sftp {
+        /// `USER@HOST` or `HOST`.
+        login: &'a str,
+        port: Option<u16>,
+    },
+}
+
+impl<'a> Place<'a> {
+    /// Reads a location as restic writes it.
+    ///
+    /// # Errors
+    ///
+    /// Says what is expected. It does not quote the location, which may hold a password by mistake.
+    pub fn parse(location: &'a str) -> Result<Self, &'static str> {
+        if location.len() > LOCATION_BYTES_MAX || location.contains(char::is_control) {
+            Err("it is too long, or has a control character")
+        } else if location.starts_with('/') {
+            let is_plain = location != "/" && location.split('/').all(|part| part != "..");
+            is_plain
+                .then_some(Self::Folder(location))
+                .ok_or("a folder can't be `/`, or have `..` in its path")
+        } else if let Some(rest) = location.strip_prefix("s3:") {
+            match without_scheme(rest).split_once('/') {
+                Some((host, _)) if host.contains('@') => {
+                    Err("the keys of S3 belong into the secret")
+                }
+                Some((host, bucket)) if !host.is_empty() && !bucket.is_empty() => Ok(Self::S3),
+                _ => Err("expected `s3:HOST/BUCKET[/PATH]` or `s3:http://HOST:PORT/BUCKET[/PATH]`"),
+            }
+        } else if let Some(rest) = location.strip_prefix("sftp:") {
+            Self::sftp(rest)
+                .ok_or("expected `sftp:USER@HOST:/PATH` or `sftp://USER@HOST:PORT//PATH`")
+        } else {
+            Err("expected `s3:HOST/BUCKET`, `sftp:USER@HOST:/PATH`, or an absolute path")
+        }
+    }
+
+    fn sftp(rest: &'a str) -> Option<Self> {
+        let (login, port, path) = match rest.strip_prefix("//") {
+            Some(url) => {
+                let (server, path) = url.split_once('/')?;
+                match server.split_once(':') {
+                    Some((login, port)) => (login, Some(port.parse().ok()?), path),
+                    None => (server, None, path),
+                }
+            }
+            None => rest.split_once(':').map(|(login, path)| (login, None, path))?,
+        };
+        // The login becomes an argument of ssh.
+        let is_name = |name: &str| {
+            name.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '_')
+                && name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
+        };
+        (login.splitn(2, '@').all(is_name) && !path.is_empty())
+            .then_some(Self::Sftp { login, port })
+    }
+}
+
+/// Whether two locations name one repository, as far as their texts tell.
+pub fn is_same_place(one: &str, other: &str) -> bool {
+    let parts = |location| {
+        let rest = str::strip_prefix(location, "s3:").map_or(location, without_scheme);
+        rest.split('/').filter(|part| !matches!(*part, "" | "."))
+    };
+    parts(one).eq(parts(other))
+}
+
+fn without_scheme(url: &str) -> &str {
+    ["https://", "http://", "//"].iter().find_map(|scheme| url.strip_prefix(scheme)).unwrap_or(url)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn three_kinds_of_place_are_read() {
+        let sftp = |login, port| Ok(Place::Sftp { login, port });
+        assert_eq!(Place::parse("/mnt/b"), Ok(Place::Folder("/mnt/b")));
+        assert_eq!(Place::parse("s3:http://10.0.0.1:9000/b/c"), Ok(Place::S3));
+        assert_eq!(Place::parse("sftp:me@box.example:/b"), sftp("me@box.example", None));
+        assert_eq!(Place::parse("sftp://me@box:23//b"), sftp("me@box", Some(23)));
+        assert!(is_same_place("s3:host/b/", "s3:https://host/b") && !is_same_place("/a", "/a/b"));
+    }
+
+    #[test]
+    fn a_location_runs_no_program_and_holds_no_password() {
+        let refused = [
+            "rclone:a:b",
+            "sftp:-oProxyCommand=x:/b",
+            "sftp:me@box -oX=y:/b",
+            "sftp://me:pass@box//b",
+            "s3:https://key:secret@host/b",
+            "s3:host",
+            "b",
+            "/a/../b",
+        ];
+        for location in refused {
+            assert!(Place::parse(location).is_err(), "{location}");
+        }
+    }
+}
