@@ -556,6 +556,12 @@ impl TaskSpec {
         both.into_iter().filter_map(|(kind, probe)| Some((kind, probe.as_ref()?)))
     }
 
+    /// The first mount of the volume with this name.
+    pub fn mount_of(&self, volume: &str) -> Option<&Mount> {
+        let mut mounts = self.container.mounts.iter();
+        mounts.find(|mount| matches!(&mount.kind, MountKind::Volume { name, .. } if name == volume))
+    }
+
     /// Names of the named volumes that it mounts, in order of appearance.
     pub fn named_volumes(&self) -> impl Iterator<Item = &str> {
         self.container.mounts.iter().filter_map(|mount| match &mount.kind {

@@ -306,7 +306,8 @@ impl Cluster {
     /// Gives the request a node.
     pub(crate) fn place(&mut self, request: &TaskRequest, node: u32) {
         let node_id = self.node(node).id;
-        self.volumes.bind(request, node_id);
+        let plugins = self.node(node).plugins().to_vec();
+        self.volumes.bind(request, node_id, &plugins);
         let entry = TaskEntry {
             node,
             reserved: request.spec.resources.reservations,

@@ -1,8 +1,7 @@
 //! The volumes of the cluster, and the nodes to which they restrict a task.
 
 use crate::request::TaskRequest;
-use shoal_model::spec::MountKind;
-use shoal_model::volume::{Claim, SlotKey, claimed};
+use shoal_model::volume::{Claim, SlotKey, VolumePlugin, claimed};
 use shoal_model::{NodeId, Volume, VolumeId};
 use std::collections::BTreeMap;
 
@@ -51,10 +50,20 @@ impl Volumes {
     }
 
     /// Binds the request's slot to its volumes on a node, ahead of the store, so that the next placement sees them.
-    pub(crate) fn bind(&mut self, request: &TaskRequest, node_id: NodeId) {
+    pub(crate) fn bind(
+        &mut self,
+        request: &TaskRequest,
+        node_id: NodeId,
+        plugins: &[VolumePlugin],
+    ) {
         for name in mounted(request) {
             let named = self.by_name.entry(name.to_owned()).or_default();
-            let volume = named.entry(node_id).or_insert_with(|| planned(request, name, node_id));
+            let volume = named.entry(node_id).or_insert_with(|| {
+                Volume::for_task(VolumeId::MIN, name, node_id, &request.spec, plugins)
+            });
+            if volume.is_shared() {
+                continue;
+            }
             volume.bound_slots.insert(request.slot_key());
             self.bindings.entry(request.slot_key()).or_default().insert(name.to_owned(), node_id);
         }
@@ -68,6 +77,12 @@ impl Volumes {
                 return Some(Home { volume, nodes: vec![*node_id], is_own: true });
             }
             let named = self.by_name.get(volume)?.values();
+            // On any other node a bare name would make an empty local volume.
+            let shared = named.clone().filter(|it| it.is_shared()).map(|it| it.node_id);
+            let nodes: Vec<_> = shared.collect();
+            if !nodes.is_empty() && !describes(request, volume) {
+                return Some(Home { volume, nodes, is_own: false });
+            }
             let (claim, found) = claimed(named, slot, &request.service_name)?;
             let nodes = found.iter().map(|it| it.node_id).collect();
             Some(Home { volume, nodes, is_own: claim == Claim::SameSlot })
@@ -81,12 +96,8 @@ fn mounted(request: &TaskRequest) -> impl Iterator<Item = &str> {
     request.spec.named_volumes().filter(|_| request.slot != 0)
 }
 
-/// Stands in for a volume until the store has created it.
-fn planned(request: &TaskRequest, name: &str, node_id: NodeId) -> Volume {
-    let options = request.spec.container.mounts.iter().find_map(|mount| match &mount.kind {
-        MountKind::Volume { name: own, options, .. } if own == name => Some(options.clone()),
-        MountKind::Volume { .. } | MountKind::Bind { .. } | MountKind::Tmpfs { .. } => None,
-    });
-    let options = options.unwrap_or_default();
-    Volume { options, ..Volume::new(VolumeId::MIN, name.to_owned(), node_id) }
+/// Whether the task's mount says where the volume's data is, so that any node could mount it.
+fn describes(request: &TaskRequest, volume: &str) -> bool {
+    let mount = request.spec.mount_of(volume);
+    mount.is_some_and(|it| it.plugin().is_some() || it.is_shared(&[]))
 }

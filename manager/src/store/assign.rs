@@ -7,12 +7,11 @@ use super::tasks::slot_of;
 use super::transaction::Transaction;
 use shoal_model::command::{ObjectKey, Rejection};
 use shoal_model::network::Endpoint;
-use shoal_model::spec::MountKind;
+use shoal_model::spec::OnPartition;
 use shoal_model::task::VolumeAttachment;
 use shoal_model::volume::{SlotName, USED_BY_MAX};
 use shoal_model::{
-    Labels, NodeId, Task, TaskId, TaskSpec, TaskState, TaskStatus, Version, Volume, VolumeId,
-    template,
+    NodeId, Task, TaskId, TaskSpec, TaskState, TaskStatus, Version, Volume, VolumeId, template,
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -55,6 +54,12 @@ impl Transaction<'_> {
         }
         task.named_resources =
             node.map(|it| named_resources(self.state, &task, it)).unwrap_or_default();
+        // Only the node tells whether a plugin's volume is shared.
+        if let Some((node, service)) = node.zip(self.state.service(task.service_id))
+            && service.spec.on_partition_with(node.volume_plugins()) == OnPartition::Stop
+        {
+            task.on_partition = OnPartition::Stop;
+        }
         task.endpoints = endpoints.to_vec();
         task.volumes = self.attach_volumes(&task, node_id, new_volumes)?;
         task.node_id = Some(node_id);
@@ -79,13 +84,15 @@ impl Transaction<'_> {
         for name in names {
             let existing = self.state.volume_by_name(node_id, name);
             let (id, must_exist) = match existing {
-                Some(volume) => (volume.id, volume.materialized),
+                Some(volume) => (volume.id, volume.materialized && !volume.is_shared()),
                 None => (self.make_volume(task, node_id, name, new_volumes)?, false),
             };
             if task.slot != 0 {
                 let user = SlotName { service: task.service_name.clone(), slot: task.slot };
                 self.change(id, |volume: &mut Volume| {
-                    volume.bound_slots.insert(slot_of(task));
+                    if !volume.is_shared() {
+                        volume.bound_slots.insert(slot_of(task));
+                    }
                     if !volume.used_by.contains(&user) {
                         volume.used_by.push(user);
                         volume.used_by.drain(..volume.used_by.len().saturating_sub(USED_BY_MAX));
@@ -115,27 +122,9 @@ impl Transaction<'_> {
         if self.state.volume(id).is_some() {
             return Err(Rejection::Exists(ObjectKey::Volume(id)));
         }
-        let (driver, options, labels) = volume_settings(task, name);
-        self.insert(Volume {
-            driver,
-            labels,
-            options,
-            ..Volume::new(id, name.to_owned(), node_id)
-        });
+        let plugins = self.state.node(node_id).map_or(&[][..], |node| node.volume_plugins());
+        let volume = Volume::for_task(id, name, node_id, &task.spec, plugins);
+        self.insert(volume);
         Ok(id)
     }
-}
-
-/// Driver, options and labels of the first mount that names the volume.
-fn volume_settings(task: &Task, wanted: &str) -> (String, Labels, Labels) {
-    let mounts = task.spec.container.mounts.iter();
-    let mut settings = mounts.filter_map(|mount| match &mount.kind {
-        MountKind::Volume { name, driver, options, labels, .. } if name == wanted => {
-            Some((driver.clone(), options.clone(), labels.clone()))
-        }
-        MountKind::Volume { .. } | MountKind::Bind { .. } | MountKind::Tmpfs { .. } => None,
-    });
-    let (driver, options, labels) = settings.next().unwrap_or_default();
-    let driver = if driver.is_empty() { "local".to_owned() } else { driver };
-    (driver, options, labels)
 }

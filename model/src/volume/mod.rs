@@ -10,7 +10,8 @@ pub mod status;
 pub use policy::{BackupPolicy, CopyPolicy, Repository, Retention, VolumePolicy};
 pub use status::{Fate, Layout, Operation, Source, Step, VolumeStatus};
 
-use crate::{Labels, Meta, NodeId, ServiceId, VolumeId};
+use crate::spec::MountKind;
+use crate::{Labels, Meta, NodeId, ServiceId, TaskSpec, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -127,6 +128,25 @@ impl Volume {
             declared: VolumePolicy::default(),
             status: VolumeStatus::default(),
         }
+    }
+
+    /// The volume that a task's mount makes on a node with these plugins.
+    pub fn for_task(
+        id: VolumeId,
+        name: &str,
+        node_id: NodeId,
+        spec: &TaskSpec,
+        plugins: &[VolumePlugin],
+    ) -> Self {
+        let mut volume = Self::new(id, name.to_owned(), node_id);
+        if let Some(mount) = spec.mount_of(name)
+            && let MountKind::Volume { options, labels, .. } = &mount.kind
+        {
+            volume.driver = mount.plugin().map_or(volume.driver, str::to_owned);
+            (volume.options, volume.labels) = (options.clone(), labels.clone());
+            volume.shared = mount.is_shared(plugins);
+        }
+        volume
     }
 
     /// Whether the data is on storage that all nodes reach. This object then stands for one node's way to it, and binds

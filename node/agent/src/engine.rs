@@ -7,6 +7,7 @@ use crate::runtime::{
     ContainerChange, ContainerPhase, Exit, Finding, Found, Health, Running, RuntimeError,
     TaskRuntime,
 };
+use crate::shared_volumes;
 use async_trait::async_trait;
 use futures_util::StreamExt;
 use shoal_engine::info::HealthStatus;
@@ -164,7 +165,7 @@ impl EngineRuntime {
                 Err(err) => return Err(error(err)),
             }
         }
-        Ok(())
+        shared_volumes::check(&self.engine, task).await
     }
 
     async fn inspect(&self, id: ContainerId) -> Result<Option<ContainerInfo>, RuntimeError> {

@@ -35,7 +35,8 @@ pub mod repair;
 mod reports;
 pub mod runtime;
 mod session;
-pub mod step;
+pub mod shared_volumes;
+mod step;
 mod task;
 mod tasks;
 #[cfg(test)]

@@ -62,8 +62,9 @@ impl Engine {
         let events = arbiters.start_shared(EventBus::new());
         let runtime = tokio::runtime::Handle::current();
         let volumes = arbiters.start_shared(VolumeActor::new(volume_dir, volumes, events.clone()));
-        let drivers =
-            Drivers { plugins: Plugins::new(&options.run_root), volumes: volumes.clone() };
+        let drivers = Drivers { plugins: Plugins::default(), volumes: volumes.clone() };
+        // The handshakes begin now, so that the node's first description has the plugins.
+        drivers.plugins.known();
         let env = Arc::new(Env {
             sources: Sources::new(
                 &options.data_root,

@@ -33,6 +33,7 @@ pub(crate) struct Env {
     pub(crate) networks: Networks,
     pub(crate) overlay: Overlay,
     pub(crate) volumes: Addr<VolumeActor>,
+    pub(crate) drivers: crate::volume::drivers::Drivers,
     pub(crate) events: Addr<EventBus>,
     /// Set as soon as the supervisor runs, which itself needs this `Env`.
     pub(crate) directory: OnceLock<Directory>,

@@ -137,7 +137,8 @@ impl SessionLoop {
                     }
                 }
                 _ = volumes.tick() => {
-                    if self.tasks.volumes().await != open.volumes {
+                    let plugins = self.tasks.shared().runtime.volume_plugins();
+                    if plugins != open.plugins || self.tasks.volumes().await != open.volumes {
                         self.describe(open).await?;
                     }
                 }
@@ -176,7 +177,7 @@ impl SessionLoop {
     async fn describe(&self, open: &mut Open) -> Result<(), SessionError> {
         open.volumes = self.tasks.volumes().await;
         let message = NodeMessage::Describe {
-            description: Box::new(open.description.borrow_and_update().clone()),
+            description: open.describe(self.tasks.shared().runtime.volume_plugins()),
             volumes: open.volumes.clone(),
         };
         open.send(&message).await

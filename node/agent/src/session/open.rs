@@ -6,6 +6,7 @@ use crate::lease::Lease;
 use crate::reports::Batch;
 use shoal_model::node::NodeDescription;
 use shoal_model::session::{NodeMessage, NodeVolumes};
+use shoal_model::volume::VolumePlugin;
 use shoal_transport::{Expect, RpcReceiver, RpcSender, RpcStream};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -57,6 +58,7 @@ pub(super) struct Open {
     /// The node description that was sent to this manager.
     pub(super) description: watch::Receiver<NodeDescription>,
     pub(super) volumes: NodeVolumes,
+    pub(super) plugins: Vec<VolumePlugin>,
     /// Whether a complete set of assignments has arrived.
     pub(super) synced: bool,
     /// When a hold was sent, by CLOCK_BOOTTIME, and the caller that waits for its confirmation.
@@ -90,11 +92,20 @@ impl Open {
             batches: 0,
             description,
             volumes: NodeVolumes::default(),
+            plugins: Vec::new(),
             synced: false,
             hold: None,
             draining: None,
             hold_ended: false,
         }
+    }
+
+    /// The node's description with these volume plugins, which then counts as sent.
+    pub(super) fn describe(&mut self, plugins: Vec<VolumePlugin>) -> Box<NodeDescription> {
+        let mut description = self.description.borrow_and_update().clone();
+        description.volumes.plugins.clone_from(&plugins);
+        self.plugins = plugins;
+        Box::new(description)
     }
 
     pub(super) async fn send(&mut self, message: &NodeMessage) -> Result<(), SessionError> {

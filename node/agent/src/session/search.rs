@@ -132,7 +132,7 @@ impl Search {
         let mut open = Open::new(addr, manager, opened?, self.description.clone());
         open.volumes = self.tasks.volumes().await;
         let hello = NodeMessage::Hello {
-            description: Box::new(open.description.borrow_and_update().clone()),
+            description: open.describe(self.tasks.shared().runtime.volume_plugins()),
             volumes: open.volumes.clone(),
         };
         open.send(&hello).await?;

@@ -13,7 +13,7 @@ use shoal_model::error::printable;
 use shoal_model::volume::VolumePlugin;
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -31,9 +31,8 @@ const ANSWER_BYTES_MAX: usize = 8 << 20;
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 /// The volume plugins of this machine. Clones share what is known about them.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Plugins {
-    dirs: Arc<[PathBuf]>,
     greetings: Arc<Mutex<BTreeMap<String, Greeting>>>,
 }
 
@@ -98,12 +97,6 @@ struct JsonSpec {
 }
 
 impl Plugins {
-    /// Looks in `plugins` below the run root, and then in Docker's directories.
-    pub(crate) fn new(run_root: &Path) -> Self {
-        let dirs = std::iter::once(run_root.join("plugins")).chain(DOCKER_DIRS.map(PathBuf::from));
-        Self { dirs: dirs.collect(), greetings: Arc::default() }
-    }
-
     /// The plugin with this name, once it has said that it provides volumes.
     pub(crate) async fn find(&self, name: &str) -> Result<Plugin> {
         let Some(plugin) = self.scan().into_iter().find(|it| it.name == name) else {
@@ -168,9 +161,9 @@ impl Plugins {
 
     /// Finds `NAME.sock`, `NAME.spec` and `NAME.json`, also in a directory `NAME`. The first of a name counts.
     fn scan(&self) -> Vec<Plugin> {
-        let entries = |dir: &Path| std::fs::read_dir(dir).into_iter().flatten().flatten();
+        let entries = |dir: &str| std::fs::read_dir(dir).into_iter().flatten().flatten();
         let mut found = BTreeMap::new();
-        for entry in self.dirs.iter().flat_map(|dir| entries(dir)) {
+        for entry in DOCKER_DIRS.into_iter().flat_map(entries) {
             let inside = entry.path().join(entry.file_name());
             let inside = ["sock", "spec", "json"].map(|kind| inside.with_added_extension(kind));
             for file in std::iter::once(entry.path()).chain(inside) {

@@ -1,0 +1,37 @@
+//! Keeps a task that may move between nodes from writing to one node's disk.
+
+use crate::runtime::RuntimeError;
+use shoal_engine::EngineHandle;
+use shoal_model::Task;
+use shoal_model::spec::MountKind;
+
+/// Checks that the task's plugins are there, and that its shared volumes are what their mounts describe.
+///
+/// The engine, like Docker's, takes an existing volume whatever options a mount has.
+pub(crate) async fn check(engine: &EngineHandle, task: &Task) -> Result<(), RuntimeError> {
+    for mount in &task.spec.container.mounts {
+        let MountKind::Volume { name, options, .. } = &mount.kind else { continue };
+        if let Some(plugin) = mount.plugin() {
+            // After a reboot the plugin may start later than the daemon.
+            if !engine.volume_plugins().iter().any(|it| it.name == plugin) {
+                let reason = format!("volume plugin `{plugin}` does not answer on this node");
+                return Err(RuntimeError::Unavailable { reason });
+            }
+        } else if mount.is_shared(&[]) {
+            let device = options.get("device");
+            let fits = match engine.volume_find(name).await {
+                Ok(found) if device.is_some() => found.options.get("device") == device,
+                Ok(found) => found.is_elsewhere(),
+                Err(_) => device.is_some(),
+            };
+            if !fits {
+                let reason = format!(
+                    "volume `{name}` is declared as shared, but on this node it is not that storage: give \
+                     the mount a `device` or a plugin, and a name that no other volume here has"
+                );
+                return Err(RuntimeError::Rejected { reason });
+            }
+        }
+    }
+    Ok(())
+}
