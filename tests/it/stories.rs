@@ -43,6 +43,19 @@ fn root_acme_orders_and_limits_outlive_their_leader() {
 }
 
 #[test]
+fn root_the_one_writer_of_a_shared_volume_is_fenced_before_it_moves() {
+    with_cluster(1, 2, async |test| {
+        test.fence_quickly().await;
+        tell(test, "shared_storage moves", &[]).await;
+    });
+}
+
+#[test]
+fn root_volumes_of_rclones_plugin_work_and_block_no_others() {
+    with_cluster(1, 2, async |test| tell(test, "shared_storage plugins", &[]).await);
+}
+
+#[test]
 fn root_jobs_keep_their_concurrency_and_schedules_their_overlap() {
     story("jobs");
 }
@@ -127,8 +140,8 @@ fn story(line: &str) {
 }
 
 /// Runs the script that the first word names, with the other words as arguments. Each line of its output asks for
-/// an [`act`], and is answered when that is done.
-async fn tell(test: &mut TestCluster, line: &str, variables: &[(&str, String)]) {
+/// an [`act`], and is answered with the id of that host's first process when that is done.
+pub(crate) async fn tell(test: &mut TestCluster, line: &str, variables: &[(&str, String)]) {
     test.allow_slow_restarts().await;
     let (name, arguments) = line.split_once(' ').unwrap_or((line, ""));
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("it/stories/{name}.sh"));
@@ -153,7 +166,8 @@ async fn tell(test: &mut TestCluster, line: &str, variables: &[(&str, String)]) 
     while let Some(request) = requests.next_line().await.unwrap() {
         let (action, host) = request.split_once(' ').unwrap();
         act(test, action, host).await;
-        answers.write_all(b"\n").await.unwrap();
+        let init = test.cluster().host(host).unwrap().init_pid.unwrap_or(0);
+        answers.write_all(format!("{init}\n").as_bytes()).await.unwrap();
     }
     let status = shell.wait().await.unwrap();
     let errors = std::fs::read_to_string(errors).unwrap();
@@ -170,6 +184,14 @@ async fn act(test: &mut TestCluster, action: &str, host: &str) {
             test.cluster_mut().host_mut(host).unwrap().stop_daemon().await.unwrap();
             test.cluster_mut().restart_daemon(host).await.unwrap();
         }
+        "crash" => {
+            test.cluster_mut().host_mut(host).unwrap().kill_daemon().await.unwrap();
+            test.cluster_mut().restart_daemon(host).await.unwrap();
+        }
+        "unplug" | "plug" => {
+            test.cluster().switch().set_cable(host, action == "plug").await.unwrap()
+        }
+        "find" => {}
         "shrink" => on_small_disk(test, host, SMALL_DISK_BYTES).await,
         "fill" => {
             fill(&inside(test, host, ""), 0);

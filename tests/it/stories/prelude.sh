@@ -10,7 +10,8 @@ nodes='manager1 manager2 manager3 worker1 worker2'
 docker() { timeout 90 "$DOCKER" "$@" 8>&- 9<&-; }
 shoal() { timeout 90 "$SHOAL" --host "$DOCKER_HOST" "$@" 8>&- 9<&-; }
 # `host ACTION NAME` does something to a machine: see `act` in ../stories.rs.
-host() { echo "$*" >&8; read -r _ <&9; }
+host() { echo "$*" >&8; read -r init_pid <&9; }
+inside() { host find $1; "$SHOAL" playground enter --init-pid $init_pid -- "${@:2}" 8>&- 9<&-; }
 use() { export DOCKER_HOST=unix://$HOSTS/$1/run/shoal.sock; }
 on() { (use $1; "${@:2}"); }
 everywhere() { local node; for node in $nodes; do on $node "$@" || return; done; }

@@ -32,7 +32,8 @@ moves() {
 # Starts rclone's plugin on a host. It ends with that host.
 start_rclone() {
     inside $1 mkdir -p /run/docker/plugins
-    inside $1 setsid -f rclone serve docker --base-dir $PWD/rclone-$1 --cache-dir $PWD/rclone-cache-$1 \
+    inside $1 setsid -f sh -c "echo \$\$ >rclone-$1.pid; exec \"\$@\"" sh \
+        rclone serve docker --base-dir $PWD/rclone-$1 --cache-dir $PWD/rclone-cache-$1 \
         --config $PWD/rclone.conf --log-file $PWD/rclone-$1.log 8>&- 9<&- 2>/dev/null
     soon has rclone on $1 docker info -f '{{.Plugins.Volume}}'
 }
@@ -65,7 +66,7 @@ plugins() {
     is 0 lines inside worker2 sed -n '/ fuse.rclone /p' /proc/self/mountinfo
 
     local plugin
-    plugin=$(inside worker2 fuser /run/docker/plugins/rclone.sock 2>/dev/null)
+    plugin=$(cat rclone-worker2.pid)
     inside worker2 kill -STOP $plugin
     docker run --rm -v own:/data busybox cat /data/task >late &
     is fine docker run --rm -v other:/data busybox echo fine

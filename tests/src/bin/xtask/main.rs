@@ -92,6 +92,8 @@ const PACKAGES: &[(&str, &str)] = &[
     ("etcd-server", "etcd"),
     ("postgresql", "pg_ctlcluster"),
     ("socat", "socat"),
+    ("rclone", "rclone"),
+    ("fuse3", "fusermount3"),
     ("procps", "sysctl"),
     ("mmdebstrap", "mmdebstrap"),
     ("binutils", "strip"),
