@@ -53,6 +53,10 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("shoal-ingress", &["shoal-proxy", "shoal-runtime", "shoal-model"]),
     ("shoal-agent", &["shoal-engine", "shoal-image", "shoal-transport", "shoal-model"]),
     (
+        "shoal-volumes",
+        &["shoal-engine", "shoal-tree", "shoal-transport", "shoal-model", "shoal-units"],
+    ),
+    (
         "shoal-build",
         &[
             "shoal-buildkit",
@@ -88,6 +92,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "shoal-api",
             "shoal-wire",
             "shoal-agent",
+            "shoal-volumes",
             "shoal-image",
             "shoal-http",
             "shoal-engine",

@@ -18,6 +18,7 @@ use crate::network::overlay::Overlay;
 use crate::options::EngineOptions;
 use crate::volume::drivers::Drivers;
 use crate::volume::plugins::Plugins;
+use crate::volume::gates::Gates;
 use crate::volume::sources::Sources;
 use crate::volume::{VolumeActor, VolumeDir};
 use actix::Addr;
@@ -61,7 +62,7 @@ impl Engine {
         let arbiters = Arc::new(arbiters);
         let events = arbiters.start_shared(EventBus::new());
         let runtime = tokio::runtime::Handle::current();
-        let volumes = arbiters.start_shared(VolumeActor::new(volume_dir, volumes, events.clone()));
+        let volumes = arbiters.start_shared(VolumeActor::new(volume_dir.clone(), volumes, events.clone()));
         let drivers = Drivers { plugins: Plugins::default(), volumes: volumes.clone() };
         // The handshakes begin now, so that the node's first description has the plugins.
         drivers.plugins.known();
@@ -74,6 +75,8 @@ impl Engine {
             ),
             policy: tokio::sync::watch::Sender::new(policy),
             volumes,
+            volume_dir,
+            gates: Gates::new(&options.data_root, &options.run_root),
             drivers,
             events: events.clone(),
             runtime: runtime.clone(),

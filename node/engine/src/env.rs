@@ -12,7 +12,8 @@ use crate::network::Networks;
 use crate::network::overlay::Overlay;
 use crate::oci::user::{Accounts, Identity};
 use crate::options::EngineOptions;
-use crate::volume::VolumeActor;
+use crate::volume::gates::Gates;
+use crate::volume::{VolumeActor, VolumeDir};
 use crate::volume::sources::Sources;
 use actix::Addr;
 use shoal_image::{Image, ImageStore};
@@ -34,6 +35,8 @@ pub(crate) struct Env {
     pub(crate) overlay: Overlay,
     pub(crate) volumes: Addr<VolumeActor>,
     pub(crate) drivers: crate::volume::drivers::Drivers,
+    pub(crate) volume_dir: VolumeDir,
+    pub(crate) gates: Gates,
     pub(crate) events: Addr<EventBus>,
     /// Set as soon as the supervisor runs, which itself needs this `Env`.
     pub(crate) directory: OnceLock<Directory>,

@@ -154,6 +154,9 @@ pub enum EngineError {
         /// The whole chain.
         reason: String,
     },
+    /// The cluster keeps containers from a volume, for now.
+    #[error("volume `{name}` is not available: {reason}")]
+    VolumeWithheld { name: String, reason: &'static str },
     /// A listener was too slow for the bounded queue.
     #[error(
         "{missed} events were lost because the listener was too slow; list again and resubscribe"
@@ -175,7 +178,7 @@ impl EngineError {
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::NoSuch { .. } | Self::NoNetwork { .. } => ErrorKind::NotFound,
-            Self::NameTaken { .. } | Self::Conflict { .. } => ErrorKind::Conflict,
+            Self::NameTaken { .. } | Self::Conflict { .. } | Self::VolumeWithheld { .. } => ErrorKind::Conflict,
             Self::AmbiguousPrefix { .. } | Self::BadName { .. } | Self::Invalid { .. } => {
                 ErrorKind::InvalidArgument
             }

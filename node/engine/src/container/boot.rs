@@ -42,6 +42,7 @@ impl ContainerActor {
         match err {
             EngineError::Attach { kind, .. } => *kind == ErrorKind::Unavailable,
             EngineError::NoOverlay { .. } => self.env.overlay.is_expected(),
+            EngineError::VolumeWithheld { .. } => true,
             _ => false,
         }
     }

@@ -370,11 +370,13 @@ impl Handler<Renew> for ContainerActor {
         let Some(run) = self.state.run() else {
             return Box::pin(std::future::ready(Ok(())));
         };
-        let (shim, id) = (run.shim.clone(), self.record.id);
+        let (shim, id, env) = (run.shim.clone(), self.record.id, Arc::clone(&self.env));
         Box::pin(async move {
             shim.renew_deadline(message.0.map(|fencing| fencing.deadline_boottime_ns))
                 .await
-                .map_err(|err| runtime_error("renew the lease of", id)(&err))
+                .map_err(|err| runtime_error("renew the lease of", id)(&err))?;
+            env.gates.note_fence(id, message.0.is_some());
+            Ok(())
         })
     }
 }

@@ -69,6 +69,7 @@ pub(crate) async fn start(input: StartInput) -> Result<Started> {
         Err(err) => {
             undo(&input.env, &input.record, made).await;
             input.env.sources.end_run(input.record.id).await;
+            input.env.gates.leave(input.record.id);
             Err(err)
         }
     }
@@ -206,6 +207,9 @@ struct Prepared {
 /// Layers, the user's number, and the sources of binds.
 async fn prepare(input: &StartInput) -> Result<Prepared> {
     let StartInput { env, record, dir, .. } = input;
+    let run = record.volume_run();
+    env.gates.enter(run, &record.mounts);
+    env.gates.check(&record.mounts, run.is_fenced)?;
     load_profile(&record.config.host).await?;
     let image = env.image(&record.image_id)?;
     let lower = env.lower(&image).await?;
@@ -366,7 +370,9 @@ async fn write_bundle(
     shim.stdio =
         StdioSpec { open_stdin: record.config.open_stdin, stdin_once: record.config.stdin_once };
     shim.fencing_deadline_ns = record.config.fencing.map(|fencing| fencing.deadline_boottime_ns);
-    shim.fencing_signal = record.config.fencing.map(|_| record.config.stop_signal_number());
+    // A task may get its first deadline while it runs.
+    let may_be_fenced = record.config.fencing.is_some() || record.config.owner.task().is_some();
+    shim.fencing_signal = may_be_fenced.then(|| record.config.stop_signal_number());
     shim.init = env.policy().wants_init(&record.config.host);
     shim.volatile = record.config.host.auto_remove;
     shim.remap.clone_from(&record.config.host.id_map);
@@ -403,6 +409,7 @@ pub(crate) struct Ended {
 pub(crate) async fn teardown(env: &Env, record: &ContainerRecord, shim: ShimHandle, lease: &Lease) {
     delete_shim(record.id, shim).await;
     env.sources.end_run(record.id).await;
+    env.gates.leave(record.id);
     wiring(env, record).release(lease).await;
     connect::announce(env, record.id, lease, &Lease::default()).await;
 }

@@ -10,6 +10,7 @@ pub(crate) mod list;
 pub(crate) mod networks;
 pub(crate) mod objects;
 pub(crate) mod observe;
+pub(crate) mod staging;
 
 use crate::config::signal;
 use crate::config::{ContainerConfig, Fencing, TerminalSize};

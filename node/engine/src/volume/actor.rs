@@ -19,8 +19,8 @@ const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
 /// Volumes and who uses them.
 #[derive(Debug)]
 pub(crate) struct VolumeActor {
-    dir: VolumeDir,
-    volumes: BTreeMap<String, VolumeRecord>,
+    pub(super) dir: VolumeDir,
+    pub(super) volumes: BTreeMap<String, VolumeRecord>,
     users: BTreeMap<String, BTreeSet<ContainerId>>,
     events: Addr<EventBus>,
     _guard: AbortOnPanic,

@@ -4,10 +4,13 @@ mod actor;
 pub(crate) mod copy;
 pub(crate) mod drivers;
 mod fill;
+pub(crate) mod gates;
+pub(crate) mod marks;
 pub(crate) mod mounts;
 mod options;
 pub(crate) mod plugins;
 pub(crate) mod sources;
+pub(crate) mod staging;
 
 pub(crate) use actor::{
     EnsureVolume, GetVolume, ListVolumes, RemoveVolume, UnuseVolumes, UseVolumes, VolumeActor,
@@ -26,6 +29,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 const RECORD_FILE: &str = "volume.json";
+
+/// The directory of the staged volumes.
+const STAGED: &str = ".staged";
 
 /// The record of a volume.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,7 +62,7 @@ impl VolumeDir {
         disk::create_dir_all(&root, 0o700)?;
         for entry in fs::read_dir(&root).map_err(EngineError::disk("read", &root))? {
             let entry = entry.map_err(EngineError::disk("read", &root))?;
-            if is_leftover(&entry) {
+            if is_leftover(&entry) && entry.file_name() != STAGED {
                 discard(&entry.path());
             } else {
                 fill::finish(&entry.path())?;
@@ -79,7 +85,11 @@ impl VolumeDir {
                 continue;
             }
             match disk::read_record::<VolumeRecord>(&entry.path().join(RECORD_FILE)) {
-                Ok(Some(record)) => drop(found.insert(record.name.clone(), record)),
+                Ok(Some(record)) => {
+                    // A volume that was set aside has only been renamed.
+                    let name = entry.file_name().to_string_lossy().into_owned();
+                    found.insert(name.clone(), VolumeRecord { name, ..record });
+                }
                 Ok(None) => {
                     tracing::warn!(path = %entry.path().display(), "a volume directory has no record")
                 }
@@ -93,6 +103,10 @@ impl VolumeDir {
 
     /// Makes a volume visible by one rename. Blocks.
     pub(crate) fn create(&self, record: &VolumeRecord) -> Result<()> {
+        self.create_at(&record.name, record)
+    }
+
+    fn create_at(&self, place: &str, record: &VolumeRecord) -> Result<()> {
         let half = self.0.join(".new");
         disk::remove_dir_all(&half)?;
         let made = (|| {
@@ -107,7 +121,7 @@ impl VolumeDir {
             }
             disk::create_dir_all(&half.join("_data"), 0o755)?;
             disk::write_record(&half.join(RECORD_FILE), record, Durability::Synced)?;
-            let path = self.0.join(&record.name);
+            let path = self.0.join(place);
             fs::rename(&half, &path).map_err(EngineError::disk("create", &path))?;
             disk::sync_dir(&self.0)
         })();

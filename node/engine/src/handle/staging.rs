@@ -1,0 +1,200 @@
+//! The engine's interface for moving and replacing the data of volumes. Every change can be repeated.
+
+use crate::disk::blocking;
+use crate::env::Env;
+use crate::error::{EngineError, Result};
+use crate::handle::EngineHandle;
+use crate::volume::gates::{Gate, VolumeRun};
+use crate::volume::marks::Stamp;
+use crate::volume::staging::{LocalVolume, Rearrange, Records, StagedVolume, VolumeStage};
+use crate::volume::{GetVolume, VolumeDir};
+use shoal_model::OperationId;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+impl EngineHandle {
+    /// Makes an empty volume beside the others, or finds the one that an earlier call has made.
+    ///
+    /// # Errors
+    /// The disk is full, or this node can't give the volume its layout or options.
+    pub async fn volume_stage(&self, stage: VolumeStage) -> Result<StagedVolume> {
+        self.rearrange(move |_, dir, _| dir.stage(&stage)).await
+    }
+
+    /// All staged volumes.
+    ///
+    /// # Errors
+    /// The disk can't be read.
+    pub async fn volume_staged(&self) -> Result<Vec<StagedVolume>> {
+        self.on_volumes(|dir| dir.staged()).await
+    }
+
+    /// Syncs a staged volume, and notes that it is whole. Only then can it be activated.
+    ///
+    /// # Errors
+    /// It does not exist, or the disk fails.
+    pub async fn volume_seal(&self, operation: OperationId) -> Result<()> {
+        self.on_volumes(move |dir| dir.seal(operation)).await
+    }
+
+    /// Deletes a staged volume, if there is one.
+    ///
+    /// # Errors
+    /// The disk fails.
+    pub async fn volume_unstage(&self, operation: OperationId) -> Result<()> {
+        self.on_volumes(move |dir| dir.unstage(operation)).await
+    }
+
+    /// Gives a sealed volume its name. The volume that has this name is closed and set aside.
+    ///
+    /// # Errors
+    /// There is no such sealed volume, or a container runs on the other one.
+    pub async fn volume_activate(&self, operation: OperationId) -> Result<()> {
+        self.rearrange(move |env, dir, records| {
+            let name = dir.sealed(operation)?.0.name;
+            if dir.path(&name).exists() {
+                vacate(env, &name)?;
+            }
+            dir.activate(records, operation)
+        })
+        .await
+    }
+
+    /// Closes a volume, and renames it to `NAME.aside-EPOCH`. Returns that name, under which it is open again.
+    ///
+    /// # Errors
+    /// There is no such volume, or a container runs on it.
+    pub async fn volume_set_aside(&self, name: &str, stamp: Stamp) -> Result<String> {
+        let name = self.known_volume(name).await?;
+        self.rearrange(move |env, dir, records| {
+            dir.stamp(&name, stamp)?;
+            vacate(env, &name)?;
+            dir.set_aside(records, &name, stamp.epoch)
+        })
+        .await
+    }
+
+    /// The name of the volume that was set aside with this stamp.
+    ///
+    /// # Errors
+    /// The disk can't be read.
+    pub async fn volume_find_aside(&self, stamp: Stamp) -> Result<Option<String>> {
+        self.on_volumes(move |dir| dir.find_aside(stamp)).await
+    }
+
+    /// The volume with this name, if there is one.
+    ///
+    /// # Errors
+    /// The disk can't be read.
+    pub async fn volume_local(&self, name: &str) -> Result<Option<LocalVolume>> {
+        let Ok(info) = self.engine.env.volumes.send(GetVolume(name.to_owned())).await? else {
+            return Ok(None);
+        };
+        self.on_volumes(move |dir| {
+            Ok(Some(LocalVolume {
+                stamp: Stamp::read(&dir.path(&info.name))?,
+                layout: dir.layout(&info.name)?,
+                is_on_disk: !info.is_elsewhere(),
+                data: info.mountpoint,
+            }))
+        })
+        .await
+    }
+
+    /// Notes whose data a volume has.
+    ///
+    /// # Errors
+    /// There is no such volume, or the disk fails.
+    pub async fn volume_stamp(&self, name: &str, stamp: Stamp) -> Result<()> {
+        let name = self.known_volume(name).await?;
+        self.on_volumes(move |dir| dir.stamp(&name, stamp)).await
+    }
+
+    /// Decides which containers may start on a volume, also after a reboot. Those that run are left alone.
+    ///
+    /// # Errors
+    /// There is no such volume, or the disk fails.
+    pub async fn volume_gate(&self, name: &str, gate: Gate) -> Result<()> {
+        let name = self.known_volume(name).await?;
+        self.rearrange(move |env, _, _| env.gates.set(&name, gate)).await
+    }
+
+    /// Lets containers start on a volume with standby copies until the next reboot. After each reboot they wait for
+    /// another call.
+    ///
+    /// # Errors
+    /// There is no such volume, or the disk fails.
+    pub async fn volume_confirm(&self, name: &str) -> Result<()> {
+        let name = self.known_volume(name).await?;
+        self.rearrange(move |env, _, _| env.gates.confirm(&name)).await
+    }
+
+    /// Undoes [`Self::volume_gate`] and [`Self::volume_confirm`] for all volumes but those in `keep`.
+    ///
+    /// # Errors
+    /// The disk fails.
+    pub async fn volume_release(&self, keep: BTreeSet<String>) -> Result<()> {
+        self.rearrange(move |env, _, records| {
+            let mut others = records.keys().filter(|name| !keep.contains(*name));
+            others.try_for_each(|name| env.gates.release(name))
+        })
+        .await
+    }
+
+    /// The containers that run on a volume, or are starting.
+    pub fn volume_runs(&self, name: &str) -> Vec<VolumeRun> {
+        self.engine.env.gates.runs(name)
+    }
+
+    /// Waits until [`Self::volume_runs`] differs from `known`.
+    pub async fn volume_runs_changed(&self, name: &str, known: &[VolumeRun]) {
+        self.engine.env.gates.changed(name, known).await;
+    }
+
+    /// Tells whether a container's volumes would let it start, provided that it is fenced.
+    ///
+    /// # Errors
+    /// [`EngineError::VolumeWithheld`], or an unknown container.
+    pub async fn check_volume_gates(&self, container: &str) -> Result<()> {
+        self.engine.env.gates.check(&self.entry(container).await?.info().mounts, true)
+    }
+
+    /// A name that comes from elsewhere becomes part of a path only if it is a volume's.
+    async fn known_volume(&self, name: &str) -> Result<String> {
+        Ok(self.engine.env.volumes.send(GetVolume(name.to_owned())).await??.name)
+    }
+
+    async fn on_volumes<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&VolumeDir) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let dir = self.engine.env.volume_dir.clone();
+        blocking("work on volumes", move || work(&dir)).await
+    }
+
+    /// The actor runs `work` to its end, in the order of the calls, even if the caller goes away.
+    async fn rearrange<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Env, &VolumeDir, &mut Records) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let env = Arc::clone(&self.engine.env);
+        let (answer, answered) = tokio::sync::oneshot::channel();
+        let work = move |dir: &VolumeDir, records: &mut Records| {
+            drop(answer.send(work(&env, dir, records)));
+        };
+        self.engine.env.volumes.send(Rearrange(Box::new(work))).await??;
+        answered.await.map_err(|_| EngineError::WorkLost { what: "volume change" })?
+    }
+}
+
+/// Closes a volume, and fails if a container still runs on it.
+fn vacate(env: &Env, name: &str) -> Result<()> {
+    env.gates.set(name, Gate::Closed)?;
+    match env.gates.runs(name).first() {
+        None => Ok(()),
+        Some(run) => Err(EngineError::conflict(format!(
+            "container `{}` runs on volume `{name}`; stop it",
+            run.container.short()
+        ))),
+    }
+}

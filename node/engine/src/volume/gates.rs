@@ -1,0 +1,125 @@
+//! Which containers run on each volume, and which may start on it.
+//!
+//! A start first notes its run and then reads the volume's marks. Closing first writes the mark and then reads the runs.
+//! So at least one of the two sees the other.
+
+use super::marks::Mark;
+use crate::disk;
+use crate::error::{EngineError, Result};
+use crate::info::{MountPoint, MountPointKind};
+use shoal_model::ContainerId;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use tokio::sync::watch;
+
+/// Which containers may start on a volume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Gate {
+    Open,
+    /// Only those that are fenced or only read.
+    Fenced,
+    Closed,
+}
+
+/// A container that runs on a volume, or is starting.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct VolumeRun {
+    pub container: ContainerId,
+    pub is_task: bool,
+    /// Its shim has a fencing deadline.
+    pub is_fenced: bool,
+}
+
+/// The gates of all volumes.
+#[derive(Debug)]
+pub(crate) struct Gates {
+    volumes: PathBuf,
+    /// Has a file for each volume that the managers have confirmed. A reboot empties it.
+    confirmed: PathBuf,
+    runs: watch::Sender<BTreeMap<ContainerId, (VolumeRun, Vec<String>)>>,
+}
+
+impl Gates {
+    pub(crate) fn new(data_root: &Path, run_root: &Path) -> Self {
+        let (volumes, confirmed) = (data_root.join("volumes"), run_root.join("volumes"));
+        Self { volumes, confirmed, runs: watch::Sender::default() }
+    }
+
+    /// Notes a run until [`Self::leave`].
+    pub(crate) fn enter(&self, run: VolumeRun, points: &[MountPoint]) {
+        let names: Vec<_> = volumes(points).map(|point| point.name.clone()).collect();
+        if !names.is_empty() {
+            self.runs.send_modify(|runs| drop(runs.insert(run.container, (run, names))));
+        }
+    }
+
+    pub(crate) fn leave(&self, container: ContainerId) {
+        self.runs.send_if_modified(|runs| runs.remove(&container).is_some());
+    }
+
+    pub(crate) fn note_fence(&self, container: ContainerId, is_fenced: bool) {
+        self.runs.send_if_modified(|runs| {
+            let Some((run, _)) = runs.get_mut(&container) else { return false };
+            std::mem::replace(&mut run.is_fenced, is_fenced) != is_fenced
+        });
+    }
+
+    pub(crate) fn runs(&self, name: &str) -> Vec<VolumeRun> {
+        let runs = self.runs.borrow();
+        let on_it = runs.values().filter(|(_, names)| names.iter().any(|it| it == name));
+        on_it.map(|(run, _)| *run).collect()
+    }
+
+    /// Waits until the runs on a volume differ from `known`.
+    pub(crate) async fn changed(&self, name: &str, known: &[VolumeRun]) {
+        let mut changes = self.runs.subscribe();
+        while self.runs(name) == known && changes.changed().await.is_ok() {}
+    }
+
+    /// Refuses a container that may not use one of its volumes now.
+    pub(crate) fn check(&self, points: &[MountPoint], is_fenced: bool) -> Result<()> {
+        for MountPoint { name, writable, .. } in volumes(points) {
+            let has = |mark: Mark| mark.is_on(&self.volumes.join(name));
+            let reason = if has(Mark::Closed)? {
+                "its data is being moved or replaced; `shoal volume ls --cluster` shows how far that is"
+            } else if has(Mark::Copied)? && !self.confirmed.join(name).exists() {
+                "it has standby copies, and since this machine started no manager has confirmed that it still holds \
+                 the volume"
+            } else if *writable && !is_fenced && has(Mark::Fenced)? {
+                "it fails over by itself, so only fenced tasks may write to it; mount it read-only, or use \
+                 `shoal svc exec`"
+            } else {
+                continue;
+            };
+            return Err(EngineError::VolumeWithheld { name: name.clone(), reason });
+        }
+        Ok(())
+    }
+
+    /// Blocks.
+    pub(crate) fn set(&self, name: &str, gate: Gate) -> Result<()> {
+        let volume = self.volumes.join(name);
+        if gate != Gate::Closed {
+            Mark::Fenced.set(&volume, gate == Gate::Fenced)?;
+        }
+        Mark::Closed.set(&volume, gate == Gate::Closed)
+    }
+
+    /// Lets containers start on a volume until the next reboot, and after it only once this is called again. Blocks.
+    pub(crate) fn confirm(&self, name: &str) -> Result<()> {
+        disk::create_dir_all(&self.confirmed, 0o700)?;
+        let path = self.confirmed.join(name);
+        std::fs::write(&path, []).map_err(EngineError::disk("write", path))?;
+        Mark::Copied.set(&self.volumes.join(name), true)
+    }
+
+    /// Makes a volume an ordinary local one again. Blocks.
+    pub(crate) fn release(&self, name: &str) -> Result<()> {
+        Mark::Copied.set(&self.volumes.join(name), false)?;
+        self.set(name, Gate::Open)
+    }
+}
+
+fn volumes(points: &[MountPoint]) -> impl Iterator<Item = &MountPoint> {
+    points.iter().filter(|point| point.kind == MountPointKind::Volume)
+}

@@ -1,0 +1,104 @@
+//! What the cluster has noted on a volume's data.
+//!
+//! Each mark is an empty file beside the volume's record. It follows the data through every rename, and it takes no
+//! block, so a volume can still be moved off a full disk.
+
+use crate::disk;
+use crate::error::{EngineError, Result};
+use shoal_model::VolumeId;
+use std::fs;
+use std::io::ErrorKind;
+use std::path::Path;
+
+/// Says whose data this is: that of one epoch of a volume of the cluster. No two volumes of a node have the same.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Stamp {
+    pub volume_id: VolumeId,
+    pub epoch: u64,
+}
+
+/// A fact about a volume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mark {
+    /// Its data is a subvolume of btrfs.
+    Btrfs,
+    /// It was staged, and all of it is on the disk.
+    Sealed,
+    /// It was renamed to make way for other data.
+    Aside,
+    /// No container may start on it.
+    Closed,
+    /// Only fenced containers may write to it.
+    Fenced,
+    /// It has or had standby copies, so another node may have taken its place while this machine was off.
+    Copied,
+}
+
+impl Mark {
+    fn file_name(self) -> &'static str {
+        match self {
+            Self::Btrfs => "mark.btrfs",
+            Self::Sealed => "mark.sealed",
+            Self::Aside => "mark.aside",
+            Self::Closed => "mark.closed",
+            Self::Fenced => "mark.fenced",
+            Self::Copied => "mark.copied",
+        }
+    }
+
+    /// Whether the volume in the directory `volume` has this mark.
+    pub(crate) fn is_on(self, volume: &Path) -> Result<bool> {
+        let path = volume.join(self.file_name());
+        path.try_exists().map_err(EngineError::disk("find", path))
+    }
+
+    /// Adds or removes the mark, durably.
+    pub(crate) fn set(self, volume: &Path, is_on: bool) -> Result<()> {
+        if self.is_on(volume)? == is_on {
+            return Ok(());
+        }
+        let path = volume.join(self.file_name());
+        let changed = if is_on { fs::write(&path, []) } else { fs::remove_file(&path) };
+        changed.map_err(EngineError::disk("change", path))?;
+        disk::sync_dir(volume)
+    }
+}
+
+impl Stamp {
+    fn file_name(self) -> String {
+        format!("stamp.{}.{}", self.volume_id, self.epoch)
+    }
+
+    fn parse(file_name: &str) -> Option<Self> {
+        let (volume_id, epoch) = file_name.strip_prefix("stamp.")?.split_once('.')?;
+        Some(Self { volume_id: volume_id.parse().ok()?, epoch: epoch.parse().ok()? })
+    }
+
+    /// The stamp of the volume in the directory `volume`.
+    pub(crate) fn read(volume: &Path) -> Result<Option<Self>> {
+        let entries = match fs::read_dir(volume) {
+            Err(err) if err.kind() == ErrorKind::NotFound => return Ok(None),
+            entries => entries.map_err(EngineError::disk("read", volume))?,
+        };
+        for entry in entries {
+            let name = entry.map_err(EngineError::disk("read", volume))?.file_name();
+            if let Some(stamp) = name.to_str().and_then(Self::parse) {
+                return Ok(Some(stamp));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Replaces the stamp of the volume in the directory `volume`, durably and in one step.
+    pub(crate) fn write(volume: &Path, stamp: Option<Self>) -> Result<()> {
+        let path = |stamp: Self| volume.join(stamp.file_name());
+        let changed = match (Self::read(volume)?, stamp) {
+            (Some(old), Some(new)) if old != new => fs::rename(path(old), path(new)),
+            (None, Some(new)) => fs::write(path(new), []),
+            (Some(old), None) => fs::remove_file(path(old)),
+            (None, None) | (Some(_), Some(_)) => return Ok(()),
+        };
+        changed.map_err(EngineError::disk("stamp", volume))?;
+        disk::sync_dir(volume)
+    }
+}

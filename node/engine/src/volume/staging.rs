@@ -1,0 +1,245 @@
+//! Stages data beside the volumes, and puts it in the place of one.
+//!
+//! A staged volume is a whole volume directory in `.staged`, so one rename activates it. Nothing here deletes a volume:
+//! the one that is in the way gets another name.
+
+use super::actor::VolumeActor;
+use super::marks::{Mark, Stamp};
+use super::{RECORD_FILE, STAGED, VolumeDir, VolumeRecord};
+use crate::actors::message;
+use crate::disk::{self, blocking};
+use crate::error::{EngineError, Result};
+use actix::{ActorFutureExt as _, AtomicResponse, Handler, WrapFuture as _};
+use shoal_model::volume::Layout;
+use shoal_model::{Labels, OperationId};
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// Is part of the name of every volume that was set aside.
+const ASIDE: &str = ".aside-";
+
+/// Leaves room in a name for [`ASIDE`] and two numbers.
+const ASIDE_STEM_CHARS_MAX: usize = 200;
+
+/// The volume that an operation is to put on this node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VolumeStage {
+    pub operation: OperationId,
+    pub name: String,
+    /// With the epoch that the switch will start.
+    pub stamp: Stamp,
+    pub layout: Layout,
+    /// The size of the image, for [`Layout::Btrfs`] on a data root of another kind.
+    pub size_bytes: Option<u64>,
+    pub labels: Labels,
+    pub options: Labels,
+}
+
+/// Data that is staged for an operation.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StagedVolume {
+    pub operation: OperationId,
+    /// `None` if a crash has cut its creation short.
+    pub stamp: Option<Stamp>,
+    /// It is whole and on the disk, and must not be written any more.
+    pub is_sealed: bool,
+    pub data: PathBuf,
+}
+
+/// A volume of this node, as the cluster knows it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LocalVolume {
+    pub stamp: Option<Stamp>,
+    pub layout: Layout,
+    pub data: PathBuf,
+    /// The data is in the data root, not on a device or with a plugin.
+    pub is_on_disk: bool,
+}
+
+/// Where the staged volume of an operation is, in the form of a volume's name.
+fn place(operation: OperationId) -> String {
+    format!("{STAGED}/{operation}")
+}
+
+/// All of these block.
+impl VolumeDir {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
+        self.0.join(name)
+    }
+
+    pub(crate) fn layout(&self, name: &str) -> Result<Layout> {
+        Ok(if Mark::Btrfs.is_on(&self.path(name))? { Layout::Btrfs } else { Layout::Directory })
+    }
+
+    /// Whether only a removal by name may delete the volume.
+    pub(crate) fn is_precious(&self, name: &str) -> Result<bool> {
+        let has = |mark: Mark| mark.is_on(&self.path(name));
+        Ok(has(Mark::Aside)? || has(Mark::Btrfs)? || has(Mark::Closed)?)
+    }
+
+    /// Runs in the actor, because all creations use the same temporary directory.
+    pub(crate) fn stage(&self, stage: &VolumeStage) -> Result<StagedVolume> {
+        super::mounts::check_volume_name(&stage.name)?;
+        let place = place(stage.operation);
+        let volume = self.path(&place);
+        if !volume.exists() {
+            disk::create_dir_all(&self.path(STAGED), 0o700)?;
+            let record = VolumeRecord {
+                name: stage.name.clone(),
+                created: crate::clock::now(),
+                labels: stage.labels.clone(),
+                options: stage.options.clone(),
+                anonymous: false,
+                plugin: None,
+            };
+            self.create_at(&place, &record)?;
+        }
+        Mark::Btrfs.set(&volume, stage.layout == Layout::Btrfs)?;
+        Stamp::write(&volume, Some(stage.stamp))?;
+        self.find_staged(stage.operation)
+    }
+
+    fn find_staged(&self, operation: OperationId) -> Result<StagedVolume> {
+        let place = place(operation);
+        let volume = self.path(&place);
+        let (stamp, is_sealed) = (Stamp::read(&volume)?, Mark::Sealed.is_on(&volume)?);
+        Ok(StagedVolume { operation, stamp, is_sealed, data: self.data(&place) })
+    }
+
+    pub(crate) fn staged(&self) -> Result<Vec<StagedVolume>> {
+        let operations = names(&self.path(STAGED))?.into_iter().filter_map(|it| it.parse().ok());
+        operations.map(|operation| self.find_staged(operation)).collect()
+    }
+
+    pub(crate) fn seal(&self, operation: OperationId) -> Result<()> {
+        let place = place(operation);
+        // The data may be on a file system of its own, which is in an image on the other one.
+        for path in [self.data(&place), self.path(&place)] {
+            let synced = fs::File::open(&path).and_then(|dir| Ok(nix::unistd::syncfs(&dir)?));
+            synced.map_err(EngineError::disk("sync", path))?;
+        }
+        Mark::Sealed.set(&self.path(&place), true)
+    }
+
+    pub(crate) fn unstage(&self, operation: OperationId) -> Result<()> {
+        self.remove(&place(operation))
+    }
+
+    /// The name of the volume that was set aside with this stamp.
+    pub(crate) fn find_aside(&self, stamp: Stamp) -> Result<Option<String>> {
+        for name in names(&self.0)?.into_iter().filter(|name| name.contains(ASIDE)) {
+            let volume = self.path(&name);
+            if Mark::Aside.is_on(&volume)? && Stamp::read(&volume)? == Some(stamp) {
+                return Ok(Some(name));
+            }
+        }
+        Ok(None)
+    }
+
+    pub(crate) fn stamp(&self, name: &str, stamp: Stamp) -> Result<()> {
+        let volume = self.path(name);
+        Mark::Aside.set(&volume, false)?;
+        if Stamp::read(&volume)? != Some(stamp) {
+            self.free_stamp(stamp)?;
+        }
+        Stamp::write(&volume, Some(stamp))
+    }
+
+    /// A cluster that was restored from a backup counts some epochs a second time. The data from the first time must
+    /// never be discarded in the place of the new one.
+    fn free_stamp(&self, stamp: Stamp) -> Result<()> {
+        while let Some(other) = self.find_aside(stamp)? {
+            Stamp::write(&self.path(&other), None)?;
+        }
+        Ok(())
+    }
+
+    /// Renames a volume that is closed and has no runs. Its record keeps the old name, which [`Self::load`] ignores.
+    pub(crate) fn set_aside(
+        &self,
+        records: &mut Records,
+        name: &str,
+        epoch: u64,
+    ) -> Result<String> {
+        let stem: String = name.chars().take(ASIDE_STEM_CHARS_MAX).collect();
+        let (mut aside, mut number) = (format!("{stem}{ASIDE}{epoch}"), 1);
+        while self.path(&aside).exists() {
+            number += 1;
+            aside = format!("{stem}{ASIDE}{epoch}-{number}");
+        }
+        let (from, to) = (self.path(name), self.path(&aside));
+        Mark::Aside.set(&from, true)?;
+        fs::rename(&from, &to).map_err(EngineError::disk("rename", from))?;
+        if let Some(record) = records.remove(name) {
+            let record = VolumeRecord { name: aside.clone(), anonymous: false, ..record };
+            records.insert(aside.clone(), record);
+        }
+        disk::sync_dir(&self.0)?;
+        for mark in [Mark::Copied, Mark::Fenced, Mark::Closed] {
+            mark.set(&to, false)?;
+        }
+        Ok(aside)
+    }
+
+    /// The record of a sealed staged volume, and its stamp.
+    pub(crate) fn sealed(&self, operation: OperationId) -> Result<(VolumeRecord, Stamp)> {
+        let record = disk::read_record(&self.path(&place(operation)).join(RECORD_FILE))?;
+        match (record, self.find_staged(operation)?) {
+            (Some(record), StagedVolume { stamp: Some(stamp), is_sealed: true, .. }) => {
+                Ok((record, stamp))
+            }
+            _ => Err(EngineError::NoSuch { object: "staged volume", name: operation.to_string() }),
+        }
+    }
+
+    /// The volume that has the name must be closed, and have no runs.
+    pub(crate) fn activate(&self, records: &mut Records, operation: OperationId) -> Result<()> {
+        let (record, stamp) = self.sealed(operation)?;
+        let (from, to) = (self.path(&place(operation)), self.path(&record.name));
+        if to.exists() {
+            let epoch = Stamp::read(&to)?.map_or(0, |old| old.epoch);
+            self.set_aside(records, &record.name, epoch)?;
+        }
+        self.free_stamp(stamp)?;
+        fs::rename(&from, &to).map_err(EngineError::disk("rename", from))?;
+        records.insert(record.name.clone(), record);
+        disk::sync_dir(&self.path(STAGED))?;
+        disk::sync_dir(&self.0)
+    }
+}
+
+/// The entries of a directory that may be missing.
+fn names(dir: &Path) -> Result<Vec<String>> {
+    let read = || -> std::io::Result<Vec<String>> {
+        fs::read_dir(dir)?.map(|it| Ok(it?.file_name().to_string_lossy().into_owned())).collect()
+    };
+    if dir.exists() { read().map_err(EngineError::disk("read", dir)) } else { Ok(Vec::new()) }
+}
+
+/// The records of all volumes, by name.
+pub(crate) type Records = BTreeMap<String, VolumeRecord>;
+
+/// Blocking work that changes volumes and their records, while nothing else does.
+pub(crate) struct Rearrange(pub(crate) Work);
+message!(Rearrange => Result<()>);
+
+type Work = Box<dyn FnOnce(&VolumeDir, &mut Records) + Send>;
+
+impl Handler<Rearrange> for VolumeActor {
+    type Result = AtomicResponse<Self, Result<()>>;
+
+    fn handle(&mut self, message: Rearrange, _: &mut Self::Context) -> Self::Result {
+        let (dir, mut records) = (self.dir.clone(), self.volumes.clone());
+        let work = blocking("volume change", move || {
+            message.0(&dir, &mut records);
+            Ok(records)
+        });
+        AtomicResponse::new(Box::pin(work.into_actor(self).map(
+            |records: Result<Records>, actor, _| {
+                actor.volumes = records?;
+                Ok(())
+            },
+        )))
+    }
+}

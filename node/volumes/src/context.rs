@@ -1,0 +1,113 @@
+//! What the jobs for one volume work with.
+
+use crate::error::{Result, VolumeError};
+use serde::{Deserialize, Serialize};
+use shoal_engine::{EngineHandle, Stamp, VolumeStage};
+use shoal_model::error::printable;
+use shoal_model::rpc::Method;
+use shoal_model::volume::Volume;
+use shoal_model::volume::feed::{Held, VolumeOrder, VolumeReport};
+use shoal_model::{NodeId, OperationId, VolumeId};
+use shoal_transport::{Connector, Expect, RpcStream, StreamError};
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// The longest wait for another node to accept a stream.
+const ACCEPT_WAIT_MAX: Duration = Duration::from_secs(15);
+
+/// The most that is repeated of another node's words.
+pub(crate) const REASON_CHARS_MAX: usize = 500;
+
+/// The reports about all volumes of this node.
+pub(crate) type Reports = watch::Sender<BTreeMap<VolumeId, VolumeReport>>;
+
+/// One epoch of one volume on this node. All its jobs are dropped when the epoch or the order ends.
+#[derive(Clone)]
+pub struct Context {
+    pub engine: EngineHandle,
+    /// This node.
+    pub node_id: NodeId,
+    /// The volume and its epoch.
+    pub stamp: Stamp,
+    /// The newest order. Clone it to wait for changes.
+    pub order: watch::Receiver<VolumeOrder>,
+    pub(crate) peers: Arc<dyn Connector>,
+    pub(crate) reports: Reports,
+}
+
+/// The first frame of a stream from a holder. The answer is a `Result<(), String>`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Hello {
+    pub(crate) volume_id: VolumeId,
+    pub(crate) epoch: u64,
+}
+
+impl Context {
+    /// The volume of the newest order.
+    pub fn volume(&self) -> Volume {
+        self.order.borrow().volume.clone()
+    }
+
+    /// The daemon's data root.
+    pub fn data_root(&self) -> &Path {
+        &self.engine.options().data_root
+    }
+
+    /// Changes the report. The leader hears of it only if something differs.
+    pub fn report(&self, change: impl FnOnce(&mut VolumeReport)) {
+        self.reports.send_if_modified(|reports| {
+            let report = reports.get_mut(&self.stamp.volume_id);
+            let Some(report) = report.filter(|it| it.epoch == self.stamp.epoch) else {
+                return false;
+            };
+            let before = report.clone();
+            change(report);
+            *report != before
+        });
+    }
+
+    /// Changes the holder's part of the report, which exists while a holder's jobs run.
+    pub fn report_held(&self, change: impl FnOnce(&mut Held)) {
+        self.report(|report| report.held.as_mut().map_or((), change));
+    }
+
+    /// The volume that an operation stages on its target.
+    pub fn stage_of(&self, operation: OperationId) -> VolumeStage {
+        let volume = self.volume();
+        VolumeStage {
+            operation,
+            stamp: Stamp { epoch: self.stamp.epoch.saturating_add(1), ..self.stamp },
+            layout: volume.wanted_layout(),
+            size_bytes: volume.policy.copies.and_then(|copies| copies.size_bytes),
+            name: volume.name,
+            labels: volume.labels,
+            options: volume.options,
+        }
+    }
+
+    /// Opens a stream from the holder to another node of the order, and waits until that node has accepted it.
+    ///
+    /// # Errors
+    /// The node can't be reached, or its own order does not agree yet.
+    pub async fn open(&self, node_id: NodeId, method: Method) -> Result<RpcStream> {
+        let peer = self.order.borrow().peers.iter().find(|it| it.node_id == node_id).cloned();
+        let unavailable = |why: &str| VolumeError::Unavailable(format!("node `{node_id}` {why}"));
+        let peer = peer.ok_or_else(|| unavailable("has no known address"))?;
+        let opening = async {
+            let expect = Expect::Node(node_id, peer.key);
+            let mut stream = self.peers.open(peer.addr, expect, method).await?;
+            stream
+                .send(&Hello { volume_id: self.stamp.volume_id, epoch: self.stamp.epoch })
+                .await?;
+            match stream.recv::<Result<(), String>>().await?.ok_or(StreamError::Truncated)? {
+                Ok(()) => Ok(stream),
+                Err(why) => Err(unavailable(&printable(&why, REASON_CHARS_MAX))),
+            }
+        };
+        let opened = tokio::time::timeout(ACCEPT_WAIT_MAX, opening).await;
+        opened.map_err(|_| unavailable("does not answer"))?
+    }
+}

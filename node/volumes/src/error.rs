@@ -1,0 +1,60 @@
+//! Why work on a volume has failed.
+
+use shoal_engine::EngineError;
+use shoal_transport::{StreamError, TransportError};
+use std::io;
+use std::path::PathBuf;
+
+/// The result of work on a volume.
+pub type Result<T, E = VolumeError> = std::result::Result<T, E>;
+
+/// An error of work on a volume.
+#[derive(Debug, thiserror::Error)]
+pub enum VolumeError {
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+    #[error("failed to {action} `{path}`")]
+    Disk {
+        action: &'static str,
+        path: PathBuf,
+        #[source]
+        err: io::Error,
+    },
+    #[error(transparent)]
+    Connect(#[from] TransportError),
+    #[error("the stream to the other node broke")]
+    Stream(#[from] StreamError),
+    /// A reason that may pass by itself, in words for the user.
+    #[error("{0}")]
+    Unavailable(String),
+    /// A reason that only the user can remove, in words for the user.
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl VolumeError {
+    /// Whether an operation is given up for this. Otherwise its step is repeated.
+    pub fn is_lasting(&self) -> bool {
+        match self {
+            Self::Engine(EngineError::ShuttingDown | EngineError::WorkLost { .. })
+            | Self::Connect(_)
+            | Self::Stream(_)
+            | Self::Unavailable(_) => false,
+            Self::Engine(_) | Self::Disk { .. } | Self::Failed(_) => true,
+        }
+    }
+
+    /// Adapter for `map_err` on file operations.
+    pub fn disk(action: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {
+        let path = path.into();
+        move |err| Self::Disk { action, path, err }
+    }
+}
+
+/// Runs `work` on a thread where it may block. It goes on if the caller is cancelled.
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    let stopping = |_| VolumeError::Unavailable("the daemon is stopping".to_owned());
+    shoal_spawn::spawn_blocking(work).await.map_err(stopping)?
+}

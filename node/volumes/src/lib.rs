@@ -1,0 +1,11 @@
+//! A node's part in moving, copying, backing up and restoring the volumes of its cluster.
+//!
+//! The leader sends whole orders, and the node answers with whole reports. Each order has one worker, which compares it
+//! with the disk and does what is missing, so any step may be cut short and repeated. The node decides nothing: it never
+//! picks a holder, and deletes only data that it has staged itself or that an order names.
+
+mod context;
+mod error;
+
+pub use context::Context;
+pub use error::{Result, VolumeError};
