@@ -11,6 +11,7 @@ mod confined;
 pub mod disk;
 mod extract;
 mod filter;
+pub mod mirror;
 mod pattern;
 mod read;
 mod remove;

@@ -58,7 +58,7 @@ pub(crate) fn set_xattr(file: &dyn AsFd, name: &[u8], value: &[u8]) -> io::Resul
 }
 
 /// Tries a small buffer, then one of the kernel's maximum.
-fn fetch(call: &dyn Fn(&mut [u8]) -> isize) -> io::Result<Option<Vec<u8>>> {
+pub(crate) fn fetch(call: &dyn Fn(&mut [u8]) -> isize) -> io::Result<Option<Vec<u8>>> {
     for size in [256, 64 << 10] {
         let mut bytes = vec![0; size];
         match Errno::result(call(&mut bytes)) {

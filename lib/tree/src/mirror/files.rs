@@ -1,0 +1,89 @@
+//! The ways in which both sides touch their trees.
+
+use crate::walk::Node;
+use nix::errno::Errno;
+use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
+use nix::unistd::{Whence, lseek};
+use shoal_model::error::printable;
+use std::fs::File;
+use std::io;
+use std::os::unix::ffi::OsStringExt as _;
+
+/// Directories below each other, without the root.
+pub(super) const DEPTH_MAX: usize = 256;
+/// Memory for the names in all directories from the root down to the present one.
+pub(super) const NAMES_BYTES_MAX: usize = 256 << 20;
+const NAME_BYTES_MAX: usize = 255;
+const SHOWN_PATH_CHARS_MAX: usize = 300;
+
+/// Fails unless `name` is one component of a path that leads downwards.
+pub(super) fn check_name(name: &[u8]) -> io::Result<()> {
+    let is_special = matches!(name, b"" | b"." | b"..");
+    if is_special || name.len() > NAME_BYTES_MAX || name.contains(&b'/') || name.contains(&0) {
+        return Err(invalid("a file's name is not valid"));
+    }
+    Ok(())
+}
+
+/// The file of that name in `dir`, which may be a link.
+pub(super) fn child(dir: &Node, name: &[u8]) -> io::Result<Option<Node>> {
+    check_name(name)?;
+    let resolve = ResolveFlag::RESOLVE_BENEATH
+        | ResolveFlag::RESOLVE_NO_SYMLINKS
+        | ResolveFlag::RESOLVE_NO_XDEV;
+    let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
+    match openat2(&dir.fd, name, OpenHow::new().flags(flags).resolve(resolve)) {
+        Err(Errno::ENOENT) => Ok(None),
+        Err(Errno::EXDEV) => Err(unsupported("it is a mount point: unmount it")),
+        fd => Node::new(fd?).map(Some),
+    }
+}
+
+/// The names in a directory, sorted. Their memory is taken from `room`.
+pub(super) fn names(dir: &Node, room: &mut usize) -> io::Result<Vec<Vec<u8>>> {
+    let mut names = Vec::new();
+    for entry in std::fs::read_dir(dir.by_descriptor())? {
+        let name = entry?.file_name().into_vec();
+        let left = room.checked_sub(name.len() + 2 * size_of::<Vec<u8>>());
+        *room = left.ok_or_else(|| unsupported("the directory has too many files"))?;
+        names.push(name);
+    }
+    names.sort_unstable();
+    // A name that is removed and made again meanwhile can be listed twice.
+    names.dedup();
+    Ok(names)
+}
+
+/// The first offset from `from` on that is not in a hole.
+pub(super) fn next_data(file: &File, from: u64) -> io::Result<Option<u64>> {
+    seek(file, from, Whence::SeekData)
+}
+
+/// The first offset from `from` on that is in a hole or at the end; `None` if the file ends earlier.
+pub(super) fn next_hole(file: &File, from: u64) -> io::Result<Option<u64>> {
+    seek(file, from, Whence::SeekHole)
+}
+
+fn seek(file: &File, from: u64, whence: Whence) -> io::Result<Option<u64>> {
+    match lseek(file, from.cast_signed(), whence) {
+        Err(Errno::ENXIO) => Ok(None),
+        found => Ok(Some(found?.cast_unsigned())),
+    }
+}
+
+/// The error for a peer that breaks the rules.
+pub(super) fn invalid(reason: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, reason)
+}
+
+/// The error for a tree that no pass can copy.
+pub(super) fn unsupported(reason: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::Unsupported, reason)
+}
+
+/// Names the file in an error, and keeps its kind.
+pub(super) fn about(path: &[u8], err: &io::Error) -> io::Error {
+    let path = printable(&String::from_utf8_lossy(path), SHOWN_PATH_CHARS_MAX);
+    let kind = if crate::disk::is_disk_full(err) { io::ErrorKind::StorageFull } else { err.kind() };
+    io::Error::new(kind, format!("cannot copy `/{path}`: {err}"))
+}

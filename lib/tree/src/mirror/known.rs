@@ -1,0 +1,82 @@
+//! What the source's side knows about the destination.
+//!
+//! All of it is an optimisation: a file that is not known is copied anew. Of the names of one file in the destination at
+//! most one is known, so a change in place never alters another known file.
+
+use super::step::Digest;
+use nix::sys::stat::FileStat;
+use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime};
+
+/// Memory for what one pass learns. It lasts for a million files, or for 500 GiB.
+const KNOWN_BYTES_MAX: usize = 256 << 20;
+/// The memory of a name in a map, on top of its text.
+const ENTRY_BYTES: usize = 192;
+/// A file's change time proves nothing while it is younger than this. The kernel's clock for files is coarse, some file
+/// systems count in seconds, and a write sets the time before it changes the data.
+const SETTLE_TIME: Duration = Duration::from_secs(2);
+
+pub(super) type Directory = BTreeMap<Vec<u8>, Known>;
+
+#[derive(Debug)]
+pub(super) enum Known {
+    Directory(Directory),
+    File {
+        /// The destination has the source's file for as long as that shows this stamp.
+        stamp: Option<Stamp>,
+        /// Pieces that the destination's file has, sorted.
+        pieces: Vec<Digest>,
+    },
+}
+
+/// Tells the versions of a file apart. Unlike the modification time, a task can't set the change time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Stamp {
+    inode: (u64, u64),
+    ctime: (i64, i64),
+    size: i64,
+}
+
+impl Stamp {
+    pub(super) fn of(stat: &FileStat) -> Self {
+        let ctime = (stat.st_ctime, stat.st_ctime_nsec);
+        Self { inode: (stat.st_dev, stat.st_ino), ctime, size: stat.st_size }
+    }
+
+    /// Whether any change after `now` gives another stamp.
+    pub(super) fn is_settled(&self, now: SystemTime) -> bool {
+        let since_epoch = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let limit = since_epoch.saturating_sub(SETTLE_TIME);
+        self.ctime < (limit.as_secs().cast_signed(), limit.subsec_nanos().into())
+    }
+}
+
+/// The memory that is left for knowledge.
+pub(super) struct Room(usize);
+
+impl Room {
+    pub(super) fn new() -> Self {
+        Self(KNOWN_BYTES_MAX)
+    }
+
+    /// Whether a name may be remembered. It then counts.
+    pub(super) fn take_name(&mut self, name: &[u8]) -> bool {
+        self.take(name.len() + ENTRY_BYTES)
+    }
+
+    /// Whether so many pieces may be remembered. They then count.
+    pub(super) fn take_pieces(&mut self, count: usize) -> bool {
+        self.take(count * size_of::<Digest>())
+    }
+
+    fn take(&mut self, bytes: usize) -> bool {
+        self.0.checked_sub(bytes).inspect(|left| self.0 = *left).is_some()
+    }
+}
+
+/// Brings a file's pieces into the form that is remembered.
+pub(super) fn sorted(mut pieces: Vec<Digest>) -> Vec<Digest> {
+    pieces.sort_unstable();
+    pieces.shrink_to_fit();
+    pieces
+}

@@ -1,0 +1,62 @@
+//! What a caller says about a pass, and learns from it.
+
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+/// Making a file costs about as much time and space as this many bytes in it.
+pub(super) const ENTRY_WEIGHT_BYTES: u64 = 16 << 10;
+/// A pass with less work than this is too short to be worth improving on.
+const SETTLED_BYTES: u64 = 1 << 20;
+
+/// What a pass may assume about its source.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Pass {
+    /// The source may change, so the copy may be torn.
+    Early,
+    /// All writers are frozen or stopped, so the copy is exact. A change that the pass notices is an error.
+    Last,
+}
+
+/// When a pass gives up. The default is never.
+#[derive(Debug, Clone, Default)]
+pub struct Limits {
+    pub cancel: CancellationToken,
+    pub deadline: Option<Instant>,
+    /// The space that must stay free on the destination's file system, give or take a few MiB.
+    pub free_bytes_min: u64,
+}
+
+/// What a pass has done.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Summary {
+    /// Names of any kind.
+    pub entries: u64,
+    /// Files that the pass had to look into.
+    pub changed_entries: u64,
+    pub read_bytes: u64,
+    /// Content that the destination did not have. Blocks that are shared by reflink don't count.
+    pub sent_bytes: u64,
+}
+
+impl Limits {
+    pub(super) fn check(&self) -> io::Result<()> {
+        if self.cancel.is_cancelled() {
+            Err(io::Error::other("the copy was cancelled"))
+        } else if self.deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+            Err(io::Error::new(io::ErrorKind::TimedOut, "the time for the copy is over"))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+impl Summary {
+    /// Whether one more early pass would hardly shorten the last one.
+    pub fn is_settled(&self, previous: &Self) -> bool {
+        let work =
+            |it: &Self| it.read_bytes + it.sent_bytes + it.changed_entries * ENTRY_WEIGHT_BYTES;
+        work(self) < SETTLED_BYTES || work(self) > work(previous) / 4 * 3
+    }
+}

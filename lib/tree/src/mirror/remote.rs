@@ -1,0 +1,149 @@
+//! Passes over a stream, in two round trips each.
+//!
+//! 1. The sender names the pass that it completed last. If the receiver's last pass was another, it answers with its
+//!    own tree as steps without content, so that the sender knows what is there.
+//! 2. The sender sends its steps. The receiver reads back every piece of a changed file, sent or not, and compares it
+//!    with the sender's digest. It syncs, and confirms.
+
+use super::files::{self, DEPTH_MAX, invalid};
+use super::known::{self, Directory, Known, Room};
+use super::pass::{Limits, Pass, Summary};
+use super::reader;
+use super::step::Step;
+use super::wire::{Stream, Wire};
+use super::writer::Writer;
+use ring::rand::{SystemRandom, generate};
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::path::PathBuf;
+
+type PassId = [u8; 16];
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Begin {
+    pub(super) pass: Pass,
+    pub(super) id: PassId,
+    pub(super) previous: Option<PassId>,
+}
+
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Answer {
+    /// The destination is as the previous pass left it.
+    Unchanged,
+    /// The steps of the destination follow.
+    Listing,
+    /// The pass is verified and on the disk.
+    Synced,
+}
+
+/// The source's side. Keep it between passes, also if their streams differ: it knows which files need no reading.
+#[derive(Debug)]
+pub struct Sender {
+    root: PathBuf,
+    previous: Option<(PassId, Directory)>,
+}
+
+/// The destination's side. Keep it between passes, or the next one reads all files on both sides.
+#[derive(Debug)]
+pub struct Receiver {
+    root: PathBuf,
+    previous: Option<PassId>,
+}
+
+impl Sender {
+    /// The path of the directory is trusted.
+    pub fn new(root: PathBuf) -> Self {
+        Self { root, previous: None }
+    }
+
+    /// Returns once the receiver has verified and synced the pass. `limits` don't end a call that blocks on the stream.
+    pub fn pass(
+        &mut self,
+        stream: &mut dyn Stream,
+        pass: Pass,
+        limits: &Limits,
+    ) -> io::Result<Summary> {
+        let random = generate::<PassId>(&SystemRandom::new());
+        let id = random.map_err(|_| io::Error::other("there are no random numbers"))?.expose();
+        let (previous, known) = self.previous.take().unzip();
+        let mut wire = Wire::new(stream, true);
+        wire.send(&Begin { pass, id, previous }, &[])?;
+        wire.flush()?;
+        let known = match (wire.receive()?, known) {
+            (Answer::Unchanged, Some(known)) => known,
+            (Answer::Listing, _) => read_listing(&mut wire, &mut Room::new(), 0, limits)?,
+            _ => return Err(invalid("the receiver's answer does not fit")),
+        };
+        let (known, summary) = reader::read(&self.root, known, &mut wire, pass, limits)?;
+        wire.flush()?;
+        if wire.receive::<Answer>()? != Answer::Synced {
+            return Err(invalid("the receiver's answer does not fit"));
+        }
+        self.previous = Some((id, known));
+        Ok(summary)
+    }
+}
+
+impl Receiver {
+    /// The directory exists, and its path is trusted. Its content is used where it equals the source's.
+    pub fn new(root: PathBuf) -> Self {
+        Self { root, previous: None }
+    }
+
+    /// Receives one pass, and returns once that is verified and synced. After an error, close the stream.
+    pub fn pass(&mut self, stream: &mut dyn Stream, limits: &Limits) -> io::Result<Pass> {
+        let mut wire = Wire::new(stream, false);
+        let begin: Begin = wire.receive()?;
+        if self.previous.take().is_some_and(|own| begin.previous == Some(own)) {
+            wire.send(&Answer::Unchanged, &[])?;
+        } else {
+            wire.send(&Answer::Listing, &[])?;
+            reader::read(&self.root, Directory::new(), &mut wire, Pass::Last, limits)?;
+        }
+        wire.flush()?;
+        let (mut writer, mut data) = (Writer::new(&self.root, true, limits)?, Vec::new());
+        while !writer.is_complete() {
+            let step = wire.receive_step(&mut data)?;
+            writer.step(step, &data).map_err(|err| files::about(&writer.path(), &err))?;
+        }
+        self.previous = Some(begin.id);
+        wire.send(&Answer::Synced, &[])?;
+        wire.flush()?;
+        Ok(begin.pass)
+    }
+}
+
+/// Reads the receiver's steps up to the end of a directory. A receiver that lies harms only its own copy.
+fn read_listing(
+    wire: &mut Wire<'_>,
+    room: &mut Room,
+    depth: usize,
+    limits: &Limits,
+) -> io::Result<Directory> {
+    let (mut directory, mut file, mut pieces) = (Directory::new(), None, Vec::new());
+    loop {
+        limits.check()?;
+        match wire.receive()? {
+            Step::Enter(name) if depth < DEPTH_MAX => {
+                files::check_name(&name)?;
+                let has_room = room.take_name(&name);
+                let inner = read_listing(wire, room, depth + 1, limits)?;
+                directory.extend(has_room.then_some((name, Known::Directory(inner))));
+            }
+            Step::Leave(_) => return Ok(directory),
+            Step::Open { name, .. } => file = room.take_name(&name).then_some(name),
+            Step::Piece { digest, is_sent: false, .. } => {
+                pieces.extend(room.take_pieces(1).then_some(digest));
+            }
+            Step::Close { .. } => {
+                let pieces = known::sorted(std::mem::take(&mut pieces));
+                directory
+                    .extend(file.take().map(|name| (name, Known::File { stamp: None, pieces })));
+            }
+            Step::Link { .. } | Step::Special { .. } => {}
+            Step::Enter(_) | Step::Keep(_) | Step::Piece { .. } => {
+                return Err(invalid("the receiver's list of its files is not valid"));
+            }
+        }
+    }
+}

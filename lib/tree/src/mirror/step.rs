@@ -1,0 +1,59 @@
+//! A tree as a row of steps, depth first and in the order of names.
+
+use super::attributes::Attributes;
+use serde::{Deserialize, Serialize};
+
+/// A file's content is cut at its holes and at multiples of this size. A piece travels whole or not at all.
+pub(super) const PIECE_BYTES_MAX: usize = 32 << 10;
+
+/// The root is open at the start, and its `Leave` is the last step. A name that no step mentions is removed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Step {
+    Enter(Vec<u8>),
+    Leave(Attributes),
+    /// The file is as the last pass left it.
+    Keep(Vec<u8>),
+    /// One more name of the file at the path `first`.
+    Link {
+        name: Vec<u8>,
+        first: Vec<u8>,
+    },
+    /// Anything but a regular file or a directory. Only a symbolic link has a `target`.
+    Special {
+        name: Vec<u8>,
+        device: u64,
+        target: Vec<u8>,
+        attributes: Attributes,
+    },
+    /// Starts a regular file. Unless it `is_new`, the destination's file is changed in place.
+    Open {
+        name: Vec<u8>,
+        is_new: bool,
+    },
+    /// Pieces come in ascending order, and what lies between them is a hole. If it `is_sent`, the bytes follow.
+    Piece {
+        offset: u64,
+        length: u32,
+        digest: Digest,
+        is_sent: bool,
+    },
+    Close {
+        size: u64,
+        attributes: Attributes,
+    },
+}
+
+/// Stands for a piece's place and content: the first half of a SHA-256.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Digest(u64, u64);
+
+impl Digest {
+    pub(super) fn of(offset: u64, data: &[u8]) -> Self {
+        let mut hasher = ring::digest::Context::new(&ring::digest::SHA256);
+        hasher.update(data);
+        hasher.update(&offset.to_le_bytes());
+        let hash = hasher.finish();
+        let (words, _) = hash.as_ref().as_chunks();
+        Self(u64::from_le_bytes(words[0]), u64::from_le_bytes(words[1]))
+    }
+}

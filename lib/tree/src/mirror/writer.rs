@@ -1,0 +1,350 @@
+//! Carries out steps in the destination. The steps are hostile, and so is what earlier ones have left there.
+
+use super::attributes::Attributes;
+use super::files::{self, DEPTH_MAX, NAMES_BYTES_MAX, invalid};
+use super::pass::{ENTRY_WEIGHT_BYTES, Limits};
+use super::step::{Digest, PIECE_BYTES_MAX, Step};
+use crate::confined::remove;
+use crate::disk::{WRITE_BACK_BYTES, start_write_back};
+use crate::root::Root;
+use crate::walk::{Node, join};
+use nix::errno::Errno;
+use nix::fcntl::{AT_FDCWD, AtFlags, FallocateFlags, OFlag, fallocate, openat};
+use nix::sys::stat::{Mode, SFlag, mkdirat, mknodat};
+use nix::sys::statvfs::fstatvfs;
+use nix::unistd::{linkat, symlinkat, syncfs};
+use std::fs::File;
+use std::io;
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+
+/// Inodes that stay free wherever space has to.
+const FREE_INODES_MIN: u64 = 1_024;
+/// A reflink locks the source against its writers, so a large file is shared in ranges.
+const SHARE_BYTES_MIN: u64 = 64 << 20;
+const SHARE_RANGES_MAX: u64 = 16_384;
+
+/// One pass over the destination.
+pub(super) struct Writer<'a> {
+    limits: &'a Limits,
+    /// The root, if the pass ends with a sync. It is opened early, so that the sync reports all failed writes.
+    to_sync: Option<File>,
+    /// The open directories, the root first. Empty once the pass is complete.
+    levels: Vec<Level>,
+    open: Option<OpenFile>,
+    can_share: bool,
+    /// Bytes that may be written before the free space is looked at again.
+    credit_bytes: u64,
+    buffer: Vec<u8>,
+}
+
+struct Level {
+    dir: Node,
+    /// The names that the directory had and that no step has reached yet, the next one last.
+    ahead: Vec<Vec<u8>>,
+    /// The name in the last step.
+    name: Vec<u8>,
+    names_room: usize,
+}
+
+struct OpenFile {
+    file: File,
+    /// The file is right up to here.
+    position: u64,
+    /// From here on the file has nothing of its earlier content.
+    old_size: u64,
+}
+
+impl<'a> Writer<'a> {
+    pub(super) fn new(root: &Path, is_durable: bool, limits: &'a Limits) -> io::Result<Self> {
+        let top = Root::open(root)?.top()?;
+        Ok(Self {
+            limits,
+            to_sync: is_durable.then(|| top.open()).transpose()?,
+            levels: vec![Level::new(top, NAMES_BYTES_MAX)?],
+            open: None,
+            can_share: true,
+            credit_bytes: 0,
+            buffer: vec![0; PIECE_BYTES_MAX],
+        })
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.levels.is_empty()
+    }
+
+    /// The file that the last step was about.
+    pub(super) fn path(&self) -> Vec<u8> {
+        self.levels.iter().fold(Vec::new(), |path, level| join(&path, &level.name))
+    }
+
+    /// `data` belongs to a piece that is sent.
+    pub(super) fn step(&mut self, step: Step, data: &[u8]) -> io::Result<()> {
+        self.limits.check()?;
+        match step {
+            Step::Enter(name) => self.enter(&name),
+            Step::Leave(attributes) => self.leave(&attributes),
+            Step::Keep(name) => match self.advance(&name)? {
+                true => Ok(()),
+                false => Err(invalid("the copy of an earlier pass is gone")),
+            },
+            Step::Link { name, first } => self.link(&name, &first),
+            Step::Special { name, device, target, attributes } => {
+                self.special(&name, device, &target, &attributes)
+            }
+            Step::Open { name, is_new } => self.open(&name, is_new),
+            Step::Piece { offset, length, digest, is_sent } => {
+                self.reach(offset, length as usize)?;
+                if is_sent {
+                    self.write(offset, data)?;
+                }
+                match self.read(offset, length as usize)? {
+                    Some(stored) if Digest::of(offset, stored) == digest => Ok(()),
+                    _ => Err(invalid("the copy differs from the original")),
+                }
+            }
+            Step::Close { size, attributes } => self.close(size, &attributes),
+        }
+    }
+
+    /// Writes a piece unless the open file has it already. Returns whether it was missing.
+    pub(super) fn mend(&mut self, offset: u64, data: &[u8]) -> io::Result<bool> {
+        self.reach(offset, data.len())?;
+        let is_old = offset < self.file()?.old_size;
+        if is_old && self.read(offset, data.len())? == Some(data) {
+            return Ok(false);
+        }
+        self.write(offset, data).map(|()| true)
+    }
+
+    /// Gives the open file the blocks of `source`. Returns `false` if the file system can't, or the source has shrunk.
+    pub(super) fn share(&mut self, source: &File, size: u64) -> io::Result<bool> {
+        if !self.can_share || size == 0 {
+            return Ok(false);
+        }
+        let limits = self.limits;
+        let open = self.file()?;
+        // The kernel shares a partial last block only at the end of both files.
+        if open.old_size > size {
+            open.file.set_len(size)?;
+        }
+        let step = (size / SHARE_RANGES_MAX).next_power_of_two().max(SHARE_BYTES_MIN);
+        for offset in (0..size).step_by(step as usize) {
+            limits.check()?;
+            let length = step.min(size - offset);
+            match share_range(source, &open.file, offset, length) {
+                Ok(()) => open.old_size = open.old_size.max(offset + length),
+                Err(errno) => {
+                    self.can_share = !matches!(errno, Errno::EOPNOTSUPP | Errno::EXDEV);
+                    return Ok(false);
+                }
+            }
+        }
+        open.position = size;
+        Ok(true)
+    }
+
+    fn dir(&self) -> io::Result<&Node> {
+        self.levels.last().map(|level| &level.dir).ok_or_else(out_of_order)
+    }
+
+    fn file(&mut self) -> io::Result<&mut OpenFile> {
+        self.open.as_mut().ok_or_else(out_of_order)
+    }
+
+    /// Removes the names before `name`, and returns whether it exists itself.
+    fn advance(&mut self, name: &[u8]) -> io::Result<bool> {
+        files::check_name(name)?;
+        let level = self.levels.last_mut().filter(|level| level.name.as_slice() < name);
+        let level = level.filter(|_| self.open.is_none()).ok_or_else(out_of_order)?;
+        name.clone_into(&mut level.name);
+        while let Some(gone) = level.ahead.pop_if(|old| old.as_slice() < name) {
+            self.limits.check()?;
+            remove(&level.dir.fd, &gone)?;
+        }
+        Ok(level.ahead.pop_if(|old| old.as_slice() == name).is_some())
+    }
+
+    /// Goes on to `name`. Returns the file that is there if it `fits`, and otherwise makes room for a new one.
+    fn claim(&mut self, name: &[u8], fits: &dyn Fn(&Node) -> bool) -> io::Result<Option<Node>> {
+        if self.advance(name)? {
+            if let Some(node) = files::child(self.dir()?, name)?.filter(fits) {
+                return Ok(Some(node));
+            }
+            remove(&self.dir()?.fd, name)?;
+        }
+        self.spend(ENTRY_WEIGHT_BYTES).map(|()| None)
+    }
+
+    fn made(&self, name: &[u8]) -> io::Result<Node> {
+        files::child(self.dir()?, name)?.ok_or_else(|| Errno::ENOENT.into())
+    }
+
+    fn enter(&mut self, name: &[u8]) -> io::Result<()> {
+        if self.levels.len() > DEPTH_MAX {
+            return Err(files::unsupported("directories are nested too deeply"));
+        }
+        let dir = match self.claim(name, &Node::is_dir)? {
+            Some(dir) => dir,
+            None => {
+                mkdirat(&self.dir()?.fd, name, Mode::S_IRWXU)?;
+                self.made(name)?
+            }
+        };
+        let names_room = self.levels.last().map_or(0, |level| level.names_room);
+        self.levels.push(Level::new(dir, names_room)?);
+        Ok(())
+    }
+
+    fn leave(&mut self, attributes: &Attributes) -> io::Result<()> {
+        let level = self.levels.pop().filter(|_| self.open.is_none()).ok_or_else(out_of_order)?;
+        for gone in &level.ahead {
+            self.limits.check()?;
+            remove(&level.dir.fd, gone)?;
+        }
+        attributes.apply(&level.dir)?;
+        match &self.to_sync {
+            Some(root) if self.levels.is_empty() => Ok(syncfs(root)?),
+            _ => Ok(()),
+        }
+    }
+
+    fn link(&mut self, name: &[u8], first: &[u8]) -> io::Result<()> {
+        let root = &self.levels.first().ok_or_else(out_of_order)?.dir;
+        let mut file = None;
+        for part in first.split(|byte| *byte == b'/') {
+            let next = files::child(file.as_ref().unwrap_or(root), part)?;
+            file = Some(next.ok_or_else(|| invalid("a hard link leads to no file"))?);
+        }
+        let file = file.ok_or_else(out_of_order)?;
+        let inode = |node: &Node| (node.stat.st_dev, node.stat.st_ino);
+        if self.claim(name, &|there| inode(there) == inode(&file))?.is_none() {
+            // This follows only the link in `/proc`, even if the file is a link itself.
+            let follow = AtFlags::AT_SYMLINK_FOLLOW;
+            linkat(AT_FDCWD, &file.by_descriptor(), &self.dir()?.fd, name, follow)?;
+        }
+        Ok(())
+    }
+
+    fn special(
+        &mut self,
+        name: &[u8],
+        device: u64,
+        target: &[u8],
+        attributes: &Attributes,
+    ) -> io::Result<()> {
+        self.claim(name, &|_| false)?;
+        let dir = &self.dir()?.fd;
+        match attributes.mode & libc::S_IFMT {
+            libc::S_IFLNK => symlinkat(target, dir, name)?,
+            kind @ (libc::S_IFIFO | libc::S_IFSOCK | libc::S_IFCHR | libc::S_IFBLK) => {
+                mknodat(dir, name, SFlag::from_bits_truncate(kind), Mode::S_IRUSR, device)?;
+            }
+            _ => return Err(invalid("a special file is of no known kind")),
+        }
+        attributes.apply(&self.made(name)?)
+    }
+
+    fn open(&mut self, name: &[u8], is_new: bool) -> io::Result<()> {
+        let flags = OFlag::O_RDWR | OFlag::O_CLOEXEC;
+        let (fd, old_size) = match self.claim(name, &|there| !is_new && there.is_file())? {
+            Some(old) => {
+                let fd = nix::fcntl::open(&old.by_descriptor(), flags, Mode::empty())?;
+                (fd, old.stat.st_size.cast_unsigned())
+            }
+            None => {
+                let flags = flags | OFlag::O_CREAT | OFlag::O_EXCL;
+                (openat(&self.dir()?.fd, name, flags, Mode::S_IRUSR | Mode::S_IWUSR)?, 0)
+            }
+        };
+        self.open = Some(OpenFile { file: fd.into(), position: 0, old_size });
+        Ok(())
+    }
+
+    /// Makes a hole up to `offset`, and goes on behind the piece that starts there.
+    fn reach(&mut self, offset: u64, length: usize) -> io::Result<()> {
+        let open = self.file()?;
+        let end = offset.checked_add(length as u64).filter(|end| i64::try_from(*end).is_ok());
+        let end = end.filter(|_| offset >= open.position && length <= PIECE_BYTES_MAX);
+        let start = std::mem::replace(&mut open.position, end.ok_or_else(out_of_order)?);
+        if start < offset.min(open.old_size)
+            && files::next_data(&open.file, start)?.is_some_and(|data| data < offset)
+        {
+            let flags = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
+            fallocate(&open.file, flags, start.cast_signed(), (offset - start).cast_signed())?;
+        }
+        Ok(())
+    }
+
+    /// `None` if the open file ends too early.
+    fn read(&mut self, offset: u64, length: usize) -> io::Result<Option<&[u8]>> {
+        let open = self.open.as_ref().ok_or_else(out_of_order)?;
+        match open.file.read_exact_at(&mut self.buffer[..length], offset) {
+            Err(err) if err.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
+            read => read.map(|()| Some(&self.buffer[..length])),
+        }
+    }
+
+    fn write(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
+        // A single byte can take a whole block.
+        self.spend((data.len() as u64).max(ENTRY_WEIGHT_BYTES))?;
+        self.file()?.file.write_all_at(data, offset)
+    }
+
+    fn close(&mut self, size: u64, attributes: &Attributes) -> io::Result<()> {
+        let open = self.file()?;
+        let has_size = open.position == size && open.old_size <= size;
+        self.reach(size, 0)?;
+        let file = self.open.take().ok_or_else(out_of_order)?.file;
+        if !has_size {
+            file.set_len(size)?;
+        }
+        attributes.apply(&Node::new(file.into())?)
+    }
+
+    /// Fails before the file system gets too full for the other programs that use it.
+    fn spend(&mut self, bytes: u64) -> io::Result<()> {
+        if let Some(left) = self.credit_bytes.checked_sub(bytes) {
+            self.credit_bytes = left;
+            return Ok(());
+        }
+        self.credit_bytes = WRITE_BACK_BYTES;
+        if let (Some(open), Some(_)) = (&self.open, &self.to_sync) {
+            start_write_back(&open.file);
+        }
+        let (space, reserve) = (fstatvfs(&self.dir()?.fd)?, self.limits.free_bytes_min);
+        let reason = if space.blocks_available().saturating_mul(space.fragment_size()) < reserve {
+            format!("less than {} MiB would stay free on the disk", reserve >> 20)
+        } else if reserve > 0 && space.files() > 0 && space.files_available() < FREE_INODES_MIN {
+            format!("fewer than {FREE_INODES_MIN} inodes would stay free on the disk")
+        } else {
+            return Ok(());
+        };
+        Err(io::Error::new(io::ErrorKind::StorageFull, reason))
+    }
+}
+
+impl Level {
+    fn new(dir: Node, mut names_room: usize) -> io::Result<Self> {
+        let mut ahead = files::names(&dir, &mut names_room)?;
+        ahead.reverse();
+        Ok(Self { dir, ahead, name: Vec::new(), names_room })
+    }
+}
+
+fn out_of_order() -> io::Error {
+    invalid("a step is out of order or out of bounds")
+}
+
+fn share_range(source: &File, to: &File, offset: u64, length: u64) -> Result<(), Errno> {
+    let range = libc::file_clone_range {
+        src_fd: source.as_raw_fd().into(),
+        src_offset: offset,
+        src_length: length,
+        dest_offset: offset,
+    };
+    // SAFETY: the request reads one such structure, which outlives the call.
+    Errno::result(unsafe { libc::ioctl(to.as_raw_fd(), libc::FICLONERANGE, &raw const range) })
+        .map(drop)
+}
