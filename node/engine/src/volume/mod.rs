@@ -1,6 +1,7 @@
 //! Volumes: directories with a name, a record, and a list of users.
 
 mod actor;
+pub mod btrfs;
 pub(crate) mod copy;
 pub(crate) mod drivers;
 mod fill;

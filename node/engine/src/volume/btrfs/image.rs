@@ -1,0 +1,204 @@
+//! A btrfs file system in a file, on a loop device that goes away with its last mount.
+//!
+//! All blocks of the file are allocated, and are never discarded: a write that failed on a full disk would cost the
+//! file system inside its last transactions.
+
+use super::{programs, subvolume};
+use nix::errno::Errno;
+use nix::fcntl::{FallocateFlags, fallocate};
+use nix::mount::MsFlags;
+use std::fs::{self, File, TryLockError};
+use std::io;
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+pub(super) const LOOP_CONTROL: &str = "/dev/loop-control";
+
+const MIB: u64 = 1 << 20;
+/// btrfs keeps some of every file system for its own trees.
+const OVERHEAD_BYTES: u64 = 256 * MIB;
+const RESERVE_BYTES_MAX: u64 = 2048 * MIB;
+const BLOCK_BYTES: u32 = 4096;
+
+/// Another process may take a free device first, and an old device may be on its way out.
+const ATTEMPTS_MAX: u32 = 200;
+const ATTEMPT_PAUSE: Duration = Duration::from_millis(50);
+
+// From linux/loop.h.
+const GET_STATUS: libc::Ioctl = 0x4c05;
+const SET_CAPACITY: libc::Ioctl = 0x4c07;
+const CONFIGURE: libc::Ioctl = 0x4c0a;
+const GET_FREE: libc::Ioctl = 0x4c82;
+const AUTOCLEAR: u32 = 4;
+const DIRECT_IO: u32 = 16;
+
+/// `struct loop_info64`.
+#[repr(C)]
+#[derive(Default)]
+struct Status {
+    device: u64,
+    inode: u64,
+    extent: [u64; 3],
+    numbers: [u32; 3],
+    flags: u32,
+    names: [u64; 22],
+}
+
+/// `struct loop_config`.
+#[repr(C)]
+#[derive(Default)]
+struct Config {
+    fd: i32,
+    block_bytes: u32,
+    status: Status,
+    reserved: [u64; 8],
+}
+
+const _: () = assert!(size_of::<Config>() == 304);
+
+/// A loop device, which stays attached while it is open.
+struct Device {
+    path: PathBuf,
+    file: File,
+}
+
+/// The free space of a file system.
+#[derive(Debug, Clone, Copy)]
+pub struct Room {
+    pub free_bytes: u64,
+    /// What snapshots, copies and images must leave to the tasks.
+    pub reserve_bytes: u64,
+}
+
+impl Room {
+    pub(super) fn at(path: &Path) -> io::Result<Self> {
+        let disk = nix::sys::statvfs::statvfs(path)?;
+        let reserve_bytes = (disk.blocks() * disk.fragment_size() / 10).min(RESERVE_BYTES_MAX);
+        Ok(Self { free_bytes: disk.blocks_available() * disk.fragment_size(), reserve_bytes })
+    }
+}
+
+/// Makes an empty file system for `data_bytes` of data. It has its name only once it is whole.
+pub(super) fn create(image: &Path, data_bytes: u64) -> io::Result<()> {
+    let half = image.with_extension("new");
+    shoal_tree::remove_tree(&half)?;
+    let file = File::options().write(true).create_new(true).mode(0o600).open(&half)?;
+    let made = allocate(&half, &file, image_bytes(data_bytes))
+        .and_then(|()| programs::format(&half))
+        .and_then(|()| file.sync_all())
+        .and_then(|()| fs::rename(&half, image));
+    if made.is_err() {
+        fs::remove_file(&half)?;
+    }
+    made
+}
+
+/// Mounts the image at `top`, unless it is mounted there.
+pub(super) fn mount(image: &Path, top: &Path) -> io::Result<()> {
+    static MOUNTING: Mutex<()> = Mutex::new(());
+    if subvolume::is_subvolume(top) {
+        return Ok(());
+    }
+    let _turn = MOUNTING.lock().unwrap_or_else(PoisonError::into_inner);
+    if subvolume::is_subvolume(top) {
+        return Ok(());
+    }
+    fs::create_dir_all(top)?;
+    let attempt = || -> io::Result<()> {
+        let device = attach(image)?;
+        let flags = MsFlags::empty();
+        Ok(nix::mount::mount(Some(&device.path), top, Some("btrfs"), flags, Some("nodiscard"))?)
+    };
+    for _ in 1..ATTEMPTS_MAX {
+        match attempt() {
+            Err(err) if err.kind() == io::ErrorKind::ResourceBusy => {
+                std::thread::sleep(ATTEMPT_PAUSE);
+            }
+            done => return done,
+        }
+    }
+    attempt()
+}
+
+/// Makes room for `data_bytes` in the image that is mounted at `top`. An image never shrinks.
+pub(super) fn grow(image: &Path, top: &Path, data_bytes: u64) -> io::Result<()> {
+    let file = File::options().write(true).open(image)?;
+    let now = file.metadata()?;
+    let bytes = image_bytes(data_bytes).max(now.len());
+    // This also fills the holes that `fstrim` makes.
+    if now.len() < bytes || now.blocks() * 512 < bytes {
+        allocate(image, &file, bytes)?;
+    }
+    let inside = nix::sys::statvfs::statvfs(top)?;
+    if inside.blocks() * inside.fragment_size() + MIB <= bytes {
+        let device = find(&now)?.ok_or(Errno::ENXIO)?;
+        // SAFETY: the request takes no argument.
+        Errno::result(unsafe { libc::ioctl(device.file.as_raw_fd(), SET_CAPACITY, 0) })?;
+        subvolume::fill_device(top)?;
+    }
+    Ok(())
+}
+
+/// A quarter more is for the blocks that only snapshots still have.
+fn image_bytes(data_bytes: u64) -> u64 {
+    (data_bytes.saturating_add(data_bytes / 4).saturating_add(OVERHEAD_BYTES) / MIB) * MIB
+}
+
+fn allocate(path: &Path, file: &File, bytes: u64) -> io::Result<()> {
+    let (room, needed) = (Room::at(path)?, bytes.saturating_sub(file.metadata()?.blocks() * 512));
+    let spare = room.free_bytes.saturating_sub(room.reserve_bytes);
+    if needed > spare {
+        let (needed, spare) = (needed.div_ceil(MIB), spare / MIB);
+        let text = format!("it needs {needed} MiB, and the disk can spare {spare} MiB; free some");
+        return Err(io::Error::new(io::ErrorKind::StorageFull, text));
+    }
+    let length = i64::try_from(bytes).map_err(|_| Errno::EFBIG)?;
+    fallocate(file, FallocateFlags::empty(), 0, length)?;
+    file.sync_all()
+}
+
+/// Two devices on one image would destroy it. A device holds the open file, and with it the lock, until it is detached.
+fn attach(image: &Path) -> io::Result<Device> {
+    let file = File::options().read(true).write(true).open(image)?;
+    match file.try_lock() {
+        Ok(()) => {}
+        Err(TryLockError::WouldBlock) => return Ok(find(&file.metadata()?)?.ok_or(Errno::EBUSY)?),
+        Err(TryLockError::Error(err)) => return Err(err),
+    }
+    // `losetup` takes no lock.
+    if let Some(device) = find(&file.metadata()?)? {
+        return Ok(device);
+    }
+    let control = File::open(LOOP_CONTROL)?;
+    // SAFETY: the request takes no argument.
+    let number = Errno::result(unsafe { libc::ioctl(control.as_raw_fd(), GET_FREE) })?;
+    let path = PathBuf::from(format!("/dev/loop{number}"));
+    let device = File::options().read(true).write(true).open(&path)?;
+    let config = Config {
+        fd: file.as_raw_fd(),
+        block_bytes: BLOCK_BYTES,
+        // Direct I/O keeps each page from being cached twice. The kernel leaves it out where it is impossible.
+        status: Status { flags: AUTOCLEAR | DIRECT_IO, ..Status::default() },
+        ..Config::default()
+    };
+    // SAFETY: the request reads a `loop_config`.
+    Errno::result(unsafe { libc::ioctl(device.as_raw_fd(), CONFIGURE, &raw const config) })?;
+    Ok(Device { path, file: device })
+}
+
+/// The device that the file is attached to.
+fn find(image: &fs::Metadata) -> io::Result<Option<Device>> {
+    let attached =
+        fs::read_dir("/sys/block")?.flatten().filter(|it| it.path().join("loop").exists());
+    Ok(attached.map(|it| Path::new("/dev").join(it.file_name())).find_map(|path| {
+        let (file, mut status) = (File::open(&path).ok()?, Status::default());
+        // SAFETY: the request fills a `loop_info64`.
+        Errno::result(unsafe { libc::ioctl(file.as_raw_fd(), GET_STATUS, &raw mut status) })
+            .ok()?;
+        let is_ours = (status.device, status.inode) == (image.dev(), image.ino());
+        is_ours.then_some(Device { path, file })
+    }))
+}

@@ -1,0 +1,381 @@
+//! Volumes that have snapshots: subvolumes of btrfs. See docs/explanations/volumes.md. Everything here blocks.
+//!
+//! A *home* is the directory of a volume, of staged data or of a standby copy. It can be renamed at any time.
+//!
+//! | in a home | on btrfs | elsewhere |
+//! |---|---|---|
+//! | `btrfs.img`, `fs` | absent | the image, and its mount point |
+//! | `_data` | a subvolume | a link to a subvolume in `fs`, so that it is never an empty directory |
+//! | `snapshots`, `stills` | for standby copies and for backups | in `fs` |
+
+mod image;
+mod programs;
+mod subvolume;
+
+pub use image::Room;
+
+use crate::disk;
+use crate::error::{EngineError, Result, chain};
+use crate::host::mounts;
+use shoal_model::volume::{BtrfsSupport, Layout};
+use std::fs;
+use std::io;
+use std::os::unix::fs::{MetadataExt as _, symlink};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use subvolume::{Access, is_subvolume};
+
+const IMAGE: &str = "btrfs.img";
+const MOUNT_POINT: &str = "fs";
+const DATA: &str = "_data";
+const SNAPSHOTS: &str = "snapshots";
+const STILLS: &str = "stills";
+
+/// Whether this machine can have volumes with standby copies. It is cheap enough to be asked again and again.
+pub fn support(data_root: &Path) -> BtrfsSupport {
+    if !programs::are_installed() {
+        BtrfsSupport::NoPrograms
+    } else if subvolume::is_on_btrfs(data_root) {
+        BtrfsSupport::Native
+    } else if Path::new(image::LOOP_CONTROL).exists() && kernel_has_btrfs() {
+        BtrfsSupport::Image
+    } else {
+        BtrfsSupport::NoKernel
+    }
+}
+
+/// Unlike a look at /proc/filesystems, this loads the module.
+fn kernel_has_btrfs() -> bool {
+    // SAFETY: the name is a C string, and the flag is FSOPEN_CLOEXEC.
+    let fd = unsafe { libc::syscall(libc::SYS_fsopen, c"btrfs".as_ptr(), 1) };
+    i32::try_from(fd).is_ok_and(|fd| fd >= 0 && nix::unistd::close(fd).is_ok())
+}
+
+/// How the data in `home` is stored.
+pub fn layout(home: &Path) -> Layout {
+    let data = home.join(DATA);
+    // A volume with a device may have somebody else's subvolume mounted.
+    let is_own = || is_subvolume(&data) && mounts::is_mounted(&data).is_ok_and(|it| !it);
+    if home.join(IMAGE).exists() || is_own() { Layout::Btrfs } else { Layout::Directory }
+}
+
+/// Makes the empty `_data` of a home, or finishes making it. On btrfs it is a subvolume whatever the layout.
+pub(crate) fn create_data(home: &Path, layout: Layout, size_bytes: Option<u64>) -> Result<()> {
+    disk::create_dir_all(home, 0o755)?;
+    if layout == Layout::Directory && !subvolume::is_on_btrfs(home) {
+        return disk::create_dir_all(&home.join(DATA), 0o755);
+    }
+    let store = Store::create(home, size_bytes)?;
+    let data = store.top.join(DATA);
+    if !data.exists() {
+        subvolume::create(&data).map_err(EngineError::disk("create", &data))?;
+    }
+    store.link_data(DATA)
+}
+
+/// Mounts the image in `home`, if there is one.
+pub(crate) fn mount(home: &Path) -> Result<()> {
+    Store::open(home).map(drop)
+}
+
+/// Prepares a home after a start of the daemon.
+pub(crate) fn recover(home: &Path) {
+    let cleared = Store::open(home).and_then(|it| remove_all_in(&it.top.join(STILLS), &[]));
+    if let Err(err) = cleared {
+        tracing::error!(err = chain(&err), "a volume can't be opened; each use tries again");
+    }
+}
+
+/// Unmounts the image in `home`. Its loop device goes away once nothing uses it.
+pub(crate) fn unmount(home: &Path) -> Result<()> {
+    let top = home.join(MOUNT_POINT);
+    if is_subvolume(&top) { mounts::unmount(&top) } else { Ok(()) }
+}
+
+/// Removes a home of any layout with all that is in it. One that is not there is fine.
+///
+/// # Errors
+/// When something is left.
+pub fn remove(home: &Path) -> Result<()> {
+    unmount(home)?;
+    remove_all_in(&home.join(SNAPSHOTS), &[])?;
+    remove_all_in(&home.join(STILLS), &[])?;
+    if layout(home) == Layout::Btrfs {
+        remove_entry(&home.join(DATA))?;
+    }
+    disk::remove_dir_all(home)
+}
+
+/// The btrfs file system of a home. Callers check the names of snapshots, which become paths.
+#[derive(Debug, Clone)]
+pub struct Store {
+    home: PathBuf,
+    /// The directory with the subvolumes.
+    top: PathBuf,
+}
+
+impl Store {
+    /// Makes a store without data, or finishes making it.
+    ///
+    /// # Errors
+    /// When an image is needed, and has no size or no room.
+    pub fn create(home: &Path, size_bytes: Option<u64>) -> Result<Self> {
+        disk::create_dir_all(home, 0o700)?;
+        let image = home.join(IMAGE);
+        if !subvolume::is_on_btrfs(home) && !image.exists() {
+            let text = "the data root is not btrfs, so the volume needs a size; set it with `shoal volume update --size`";
+            let bytes = size_bytes.ok_or_else(|| EngineError::bad_setting(text))?;
+            image::create(&image, bytes).map_err(EngineError::disk("create", &image))?;
+        }
+        Self::open(home)
+    }
+
+    /// Mounts the image if that is needed.
+    ///
+    /// # Errors
+    /// When it can't be mounted.
+    pub fn open(home: &Path) -> Result<Self> {
+        let (image, mut top) = (home.join(IMAGE), home.to_owned());
+        if image.exists() {
+            top.push(MOUNT_POINT);
+            image::mount(&image, &top).map_err(EngineError::disk("mount", &image))?;
+        }
+        Ok(Self { home: home.to_owned(), top })
+    }
+
+    /// Whether the store has a file system of its own.
+    pub fn is_image(&self) -> bool {
+        self.top != self.home
+    }
+
+    /// Whether [`Self::branch`] has given the image to another home, which still has it.
+    pub fn is_shared(&self) -> bool {
+        fs::metadata(self.home.join(IMAGE)).is_ok_and(|it| it.nlink() > 1)
+    }
+
+    /// Makes an image large enough for this much data. If it is, nothing is written.
+    ///
+    /// # Errors
+    /// When the disk has no room.
+    pub fn grow(&self, size_bytes: Option<u64>) -> Result<()> {
+        let Some(bytes) = size_bytes.filter(|_| self.is_image()) else { return Ok(()) };
+        let image = self.home.join(IMAGE);
+        image::grow(&image, &self.top, bytes).map_err(EngineError::disk("enlarge", &image))
+    }
+
+    /// The free space.
+    ///
+    /// # Errors
+    /// When the store is gone.
+    pub fn room(&self) -> Result<Room> {
+        Room::at(&self.top).map_err(EngineError::disk("measure", &self.top))
+    }
+
+    /// The names of the snapshots, the newest first.
+    pub fn snapshots(&self) -> Vec<String> {
+        let entries = fs::read_dir(self.top.join(SNAPSHOTS)).into_iter().flatten().flatten();
+        let mut found: Vec<_> = entries
+            .filter_map(|it| {
+                Some((subvolume::changed_in(&it.path()).ok()?, it.file_name().into_string().ok()?))
+            })
+            .collect();
+        found.sort();
+        found.into_iter().rev().map(|(_, name)| name).collect()
+    }
+
+    /// Takes a read-only snapshot of the data, which has all that was written before the call.
+    ///
+    /// # Errors
+    /// Also when the snapshot would lack a part of the data.
+    pub fn snapshot(&self, name: &str) -> Result<()> {
+        let data = self.home.join(DATA);
+        let taken = || {
+            subvolume::snapshot(&data, &self.snapshot_dir()?.join(name), Access::ReadOnly)?;
+            if subvolume::has_children(&data)? {
+                let text = "it has subvolumes inside, which a snapshot leaves out; replace them by directories";
+                return Err(io::Error::other(text));
+            }
+            Ok(())
+        };
+        taken().map_err(EngineError::disk("take a snapshot of", &data))
+    }
+
+    /// Whether the data is still as in this snapshot of it, including all that was written before the call.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn is_unchanged_since(&self, name: &str) -> Result<bool> {
+        let (data, snapshot) = (self.home.join(DATA), self.path(name));
+        let is_same = || -> io::Result<bool> {
+            Ok(subvolume::changed_in(&data)? == subvolume::changed_in(&snapshot)?)
+        };
+        let is_same = || is_same().map_err(EngineError::disk("look for changes in", &data));
+        // A dirty page counts as a change only once it is written out. Without any, the sync writes nothing.
+        Ok(is_same()? && self.sync().and_then(|()| is_same())?)
+    }
+
+    /// Removes all other snapshots, and whatever else a stream has left among them.
+    ///
+    /// # Errors
+    /// When something is left, such as a snapshot that is being sent.
+    pub fn keep_only(&self, names: &[String]) -> Result<()> {
+        remove_all_in(&self.top.join(SNAPSHOTS), names)
+    }
+
+    /// The command that prints a snapshot, or its difference to `parent`.
+    ///
+    /// # Errors
+    /// When the program is missing.
+    pub fn sender(&self, name: &str, parent: Option<&str>) -> Result<Command> {
+        let (path, parent) = (self.path(name), parent.map(|it| self.path(it)));
+        programs::send(&path, parent.as_deref()).map_err(EngineError::disk("send", &path))
+    }
+
+    /// The command that reads what a [`Self::sender`] prints. Its input can harm nothing but the free space.
+    ///
+    /// # Errors
+    /// When the program is missing.
+    pub fn receiver(&self) -> Result<Command> {
+        let kept: Vec<_> = self.snapshots().iter().map(|it| self.path(it)).collect();
+        let command = self.snapshot_dir().and_then(|dir| programs::receive(&dir, &kept));
+        command.map_err(EngineError::disk("receive into", &self.top))
+    }
+
+    /// Checks that a [`Self::receiver`] has finished this snapshot, and makes it survive a power cut.
+    ///
+    /// # Errors
+    /// When it has not, or the disk fails.
+    pub fn confirm(&self, name: &str) -> Result<()> {
+        let path = self.path(name);
+        let whole = subvolume::is_received(&path).and_then(|is_whole| {
+            is_whole.then_some(()).ok_or_else(|| io::Error::other("the stream did not contain it"))
+        });
+        whole.map_err(EngineError::disk("receive", &path))?;
+        self.sync()
+    }
+
+    /// Gives the empty directory `home` these snapshots, and a writable `_data` that starts as the first of them.
+    /// Nothing is copied, and either home can be removed without harm to the other.
+    ///
+    /// # Errors
+    /// When the disk fails or is full.
+    pub fn branch(&self, names: &[String], home: &Path) -> Result<()> {
+        let failed = || EngineError::disk("create", home.to_owned());
+        let newest = names.first().ok_or(io::ErrorKind::NotFound.into()).map_err(failed())?;
+        let mut data = DATA.to_owned();
+        if self.is_image() {
+            fs::hard_link(self.home.join(IMAGE), home.join(IMAGE)).map_err(failed())?;
+            // Another branch may be in use, and so has its own name.
+            data.push_str(&crate::clock::hex_id()[..8]);
+        }
+        let branch = Self::open(home)?;
+        let writable = branch.top.join(&data);
+        subvolume::snapshot(&self.path(newest), &writable, Access::Writable).map_err(failed())?;
+        for name in names.iter().filter(|_| !self.is_image()) {
+            let target = branch.snapshot_dir().map_err(failed())?.join(name);
+            subvolume::snapshot(&self.path(name), &target, Access::ReadOnly).map_err(failed())?;
+        }
+        branch.link_data(&data)
+    }
+
+    /// Removes the data of branches that were given up, from the store of a standby copy.
+    ///
+    /// # Errors
+    /// When something is left.
+    pub fn remove_branches(&self) -> Result<()> {
+        if self.is_image() && !self.is_shared() {
+            remove_all_in(&self.top, &[SNAPSHOTS.to_owned()])?;
+        }
+        Ok(())
+    }
+
+    /// Makes all changes survive a power cut. This also begins to free the space of removed snapshots.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn sync(&self) -> Result<()> {
+        let synced = fs::File::open(&self.top).and_then(|top| Ok(nix::unistd::syncfs(top)?));
+        synced.map_err(EngineError::disk("sync", &self.top))
+    }
+
+    fn link_data(&self, subvolume: &str) -> Result<()> {
+        let link = self.home.join(DATA);
+        if self.is_image() && !link.exists() {
+            self.sync()?;
+            symlink(Path::new(MOUNT_POINT).join(subvolume), &link)
+                .map_err(EngineError::disk("create", &link))?;
+        }
+        disk::sync_dir(&self.home)
+    }
+
+    fn path(&self, snapshot: &str) -> PathBuf {
+        self.top.join(SNAPSHOTS).join(snapshot)
+    }
+
+    /// It is a subvolume, because `btrfs receive` finds a parent by its path from the subvolume that it sees as its mount.
+    fn snapshot_dir(&self) -> io::Result<PathBuf> {
+        let dir = self.top.join(SNAPSHOTS);
+        if !dir.exists() {
+            subvolume::create(&dir)?;
+        }
+        Ok(dir)
+    }
+}
+
+/// A volume as after a power cut. It is removed when this is dropped, or else at the next start.
+#[derive(Debug)]
+pub struct Snapshot(PathBuf);
+
+impl Snapshot {
+    /// `None`: the volume in `home` is no subvolume, or has others inside.
+    ///
+    /// # Errors
+    /// When the disk fails or is full.
+    pub fn take(home: &Path) -> Result<Option<Self>> {
+        if layout(home) == Layout::Directory {
+            return Ok(None);
+        }
+        let (stills, data) = (Store::open(home)?.top.join(STILLS), home.join(DATA));
+        disk::create_dir_all(&stills, 0o700)?;
+        let snapshot = Self(stills.join(crate::clock::hex_id()));
+        let has_children = subvolume::snapshot(&data, &snapshot.0, Access::ReadOnly)
+            .and_then(|()| subvolume::has_children(&data))
+            .map_err(EngineError::disk("take a snapshot of", &data))?;
+        Ok((!has_children).then_some(snapshot))
+    }
+
+    /// The directory with the volume's files.
+    pub fn path(&self) -> &Path {
+        &self.0
+    }
+}
+
+impl Drop for Snapshot {
+    fn drop(&mut self) {
+        if let Err(err) = remove_entry(&self.0) {
+            tracing::warn!(err = chain(&err), "a snapshot is left; the next start removes it");
+        }
+    }
+}
+
+/// Goes on after a failure, and returns the last one.
+fn remove_all_in(dir: &Path, kept: &[String]) -> Result<()> {
+    let mut outcome = Ok(());
+    for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+        if !kept.iter().any(|name| entry.file_name() == name.as_str()) {
+            outcome = remove_entry(&entry.path()).and(outcome);
+        }
+    }
+    outcome
+}
+
+fn remove_entry(path: &Path) -> Result<()> {
+    if is_subvolume(path) {
+        match subvolume::destroy(path) {
+            // The subvolumes inside go one by one, as directories do.
+            Err(err) if err.kind() == io::ErrorKind::DirectoryNotEmpty => {}
+            other => return other.map_err(EngineError::disk("remove", path)),
+        }
+    }
+    disk::remove_dir_all(path)
+}

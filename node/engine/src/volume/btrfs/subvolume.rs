@@ -1,0 +1,169 @@
+//! The kernel's calls for subvolumes, from linux/btrfs.h.
+
+use nix::errno::Errno;
+use nix::sys::statfs::{BTRFS_SUPER_MAGIC, statfs};
+use nix::{request_code_read, request_code_readwrite, request_code_write};
+use std::fs::{self, File};
+use std::io;
+use std::os::fd::AsRawFd as _;
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::path::Path;
+
+const MAGIC: u8 = 0x94;
+/// The inode of the top directory of every subvolume.
+const TOP_INODE: u64 = 256;
+const READ_ONLY: u64 = 1 << 1;
+const ARGUMENT_BYTES: usize = 4096;
+
+/// Whether a snapshot can be changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Access {
+    ReadOnly,
+    Writable,
+}
+
+/// `struct btrfs_ioctl_vol_args`.
+#[repr(C)]
+struct Named {
+    fd: i64,
+    name: [u8; 4088],
+}
+
+/// `struct btrfs_ioctl_vol_args_v2`.
+#[repr(C)]
+struct Snapshot {
+    source: i64,
+    transaction: u64,
+    flags: u64,
+    unused: [u64; 4],
+    name: [u8; 4040],
+}
+
+/// `struct btrfs_ioctl_get_subvol_info_args`.
+#[repr(C)]
+struct Info {
+    identity: [u64; 37],
+    uuids: [[u8; 16]; 2],
+    received_uuid: [u8; 16],
+    changed_in: u64,
+    rest: [u64; 19],
+}
+
+/// `struct btrfs_ioctl_get_subvol_rootref_args`.
+#[repr(C)]
+struct Children {
+    list: [u64; 511],
+    count: u8,
+}
+
+const _: () = assert!(size_of::<Info>() == 504 && size_of::<Children>() == ARGUMENT_BYTES);
+
+pub(super) fn is_on_btrfs(path: &Path) -> bool {
+    statfs(path).is_ok_and(|it| it.filesystem_type() == BTRFS_SUPER_MAGIC)
+}
+
+/// A link to a subvolume is none.
+pub(super) fn is_subvolume(path: &Path) -> bool {
+    let is_top = |it: fs::Metadata| it.is_dir() && it.ino() == TOP_INODE;
+    fs::symlink_metadata(path).is_ok_and(is_top) && is_on_btrfs(path)
+}
+
+pub(super) fn create(path: &Path) -> io::Result<()> {
+    let (parent, name) = split(path)?;
+    call_named(&parent, 14, name)
+}
+
+/// Removes a subvolume with its content at once. One that has others inside is refused.
+pub(super) fn destroy(path: &Path) -> io::Result<()> {
+    let (parent, name) = split(path)?;
+    call_named(&parent, 15, name)
+}
+
+/// Lets the file system at `top` use all of its device.
+pub(super) fn fill_device(top: &Path) -> io::Result<()> {
+    call_named(&open(top)?, 3, b"max")
+}
+
+/// Writes out the dirty pages of `source`, and returns once the snapshot is on the disk.
+pub(super) fn snapshot(source: &Path, target: &Path, access: Access) -> io::Result<()> {
+    let (source, (parent, name)) = (open(source)?, split(target)?);
+    let mut argument = Snapshot {
+        source: source.as_raw_fd().into(),
+        transaction: 0,
+        flags: if access == Access::ReadOnly { READ_ONLY } else { 0 },
+        unused: [0; 4],
+        name: terminated(name)?,
+    };
+    // SAFETY: the request reads a `btrfs_ioctl_vol_args_v2`.
+    unsafe { call(&parent, request_code_write!(MAGIC, 23, ARGUMENT_BYTES), &mut argument) }
+}
+
+/// The transaction that last changed the subvolume. A snapshot inherits it. Dirty pages do not count yet.
+pub(super) fn changed_in(path: &Path) -> io::Result<u64> {
+    Ok(info(path)?.changed_in)
+}
+
+/// Whether `btrfs receive` has finished this subvolume.
+pub(super) fn is_received(path: &Path) -> io::Result<bool> {
+    if !is_subvolume(path) {
+        return Ok(false);
+    }
+    let mut flags = 0_u64;
+    // SAFETY: the request fills a `u64`.
+    unsafe { call(&open(path)?, request_code_read!(MAGIC, 25, size_of::<u64>()), &mut flags) }?;
+    Ok(flags & READ_ONLY != 0 && info(path)?.received_uuid != [0; 16])
+}
+
+/// Whether other subvolumes are inside. A snapshot leaves out their content.
+pub(super) fn has_children(path: &Path) -> io::Result<bool> {
+    let mut children = Children { list: [0; 511], count: 0 };
+    let request = request_code_readwrite!(MAGIC, 61, ARGUMENT_BYTES);
+    // SAFETY: the request reads and fills a `btrfs_ioctl_get_subvol_rootref_args`.
+    match unsafe { call(&open(path)?, request, &mut children) } {
+        Err(err) if err.raw_os_error() == Some(libc::EOVERFLOW) => Ok(true),
+        other => other.map(|()| children.count > 0),
+    }
+}
+
+fn info(path: &Path) -> io::Result<Info> {
+    let mut info = Info {
+        identity: [0; 37],
+        uuids: [[0; 16]; 2],
+        received_uuid: [0; 16],
+        changed_in: 0,
+        rest: [0; 19],
+    };
+    // SAFETY: the request fills a `btrfs_ioctl_get_subvol_info_args`.
+    unsafe { call(&open(path)?, request_code_read!(MAGIC, 60, size_of::<Info>()), &mut info) }?;
+    Ok(info)
+}
+
+fn call_named(dir: &File, number: u8, name: &[u8]) -> io::Result<()> {
+    let mut argument = Named { fd: 0, name: terminated(name)? };
+    // SAFETY: the requests that the callers name read a `btrfs_ioctl_vol_args`.
+    unsafe { call(dir, request_code_write!(MAGIC, number, ARGUMENT_BYTES), &mut argument) }
+}
+
+/// # Safety
+/// `T` must be the structure that `request` takes.
+unsafe fn call<T>(dir: &File, request: libc::Ioctl, argument: &mut T) -> io::Result<()> {
+    // SAFETY: the caller answers for the argument.
+    Errno::result(unsafe { libc::ioctl(dir.as_raw_fd(), request, std::ptr::from_mut(argument)) })?;
+    Ok(())
+}
+
+fn terminated<const BYTES: usize>(name: &[u8]) -> io::Result<[u8; BYTES]> {
+    let mut field = [0; BYTES];
+    field[..BYTES - 1].get_mut(..name.len()).ok_or(Errno::ENAMETOOLONG)?.copy_from_slice(name);
+    Ok(field)
+}
+
+fn open(dir: &Path) -> io::Result<File> {
+    File::options().read(true).custom_flags(libc::O_DIRECTORY).open(dir)
+}
+
+fn split(path: &Path) -> io::Result<(File, &[u8])> {
+    let (parent, name) = path.parent().zip(path.file_name()).ok_or(Errno::EINVAL)?;
+    Ok((open(parent)?, name.as_bytes()))
+}
