@@ -3,7 +3,7 @@
 use jiff::fmt::temporal::Pieces;
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
-pub use shoal_units::parse_go_duration;
+pub use shoal_units::{human_duration, parse_go_duration};
 use std::time::{Duration, SystemTime};
 
 /// Nanoseconds since 1970-01-01T00:00:00Z by the writer's wall clock.

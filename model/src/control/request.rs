@@ -318,8 +318,8 @@ requests! {
         repository: Repository,
         choice: BackupChoice,
     } -> ();
-    /// The credentials in the secret with this name. They are for a manager's daemon, which never shows them.
-    GetBackupCredentials(String) -> Credentials;
+    /// The credentials of a repository of volumes. They are for a manager's daemon, which never shows them.
+    GetBackupCredentials(Repository) -> Credentials;
     /// Say how the cluster's own state is backed up. `None` turns that off.
     SetClusterBackup(Option<Box<ClusterBackupPolicy>>) -> ();
     /// Make a backup of the cluster's state due now. The leader's daemon makes it.

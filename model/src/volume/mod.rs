@@ -11,9 +11,10 @@ pub use policy::{BackupPolicy, CopyPolicy, Repository, Retention, VolumePolicy};
 pub use status::{Fate, Layout, Operation, Source, Step, VolumeStatus};
 
 use crate::spec::MountKind;
-use crate::{Labels, Meta, NodeId, ServiceId, TaskSpec, VolumeId};
+use crate::{Labels, Meta, NodeId, ServiceId, TaskSpec, Timestamp, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 /// Maximum length of [`Volume::used_by`].
 pub const USED_BY_MAX: usize = 64;
@@ -102,7 +103,7 @@ pub enum Claim {
     SameSlot,
     /// A slot of another service is bound to the volume.
     InUse,
-    /// A slot of a removed service has used the volume.
+    /// A slot of a removed service has used the volume, or it was restored before any slot used it.
     LeftBehind,
     /// No slot is known to have used it, as with the volumes of a global service.
     SameName,
@@ -166,7 +167,30 @@ impl Volume {
     pub fn is_closed(&self) -> bool {
         let closes =
             |it: &Operation| it.step > Step::Staging || it.is_holder_off || !self.materialized;
-        self.status.operation.as_ref().is_some_and(closes)
+        self.status.awaits_data || self.status.operation.as_ref().is_some_and(closes)
+    }
+
+    /// The nodes that have a copy or former data, or are the target of the operation. The holder may be among them.
+    pub fn guests(&self) -> BTreeSet<NodeId> {
+        let copies = self.status.copies.iter().map(|it| it.node_id);
+        let former = self.status.former.iter().map(|it| it.node_id);
+        copies.chain(former).chain(self.status.operation.as_ref().map(|it| it.target)).collect()
+    }
+
+    /// The nodes with a whole copy, each with the time of that copy.
+    pub fn whole_copies(&self) -> impl Iterator<Item = (NodeId, Timestamp)> {
+        self.status.copies.iter().filter_map(|it| Some((it.node_id, it.as_of?)))
+    }
+
+    /// The oldest that a copy may be for the leader to fail over by itself. `None`: it never does.
+    pub fn failover_within(&self) -> Option<Duration> {
+        self.policy.copies.as_ref()?.failover_within
+    }
+
+    /// Whether an operation has given the volume its data, or is to. The user then knows it as more than a task's
+    /// directory.
+    pub fn is_made_on_purpose(&self) -> bool {
+        self.epoch > 1 || self.status.awaits_data
     }
 
     /// The layout that the target of an operation gives the data.
@@ -189,7 +213,7 @@ impl Volume {
             None
         } else if !self.bound_slots.is_empty() {
             Some(Claim::InUse)
-        } else if !self.used_by.is_empty() {
+        } else if !self.used_by.is_empty() || self.is_made_on_purpose() {
             Some(Claim::LeftBehind)
         } else {
             Some(Claim::SameName)

@@ -13,6 +13,13 @@ pub struct VolumeStatus {
     pub layout: Layout,
     /// The nodes that the leader has chosen for standby copies.
     pub copies: Vec<StandbyCopy>,
+    /// A copy from before this time does not count, because a restore or a reset has replaced its data since.
+    pub history_began_at: Timestamp,
+    /// Why the volume is not as its policy or its operation asks, and what would help.
+    pub problem: Option<String>,
+    /// The data of this epoch is not in place yet. This keeps the volume closed when an operation fails that had no
+    /// data to go back to: the first restore of a new volume, or one that replaced an unfinished switch.
+    pub awaits_data: bool,
     /// The holder has acknowledged, in this epoch, that it fences every task of the volume. Only then does the leader
     /// fail over by itself.
     pub is_failover_armed: bool,
