@@ -72,6 +72,13 @@ pub(crate) enum Request {
     Delete {
         force: bool,
     },
+    /// Freezes the container until `Thaw`, the end of this connection, or the limit. `Done` says that it is frozen. If
+    /// anything but `Thaw` ends the freeze, `Refused` is sent at once, before or after that.
+    Freeze {
+        limit_ms: u64,
+    },
+    /// On a freeze's own connection. `Done` says that the freeze has held until now.
+    Thaw,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

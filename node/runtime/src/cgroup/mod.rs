@@ -229,6 +229,18 @@ impl Cgroup {
 
     /// Freezes or thaws, and waits until it is done.
     pub(crate) fn freeze(&self, frozen: bool) -> Result<(), CgroupError> {
+        let start = Instant::now();
+        while !self.try_freeze(frozen)? {
+            if start.elapsed() > SETTLE_TIMEOUT {
+                return Err(CgroupError::NotFrozen(self.dir("freezer").unwrap_or_default()));
+            }
+            std::thread::sleep(SETTLE_PAUSE);
+        }
+        Ok(())
+    }
+
+    /// Starts to freeze or thaw, and returns whether that is done. v1 needs the call repeated while a process forks.
+    pub(crate) fn try_freeze(&self, frozen: bool) -> Result<bool, CgroupError> {
         let (dir, file, value, event) = match &self.layout {
             Layout::V1(_) => {
                 let dir = self.dir("freezer").ok_or(CgroupError::Unsupported("freezer"))?;
@@ -244,21 +256,11 @@ impl Cgroup {
             (Layout::V1(_), _) => value.to_owned(),
             (Layout::V2(_), _) => format!("frozen {value}"),
         };
-        let start = Instant::now();
-        loop {
-            // v1 needs the write repeated while a process forks.
-            write(&dir.join(file), value)?;
-            let path = dir.join(event);
-            let state = fs::read_to_string(&path)
-                .map_err(|error| CgroupError::io("read", &path, &error))?;
-            if state.lines().any(|line| line == expected) {
-                return Ok(());
-            }
-            if start.elapsed() > SETTLE_TIMEOUT {
-                return Err(CgroupError::NotFrozen(dir));
-            }
-            std::thread::sleep(SETTLE_PAUSE);
-        }
+        write(&dir.join(file), value)?;
+        let path = dir.join(event);
+        let state =
+            fs::read_to_string(&path).map_err(|error| CgroupError::io("read", &path, &error))?;
+        Ok(state.lines().any(|line| line == expected))
     }
 
     /// Whether the out-of-memory killer took a process of the container.

@@ -7,6 +7,7 @@ mod attach;
 mod conn;
 mod error;
 mod exec;
+mod freeze;
 mod launch;
 mod liveness;
 mod processes;
@@ -15,6 +16,7 @@ mod recover;
 pub use attach::{AttachInput, AttachOptions, AttachOutput, AttachStreams};
 pub use error::{ShimError, StartError};
 pub use exec::{ExecExit, ExecHandle, ExecSpec, ExecStdio};
+pub use freeze::Frozen;
 pub use liveness::EndWatch;
 
 use crate::proto::{Phase, Request, Response, ShimStatus};
@@ -25,7 +27,7 @@ use oci_spec::runtime::LinuxResources;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
 
@@ -81,6 +83,8 @@ struct Inner {
     fault: watch::Sender<Option<String>>,
     /// The container was killed together with its shim, which left no exit record.
     destroyed: AtomicBool,
+    /// The end of the last freeze, or the limit of the present one.
+    frozen_until: watch::Sender<Option<Instant>>,
 }
 
 /// A shim that has made nothing yet, and waits for its bundle. It exits when this is dropped, or the daemon dies.
@@ -186,6 +190,7 @@ impl ShimHandle {
                 init_pid,
                 fault: watch::Sender::new(None),
                 destroyed: AtomicBool::new(false),
+                frozen_until: watch::Sender::new(None),
                 control: Mutex::new(conn),
             }),
         }

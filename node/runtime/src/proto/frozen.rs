@@ -32,6 +32,8 @@ fn requests_keep_their_bytes() {
     check(json!("Stats"), &[11]);
     check(json!({"Update": {"resources": "r"}}), &[12, 1, b'r']);
     check(json!({"Delete": {"force": true}}), &[13, 1]);
+    check(json!({"Freeze": {"limit_ms": 7}}), &[14, 7]);
+    check(json!("Thaw"), &[15]);
 }
 
 #[test]

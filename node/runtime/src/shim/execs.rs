@@ -22,6 +22,10 @@ impl Shim {
             self.refuse(id, RefusalKind::WrongState, "the container is not running");
             return;
         }
+        if self.freeze.is_some() {
+            self.waiting_execs.insert(id, request.clone());
+            return;
+        }
         if self.execs.len() >= EXECS_MAX {
             let message = format!("there are already {EXECS_MAX} exec'ed processes");
             self.refuse(id, RefusalKind::Invalid, &message);

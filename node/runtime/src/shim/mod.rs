@@ -7,6 +7,7 @@
 
 mod connection;
 mod execs;
+mod freeze;
 mod poll;
 mod requests;
 mod setup;

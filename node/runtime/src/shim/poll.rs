@@ -38,9 +38,16 @@ impl<'a> Watch<'a> {
         self.sources.push(source);
     }
 
-    /// Waits, and returns the ready sources with their events.
-    pub(super) fn wait(mut self) -> Result<Vec<(Source, PollFlags)>, Errno> {
-        match poll(&mut self.fds, PollTimeout::NONE) {
+    /// Waits, for about `limit` at most, and returns the ready sources with their events.
+    pub(super) fn wait(
+        mut self,
+        limit: Option<Duration>,
+    ) -> Result<Vec<(Source, PollFlags)>, Errno> {
+        // Rounding down would make the loop spin for the last millisecond.
+        let timeout = limit.map_or(PollTimeout::NONE, |limit| {
+            PollTimeout::try_from(limit.as_millis() + 1).unwrap_or(PollTimeout::MAX)
+        });
+        match poll(&mut self.fds, timeout) {
             Ok(_) => {}
             Err(Errno::EINTR) => return Ok(Vec::new()),
             Err(errno) => return Err(errno),

@@ -105,6 +105,8 @@ impl Shim {
             Request::Stats => self.alive().and_then(|()| Ok(Response::Stats(self.cgroup.stats()?))),
             Request::Update { resources } => self.update(&resources),
             Request::Delete { force } => return self.ask_delete(id, force),
+            Request::Freeze { limit_ms } => return self.begin_freeze(id, limit_ms),
+            Request::Thaw => return self.end_freeze(id),
         };
         self.answer(id, &result.unwrap_or_else(Response::Refused));
     }
@@ -142,6 +144,8 @@ impl Shim {
         if !(1..=SIGNAL_MAX).contains(&signal) {
             return Err(refusal(RefusalKind::Invalid, format!("signal {signal} does not exist")));
         }
+        // A frozen program would use up its time to stop without seeing the signal.
+        self.break_freeze("the container got a signal");
         if all {
             for pid in self.cgroup.pids()? {
                 // SAFETY: the call takes integers and touches no memory.
@@ -176,6 +180,7 @@ impl Shim {
         }
         if let Err(error) = self.cgroup.freeze(true) {
             // Half-frozen is worse than running.
+            self.break_freeze("the container's processes did not stop");
             drop(self.cgroup.freeze(false));
             return Err(error.into());
         }
@@ -187,7 +192,9 @@ impl Shim {
         if self.phase != Phase::Paused {
             return Err(refusal(RefusalKind::WrongState, "the container is not paused"));
         }
-        self.cgroup.freeze(false)?;
+        if self.freeze.is_none() {
+            self.cgroup.freeze(false)?;
+        }
         self.phase = Phase::Running;
         Ok(Response::Done)
     }

@@ -217,6 +217,8 @@ fn make(bundle: &Bundle, plan: Plan, state: &mut StateRecord) -> Result<Shim, Fa
         signals,
         deadline,
         fenced: false,
+        freeze: None,
+        waiting_execs: BTreeMap::new(),
         connections: BTreeMap::new(),
         next_connection: 0,
         execs: Vec::new(),

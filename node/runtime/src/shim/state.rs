@@ -6,7 +6,7 @@ use super::streams::{Null, READ_BYTES, Streams, Taken};
 use crate::cgroup::{self, Cgroup};
 use crate::container::{self, Ended, Message, ShimSide};
 use crate::logs::{LogWriter, StreamKind};
-use crate::proto::{Phase, Response, ShimStatus};
+use crate::proto::{ExecRequest, Phase, Response, ShimStatus};
 use crate::seccomp::Program;
 use crate::{Bundle, Exit, Failure, Stage};
 use nix::errno::Errno;
@@ -16,7 +16,7 @@ use shoal_model::Timestamp;
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::net::UnixListener;
-use std::time::SystemTime;
+use std::time::{Instant, SystemTime};
 
 /// Maximum number of concurrent clients; any more are rejected.
 const CONNECTIONS_MAX: usize = 256;
@@ -48,6 +48,16 @@ pub(super) struct ExecProcess {
     pub(super) failure: Option<Failure>,
 }
 
+/// A freeze with a deadline. It is independent of a pause: the processes run when there is neither.
+#[derive(Debug)]
+pub(super) struct Freeze {
+    /// The connection that asked for it.
+    pub(super) connection: u64,
+    pub(super) until: Instant,
+    /// All processes have stopped, and the client was told.
+    pub(super) is_settled: bool,
+}
+
 /// Process ids as the daemon and `/proc` know them.
 #[derive(Debug)]
 pub(super) struct HostPids {
@@ -74,6 +84,9 @@ pub(super) struct Shim {
     pub(super) signals: SignalFd,
     pub(super) deadline: Deadline,
     pub(super) fenced: bool,
+    pub(super) freeze: Option<Freeze>,
+    /// Execs that wait for the end of the freeze, by their connection.
+    pub(super) waiting_execs: BTreeMap<u64, ExecRequest>,
     pub(super) connections: BTreeMap<u64, Connection>,
     pub(super) next_connection: u64,
     pub(super) execs: Vec<ExecProcess>,
@@ -104,6 +117,7 @@ impl Shim {
             for (source, events) in self.wait()? {
                 self.handle(source, events, &mut buffer);
             }
+            self.advance_freeze();
             self.feed_stdin();
             self.flush();
         }
@@ -144,7 +158,7 @@ impl Shim {
         if let Some(fd) = self.streams.input().filter(|_| stdin_waits) {
             watch.add(Source::Stdin, fd, PollFlags::POLLOUT);
         }
-        watch.wait()
+        watch.wait(self.freeze_wait())
     }
 
     fn handle(&mut self, source: Source, events: PollFlags, buffer: &mut [u8]) {
@@ -196,6 +210,10 @@ impl Shim {
     }
 
     pub(super) fn drop_connection(&mut self, id: u64) {
+        self.waiting_execs.remove(&id);
+        if self.freeze.as_ref().is_some_and(|freeze| freeze.connection == id) {
+            self.thaw();
+        }
         let Some(connection) = self.connections.remove(&id) else {
             return;
         };
@@ -349,6 +367,7 @@ impl Shim {
 
     /// Handles the exit of the container's first process. Everything is recorded before any client is notified.
     fn finish(&mut self, code: i32, signal: Option<i32>) {
+        self.break_freeze("the container has exited");
         self.hear_init();
         self.init_sync = None;
         let oom_killed = self.cgroup.oom_killed();
@@ -436,6 +455,7 @@ impl Shim {
             return;
         }
         self.fenced = true;
+        self.break_freeze("the container was fenced");
         match stop_signal {
             // The kill follows even if this fails.
             Some(signal) => {
@@ -448,6 +468,7 @@ impl Shim {
     /// Kills the first process, and its PID namespace with it. A paused container is thawed, or v1 would not let it
     /// die.
     pub(super) fn kill_everything(&mut self) {
+        self.break_freeze("the container was killed");
         // A process that is gone is what we want.
         container::pidfd_send_signal(self.init_pidfd.as_fd(), libc::SIGKILL).ok();
         if self.phase == Phase::Paused {
