@@ -8,7 +8,7 @@ use crate::task_list::{self, Row};
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use shoal_model::control::request::{
-    FindNetwork, FindNode, FindSecret, FindService, FindTask, FindVolume, GetCluster, ListNetworks,
+    FindNetwork, FindNode, FindSecret, FindService, FindTask, GetCluster, ListNetworks,
     ListNodes, ListRepairedTasks, ListServices, ListTasks, ListVolumes,
 };
 use shoal_model::control::{
@@ -148,11 +148,6 @@ pub(crate) async fn task_row(api: &Api, text: &str) -> ApiResult<Row> {
         }
         found => Ok(Row { task: found?, origin: None }),
     }
-}
-
-/// A volume of the cluster by id, unique prefix of an id, or a name that only one node has.
-pub(crate) async fn volume(api: &Api, text: &str) -> ApiResult<Volume> {
-    ask(api, FindVolume(text.to_owned())).await
 }
 
 /// A secret or config by id, name, or unique prefix of an id.

@@ -11,6 +11,7 @@ use shoal_model::control::{
 use shoal_model::images::{Needs, SecondCopy, Source};
 use shoal_model::rpc::RpcError;
 use shoal_model::session::ManagerPeer;
+use shoal_model::volume::feed::{BackupQuery, ListedBackup};
 use shoal_model::{
     Availability, Cluster, ClusterId, ClusterSpec, NodeId, NodeRole, ServiceId, TaskId,
 };
@@ -178,6 +179,14 @@ pub trait ClusterOps: Send + Sync + 'static {
 
     /// Queries the node at `addr` (its bulk port) for its counters and those of its containers.
     async fn usage(&self, node_id: NodeId, addr: SocketAddr) -> Result<Reading, RpcError>;
+
+    /// Has the node at `addr` (its bulk port) read the list of backups in a repository.
+    async fn list_backups(
+        &self,
+        node_id: NodeId,
+        addr: SocketAddr,
+        query: &BackupQuery,
+    ) -> Result<Vec<ListedBackup>, RpcError>;
 
     /// The image that a service with this name would run. `None`: only the registry can tell.
     async fn resolve_image(

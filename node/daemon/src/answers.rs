@@ -4,6 +4,7 @@
 
 use shoal_manager::claims::printable;
 use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_model::volume::feed::ListedBackup;
 use shoal_overlay_net::NodeNetCheck;
 use shoal_wire::v1::usage::Reading;
 
@@ -36,6 +37,17 @@ pub(crate) fn net_check(check: NodeNetCheck) -> NodeNetCheck {
         taken_ports: taken_ports.into_iter().take(ANSWER_ENTRIES_MAX).collect(),
         firewall_warnings: warnings.map(|text| printable(text, ANSWER_TEXT_BYTES_MAX)).collect(),
     }
+}
+
+/// The size of a frame bounds their number. None is left out, because it may be the one that is needed.
+pub(crate) fn backups(mut listed: Vec<ListedBackup>) -> Vec<ListedBackup> {
+    for backup in &mut listed {
+        for text in [&mut backup.snapshot, &mut backup.volume, &mut backup.host] {
+            *text = printable(text, ANSWER_TEXT_BYTES_MAX);
+        }
+    }
+    listed.sort_by_key(|backup| backup.at);
+    listed
 }
 
 /// Parses a node's counters. They travel as JSON, so that any version may add one.

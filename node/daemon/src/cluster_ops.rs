@@ -18,6 +18,7 @@ use shoal_model::control::{ControlRequest, LogLine, LogsRequest, WatchEvent, Wat
 use shoal_model::error::chain;
 use shoal_model::images::{Needs, SecondCopy, Source};
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
+use shoal_model::volume::feed::{BackupQuery, ListedBackup};
 use shoal_model::{Cluster, NodeId, NodeRole, ServiceId, TaskId};
 use shoal_overlay_net::NodeNetCheck;
 use shoal_transport::{CallError, Connector, Expect, RpcStream, call};
@@ -29,6 +30,8 @@ use tokio::sync::mpsc;
 
 /// Timeout for a node's report on its paths or its load.
 const REPORT_MAX: Duration = Duration::from_secs(3);
+/// Timeout for reading the list of backups, which may be far away.
+const LISTING_MAX: Duration = Duration::from_secs(150);
 
 pub(crate) struct Daemon {
     pub(crate) lifecycle: Lifecycle,
@@ -147,14 +150,24 @@ impl ClusterOps for Daemon {
         if node_id == member.node_id {
             return bulk_port::net_check(&self.engine).await;
         }
-        self.report(node_id, addr, Method::NetCheck).await.map(answers::net_check)
+        self.ask(node_id, addr, Method::NetCheck, &(), REPORT_MAX).await.map(answers::net_check)
     }
 
     async fn usage(&self, node_id: NodeId, addr: SocketAddr) -> Result<Reading, RpcError> {
         if node_id == self.lifecycle.state().require_member()?.node_id {
             return usage::read(&self.engine).await;
         }
-        answers::usage(&self.report::<String>(node_id, addr, Method::Usage).await?)
+        answers::usage(&self.ask::<String>(node_id, addr, Method::Usage, &(), REPORT_MAX).await?)
+    }
+
+    async fn list_backups(
+        &self,
+        node_id: NodeId,
+        addr: SocketAddr,
+        query: &BackupQuery,
+    ) -> Result<Vec<ListedBackup>, RpcError> {
+        let listed = self.ask(node_id, addr, Method::ListBackups, query, LISTING_MAX);
+        listed.await.map(answers::backups)
     }
 
     async fn resolve_image(
@@ -239,17 +252,19 @@ impl Daemon {
     }
 
     /// Asks another node's bulk port for a report.
-    async fn report<T: serde::de::DeserializeOwned + Send>(
+    async fn ask<T: serde::de::DeserializeOwned + Send>(
         &self,
         node_id: NodeId,
         addr: SocketAddr,
         method: Method,
+        request: &(impl serde::Serialize + Sync),
+        deadline: Duration,
     ) -> Result<T, RpcError> {
         let member = self.lifecycle.state().require_member()?;
         let mut failure = String::new();
         for place in places(&self.engine, node_id, addr) {
             let (calls, expect) = (member.ports.calls(), self.expect(node_id)?);
-            let asked = call(&*calls, place, expect, method, &(), REPORT_MAX);
+            let asked = call(&*calls, place, expect, method, request, deadline);
             match asked.await {
                 Ok(said) => return Ok(said),
                 Err(CallError::Remote(err)) => return Err(answers::error(err)),

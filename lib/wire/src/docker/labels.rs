@@ -59,6 +59,11 @@ impl<T: FromStr + ToString> Form<T> {
     pub const fn plain(expected: &'static str) -> Self {
         Self { expected, parse: |text| text.parse().ok(), show: T::to_string }
     }
+
+    /// A number that can also be written in other ways.
+    pub const fn parsed(expected: &'static str, parse: fn(&str) -> Option<T>) -> Self {
+        Self { expected, parse, show: T::to_string }
+    }
 }
 
 /// Any text.

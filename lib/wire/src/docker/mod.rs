@@ -22,3 +22,4 @@ pub mod task_spec;
 pub mod usage;
 pub mod value;
 pub mod volume;
+pub mod volume_policy;

@@ -7,8 +7,10 @@ use super::labels::{
     MILLISECONDS_OR_ZERO, SECONDS, TEXT, Transfer,
 };
 use super::route::{self, Route};
+use super::volume_policy::{self, VolumePolicy};
 use crate::define::{objects, words};
 use ipnet::{IpNet, Ipv4Net};
+use std::collections::BTreeMap;
 
 /// A parameter of the routes that list and inspect services, secrets, configs and the cluster. With it, the answer has
 /// the settings in their fields instead of in labels.
@@ -53,6 +55,8 @@ objects! {
         liveness: Probe,
         /// The hosts and paths whose requests go to the tasks.
         routes: Vec<Route>,
+        /// The backups and copies of the volumes that the tasks mount, by the name in the mount.
+        volumes: BTreeMap<String, VolumePolicy>,
     }
 
     /// A readiness or liveness probe. Zero means the default of its kind.
@@ -125,6 +129,7 @@ impl ServiceSettings {
         to.plain("shoal.cpu-shares", &mut self.cpu_shares, Form::plain("a weight up to 65535"))?;
         self.readiness.transfer("shoal.readiness", to)?;
         self.liveness.transfer("shoal.liveness", to)?;
+        volume_policy::transfer(&mut self.volumes, to)?;
         self.transfer_routes(to)
     }
 

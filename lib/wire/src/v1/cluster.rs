@@ -1,22 +1,14 @@
-//! The cluster: its volumes, secrets, join tokens and backups, and the OpenAPI document.
+//! The cluster: its secrets, join tokens and backups, and the OpenAPI document.
 
 use super::endpoint::{Binary, DockerObject, Endpoint, Method};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 
 /// The request header that carries the key of a backup.
 pub const BACKUP_KEY_HEADER: &str = "X-Shoal-Backup-Key";
 const BACKUP_KEY: &[(&str, &str)] =
     &[(BACKUP_KEY_HEADER, "The backup's key: `SWMKEY-1-` and 32 bytes in base64 without padding.")];
 
-pub const VOLUMES: Endpoint<Vec<Volume>> =
-    Endpoint::new(Method::Get, "/volumes", "Lists the named volumes of services on all nodes.");
-pub const REMOVE_VOLUME: Endpoint = Endpoint::new(
-    Method::Delete,
-    "/volumes/{name}",
-    "Makes the managers forget a volume that no task uses. Its data stays on its node.",
-);
 pub const UPDATE_SECRET: Endpoint<(), VersionQuery, DockerObject> = Endpoint::new(
     Method::Post,
     "/secrets/{name}/update",
@@ -54,35 +46,6 @@ pub const RESTORE: Endpoint<StateSummary, RestoreQuery, Binary> = Endpoint::new(
 .headers(BACKUP_KEY);
 pub const OPENAPI: Endpoint<serde_json::Value> =
     Endpoint::new(Method::Get, "/openapi.json", "Returns this document.");
-
-/// A named volume on one node. Its data never moves.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "PascalCase")]
-pub struct Volume {
-    #[serde(rename = "ID")]
-    pub id: String,
-    /// Unique on its node.
-    pub name: String,
-    #[serde(rename = "NodeID")]
-    pub node_id: String,
-    pub created_at: String,
-    pub driver: String,
-    pub labels: BTreeMap<String, String>,
-    pub options: BTreeMap<String, String>,
-    /// The slots whose tasks run only where this volume is.
-    pub bound_slots: Vec<Slot>,
-    /// The node has reported that the volume's directory exists.
-    pub materialized: bool,
-}
-
-/// The numbered place of a replica. A global service has the slot 0.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "PascalCase")]
-pub struct Slot {
-    #[serde(rename = "ServiceID")]
-    pub service_id: String,
-    pub slot: u64,
-}
 
 /// The parameters of [`UPDATE_SECRET`] and [`UPDATE_CONFIG`].
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]

@@ -18,6 +18,7 @@ pub mod route;
 pub mod service;
 pub mod stack;
 pub mod usage;
+pub mod volume;
 pub mod watch;
 mod word;
 

@@ -1,8 +1,8 @@
 //! The watch: a stream of the cluster's objects as they change.
 
-use super::cluster::Volume;
 use super::endpoint::{DockerObject, Endpoint, Lines, Method};
 use super::error::Error;
+use super::volume::Volume;
 use crate::docker::network::Network;
 use crate::docker::node::Node;
 use crate::docker::secret::Secret;

@@ -1,7 +1,7 @@
 //! Reads and writes Shoal's own settings of a service.
 
 use super::mirror::Mirror as _;
-use super::route;
+use super::{route, volume};
 use crate::body::Place;
 use crate::error::ApiResult;
 use shoal_model::ServiceSpec;
@@ -15,6 +15,10 @@ use shoal_wire::go::is_default;
 pub(super) fn read(settings: ServiceSettings, spec: &mut ServiceSpec, at: &Place) -> ApiResult<()> {
     spec.schedule = read_schedule(&settings, at)?;
     spec.routes = route::read_all(settings.routes, at)?;
+    for (name, policy) in settings.volumes {
+        let policy = volume::read_policy(policy, &at.field("Volumes").field(&name))?;
+        spec.volumes.insert(name, policy);
+    }
     spec.on_partition = settings.on_partition.map(|it| it.mirror());
     spec.down_limit_ms = settings.down_limit_ms;
     spec.update_deadline_ms = settings.update_deadline_ms;
@@ -46,6 +50,7 @@ pub(super) fn write(spec: &ServiceSpec) -> ServiceSettings {
         shm_size_bytes: container.shm_size_bytes,
         cpu_shares: container.cpu_shares,
         routes: spec.routes.iter().map(route::write).collect(),
+        volumes: spec.volumes.iter().map(|(name, it)| (name.clone(), volume::write_policy(it))).collect(),
     }
 }
 

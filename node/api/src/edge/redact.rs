@@ -15,6 +15,7 @@ use shoal_model::secret::Revision;
 use shoal_model::service::UpdateStatus;
 use shoal_model::spec::{ContainerSpec, LogDriver, Mount, MountKind};
 use shoal_model::task::ExitRecord;
+use shoal_model::volume::{BackupPolicy, Repository, VolumePolicy, VolumeStatus};
 use shoal_model::{
     Cluster, ClusterSpec, Labels, Secret, Service, ServiceSpec, Task, TaskSpec, TaskStatus, Volume,
 };
@@ -300,7 +301,36 @@ impl Redact for TaskStatus {
 
 impl Redact for Volume {
     fn redacted(self) -> Self {
-        Self { options: Labels::new(), ..self }
+        let (policy, status) = (self.policy.redacted(), self.status.redacted());
+        Self { options: Labels::new(), policy, declared: VolumePolicy::default(), status, ..self }
+    }
+}
+
+impl Redact for VolumePolicy {
+    fn redacted(self) -> Self {
+        // A location may have a password in it, and so may a command.
+        let backup = self.backup.map(|it| BackupPolicy {
+            repository: Repository { location: hidden(&it.repository.location), ..it.repository },
+            schedule: it.schedule,
+            keep: it.keep,
+            pause_max: it.pause_max,
+            before: it.before.as_deref().map(hidden),
+            after: it.after.as_deref().map(hidden),
+        });
+        Self { backup, copies: self.copies }
+    }
+}
+
+impl Redact for VolumeStatus {
+    fn redacted(mut self) -> Self {
+        // Errors quote locations, commands and their output, and the names of files. No route shows an operation's source.
+        let backups = &mut self.backups;
+        let texts = (self.copies.iter_mut().filter_map(|it| it.problem.as_mut()))
+            .chain(backups.last_success.iter_mut().filter_map(|it| it.made.warning.as_mut()))
+            .chain(backups.last_failure.iter_mut().map(|it| &mut it.reason))
+            .chain(self.last_operation.iter_mut().filter_map(|it| it.error.as_mut()));
+        texts.for_each(|text| *text = hidden(text));
+        self
     }
 }
 

@@ -110,7 +110,7 @@ async fn traefik_warnings(
     Ok(Vec::from_iter((is_first && !now.routes.is_empty()).then(|| hint.to_owned())))
 }
 
-/// Warns of the costs of `--on-partition stop`, but only when `spec` has it and the spec `before` did not.
+/// Warns of the costs of fencing, but only when `spec` has it and the spec `before` did not.
 async fn fencing_warnings(
     api: &Api,
     spec: &ServiceSpec,
@@ -130,6 +130,17 @@ async fn fencing_warnings(
             "`{name}` has `--on-partition stop`: its tasks are stopped after {after:?} without \
              contact to the managers, and all of them stop if the managers lose their quorum{needless}"
         ));
+    }
+    let fails_over = |spec: &ServiceSpec, volume: &str| {
+        spec.volumes.get(volume).and_then(|it| it.copies.as_ref()?.failover_within).is_some()
+    };
+    for volume in spec.volumes.keys().filter(|it| fails_over(spec, it)) {
+        if !before.is_some_and(|before| fails_over(before, volume)) {
+            warnings.push(format!(
+                "volume `{volume}` fails over by itself: `{name}` is stopped when its node loses \
+                 contact with the managers, also if they only lose their quorum"
+            ));
+        }
     }
     if conflicts(spec) && !before.is_some_and(conflicts) {
         warnings.push(format!(

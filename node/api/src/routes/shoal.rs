@@ -1,4 +1,4 @@
-//! The smaller routes of `/shoal/v1`: explanations, volumes, tokens, images between nodes, the mesh and usage.
+//! The smaller routes of `/shoal/v1`: explanations, tokens, images between nodes, the mesh and usage.
 
 use crate::cluster::{self, ask};
 use crate::edge::caller::Permission::{Read, ReadSensitive, Write};
@@ -10,14 +10,13 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use futures_util::future;
 use shoal_model::cluster::JoinSecret;
 use shoal_model::control::request::{
-    CreateJoinToken, ExplainService, NetworkCheck, RemoveVolume, RotateNetworkKeys, UpdateCluster,
+    CreateJoinToken, ExplainService, NetworkCheck, RotateNetworkKeys, UpdateCluster,
 };
 use shoal_model::control::{NodeNetworkView, NodeRefusal, TaskExplanation};
 use shoal_model::images::{CopyProgress, SecondCopy, Source};
 use shoal_model::reference::Reference;
 use shoal_model::task::Refusal;
-use shoal_model::volume::SlotKey;
-use shoal_model::{Node, NodeRole, NodeState, Volume};
+use shoal_model::{Node, NodeRole, NodeState};
 use shoal_overlay_net::{NodeNetCheck, PeerCheck, PeerPath};
 use shoal_transport::{JoinToken, ca};
 use shoal_wire::v1::{cluster as wire, image, mesh, plan, service, usage};
@@ -34,8 +33,6 @@ pub(super) fn routes() -> Vec<Route> {
         v1(&service::EXPLAIN, ReadSensitive, explain),
         v1(&image::SECOND_COPY, Read, second_copy),
         v1(&image::PUSH, Write, push_image),
-        v1(&wire::VOLUMES, Read, volumes),
-        v1(&wire::REMOVE_VOLUME, Write, remove_volume),
         v1(&wire::TOKENS, Read, tokens),
         v1(&wire::ROTATE_TOKEN, Write, rotate_token),
         v1(&wire::CREATE_TOKEN, Write, create_token),
@@ -113,29 +110,6 @@ async fn second_copy(api: Api, call: V1) -> ApiResult<image::SecondCopy> {
             image::SecondCopy::Missing { image: image.familiar(), holder, progress }
         }
     })
-}
-
-async fn volumes(api: Api, _: V1) -> ApiResult<Vec<wire::Volume>> {
-    Ok(cluster::volumes(&api).await?.into_iter().map(write_volume).collect())
-}
-
-pub(super) fn write_volume(volume: Volume) -> wire::Volume {
-    let slot = |it: &SlotKey| wire::Slot { service_id: it.service_id.to_string(), slot: it.slot };
-    wire::Volume {
-        id: volume.id.to_string(),
-        name: volume.name,
-        node_id: volume.node_id.to_string(),
-        created_at: crate::time::rfc3339(volume.meta.created_at),
-        driver: volume.driver,
-        labels: volume.labels,
-        options: volume.options,
-        bound_slots: volume.bound_slots.iter().map(slot).collect(),
-        materialized: volume.materialized,
-    }
-}
-
-async fn remove_volume(api: Api, call: V1) -> ApiResult<()> {
-    ask(&api, RemoveVolume { id: cluster::volume(&api, &call.name).await?.id }).await
 }
 
 async fn tokens(api: Api, _: V1) -> ApiResult<wire::TokenStates> {

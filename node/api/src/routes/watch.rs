@@ -1,9 +1,8 @@
 //! The watch: the cluster's objects as they change, one on each line.
 
-use super::shoal::write_volume;
 use crate::cluster;
 use crate::convert::service::{self, ServiceDetail};
-use crate::convert::{network_out, node, secret, task};
+use crate::convert::{network_out, node, secret, task, volume};
 use crate::edge::caller::Permission::Read;
 use crate::edge::table::Route;
 use crate::edge::v1::{query, v1_raw};
@@ -84,7 +83,7 @@ fn write(event: WatchEvent) -> WatchLine {
         WatchEvent::Network(network) => {
             WatchLine::Network(Box::new(network_out::summary(&network)))
         }
-        WatchEvent::Volume(volume) => WatchLine::Volume(Box::new(write_volume(*volume))),
+        WatchEvent::Volume(it) => WatchLine::Volume(Box::new(volume::write(*it, None, crate::time::now()))),
         WatchEvent::Secret(it) => match it.spec.kind {
             SecretKind::Secret => WatchLine::Secret(Box::new(secret::write(&it))),
             SecretKind::Config => WatchLine::Config(Box::new(secret::write(&it))),

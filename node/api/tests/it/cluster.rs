@@ -408,6 +408,15 @@ impl ClusterOps for FakeCluster {
         Err(error(ErrorCode::Unavailable, "not reachable"))
     }
 
+    async fn list_backups(
+        &self,
+        _: NodeId,
+        _: SocketAddr,
+        _: &shoal_model::volume::feed::BackupQuery,
+    ) -> Result<Vec<shoal_model::volume::feed::ListedBackup>, RpcError> {
+        Err(error(ErrorCode::Unavailable, "not reachable"))
+    }
+
     async fn resolve_image(
         &self,
         _: shoal_image::Reference,

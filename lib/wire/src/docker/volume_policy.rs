@@ -1,0 +1,189 @@
+//! The backups and copies of a volume: Shoal's own settings, which flags, labels and stacks write with the same keys.
+
+use super::labels::{
+    Direction, Form, LabelError, MILLISECONDS, MILLISECONDS_OR_ZERO, TEXT, Transfer,
+};
+use super::value::Labels;
+use crate::define::objects;
+use crate::go::is_default;
+use std::collections::BTreeMap;
+
+/// The labels of a service are `shoal.volume.NAME.backup.KEY` and `shoal.volume.NAME.copies.KEY`.
+const LABEL_PREFIX: &str = "shoal.volume.";
+const BACKUP_KEYS: &str = "to, secret, schedule, keep-last, keep-hourly, keep-daily, keep-weekly, \
+                           keep-monthly, keep-yearly, max-pause, before or after";
+const COPY_KEYS: &str = "count, every, size, bandwidth or failover-within";
+
+const NUMBER: Form<u32> = Form::plain("a number");
+const SIZE: Form<u64> = Form::parsed("a size such as 20g", shoal_units::parse_size);
+const RATE: Form<u64> = Form::parsed("bytes per second, such as 50m", shoal_units::parse_size);
+
+objects! {
+    /// The settings of a volume of the cluster.
+    pub struct VolumePolicy {
+        backup: Option<BackupPolicy>,
+        copies: Option<CopyPolicy>,
+    }
+
+    /// Where, when and how a volume is backed up. Without any `Keep…`, no backup is ever removed.
+    pub struct BackupPolicy {
+        /// A repository of restic: `s3:HOST/BUCKET`, `sftp:USER@HOST:/PATH`, or an absolute path on the node.
+        to: String,
+    } omitempty {
+        /// The name of the secret with the repository's credentials. The default is `backup`.
+        secret: Option<String>,
+        /// Five fields of cron in UTC, `@daily` or `@every 90m`. Without it, backups are made only on request.
+        schedule: Option<String>,
+        keep_last: u32,
+        keep_hourly: u32,
+        keep_daily: u32,
+        keep_weekly: u32,
+        keep_monthly: u32,
+        keep_yearly: u32,
+        /// The longest time for which containers are frozen; zero: never. The default is 10 s.
+        max_pause_ms: Option<u64>,
+        /// A shell command that runs in the task first.
+        before: Option<String>,
+        /// A shell command that runs in the task once the files have been read.
+        after: Option<String>,
+    }
+
+    /// The standby copies of a volume.
+    pub struct CopyPolicy {
+        /// Copies beside the data in use.
+        count: u8,
+    } omitempty {
+        /// The time between two snapshots. The default is a minute.
+        every_ms: Option<u64>,
+        /// The size of the btrfs image on nodes whose data root is not btrfs; zero: there is none.
+        size_bytes: u64,
+        /// The most that is sent to all copies together; zero: no limit.
+        bytes_per_second: u64,
+        /// The leader fails over by itself to a copy that is at most this old; zero: never.
+        failover_within_ms: u64,
+    }
+}
+
+type Moved = Result<(), LabelError>;
+
+/// A part of a [`VolumePolicy`], whose settings have keys.
+pub trait Settings: Default {
+    /// Sets one setting from its text.
+    ///
+    /// # Errors
+    /// The key is unknown or the text is wrong, in words for the user.
+    fn set(&mut self, key: &str, text: &str) -> Result<(), String>;
+}
+
+impl Settings for BackupPolicy {
+    fn set(&mut self, key: &str, text: &str) -> Result<(), String> {
+        set_one(key, text, BACKUP_KEYS, |to| self.transfer("", to))
+    }
+}
+
+impl Settings for CopyPolicy {
+    fn set(&mut self, key: &str, text: &str) -> Result<(), String> {
+        set_one(key, text, COPY_KEYS, |to| self.transfer("", to))
+    }
+}
+
+fn set_one(
+    key: &str,
+    text: &str,
+    keys: &str,
+    transfer: impl FnOnce(&mut Transfer<'_>) -> Moved,
+) -> Result<(), String> {
+    let mut labels = Labels::from([(key.to_owned(), text.to_owned())]);
+    transfer(&mut Transfer { labels: &mut labels, direction: Direction::ToSettings })
+        .map_err(|err| err.reason)?;
+    if labels.is_empty() { Ok(()) } else { Err(format!("unknown key: use {keys}")) }
+}
+
+impl BackupPolicy {
+    fn transfer(&mut self, prefix: &str, to: &mut Transfer<'_>) -> Moved {
+        let label = |key: &str| format!("{prefix}{key}");
+        to.plain(&label("to"), &mut self.to, TEXT)?;
+        for (key, text) in [
+            ("secret", &mut self.secret),
+            ("schedule", &mut self.schedule),
+            ("before", &mut self.before),
+            ("after", &mut self.after),
+        ] {
+            to.optional(&label(key), text, TEXT)?;
+            text.take_if(|text| text.is_empty());
+        }
+        for (key, number) in [
+            ("keep-last", &mut self.keep_last),
+            ("keep-hourly", &mut self.keep_hourly),
+            ("keep-daily", &mut self.keep_daily),
+            ("keep-weekly", &mut self.keep_weekly),
+            ("keep-monthly", &mut self.keep_monthly),
+            ("keep-yearly", &mut self.keep_yearly),
+        ] {
+            to.plain(&label(key), number, NUMBER)?;
+        }
+        to.optional(&label("max-pause"), &mut self.max_pause_ms, MILLISECONDS_OR_ZERO)
+    }
+}
+
+impl CopyPolicy {
+    fn transfer(&mut self, prefix: &str, to: &mut Transfer<'_>) -> Moved {
+        let label = |key: &str| format!("{prefix}{key}");
+        to.plain(&label("count"), &mut self.count, Form::plain("a number of copies"))?;
+        to.optional(&label("every"), &mut self.every_ms, MILLISECONDS)?;
+        to.plain(&label("size"), &mut self.size_bytes, SIZE)?;
+        to.plain(&label("bandwidth"), &mut self.bytes_per_second, RATE)?;
+        to.plain(&label("failover-within"), &mut self.failover_within_ms, MILLISECONDS_OR_ZERO)
+    }
+}
+
+/// Moves the settings of all volumes of a service.
+pub(crate) fn transfer(all: &mut BTreeMap<String, VolumePolicy>, to: &mut Transfer<'_>) -> Moved {
+    if to.direction == Direction::ToSettings {
+        // A name may have dots, so a label is read from its end.
+        let names =
+            to.labels.keys().filter_map(|it| it.strip_prefix(LABEL_PREFIX)?.rsplitn(3, '.').nth(2));
+        for name in names {
+            all.entry(name.to_owned()).or_default();
+        }
+    }
+    for (name, policy) in all.iter_mut() {
+        let backup = policy.backup.get_or_insert_default();
+        backup.transfer(&format!("{LABEL_PREFIX}{name}.backup."), to)?;
+        let copies = policy.copies.get_or_insert_default();
+        copies.transfer(&format!("{LABEL_PREFIX}{name}.copies."), to)?;
+        policy.backup.take_if(|it| is_default(it));
+        policy.copies.take_if(|it| is_default(it));
+    }
+    all.retain(|_, policy| !is_default(policy));
+    let reason = format!("expected NAME.backup.KEY with {BACKUP_KEYS}; or NAME.copies.KEY with {COPY_KEYS}");
+    to.refuse_rest(LABEL_PREFIX, &reason)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_settings_of_a_volume_with_dots_in_its_name_go_to_labels_and_back() {
+        let (mut backup, mut copies) = (BackupPolicy::default(), CopyPolicy::default());
+        for (key, text) in [("to", "/b"), ("keep-daily", "7"), ("max-pause", "0"), ("before", "a; b")] {
+            backup.set(key, text).unwrap();
+        }
+        for (key, text) in [("count", "2"), ("size", "1g"), ("failover-within", "1m")] {
+            copies.set(key, text).unwrap();
+        }
+        let policy = VolumePolicy { backup: Some(backup), copies: Some(copies) };
+        let given = BTreeMap::from([("db.{{.Task.Slot}}".to_owned(), policy)]);
+        let (mut all, mut labels) = (given.clone(), Labels::new());
+        let mut to = Transfer { labels: &mut labels, direction: Direction::ToLabels };
+        transfer(&mut all, &mut to).unwrap();
+        assert!(all.is_empty());
+        assert_eq!(to.labels["shoal.volume.db.{{.Task.Slot}}.backup.max-pause"], "0ms");
+        to.direction = Direction::ToSettings;
+        transfer(&mut all, &mut to).unwrap();
+        assert_eq!((&all, to.labels.len()), (&given, 0));
+        to.labels.insert("shoal.volume.db.backup.keep".to_owned(), "7".to_owned());
+        assert!(transfer(&mut all, &mut to).unwrap_err().reason.contains("keep-daily"));
+    }
+}

@@ -1,0 +1,301 @@
+//! The volumes of the cluster: where their data is, its backups and copies, and what replaces it.
+//!
+//! In a path, `{name}` is a volume's id, its name, or `NAME@NODE`.
+
+use super::endpoint::{Endpoint, Method};
+use crate::define::objects;
+use crate::docker::volume_policy::VolumePolicy;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+pub const LIST: Endpoint<Vec<Volume>> =
+    Endpoint::new(Method::Get, "/volumes", "Lists the named volumes of services on all nodes.");
+pub const INSPECT: Endpoint<Volume> =
+    Endpoint::new(Method::Get, "/volumes/{name}", "Shows a volume, by its id, its name or `NAME@NODE`.");
+pub const REMOVE: Endpoint = Endpoint::new(
+    Method::Delete,
+    "/volumes/{name}",
+    "Makes the managers forget a volume that no task uses. Its data stays on its node.",
+);
+pub const RESTORE_NEW: Endpoint<(), (), NewVolume> =
+    Endpoint::new(Method::Post, "/volumes", "Begins to make a new volume from a backup.");
+pub const SET_POLICY: Endpoint<(), (), PolicyChange> = Endpoint::new(
+    Method::Put,
+    "/volumes/{name}/policy",
+    "Replaces a volume's settings for backups and copies.",
+);
+pub const START: Endpoint<(), (), NewOperation> = Endpoint::new(
+    Method::Post,
+    "/volumes/{name}/operation",
+    "Begins a move, a failover, a restore or a reset. The volume shows how it goes on.",
+);
+pub const CANCEL: Endpoint = Endpoint::new(
+    Method::Delete,
+    "/volumes/{name}/operation",
+    "Gives up the operation on a volume, unless it has switched to the new data.",
+);
+pub const BACK_UP: Endpoint<(), (), NewBackup> = Endpoint::new(
+    Method::Post,
+    "/volumes/{name}/backups",
+    "Begins a backup by the volume's settings. The volume shows how it ends.",
+);
+pub const BACKUPS: Endpoint<Vec<ListedBackup>, BackupsQuery> = Endpoint::new(
+    Method::Get,
+    "/backups",
+    "Lists the backups of volumes in a repository, oldest first.",
+);
+
+/// A named volume of the cluster. A watch leaves `UsedBy`, `NodeState` and each `Node` empty.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct Volume {
+    #[serde(rename = "ID")]
+    pub id: String,
+    /// Unique on its node.
+    pub name: String,
+    /// The holder: the only node whose tasks may write the data.
+    #[serde(rename = "NodeID")]
+    pub node_id: String,
+    /// The holder's name, or its id once it is removed.
+    pub node: String,
+    pub node_state: Option<HolderState>,
+    /// Grows by one whenever the data or its holder is replaced.
+    pub epoch: u64,
+    pub created_at: String,
+    pub driver: String,
+    pub labels: BTreeMap<String, String>,
+    pub options: BTreeMap<String, String>,
+    /// The slots whose tasks run only where this volume is.
+    pub bound_slots: Vec<Slot>,
+    /// The slots of present services that mount it, as `db.1`, and the global services that do.
+    pub used_by: Vec<String>,
+    /// The node has reported that the volume's directory exists.
+    pub materialized: bool,
+    pub layout: Layout,
+    /// The disk space that the data took when it was last measured.
+    pub size_bytes: Option<u64>,
+    pub policy: VolumePolicy,
+    pub copies: Vec<StandbyCopy>,
+    /// The holder has acknowledged that it fences the volume's tasks, so the leader may fail over by itself.
+    pub failover_armed: bool,
+    /// The id of the backup that is due or running.
+    pub running_backup: Option<String>,
+    /// The last backup that has worked.
+    pub last_backup: Option<FinishedBackup>,
+    /// The last backup, if it has failed.
+    pub failed_backup: Option<FailedBackup>,
+    pub operation: Option<VolumeOperation>,
+    pub last_operation: Option<EndedOperation>,
+    /// Data of earlier epochs that is still on a node.
+    pub former: Vec<FormerData>,
+}
+
+/// Whether a volume's holder answers. `silent` means that it does not, and does not count as down yet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum HolderState {
+    Ready,
+    Silent,
+    Down,
+    Removed,
+}
+
+/// How a node stores a volume. Only `btrfs` can have copies.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Layout {
+    #[default]
+    Directory,
+    Btrfs,
+}
+
+/// What replaces a volume's data. A `conversion` to another layout is the leader's own doing.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum OperationKind {
+    #[default]
+    Move,
+    Conversion,
+    Failover,
+    Restore,
+    Reset,
+}
+
+/// The steps of an operation. Tasks run only during `staging`, and only `activating` can't be cancelled.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum OperationStep {
+    #[default]
+    Staging,
+    Stopping,
+    Finishing,
+    Activating,
+}
+
+objects! {
+    /// The numbered place of a replica. A global service has the slot 0.
+    pub struct Slot {
+        #[serde(rename = "ServiceID")]
+        service_id: String,
+        slot: u64,
+    }
+
+    /// A copy of a volume on another node.
+    pub struct StandbyCopy {
+        #[serde(rename = "NodeID")]
+        node_id: String,
+        node: String,
+        /// Everything that was written before this time is in the copy. Null until it is whole.
+        as_of: Option<String>,
+        /// How long ago that was, by this manager's clock.
+        age_ms: Option<u64>,
+        /// Why the copy does not advance.
+        problem: Option<String>,
+    }
+
+    /// A backup that is in its repository.
+    pub struct FinishedBackup {
+        #[serde(rename = "ID")]
+        id: String,
+        at: String,
+        /// The id of restic's snapshot.
+        snapshot: String,
+        size_bytes: u64,
+        /// How much the repository grew.
+        added_bytes: u64,
+        /// For how long containers were frozen.
+        pause_ms: u64,
+        /// Trouble that left the backup good.
+        warning: Option<String>,
+    }
+
+    /// A backup that has failed.
+    pub struct FailedBackup {
+        #[serde(rename = "ID")]
+        id: String,
+        at: String,
+        reason: String,
+    }
+
+    /// A replacement of a volume's data that is under way.
+    pub struct VolumeOperation {
+        #[serde(rename = "ID")]
+        id: String,
+        kind: OperationKind,
+        step: OperationStep,
+        /// The holder afterwards.
+        #[serde(rename = "NodeID")]
+        node_id: String,
+        node: String,
+        started_at: String,
+        /// When the volume's tasks were told to stop.
+        stopped_at: Option<String>,
+    }
+
+    /// How an operation has ended. An ended conversion has the kind `move`.
+    pub struct EndedOperation {
+        #[serde(rename = "ID")]
+        id: String,
+        kind: OperationKind,
+        at: String,
+        /// For how long no task could have the volume.
+        stopped_ms: u64,
+        /// Why it was given up. The volume is then as it was.
+        error: Option<String>,
+    }
+
+    /// The data that a node held in an earlier epoch.
+    pub struct FormerData {
+        #[serde(rename = "NodeID")]
+        node_id: String,
+        node: String,
+        epoch: u64,
+        /// It stays until the user removes it. Otherwise it goes once a task has run on the new data.
+        kept: bool,
+        /// The local volume as which the node has set it aside. Null until the node has done so.
+        name: Option<String>,
+    }
+
+    /// The body of [`SET_POLICY`].
+    pub struct PolicyChange {
+        /// The policy as it was read. If it has changed since, the answer is `out_of_date`.
+        before: VolumePolicy,
+        policy: VolumePolicy,
+    }
+
+    /// The body of [`BACK_UP`].
+    pub struct NewBackup {
+        /// 25 random digits of base 36, beginning with a digit. A repeated request with one id makes one backup.
+        #[serde(rename = "ID")]
+        id: String,
+    }
+
+    /// The body of [`RESTORE_NEW`].
+    pub struct NewVolume {
+        /// The id of the operation and of the volume: 25 random digits of base 36, beginning with a digit.
+        #[serde(rename = "ID")]
+        id: String,
+        name: String,
+        /// The name or id of the holder. Without it, the leader chooses.
+        node: Option<String>,
+        backup: BackupSource,
+    }
+
+    /// One backup of a repository.
+    pub struct BackupSource {
+        /// The repository.
+        from: String,
+        /// The name of the secret with its credentials. The default is `backup`.
+        secret: Option<String>,
+        /// The name of the volume that was backed up.
+        volume: String,
+        /// The id of restic's snapshot, or its start.
+        snapshot: String,
+    }
+
+    /// A backup of a volume, as its repository describes it.
+    pub struct ListedBackup {
+        /// The id of restic's snapshot.
+        snapshot: String,
+        at: String,
+        volume: String,
+        #[serde(rename = "VolumeID")]
+        volume_id: Option<String>,
+        /// The name of the node that made it.
+        host: String,
+    }
+}
+
+/// The body of [`START`].
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct NewOperation {
+    /// 25 random digits of base 36, beginning with a digit. A repeated request with one id starts one operation.
+    #[serde(rename = "ID")]
+    pub id: String,
+    pub kind: OperationKind,
+    /// The name or id of the holder afterwards. Without it, the leader chooses.
+    #[serde(default)]
+    pub node: Option<String>,
+    /// Confirms that the holder is switched off. This is required while it does not answer.
+    #[serde(default)]
+    pub node_is_off: bool,
+    /// Required for a restore, and refused otherwise.
+    #[serde(default)]
+    pub backup: Option<BackupSource>,
+}
+
+/// The parameters of [`BACKUPS`].
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct BackupsQuery {
+    /// The repository.
+    pub from: String,
+    /// The name of the secret with its credentials. The default is `backup`.
+    pub secret: Option<String>,
+    /// Only the backups of volumes with this name.
+    pub volume: Option<String>,
+    /// The node that reads the repository. Without it, a holder of the volume is tried first, then this node, then others.
+    pub node: Option<String>,
+}

@@ -1,0 +1,237 @@
+//! The volumes of the cluster, and their settings.
+
+use crate::body::Place;
+use crate::error::ApiResult;
+use crate::time::rfc3339;
+use shoal_model::control::{NodeView, ServiceView};
+use shoal_model::schedule::{Overlap, Schedule};
+use shoal_model::volume::policy::{COPY_EVERY_DEFAULT, PAUSE_MAX_DEFAULT, SECRET_DEFAULT};
+use shoal_model::volume::status::{BackupRecord, Failure, FormerData, Outcome, StandbyCopy};
+use shoal_model::volume::{
+    BackupPolicy, CopyPolicy, Fate, Layout, Operation, Repository, Retention, SlotKey, Source, Step,
+    VolumePolicy,
+};
+use shoal_model::zone::Zone;
+use shoal_model::{Node, NodeId, NodeState, Service, ServiceId, ServiceMode, Timestamp, Volume};
+use shoal_wire::docker::volume_policy as settings;
+use shoal_wire::go::non_empty;
+use shoal_wire::v1::volume::{self as wire, HolderState, OperationKind, OperationStep};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The objects that volumes name by their ids.
+pub(crate) struct Surroundings {
+    nodes: BTreeMap<NodeId, Node>,
+    services: BTreeMap<ServiceId, Service>,
+}
+
+impl Surroundings {
+    pub(crate) fn new(nodes: Vec<NodeView>, services: Vec<ServiceView>) -> Self {
+        let services = services.into_iter().map(|it| it.service).filter(|it| !it.pending_delete);
+        Self {
+            nodes: nodes.into_iter().map(|it| (it.node.id, it.node)).collect(),
+            services: services.map(|it| (it.id, it)).collect(),
+        }
+    }
+
+    fn node_name(&self, id: NodeId) -> String {
+        self.nodes.get(&id).map_or_else(|| id.to_string(), Node::display_name)
+    }
+
+    fn state(&self, id: NodeId) -> HolderState {
+        match self.nodes.get(&id).map(|node| node.status.state) {
+            Some(NodeState::Ready) => HolderState::Ready,
+            Some(NodeState::Unknown | NodeState::Disconnected) => HolderState::Silent,
+            Some(NodeState::Down) => HolderState::Down,
+            None => HolderState::Removed,
+        }
+    }
+
+    fn users(&self, volume: &Volume) -> Vec<String> {
+        // A binding outlasts its mount. A name with placeholders is known to be this volume's only by the binding.
+        let slots = volume.bound_slots.iter().filter(|it| it.slot > 0).filter_map(|slot| {
+            let spec = &self.services.get(&slot.service_id)?.spec;
+            let mounts = spec.task.named_volumes().any(|it| it == volume.name || it.contains("{{"));
+            mounts.then(|| format!("{}.{}", spec.name, slot.slot))
+        });
+        let global = self.services.values().map(|it| &it.spec).filter(|spec| {
+            spec.mode == ServiceMode::Global && spec.task.named_volumes().any(|it| it == volume.name)
+        });
+        slots.chain(global.map(|spec| spec.name.clone())).collect()
+    }
+}
+
+/// Without `around`, what other objects would tell stays empty.
+pub(crate) fn write(volume: Volume, around: Option<&Surroundings>, now: Timestamp) -> wire::Volume {
+    let name = |id: NodeId| around.map(|it| it.node_name(id)).unwrap_or_default();
+    let slot = |it: &SlotKey| wire::Slot { service_id: it.service_id.to_string(), slot: it.slot };
+    let copy = |it: &StandbyCopy| wire::StandbyCopy {
+        node_id: it.node_id.to_string(),
+        node: name(it.node_id),
+        as_of: it.as_of.map(rfc3339),
+        age_ms: it.as_of.map(|as_of| millis(now.since(as_of))),
+        problem: it.problem.clone(),
+    };
+    let former = |it: &FormerData| wire::FormerData {
+        node_id: it.node_id.to_string(),
+        node: name(it.node_id),
+        epoch: it.epoch,
+        kept: it.fate == Fate::Keep,
+        name: it.aside_as.clone(),
+    };
+    let failure = |it: &Failure| wire::FailedBackup {
+        id: it.id.to_string(),
+        at: rfc3339(it.at),
+        reason: it.reason.clone(),
+    };
+    let status = &volume.status;
+    wire::Volume {
+        id: volume.id.to_string(),
+        node_id: volume.node_id.to_string(),
+        node: name(volume.node_id),
+        node_state: around.map(|it| it.state(volume.node_id)),
+        epoch: volume.epoch,
+        created_at: rfc3339(volume.meta.created_at),
+        bound_slots: volume.bound_slots.iter().map(slot).collect(),
+        used_by: around.map(|it| it.users(&volume)).unwrap_or_default(),
+        materialized: volume.materialized,
+        layout: match status.layout {
+            Layout::Directory => wire::Layout::Directory,
+            Layout::Btrfs => wire::Layout::Btrfs,
+        },
+        size_bytes: status.size_bytes,
+        policy: write_policy(&volume.policy),
+        copies: status.copies.iter().map(copy).collect(),
+        failover_armed: status.is_failover_armed,
+        running_backup: status.backups.wanted.map(|id| id.to_string()),
+        last_backup: status.backups.last_success.as_ref().map(write_backup),
+        failed_backup: status.backups.last_failure.as_ref().map(failure),
+        operation: status.operation.as_ref().map(|it| write_operation(&volume, it, name(it.target))),
+        last_operation: status.last_operation.as_ref().map(write_outcome),
+        former: status.former.iter().map(former).collect(),
+        name: volume.name,
+        driver: volume.driver,
+        labels: volume.labels,
+        options: volume.options,
+    }
+}
+
+fn write_backup(record: &BackupRecord) -> wire::FinishedBackup {
+    wire::FinishedBackup {
+        id: record.id.to_string(),
+        at: rfc3339(record.at),
+        snapshot: record.made.snapshot.clone(),
+        size_bytes: record.made.size_bytes,
+        added_bytes: record.made.added_bytes,
+        pause_ms: millis(record.made.pause),
+        warning: record.made.warning.clone(),
+    }
+}
+
+fn write_operation(volume: &Volume, operation: &Operation, node: String) -> wire::VolumeOperation {
+    // After the switch the target is the holder in any case, and only the former data tells where it came from.
+    let former = volume.status.former.iter().find(|it| it.epoch + 1 == volume.epoch);
+    let former = former.filter(|_| operation.step == Step::Activating);
+    let stays = former.map_or(volume.node_id, |it| it.node_id) == operation.target;
+    wire::VolumeOperation {
+        id: operation.id.to_string(),
+        kind: match kind(&operation.source) {
+            OperationKind::Move if stays => OperationKind::Conversion,
+            kind => kind,
+        },
+        step: match operation.step {
+            Step::Staging => OperationStep::Staging,
+            Step::Stopping => OperationStep::Stopping,
+            Step::Finishing => OperationStep::Finishing,
+            Step::Activating => OperationStep::Activating,
+        },
+        node_id: operation.target.to_string(),
+        node,
+        started_at: rfc3339(operation.started_at),
+        stopped_at: operation.stopped_at.map(rfc3339),
+    }
+}
+
+fn write_outcome(outcome: &Outcome) -> wire::EndedOperation {
+    wire::EndedOperation {
+        id: outcome.id.to_string(),
+        kind: kind(&outcome.source),
+        at: rfc3339(outcome.at),
+        stopped_ms: millis(outcome.stopped_for),
+        error: outcome.error.clone(),
+    }
+}
+
+const fn kind(source: &Source) -> OperationKind {
+    match source {
+        Source::Holder => OperationKind::Move,
+        Source::Copy => OperationKind::Failover,
+        Source::Backup { .. } => OperationKind::Restore,
+        Source::Empty => OperationKind::Reset,
+    }
+}
+
+pub(crate) fn repository(location: String, secret: Option<String>) -> Repository {
+    Repository { location, secret: secret.unwrap_or_else(|| SECRET_DEFAULT.to_owned()) }
+}
+
+/// Fills in the defaults. The leader checks the values.
+pub(crate) fn read_policy(policy: settings::VolumePolicy, at: &Place) -> ApiResult<VolumePolicy> {
+    if policy.backup.as_ref().is_some_and(|it| it.to.is_empty()) {
+        return Err(at.error("Backup.To", "a backup needs a repository"));
+    }
+    let backup = policy.backup.map(|it| BackupPolicy {
+        repository: repository(it.to, it.secret),
+        schedule: it
+            .schedule
+            .map(|times| Schedule { times, zone: Zone::named(""), overlap: Overlap::Skip }),
+        keep: Retention {
+            last: it.keep_last,
+            hourly: it.keep_hourly,
+            daily: it.keep_daily,
+            weekly: it.keep_weekly,
+            monthly: it.keep_monthly,
+            yearly: it.keep_yearly,
+        },
+        pause_max: it.max_pause_ms.map_or(PAUSE_MAX_DEFAULT, Duration::from_millis),
+        before: it.before,
+        after: it.after,
+    });
+    let copies = policy.copies.map(|it| CopyPolicy {
+        count: it.count,
+        every: it.every_ms.map_or(COPY_EVERY_DEFAULT, Duration::from_millis),
+        size_bytes: non_empty(it.size_bytes),
+        bytes_per_second_max: non_empty(it.bytes_per_second),
+        failover_within: non_empty(it.failover_within_ms).map(Duration::from_millis),
+    });
+    Ok(VolumePolicy { backup, copies })
+}
+
+pub(crate) fn write_policy(policy: &VolumePolicy) -> settings::VolumePolicy {
+    let backup = policy.backup.clone().map(|it| settings::BackupPolicy {
+        to: it.repository.location,
+        secret: Some(it.repository.secret),
+        schedule: it.schedule.map(|it| it.times),
+        keep_last: it.keep.last,
+        keep_hourly: it.keep.hourly,
+        keep_daily: it.keep.daily,
+        keep_weekly: it.keep.weekly,
+        keep_monthly: it.keep.monthly,
+        keep_yearly: it.keep.yearly,
+        max_pause_ms: Some(millis(it.pause_max)),
+        before: it.before,
+        after: it.after,
+    });
+    let copies = policy.copies.as_ref().map(|it| settings::CopyPolicy {
+        count: it.count,
+        every_ms: Some(millis(it.every)),
+        size_bytes: it.size_bytes.unwrap_or(0),
+        bytes_per_second: it.bytes_per_second_max.unwrap_or(0),
+        failover_within_ms: it.failover_within.map_or(0, millis),
+    });
+    settings::VolumePolicy { backup, copies }
+}
+
+fn millis(span: Duration) -> u64 {
+    span.as_millis().try_into().unwrap_or(u64::MAX)
+}

@@ -1,0 +1,220 @@
+//! The volumes of the cluster. The leader decides everything: this only finds, converts and asks.
+
+use crate::body::{Dialect, Place};
+use crate::cluster::{self, ask};
+use crate::convert::volume::{self, Surroundings};
+use crate::edge::caller::Permission::{Read, Write};
+use crate::edge::table::Route;
+use crate::edge::v1::{V1, v1};
+use crate::error::{ApiError, ApiResult};
+use crate::state::Api;
+use crate::time;
+use http::StatusCode;
+use shoal_model::control::request::{
+    BackUpVolume, CancelVolumeOperation, FindVolume, GetBackupCredentials, RemoveVolume,
+    ReplaceVolumeData, RestoreNewVolume, UpdateVolume,
+};
+use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_model::volume::feed::{BackupQuery, ListedBackup};
+use shoal_model::volume::status::BackupChoice;
+use shoal_model::volume::{Repository, Source};
+use shoal_model::{Node, NodeId, NodeState, OperationId, Volume, VolumeId};
+use shoal_wire::v1::volume::{self as wire, OperationKind};
+
+/// A shorter start of an id could be taken for a name, and then another volume's data would be replaced.
+const ID_PREFIX_CHARS_MIN: usize = 12;
+/// Nodes that are asked for the backups in a repository, one after the other.
+const READERS_MAX: usize = 3;
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        v1(&wire::LIST, Read, list),
+        v1(&wire::INSPECT, Read, inspect),
+        v1(&wire::REMOVE, Write, remove),
+        v1(&wire::RESTORE_NEW, Write, restore_new),
+        v1(&wire::SET_POLICY, Write, set_policy),
+        v1(&wire::START, Write, start),
+        v1(&wire::CANCEL, Write, cancel),
+        v1(&wire::BACK_UP, Write, back_up),
+        // The caller chooses the server that a secret's credentials go to.
+        v1(&wire::BACKUPS, Write, backups),
+    ]
+}
+
+async fn surroundings(api: &Api) -> ApiResult<Surroundings> {
+    Ok(Surroundings::new(cluster::nodes(api).await?, cluster::services(api).await?))
+}
+
+async fn list(api: Api, _: V1) -> ApiResult<Vec<wire::Volume>> {
+    let (around, volumes) = (surroundings(&api).await?, cluster::volumes(&api).await?);
+    let now = time::now();
+    Ok(volumes.into_iter().map(|it| volume::write(it, Some(&around), now)).collect())
+}
+
+async fn inspect(api: Api, call: V1) -> ApiResult<wire::Volume> {
+    let (around, found) = (surroundings(&api).await?, find(&api, &call.name).await?);
+    Ok(volume::write(found, Some(&around), time::now()))
+}
+
+async fn remove(api: Api, call: V1) -> ApiResult<()> {
+    ask(&api, RemoveVolume { id: find(&api, &call.name).await?.id }).await
+}
+
+async fn set_policy(api: Api, call: V1<(), wire::PolicyChange>) -> ApiResult<()> {
+    let at = Place::root(Dialect::Shoal);
+    let before = Box::new(volume::read_policy(call.body.before, &at.field("Before"))?);
+    let policy = Box::new(volume::read_policy(call.body.policy, &at.field("Policy"))?);
+    ask(&api, UpdateVolume { id: find(&api, &call.name).await?.id, before, policy }).await
+}
+
+async fn start(api: Api, call: V1<(), wire::NewOperation>) -> ApiResult<()> {
+    let wire::NewOperation { id, kind, node, node_is_off, backup } = call.body;
+    let source = match (kind, backup) {
+        (OperationKind::Move, None) => Source::Holder,
+        (OperationKind::Failover, None) => Source::Copy,
+        (OperationKind::Reset, None) => Source::Empty,
+        (OperationKind::Restore, Some(backup)) => {
+            let (repository, choice) = read_backup(backup)?;
+            Source::Backup { repository, choice }
+        }
+        (OperationKind::Conversion, _) => {
+            return Err(ApiError::field("Kind", "a volume is converted by giving it copies"));
+        }
+        _ => return Err(ApiError::field("Backup", "a restore needs it, and nothing else has it")),
+    };
+    let request = ReplaceVolumeData {
+        volume_id: find(&api, &call.name).await?.id,
+        id: operation_id(&id)?,
+        source,
+        target: node_id(&api, node).await?,
+        holder_is_off: node_is_off,
+    };
+    ask(&api, request).await
+}
+
+async fn restore_new(api: Api, call: V1<(), wire::NewVolume>) -> ApiResult<()> {
+    let wire::NewVolume { id, name, node, backup } = call.body;
+    let (id, (repository, choice)) = (operation_id(&id)?, read_backup(backup)?);
+    let (volume_id, node_id) = (VolumeId::from_bits(id.bits()), node_id(&api, node).await?);
+    ask(&api, RestoreNewVolume { volume_id, id, name, node_id, repository, choice }).await
+}
+
+async fn cancel(api: Api, call: V1) -> ApiResult<()> {
+    ask(&api, CancelVolumeOperation(find(&api, &call.name).await?.id)).await
+}
+
+async fn back_up(api: Api, call: V1<(), wire::NewBackup>) -> ApiResult<()> {
+    let volume_id = find(&api, &call.name).await?.id;
+    ask(&api, BackUpVolume { volume_id, id: operation_id(&call.body.id)? }).await
+}
+
+async fn backups(api: Api, call: V1<wire::BackupsQuery>) -> ApiResult<Vec<wire::ListedBackup>> {
+    let wire::BackupsQuery { from, secret, volume, node } = call.query;
+    let repository = volume::repository(from, secret);
+    let credentials = ask(&api, GetBackupCredentials(repository.secret.clone())).await?;
+    let query = BackupQuery { repository, credentials, volume };
+    let readers = match node {
+        Some(name) => vec![cluster::node(&api, &name).await?.node],
+        None => readers(&api, &query).await?,
+    };
+    let mut failure = None;
+    for node in readers {
+        let Some(addr) = node.description.as_ref().and_then(|it| it.bulk_addr) else { continue };
+        match api.cluster.list_backups(node.id, addr, &query).await {
+            Ok(listed) => return Ok(listed.into_iter().map(write_listed).collect()),
+            Err(RpcError { code, message }) => {
+                let message = format!("on node `{}`: {message}", node.display_name());
+                failure.get_or_insert(RpcError::new(code, message));
+            }
+        }
+    }
+    let none = || RpcError::new(ErrorCode::Unavailable, "no node is ready to read the repository");
+    Err(failure.unwrap_or_else(none).into())
+}
+
+/// The nodes to ask, the likeliest first: one that backs up to the repository has restic, and has the folder.
+async fn readers(api: &Api, query: &BackupQuery) -> ApiResult<Vec<Node>> {
+    let volumes = cluster::volumes(api).await?;
+    let is_named = |it: &Volume| query.volume.as_ref() == Some(&it.name);
+    let writes = |it: &Volume| {
+        it.policy.backup.as_ref().is_some_and(|it| it.repository == query.repository)
+    };
+    let own = api.cluster.local().node_id;
+    let mut nodes: Vec<_> = cluster::nodes(api).await?.into_iter().map(|it| it.node).collect();
+    nodes.retain(|node| node.status.state == NodeState::Ready);
+    nodes.sort_by_cached_key(|node| {
+        let held = || volumes.iter().filter(|it| it.node_id == node.id);
+        (!held().any(is_named), !held().any(writes), Some(node.id) != own)
+    });
+    nodes.truncate(READERS_MAX);
+    Ok(nodes)
+}
+
+fn write_listed(backup: ListedBackup) -> wire::ListedBackup {
+    let ListedBackup { snapshot, at, volume, volume_id, host } = backup;
+    let volume_id = volume_id.map(|id| id.to_string());
+    wire::ListedBackup { snapshot, at: time::rfc3339(at), volume, volume_id, host }
+}
+
+fn read_backup(backup: wire::BackupSource) -> ApiResult<(Repository, BackupChoice)> {
+    let wire::BackupSource { from, secret, volume, snapshot } = backup;
+    if snapshot.is_empty() {
+        return Err(ApiError::field("Backup.Snapshot", "choose one from `GET /backups`"));
+    }
+    let choice = BackupChoice { volume, volume_id: None, snapshot: Some(snapshot), at: None };
+    Ok((volume::repository(from, secret), choice))
+}
+
+fn operation_id(text: &str) -> ApiResult<OperationId> {
+    text.parse().map_err(|err| ApiError::field("ID", err))
+}
+
+async fn node_id(api: &Api, text: Option<String>) -> ApiResult<Option<NodeId>> {
+    let Some(text) = text else { return Ok(None) };
+    Ok(Some(cluster::node(api, &text).await?.node.id))
+}
+
+/// A volume by its id, its name, or `NAME@NODE`.
+async fn find(api: &Api, text: &str) -> ApiResult<Volume> {
+    match ask(api, FindVolume(text.to_owned())).await {
+        Ok(found) if found.name == text || text.len() >= ID_PREFIX_CHARS_MIN => return Ok(found),
+        Err(err) if err.status().is_server_error() => return Err(err),
+        Ok(_) | Err(_) => {}
+    }
+    let (name, place) = text.split_once('@').map_or((text, None), |(name, at)| (name, Some(at)));
+    let mut named = cluster::volumes(api).await?;
+    named.retain(|it| it.name == name);
+    if named.is_empty() {
+        return Err(unknown(api, name).await);
+    }
+    let nodes = cluster::nodes(api).await?;
+    let holder = |volume: &Volume| {
+        let node = nodes.iter().find(|it| it.node.id == volume.node_id);
+        node.map_or_else(|| volume.node_id.to_string(), |it| it.node.display_name())
+    };
+    let all = Vec::from_iter(named.iter().map(|it| format!("`{name}@{}`", holder(it)))).join(", ");
+    named.retain(|it| place.is_none_or(|at| holder(it) == at || it.node_id.to_string() == at));
+    match (named.pop(), named.is_empty()) {
+        (Some(found), true) => Ok(found),
+        (Some(_), false) => Err(ApiError::bad_request(format!(
+            "several nodes have a volume `{name}`: use one of {all}, or its id"
+        ))),
+        // Not 404: a client takes that to mean that the name is free.
+        (None, _) => Err(ApiError::bad_request(format!("there is no volume `{text}`, only {all}"))),
+    }
+}
+
+async fn unknown(api: &Api, name: &str) -> ApiError {
+    let message = if api.engine.volume_inspect(name).await.is_ok() {
+        format!(
+            "volume `{name}` is only a local volume of this node: the cluster knows a volume once \
+             a task has used it, so mount it in a service with `--constraint node.hostname==THIS-NODE`"
+        )
+    } else {
+        format!(
+            "the cluster has no volume `{name}`: it knows a volume once a task has used it; see \
+             `shoal volume ls --cluster`"
+        )
+    };
+    ApiError::new(StatusCode::NOT_FOUND, message)
+}
