@@ -14,10 +14,13 @@ use crate::stack::{
 use crate::{build, container, deploy, networks, read, routes};
 use shoal_model::reference::check_name_or_id;
 use shoal_model::secret::SecretKind;
+use shoal_model::volume::policy::SECRET_DEFAULT;
 use shoal_wire::docker::labels::HasSettings as _;
 use shoal_wire::docker::route::Route;
+use shoal_wire::docker::service::ServiceSpec;
 use shoal_wire::docker::task_spec::ContainerSpec;
 use shoal_wire::docker::value::Base64;
+use shoal_wire::go::is_default;
 use std::collections::{BTreeMap, BTreeSet};
 
 const SERVICES_MAX: usize = 1_000;
@@ -97,6 +100,7 @@ fn stack(project: &Project<'_>, stack: Namespace<'_>, with_data: bool) -> Result
         }
     }
     let services = in_order(services.into_values().collect());
+    context.warn_of_unused_policies(&services);
     let attached = services.iter().flat_map(|it| &it.spec.task_template.networks);
     let mut targets: BTreeSet<_> = attached.map(|network| network.target.as_str()).collect();
     let all = context.networks.iter().map(|(_, network)| network).chain(&private);
@@ -158,6 +162,7 @@ impl Context<'_> {
             label.unwrap_or(node).refuse(err.reason);
         }
         self.add_routes(&mut spec.shoal.routes, &mut fields);
+        self.add_volume_policies(&mut spec);
         files.spend_on(&spec, node)?;
         let pull = fields.with("pull_policy", |node| pull(node, build.is_some()));
         let pull = if named.is_none() { Some(Pull::Build) } else { pull };
@@ -175,11 +180,41 @@ impl Context<'_> {
     fn add_routes(&self, all: &mut Vec<Route>, service: &mut Fields<'_>) {
         all.extend(routes::routes(service.items("x-routes")));
         for name in all.iter_mut().filter_map(|route| route.basic_auth.as_mut()) {
-            if let Some((_, declared)) = self.secrets.iter().find(|(key, _)| *key == name.as_str())
-            {
-                name.clone_from(&declared.name);
+            if let Some(scoped) = self.secret_name(name) {
+                *name = scoped;
             }
         }
+    }
+
+    /// Adds the settings of the volumes that a service mounts. A secret of the stack is named by its key.
+    fn add_volume_policies(&self, spec: &mut ServiceSpec) {
+        let mounts = &spec.task_template.container_spec.mounts;
+        let mounted: BTreeSet<_> = mounts.iter().map(|it| it.source.as_str()).collect();
+        for (_, volume) in self.volumes.iter() {
+            if mounted.contains(volume.name.as_str()) && !is_default(&volume.policy) {
+                spec.shoal.volumes.insert(volume.name.clone(), volume.policy.clone());
+            }
+        }
+        for backup in spec.shoal.volumes.values_mut().filter_map(|it| it.backup.as_mut()) {
+            let scoped = self.secret_name(backup.secret.as_deref().unwrap_or(SECRET_DEFAULT));
+            backup.secret = scoped.or(backup.secret.take());
+        }
+    }
+
+    /// Settings reach the cluster only with a service that mounts their volume.
+    fn warn_of_unused_policies(&self, services: &[Service]) {
+        let used: BTreeSet<_> = services.iter().flat_map(|it| it.spec.shoal.volumes.keys()).collect();
+        for (key, volume) in self.volumes.iter().filter(|(_, it)| !is_default(&it.policy)) {
+            let node = self.project.root.get("volumes").and_then(|all| all.get(key));
+            if let Some(node) = node.filter(|_| !used.contains(&volume.name)) {
+                node.warn("no service mounts it, so `x-backup` and `x-copies` have no effect");
+            }
+        }
+    }
+
+    /// The name in the cluster of the secret with this key.
+    fn secret_name(&self, key: &str) -> Option<String> {
+        self.secrets.iter().find(|(known, _)| *known == key).map(|(_, it)| it.name.clone())
     }
 
     fn image(&self, key: &str, service: &Node) -> Result<String> {
@@ -227,7 +262,11 @@ impl Context<'_> {
         let disabled =
             self.project.disabled.values().flat_map(|it| [Some(it), it.get("build")]).flatten();
         let others = sources(kind, builds.chain(disabled).collect());
-        let used = sources(kind, enabled);
+        let mut used = sources(kind, enabled);
+        if kind == SecretKind::Secret {
+            let backups = self.volumes.iter().filter_map(|(_, it)| it.policy.backup.as_ref());
+            used.extend(backups.map(|it| it.secret.as_deref().unwrap_or(SECRET_DEFAULT)));
+        }
         let section = if kind == SecretKind::Secret { &self.secrets } else { &self.configs };
         let mut all = Vec::<Secret>::new();
         for (key, declared) in section.iter().take_while(|_| !self.project.report.is_full()) {

@@ -29,6 +29,7 @@ mod stack;
 #[cfg(test)]
 mod tests;
 mod variables;
+mod volume_policy;
 mod yaml;
 
 pub use convert::convert;

@@ -6,6 +6,7 @@ use crate::networks::identity;
 use crate::node::{Files, Node, unreadable};
 use crate::read;
 use crate::stack::Namespace;
+use crate::volume_policy::{self, LABEL_SHARED};
 use shoal_model::mount::is_tmpfs_flag;
 use shoal_model::secret::SecretKind;
 use shoal_wire::Word as _;
@@ -14,36 +15,44 @@ use shoal_wire::docker::mount::{BindOptions, Mount, MountType, Propagation, Volu
 use shoal_wire::docker::secret::SecretSpec;
 use shoal_wire::docker::task_spec::{FileReference, FileTarget};
 use shoal_wire::docker::value::Driver;
+use shoal_wire::docker::volume_policy::VolumePolicy;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 const DOCKER_SOCKET: &str = "/var/run/docker.sock";
 
-/// The name of each volume in the cluster, and the options of its mounts.
-pub(crate) type Volumes<'a> = Section<'a, (String, VolumeOptions)>;
+/// A volume as the file declares it.
+pub(crate) struct DeclaredVolume {
+    /// Its name in the cluster.
+    pub(crate) name: String,
+    /// The options of its mounts.
+    options: VolumeOptions,
+    pub(crate) policy: VolumePolicy,
+}
 
-pub(crate) fn volume(
-    key: &str,
-    node: &Node,
-    stack: Namespace<'_>,
-) -> Result<(String, VolumeOptions)> {
+pub(crate) type Volumes<'a> = Section<'a, DeclaredVolume>;
+
+pub(crate) fn volume(key: &str, node: &Node, stack: Namespace<'_>) -> Result<DeclaredVolume> {
     let mut fields = Fields::of(node)?;
     let (name, is_external) = identity(&mut fields, key, stack)?;
-    let driver = fields.read("driver", |node| {
-        let why = "there are no plugins, and `local` would hold other data: use `local`, with \
-                   `driver_opts` for NFS or CIFS";
-        word(node, &["local"]).map_err(|_| node.error(why))
-    });
+    let driver = fields.read("driver", read::text);
     let mut options = VolumeOptions::default();
     if is_external {
         fields.disregard("driver_opts labels", "the volume is external");
     } else {
         options.labels = stack.labelled(fields.read("labels", read::pairs));
-        options.driver_config.name = driver.unwrap_or_default().to_owned();
         options.driver_config.options = fields.read("driver_opts", read::pairs);
     }
+    // A node that lacks an external volume would otherwise make a local one, with other data.
+    if !is_external || driver != "local" {
+        options.driver_config.name = driver;
+    }
+    if let Some(writers) = fields.read("x-shared", volume_policy::shared) {
+        options.labels.insert(LABEL_SHARED.to_owned(), writers.to_owned());
+    }
+    let policy = volume_policy::policy(node, &mut fields);
     fields.done();
-    Ok((name, options))
+    Ok(DeclaredVolume { name, options, policy })
 }
 
 /// The mounts of a service.
@@ -109,8 +118,9 @@ fn mount(node: &Node, volumes: &Volumes<'_>, files: &Files<'_>) -> Result<Mount>
         Volume => {
             if let Some(key) = fields.text("source").filter(|key| !key.is_empty()) {
                 let declared = volumes.find(key, node)?;
-                files.spend_on(&declared.1, node)?;
-                (mount.source, mount.volume_options) = declared.clone();
+                files.spend_on(&(&declared.options, &declared.policy), node)?;
+                mount.source.clone_from(&declared.name);
+                mount.volume_options.clone_from(&declared.options);
             }
             fields.inner("volume", |volume| {
                 mount.volume_options.no_copy = volume.read("nocopy", read::flag);

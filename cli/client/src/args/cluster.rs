@@ -1,6 +1,6 @@
-//! Commands on nodes, membership and volumes.
+//! Commands on nodes and membership.
 
-use crate::args::output::{FormatArgs, ListArgs, PruneArgs};
+use crate::args::output::{FormatArgs, ListArgs};
 use clap::{Args, Subcommand, ValueEnum};
 use std::path::PathBuf;
 
@@ -33,6 +33,12 @@ pub(crate) enum NodeCommand {
     },
     /// Start moving all tasks off nodes, and give them no new ones
     Drain {
+        /// First move the volumes of services to other nodes, while their tasks run
+        #[arg(long)]
+        move_volumes: bool,
+        /// Drain although tasks have their volumes there; they stop until the node is activated
+        #[arg(short, long, conflicts_with = "move_volumes")]
+        force: bool,
         /// Names or IDs (`self` for the current node)
         #[arg(required = true, value_name = "NODE")]
         nodes: Vec<String>,
@@ -297,65 +303,4 @@ pub(crate) struct LeaveArgs {
     /// Force a manager to leave, even if the cluster loses its quorum
     #[arg(short, long)]
     pub(crate) force: bool,
-}
-
-#[derive(Debug, Subcommand)]
-#[command(defer = true)]
-pub(crate) enum VolumeCommand {
-    /// Create a volume on this machine
-    Create {
-        /// Volume driver name
-        #[arg(short, long, default_value = "local")]
-        driver: String,
-        /// Set a driver-specific option
-        #[arg(short, long = "opt")]
-        opts: Vec<String>,
-        /// Set a label
-        #[arg(long = "label")]
-        labels: Vec<String>,
-        /// The older way to give the name
-        #[arg(long = "name", hide = true, conflicts_with = "name")]
-        named: Option<String>,
-        /// Volume name (default: a random name)
-        name: Option<String>,
-    },
-    /// List volumes
-    #[command(visible_alias = "list")]
-    Ls {
-        #[command(flatten)]
-        list: ListArgs,
-        /// List the volumes of the whole cluster and the node each one is on
-        #[arg(long)]
-        cluster: bool,
-    },
-    /// Display detailed information on one or more volumes
-    Inspect {
-        #[command(flatten)]
-        format: FormatArgs,
-        /// Volume names
-        #[arg(required = true, value_name = "VOLUME")]
-        volumes: Vec<String>,
-    },
-    /// Remove unused volumes of this machine
-    Prune {
-        /// Remove named volumes too
-        #[arg(short, long)]
-        all: bool,
-        #[command(flatten)]
-        args: PruneArgs,
-    },
-    /// Remove volumes
-    #[command(visible_alias = "remove")]
-    Rm {
-        /// Do not fail if a volume does not exist
-        #[arg(short, long)]
-        force: bool,
-        /// Remove the cluster's record of volumes, by ID or NAME@NODE. Slots waiting for them get
-        /// fresh volumes. No data is deleted
-        #[arg(long, conflicts_with = "force")]
-        cluster: bool,
-        /// Volume names
-        #[arg(required = true, value_name = "VOLUME")]
-        volumes: Vec<String>,
-    },
 }

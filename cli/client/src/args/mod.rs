@@ -24,6 +24,7 @@ pub(crate) mod secret;
 pub(crate) mod service;
 pub(crate) mod stack;
 pub(crate) mod system;
+pub(crate) mod volume;
 
 pub(crate) use output::{FormatArgs, ListArgs, PruneArgs};
 pub(crate) use system::GlobalFlags;
@@ -96,7 +97,7 @@ pub(crate) enum Command {
     Builder(build::BuilderCommand),
     /// Manage volumes
     #[command(subcommand)]
-    Volume(cluster::VolumeCommand),
+    Volume(volume::VolumeCommand),
     /// Manage networks
     #[command(subcommand)]
     Network(network::NetworkCommand),

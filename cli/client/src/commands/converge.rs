@@ -103,8 +103,13 @@ pub(super) struct Changes {
 impl Changes {
     /// An empty name stands for all services.
     pub(super) async fn open(client: &Client, service: &str) -> Self {
+        Self::of(client, "service,task", service).await
+    }
+
+    /// Like [`Self::open`], for other kinds of objects.
+    pub(super) async fn of(client: &Client, kinds: &str, service: &str) -> Self {
         let query = WatchQuery {
-            kinds: Some("service,task".to_owned()),
+            kinds: Some(kinds.to_owned()),
             service: (!service.is_empty()).then(|| service.to_owned()),
             since: None,
             changes_only: true,

@@ -4,6 +4,7 @@ use crate::args::ListArgs;
 use crate::args::cluster::{Availability, NodeCommand, NodeUpdateArgs, Role};
 use crate::client::Client;
 use crate::commands::change::{Attempt, until_current};
+use crate::commands::volume::drain;
 use crate::commands::{describe_each, filtered, for_each, print, style, tasks};
 use crate::error::{CliError, Result};
 use crate::render;
@@ -46,9 +47,21 @@ pub(crate) async fn dispatch(client: &Client, command: NodeCommand) -> Result<()
             }
             tasks::print_tasks(client, "node", &ids, &list, !no_resolve).await
         }
-        NodeCommand::Drain { nodes } => set_availability(client, &nodes, Availability::Drain).await,
+        NodeCommand::Drain { nodes, move_volumes, force } => {
+            let all = for_each(&nodes, async |name| {
+                let id = resolved(client, name).await?;
+                match (move_volumes, force) {
+                    (true, _) => drain::move_away(client, &id).await?,
+                    (false, true) => drain::warn(client, &id).await,
+                    (false, false) => drain::refuse_if_held(client, &id).await?,
+                }
+                set_availability(client, name, Availability::Drain).await
+            });
+            drain::interruptible(all).await
+        }
         NodeCommand::Activate { nodes } => {
-            set_availability(client, &nodes, Availability::Active).await
+            for_each(&nodes, async |name| set_availability(client, name, Availability::Active).await)
+                .await
         }
         NodeCommand::Promote { nodes } => {
             set_role(client, &nodes, NodeRole::Manager, "promoted to a manager").await
@@ -58,25 +71,27 @@ pub(crate) async fn dispatch(client: &Client, command: NodeCommand) -> Result<()
         }
         NodeCommand::Rm { force, nodes } => {
             for_each(&nodes, async |name| {
-                let options = [("force", force)];
+                let (options, notes) = ([("force", force)], drain::left_on(client, name).await);
                 let body = client.delete(&["nodes", name]).query(&options).bytes().await?;
                 // The answer has a body only for a former manager.
                 let answer: Updated = serde_json::from_slice(&body).unwrap_or_default();
-                answer.warnings.iter().flatten().for_each(|text| eprintln!("WARNING: {text}"));
+                answer.warnings.iter().flatten().chain(&notes).for_each(|text| eprintln!("WARNING: {text}"));
                 print(&format!("{name}\n"))
             })
             .await
         }
-        NodeCommand::Update(args) => update(client, args).await,
+        NodeCommand::Update(args) => {
+            if args.availability == Some(Availability::Drain) {
+                drain::warn(client, &resolved(client, &args.node).await?).await;
+            }
+            update(client, args).await
+        }
     }
 }
 
-async fn set_availability(client: &Client, nodes: &[String], to: Availability) -> Result<()> {
-    for_each(nodes, async |name| {
-        let (node, availability) = (name.to_owned(), Some(to));
-        update(client, NodeUpdateArgs { node, availability, ..NodeUpdateArgs::default() }).await
-    })
-    .await
+async fn set_availability(client: &Client, name: &str, to: Availability) -> Result<()> {
+    let (node, availability) = (name.to_owned(), Some(to));
+    update(client, NodeUpdateArgs { node, availability, ..NodeUpdateArgs::default() }).await
 }
 
 /// `self` is this daemon's node.

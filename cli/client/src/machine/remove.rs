@@ -14,7 +14,7 @@ use crate::error::{CliError, Result};
 use shoal_wire::docker::node::{Availability, Node, NodeRole, NodeState};
 use shoal_wire::docker::task::{Task, TaskState};
 use shoal_wire::docker::value::Updated;
-use shoal_wire::v1::cluster::VOLUMES;
+use shoal_wire::v1::volume::LIST;
 use std::time::Duration;
 
 const DEMOTION_MAX: Duration = Duration::from_secs(60);
@@ -87,7 +87,7 @@ async fn refuse_loss(cluster: &Cluster, node: &Node, others: &[Node], purge: boo
              --force to do that",
         ));
     }
-    let volumes = retry(async || cluster.client.v1(&VOLUMES, &[]).send().await).await?;
+    let volumes = retry(async || cluster.client.v1(&LIST, &[]).send().await).await?;
     // No slot is bound to the volume of a global or a removed service, but a purge deletes its data too.
     let held =
         volumes.iter().filter(|it| it.node_id == node.id && (purge || !it.bound_slots.is_empty()));
@@ -96,8 +96,10 @@ async fn refuse_loss(cluster: &Cluster, node: &Node, others: &[Node], purge: boo
         return Ok(());
     }
     Err(CliError::Refused(format!(
-        "services keep their data on it, in the volumes {}: move that data first, or use --force",
-        names.join(", ")
+        "services keep their data on it, in the volumes {}: move each with `shoal volume move \
+         NAME@{}`, or use --force",
+        names.join(", "),
+        name(node)
     )))
 }
 

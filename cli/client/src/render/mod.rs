@@ -11,3 +11,4 @@ pub(crate) mod pretty;
 pub(crate) mod template;
 pub(crate) mod unset;
 pub(crate) mod usage;
+pub(crate) mod volumes;

@@ -1,0 +1,252 @@
+//! Commands on volumes.
+
+use crate::args::output::{FormatArgs, ListArgs, PruneArgs};
+use clap::{Args, Subcommand};
+
+#[derive(Debug, Subcommand)]
+#[command(defer = true)]
+pub(crate) enum VolumeCommand {
+    /// Create a volume on this machine
+    Create {
+        /// Volume driver name
+        #[arg(short, long, default_value = "local")]
+        driver: String,
+        /// Set a driver-specific option
+        #[arg(short, long = "opt")]
+        opts: Vec<String>,
+        /// Set a label
+        #[arg(long = "label")]
+        labels: Vec<String>,
+        /// The older way to give the name
+        #[arg(long = "name", hide = true, conflicts_with = "name")]
+        named: Option<String>,
+        /// Volume name (default: a random name)
+        name: Option<String>,
+    },
+    /// List volumes
+    #[command(visible_alias = "list")]
+    Ls {
+        #[command(flatten)]
+        list: ListArgs,
+        /// List the volumes of the whole cluster, with their nodes, backups and copies
+        #[arg(long)]
+        cluster: bool,
+    },
+    /// Display detailed information on one or more volumes
+    Inspect {
+        #[command(flatten)]
+        format: FormatArgs,
+        /// Show the cluster's record of volumes, by NAME, NAME@NODE or ID
+        #[arg(long)]
+        cluster: bool,
+        /// Volume names
+        #[arg(required = true, value_name = "VOLUME")]
+        volumes: Vec<String>,
+    },
+    /// Remove unused volumes of this machine
+    Prune {
+        /// Remove named volumes too
+        #[arg(short, long)]
+        all: bool,
+        #[command(flatten)]
+        args: PruneArgs,
+    },
+    /// Remove volumes
+    #[command(visible_alias = "remove")]
+    Rm {
+        /// Do not fail if a volume does not exist
+        #[arg(short, long)]
+        force: bool,
+        /// Remove the cluster's record of volumes, by NAME, NAME@NODE or ID. Their backups end,
+        /// and their standby copies are dropped. The data in use stays on its node
+        #[arg(long, conflicts_with = "force")]
+        cluster: bool,
+        /// Volume names
+        #[arg(required = true, value_name = "VOLUME")]
+        volumes: Vec<String>,
+    },
+    /// Move a volume, and so its tasks, to another node
+    Move {
+        #[command(flatten)]
+        target: VolumeArg,
+        /// The new node (default: the leader chooses)
+        node: Option<String>,
+    },
+    /// Back a volume up now, and store how that is done from now on
+    Backup(BackupArgs),
+    /// List the backups of a volume, or all in a repository
+    Backups(BackupsArgs),
+    /// Bring a volume back from a backup; its present data is set aside
+    Restore(RestoreArgs),
+    /// Set a volume's standby copies on other nodes, and its failover
+    Update(UpdateArgs),
+    /// Go on with a standby copy, after the volume's node is lost
+    Failover(ReplaceArgs),
+    /// Give the tasks an empty volume; its present data is set aside
+    Reset(ReplaceArgs),
+    /// Give up a move, a restore or another operation that is under way
+    Cancel {
+        /// NAME, NAME@NODE or ID
+        volume: String,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct VolumeArg {
+    /// Do not wait for the end
+    #[arg(short, long)]
+    pub(crate) detach: bool,
+    /// NAME, NAME@NODE or ID
+    pub(crate) volume: String,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct PlaceFlags {
+    /// The node that has the volume afterwards (default: the leader chooses)
+    #[arg(long)]
+    pub(crate) node: Option<String>,
+    /// Confirm that the volume's present node, which does not answer, is switched off
+    #[arg(long)]
+    pub(crate) node_is_off: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ReplaceArgs {
+    #[command(flatten)]
+    pub(crate) place: PlaceFlags,
+    #[command(flatten)]
+    pub(crate) target: VolumeArg,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct BackupArgs {
+    #[command(flatten)]
+    pub(crate) settings: BackupFlags,
+    /// Make no more backups; those in the repository stay
+    #[arg(long, conflicts_with_all = ["BackupFlags", "detach"])]
+    pub(crate) off: bool,
+    #[command(flatten)]
+    pub(crate) target: VolumeArg,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct BackupFlags {
+    /// A repository of restic: s3:HOST/BUCKET, sftp:USER@HOST:/PATH, or a path on the volume's node
+    #[arg(long, value_name = "URL")]
+    pub(crate) to: Option<String>,
+    /// The secret with RESTIC_PASSWORD=… and the other credentials (default: backup)
+    #[arg(long)]
+    pub(crate) secret: Option<String>,
+    /// When to back up, in UTC: five fields of cron, @hourly or '@every 90m'; '' for never
+    #[arg(long, value_name = "CRON")]
+    pub(crate) schedule: Option<String>,
+    /// Keep the last N backups. Without any --keep flag, all are kept
+    #[arg(long, value_name = "N")]
+    pub(crate) keep_last: Option<String>,
+    /// Keep one backup of each of the last N hours
+    #[arg(long, value_name = "N")]
+    pub(crate) keep_hourly: Option<String>,
+    /// Keep one backup of each of the last N days
+    #[arg(long, value_name = "N")]
+    pub(crate) keep_daily: Option<String>,
+    /// Keep one backup of each of the last N weeks
+    #[arg(long, value_name = "N")]
+    pub(crate) keep_weekly: Option<String>,
+    /// Keep one backup of each of the last N months
+    #[arg(long, value_name = "N")]
+    pub(crate) keep_monthly: Option<String>,
+    /// Keep one backup of each of the last N years
+    #[arg(long, value_name = "N")]
+    pub(crate) keep_yearly: Option<String>,
+    /// Longest time for which tasks are frozen; 0 reads the files as they are (default 10s)
+    #[arg(long, value_name = "DURATION")]
+    pub(crate) max_pause: Option<String>,
+    /// Shell command that runs in the task first, such as one that writes a dump
+    #[arg(long, value_name = "COMMAND")]
+    pub(crate) before: Option<String>,
+    /// Shell command that runs in the task once the files have been read
+    #[arg(long, value_name = "COMMAND")]
+    pub(crate) after: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct RepositoryFlags {
+    /// The repository (default: the one that the volume is backed up to)
+    #[arg(long, value_name = "URL")]
+    pub(crate) from: Option<String>,
+    /// The secret with its credentials (default: the volume's, or backup)
+    #[arg(long)]
+    pub(crate) secret: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct BackupsArgs {
+    #[command(flatten)]
+    pub(crate) repository: RepositoryFlags,
+    /// The node that reads the repository (default: the volume's, or any)
+    #[arg(long)]
+    pub(crate) node: Option<String>,
+    /// Format output using a Go template, `table TEMPLATE` or `json`
+    #[arg(long)]
+    pub(crate) format: Option<String>,
+    /// Only display the IDs of the snapshots
+    #[arg(short, long)]
+    pub(crate) quiet: bool,
+    /// NAME, NAME@NODE or ID (default: all volumes)
+    #[arg(required_unless_present = "from")]
+    pub(crate) volume: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct RestoreArgs {
+    #[command(flatten)]
+    pub(crate) repository: RepositoryFlags,
+    /// Take the last backup up to this time: 2026-03-01T14:00, or a span such as 2h (default: the newest)
+    #[arg(long, value_name = "TIME")]
+    pub(crate) at: Option<String>,
+    /// Take this backup, as `volume backups` lists it
+    #[arg(long, value_name = "ID", conflicts_with = "at")]
+    pub(crate) snapshot: Option<String>,
+    /// Restore into a volume of this name, and leave the original as it is
+    #[arg(long = "as", value_name = "NAME")]
+    pub(crate) new_name: Option<String>,
+    /// Restore all volumes of the repository that the cluster lacks, or whose node is lost
+    #[arg(long, requires = "from", conflicts_with_all = ["volume", "snapshot", "new_name"])]
+    pub(crate) all: bool,
+    #[command(flatten)]
+    pub(crate) place: PlaceFlags,
+    /// Do not wait for the end
+    #[arg(short, long)]
+    pub(crate) detach: bool,
+    /// NAME, NAME@NODE or ID
+    #[arg(required_unless_present = "all")]
+    pub(crate) volume: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct UpdateArgs {
+    #[command(flatten)]
+    pub(crate) settings: CopyFlags,
+    #[command(flatten)]
+    pub(crate) target: VolumeArg,
+}
+
+#[derive(Debug, Args)]
+#[group(required = true, multiple = true)]
+pub(crate) struct CopyFlags {
+    /// Number of standby copies on other nodes; 0 removes them
+    #[arg(long, value_name = "N")]
+    pub(crate) copies: Option<String>,
+    /// Time between two copies; a failover loses about this much (default 1m)
+    #[arg(long, value_name = "DURATION")]
+    pub(crate) copy_every: Option<String>,
+    /// Size of the volume, such as 20g; needed where the data root is not btrfs
+    #[arg(long)]
+    pub(crate) size: Option<String>,
+    /// Most bytes per second that are sent to the copies, such as 50m; 0: no limit
+    #[arg(long, value_name = "RATE")]
+    pub(crate) bandwidth: Option<String>,
+    /// Fail over by itself to a copy of at most this age; tasks then stop without a quorum. 0: never
+    #[arg(long, value_name = "DURATION")]
+    pub(crate) failover_within: Option<String>,
+}

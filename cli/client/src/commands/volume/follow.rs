@@ -1,0 +1,180 @@
+//! Asks the leader for a change of a volume, and watches how it is carried out. Nothing depends on the watching.
+
+use crate::client::Client;
+use crate::commands::change::{Attempt, until_current};
+use crate::commands::converge::{Changes, LOOK_AGAIN, patiently};
+use crate::commands::{print, until_interrupted};
+use crate::error::{CliError, INTERRUPTED, Result};
+use crate::render::volumes;
+use shoal_model::OperationId;
+use shoal_wire::docker::volume_policy::{Settings, VolumePolicy};
+use shoal_wire::v1::volume::{
+    HolderState, INSPECT, OperationKind, PolicyChange, SET_POLICY, Volume,
+};
+use shoal_wire::v1::word;
+use std::io::Read as _;
+use std::time::{Duration, Instant};
+
+/// How long a waiting command outlasts a cluster without a leader, or a restart of its daemon.
+const NO_ANSWER_MAX: Duration = Duration::from_secs(120);
+/// How long the report of an operation waits for the name of the data that was set aside.
+const ASIDE_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// The id of a request, which makes it safe to repeat.
+pub(super) fn new_id() -> Result<String> {
+    let mut bits = [0; 16];
+    let read = std::fs::File::open("/dev/urandom").and_then(|mut it| it.read_exact(&mut bits));
+    read.map_err(CliError::io("read random bytes"))?;
+    Ok(OperationId::from_bits(u128::from_be_bytes(bits)).to_string())
+}
+
+pub(super) async fn find(client: &Client, name: &str) -> Result<Volume> {
+    patiently(|| client.v1(&INSPECT, &[name]).send()).await
+}
+
+/// Ctrl-C only ends the waiting. It is a failure, so that a script does not go on as if the work were done.
+pub(super) async fn interruptible(work: impl Future<Output = Result<()>>, hint: &str) -> Result<()> {
+    let done = until_interrupted(work).await;
+    if matches!(done, Err(CliError::Exit(INTERRUPTED))) {
+        eprintln!("\nWhat has begun goes on, and `shoal volume ls --cluster` shows it. {hint}");
+    }
+    done
+}
+
+pub(super) fn how_to_cancel(name: &str) -> String {
+    format!("To give it up, use `shoal volume cancel {name}`.")
+}
+
+/// Applies the flags that were given. Each comes with its name and the key of its setting.
+pub(super) fn apply(to: &mut impl Settings, flags: &[(&str, &str, &Option<String>)]) -> Result<()> {
+    for (flag, key, text) in flags {
+        let Some(text) = text else { continue };
+        to.set(key, text).map_err(|why| CliError::Usage(format!("invalid --{flag}: {why}")))?;
+    }
+    Ok(())
+}
+
+/// Changes a volume's policy by `work`. Returns the volume as it was, and the new policy.
+pub(super) async fn change_policy(
+    client: &Client,
+    name: &str,
+    work: impl Fn(&mut VolumePolicy) -> Result<()>,
+) -> Result<(Volume, VolumePolicy)> {
+    let mut round = 0;
+    until_current(async || {
+        round += 1;
+        let volume = find(client, name).await?;
+        let mut change = PolicyChange { before: volume.policy.clone(), policy: volume.policy.clone() };
+        work(&mut change.policy)?;
+        let written = if change.policy == change.before {
+            Ok(())
+        } else {
+            patiently(|| client.v1(&SET_POLICY, &[&volume.id]).body(&change).send()).await
+        };
+        Attempt::of(round, written.map(|()| (volume, change.policy)))
+    })
+    .await
+}
+
+/// One volume, as it changes.
+pub(super) struct Watch<'a> {
+    client: &'a Client,
+    id: &'a str,
+    changes: Option<Changes>,
+    said: String,
+}
+
+impl<'a> Watch<'a> {
+    pub(super) fn new(client: &'a Client, id: &'a str) -> Self {
+        Self { client, id, changes: None, said: String::new() }
+    }
+
+    /// The volume: at once the first time, and then after a change or a short while.
+    pub(super) async fn next(&mut self) -> Result<Volume> {
+        match &mut self.changes {
+            Some(changes) => changes.after_a_pause(LOOK_AGAIN).await,
+            None => self.changes = Some(Changes::of(self.client, "volume", "").await),
+        }
+        let began = Instant::now();
+        loop {
+            match self.client.v1(&INSPECT, &[self.id]).send().await {
+                Err(
+                    error @ (CliError::Daemon { status: 503, .. }
+                    | CliError::Connect { .. }
+                    | CliError::Protocol(_)),
+                ) if began.elapsed() > NO_ANSWER_MAX => {
+                    return Err(CliError::Refused(format!(
+                        "{error}\nWhat has begun goes on: see `shoal volume ls --cluster`"
+                    )));
+                }
+                Err(
+                    CliError::Daemon { status: 503, .. }
+                    | CliError::Connect { .. }
+                    | CliError::Protocol(_),
+                ) => tokio::time::sleep(LOOK_AGAIN).await,
+                Err(CliError::Daemon { status: 404, .. }) => {
+                    return Err(CliError::refused("the volume was removed from the cluster"));
+                }
+                answer => return answer,
+            }
+        }
+    }
+
+    /// Shows a step, unless it is the one that was shown last.
+    pub(super) fn say(&mut self, volume: &Volume, text: String) {
+        if text != self.said {
+            eprintln!("{}: {text}", volume.name);
+            self.said = text;
+        }
+    }
+}
+
+/// Shows the steps of the operation `id` and its result. Returns the volume afterwards.
+pub(super) async fn operation(client: &Client, before: &Volume, id: &str) -> Result<Volume> {
+    let mut watch = Watch::new(client, &before.id);
+    let (mut volume, ended) = loop {
+        let volume = watch.next().await?;
+        if let Some(ended) = volume.last_operation.clone().filter(|it| it.id == id) {
+            break (volume, ended);
+        }
+        let Some(operation) = volume.operation.as_ref().filter(|it| it.id == id) else {
+            return Err(CliError::Refused(format!(
+                "another operation on volume `{0}` has taken the place of this one: see `shoal \
+                 volume inspect --cluster {0}`",
+                volume.name
+            )));
+        };
+        watch.say(&volume, volumes::step(&volume, operation));
+    };
+    let (name, kind) = (volume.name.clone(), word(&ended.kind));
+    if let Some(why) = &ended.error {
+        let state = if volume.materialized {
+            "The volume is as it was."
+        } else {
+            "The volume has no data: repeat the command, or use `shoal volume rm --cluster`."
+        };
+        return Err(CliError::Refused(format!("the {kind} of `{name}` failed: {why}\n{state}")));
+    }
+    let result = match ended.kind {
+        OperationKind::Move | OperationKind::Conversion | OperationKind::Failover => "is now on",
+        OperationKind::Restore => "is restored on",
+        OperationKind::Reset => "is now empty, on",
+    };
+    let had_tasks = !before.used_by.is_empty() && before.node_state == Some(HolderState::Ready);
+    let stop = had_tasks.then(|| stopped(ended.stopped_ms)).unwrap_or_default();
+    print(&format!("Volume `{name}` {result} {}.{stop}\n", volume.node))?;
+    let began = Instant::now();
+    while let Some(former) = volume.former.iter().find(|it| it.kept && it.epoch == before.epoch) {
+        let is_coming = before.node_state == Some(HolderState::Ready) && former.name.is_none();
+        if !is_coming || began.elapsed() > ASIDE_WAIT_MAX {
+            print(&format!("{}\n", volumes::set_aside(&volume, former)))?;
+            break;
+        }
+        volume = watch.next().await?;
+    }
+    Ok(volume)
+}
+
+pub(super) fn stopped(ms: u64) -> String {
+    format!(" Its tasks were stopped for {}, and start again.", volumes::span(ms))
+}

@@ -1,0 +1,118 @@
+//! `shoal volume …`
+
+mod backup;
+mod copies;
+pub(super) mod drain;
+mod follow;
+mod replace;
+mod restore;
+
+use crate::args::ListArgs;
+use crate::args::volume::VolumeCommand;
+use crate::client::{Client, protocol};
+use crate::commands::prune::{Unused, prune};
+use crate::commands::{filters, for_each, inspect_each, print, style};
+use crate::error::{CliError, Result};
+use crate::render::list::{self, Column};
+use crate::render::{disk_usage, human, volumes};
+use crate::spec::parse;
+use shoal_wire::docker::volume::{Volume, VolumeCreate, VolumeList};
+use shoal_wire::v1::volume::{INSPECT, LIST, REMOVE};
+use std::time::SystemTime;
+
+const COLUMNS: &[Column] = &[("DRIVER", "Driver"), ("VOLUME NAME", "Name")];
+
+pub(crate) async fn dispatch(client: &Client, command: VolumeCommand) -> Result<()> {
+    match command {
+        VolumeCommand::Create { driver, opts, labels, named, name } => {
+            let request = VolumeCreate {
+                name: name.or(named).unwrap_or_default(),
+                driver,
+                driver_opts: parse::pairs(&opts),
+                labels: parse::pairs(&labels),
+                ..VolumeCreate::default()
+            };
+            let volume =
+                client.post(&["volumes", "create"]).body(&request).json::<Volume>().await?;
+            print(&format!("{}\n", volume.name))
+        }
+        VolumeCommand::Ls { list, cluster: true } => ls_cluster(client, list).await,
+        VolumeCommand::Ls { list, cluster: false } => ls(client, list).await,
+        VolumeCommand::Inspect { format, volumes, cluster: true } => {
+            inspect_each(&volumes, &format, async |name| {
+                serde_json::to_value(client.v1(&INSPECT, &[name]).send().await?).map_err(protocol)
+            })
+            .await
+        }
+        VolumeCommand::Inspect { format, volumes, cluster: false } => {
+            inspect_each(&volumes, &format, async |name| {
+                client.get(&["volumes", name]).json().await
+            })
+            .await
+        }
+        VolumeCommand::Prune { all, args } => {
+            prune(client, &[Unused::Volumes { named: all }], args).await
+        }
+        VolumeCommand::Rm { cluster: true, volumes, .. } => rm_cluster(client, &volumes).await,
+        VolumeCommand::Rm { force, volumes, .. } => {
+            for_each(&volumes, async |name| {
+                let options = [("force", force)];
+                client.delete(&["volumes", name]).query(&options).send().await?;
+                print(&format!("{name}\n"))
+            })
+            .await
+        }
+        VolumeCommand::Move { target, node } => replace::move_volume(client, &target, node).await,
+        VolumeCommand::Backup(args) => backup::back_up(client, &args).await,
+        VolumeCommand::Backups(args) => restore::list_backups(client, &args).await,
+        VolumeCommand::Restore(args) => restore::restore(client, &args).await,
+        VolumeCommand::Update(args) => copies::update(client, &args).await,
+        VolumeCommand::Failover(args) => replace::fail_over(client, &args).await,
+        VolumeCommand::Reset(args) => replace::reset(client, &args).await,
+        VolumeCommand::Cancel { volume } => replace::cancel(client, &volume).await,
+    }
+}
+
+async fn ls(client: &Client, args: ListArgs) -> Result<()> {
+    let options = [("filters", filters(&args.filters)?)];
+    let mut found: VolumeList = client.get(&["volumes"]).query(&options).json().await?;
+    found.volumes.sort_by_key(|volume| human::natural_order(&volume.name));
+    let rows = list::rows(found.volumes.iter().map(disk_usage::volume_row));
+    let style = style(&args, "volumesFormat", "Name").with_raw(disk_usage::VOLUME_RAW);
+    print(&list::render(&rows, COLUMNS, &[], &style)?)
+}
+
+async fn rm_cluster(client: &Client, names: &[String]) -> Result<()> {
+    for_each(names, async |name| {
+        client.v1(&REMOVE, &[name]).send().await?;
+        print(&format!("{name}\n"))
+    })
+    .await
+}
+
+async fn ls_cluster(client: &Client, args: ListArgs) -> Result<()> {
+    let mut all = client.v1(&LIST, &[]).send().await?;
+    for (key, values) in filters(&args.filters)?.unwrap_or_default() {
+        match key.as_str() {
+            "name" => all.retain(|it| values.iter().any(|part| it.name.contains(part))),
+            "node" => all.retain(|it| values.contains(&it.node) || values.contains(&it.node_id)),
+            "dangling" => {
+                let wanted = parse::each(&values, |text| parse::is_true("--filter", text))?;
+                all.retain(|it| wanted.contains(&it.used_by.is_empty()));
+            }
+            _ => {
+                let text = format!("invalid filter '{key}': use name, node or dangling");
+                return Err(CliError::Usage(text));
+            }
+        }
+    }
+    all.sort_by_key(|it| (human::natural_order(&it.name), human::natural_order(&it.node)));
+    let now = SystemTime::now().into();
+    let rows = list::rows(all.iter().map(|it| volumes::row(it, now)));
+    let style = style(&args, "clusterVolumesFormat", "Name");
+    print(&list::render(&rows, volumes::COLUMNS, &[("ID", "ID")], &style)?)?;
+    if style.format.is_none() && !args.quiet {
+        all.iter().flat_map(volumes::notes).for_each(|note| eprintln!("{note}"));
+    }
+    Ok(())
+}

@@ -1,0 +1,199 @@
+//! The volumes of the cluster, as a table and in sentences.
+
+use super::human;
+use super::list::Column;
+use serde_json::{Value, json};
+use shoal_model::Timestamp;
+use shoal_wire::v1::volume::{
+    FormerData, HolderState, OperationKind, OperationStep, StandbyCopy, Volume, VolumeOperation,
+};
+use shoal_wire::v1::word;
+
+pub(crate) const COLUMNS: &[Column] = &[
+    ("VOLUME NAME", "Name"),
+    ("NODE", "Node"),
+    ("SIZE", "Size"),
+    ("USED BY", "UsedBy"),
+    ("BACKUP", "Backup"),
+    ("COPIES", "Copies"),
+    ("STATUS", "Status"),
+];
+
+pub(crate) fn row(volume: &Volume, now: Timestamp) -> Value {
+    let or = |parts: Vec<String>, none: &str| {
+        if parts.is_empty() { none.to_owned() } else { parts.join(", ") }
+    };
+    json!({
+        "ID": volume.id,
+        "Name": volume.name,
+        "Node": volume.node,
+        "Driver": volume.driver,
+        "Size": volume.size_bytes.map_or_else(|| "-".to_owned(), size),
+        "UsedBy": or(volume.used_by.clone(), "unused"),
+        "Backup": or(backup(volume, now), if volume.policy.backup.is_some() { "none yet" } else { "-" }),
+        "Copies": or(copies(volume), "-"),
+        "Status": or(status(volume), "ok"),
+    })
+}
+
+fn backup(volume: &Volume, now: Timestamp) -> Vec<String> {
+    let last = volume.last_backup.as_ref().and_then(|it| human::parse(&it.at));
+    let last = last.map(|at| format!("{} ago", age(now.since(at).as_secs())));
+    let failed = volume.failed_backup.as_ref().map(|_| "last try failed");
+    let news = volume.running_backup.as_ref().map(|_| "running").or(failed);
+    last.into_iter().chain(news.map(str::to_owned)).collect()
+}
+
+fn copies(volume: &Volume) -> Vec<String> {
+    let one = |copy: &StandbyCopy| match copy.age_ms {
+        Some(ms) => format!("{} {} old", copy.node, age(ms / 1_000)),
+        None => format!("{} not whole yet", copy.node),
+    };
+    let missing = Some(missing_copies(volume)).filter(|count| *count > 0);
+    volume.copies.iter().map(one).chain(missing.map(|count| format!("{count} missing"))).collect()
+}
+
+/// The number of standby copies that have no node.
+pub(crate) fn missing_copies(volume: &Volume) -> usize {
+    let wanted = volume.policy.copies.as_ref().map_or(0, |it| usize::from(it.count));
+    wanted.saturating_sub(volume.copies.len())
+}
+
+fn status(volume: &Volume) -> Vec<String> {
+    let node = volume.node_state.filter(|state| *state != HolderState::Ready);
+    let operation = volume
+        .operation
+        .as_ref()
+        .map(|it| format!("{} to {}: {}", word(&it.kind), it.node, word(&it.step)));
+    let fails_over = volume.policy.copies.as_ref().is_some_and(|it| it.failover_within_ms > 0);
+    let armed = if volume.failover_armed { "failover armed" } else { "failover not armed" };
+    let parts = [
+        node.map(|state| format!("node {}", word(&state))),
+        operation,
+        failed_to_make(volume).map(|_| "restore failed".to_owned()),
+        fails_over.then(|| armed.to_owned()),
+        volume.former.iter().any(|it| it.kept).then(|| "data set aside".to_owned()),
+    ];
+    parts.into_iter().flatten().collect()
+}
+
+/// Why a volume that was to come from a backup has no data.
+pub(crate) fn failed_to_make(volume: &Volume) -> Option<&str> {
+    let last = volume.last_operation.as_ref().filter(|_| !volume.materialized)?;
+    let is_retried = volume.operation.as_ref().is_some_and(|it| it.id != last.id);
+    last.error.as_deref().filter(|_| last.kind == OperationKind::Restore && !is_retried)
+}
+
+/// What does not fit into a volume's row.
+pub(crate) fn notes(volume: &Volume) -> Vec<String> {
+    let failed = volume.failed_backup.iter().map(|it| format!("its last backup failed: {}", it.reason));
+    let warned = volume.last_backup.iter().filter_map(|it| it.warning.clone());
+    let empty = failed_to_make(volume).map(|why| format!("its restore failed: {why}"));
+    let troubles = failed.chain(warned).chain(empty).chain(copy_problems(volume));
+    let troubles = troubles.map(|text| format!("WARNING: volume `{}`: {text}", volume.name));
+    let kept = volume.former.iter().filter(|it| it.kept);
+    troubles.chain(kept.map(|it| set_aside(volume, it))).collect()
+}
+
+pub(crate) fn copy_problems(volume: &Volume) -> impl Iterator<Item = String> {
+    let one = |copy: &StandbyCopy| {
+        Some(format!("the copy on {} does not advance: {}", copy.node, copy.problem.as_ref()?))
+    };
+    volume.copies.iter().filter_map(one)
+}
+
+/// Where the data of an earlier epoch is.
+pub(crate) fn set_aside(volume: &Volume, former: &FormerData) -> String {
+    let (name, node) = (&volume.name, &former.node);
+    match &former.name {
+        Some(aside) => format!(
+            "The earlier data of `{name}` is kept on {node} as the local volume `{aside}`, until \
+             you remove it there with `shoal volume rm`."
+        ),
+        None => format!(
+            "The earlier data of `{name}` stays on {node}, which sets it aside as the local volume \
+             `{name}.aside-{}` when it answers.",
+            former.epoch
+        ),
+    }
+}
+
+/// What an operation is doing now.
+pub(crate) fn step(volume: &Volume, operation: &VolumeOperation) -> String {
+    let node = &operation.node;
+    let text = match (operation.step, operation.kind) {
+        (OperationStep::Staging, OperationKind::Move) => format!("copying the data to {node}"),
+        (OperationStep::Staging, OperationKind::Conversion) => "copying the data into btrfs".to_owned(),
+        (OperationStep::Staging, OperationKind::Failover) => format!("preparing the copy on {node}"),
+        (OperationStep::Staging, OperationKind::Restore) => format!("fetching the backup to {node}"),
+        (OperationStep::Staging, OperationKind::Reset) => format!("making an empty volume on {node}"),
+        (OperationStep::Stopping, _) => "waiting for its tasks to stop".to_owned(),
+        (OperationStep::Finishing, _) => "sending the last changes, and verifying".to_owned(),
+        (OperationStep::Activating, _) => format!("putting the data in place on {node}"),
+    };
+    let needs_holder = matches!(operation.kind, OperationKind::Move | OperationKind::Conversion)
+        || operation.step == OperationStep::Activating;
+    let is_held_up = needs_holder && volume.node_state != Some(HolderState::Ready);
+    if is_held_up { format!("{text}, but {} does not answer", volume.node) } else { text }
+}
+
+pub(crate) fn size(bytes: u64) -> String {
+    human::size(bytes.try_into().unwrap_or(i64::MAX))
+}
+
+/// `40ms` or `1.2s`
+pub(crate) fn span(ms: u64) -> String {
+    if ms < 1_000 { format!("{ms}ms") } else { format!("{}.{}s", ms / 1_000, ms % 1_000 / 100) }
+}
+
+/// `45s`, `12m`, `30h` or `5d`, rounded down.
+pub(crate) fn age(seconds: u64) -> String {
+    match seconds {
+        0..120 => format!("{seconds}s"),
+        120..7_200 => format!("{}m", seconds / 60),
+        7_200..172_800 => format!("{}h", seconds / 3_600),
+        _ => format!("{}d", seconds / 86_400),
+    }
+}
+
+/// A time of the API, in the user's zone.
+pub(crate) fn local(time: &str) -> String {
+    human::parse(time).map_or_else(|| time.to_owned(), |at| crate::local_time::rfc3339(at, false))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::render::list;
+    use shoal_wire::docker::volume_policy::{CopyPolicy, VolumePolicy};
+    use shoal_wire::v1::volume::{FailedBackup, FinishedBackup};
+
+    #[test]
+    fn the_table_shows_what_protects_a_volume_and_what_is_wrong() {
+        let (node, node_state) = ("a".to_owned(), Some(HolderState::Ready));
+        let idle = Volume { name: "idle".into(), node, node_state, ..Volume::default() };
+        let copies = CopyPolicy { count: 2, failover_within_ms: 1, ..CopyPolicy::default() };
+        let at = Timestamp::from_seconds(0).rfc3339();
+        let db = Volume {
+            name: "db".into(),
+            node_state: Some(HolderState::Down),
+            size_bytes: Some(1_200_000),
+            used_by: vec!["db.1".into()],
+            policy: VolumePolicy { backup: None, copies: Some(copies) },
+            copies: vec![StandbyCopy { node: "b".into(), age_ms: Some(4_900), ..Default::default() }],
+            last_backup: Some(FinishedBackup { at, ..Default::default() }),
+            failed_backup: Some(FailedBackup { reason: "no space".into(), ..Default::default() }),
+            former: vec![FormerData { node: "c".into(), epoch: 1, kept: true, ..Default::default() }],
+            ..idle.clone()
+        };
+        let rows = [&idle, &db].map(|it| row(it, Timestamp::from_seconds(600)));
+        let expected = "\
+VOLUME NAME   NODE      SIZE      USED BY   BACKUP                     COPIES                STATUS
+idle          a         -         unused    -                          -                     ok
+db            a         1.2MB     db.1      10m ago, last try failed   b 4s old, 1 missing   node down, failover not armed, data set aside
+";
+        assert_eq!(list::table(&list::rows(rows.into_iter()), COLUMNS), expected);
+        assert!(notes(&idle).is_empty());
+        assert!(notes(&db)[0].ends_with("no space") && notes(&db)[1].contains("`db.aside-1`"));
+    }
+}

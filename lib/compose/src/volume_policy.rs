@@ -1,0 +1,54 @@
+//! The keys `x-backup`, `x-copies` and `x-shared` of a volume.
+
+use crate::error::Result;
+use crate::fields::Fields;
+use crate::node::Node;
+use crate::report::suggestion;
+use shoal_wire::docker::volume_policy::{BackupPolicy, CopyPolicy, Settings, VolumePolicy};
+
+/// The label that marks a volume whose data all nodes reach.
+pub(crate) const LABEL_SHARED: &str = "shoal.shared";
+
+const KEYS: [&str; 3] = ["x-backup", "x-copies", "x-shared"];
+
+/// Reads the keys of the volume at `node`.
+pub(crate) fn policy(node: &Node, fields: &mut Fields<'_>) -> VolumePolicy {
+    // Any key may begin with `x-`, so a slip of the pen would leave the data unprotected without a word.
+    for (key, value) in node.entries().unwrap_or_default() {
+        let hint = suggestion(key, KEYS);
+        if key.starts_with("x-") && !KEYS.contains(&key) && !hint.is_empty() {
+            value.with_text("").warn(format!("it has no effect{hint}"));
+        }
+    }
+    let backup = fields.with("x-backup", |node| settings::<BackupPolicy>(node, "to"));
+    let copies = fields.with("x-copies", |node| settings::<CopyPolicy>(node, "count"));
+    VolumePolicy { backup, copies: copies.filter(|it| it.count > 0) }
+}
+
+/// Reads a mapping, or a single value that stands for its `main` key.
+fn settings<T: Settings>(node: &Node, main: &'static str) -> Result<T> {
+    let mut settings = T::default();
+    let mut set = |key: &str, value: &Node| {
+        settings.set(&key.replace('_', "-"), value.text()?).map_err(|why| value.error(why))
+    };
+    if node.as_text().is_some() {
+        set(main, node)?;
+    } else {
+        // Unlike elsewhere, a null is an error and so is a key that begins with `x-`: neither may drop a protection.
+        for (key, value) in node.entries()? {
+            value.reported(set(key, value));
+        }
+        Fields::of(node)?.required(main, node)?;
+    }
+    Ok(settings)
+}
+
+/// The value of [`LABEL_SHARED`].
+pub(crate) fn shared(node: &Node) -> Result<Option<&'static str>> {
+    match node.text()? {
+        "false" => Ok(None),
+        "true" | "one-writer" => Ok(Some("one-writer")),
+        "many-writers" => Ok(Some("many-writers")),
+        _ => Err(node.expected("true, one-writer or many-writers")),
+    }
+}
