@@ -46,6 +46,7 @@ fn root_every_json_answer_fits_the_openapi_document() {
             ("get /stacks/{name}/content", "shop", "?version=1", ""),
             ("post /stacks/{name}/rollback", "shop", "", r#"{"To":1}"#),
             ("get /volumes", "", "", ""),
+            ("get /volumes/{name}", "data", "", ""),
             ("get /tokens", "", "", ""),
             ("post /tokens/rotate", "", "?role=worker", ""),
             ("post /tokens/single-use", "", "?role=worker", ""),
@@ -76,8 +77,8 @@ fn root_every_json_answer_fits_the_openapi_document() {
             }
             unchecked.remove(route);
         }
-        // A restore answers with the same type as `survivor`.
-        assert_eq!(unchecked, ["post /swarm/restore".to_owned()].into());
+        // A restore answers with the same type as `survivor`. The stories of backups read their list.
+        assert_eq!(unchecked, ["get /backups", "post /swarm/restore"].map(str::to_owned).into());
 
         errors_have_codes(test);
         registry.stop(test).await;

@@ -25,6 +25,9 @@ const OBJECTS: &str = r#"
     shoal svc update -d --label-add shown=yes --route-add 'web.test:80,forward-auth=web:80/?key=hunter2' web
     shoal svc create -d --name broken --restart-condition none \
         --mount type=volume,src=data,dst=/data,volume-opt=type=tmpfs,volume-opt=device=hunter2 busybox hunter2
+    echo RESTIC_PASSWORD=hunter2 | docker secret create backup -
+    shoal svc create --name kept --stop-signal KILL --mount src=web-data,dst=/data busybox sleep 600
+    shoal volume backup web-data --to $PWD/hunter2 --before 'echo hunter2; false' || true
     failed() { docker service ps --no-trunc broken | grep -q hunter2; }
     probed() { docker inspect --type container -f '{{json .State.Health}}' web | grep -q hunter2; }
     soon failed; soon probed
@@ -44,7 +47,7 @@ fn root_a_reader_is_refused_or_sees_no_password_on_every_route() {
             [PASSWORD, &BASE64_STANDARD.encode("hunter2\n"), token.trim()].map(str::to_owned);
         let has_secret = |text: &str| secrets.iter().any(|secret| text.contains(secret));
         let task = test.shoal("manager1", "svc ps -q broken").await;
-        let names = ["web", "broken", "manager1", task.lines().next().unwrap()];
+        let names = ["web", "broken", "web-data", "manager1", task.lines().next().unwrap()];
         let mut redacted = BTreeSet::new();
         for row in PERMISSIONS.lines().filter_map(|line| line.strip_prefix("| `")) {
             let (route, permission) = row.trim_end_matches(" |").split_once("` | ").unwrap();
@@ -63,7 +66,7 @@ fn root_a_reader_is_refused_or_sees_no_password_on_every_route() {
         }
         // The main socket shows the password on these routes, so its absence above was no accident.
         let expected = "/configs /configs/{id} /containers/json /containers/{id}/json /events /services \
-            /services/{id} /shoal/v1/volumes /shoal/v1/watch /tasks /tasks/{id} /volumes /volumes/{name}";
+            /services/{id} /shoal/v1/volumes /shoal/v1/volumes/{name} /shoal/v1/watch /tasks /tasks/{id} /volumes /volumes/{name}";
         for path in expected.split_whitespace() {
             assert!(redacted.contains(format!("GET {path}").as_str()), "{path}: {redacted:?}");
         }

@@ -3,6 +3,11 @@
 use crate::harness::{TestCluster, eventually, with_cluster};
 use std::time::Duration;
 
+#[test]
+fn root_a_drain_moves_the_volumes_of_a_stack_and_wrong_commands_name_the_way_out() {
+    with_cluster(1, 1, async |test| crate::stories::tell(test, "volume_commands", &[]).await);
+}
+
 async fn create(test: &TestCluster) -> String {
     let host = test.cluster().host("manager1").unwrap();
     let script = "date > /data/stamp; exec sleep 100000";
@@ -28,22 +33,22 @@ async fn create(test: &TestCluster) -> String {
 }
 
 #[test]
-fn root_slot_waits_for_the_node_of_its_volume_and_can_be_rebound() {
+fn root_slot_waits_for_the_node_of_its_volume_and_can_get_an_empty_one() {
     with_cluster(1, 2, async |test| {
         let home = create(test).await;
         test.cluster_mut().host_mut(&home).unwrap().kill().await.unwrap();
         eventually("the reason and the way out are told", async || {
             let text = test.shoal("manager1", "svc explain db").await;
-            let told = text.contains("data") && text.contains("rebind-volume");
+            let told = text.contains("data") && text.contains("shoal volume reset data");
             if told { Ok(()) } else { Err(text) }
         })
         .await;
         assert_eq!(test.shoal("manager1", "svc ls --format {{.Replicas}}").await, "0/1\n");
 
-        let rebind = "svc rebind-volume --slot 1 --volume data db";
-        let refusal = test.refused("manager1", rebind).await;
+        let reset = "volume reset data";
+        let refusal = test.refused("manager1", reset).await;
         assert!(refusal.contains(&home) && refusal.contains("--node-is-off"), "{refusal}");
-        test.shoal("manager1", &format!("{rebind} --node-is-off")).await;
+        test.shoal("manager1", &format!("{reset} --node-is-off")).await;
         let rows = test.wait_running("manager1", "db", 1).await;
         assert_ne!(rows[0].1, home);
     });
@@ -59,7 +64,7 @@ volumes: {data: {}}' >shop.yaml
             shoal svc exec shop_db sh -c 'echo kept >/data/file'
             node() { shoal svc ps -f desired-state=running --format '{{.Node}}' shop_db; }
             home=$(node)
-            waits() { shoal svc explain shop_db | grep -q "to fix: make node .$home.*rebind-volume --slot 1"; }
+            waits() { shoal svc explain shop_db | grep -q "to fix: .*$home.*shoal volume move shop_data"; }
             again() {
                 shoal stack rm shop
                 shoal node update --availability drain $home
@@ -70,7 +75,7 @@ volumes: {data: {}}' >shop.yaml
             shoal node update --availability active $home
             soon shoal svc exec shop_db grep kept /data/file
             again
-            shoal svc rebind-volume --slot 1 --volume shop_data shop_db
+            shoal volume reset shop_data --node $(printf '%s\n' manager1 worker1 | grep -vx $home)
             soon shoal svc exec shop_db test ! -e /data/file"#;
         test.shoal_script(script).await;
     });

@@ -6,9 +6,10 @@ use crate::networks::identity;
 use crate::node::{Files, Node, unreadable};
 use crate::read;
 use crate::stack::Namespace;
-use crate::volume_policy::{self, LABEL_SHARED};
+use crate::volume_policy;
 use shoal_model::mount::is_tmpfs_flag;
 use shoal_model::secret::SecretKind;
+use shoal_model::volume::sharing;
 use shoal_wire::Word as _;
 use shoal_wire::docker::labels::HasSettings as _;
 use shoal_wire::docker::mount::{BindOptions, Mount, MountType, Propagation, VolumeOptions};
@@ -48,7 +49,7 @@ pub(crate) fn volume(key: &str, node: &Node, stack: Namespace<'_>) -> Result<Dec
         options.driver_config.name = driver;
     }
     if let Some(writers) = fields.read("x-shared", volume_policy::shared) {
-        options.labels.insert(LABEL_SHARED.to_owned(), writers.to_owned());
+        options.labels.insert(sharing::LABEL.to_owned(), writers.to_owned());
     }
     let policy = volume_policy::policy(node, &mut fields);
     fields.done();

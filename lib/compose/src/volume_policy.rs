@@ -6,9 +6,6 @@ use crate::node::Node;
 use crate::report::suggestion;
 use shoal_wire::docker::volume_policy::{BackupPolicy, CopyPolicy, Settings, VolumePolicy};
 
-/// The label that marks a volume whose data all nodes reach.
-pub(crate) const LABEL_SHARED: &str = "shoal.shared";
-
 const KEYS: [&str; 3] = ["x-backup", "x-copies", "x-shared"];
 
 /// Reads the keys of the volume at `node`.
@@ -43,7 +40,7 @@ fn settings<T: Settings>(node: &Node, main: &'static str) -> Result<T> {
     Ok(settings)
 }
 
-/// The value of [`LABEL_SHARED`].
+/// The value of the label that marks a volume as shared.
 pub(crate) fn shared(node: &Node) -> Result<Option<&'static str>> {
     match node.text()? {
         "false" => Ok(None),

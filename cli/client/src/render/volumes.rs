@@ -70,36 +70,39 @@ fn status(volume: &Volume) -> Vec<String> {
     let parts = [
         node.map(|state| format!("node {}", word(&state))),
         operation,
-        failed_to_make(volume).map(|_| "restore failed".to_owned()),
+        failed_to_make(volume).map(|_| "no data".to_owned()),
+        volume.shared.then(|| "shared".to_owned()),
+        volume.problem.as_ref().map(|_| "problem".to_owned()),
         fails_over.then(|| armed.to_owned()),
         volume.former.iter().any(|it| it.kept).then(|| "data set aside".to_owned()),
     ];
     parts.into_iter().flatten().collect()
 }
 
-/// Why a volume that was to come from a backup has no data.
-pub(crate) fn failed_to_make(volume: &Volume) -> Option<&str> {
-    let last = volume.last_operation.as_ref().filter(|_| !volume.materialized)?;
-    let is_retried = volume.operation.as_ref().is_some_and(|it| it.id != last.id);
-    last.error.as_deref().filter(|_| last.kind == OperationKind::Restore && !is_retried)
+/// Why a volume has no data, and is not getting any.
+fn failed_to_make(volume: &Volume) -> Option<&str> {
+    let is_empty = volume.awaits_data && volume.operation.is_none();
+    volume.last_operation.as_ref()?.error.as_deref().filter(|_| is_empty)
 }
 
 /// What does not fit into a volume's row.
 pub(crate) fn notes(volume: &Volume) -> Vec<String> {
-    let failed = volume.failed_backup.iter().map(|it| format!("its last backup failed: {}", it.reason));
+    let failed =
+        volume.failed_backup.iter().map(|it| format!("its last backup failed: {}", it.reason));
     let warned = volume.last_backup.iter().filter_map(|it| it.warning.clone());
-    let empty = failed_to_make(volume).map(|why| format!("its restore failed: {why}"));
-    let troubles = failed.chain(warned).chain(empty).chain(copy_problems(volume));
+    let empty = failed_to_make(volume).map(|why| format!("it has no data: {why}"));
+    let troubles = failed.chain(warned).chain(empty).chain(problems(volume));
     let troubles = troubles.map(|text| format!("WARNING: volume `{}`: {text}", volume.name));
     let kept = volume.former.iter().filter(|it| it.kept);
     troubles.chain(kept.map(|it| set_aside(volume, it))).collect()
 }
 
-pub(crate) fn copy_problems(volume: &Volume) -> impl Iterator<Item = String> {
+/// Why a volume is not as its policy asks.
+pub(crate) fn problems(volume: &Volume) -> impl Iterator<Item = String> {
     let one = |copy: &StandbyCopy| {
         Some(format!("the copy on {} does not advance: {}", copy.node, copy.problem.as_ref()?))
     };
-    volume.copies.iter().filter_map(one)
+    volume.problem.clone().into_iter().chain(volume.copies.iter().filter_map(one))
 }
 
 /// Where the data of an earlier epoch is.
@@ -123,14 +126,25 @@ pub(crate) fn step(volume: &Volume, operation: &VolumeOperation) -> String {
     let node = &operation.node;
     let text = match (operation.step, operation.kind) {
         (OperationStep::Staging, OperationKind::Move) => format!("copying the data to {node}"),
-        (OperationStep::Staging, OperationKind::Conversion) => "copying the data into btrfs".to_owned(),
-        (OperationStep::Staging, OperationKind::Failover) => format!("preparing the copy on {node}"),
-        (OperationStep::Staging, OperationKind::Restore) => format!("fetching the backup to {node}"),
-        (OperationStep::Staging, OperationKind::Reset) => format!("making an empty volume on {node}"),
+        (OperationStep::Staging, OperationKind::Conversion) => {
+            "copying the data into btrfs".to_owned()
+        }
+        (OperationStep::Staging, OperationKind::Failover) => {
+            format!("preparing the copy on {node}")
+        }
+        (OperationStep::Staging, OperationKind::Restore) => {
+            format!("fetching the backup to {node}")
+        }
+        (OperationStep::Staging, OperationKind::Reset) => {
+            format!("making an empty volume on {node}")
+        }
         (OperationStep::Stopping, _) => "waiting for its tasks to stop".to_owned(),
         (OperationStep::Finishing, _) => "sending the last changes, and verifying".to_owned(),
         (OperationStep::Activating, _) => format!("putting the data in place on {node}"),
     };
+    if let Some(problem) = &volume.problem {
+        return format!("{text}; {problem}");
+    }
     let needs_holder = matches!(operation.kind, OperationKind::Move | OperationKind::Conversion)
         || operation.step == OperationStep::Activating;
     let is_held_up = needs_holder && volume.node_state != Some(HolderState::Ready);
@@ -180,10 +194,19 @@ mod tests {
             size_bytes: Some(1_200_000),
             used_by: vec!["db.1".into()],
             policy: VolumePolicy { backup: None, copies: Some(copies) },
-            copies: vec![StandbyCopy { node: "b".into(), age_ms: Some(4_900), ..Default::default() }],
+            copies: vec![StandbyCopy {
+                node: "b".into(),
+                age_ms: Some(4_900),
+                ..Default::default()
+            }],
             last_backup: Some(FinishedBackup { at, ..Default::default() }),
             failed_backup: Some(FailedBackup { reason: "no space".into(), ..Default::default() }),
-            former: vec![FormerData { node: "c".into(), epoch: 1, kept: true, ..Default::default() }],
+            former: vec![FormerData {
+                node: "c".into(),
+                epoch: 1,
+                kept: true,
+                ..Default::default()
+            }],
             ..idle.clone()
         };
         let rows = [&idle, &db].map(|it| row(it, Timestamp::from_seconds(600)));

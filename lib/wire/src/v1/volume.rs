@@ -11,8 +11,11 @@ use std::collections::BTreeMap;
 
 pub const LIST: Endpoint<Vec<Volume>> =
     Endpoint::new(Method::Get, "/volumes", "Lists the named volumes of services on all nodes.");
-pub const INSPECT: Endpoint<Volume> =
-    Endpoint::new(Method::Get, "/volumes/{name}", "Shows a volume, by its id, its name or `NAME@NODE`.");
+pub const INSPECT: Endpoint<Volume> = Endpoint::new(
+    Method::Get,
+    "/volumes/{name}",
+    "Shows a volume, by its id, its name or `NAME@NODE`.",
+);
 pub const REMOVE: Endpoint = Endpoint::new(
     Method::Delete,
     "/volumes/{name}",
@@ -68,10 +71,16 @@ pub struct Volume {
     pub options: BTreeMap<String, String>,
     /// The slots whose tasks run only where this volume is.
     pub bound_slots: Vec<Slot>,
-    /// The slots of present services that mount it, as `db.1`, and the global services that do.
+    /// The slots of present services that mount it, as `db.1`. A service that is not bound to it has no slot.
     pub used_by: Vec<String>,
     /// The node has reported that the volume's directory exists.
     pub materialized: bool,
+    /// The volume has no data yet, and no task gets it. A restore that has failed leaves it so.
+    pub awaits_data: bool,
+    /// The data is on storage that all nodes reach, and this object stands for one node's way to it.
+    pub shared: bool,
+    /// Why the volume is not as its policy or its operation asks, and what would help.
+    pub problem: Option<String>,
     pub layout: Layout,
     /// The disk space that the data took when it was last measured.
     pub size_bytes: Option<u64>,

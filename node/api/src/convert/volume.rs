@@ -8,11 +8,13 @@ use shoal_model::schedule::{Overlap, Schedule};
 use shoal_model::volume::policy::{COPY_EVERY_DEFAULT, PAUSE_MAX_DEFAULT, SECRET_DEFAULT};
 use shoal_model::volume::status::{BackupRecord, Failure, FormerData, Outcome, StandbyCopy};
 use shoal_model::volume::{
-    BackupPolicy, CopyPolicy, Fate, Layout, Operation, Repository, Retention, SlotKey, Source, Step,
-    VolumePolicy,
+    BackupPolicy, CopyPolicy, Fate, Layout, Operation, Repository, Retention, SlotKey, Source,
+    Step, VolumePolicy,
 };
 use shoal_model::zone::Zone;
-use shoal_model::{Node, NodeId, NodeState, Service, ServiceId, ServiceMode, Timestamp, Volume};
+use shoal_model::{
+    Node, NodeId, NodeState, Service, ServiceId, ServiceMode, ServiceSpec, Timestamp, Volume,
+};
 use shoal_wire::docker::volume_policy as settings;
 use shoal_wire::go::non_empty;
 use shoal_wire::v1::volume::{self as wire, HolderState, OperationKind, OperationStep};
@@ -48,16 +50,22 @@ impl Surroundings {
     }
 
     fn users(&self, volume: &Volume) -> Vec<String> {
-        // A binding outlasts its mount. A name with placeholders is known to be this volume's only by the binding.
+        // A binding outlasts its mount. A name with placeholders is matched by the text before the first of them.
+        let mounts = |spec: &ServiceSpec| {
+            spec.task.named_volumes().any(|name| match name.split_once("{{") {
+                Some((start, _)) => volume.name.starts_with(start),
+                None => name == volume.name,
+            })
+        };
         let slots = volume.bound_slots.iter().filter(|it| it.slot > 0).filter_map(|slot| {
             let spec = &self.services.get(&slot.service_id)?.spec;
-            let mounts = spec.task.named_volumes().any(|it| it == volume.name || it.contains("{{"));
-            mounts.then(|| format!("{}.{}", spec.name, slot.slot))
+            mounts(spec).then(|| format!("{}.{}", spec.name, slot.slot))
         });
-        let global = self.services.values().map(|it| &it.spec).filter(|spec| {
-            spec.mode == ServiceMode::Global && spec.task.named_volumes().any(|it| it == volume.name)
+        let unbound = self.services.values().map(|it| &it.spec).filter(|spec| {
+            let has_used = volume.used_by.iter().any(|it| it.service == spec.name);
+            (spec.mode == ServiceMode::Global || volume.is_shared() && has_used) && mounts(spec)
         });
-        slots.chain(global.map(|spec| spec.name.clone())).collect()
+        slots.chain(unbound.map(|spec| spec.name.clone())).collect()
     }
 }
 
@@ -95,6 +103,9 @@ pub(crate) fn write(volume: Volume, around: Option<&Surroundings>, now: Timestam
         bound_slots: volume.bound_slots.iter().map(slot).collect(),
         used_by: around.map(|it| it.users(&volume)).unwrap_or_default(),
         materialized: volume.materialized,
+        awaits_data: status.awaits_data,
+        shared: volume.is_shared(),
+        problem: status.problem.clone(),
         layout: match status.layout {
             Layout::Directory => wire::Layout::Directory,
             Layout::Btrfs => wire::Layout::Btrfs,
@@ -106,7 +117,10 @@ pub(crate) fn write(volume: Volume, around: Option<&Surroundings>, now: Timestam
         running_backup: status.backups.wanted.map(|id| id.to_string()),
         last_backup: status.backups.last_success.as_ref().map(write_backup),
         failed_backup: status.backups.last_failure.as_ref().map(failure),
-        operation: status.operation.as_ref().map(|it| write_operation(&volume, it, name(it.target))),
+        operation: status
+            .operation
+            .as_ref()
+            .map(|it| write_operation(&volume, it, name(it.target))),
         last_operation: status.last_operation.as_ref().map(write_outcome),
         former: status.former.iter().map(former).collect(),
         name: volume.name,
@@ -182,9 +196,11 @@ pub(crate) fn read_policy(policy: settings::VolumePolicy, at: &Place) -> ApiResu
     }
     let backup = policy.backup.map(|it| BackupPolicy {
         repository: repository(it.to, it.secret),
-        schedule: it
-            .schedule
-            .map(|times| Schedule { times, zone: Zone::named(""), overlap: Overlap::Skip }),
+        schedule: it.schedule.map(|times| Schedule {
+            times,
+            zone: Zone::named(""),
+            overlap: Overlap::Skip,
+        }),
         keep: Retention {
             last: it.keep_last,
             hourly: it.keep_hourly,

@@ -326,6 +326,7 @@ impl Redact for VolumeStatus {
         // Errors quote locations, commands and their output, and the names of files. No route shows an operation's source.
         let backups = &mut self.backups;
         let texts = (self.copies.iter_mut().filter_map(|it| it.problem.as_mut()))
+            .chain(self.problem.as_mut())
             .chain(backups.last_success.iter_mut().filter_map(|it| it.made.warning.as_mut()))
             .chain(backups.last_failure.iter_mut().map(|it| &mut it.reason))
             .chain(self.last_operation.iter_mut().filter_map(|it| it.error.as_mut()));

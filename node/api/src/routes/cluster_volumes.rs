@@ -111,7 +111,7 @@ async fn back_up(api: Api, call: V1<(), wire::NewBackup>) -> ApiResult<()> {
 async fn backups(api: Api, call: V1<wire::BackupsQuery>) -> ApiResult<Vec<wire::ListedBackup>> {
     let wire::BackupsQuery { from, secret, volume, node } = call.query;
     let repository = volume::repository(from, secret);
-    let credentials = ask(&api, GetBackupCredentials(repository.secret.clone())).await?;
+    let credentials = ask(&api, GetBackupCredentials(repository.clone())).await?;
     let query = BackupQuery { repository, credentials, volume };
     let readers = match node {
         Some(name) => vec![cluster::node(&api, &name).await?.node],
@@ -136,9 +136,8 @@ async fn backups(api: Api, call: V1<wire::BackupsQuery>) -> ApiResult<Vec<wire::
 async fn readers(api: &Api, query: &BackupQuery) -> ApiResult<Vec<Node>> {
     let volumes = cluster::volumes(api).await?;
     let is_named = |it: &Volume| query.volume.as_ref() == Some(&it.name);
-    let writes = |it: &Volume| {
-        it.policy.backup.as_ref().is_some_and(|it| it.repository == query.repository)
-    };
+    let writes =
+        |it: &Volume| it.policy.backup.as_ref().is_some_and(|it| it.repository == query.repository);
     let own = api.cluster.local().node_id;
     let mut nodes: Vec<_> = cluster::nodes(api).await?.into_iter().map(|it| it.node).collect();
     nodes.retain(|node| node.status.state == NodeState::Ready);

@@ -1,6 +1,6 @@
 //! `stack rm`
 
-use super::objects::{Object, check_name, of_stack};
+use super::objects::{Object, check_name, of_stack, warn};
 use crate::client::Client;
 use crate::commands::converge::{Changes, LOOK_AGAIN};
 use crate::commands::print;
@@ -8,6 +8,7 @@ use crate::error::{CliError, Result};
 use shoal_wire::docker::node::{Node, NodeState};
 use shoal_wire::docker::task::{Task, TaskState};
 use shoal_wire::v1::stack::FORGET;
+use shoal_wire::v1::volume::LIST;
 use std::ops::RangeInclusive;
 
 /// The states in which a task may have a container.
@@ -26,6 +27,12 @@ pub(super) async fn remove(client: &Client, stack: &str, detach: bool) -> Result
         for object in all {
             match remove_one(client, kind, &object).await {
                 Ok(()) => gone.push(object),
+                // The volume outlives the stack, and so do its backups.
+                Err(CliError::Daemon { message, .. })
+                    if kind == "secret" && backs_up(client, &object).await =>
+                {
+                    warn(format!("secret {} stays: {message}", object.name()));
+                }
                 Err(error) => {
                     errors.push(format!("failed to remove {kind} {}: {error}", object.name()))
                 }
@@ -47,6 +54,12 @@ async fn remove_one(client: &Client, kind: &str, object: &Object) -> Result<()> 
         Err(CliError::Daemon { status: 404, .. }) => Ok(()),
         other => other,
     }
+}
+
+/// Whether a volume is backed up with this secret.
+async fn backs_up(client: &Client, secret: &Object) -> bool {
+    let volumes = client.v1(&LIST, &[]).send().await.unwrap_or_default();
+    volumes.into_iter().filter_map(|it| it.policy.backup?.secret).any(|name| name == secret.name())
 }
 
 /// A node that is down can't tell, so its tasks don't count.

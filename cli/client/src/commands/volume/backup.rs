@@ -24,7 +24,8 @@ pub(super) async fn back_up(client: &Client, args: &BackupArgs) -> Result<()> {
         return print(&format!("Volume `{name}` is no longer backed up. Its backups stay.\n"));
     };
     if policy != before.policy {
-        let when = settings.schedule.as_ref().map(|times| format!("on the schedule `{times}` (UTC)"));
+        let when =
+            settings.schedule.as_ref().map(|times| format!("on the schedule `{times}` (UTC)"));
         let when = when.unwrap_or_else(|| "only on request: there is no --schedule".to_owned());
         eprintln!("Volume `{name}` is backed up to {} from now on, {when}.", settings.to);
     }
@@ -63,7 +64,7 @@ async fn make(client: &Client, volume: &Volume, detach: bool) -> Result<()> {
         Some(HolderState::Ready) => text.to_owned(),
         _ => format!("waiting for {}, which does not answer", now.node),
     };
-    // A backup that has begun earlier may lack the latest writes.
+    // The request would replace a backup that is running, and that one may lack the latest writes.
     let mut now = watch.next().await?;
     while now.running_backup.is_some() && !detach {
         watch.say(&now, held_up(&now, "waiting for the backup that is running"));

@@ -12,10 +12,13 @@ use std::time::{Duration, Instant};
 
 /// The command ends once a problem has lasted for this long. The cluster goes on trying.
 const PROBLEM_MAX: Duration = Duration::from_secs(15);
+/// The same for a problem that the leader has named. It may be left from the settings before.
+const VERDICT_MAX: Duration = Duration::from_secs(2);
 
 pub(super) async fn update(client: &Client, args: &UpdateArgs) -> Result<()> {
     let given = &args.target.volume;
-    let (before, policy) = change_policy(client, given, |it| set(it, &args.settings, given)).await?;
+    let (before, policy) =
+        change_policy(client, given, |it| set(it, &args.settings, given)).await?;
     let name = &before.name;
     let Some(copies) = &policy.copies else {
         return print(&format!("Volume `{name}` has no standby copies any more.\n"));
@@ -70,7 +73,8 @@ async fn wait(client: &Client, before: &Volume) -> Result<()> {
         let Some(policy) = &now.policy.copies else {
             return Err(CliError::Refused(format!("the copies of `{name}` were turned off")));
         };
-        let ended = now.last_operation.as_ref().filter(|_| now.last_operation != before.last_operation);
+        let ended =
+            now.last_operation.as_ref().filter(|_| now.last_operation != before.last_operation);
         if let Some(why) = ended.and_then(|it| it.error.as_ref()) {
             return Err(CliError::Refused(format!(
                 "the conversion of `{name}` failed: {why}\nThe data is as it was, and has no copies."
@@ -84,9 +88,10 @@ async fn wait(client: &Client, before: &Volume) -> Result<()> {
             return print(&format!("Volume `{name}` is copied to {nodes}.{armed}{stop}\n"));
         };
         watch.say(&now, step);
+        let patience = if now.problem.is_some() { VERDICT_MAX } else { PROBLEM_MAX };
         match problem(&now) {
             None => fine_at = Instant::now(),
-            Some(why) if fine_at.elapsed() > PROBLEM_MAX => {
+            Some(why) if fine_at.elapsed() > patience => {
                 return Err(CliError::Refused(format!(
                     "volume `{name}`: {why}\nThe settings are stored, and the cluster keeps trying."
                 )));
@@ -119,15 +124,7 @@ fn problem(volume: &Volume) -> Option<String> {
         Some(format!("its node {} does not answer", volume.node))
     } else if volume.operation.is_some() {
         None
-    } else if volume.layout == Layout::Directory {
-        Some(format!("its conversion does not begin: {} needs btrfs-progs, and --size", volume.node))
-    } else if volumes::missing_copies(volume) > 0 {
-        Some(format!(
-            "only {} other nodes can hold a copy: each must be active, meet the constraints of \
-             the volume's services, and have btrfs-progs",
-            volume.copies.len()
-        ))
     } else {
-        volumes::copy_problems(volume).next()
+        volumes::problems(volume).next()
     }
 }

@@ -43,22 +43,22 @@ pub(crate) async fn move_away(client: &Client, node: &str) -> Result<()> {
     let mut volumes = held(client, node).await?;
     volumes.iter().for_each(|it| eprintln!("Moving the {} off {}.", describe(it), it.node));
     while let Some(volume) = volumes.pop() {
-        let name = volume.node.clone();
-        let moved = match volume.operation.clone() {
-            Some(begun) => follow::operation(client, &volume, &begun.id).await.map(drop),
-            None => {
-                let group = replace::with_companions(volume, &mut volumes);
-                replace::move_together(client, &group, None, false).await
-            }
+        let name = &volume.node;
+        let moved = match &volume.operation {
+            Some(begun) => follow::operation(client, &volume, &begun.id).await,
+            None => replace::move_to(client, &volume, None, false).await,
         };
-        moved.map_err(|error| CliError::Refused(format!("{error}\nNode `{name}` is not drained.")))?;
+        moved.map_err(|error| {
+            CliError::Refused(format!("{error}\nNode `{name}` is not drained."))
+        })?;
         volumes = held(client, node).await?;
     }
     Ok(())
 }
 
 pub(crate) async fn interruptible(drain: impl Future<Output = Result<()>>) -> Result<()> {
-    let hint = "Repeat the command to finish the drain, or give a move up with `shoal volume cancel`.";
+    let hint =
+        "Repeat the command to finish the drain, or give a move up with `shoal volume cancel`.";
     follow::interruptible(drain, hint).await
 }
 
@@ -89,8 +89,10 @@ pub(crate) async fn left_on(client: &Client, node: &str) -> Vec<String> {
 /// The volumes on this machine's disk that its running tasks mount. A worker can't ask the managers.
 pub(crate) async fn mounted_here(client: &Client) -> BTreeSet<String> {
     let all = client.get(&["containers", "json"]).json::<Vec<ContainerSummary>>().await;
-    let tasks = all.into_iter().flatten().filter(|it| it.labels.contains_key("com.docker.swarm.task.id"));
-    let is_anonymous = |name: &str| name.len() == 64 && name.bytes().all(|it| it.is_ascii_hexdigit());
+    let tasks =
+        all.into_iter().flatten().filter(|it| it.labels.contains_key("com.docker.swarm.task.id"));
+    let is_anonymous =
+        |name: &str| name.len() == 64 && name.bytes().all(|it| it.is_ascii_hexdigit());
     let local = tasks.flat_map(|it| it.mounts).filter(|it| it.driver == "local");
     local.map(|it| it.name).filter(|name| !is_anonymous(name)).collect()
 }

@@ -33,7 +33,10 @@ pub(super) async fn find(client: &Client, name: &str) -> Result<Volume> {
 }
 
 /// Ctrl-C only ends the waiting. It is a failure, so that a script does not go on as if the work were done.
-pub(super) async fn interruptible(work: impl Future<Output = Result<()>>, hint: &str) -> Result<()> {
+pub(super) async fn interruptible(
+    work: impl Future<Output = Result<()>>,
+    hint: &str,
+) -> Result<()> {
     let done = until_interrupted(work).await;
     if matches!(done, Err(CliError::Exit(INTERRUPTED))) {
         eprintln!("\nWhat has begun goes on, and `shoal volume ls --cluster` shows it. {hint}");
@@ -64,7 +67,8 @@ pub(super) async fn change_policy(
     until_current(async || {
         round += 1;
         let volume = find(client, name).await?;
-        let mut change = PolicyChange { before: volume.policy.clone(), policy: volume.policy.clone() };
+        let mut change =
+            PolicyChange { before: volume.policy.clone(), policy: volume.policy.clone() };
         work(&mut change.policy)?;
         let written = if change.policy == change.before {
             Ok(())
@@ -102,16 +106,13 @@ impl<'a> Watch<'a> {
                     error @ (CliError::Daemon { status: 503, .. }
                     | CliError::Connect { .. }
                     | CliError::Protocol(_)),
-                ) if began.elapsed() > NO_ANSWER_MAX => {
-                    return Err(CliError::Refused(format!(
-                        "{error}\nWhat has begun goes on: see `shoal volume ls --cluster`"
-                    )));
+                ) => {
+                    if began.elapsed() > NO_ANSWER_MAX {
+                        let hint = "What has begun goes on: see `shoal volume ls --cluster`";
+                        return Err(CliError::Refused(format!("{error}\n{hint}")));
+                    }
+                    tokio::time::sleep(LOOK_AGAIN).await;
                 }
-                Err(
-                    CliError::Daemon { status: 503, .. }
-                    | CliError::Connect { .. }
-                    | CliError::Protocol(_),
-                ) => tokio::time::sleep(LOOK_AGAIN).await,
                 Err(CliError::Daemon { status: 404, .. }) => {
                     return Err(CliError::refused("the volume was removed from the cluster"));
                 }
@@ -129,8 +130,8 @@ impl<'a> Watch<'a> {
     }
 }
 
-/// Shows the steps of the operation `id` and its result. Returns the volume afterwards.
-pub(super) async fn operation(client: &Client, before: &Volume, id: &str) -> Result<Volume> {
+/// Shows the steps of the operation `id` and its result.
+pub(super) async fn operation(client: &Client, before: &Volume, id: &str) -> Result<()> {
     let mut watch = Watch::new(client, &before.id);
     let (mut volume, ended) = loop {
         let volume = watch.next().await?;
@@ -148,10 +149,10 @@ pub(super) async fn operation(client: &Client, before: &Volume, id: &str) -> Res
     };
     let (name, kind) = (volume.name.clone(), word(&ended.kind));
     if let Some(why) = &ended.error {
-        let state = if volume.materialized {
-            "The volume is as it was."
-        } else {
+        let state = if volume.awaits_data {
             "The volume has no data: repeat the command, or use `shoal volume rm --cluster`."
+        } else {
+            "The volume is as it was."
         };
         return Err(CliError::Refused(format!("the {kind} of `{name}` failed: {why}\n{state}")));
     }
@@ -172,7 +173,7 @@ pub(super) async fn operation(client: &Client, before: &Volume, id: &str) -> Res
         }
         volume = watch.next().await?;
     }
-    Ok(volume)
+    Ok(())
 }
 
 pub(super) fn stopped(ms: u64) -> String {

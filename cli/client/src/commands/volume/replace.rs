@@ -26,55 +26,38 @@ pub(super) async fn start(
     Ok(request.id)
 }
 
-pub(super) async fn move_volume(client: &Client, args: &VolumeArg, node: Option<String>) -> Result<()> {
-    let volume = find(client, &args.volume).await?;
-    let group = with_companions(volume, &mut patiently(|| client.v1(&LIST, &[]).send()).await?);
-    interruptible(move_together(client, &group, node, args.detach), &how_to_cancel(&args.volume))
-        .await
-}
-
-/// A task runs only where all of its volumes are. So this takes from `others` those that must go with `volume`.
-pub(super) fn with_companions(volume: Volume, others: &mut Vec<Volume>) -> Vec<Volume> {
-    others.retain(|it| it.id != volume.id);
-    let mut group = vec![volume];
-    let goes_with = |one: &Volume, other: &Volume| {
-        one.node_id == other.node_id
-            && one.bound_slots.iter().any(|slot| slot.slot > 0 && other.bound_slots.contains(slot))
-            && one.used_by.iter().any(|user| other.used_by.contains(user))
-    };
-    while let Some(at) = others.iter().position(|it| group.iter().any(|ours| goes_with(ours, it))) {
-        group.push(others.remove(at));
-    }
-    group
-}
-
-/// Moves volumes to one node. Without `node`, that is the one which the leader chooses for the first.
-pub(super) async fn move_together(
+pub(super) async fn move_volume(
     client: &Client,
-    group: &[Volume],
+    args: &VolumeArg,
+    node: Option<String>,
+) -> Result<()> {
+    let volume = find(client, &args.volume).await?;
+    interruptible(move_to(client, &volume, node, args.detach), &how_to_cancel(&args.volume)).await
+}
+
+/// Moves a volume. The leader also moves those that a task mounts together with it.
+pub(super) async fn move_to(
+    client: &Client,
+    volume: &Volume,
     node: Option<String>,
     detach: bool,
 ) -> Result<()> {
-    let (mut place, mut ids) = (PlaceFlags { node, node_is_off: false }, Vec::new());
-    for volume in group {
-        if !ids.is_empty() {
-            eprintln!("{}: it moves too, because the same task mounts it", volume.name);
-        }
-        let started = start(client, volume, OperationKind::Move, &place, None).await;
-        if started.is_err() {
-            // The task could run nowhere if only some of its volumes arrived.
-            for volume in &group[..ids.len()] {
-                patiently(|| client.v1(&CANCEL, &[&volume.id]).send()).await?;
-            }
-        }
-        ids.push(started?);
-        if place.node.is_none() {
-            let now = find(client, &volume.id).await?;
-            place.node = Some(now.operation.map_or(now.node_id, |it| it.node_id));
-        }
+    let place = PlaceFlags { node, node_is_off: false };
+    let id = start(client, volume, OperationKind::Move, &place, None).await?;
+    let all = patiently(|| client.v1(&LIST, &[]).send()).await?;
+    let moving = all.iter().filter_map(|it| Some((it, it.operation.as_ref()?)));
+    let began = moving.clone().find(|(_, it)| it.id == id).map(|(_, it)| &it.started_at);
+    let others: Vec<_> =
+        moving.filter(|(_, it)| it.id != id && Some(&it.started_at) == began).collect();
+    for (other, _) in &others {
+        eprintln!("{}: it moves too, because a task mounts both", other.name);
     }
-    for (volume, id) in group.iter().zip(&ids).filter(|_| !detach) {
-        follow::operation(client, volume, id).await?;
+    if detach {
+        return Ok(());
+    }
+    follow::operation(client, volume, &id).await?;
+    for (other, operation) in others {
+        follow::operation(client, other, &operation.id).await?;
     }
     Ok(())
 }
@@ -101,12 +84,17 @@ pub(super) async fn reset(client: &Client, args: &ReplaceArgs) -> Result<()> {
     replace(client, &find(client, &args.target.volume).await?, OperationKind::Reset, args).await
 }
 
-async fn replace(client: &Client, volume: &Volume, kind: OperationKind, args: &ReplaceArgs) -> Result<()> {
+async fn replace(
+    client: &Client,
+    volume: &Volume,
+    kind: OperationKind,
+    args: &ReplaceArgs,
+) -> Result<()> {
     let id = start(client, volume, kind, &args.place, None).await?;
     if args.target.detach {
         return Ok(());
     }
-    let following = async { follow::operation(client, volume, &id).await.map(drop) };
+    let following = follow::operation(client, volume, &id);
     interruptible(following, &how_to_cancel(&args.target.volume)).await
 }
 
@@ -117,29 +105,4 @@ pub(super) async fn cancel(client: &Client, name: &str) -> Result<()> {
     };
     patiently(|| client.v1(&CANCEL, &[&volume.id]).send()).await?;
     print(&format!("The {} of `{}` is cancelled.\n", word(&operation.kind), volume.name))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use shoal_wire::v1::volume::Slot;
-
-    #[test]
-    fn volumes_that_tasks_tie_together_move_together() {
-        let volume = |name: &str, users: &[&str]| Volume {
-            id: name.into(),
-            used_by: users.iter().map(|it| format!("{it}.1")).collect(),
-            bound_slots: users.iter().map(|it| Slot { service_id: (*it).into(), slot: 1 }).collect(),
-            ..Volume::default()
-        };
-        let mut all = vec![
-            volume("dumps", &["dumper"]),
-            volume("cache", &["web"]),
-            volume("wal", &["db", "dumper"]),
-            volume("data", &["db"]),
-        ];
-        let group = with_companions(volume("data", &["db"]), &mut all);
-        assert_eq!(Vec::from_iter(group.iter().map(|it| &it.id)), ["data", "wal", "dumps"]);
-        assert_eq!(all.len(), 1);
-    }
 }

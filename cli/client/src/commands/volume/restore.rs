@@ -48,7 +48,8 @@ pub(super) async fn list_backups(client: &Client, args: &BackupsArgs) -> Result<
             "Host": it.host,
         })
     }));
-    let style = ListStyle { format: args.format.as_deref(), quiet: args.quiet.then_some("Snapshot") };
+    let style =
+        ListStyle { format: args.format.as_deref(), quiet: args.quiet.then_some("Snapshot") };
     print(&list::render(&rows, COLUMNS, &[], &style)?)
 }
 
@@ -76,7 +77,7 @@ pub(super) async fn restore(client: &Client, args: &RestoreArgs) -> Result<()> {
     if args.detach {
         return Ok(());
     }
-    let following = async { follow::operation(client, &volume, &id).await.map(drop) };
+    let following = follow::operation(client, &volume, &id);
     interruptible(following, &how_to_cancel(name)).await
 }
 
@@ -93,11 +94,14 @@ async fn restore_all(client: &Client, args: &RestoreArgs, until: Option<Timestam
     let (mut started, mut errors) = (Vec::new(), Vec::new());
     for (backup, volume) in newest_of_each(&listed, &known) {
         let name = &backup.volume;
-        let begun = volume.and_then(|it| it.operation.as_ref().filter(|_| volumes::failed_to_make(it).is_none()));
+        let begun = volume.and_then(|it| it.operation.as_ref());
         match (volume, begun.filter(|it| it.kind == OperationKind::Restore)) {
             (Some(volume), Some(begun)) => started.push((volume.clone(), begun.id.clone())),
-            (Some(it), None) if it.materialized && it.node_state == Some(HolderState::Ready) => {
-                eprintln!("{name}: left as it is on {}; to replace its data, restore it by name", it.node);
+            (Some(it), None) if !it.awaits_data && it.node_state == Some(HolderState::Ready) => {
+                eprintln!(
+                    "{name}: left as it is on {}; to replace its data, restore it by name",
+                    it.node
+                );
             }
             _ => {
                 let node = args.place.node.clone().or_else(|| successor(&nodes, &backup.host));
@@ -160,7 +164,8 @@ async fn start(
         snapshot: backup.snapshot.clone(),
     };
     let started = if let Some(volume) = known {
-        let id = replace::start(client, &volume, OperationKind::Restore, place, Some(source)).await?;
+        let id =
+            replace::start(client, &volume, OperationKind::Restore, place, Some(source)).await?;
         (volume, id)
     } else {
         let (id, name, node) = (new_id()?, name.to_owned(), place.node.clone());
@@ -181,7 +186,11 @@ async fn find_if_known(client: &Client, name: &str) -> Result<Option<Volume>> {
 }
 
 /// Leaves out the backups of other nodes' volumes with the same name, such as those of other replicas.
-async fn leave_out_namesakes(client: &Client, volume: &Volume, listed: &mut Vec<ListedBackup>) -> Result<()> {
+async fn leave_out_namesakes(
+    client: &Client,
+    volume: &Volume,
+    listed: &mut Vec<ListedBackup>,
+) -> Result<()> {
     let all = patiently(|| client.v1(&LIST, &[]).send()).await?;
     let others = Vec::from_iter(all.into_iter().map(|it| it.id).filter(|id| *id != volume.id));
     listed.retain(|it| it.volume_id.as_ref().is_none_or(|id| !others.contains(id)));
@@ -202,7 +211,8 @@ fn query(
             None => format!("the cluster has no volume `{name}`: {rest}"),
         })
     })?;
-    let secret = flags.secret.clone().or(policy.filter(|it| it.to == from).and_then(|it| it.secret.clone()));
+    let secret =
+        flags.secret.clone().or(policy.filter(|it| it.to == from).and_then(|it| it.secret.clone()));
     let volume = known.map(|it| it.name.as_str()).or(name).map(str::to_owned);
     Ok(BackupsQuery { from, secret, volume, node })
 }
@@ -216,7 +226,9 @@ fn time(text: &str) -> Result<Timestamp> {
 /// The list shows whole seconds. A time that is copied from it must choose that backup.
 fn is_until(backup: &ListedBackup, until: Option<Timestamp>) -> bool {
     let is_before = |until: Timestamp| match human::parse(&backup.at) {
-        Some(at) if until == Timestamp::from_seconds(until.seconds()) => at.seconds() <= until.seconds(),
+        Some(at) if until == Timestamp::from_seconds(until.seconds()) => {
+            at.seconds() <= until.seconds()
+        }
         Some(at) => at <= until,
         None => false,
     };
@@ -234,7 +246,8 @@ fn choose<'a>(
         let none = || format!("its oldest backup is of {}", volumes::local(&oldest.at));
         return listed.iter().rfind(|it| is_until(it, until)).ok_or_else(none);
     };
-    let mut matches = listed.iter().filter(|it| !start.is_empty() && it.snapshot.starts_with(start));
+    let mut matches =
+        listed.iter().filter(|it| !start.is_empty() && it.snapshot.starts_with(start));
     match (matches.next(), matches.next()) {
         (Some(backup), None) => Ok(backup),
         (None, _) => Err(format!("that volume has no snapshot `{start}`")),
@@ -247,7 +260,13 @@ mod tests {
     use super::*;
 
     fn listed() -> Vec<ListedBackup> {
-        let rows = [("a1", "db", "1"), ("a2", "db", "2"), ("b1", "db", "1"), ("c1", "web", "3"), ("c2", "web", "4")];
+        let rows = [
+            ("a1", "db", "1"),
+            ("a2", "db", "2"),
+            ("b1", "db", "1"),
+            ("c1", "web", "3"),
+            ("c2", "web", "4"),
+        ];
         let backup = |(second, (snapshot, volume, id)): (i64, (&str, &str, &str))| ListedBackup {
             snapshot: snapshot.into(),
             at: Timestamp(second * 1_000_000_000 + 5).rfc3339(),
@@ -264,16 +283,24 @@ mod tests {
         let chosen = |id, second: Option<i64>| {
             choose(&listed, id, second.map(Timestamp::from_seconds)).ok().map(|it| &*it.snapshot)
         };
-        assert_eq!([chosen(None, None), chosen(None, Some(2)), chosen(Some("b"), None)], ["c2", "a2", "b1"].map(Some));
-        assert_eq!([chosen(None, Some(0)), chosen(Some("a"), None), chosen(Some(""), None)], [None; 3]);
+        assert_eq!(
+            [chosen(None, None), chosen(None, Some(2)), chosen(Some("b"), None)],
+            ["c2", "a2", "b1"].map(Some)
+        );
+        assert_eq!(
+            [chosen(None, Some(0)), chosen(Some("a"), None), chosen(Some(""), None)],
+            [None; 3]
+        );
     }
 
     #[test]
     fn each_replica_gets_its_own_backup_and_an_unknown_name_its_newest() {
-        let known = ["1", "2"].map(|id| Volume { id: id.into(), name: "db".into(), ..Volume::default() });
+        let known =
+            ["1", "2"].map(|id| Volume { id: id.into(), name: "db".into(), ..Volume::default() });
         let listed = listed();
         let chosen = newest_of_each(&listed, &known).into_iter();
-        let chosen: Vec<_> = chosen.map(|(it, volume)| (&*it.snapshot, volume.map(|it| &*it.id))).collect();
+        let chosen: Vec<_> =
+            chosen.map(|(it, volume)| (&*it.snapshot, volume.map(|it| &*it.id))).collect();
         assert_eq!(chosen, [("b1", Some("1")), ("a2", Some("2")), ("c2", None)]);
     }
 }

@@ -1,0 +1,51 @@
+# The commands on volumes, on manager1 and worker1: what a stack declares, a drain, and the wrong ways.
+volume() { shoal volume inspect --cluster -f "$1" shop_data; }
+cat >shop.yaml <<EOF
+services:
+  db: {image: busybox, command: sleep 1000, stop_signal: SIGKILL, volumes: ["data:/data", "wal:/wal"]}
+secrets:
+  backup: {content: RESTIC_PASSWORD=secret}
+volumes:
+  wal:
+  data:
+    x-backup: {to: $PWD/repository, schedule: "@yearly", keep_daily: 7, before: "sync; true"}
+EOF
+has 'Volumes.shop_data.Backup.KeepDaily' shoal stack deploy --plan -c shop.yaml shop
+shoal node drain manager1
+shoal stack deploy -c shop.yaml shop
+shoal node activate manager1
+shoal svc exec shop_db sh -c 'echo kept | tee /data/file /wal/file'
+declared() { is 'shop_backup 7 sync; true' "$@" '{{with .Policy.Backup}}{{.Secret}} {{.KeepDaily}} {{.Before}}{{end}}'; }
+soon declared volume
+
+# Docker's client keeps the settings as labels, and changing one replaces no task.
+task=$(shoal svc ps -q shop_db)
+update --label-add shoal.volume.shop_data.backup.keep-last=3 shop_db
+soon is 3 volume '{{.Policy.Backup.KeepLast}}'
+declared volume
+is "$task" shoal svc ps -q shop_db
+refused keep-daily update --label-add shoal.volume.shop_data.backup.keep=3 shop_db
+
+shoal volume create by-hand
+refused 'only a local volume' shoal volume move by-hand worker1
+refused 'only `shop_data@worker1`' shoal volume move shop_data@manager1 worker1
+refused 'the cluster has no volume' shoal volume reset "$(volume '{{.ID}}' | cut -c-4)"
+refused --to shoal volume backup shop_wal
+refused --from shoal volume restore nothing
+refused '--copies 1' shoal volume update --copy-every 5s shop_data
+refused 'no operation' shoal volume cancel shop_data
+
+refused 'volume `shop_data` of shop_db.1' shoal node drain worker1
+is active shoal node inspect -f '{{.Spec.Availability}}' worker1
+has 'were stopped for' shoal node drain --move-volumes worker1
+is drain shoal node inspect -f '{{.Spec.Availability}}' worker1
+soon is 'kept kept' shoal svc exec shop_db cat /data/file /wal/file
+is 'shop_data manager1 shop_db.1 shop_wal manager1 shop_db.1' \
+    shoal volume ls --cluster --format '{{.Name}} {{.Node}} {{.UsedBy}}'
+refused 'is not drained' shoal node drain --move-volumes manager1
+
+has '`shop_wal.aside-2`' shoal volume reset shop_wal
+has 'secret shop_backup stays' shoal stack rm shop
+is 'shop_data shop_wal' shoal volume ls --cluster -q -f dangling=true
+shoal volume prune -af
+is kept cat "$(shoal volume inspect -f '{{.Mountpoint}}' shop_wal.aside-2)/file"
