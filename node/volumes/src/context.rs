@@ -85,6 +85,7 @@ impl Context {
             name: volume.name,
             labels: volume.labels,
             options: volume.options,
+            copy: None,
         }
     }
 

@@ -7,7 +7,7 @@ use crate::handle::EngineHandle;
 use crate::volume::gates::{Gate, VolumeRun};
 use crate::volume::marks::Stamp;
 use crate::volume::staging::{LocalVolume, Rearrange, Records, StagedVolume, VolumeStage};
-use crate::volume::{GetVolume, VolumeDir};
+use crate::volume::{GetVolume, VolumeDir, btrfs};
 use shoal_model::OperationId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -93,7 +93,7 @@ impl EngineHandle {
         self.on_volumes(move |dir| {
             Ok(Some(LocalVolume {
                 stamp: Stamp::read(&dir.path(&info.name))?,
-                layout: dir.layout(&info.name)?,
+                layout: btrfs::layout(&dir.path(&info.name)),
                 is_on_disk: !info.is_elsewhere(),
                 data: info.mountpoint,
             }))

@@ -5,7 +5,7 @@ use crate::error::{EngineError, Result};
 use crate::info::MountPoint;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
-use shoal_tree::copy_attributes;
+use shoal_tree::{Root, copy_attributes, copy_into};
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::{AsFd as _, AsRawFd as _};
@@ -78,7 +78,11 @@ pub(crate) fn finish(volume: &Path) -> Result<()> {
     let data = volume.join("_data");
     let moved = move_entries(&filled, &data);
     moved.map_err(EngineError::disk("move the image's content to", &data))?;
-    disk::remove_dir_all(&filled)
+    // Content that was copied must never be copied again, over what the volume's users have written since.
+    let spent = volume.join(FILLING);
+    fs::rename(&filled, &spent).map_err(EngineError::disk("rename", &filled))?;
+    disk::sync_dir(volume)?;
+    disk::remove_dir_all(&spent)
 }
 
 fn move_entries(from: &Path, to: &Path) -> io::Result<()> {
@@ -87,6 +91,11 @@ fn move_entries(from: &Path, to: &Path) -> io::Result<()> {
         match fs::rename(entry.path(), to.join(entry.file_name())) {
             // A user of the volume created that name first.
             Err(err) if is_taken(&err) => {}
+            // Nothing can be renamed into a subvolume.
+            Err(err) if err.kind() == io::ErrorKind::CrossesDevices => {
+                copy_into(&Root::open(from)?.top()?, &Root::open(to)?)?;
+                return Ok(nix::unistd::syncfs(File::open(to)?)?);
+            }
             other => other?,
         }
     }

@@ -20,8 +20,6 @@ pub struct Stamp {
 /// A fact about a volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mark {
-    /// Its data is a subvolume of btrfs.
-    Btrfs,
     /// It was staged, and all of it is on the disk.
     Sealed,
     /// It was renamed to make way for other data.
@@ -37,7 +35,6 @@ pub(crate) enum Mark {
 impl Mark {
     fn file_name(self) -> &'static str {
         match self {
-            Self::Btrfs => "mark.btrfs",
             Self::Sealed => "mark.sealed",
             Self::Aside => "mark.aside",
             Self::Closed => "mark.closed",

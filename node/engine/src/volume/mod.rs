@@ -24,6 +24,7 @@ use crate::disk::{self, Durability};
 use crate::error::{EngineError, Result, chain};
 use crate::info::VolumeInfo;
 use serde::{Deserialize, Serialize};
+use shoal_model::volume::Layout;
 use shoal_model::{Labels, Timestamp};
 use std::collections::BTreeMap;
 use std::fs;
@@ -65,9 +66,12 @@ impl VolumeDir {
             let entry = entry.map_err(EngineError::disk("read", &root))?;
             if is_leftover(&entry) && entry.file_name() != STAGED {
                 discard(&entry.path());
-            } else {
+            } else if btrfs::recover(&entry.path()) {
                 fill::finish(&entry.path())?;
             }
+        }
+        for staged in fs::read_dir(root.join(STAGED)).into_iter().flatten().flatten() {
+            btrfs::recover(&staged.path());
         }
         Ok(Self(root))
     }
@@ -104,30 +108,41 @@ impl VolumeDir {
 
     /// Makes a volume visible by one rename. Blocks.
     pub(crate) fn create(&self, record: &VolumeRecord) -> Result<()> {
-        self.create_at(&record.name, record)
+        self.create_at(&record.name, record, |home| {
+            // With a device or a plugin, the directory is only a mount point.
+            if record.plugin.is_some() || record.options.contains_key("device") {
+                return disk::create_dir_all(&home.join("_data"), 0o755);
+            }
+            btrfs::create_data(home, Layout::Directory, None)
+        })
     }
 
-    fn create_at(&self, place: &str, record: &VolumeRecord) -> Result<()> {
+    fn create_at(
+        &self,
+        place: &str,
+        record: &VolumeRecord,
+        make_data: impl FnOnce(&Path) -> Result<()>,
+    ) -> Result<()> {
         let half = self.0.join(".new");
-        disk::remove_dir_all(&half)?;
+        btrfs::remove(&half)?;
         let made = (|| {
+            disk::create_dir_all(&half, 0o755)?;
             let size = record
                 .options
                 .get("size")
                 .filter(|_| record.plugin.is_none())
                 .map(|size| crate::host::quota::parse_size(size));
             if let Some(bytes) = size.transpose()?.filter(|bytes| *bytes > 0) {
-                disk::create_dir_all(&half, 0o755)?;
                 crate::host::quota::limit(&[&half], bytes)?;
             }
-            disk::create_dir_all(&half.join("_data"), 0o755)?;
+            make_data(&half)?;
             disk::write_record(&half.join(RECORD_FILE), record, Durability::Synced)?;
             let path = self.0.join(place);
             fs::rename(&half, &path).map_err(EngineError::disk("create", &path))?;
             disk::sync_dir(&self.0)
         })();
         if made.is_err() {
-            disk::remove_dir_all(&half)?;
+            btrfs::remove(&half)?;
         }
         made
     }
@@ -139,6 +154,7 @@ impl VolumeDir {
         if crate::host::mounts::is_mounted(&self.data(name))? {
             crate::host::mounts::unmount(&self.data(name))?;
         }
+        btrfs::unmount(&path)?;
         if let Some(point) = crate::host::mounts::mounts_in(&path)?.last() {
             let point = point.display();
             return Err(EngineError::conflict(format!(
@@ -177,7 +193,7 @@ fn is_leftover(entry: &fs::DirEntry) -> bool {
 
 /// A file that can't be deleted, such as an immutable one, must stop neither the daemon nor other removals.
 fn discard(leftover: &Path) {
-    if let Err(err) = disk::remove_dir_all(leftover) {
+    if let Err(err) = btrfs::remove(leftover) {
         tracing::error!(
             err = chain(&err),
             "files of a removed volume are left; the next start tries again"

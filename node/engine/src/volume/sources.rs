@@ -12,8 +12,8 @@ use crate::host::mounts::{is_mounted, unmount};
 use crate::images::resolve_error;
 use crate::images::rootfs::{self, Layers};
 use crate::info::{MountPoint, MountPointKind};
-use crate::volume::ListVolumes;
 use crate::volume::drivers::Drivers;
+use crate::volume::{ListVolumes, btrfs};
 use actix::Addr;
 use nix::mount::{MsFlags, mount};
 use shoal_image::{ImageLease, ImageStore};
@@ -99,6 +99,7 @@ impl Sources {
         host: &HostConfig,
         points: &Arc<Vec<MountPoint>>,
     ) -> Result<()> {
+        mount_images(points).await?;
         let mut wanted = sources(points);
         let memory = Source::SharedMemory { bytes: host.shm_bytes() };
         wanted.extend(self.shared_memory(id, host).map(|path| (path, memory)));
@@ -132,6 +133,7 @@ impl Sources {
         points: &[MountPoint],
         work: impl FnOnce() -> Result<T> + Send + 'static,
     ) -> Result<T> {
+        mount_images(points).await?;
         let held = self.hold_all(sources(points)).await?;
         let done = blocking("work on a container's mounts", work).await;
         self.release(held).await;
@@ -236,6 +238,18 @@ impl Sources {
         // Every change is one insertion or removal.
         self.book.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Mounts the btrfs images that the engine's start has failed to mount. They stay mounted until they are removed.
+async fn mount_images(points: &[MountPoint]) -> Result<()> {
+    for point in points.iter().filter(|point| point.kind == MountPointKind::Volume) {
+        let data = Path::new(&point.source);
+        if let Some(home) = data.parent().filter(|_| !point.has_device && !data.exists()) {
+            let home = home.to_owned();
+            blocking("volume mount", move || btrfs::mount(&home)).await?;
+        }
+    }
+    Ok(())
 }
 
 fn sources(points: &[MountPoint]) -> Vec<(PathBuf, Source<'_>)> {

@@ -5,7 +5,7 @@
 
 use super::actor::VolumeActor;
 use super::marks::{Mark, Stamp};
-use super::{RECORD_FILE, STAGED, VolumeDir, VolumeRecord};
+use super::{RECORD_FILE, STAGED, VolumeDir, VolumeRecord, btrfs};
 use crate::actors::message;
 use crate::disk::{self, blocking};
 use crate::error::{EngineError, Result};
@@ -34,6 +34,8 @@ pub struct VolumeStage {
     pub size_bytes: Option<u64>,
     pub labels: Labels,
     pub options: Labels,
+    /// A standby copy and its snapshots. The data starts as the first of them, instead of empty.
+    pub copy: Option<(btrfs::Store, Vec<String>)>,
 }
 
 /// Data that is staged for an operation.
@@ -68,14 +70,10 @@ impl VolumeDir {
         self.0.join(name)
     }
 
-    pub(crate) fn layout(&self, name: &str) -> Result<Layout> {
-        Ok(if Mark::Btrfs.is_on(&self.path(name))? { Layout::Btrfs } else { Layout::Directory })
-    }
-
     /// Whether only a removal by name may delete the volume.
     pub(crate) fn is_precious(&self, name: &str) -> Result<bool> {
         let has = |mark: Mark| mark.is_on(&self.path(name));
-        Ok(has(Mark::Aside)? || has(Mark::Btrfs)? || has(Mark::Closed)?)
+        Ok(has(Mark::Aside)? || has(Mark::Copied)? || has(Mark::Closed)?)
     }
 
     /// Runs in the actor, because all creations use the same temporary directory.
@@ -93,9 +91,12 @@ impl VolumeDir {
                 anonymous: false,
                 plugin: None,
             };
-            self.create_at(&place, &record)?;
+            self.create_at(&place, &record, |home| match &stage.copy {
+                Some((store, snapshots)) => store.branch(snapshots, home),
+                None => btrfs::create_data(home, stage.layout, stage.size_bytes),
+            })?;
         }
-        Mark::Btrfs.set(&volume, stage.layout == Layout::Btrfs)?;
+        btrfs::mount(&volume)?;
         Stamp::write(&volume, Some(stage.stamp))?;
         self.find_staged(stage.operation)
     }

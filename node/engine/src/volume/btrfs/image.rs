@@ -81,19 +81,12 @@ impl Room {
     }
 }
 
-/// Makes an empty file system for `data_bytes` of data. It has its name only once it is whole.
+/// Makes an empty file system for `data_bytes` of data.
 pub(super) fn create(image: &Path, data_bytes: u64) -> io::Result<()> {
-    let half = image.with_extension("new");
-    shoal_tree::remove_tree(&half)?;
-    let file = File::options().write(true).create_new(true).mode(0o600).open(&half)?;
-    let made = allocate(&half, &file, image_bytes(data_bytes))
-        .and_then(|()| programs::format(&half))
-        .and_then(|()| file.sync_all())
-        .and_then(|()| fs::rename(&half, image));
-    if made.is_err() {
-        fs::remove_file(&half)?;
-    }
-    made
+    let file = File::options().write(true).create_new(true).mode(0o600).open(image)?;
+    allocate(image, &file, image_bytes(data_bytes))?;
+    programs::format(image)?;
+    file.sync_all()
 }
 
 /// Mounts the image at `top`, unless it is mounted there.

@@ -59,17 +59,14 @@ pub fn layout(home: &Path) -> Layout {
     if home.join(IMAGE).exists() || is_own() { Layout::Btrfs } else { Layout::Directory }
 }
 
-/// Makes the empty `_data` of a home, or finishes making it. On btrfs it is a subvolume whatever the layout.
+/// Makes the empty `_data` of a new home. On btrfs it is a subvolume whatever the layout.
 pub(crate) fn create_data(home: &Path, layout: Layout, size_bytes: Option<u64>) -> Result<()> {
-    disk::create_dir_all(home, 0o755)?;
     if layout == Layout::Directory && !subvolume::is_on_btrfs(home) {
         return disk::create_dir_all(&home.join(DATA), 0o755);
     }
     let store = Store::create(home, size_bytes)?;
     let data = store.top.join(DATA);
-    if !data.exists() {
-        subvolume::create(&data).map_err(EngineError::disk("create", &data))?;
-    }
+    subvolume::create(&data).map_err(EngineError::disk("create", &data))?;
     store.link_data(DATA)
 }
 
@@ -78,12 +75,13 @@ pub(crate) fn mount(home: &Path) -> Result<()> {
     Store::open(home).map(drop)
 }
 
-/// Prepares a home after a start of the daemon.
-pub(crate) fn recover(home: &Path) {
+/// Prepares a home after a start of the daemon, and tells whether that worked.
+pub(crate) fn recover(home: &Path) -> bool {
     let cleared = Store::open(home).and_then(|it| remove_all_in(&it.top.join(STILLS), &[]));
-    if let Err(err) = cleared {
-        tracing::error!(err = chain(&err), "a volume can't be opened; each use tries again");
+    if let Err(err) = &cleared {
+        tracing::error!(err = chain(err), "a volume can't be opened; each use tries again");
     }
+    cleared.is_ok()
 }
 
 /// Unmounts the image in `home`. Its loop device goes away once nothing uses it.
@@ -107,7 +105,7 @@ pub fn remove(home: &Path) -> Result<()> {
 }
 
 /// The btrfs file system of a home. Callers check the names of snapshots, which become paths.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Store {
     home: PathBuf,
     /// The directory with the subvolumes.
@@ -115,14 +113,14 @@ pub struct Store {
 }
 
 impl Store {
-    /// Makes a store without data, or finishes making it.
+    /// Makes a store without data in a new home.
     ///
     /// # Errors
     /// When an image is needed, and has no size or no room.
     pub fn create(home: &Path, size_bytes: Option<u64>) -> Result<Self> {
         disk::create_dir_all(home, 0o700)?;
         let image = home.join(IMAGE);
-        if !subvolume::is_on_btrfs(home) && !image.exists() {
+        if !subvolume::is_on_btrfs(home) {
             let text = "the data root is not btrfs, so the volume needs a size; set it with `shoal volume update --size`";
             let bytes = size_bytes.ok_or_else(|| EngineError::bad_setting(text))?;
             image::create(&image, bytes).map_err(EngineError::disk("create", &image))?;
@@ -148,7 +146,7 @@ impl Store {
         self.top != self.home
     }
 
-    /// Whether [`Self::branch`] has given the image to another home, which still has it.
+    /// Whether a staged or active volume has the same image.
     pub fn is_shared(&self) -> bool {
         fs::metadata(self.home.join(IMAGE)).is_ok_and(|it| it.nlink() > 1)
     }
@@ -256,12 +254,9 @@ impl Store {
 
     /// Gives the empty directory `home` these snapshots, and a writable `_data` that starts as the first of them.
     /// Nothing is copied, and either home can be removed without harm to the other.
-    ///
-    /// # Errors
-    /// When the disk fails or is full.
-    pub fn branch(&self, names: &[String], home: &Path) -> Result<()> {
+    pub(crate) fn branch(&self, names: &[String], home: &Path) -> Result<()> {
         let failed = || EngineError::disk("create", home.to_owned());
-        let newest = names.first().ok_or(io::ErrorKind::NotFound.into()).map_err(failed())?;
+        let newest = names.first().ok_or_else(|| failed()(io::ErrorKind::NotFound.into()))?;
         let mut data = DATA.to_owned();
         if self.is_image() {
             fs::hard_link(self.home.join(IMAGE), home.join(IMAGE)).map_err(failed())?;
@@ -300,12 +295,12 @@ impl Store {
 
     fn link_data(&self, subvolume: &str) -> Result<()> {
         let link = self.home.join(DATA);
-        if self.is_image() && !link.exists() {
+        if self.is_image() {
             self.sync()?;
             symlink(Path::new(MOUNT_POINT).join(subvolume), &link)
                 .map_err(EngineError::disk("create", &link))?;
         }
-        disk::sync_dir(&self.home)
+        Ok(())
     }
 
     fn path(&self, snapshot: &str) -> PathBuf {
