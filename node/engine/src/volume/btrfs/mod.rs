@@ -188,12 +188,11 @@ impl Store {
     pub fn snapshot(&self, name: &str) -> Result<()> {
         let data = self.home.join(DATA);
         let taken = || {
-            subvolume::snapshot(&data, &self.snapshot_dir()?.join(name), Access::ReadOnly)?;
             if subvolume::has_children(&data)? {
                 let text = "it has subvolumes inside, which a snapshot leaves out; replace them by directories";
                 return Err(io::Error::other(text));
             }
-            Ok(())
+            subvolume::snapshot(&data, &self.snapshot_dir()?.join(name), Access::ReadOnly)
         };
         taken().map_err(EngineError::disk("take a snapshot of", &data))
     }

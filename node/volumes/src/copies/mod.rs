@@ -1,0 +1,16 @@
+//! Standby copies: snapshots of btrfs that a holder sends to other nodes. See docs/explanations/volumes.md.
+
+mod holder;
+mod lane;
+mod moment;
+mod shelf;
+mod standby;
+mod wire;
+
+pub(crate) use holder::send;
+pub(crate) use standby::{forget, keep, promote, receive};
+
+/// Whether this node can hold a volume with copies, or a copy.
+pub fn support(engine: &shoal_engine::EngineHandle) -> shoal_model::volume::BtrfsSupport {
+    shoal_engine::btrfs::support(&engine.options().data_root)
+}

@@ -1,0 +1,150 @@
+//! A standby copy on the disk. Everything here blocks.
+//!
+//! `copies/VOLUME` has a record and the stores that it names. Only what the record names is a copy. All else is left
+//! from a stream that broke, and goes before the next one.
+
+use super::moment::Moment;
+use crate::error::{Result, VolumeError};
+use serde::{Deserialize, Serialize};
+use shoal_atomic_file::Durability;
+use shoal_engine::btrfs::{self, Store};
+use shoal_model::{VolumeId, codec};
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+const COPIES: &str = "copies";
+const RECORD: &str = "record";
+
+/// A whole copy.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Record {
+    /// The directory of its store.
+    pub(super) home: String,
+    /// The copy, and then its parent. After a failover, that may be the only one that two standbys have in common.
+    pub(super) snapshots: Vec<String>,
+    pub(super) as_of: Moment,
+    /// A difference did not fit, so the next stream has to bring everything.
+    pub(super) needs_all: bool,
+}
+
+/// The directory of one volume's copy, locked: the blocking work of a cancelled stream may still be running.
+pub(super) struct Shelf {
+    dir: PathBuf,
+    _lock: File,
+}
+
+/// The volumes that have a shelf.
+pub(super) fn volumes(data_root: &Path) -> Vec<VolumeId> {
+    let entries = fs::read_dir(data_root.join(COPIES)).into_iter().flatten().flatten();
+    entries.filter_map(|it| it.file_name().to_str()?.parse().ok()).collect()
+}
+
+impl Shelf {
+    pub(super) fn lock(data_root: &Path, volume_id: VolumeId) -> Result<Self> {
+        use std::os::unix::fs::DirBuilderExt as _;
+        let dir = data_root.join(COPIES).join(volume_id.to_string());
+        let locked = || -> io::Result<File> {
+            if !dir.exists() {
+                fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
+                shoal_atomic_file::sync_dir(&data_root.join(COPIES))?;
+                shoal_atomic_file::sync_dir(data_root)?;
+            }
+            let lock = File::open(&dir)?;
+            lock.lock()?;
+            Ok(lock)
+        };
+        let lock = locked().map_err(VolumeError::disk("open", &dir))?;
+        Ok(Self { dir, _lock: lock })
+    }
+
+    pub(super) fn record(&self) -> Result<Option<Record>> {
+        let path = self.dir.join(RECORD);
+        let read = match fs::read(&path) {
+            Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(None),
+            read => read.and_then(|bytes| codec::decode(&bytes).map_err(io::Error::other)),
+        };
+        read.map(Some).map_err(VolumeError::disk("read", path))
+    }
+
+    /// The copy, if there is one and its snapshot can be found.
+    pub(super) fn open(&self) -> Result<Option<(Store, Record)>> {
+        let Some(mut record) = self.record()? else { return Ok(None) };
+        let store = Store::open(&self.dir.join(&record.home))?;
+        let (present, newest) = (store.snapshots(), record.snapshots.first().cloned());
+        record.snapshots.retain(|name| present.contains(name));
+        Ok(newest.is_some_and(|it| present.contains(&it)).then_some((store, record)))
+    }
+
+    /// Makes room for a difference to `parent`. Returns the directory of the store too.
+    pub(super) fn prepare_difference(&self, parent: &str) -> Result<(Store, String)> {
+        let has_parent =
+            |(_, record): &(Store, Record)| record.snapshots.iter().any(|it| it == parent);
+        let Some((store, record)) = self.open()?.filter(has_parent) else {
+            return Err(VolumeError::Unavailable(
+                "the holder names an unknown snapshot".to_owned(),
+            ));
+        };
+        self.tidy()?;
+        store.keep_only(&[record.snapshots[0].clone(), parent.to_owned()])?;
+        Ok((store, record.home))
+    }
+
+    /// Makes a new store, because an image has no room for two unrelated copies.
+    pub(super) fn prepare_all(&self, size_bytes: Option<u64>) -> Result<(Store, String)> {
+        self.remove_all_but(self.record()?.as_ref())?;
+        let home = super::wire::name(rand::random());
+        Ok((Store::create(&self.dir.join(&home), size_bytes)?, home))
+    }
+
+    /// Makes a received snapshot the copy.
+    pub(super) fn commit(&self, store: &Store, record: &Record) -> Result<()> {
+        store.confirm(&record.snapshots[0])?;
+        let home = self.dir.join(&record.home);
+        shoal_atomic_file::sync_dir(&home).map_err(VolumeError::disk("sync", home))?;
+        self.write(record)
+    }
+
+    pub(super) fn ask_for_all(&self) -> Result<()> {
+        self.record()?.map_or(Ok(()), |record| self.write(&Record { needs_all: true, ..record }))
+    }
+
+    /// Frees the space of all that is not the copy.
+    pub(super) fn tidy(&self) -> Result<()> {
+        self.remove_all_but(self.record()?.as_ref())?;
+        match self.open()? {
+            Some((store, record)) if !store.is_shared() => {
+                store.remove_branches()?;
+                Ok(store.keep_only(&record.snapshots)?)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The record goes first, so that a part of a copy never counts.
+    pub(super) fn remove(self) -> Result<()> {
+        let forgotten = shoal_tree::remove_tree(&self.dir.join(RECORD))
+            .and_then(|()| shoal_atomic_file::sync_dir(&self.dir));
+        forgotten.map_err(VolumeError::disk("remove", &self.dir))?;
+        self.remove_all_but(None)?;
+        fs::remove_dir(&self.dir).map_err(VolumeError::disk("remove", &self.dir))
+    }
+
+    fn write(&self, record: &Record) -> Result<()> {
+        let path = self.dir.join(RECORD);
+        let written = codec::encode(record)
+            .map_err(io::Error::other)
+            .and_then(|bytes| shoal_atomic_file::replace(&path, &bytes, 0o600, Durability::Synced));
+        written.map_err(VolumeError::disk("write", path))
+    }
+
+    fn remove_all_but(&self, record: Option<&Record>) -> Result<()> {
+        for entry in fs::read_dir(&self.dir).map_err(VolumeError::disk("read", &self.dir))? {
+            let name = entry.map_err(VolumeError::disk("read", &self.dir))?.file_name();
+            if name != RECORD && record.is_none_or(|it| name != it.home.as_str()) {
+                btrfs::remove(&self.dir.join(name))?;
+            }
+        }
+        Ok(())
+    }
+}

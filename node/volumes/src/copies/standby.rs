@@ -1,0 +1,192 @@
+//! A standby's part: receives snapshots, says how old its copy is, and stages it for a failover.
+
+use super::moment::{Clocks, Moment};
+use super::shelf::{self, Record, Shelf};
+use super::wire::{self, Offer, Piece, Plan, next};
+use crate::context::Context;
+use crate::error::{Result, VolumeError, blocking};
+use sha2::{Digest as _, Sha256};
+use shoal_engine::btrfs::Store;
+use shoal_engine::{EngineHandle, VolumeStage};
+use shoal_model::error::chain;
+use shoal_model::volume::Source;
+use shoal_model::{OperationId, VolumeId};
+use shoal_transport::RpcStream;
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::time::{Duration, Instant};
+use tokio::io::AsyncWriteExt as _;
+use tokio::process::ChildStdin;
+
+const RETRY_PAUSE: Duration = Duration::from_secs(10);
+
+/// Any greater age is reported as this one, which every clock can count back.
+const AGE_MAX: Duration = Duration::from_secs(20 * 365 * 24 * 60 * 60);
+
+/// Reports the copy that is on the disk. From then on, each stream reports what it has brought.
+pub(crate) async fn keep(ctx: &Context) -> Infallible {
+    while let Err(err) = find(ctx).await {
+        ctx.report(|report| report.copy_problem = Some(chain(&err)));
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+    std::future::pending().await
+}
+
+/// Takes one snapshot from the holder.
+pub(crate) async fn receive(ctx: &Context, mut stream: RpcStream) -> Result<()> {
+    let received = exchange(ctx, &mut stream).await;
+    // The holder knows why a stream broke.
+    if !matches!(received, Err(VolumeError::Stream(_))) {
+        ctx.report(|report| report.copy_problem = received.as_ref().err().map(|err| chain(err)));
+    }
+    if received.is_err()
+        && let Err(err) = on_shelf(ctx, |shelf| shelf.tidy()).await
+    {
+        tracing::warn!(err = chain(&err), "a part of a snapshot is left");
+    }
+    received
+}
+
+/// Stages the copy for a failover. The copy itself stays, so the operation can still be cancelled.
+pub(crate) async fn promote(ctx: &Context, operation: OperationId) -> Result<()> {
+    // The shelf stays locked until the data is staged.
+    let (found, _shelf) = on_shelf(ctx, |shelf| {
+        shelf.tidy()?;
+        Ok((shelf.open()?, shelf))
+    })
+    .await?;
+    let Some((store, record)) = found else {
+        let text = "the node has no whole copy; choose another with `--node`";
+        return Err(VolumeError::Failed(text.to_owned()));
+    };
+    let stage = VolumeStage { copy: Some((store, record.snapshots)), ..ctx.stage_of(operation) };
+    ctx.engine.volume_stage(stage).await?;
+    Ok(())
+}
+
+/// Removes the copies of all volumes but those to `keep`.
+pub(crate) async fn forget(engine: &EngineHandle, keep: &BTreeSet<VolumeId>) -> Result<()> {
+    let (data_root, keep) = (engine.options().data_root.clone(), keep.clone());
+    blocking(move || {
+        let mut outcome = Ok(());
+        for volume_id in shelf::volumes(&data_root).into_iter().filter(|it| !keep.contains(it)) {
+            tracing::info!(%volume_id, "removing a standby copy that is no longer wanted");
+            outcome = Shelf::lock(&data_root, volume_id).and_then(Shelf::remove).and(outcome);
+        }
+        outcome
+    })
+    .await
+}
+
+async fn find(ctx: &Context) -> Result<()> {
+    let reporter = ctx.clone();
+    // With the lock held, this can't overwrite what a stream reports after its own look at the shelf.
+    on_shelf(ctx, move |shelf| {
+        if let Some((_, record)) = shelf.open()? {
+            report(&reporter, &record.as_of);
+            reporter.report(|report| report.copy_problem = None);
+        }
+        Ok(())
+    })
+    .await
+}
+
+fn report(ctx: &Context, as_of: &Moment) {
+    let now = Instant::now();
+    ctx.report_copy(now.checked_sub(as_of.age_at(&Clocks::now()).min(AGE_MAX)));
+}
+
+async fn exchange(ctx: &Context, stream: &mut RpcStream) -> Result<()> {
+    let volume = ctx.volume();
+    if volume
+        .status
+        .operation
+        .is_some_and(|it| it.source == Source::Copy && it.target == ctx.node_id)
+    {
+        return Err(VolumeError::Unavailable("the copy is being promoted".to_owned()));
+    }
+    let size_bytes = volume.policy.copies.and_then(|it| it.size_bytes);
+    let offered = offer(ctx, size_bytes).await?;
+    let clocks = Clocks::now();
+    stream.send(&Offer(offered.clone())).await?;
+    let Plan { snapshot, parent, age } = next(stream).await?;
+    let (name, as_of) = (wire::name(snapshot), Moment { clocks, age });
+    if offered.first() != Some(&name) {
+        if offered.contains(&name) || parent.as_ref().is_some_and(|it| !offered.contains(it)) {
+            return Err(VolumeError::Unavailable("the holder has ignored the offer".to_owned()));
+        }
+        let snapshots: Vec<_> = [name].into_iter().chain(parent.clone()).collect();
+        let (store, home) = on_shelf(ctx, move |shelf| match parent {
+            Some(parent) => shelf.prepare_difference(&parent),
+            None => shelf.prepare_all(size_bytes),
+        })
+        .await?;
+        let unpacked = unpack(stream, &store).await;
+        if matches!(unpacked, Err(VolumeError::Failed(_))) && snapshots.len() > 1 {
+            on_shelf(ctx, |shelf| shelf.ask_for_all()).await?;
+        }
+        unpacked?;
+        let record = Record { home, snapshots, as_of: as_of.clone(), needs_all: false };
+        on_shelf(ctx, move |shelf| shelf.commit(&store, &record).and_then(|()| shelf.tidy()))
+            .await?;
+    }
+    report(ctx, &as_of);
+    stream.send(&()).await?;
+    Ok(stream.finish().await?)
+}
+
+/// A store that can't be opened offers nothing, and so is replaced.
+async fn offer(ctx: &Context, size_bytes: Option<u64>) -> Result<Vec<String>> {
+    let reporter = ctx.clone();
+    on_shelf(ctx, move |shelf| match shelf.open() {
+        Ok(Some((store, record))) if !record.needs_all && !store.is_shared() => {
+            store.grow(size_bytes)?;
+            Ok(record.snapshots)
+        }
+        Ok(Some(_)) => Ok(Vec::new()),
+        Ok(None) | Err(_) => {
+            reporter.report_copy(None);
+            Ok(Vec::new())
+        }
+    })
+    .await
+}
+
+/// Feeds `btrfs receive`. Only a failure of that program is [`VolumeError::Failed`].
+async fn unpack(stream: &mut RpcStream, store: &Store) -> Result<()> {
+    let mut child = wire::start(store.receiver()?)?;
+    let input = child.stdin.take();
+    tokio::try_join!(feed(stream, store, input), wire::outcome(child, "receive")).map(drop)
+}
+
+async fn feed(stream: &mut RpcStream, store: &Store, mut input: Option<ChildStdin>) -> Result<()> {
+    let mut digest = Sha256::new();
+    loop {
+        let data = match next(stream).await? {
+            Piece::Data(data) => data,
+            Piece::End(sent) if digest.clone().finalize()[..] == sent => return Ok(()),
+            Piece::End(_) => {
+                return Err(VolumeError::Unavailable("a snapshot arrived damaged".to_owned()));
+            }
+        };
+        digest.update(&data);
+        // An image is its own bound.
+        if !store.is_image() && store.room().map(|it| it.free_bytes < it.reserve_bytes)? {
+            return Err(VolumeError::Unavailable("the disk is nearly full; free some".to_owned()));
+        }
+        // A program that has stopped reading says why itself.
+        if let Some(pipe) = &mut input
+            && pipe.write_all(&data).await.is_err()
+        {
+            input = None;
+        }
+    }
+}
+
+async fn on_shelf<T: Send + 'static>(
+    ctx: &Context,
+    work: impl FnOnce(Shelf) -> Result<T> + Send + 'static,
+) -> Result<T> {
+    let (data_root, volume_id) = (ctx.data_root().to_owned(), ctx.stamp.volume_id);
+    blocking(move || work(Shelf::lock(&data_root, volume_id)?)).await
+}

@@ -1,0 +1,79 @@
+//! What holder and standby say on one stream, and the programs at its ends.
+//!
+//! The standby sends an [`Offer`], and the holder a [`Plan`]. Unless the standby has that snapshot, [`Piece`]s follow.
+//! The standby answers `()` once the copy counts. Either side gives up by dropping the stream.
+
+use crate::context::REASON_CHARS_MAX;
+use crate::error::{Result, VolumeError};
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use shoal_model::error::printable;
+use shoal_transport::{RpcStream, StreamError};
+use std::process::Stdio;
+use std::time::Duration;
+use tokio::io::AsyncReadExt as _;
+use tokio::process::{Child, Command};
+
+/// The snapshots that a standby can take a difference to, the newest first.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Offer(pub(super) Vec<String>);
+
+/// The snapshot that a standby is to have.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Plan {
+    /// Random, so that one name never means two contents.
+    pub(super) snapshot: u128,
+    /// One of the offer. `None`: everything is sent.
+    pub(super) parent: Option<String>,
+    /// How long ago the volume was last known to be as in the snapshot, measured after the offer has arrived. The
+    /// standby counts it back from before its offer, so neither a delay nor a wrong clock makes a copy look newer.
+    pub(super) age: Duration,
+}
+
+/// A part of the output of `btrfs send`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Piece {
+    Data(Bytes),
+    /// The program has succeeded, and this is the SHA-256 of all that it printed.
+    End([u8; 32]),
+}
+
+/// The name of a snapshot on every node's disk.
+pub(super) fn name(snapshot: u128) -> String {
+    format!("{snapshot:032x}")
+}
+
+pub(super) async fn next<T: DeserializeOwned>(stream: &mut RpcStream) -> Result<T> {
+    Ok(stream.recv().await?.ok_or(StreamError::Truncated)?)
+}
+
+/// Starts a program with pipes for all three streams. It is killed when it is dropped.
+pub(super) fn start(command: std::process::Command) -> Result<Child> {
+    let mut command = Command::from(command);
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command.kill_on_drop(true).spawn().map_err(VolumeError::disk("start", "btrfs"))
+}
+
+/// Waits for the end of a program.
+///
+/// # Errors
+/// [`VolumeError::Failed`] with its own words, and nothing else.
+pub(super) async fn outcome(mut child: Child, what: &str) -> Result<()> {
+    let mut said = Vec::new();
+    let ended = async {
+        if let Some(mut errors) = child.stderr.take() {
+            (&mut errors).take(REASON_CHARS_MAX as u64).read_to_end(&mut said).await?;
+            tokio::io::copy(&mut errors, &mut tokio::io::sink()).await?;
+        }
+        child.wait().await
+    };
+    let end = match ended.await {
+        Ok(status) if status.success() => return Ok(()),
+        Ok(status) => status.to_string(),
+        Err(err) => err.to_string(),
+    };
+    let said =
+        printable(&String::from_utf8_lossy(&said).trim().replace('\n', "; "), REASON_CHARS_MAX);
+    Err(VolumeError::Failed(format!("`btrfs {what}` failed ({end}): {said}")))
+}
