@@ -359,6 +359,16 @@ impl TaskRuntime for FakeEngine {
         Ok(())
     }
 
+    async fn unfence(&self, id: ContainerId) -> Result<(), RuntimeError> {
+        self.state.send_if_modified(|state| {
+            if let Some(one) = state.containers.get_mut(&id) {
+                one.deadline.take_if(|old| old.signal_at.is_some());
+            }
+            false
+        });
+        Ok(())
+    }
+
     async fn found(&self) -> Result<Vec<Found>, RuntimeError> {
         let state = self.state.borrow();
         let found = state.containers.iter().map(|(id, one)| Found {

@@ -279,7 +279,7 @@ impl AgentHandle {
         }
     }
 
-    /// Sends this node's description to the managers. Root certificates, bulk port and disk have their own methods.
+    /// Sends this node's description to the managers. Root certificates, bulk port, disk and btrfs have their own methods.
     pub fn describe(&self, description: NodeDescription) {
         self.description.send_modify(|old| {
             *old = NodeDescription {
@@ -287,6 +287,7 @@ impl AgentHandle {
                 bulk_addr: old.bulk_addr,
                 disk_shortage: old.disk_shortage,
                 is_shutting_down: old.is_shutting_down,
+                volumes: std::mem::take(&mut old.volumes),
                 ..description
             }
         });
@@ -303,6 +304,12 @@ impl AgentHandle {
         self.description.send_if_modified(|old| {
             std::mem::replace(&mut old.disk_shortage, shortage) != shortage
         });
+    }
+
+    /// Tells the managers whether this node can have volumes with standby copies.
+    pub fn describe_btrfs(&self, support: shoal_model::volume::BtrfsSupport) {
+        self.description
+            .send_if_modified(|old| std::mem::replace(&mut old.volumes.btrfs, support) != support);
     }
 
     /// Tells the managers which root certificates this node has on its disk.

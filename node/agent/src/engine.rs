@@ -168,6 +168,15 @@ impl EngineRuntime {
         shared_volumes::check(&self.engine, task).await
     }
 
+    async fn fence(&self, id: ContainerId, fencing: Option<Fencing>) -> Result<(), RuntimeError> {
+        match self.engine.renew_fencing(&id.to_string(), fencing).await {
+            Ok(()) => Ok(()),
+            // The container has exited in the meantime, and its exit is about to be reported.
+            Err(err) if matches!(err.kind(), ErrorKind::NotFound | ErrorKind::Conflict) => Ok(()),
+            Err(err) => Err(error(err)),
+        }
+    }
+
     async fn inspect(&self, id: ContainerId) -> Result<Option<ContainerInfo>, RuntimeError> {
         match self.engine.inspect(&id.to_string()).await {
             Ok(info) => Ok(Some(info)),
@@ -269,6 +278,8 @@ impl TaskRuntime for EngineRuntime {
     }
 
     async fn start(&self, id: ContainerId) -> Result<Running, RuntimeError> {
+        // A task may wait long for its volume, and a start that fails costs a shim and a write.
+        self.engine.check_volume_gates(&id.to_string()).await.map_err(error)?;
         match self.engine.start_container(&id.to_string()).await {
             Ok(()) => {}
             Err(err) if err.kind() == ErrorKind::NotModified => {}
@@ -371,14 +382,11 @@ impl TaskRuntime for EngineRuntime {
     }
 
     async fn renew(&self, id: ContainerId, deadline: u64) -> Result<(), RuntimeError> {
-        let fencing = Fencing { deadline_boottime_ns: deadline };
-        let renewed = self.engine.renew_fencing(&id.to_string(), Some(fencing)).await;
-        match renewed {
-            Ok(()) => Ok(()),
-            // The container has exited in the meantime, and its exit is about to be reported.
-            Err(err) if matches!(err.kind(), ErrorKind::NotFound | ErrorKind::Conflict) => Ok(()),
-            Err(err) => Err(error(err)),
-        }
+        self.fence(id, Some(Fencing { deadline_boottime_ns: deadline })).await
+    }
+
+    async fn unfence(&self, id: ContainerId) -> Result<(), RuntimeError> {
+        self.fence(id, None).await
     }
 
     async fn found(&self) -> Result<Vec<Found>, RuntimeError> {
@@ -495,6 +503,9 @@ fn error(err: EngineError) -> RuntimeError {
     let reason = chain(&err);
     if let EngineError::Start { exit_code, .. } = err {
         return RuntimeError::Start { exit_code, reason };
+    }
+    if let EngineError::VolumeWithheld { .. } = err {
+        return RuntimeError::Withheld { reason };
     }
     match err.kind() {
         ErrorKind::NotFound

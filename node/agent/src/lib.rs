@@ -33,6 +33,7 @@ mod presence;
 mod probes;
 pub mod repair;
 mod reports;
+mod runs;
 pub mod runtime;
 mod session;
 pub mod shared_volumes;

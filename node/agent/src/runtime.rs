@@ -25,6 +25,12 @@ pub enum RuntimeError {
         /// The error with all its causes, for the user.
         reason: String,
     },
+    /// The container may not start on one of its volumes yet. That is no failure, however long it lasts.
+    #[error("{reason}")]
+    Withheld {
+        /// What the task waits for, for the user.
+        reason: String,
+    },
     /// The operation may succeed later.
     #[error("{reason}")]
     Unavailable {
@@ -189,6 +195,9 @@ pub trait TaskRuntime: Send + Sync + 'static {
 
     /// Sets the deadline until which the container may run.
     async fn renew(&self, id: ContainerId, deadline: u64) -> Result<(), RuntimeError>;
+
+    /// Takes the container's deadline away, if it has one.
+    async fn unfence(&self, id: ContainerId) -> Result<(), RuntimeError>;
 
     /// All containers that were made for tasks.
     async fn found(&self) -> Result<Vec<Found>, RuntimeError>;

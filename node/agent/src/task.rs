@@ -1,6 +1,7 @@
 //! The loop that drives one task: it observes the task's state, takes the next step, and repeats.
 
 use crate::clock::AgentClock;
+use crate::runs::{cause, describe, served_since};
 use crate::lease::{Grant, Lease};
 use crate::probes::Probes;
 use crate::repair::{End, GOOD_RUN, History, Verdict};
@@ -26,6 +27,9 @@ const RETRY_DELAY_MIN: Duration = Duration::from_millis(200);
 
 /// The longest wait after a failure of the runtime.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
+
+/// How often a task asks for a volume that is withheld.
+const WITHHELD_PERIOD: Duration = Duration::from_millis(250);
 
 /// Attempts to bring a task up before it is reported as failed, so that managers may try another node.
 const ATTEMPTS_TO_START_MAX: u32 = 5;
@@ -137,6 +141,8 @@ pub(crate) struct Driver {
     is_past_window: bool,
     /// It had to wait for its start, so it replaces another task.
     was_standby: bool,
+    /// Its container may have a deadline. A volume's failover adds and removes that while the task runs.
+    may_be_fenced: bool,
     held: Option<Held>,
     /// The probes of the running container.
     probes: Option<Probes>,
@@ -162,6 +168,7 @@ impl Driver {
         let was_unready = was_running && !status.ready && !status.state.is_terminal();
         // The first container is not a restart.
         let made = status.restarts.saturating_add(u32::from(!found.is_empty()));
+        let may_be_fenced = !found.is_empty() && !assignment.borrow().task.volumes.is_empty();
         let newest = found.pop();
         let mut previous: VecDeque<_> = found.iter().map(|found| found.container_id).collect();
         let stale = previous.drain(..found.len().saturating_sub(EXITS_KEPT_MAX)).collect();
@@ -177,6 +184,7 @@ impl Driver {
             assignment,
             status,
             was_standby: false,
+            may_be_fenced,
             held: None,
             probes: None,
             previous,
@@ -266,6 +274,16 @@ impl Driver {
     /// Performs one action. Returns false if the agent is shutting down.
     async fn act(&mut self, action: Action, assignment: &Assignment) -> Result<bool, RuntimeError> {
         let task = &assignment.task;
+        if task.on_partition == OnPartition::Stop {
+            // After a partition the assignment can overtake the lease. The old deadline would kill the container.
+            if action == Action::Follow && !self.may_be_fenced && !self.has_lease(task) {
+                return Ok(self.await_lease().await);
+            }
+            self.may_be_fenced = true;
+        } else if let Some(held) = self.held.as_ref().filter(|_| self.may_be_fenced) {
+            // After a failure the next step tries again.
+            self.may_be_fenced = self.shared.runtime.unfence(held.id).await.is_err();
+        }
         if !task.spec.container.secrets.is_empty() && !self.put_files(action, assignment).await? {
             self.report(self.status.state, TaskStatus::AWAITING_FILES, None);
             return Ok(self.assignment.changed().await.is_ok());
@@ -710,6 +728,13 @@ impl Driver {
     }
 
     async fn failed(&mut self, action: Action, task: &Task, err: RuntimeError) {
+        if let RuntimeError::Withheld { reason } = &err {
+            if self.status.message != *reason {
+                self.report(self.status.state, reason, Some(reason.clone()));
+            }
+            self.pause(Instant::now() + WITHHELD_PERIOD).await;
+            return;
+        }
         warn!(task_id = %self.id, ?action, err = %err, "a step of the task failed");
         let bringing_up = matches!(action, Action::Prepare | Action::Create | Action::Start);
         self.failures = self.failures.saturating_add(1);
@@ -730,6 +755,7 @@ impl Driver {
             }
             RuntimeError::Rejected { .. }
             | RuntimeError::Start { .. }
+            | RuntimeError::Withheld { .. }
             | RuntimeError::Unavailable { .. } => {
                 (self.status.err, self.unready) = (reason, None);
                 self.publish();
@@ -761,35 +787,6 @@ impl Driver {
             Exit { exit_code, oom_killed: false, interrupted: true, fenced: false, at, reason };
         self.ended(task, exit);
     }
-}
-
-fn cause(exit: &Exit, end: &End) -> ExitCause {
-    if end.excused {
-        ExitCause::Interrupted
-    } else if exit.oom_killed && !end.success {
-        ExitCause::OutOfMemory
-    } else if !exit.reason.is_empty() {
-        ExitCause::Faulty
-    } else if exit.interrupted {
-        ExitCause::Interrupted
-    } else {
-        ExitCause::Program
-    }
-}
-
-fn describe(exit: &Exit) -> String {
-    match exit.exit_code {
-        _ if !exit.reason.is_empty() => exit.reason.clone(),
-        code if exit.oom_killed => format!("out of memory: exit code {code}"),
-        0 => "task: exited with code 0".to_owned(),
-        code => format!("task: non-zero exit ({code})"),
-    }
-}
-
-/// When a task that an earlier daemon followed entered rotation. Both daemons use the same wall clock.
-fn served_since(status: &TaskStatus, now: Timestamp) -> Option<Instant> {
-    let now_here = Instant::now();
-    status.ready.then(|| now_here.checked_sub(now.since(status.at)).unwrap_or(now_here))
 }
 
 /// The status that a task starts with here.

@@ -255,6 +255,11 @@ impl TaskRuntime for FakeRuntime {
         Ok(())
     }
 
+    async fn unfence(&self, id: ContainerId) -> Result<(), RuntimeError> {
+        self.containers.send_modify(|all| all.get_mut(&id).unwrap().deadline = None);
+        Ok(())
+    }
+
     async fn found(&self) -> Result<Vec<Found>, RuntimeError> {
         let all = self.containers.borrow();
         let found = all.iter().map(|(id, container)| Found {

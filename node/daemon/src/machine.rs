@@ -2,6 +2,7 @@
 
 use crate::clock::NodeClock;
 use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 use shoal_agent::{AgentClock, AgentDisk, AgentHandle, FileDisk, NetworkSink, TaskRuntime};
 use shoal_manager::ManagerHandle;
 use shoal_manager::consensus::{IdSource, WallClock};
@@ -9,6 +10,7 @@ use shoal_manager::manager::{RandomIds, SystemClock};
 use shoal_manager::raft::{Disk, Placement, RealDisk};
 use shoal_model::node::DiskShortage;
 use shoal_model::session::ManagerPeer;
+use shoal_model::volume::BtrfsSupport;
 use shoal_model::{ClusterId, NodeDescription, NodeId, Resources};
 use shoal_transport::endpoint::BindError;
 use shoal_transport::join::AnonymousConnector;
@@ -52,6 +54,24 @@ pub trait Machine: Send + Sync + 'static {
 
     /// Runs the containers of tasks.
     fn runtime(&self) -> Arc<dyn TaskRuntime>;
+
+    /// Does the node's part in moving, copying and backing up volumes, until dropped.
+    fn keep_volumes(
+        &self,
+        _node_id: NodeId,
+        _ports: &dyn Ports,
+        _agent: &AgentHandle,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(std::future::pending())
+    }
+
+    /// Makes the cluster's volumes on this machine ordinary local ones. Their data stays.
+    async fn release_volumes(&self) {}
+
+    /// Whether the machine can have volumes with standby copies.
+    fn btrfs_support(&self) -> BtrfsSupport {
+        BtrfsSupport::default()
+    }
 
     /// The capacity that the node offers to tasks.
     async fn resources(&self) -> Resources;
@@ -168,6 +188,11 @@ pub trait Ports: Send + Sync + 'static {
     /// The number of the bulk port, which may change. `None`: there is none.
     fn bulk_port(&self) -> Option<tokio::sync::watch::Receiver<u16>> {
         None
+    }
+
+    /// The runtime of the bulk port.
+    fn transfers(&self) -> tokio::runtime::Handle {
+        tokio::runtime::Handle::current()
     }
 
     /// Where Raft runs, which is also where the control port is served.

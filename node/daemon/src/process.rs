@@ -202,6 +202,7 @@ async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), 
         disk: disk.clone(),
         engine: engine.clone(),
         spread: spread.clone(),
+        keeper: shoal_volumes::Keeper::new(engine.clone()),
         tunnels: tunnels.clone(),
         overlay,
     };

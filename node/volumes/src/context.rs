@@ -12,7 +12,7 @@ use shoal_transport::{Connector, Expect, RpcStream, StreamError};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 /// The longest wait for another node to accept a stream.
@@ -22,7 +22,15 @@ const ACCEPT_WAIT_MAX: Duration = Duration::from_secs(15);
 pub(crate) const REASON_CHARS_MAX: usize = 500;
 
 /// The reports about all volumes of this node.
-pub(crate) type Reports = watch::Sender<BTreeMap<VolumeId, VolumeReport>>;
+pub(crate) type Reports = watch::Sender<BTreeMap<VolumeId, Noted>>;
+
+/// A report, whose [`VolumeReport::copy_age`] is worked out each time that it is sent.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Noted {
+    pub(crate) report: VolumeReport,
+    /// The moment of the node's standby copy.
+    pub(crate) copied_at: Option<Instant>,
+}
 
 /// One epoch of one volume on this node. All its jobs are dropped when the epoch or the order ends.
 #[derive(Clone)]
@@ -58,14 +66,23 @@ impl Context {
 
     /// Changes the report. The leader hears of it only if something differs.
     pub fn report(&self, change: impl FnOnce(&mut VolumeReport)) {
+        self.note(|noted| change(&mut noted.report));
+    }
+
+    /// Reports the moment of this node's newest whole standby copy.
+    pub fn report_copy(&self, moment: Option<Instant>) {
+        self.note(|noted| noted.copied_at = moment);
+    }
+
+    fn note(&self, change: impl FnOnce(&mut Noted)) {
         self.reports.send_if_modified(|reports| {
-            let report = reports.get_mut(&self.stamp.volume_id);
-            let Some(report) = report.filter(|it| it.epoch == self.stamp.epoch) else {
+            let noted = reports.get_mut(&self.stamp.volume_id);
+            let Some(noted) = noted.filter(|it| it.report.epoch == self.stamp.epoch) else {
                 return false;
             };
-            let before = report.clone();
-            change(report);
-            *report != before
+            let before = noted.clone();
+            change(noted);
+            *noted != before
         });
     }
 
@@ -97,6 +114,10 @@ impl Context {
         let peer = self.order.borrow().peers.iter().find(|it| it.node_id == node_id).cloned();
         let unavailable = |why: &str| VolumeError::Unavailable(format!("node `{node_id}` {why}"));
         let peer = peer.ok_or_else(|| unavailable("has no known address"))?;
+        if method == Method::VolumeSnapshot {
+            // No snapshot leaves before the volume has its mark for the next reboot.
+            self.engine.volume_confirm(&self.volume().name).await?;
+        }
         let opening = async {
             let expect = Expect::Node(node_id, peer.key);
             let mut stream = self.peers.open(peer.addr, expect, method).await?;

@@ -44,6 +44,14 @@ impl VolumeError {
         }
     }
 
+    /// The holder does not have the data.
+    pub(crate) fn missing(volume: &str) -> Self {
+        Self::Failed(format!(
+            "the data of volume `{volume}` is missing on its node; use `shoal volume restore {volume}`, or \
+             `shoal volume reset {volume}` for an empty one"
+        ))
+    }
+
     /// Adapter for `map_err` on file operations.
     pub fn disk(action: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {
         let path = path.into();

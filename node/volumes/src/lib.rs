@@ -6,6 +6,17 @@
 
 mod context;
 mod error;
+mod feed;
+mod former;
+mod holder;
+mod jobs;
+mod keeper;
+mod moving;
+mod pipe;
+mod target;
+mod worker;
 
 pub use context::Context;
 pub use error::{Result, VolumeError};
+pub use feed::Leaders;
+pub use keeper::{Keeper, Link};

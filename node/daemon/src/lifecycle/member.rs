@@ -13,6 +13,7 @@ use futures_util::future::BoxFuture;
 use shoal_agent::{Agent, AgentNetwork, AgentOptions};
 use shoal_model::NodeDescription;
 use shoal_model::cluster::DEFAULT_DATA_PATH_PORT;
+use shoal_model::volume::{BtrfsSupport, VolumeSupport};
 use shoal_transport::renewal::RenewalHandle;
 use shoal_transport::{Identity, IdentityHandle, NodeKey};
 use std::net::SocketAddr;
@@ -27,6 +28,9 @@ const PLANNED_RESTART_HOLD: Duration = Duration::from_secs(60);
 
 /// How long a shutdown of the machine waits for another manager to take the leadership.
 const HAND_OVER_MAX: Duration = Duration::from_secs(1);
+
+/// How often a node without btrfs looks for it.
+const BTRFS_PROBE_PERIOD: Duration = Duration::from_secs(30);
 
 /// Enters [`State::Starting`].
 pub(super) fn open_ports(
@@ -106,7 +110,9 @@ pub(super) async fn start(
 fn spawn_loops(node: &Arc<Context>, member: &Arc<Member>, description: NodeDescription) {
     let renewal = RenewalHandle::new();
     let (overlay, agent) = (member.overlay.clone(), member.agent.clone());
-    let loops: [BoxFuture<'static, ()>; 7] = [
+    let loops: [BoxFuture<'static, ()>; 9] = [
+        node.machine.keep_volumes(member.node_id, &*member.ports, &member.agent),
+        Box::pin(follow_btrfs(node.clone(), member.clone())),
         Box::pin(follow_disk(node.clone(), member.clone())),
         Box::pin(follow_bulk_port(member.clone())),
         Box::pin(certificate::keep_renewed(node.clone(), member.clone(), renewal.clone())),
@@ -125,6 +131,18 @@ async fn follow_disk(node: Arc<Context>, member: Arc<Member>) {
     shortage.mark_changed();
     while shortage.changed().await.is_ok() {
         member.agent.describe_disk(*shortage.borrow());
+    }
+}
+
+/// Notices when the user has installed what the node lacked for standby copies.
+async fn follow_btrfs(node: Arc<Context>, member: Arc<Member>) {
+    loop {
+        let support = node.machine.btrfs_support();
+        member.agent.describe_btrfs(support);
+        if matches!(support, BtrfsSupport::Image | BtrfsSupport::Native) {
+            return;
+        }
+        tokio::time::sleep(BTRFS_PROBE_PERIOD).await;
     }
 }
 
@@ -157,7 +175,7 @@ async fn describe(node: &Context, record: &NodeRecord, identity: &Identity) -> N
         is_shutting_down: false,
         trust: Some(identity.trust().clone()),
         corrections: Vec::new(),
-        volumes: shoal_model::volume::VolumeSupport::default(),
+        volumes: VolumeSupport { btrfs: node.machine.btrfs_support(), plugins: Vec::new() },
     }
 }
 

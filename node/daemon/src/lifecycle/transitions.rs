@@ -406,6 +406,7 @@ pub(super) async fn leave(node: &Context, force: bool) -> Result<(), RpcError> {
         member::stop(node).await;
     }
     node.machine.remove_overlay().await;
+    node.machine.release_volumes().await;
     Ok(become_alone(node, node.files.wipe())?)
 }
 

@@ -1,5 +1,5 @@
 //! Serves the bulk port: managers read the logs of this node's tasks, its load, and its paths to its peers, and
-//! reach into its tasks. Nodes get images.
+//! reach into its tasks. Nodes get images, and send the data of volumes.
 
 use super::task_logs::{Lines, read};
 use crate::lifecycle::refuse;
@@ -28,6 +28,7 @@ pub(super) struct BulkHandler {
     /// Signals when `managers` has changed.
     pub(super) control: Arc<dyn RpcHandler>,
     pub(super) spread: Spread,
+    pub(super) keeper: shoal_volumes::Keeper,
     pub(super) tunnels: TaskTunnels,
 }
 
@@ -103,6 +104,10 @@ impl RpcHandler for BulkHandler {
             Method::Pieces | Method::TakeImage => {
                 let Some(caller) = peer.identity else { return };
                 self.spread.serve(caller, method, stream).await
+            }
+            Method::VolumeFiles | Method::VolumeSnapshot => {
+                let Some(caller) = &peer.identity else { return };
+                self.keeper.serve(caller, method, stream).await
             }
             _ => {
                 return refuse(stream, "this port only serves bulk transfers").await;

@@ -6,22 +6,27 @@ use super::overlay::{Addresses, OverlaySettings};
 use super::ports::{QuicPorts, any_port};
 use crate::machine::{KnownManagers, Machine, MeshPlace, Overlay, PortError, PortOptions, Ports};
 use async_trait::async_trait;
+use futures_util::future::BoxFuture;
+use shoal_agent::agent::SessionState;
 use shoal_agent::images::Spread;
-use shoal_agent::{EngineRuntime, TaskRuntime};
+use shoal_agent::{AgentHandle, EngineRuntime, TaskRuntime};
 use shoal_api::TaskTunnels;
 use shoal_engine::EngineHandle;
 use shoal_manager::ManagerHandle;
-use shoal_model::Resources;
 use shoal_model::error::chain;
 use shoal_model::node::DiskShortage;
+use shoal_model::volume::BtrfsSupport;
+use shoal_model::{NodeId, Resources};
 use shoal_transport::join::AnonymousConnector;
 use shoal_transport::{Connector, Endpoint, EndpointOptions, IdentityHandle};
+use shoal_volumes::{Keeper, Link};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 pub(crate) struct LinuxMachine {
     pub(crate) engine: EngineHandle,
     pub(crate) spread: Spread,
+    pub(crate) keeper: Keeper,
     pub(crate) tunnels: TaskTunnels,
     pub(crate) disk: DiskWatch,
     pub(crate) proxy: shoal_ingress::ProxyHandle,
@@ -36,6 +41,7 @@ impl Machine for LinuxMachine {
             managers: options.managers.clone(),
             control: options.control.clone(),
             spread: self.spread.clone(),
+            keeper: self.keeper.clone(),
             tunnels: self.tunnels.clone(),
         };
         Ok(Arc::new(QuicPorts::open(options, Arc::new(bulk), Some(self.spread.clone()))?))
@@ -68,6 +74,39 @@ impl Machine for LinuxMachine {
     fn runtime(&self) -> Arc<dyn TaskRuntime> {
         let runtime = EngineRuntime::new(self.engine.clone(), &self.overlay.run_root);
         Arc::new(runtime.with_spread(self.spread.clone()))
+    }
+
+    fn keep_volumes(
+        &self,
+        node_id: NodeId,
+        ports: &dyn Ports,
+        agent: &AgentHandle,
+    ) -> BoxFuture<'static, ()> {
+        let mut session = agent.session_state();
+        session.mark_changed();
+        let leaders = futures_util::stream::unfold(session, |mut session| async {
+            session.changed().await.ok()?;
+            let leader = match *session.borrow_and_update() {
+                SessionState::Open { addr, manager } => Some((addr, manager)),
+                SessionState::Searching | SessionState::Removed => None,
+            };
+            Some((leader, session))
+        });
+        self.keeper.run(Link {
+            node_id,
+            leaders: Box::pin(leaders),
+            calls: ports.calls(),
+            peers: ports.long_calls(),
+            transfers: ports.transfers(),
+        })
+    }
+
+    async fn release_volumes(&self) {
+        self.keeper.release().await;
+    }
+
+    fn btrfs_support(&self) -> BtrfsSupport {
+        shoal_engine::btrfs::support(&self.engine.options().data_root)
     }
 
     fn announce_changes(&self, manager: &ManagerHandle) {

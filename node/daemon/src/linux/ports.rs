@@ -121,6 +121,10 @@ impl Ports for QuicPorts {
         Some(self.bulk_port.clone())
     }
 
+    fn transfers(&self) -> tokio::runtime::Handle {
+        self.bulk_thread.handle.clone()
+    }
+
     fn placement(&self) -> Placement {
         Placement::Threads(self.thread.clone())
     }

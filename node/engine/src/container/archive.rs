@@ -73,6 +73,10 @@ impl EngineHandle {
         let lock = Arc::clone(&entry.snapshots.borrow().layer_lock);
         let lock = lock.lock_owned().await;
         let ((info, root), path) = (place::current(env, &entry).await?, path.to_owned());
+        if info.state.pid == 0 {
+            // What is written to a volume after the last pass of its move would be lost.
+            env.gates.check(&info.mounts, true)?;
+        }
         let lock = (info.state.pid == 0).then_some(lock);
         let lower = env.root_layers(env.lower(&env.image(&info.image_id)?).await?);
         self.with_mounts(Arc::clone(&info), move || {

@@ -352,8 +352,11 @@ impl EngineHandle {
                 .is_none_or(|values| labels_match(&volume.labels, values))
                 && filters.get("label!").is_none_or(|values| !labels_match(&volume.labels, values));
             // As in Docker: removing a volume with a device frees no space, and loses the options.
-            let wanted = wanted && !keep.contains(&volume.name)
-                && !self.engine.env.volume_dir.is_precious(&volume.name)? && !volume.is_elsewhere();
+            let wanted = wanted
+                && !keep.contains(&volume.name)
+                && !self.engine.env.volume_dir.is_precious(&volume.name)?
+                && !self.engine.env.volume_dir.is_precious(&volume.name)?
+                && !volume.is_elsewhere();
             if !volume.used_by.is_empty() || !(every || volume.anonymous) || !wanted {
                 continue;
             }

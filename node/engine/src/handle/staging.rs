@@ -9,6 +9,7 @@ use crate::volume::marks::Stamp;
 use crate::volume::staging::{LocalVolume, Rearrange, Records, StagedVolume, VolumeStage};
 use crate::volume::{GetVolume, VolumeDir, btrfs};
 use shoal_model::OperationId;
+use shoal_model::volume::Layout;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -91,12 +92,13 @@ impl EngineHandle {
             return Ok(None);
         };
         self.on_volumes(move |dir| {
-            Ok(Some(LocalVolume {
-                stamp: Stamp::read(&dir.path(&info.name))?,
-                layout: btrfs::layout(&dir.path(&info.name)),
-                is_on_disk: !info.is_elsewhere(),
-                data: info.mountpoint,
-            }))
+            // A look at the data of a device could hang on its server.
+            let (home, is_on_disk) = (dir.path(&info.name), !info.is_elsewhere());
+            let (layout, data) = match is_on_disk {
+                true => (btrfs::layout(&home), dir.real_data(&info.name)),
+                false => (Layout::Directory, info.mountpoint),
+            };
+            Ok(Some(LocalVolume { stamp: Stamp::read(&home)?, layout, data, is_on_disk }))
         })
         .await
     }

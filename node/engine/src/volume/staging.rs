@@ -70,6 +70,11 @@ impl VolumeDir {
         self.0.join(name)
     }
 
+    /// The data directory itself, if `_data` is a link into an image.
+    pub(crate) fn real_data(&self, name: &str) -> PathBuf {
+        self.data(name).canonicalize().unwrap_or_else(|_| self.data(name))
+    }
+
     /// Whether only a removal by name may delete the volume.
     pub(crate) fn is_precious(&self, name: &str) -> Result<bool> {
         let has = |mark: Mark| mark.is_on(&self.path(name));
@@ -105,7 +110,7 @@ impl VolumeDir {
         let place = place(operation);
         let volume = self.path(&place);
         let (stamp, is_sealed) = (Stamp::read(&volume)?, Mark::Sealed.is_on(&volume)?);
-        Ok(StagedVolume { operation, stamp, is_sealed, data: self.data(&place) })
+        Ok(StagedVolume { operation, stamp, is_sealed, data: self.real_data(&place) })
     }
 
     pub(crate) fn staged(&self) -> Result<Vec<StagedVolume>> {

@@ -1,0 +1,36 @@
+//! What the status of a task says about the runs of its containers.
+
+use crate::repair::End;
+use crate::runtime::Exit;
+use shoal_model::task::ExitCause;
+use shoal_model::{TaskStatus, Timestamp};
+use tokio::time::Instant;
+
+pub(crate) fn cause(exit: &Exit, end: &End) -> ExitCause {
+    if end.excused {
+        ExitCause::Interrupted
+    } else if exit.oom_killed && !end.success {
+        ExitCause::OutOfMemory
+    } else if !exit.reason.is_empty() {
+        ExitCause::Faulty
+    } else if exit.interrupted {
+        ExitCause::Interrupted
+    } else {
+        ExitCause::Program
+    }
+}
+
+pub(crate) fn describe(exit: &Exit) -> String {
+    match exit.exit_code {
+        _ if !exit.reason.is_empty() => exit.reason.clone(),
+        code if exit.oom_killed => format!("out of memory: exit code {code}"),
+        0 => "task: exited with code 0".to_owned(),
+        code => format!("task: non-zero exit ({code})"),
+    }
+}
+
+/// When a task that an earlier daemon followed entered rotation. Both daemons use the same wall clock.
+pub(crate) fn served_since(status: &TaskStatus, now: Timestamp) -> Option<Instant> {
+    let now_here = Instant::now();
+    status.ready.then(|| now_here.checked_sub(now.since(status.at)).unwrap_or(now_here))
+}

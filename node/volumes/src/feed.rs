@@ -1,0 +1,97 @@
+//! The stream to the leader: orders come in, and reports go out. It has no timer while it is open.
+
+use crate::context::{Noted, Reports};
+use crate::error::Result;
+use futures_util::StreamExt as _;
+use futures_util::stream::BoxStream;
+use shoal_model::error::chain;
+use shoal_model::rpc::Method;
+use shoal_model::volume::feed::{VolumeOrders, VolumeReport};
+use shoal_transport::{Connector, Expect, StreamError};
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// The wait before the stream is opened again with the same manager. It doubles up to [`REOPEN_MAX`].
+const REOPEN_MIN: Duration = Duration::from_millis(50);
+const REOPEN_MAX: Duration = Duration::from_secs(2);
+
+/// The newest orders. `None` until a leader has sent any, which is different from having none.
+pub(crate) type Orders = Option<Arc<VolumeOrders>>;
+
+/// Yields the manager with which the node has a session, or `None`, at the start and after each change.
+pub type Leaders = BoxStream<'static, Option<(SocketAddr, Expect)>>;
+
+pub(crate) struct Feed {
+    pub(crate) calls: Arc<dyn Connector>,
+    pub(crate) orders: watch::Sender<Orders>,
+    pub(crate) reports: Reports,
+}
+
+impl Feed {
+    /// Runs until `leaders` ends. Without a leader the last orders stay in force.
+    pub(crate) async fn run(self, mut leaders: Leaders) {
+        let mut next = leaders.next().await;
+        while let Some(leader) = next {
+            next = tokio::select! {
+                next = leaders.next() => next,
+                never = self.stay_with(leader) => match never {},
+            };
+        }
+    }
+
+    async fn stay_with(&self, leader: Option<(SocketAddr, Expect)>) -> Infallible {
+        let Some((addr, expect)) = leader else { return std::future::pending().await };
+        let mut wait = REOPEN_MIN;
+        loop {
+            let Err(err) = self.exchange(addr, expect, &mut wait).await;
+            tracing::debug!(%addr, err = chain(&err), "the volume feed ended");
+            tokio::time::sleep(wait).await;
+            wait = (wait * 2).min(REOPEN_MAX);
+        }
+    }
+
+    async fn exchange(
+        &self,
+        addr: SocketAddr,
+        expect: Expect,
+        wait: &mut Duration,
+    ) -> Result<Infallible> {
+        let stream = self.calls.open(addr, expect, Method::VolumeFeed).await?;
+        let (mut sender, mut receiver) = stream.split();
+        let mut reports = self.reports.subscribe();
+        let sending = async {
+            loop {
+                let list: Vec<_> = reports.borrow_and_update().values().map(as_of_now).collect();
+                if let Err(err) = sender.send(&list).await {
+                    return err;
+                }
+                // `self` has the sender, so this can't fail.
+                drop(reports.changed().await);
+            }
+        };
+        let receiving = async {
+            loop {
+                match receiver.recv::<VolumeOrders>().await {
+                    // A leader's first orders are from a linearizable read, so they are the newest. Their version
+                    // may still be lower than the last one, in a cluster that was restored from a backup.
+                    Ok(Some(orders)) => drop(self.orders.send_replace(Some(Arc::new(orders)))),
+                    Ok(None) => return StreamError::Truncated,
+                    Err(err) => return err,
+                }
+                *wait = REOPEN_MIN;
+            }
+        };
+        tokio::select! {
+            err = sending => Err(err.into()),
+            err = receiving => Err(err.into()),
+        }
+    }
+}
+
+fn as_of_now(noted: &Noted) -> VolumeReport {
+    let copy_age = noted.copied_at.map(|moment| moment.elapsed());
+    VolumeReport { copy_age, ..noted.report.clone() }
+}

@@ -1,0 +1,66 @@
+//! Sets the data of earlier epochs aside, and removes it when the leader says so.
+
+use crate::context::Context;
+use crate::error::Result;
+use futures_util::FutureExt as _;
+use futures_util::future::join_all;
+use shoal_engine::Stamp;
+use shoal_model::volume::Fate;
+use shoal_model::volume::feed::VolumeOrder;
+use shoal_model::volume::status::FormerData;
+
+/// Follows the former data that the order has for this node.
+pub(crate) async fn tend(context: &Context) {
+    let own = |order: &VolumeOrder| {
+        let all = order.volume.status.former.iter();
+        Some(all.filter(|it| it.node_id == context.node_id).cloned().collect::<Vec<_>>())
+    };
+    context.follow(own, |all| settle_all(context, all).boxed()).await;
+}
+
+async fn settle_all(context: &Context, all: Vec<FormerData>) {
+    context.report(|report| {
+        report.former.retain(|(epoch, _)| all.iter().any(|it| it.epoch == *epoch))
+    });
+    // Data that is in use must not hold up the other.
+    join_all(all.iter().map(|former| context.insist(move || settle(context, former).boxed())))
+        .await;
+}
+
+async fn settle(context: &Context, former: &FormerData) -> Result<()> {
+    let stamp = Stamp { epoch: former.epoch, ..context.stamp };
+    let mut name = match context.engine.volume_find_aside(stamp).await? {
+        Some(name) => Some(name),
+        None => set_aside(context, former, stamp).await?,
+    };
+    if former.fate == Fate::Discard
+        && let Some(name) = name.take()
+    {
+        // The engine refuses this while any container has the volume.
+        context.engine.volume_remove(&name, true).await?;
+        tracing::info!(volume = name, "removed the old copy of a volume that has moved");
+    }
+    context.report(|report| {
+        report.former.retain(|(epoch, _)| *epoch != former.epoch);
+        report.former.push((former.epoch, name));
+        report.former.sort();
+    });
+    Ok(())
+}
+
+/// Renames the volume that still has the name, if it is that data and not a new one of the user's.
+async fn set_aside(context: &Context, former: &FormerData, stamp: Stamp) -> Result<Option<String>> {
+    let volume = context.volume();
+    let Some(local) = context.engine.volume_local(&volume.name).await? else { return Ok(None) };
+    // A node that died before its first order has no stamp. Data is never discarded on such a guess.
+    let may_lack_stamp = former.epoch == 1
+        && former.fate == Fate::Keep
+        && former.aside_as.is_none()
+        && volume.node_id != context.node_id;
+    if !local.stamp.map_or(may_lack_stamp, |found| found == stamp) {
+        return Ok(None);
+    }
+    let aside = context.engine.volume_set_aside(&volume.name, stamp).await?;
+    tracing::info!(volume = volume.name, aside, "set a volume's former data aside");
+    Ok(Some(aside))
+}

@@ -1,0 +1,211 @@
+//! The holder's part: it puts the data in place, guards it, measures it, and backs it up.
+
+use crate::context::Context;
+use crate::error::{Result, VolumeError};
+use crate::{backup, copies, moving};
+use futures_util::FutureExt as _;
+use shoal_engine::{Gate, LocalVolume};
+use shoal_model::OperationId;
+use shoal_model::error::chain;
+use shoal_model::volume::feed::{Held, Progress, VolumeOrder};
+use shoal_model::volume::{Layout, Source, Step};
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+/// The wait before a volume is measured. It doubles up to [`MEASURE_PERIOD_MAX`] while containers run on it.
+const MEASURE_PERIOD_MIN: Duration = Duration::from_secs(2);
+const MEASURE_PERIOD_MAX: Duration = Duration::from_secs(30 * 60);
+
+/// The wait is at least this many times as long as the last measurement.
+const MEASURE_REST_FACTOR: u32 = 200;
+
+/// A new size is reported once it differs by this part of the last one, because each report is a write to the store.
+const SIZE_STEP_DIVISOR: u64 = 20;
+
+/// What the order demands of the containers on the volume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Guard {
+    is_closed: bool,
+    has_copies: bool,
+    fails_over: bool,
+    /// A move closes the gate by itself, so the gate is set again after each operation.
+    operation: Option<OperationId>,
+}
+
+impl Guard {
+    fn of(order: &VolumeOrder) -> Self {
+        let (volume, operation) = (&order.volume, order.volume.status.operation.as_ref());
+        let copies = volume.policy.copies.as_ref();
+        Self {
+            // The new data is in place by now, and its task must not wait for the next order.
+            is_closed: volume.is_closed() && operation.is_none_or(|it| it.step != Step::Activating),
+            has_copies: copies.is_some() || !volume.status.copies.is_empty(),
+            fails_over: copies.is_some_and(|copies| copies.failover_within.is_some()),
+            operation: operation.map(|it| it.id),
+        }
+    }
+}
+
+/// Puts the staged data of this epoch in place, if there is any.
+pub(crate) async fn activate(context: &Context) -> Result<()> {
+    let staged = context.engine.volume_staged().await?;
+    // The operation may have been replaced by another meanwhile, so the stamp decides.
+    if let Some(staged) = staged.iter().find(|it| it.is_sealed && it.stamp == Some(context.stamp)) {
+        context.engine.volume_activate(staged.operation).await?;
+        let (volume, epoch) = (context.volume().name, context.stamp.epoch);
+        tracing::info!(volume, epoch, "a volume has new data");
+    }
+    Ok(())
+}
+
+/// Does all that a holder does after [`activate`].
+pub(crate) async fn hold(context: &Context) {
+    let mut orders = context.order.clone();
+    let local = loop {
+        orders.mark_unchanged();
+        if let Some(local) = context.insist(|| adopt(context).boxed()).await {
+            break local;
+        }
+        go_without_data(context).await;
+        if orders.changed().await.is_err() {
+            return;
+        }
+    };
+    let first = || {
+        let guard = Guard::of(&context.order.borrow());
+        apply(context, guard).boxed()
+    };
+    context.insist(first).await;
+    let size_bytes = context.volume().status.size_bytes;
+    let held = Held { layout: local.layout, size_bytes, ..Held::default() };
+    context.report(|report| report.held = Some(held));
+    let copying = async {
+        if local.layout == Layout::Btrfs {
+            match copies::send(context).await {}
+        }
+    };
+    let backup_wanted = |order: &VolumeOrder| {
+        order.volume.status.backups.wanted.filter(|_| order.backup_credentials.is_some())
+    };
+    tokio::join!(
+        context.follow(|order| Some(Guard::of(order)), |it| guard(context, it).boxed()),
+        context.follow(backup_wanted, |id| back_up(context, id).boxed()),
+        context.follow(moving::wanted, |it| moving::send(context, it).boxed()),
+        copying.boxed(),
+        measure(context, &local),
+    );
+}
+
+/// The local volume, if it has the data of this epoch.
+async fn adopt(context: &Context) -> Result<Option<LocalVolume>> {
+    let (volume, stamp) = (context.volume(), context.stamp);
+    let Some(local) = context.engine.volume_local(&volume.name).await? else { return Ok(None) };
+    let step = volume.status.operation.map(|it| it.step);
+    let is_ours = match local.stamp.filter(|it| it.volume_id == stamp.volume_id) {
+        // A later epoch is found by a cluster that was restored from a backup.
+        Some(found) => {
+            found.epoch >= stamp.epoch && (found == stamp || step != Some(Step::Activating))
+        }
+        // The first epoch has whatever its first task found. A later one may have been put back by hand.
+        None => stamp.epoch == 1 || step.is_none(),
+    };
+    if !is_ours {
+        context.engine.volume_gate(&volume.name, Gate::Closed).await?;
+        return Ok(None);
+    }
+    context.engine.volume_stamp(&volume.name, stamp).await?;
+    Ok(Some(local))
+}
+
+/// Fails an operation that needs the data. Only a volume that has never had any is made empty.
+async fn go_without_data(context: &Context) {
+    let volume = context.volume();
+    let Some(operation) = volume.status.operation else { return };
+    let is_new = !volume.materialized && operation.target == context.node_id;
+    let missing = || Err(VolumeError::missing(&volume.name));
+    let done = match (operation.source, operation.step) {
+        (_, Step::Activating) => missing(),
+        (Source::Holder, step) if is_new => stage_empty(context, operation.id, step).await,
+        (Source::Holder, _) => missing(),
+        _ => Ok(()),
+    };
+    if let Err(err) = done {
+        context.fail(operation.id, &err);
+    }
+}
+
+/// Gives a new volume its layout before its first task starts.
+async fn stage_empty(context: &Context, operation: OperationId, step: Step) -> Result<()> {
+    context.stage(operation).await?;
+    if step == Step::Finishing {
+        context.engine.volume_seal(operation).await?;
+        context.report_progress(operation, Progress::Finished);
+    } else {
+        context.report_progress(operation, Progress::Staged);
+    }
+    Ok(())
+}
+
+async fn apply(context: &Context, guard: Guard) -> Result<()> {
+    let gate = match guard {
+        Guard { is_closed: true, .. } => Gate::Closed,
+        Guard { fails_over: true, .. } => Gate::Fenced,
+        Guard { .. } => Gate::Open,
+    };
+    let name = context.volume().name;
+    context.engine.volume_gate(&name, gate).await?;
+    if guard.has_copies {
+        context.engine.volume_confirm(&name).await?;
+    }
+    Ok(())
+}
+
+async fn guard(context: &Context, guard: Guard) {
+    if !guard.fails_over {
+        context.report_held(|held| held.is_fenced = false);
+    }
+    context.insist(|| apply(context, guard).boxed()).await;
+    if !guard.fails_over {
+        return;
+    }
+    let name = context.volume().name;
+    loop {
+        let runs = context.engine.volume_runs(&name);
+        context.report_held(|held| held.is_fenced = runs.iter().all(|run| run.is_fenced));
+        context.engine.volume_runs_changed(&name, &runs).await;
+    }
+}
+
+async fn back_up(context: &Context, id: OperationId) {
+    let made = backup::make(context).await.map_err(|err| chain(&err));
+    context.report_held(|held| held.backup = Some((id, made)));
+}
+
+/// Measures the volume ever less often while containers run on it, and not at all while none does.
+async fn measure(context: &Context, local: &LocalVolume) {
+    /// One walk at a time leaves the disk to the tasks.
+    static TURN: Semaphore = Semaphore::const_new(1);
+    if !local.is_on_disk {
+        return;
+    }
+    let (name, mut period) = (context.volume().name, MEASURE_PERIOD_MIN);
+    loop {
+        tokio::time::sleep(period).await;
+        let turn = TURN.acquire().await;
+        let (runs, began) = (context.engine.volume_runs(&name), Instant::now());
+        let Ok(size) = shoal_engine::tree_bytes(local.data.clone()).await else { return };
+        drop(turn);
+        context.report_held(|held| {
+            if held.size_bytes.is_none_or(|old| old.abs_diff(size) > old / SIZE_STEP_DIVISOR) {
+                held.size_bytes = Some(size);
+            }
+        });
+        let rest = began.elapsed() * MEASURE_REST_FACTOR;
+        period = (period * 2).min(MEASURE_PERIOD_MAX).max(rest);
+        if runs.is_empty() {
+            context.engine.volume_runs_changed(&name, &runs).await;
+            period = MEASURE_PERIOD_MIN.max(rest);
+        }
+    }
+}

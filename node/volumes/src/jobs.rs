@@ -1,0 +1,123 @@
+//! How jobs follow an order, and how they are repeated.
+
+use crate::context::Context;
+use crate::error::{Result, VolumeError};
+use futures_util::future::BoxFuture;
+use shoal_engine::StagedVolume;
+use shoal_model::OperationId;
+use shoal_model::error::chain;
+use shoal_model::volume::feed::{Progress, VolumeOrder};
+use std::time::Duration;
+
+const RETRY_MIN: Duration = Duration::from_millis(50);
+const RETRY_MAX: Duration = Duration::from_secs(2);
+
+/// The waits between the attempts of one job.
+#[derive(Debug, Default)]
+pub(crate) struct Retries {
+    last: Option<(Duration, String)>,
+}
+
+impl Retries {
+    /// Logs `err` unless the last attempt had the same, and waits longer than the last time.
+    pub(crate) async fn after(&mut self, volume: &str, err: &VolumeError) {
+        let (wait, last_text) = self.last.take().unwrap_or_default();
+        let (wait, text) = ((wait * 2).clamp(RETRY_MIN, RETRY_MAX), chain(err));
+        if text != last_text {
+            tracing::info!(volume, err = text, "work on a volume has to wait");
+        }
+        self.last = Some((wait, text));
+        tokio::time::sleep(wait).await;
+    }
+}
+
+impl Context {
+    /// Runs `job` for what `wanted` reads from the order, and drops it as soon as that changes. Ends with the order.
+    pub(crate) async fn follow<'a, K: Clone + PartialEq>(
+        &'a self,
+        wanted: impl Fn(&VolumeOrder) -> Option<K>,
+        job: impl Fn(K) -> BoxFuture<'a, ()>,
+    ) {
+        let mut orders = self.order.clone();
+        loop {
+            let key = wanted(&orders.borrow_and_update());
+            let running = key.clone().map(&job);
+            let working = async {
+                if let Some(running) = running {
+                    running.await;
+                }
+                std::future::pending::<()>().await;
+            };
+            let changed = async { orders.wait_for(|order| wanted(order) != key).await.is_ok() };
+            tokio::select! {
+                // A job takes no further step once its order is out of date.
+                biased;
+                goes_on = changed => if !goes_on { return },
+                () = working => {}
+            }
+        }
+    }
+
+    /// Repeats `attempt` until it works.
+    pub(crate) async fn insist<'a, T>(&self, attempt: impl Fn() -> BoxFuture<'a, Result<T>>) -> T {
+        let mut retries = Retries::default();
+        loop {
+            match attempt().await {
+                Ok(value) => return value,
+                Err(err) => retries.after(&self.volume().name, &err).await,
+            }
+        }
+    }
+
+    /// Waits until the order meets a condition.
+    pub(crate) async fn until(&self, holds: impl Fn(&VolumeOrder) -> bool) {
+        let has_ended = self.order.clone().wait_for(holds).await.is_err();
+        if has_ended {
+            // The worker is about to be dropped.
+            std::future::pending::<()>().await;
+        }
+    }
+
+    pub(crate) fn report_progress(&self, operation: OperationId, progress: Progress) {
+        self.report(|report| report.operation = Some((operation, progress)));
+    }
+
+    /// Gives an operation up. The volume stays as it is.
+    pub(crate) fn fail(&self, operation: OperationId, err: &VolumeError) {
+        tracing::warn!(
+            volume = self.volume().name,
+            err = chain(err),
+            "a volume's operation failed"
+        );
+        self.report_progress(operation, Progress::Failed(chain(err)));
+    }
+
+    /// The staged volume of an operation, which is empty at first.
+    pub(crate) async fn stage(&self, operation: OperationId) -> Result<StagedVolume> {
+        self.unstage_rivals(operation).await?;
+        Ok(self.engine.volume_stage(self.stage_of(operation)).await?)
+    }
+
+    /// Removes what cancelled operations have staged for the next epoch, so that it can't be activated by mistake.
+    pub(crate) async fn unstage_rivals(&self, operation: OperationId) -> Result<()> {
+        let stamp = Some(self.stage_of(operation).stamp);
+        for staged in self.engine.volume_staged().await? {
+            if staged.stamp == stamp && staged.operation != operation {
+                self.engine.volume_unstage(staged.operation).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The managers stop only tasks. Any other container would keep the volume closed for as long as it runs.
+    pub(crate) fn refuse_other_containers(&self) -> Result<()> {
+        let name = self.volume().name;
+        match self.engine.volume_runs(&name).iter().find(|run| !run.is_task) {
+            None => Ok(()),
+            Some(run) => Err(VolumeError::Failed(format!(
+                "container `{}`, which is not a task, runs on volume `{name}`; stop it first",
+                run.container.short()
+            ))),
+        }
+    }
+}

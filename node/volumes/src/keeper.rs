@@ -1,0 +1,270 @@
+//! Keeps one worker for each order, hands them the streams of other nodes, and clears away what no order needs.
+
+use crate::context::{Context, Hello, Noted, Reports};
+use crate::copies;
+use crate::error::Result;
+use crate::feed::{Feed, Leaders, Orders};
+use crate::jobs::Retries;
+use crate::worker::{self, Inbox};
+use futures_util::future::BoxFuture;
+use shoal_engine::{EngineHandle, StagedVolume, Stamp};
+use shoal_model::error::chain;
+use shoal_model::rpc::Method;
+use shoal_model::volume::feed::{VolumeOrder, VolumeOrders, VolumeReport};
+use shoal_model::volume::status::FormerData;
+use shoal_model::{NodeId, VolumeId};
+use shoal_spawn::AbortOnDropHandle;
+use shoal_transport::{Connector, Expect, PeerIdentity, RpcStream, StreamError};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::runtime::Handle;
+use tokio::sync::{mpsc, watch};
+
+/// Streams of one kind that may wait for a worker.
+const STREAMS_WAITING_MAX: usize = 2;
+
+/// Looks after the cluster's volumes on this node. Clones are the same keeper.
+#[derive(Clone)]
+pub struct Keeper {
+    engine: EngineHandle,
+    entrances: Arc<Mutex<BTreeMap<VolumeId, Entrance>>>,
+}
+
+/// A node's connections while it is in a cluster.
+pub struct Link {
+    pub node_id: NodeId,
+    pub leaders: Leaders,
+    /// Reaches the managers.
+    pub calls: Arc<dyn Connector>,
+    /// Reaches the bulk ports of other nodes.
+    pub peers: Arc<dyn Connector>,
+    /// Where the workers run, so that a transfer never delays a heartbeat.
+    pub transfers: Handle,
+}
+
+/// The way of a stream to its worker.
+#[derive(Clone)]
+struct Entrance {
+    own: NodeId,
+    order: watch::Receiver<VolumeOrder>,
+    files: mpsc::Sender<RpcStream>,
+    snapshots: mpsc::Sender<RpcStream>,
+}
+
+struct Worker {
+    order: watch::Sender<VolumeOrder>,
+    _task: AbortOnDropHandle<()>,
+}
+
+impl Keeper {
+    /// A keeper that does nothing before [`Self::run`].
+    pub fn new(engine: EngineHandle) -> Self {
+        Self { engine, entrances: Arc::default() }
+    }
+
+    /// Follows the leader's orders, until dropped. All data stays as it is then.
+    pub fn run(&self, link: Link) -> BoxFuture<'static, ()> {
+        let keeper = self.clone();
+        Box::pin(async move {
+            let Link { node_id, leaders, calls, peers, transfers } = link;
+            let (orders, reports) = (watch::Sender::default(), Reports::default());
+            let tidying = tidy(keeper.engine.clone(), node_id, orders.subscribe());
+            let crew =
+                Crew { keeper, node_id, peers, reports: reports.clone(), workers: BTreeMap::new() };
+            let _tasks = [
+                shoal_spawn::spawn_on(&transfers, crew.run(orders.subscribe())),
+                shoal_spawn::spawn_on(&transfers, tidying),
+            ]
+            .map(AbortOnDropHandle::new);
+            Feed { calls, orders, reports }.run(leaders).await;
+        })
+    }
+
+    /// Makes all volumes ordinary local ones, because the node has left its cluster. No data is deleted.
+    pub async fn release(&self) {
+        if let Err(err) = self.engine.volume_release(BTreeSet::new()).await {
+            tracing::warn!(err = chain(&err), "failed to open the volumes of the former cluster");
+        }
+    }
+
+    /// Serves [`Method::VolumeFiles`] and [`Method::VolumeSnapshot`], for the volume's holder only.
+    ///
+    /// # Errors
+    /// The stream broke.
+    pub async fn serve(
+        &self,
+        caller: &PeerIdentity,
+        method: Method,
+        mut stream: RpcStream,
+    ) -> Result<(), StreamError> {
+        let Some(hello) = stream.recv::<Hello>().await? else { return Ok(()) };
+        let entrance = self.entrances().get(&hello.volume_id).cloned();
+        let queue = entrance.filter(|it| it.admits(caller, method, hello.epoch)).and_then(|it| {
+            let queue = if method == Method::VolumeFiles { it.files } else { it.snapshots };
+            queue.try_reserve_owned().ok()
+        });
+        let answer = queue.as_ref().map(drop).ok_or("does not expect this volume's data now");
+        stream.send(&answer).await?;
+        match queue {
+            Some(queue) => drop(queue.send(stream)),
+            None => stream.finish().await?,
+        }
+        Ok(())
+    }
+
+    fn entrances(&self) -> MutexGuard<'_, BTreeMap<VolumeId, Entrance>> {
+        // Every change is one insertion or removal.
+        self.entrances.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Entrance {
+    fn admits(&self, caller: &PeerIdentity, method: Method, epoch: u64) -> bool {
+        let order = self.order.borrow();
+        let holder = order.peers.iter().find(|peer| peer.node_id == order.volume.node_id);
+        holder.is_some_and(|peer| Expect::Node(peer.node_id, peer.key).admits(caller))
+            && order.volume.epoch == epoch
+            && worker::expects(&order, self.own, method)
+    }
+}
+
+/// The workers of one membership.
+struct Crew {
+    keeper: Keeper,
+    node_id: NodeId,
+    peers: Arc<dyn Connector>,
+    reports: Reports,
+    workers: BTreeMap<VolumeId, Worker>,
+}
+
+impl Crew {
+    async fn run(mut self, mut orders: watch::Receiver<Orders>) {
+        let mut guarded = None;
+        while orders.changed().await.is_ok() {
+            let Some(newest) = orders.borrow_and_update().clone() else { continue };
+            let names = guarded_names(&newest, self.node_id);
+            self.assign(&newest);
+            if guarded.as_ref() != Some(&names) {
+                match self.keeper.engine.volume_release(names.clone()).await {
+                    Ok(()) => guarded = Some(names),
+                    Err(err) => tracing::warn!(err = chain(&err), "failed to open a volume"),
+                }
+            }
+        }
+    }
+
+    fn assign(&mut self, orders: &VolumeOrders) {
+        let mut old = std::mem::take(&mut self.workers);
+        for order in &orders.volumes {
+            let volume = &order.volume;
+            let fits = |worker: &Worker| {
+                let known = &worker.order.borrow().volume;
+                (known.epoch, known.node_id) == (volume.epoch, volume.node_id)
+            };
+            let worker = old.remove(&volume.id).filter(fits).unwrap_or_else(|| self.start(order));
+            worker.order.send_if_modified(|known| {
+                let differs = known != order;
+                known.clone_from(order);
+                differs
+            });
+            self.workers.insert(volume.id, worker);
+        }
+        for id in old.keys() {
+            self.keeper.entrances().remove(id);
+            self.reports.send_modify(|reports| drop(reports.remove(id)));
+        }
+    }
+
+    fn start(&self, order: &VolumeOrder) -> Worker {
+        let (volume_id, epoch) = (order.volume.id, order.volume.epoch);
+        let report = VolumeReport {
+            volume_id,
+            epoch,
+            held: None,
+            copy_age: None,
+            copy_problem: None,
+            operation: None,
+            former: Vec::new(),
+        };
+        let noted = Noted { report, copied_at: None };
+        self.reports.send_modify(|reports| drop(reports.insert(volume_id, noted)));
+        let (sender, order) = watch::channel(order.clone());
+        let (files, files_in) = mpsc::channel(STREAMS_WAITING_MAX);
+        let (snapshots, snapshots_in) = mpsc::channel(STREAMS_WAITING_MAX);
+        let entrance = Entrance { own: self.node_id, order: order.clone(), files, snapshots };
+        self.keeper.entrances().insert(volume_id, entrance);
+        let context = Context {
+            engine: self.keeper.engine.clone(),
+            node_id: self.node_id,
+            stamp: Stamp { volume_id, epoch },
+            order,
+            peers: Arc::clone(&self.peers),
+            reports: self.reports.clone(),
+        };
+        let inbox = Inbox { files: files_in.into(), snapshots: snapshots_in.into() };
+        let task = shoal_spawn::spawn(worker::run(context, inbox));
+        Worker { order: sender, _task: AbortOnDropHandle::new(task) }
+    }
+}
+
+impl Drop for Crew {
+    fn drop(&mut self) {
+        self.keeper.entrances().retain(|id, _| !self.workers.contains_key(id));
+    }
+}
+
+/// The names of the local volumes whose gates belong to a worker.
+fn guarded_names(orders: &VolumeOrders, own: NodeId) -> BTreeSet<String> {
+    let volumes = orders.volumes.iter().map(|order| &order.volume);
+    let guarded = volumes.filter(|volume| {
+        let is_due = |it: &FormerData| it.node_id == own && it.aside_as.is_none();
+        volume.node_id == own || volume.status.former.iter().any(is_due)
+    });
+    guarded.map(|volume| volume.name.clone()).collect()
+}
+
+/// Removes staged data and standby copies that the orders don't need. It does nothing before there are orders.
+async fn tidy(engine: EngineHandle, own: NodeId, mut orders: watch::Receiver<Orders>) {
+    let mut kept = None;
+    while orders.changed().await.is_ok() {
+        let mut retries = Retries::default();
+        while let Err(err) = tidy_once(&engine, own, &orders, &mut kept).await {
+            retries.after("", &err).await;
+        }
+    }
+}
+
+async fn tidy_once(
+    engine: &EngineHandle,
+    own: NodeId,
+    orders: &watch::Receiver<Orders>,
+    kept: &mut Option<BTreeSet<VolumeId>>,
+) -> Result<()> {
+    let newest = || orders.borrow().clone();
+    for staged in engine.volume_staged().await? {
+        // The orders are read after the list, so they are at least as new as those that anything was staged for.
+        if newest().is_some_and(|it| !it.volumes.iter().any(|order| needs(order, own, &staged))) {
+            engine.volume_unstage(staged.operation).await?;
+        }
+    }
+    let Some(orders) = newest() else { return Ok(()) };
+    let volumes = orders.volumes.iter().map(|order| &order.volume);
+    let copied = volumes.filter(|volume| {
+        let status = &volume.status;
+        status.copies.iter().any(|copy| copy.node_id == own)
+            || status.operation.as_ref().is_some_and(|it| it.target == own)
+    });
+    let keep = copied.map(|volume| volume.id).collect();
+    if kept.as_ref() != Some(&keep) {
+        copies::forget(engine, &keep).await?;
+        *kept = Some(keep);
+    }
+    Ok(())
+}
+
+fn needs(order: &VolumeOrder, own: NodeId, staged: &StagedVolume) -> bool {
+    let volume = &order.volume;
+    let held = Stamp { volume_id: volume.id, epoch: volume.epoch };
+    volume.status.operation.as_ref().is_some_and(|it| it.id == staged.operation)
+        || (volume.node_id == own && staged.is_sealed && staged.stamp == Some(held))
+}

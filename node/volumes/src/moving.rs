@@ -1,0 +1,315 @@
+//! Moves a volume's files from its holder to the target, or into another layout on the same node.
+//!
+//! The holder makes passes while the tasks run, and a last one after they have stopped. Each pass has its own stream and
+//! sends only differences, so a break costs no more than a comparison. The holder keeps offering until its order ends,
+//! so neither side has to remember anything.
+
+use crate::context::{Context, REASON_CHARS_MAX};
+use crate::error::{Result, VolumeError, blocking};
+use crate::jobs::Retries;
+use crate::pipe::Pipe;
+use serde::{Deserialize, Serialize};
+use shoal_engine::{Gate, StagedVolume};
+use shoal_model::error::printable;
+use shoal_model::rpc::Method;
+use shoal_model::volume::feed::{Progress, VolumeOrder};
+use shoal_model::volume::{Source, Step};
+use shoal_model::{NodeId, OperationId};
+use shoal_transport::{RpcStream, StreamError};
+use shoal_tree::mirror::{Limits, Local, Pass, Receiver, Sender, Summary};
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+/// The tasks are stopped after this many passes, even if they write faster than the files travel.
+const EARLY_PASSES_MAX: u32 = 8;
+
+/// The time between two offers while the holder waits for the leader.
+const OFFER_PERIOD: Duration = Duration::from_secs(2);
+
+/// An operation fails after this many passes in a row that met trouble with the files.
+const FAILURES_MAX: u32 = 3;
+
+/// How long stopped tasks wait for a target that can't be reached, before they get their old data back.
+const STUCK_MAX: Duration = Duration::from_secs(10);
+
+/// How long the target's order may lag behind the holder's before it refuses the last pass.
+const ORDER_LAG_MAX: Duration = Duration::from_secs(5);
+
+/// A move leaves this part of the target's disk to the tasks there, but no more than [`RESERVE_BYTES_MAX`].
+const RESERVE_DIVISOR: u64 = 50;
+const RESERVE_BYTES_MAX: u64 = 1 << 30;
+
+/// What the holder wants to do on a stream. The answer is a `Result<bool, String>`: whether a pass follows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+enum Offer {
+    Early,
+    /// Further early passes would gain nothing.
+    Settled,
+    /// No container runs on the volume, and none can start.
+    Last,
+}
+
+/// The operation that takes the holder's data, and its target.
+pub(crate) fn wanted(order: &VolumeOrder) -> Option<(OperationId, NodeId)> {
+    let operation = order.volume.status.operation.as_ref()?;
+    (operation.source == Source::Holder && operation.step != Step::Activating)
+        .then_some((operation.id, operation.target))
+}
+
+/// The holder's side.
+pub(crate) async fn send(context: &Context, (operation, target): (OperationId, NodeId)) {
+    let mut sending = Sending {
+        context,
+        operation,
+        target,
+        sender: Memory::default(),
+        local: Memory::default(),
+        passes: 0,
+        previous: None,
+    };
+    let mut attempts = Attempts::default();
+    while attempts.go_on(context, operation, sending.step().await).await {}
+}
+
+/// The target's side.
+pub(crate) async fn receive(
+    context: &Context,
+    operation: OperationId,
+    streams: &mut mpsc::Receiver<RpcStream>,
+) {
+    let (receiver, mut attempts) = (Memory::default(), Attempts::default());
+    while let Some(stream) = streams.recv().await {
+        let served = match serve(context, operation, stream, receiver.clone()).await {
+            // It is the holder that waits and tries again.
+            Err(err) if !err.is_lasting() => continue,
+            served => served,
+        };
+        if !attempts.go_on(context, operation, served).await {
+            return;
+        }
+    }
+}
+
+/// What one pass leaves for the next, so that it need not read unchanged files.
+struct Memory<T>(Arc<Mutex<Option<T>>>);
+
+impl<T> Memory<T> {
+    fn lock(&self) -> MutexGuard<'_, Option<T>> {
+        // A panic ends the daemon.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<T> Default for Memory<T> {
+    fn default() -> Self {
+        Self(Arc::default())
+    }
+}
+
+impl<T> Clone for Memory<T> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
+/// Decides which errors end an operation.
+#[derive(Default)]
+struct Attempts {
+    retries: Retries,
+    failures: u32,
+    /// The first of the errors in a row that came while the tasks were stopped.
+    stuck_since: Option<Instant>,
+}
+
+impl Attempts {
+    async fn go_on(&mut self, context: &Context, id: OperationId, result: Result<()>) -> bool {
+        let Err(err) = result else {
+            *self = Self::default();
+            return true;
+        };
+        self.failures += u32::from(err.is_lasting());
+        // A task that changes its files under a pass can cause errors that the next pass does not meet.
+        let is_hopeless = match &err {
+            VolumeError::Disk { err, .. } => {
+                matches!(err.kind(), ErrorKind::StorageFull | ErrorKind::Unsupported)
+            }
+            other => other.is_lasting(),
+        };
+        let is_stopped = is_finishing(&context.order.borrow());
+        let is_stuck =
+            is_stopped && self.stuck_since.get_or_insert_with(Instant::now).elapsed() > STUCK_MAX;
+        if is_hopeless || is_stuck || self.failures >= FAILURES_MAX {
+            context.fail(id, &err);
+            return false;
+        }
+        self.retries.after(&context.volume().name, &err).await;
+        true
+    }
+}
+
+struct Sending<'a> {
+    context: &'a Context,
+    operation: OperationId,
+    target: NodeId,
+    sender: Memory<Sender>,
+    local: Memory<Local>,
+    passes: u32,
+    previous: Option<Summary>,
+}
+
+impl Sending<'_> {
+    /// Makes the pass that the order needs now.
+    async fn step(&mut self) -> Result<()> {
+        let context = self.context;
+        let data = self.source().await?;
+        context.refuse_other_containers()?;
+        if is_finishing(&context.order.borrow()) {
+            self.vacate().await?;
+            self.offer(Offer::Last, data).await?;
+            tokio::time::sleep(OFFER_PERIOD).await;
+            return Ok(());
+        }
+        let Some(summary) = self.offer(Offer::Early, data.clone()).await? else { return Ok(()) };
+        self.passes += 1;
+        let is_settled = self.previous.is_some_and(|previous| summary.is_settled(&previous));
+        self.previous = Some(summary);
+        if is_settled || self.passes >= EARLY_PASSES_MAX {
+            self.offer(Offer::Settled, data).await?;
+            // The tasks may stop much later, if they wait for another volume. The difference stays small meanwhile.
+            drop(tokio::time::timeout(OFFER_PERIOD, context.until(is_finishing)).await);
+        }
+        Ok(())
+    }
+
+    async fn source(&self) -> Result<PathBuf> {
+        let (engine, name) = (&self.context.engine, self.context.volume().name);
+        let local = engine.volume_local(&name).await?.ok_or_else(|| VolumeError::missing(&name))?;
+        if !local.is_on_disk {
+            let reason =
+                format!("volume `{name}` is on a device or with a plugin, which can't move");
+            return Err(VolumeError::Failed(reason));
+        }
+        engine.volume_stamp(&name, self.context.stamp).await?;
+        Ok(local.data)
+    }
+
+    /// Waits until nothing can write to the volume any more.
+    async fn vacate(&self) -> Result<()> {
+        let (engine, name) = (&self.context.engine, self.context.volume().name);
+        engine.volume_gate(&name, Gate::Closed).await?;
+        loop {
+            let runs = engine.volume_runs(&name);
+            if runs.is_empty() {
+                return Ok(());
+            }
+            engine.volume_runs_changed(&name, &runs).await;
+        }
+    }
+
+    /// Returns what the pass did, if there was one.
+    async fn offer(&self, offer: Offer, data: PathBuf) -> Result<Option<Summary>> {
+        let (context, operation) = (self.context, self.operation);
+        let pass = if offer == Offer::Last { Pass::Last } else { Pass::Early };
+        if self.target == context.node_id {
+            let Some(to) = accept(context, operation, offer).await? else { return Ok(None) };
+            let (local, limits) = (self.local.clone(), Limits::default());
+            let _cancel = limits.cancel.clone().drop_guard();
+            let work = move || {
+                let limits = with_reserve(limits, &to);
+                let mut local = local.lock();
+                let local = local.get_or_insert_with(|| Local::new(data.clone(), to));
+                local.pass(pass, &limits).map_err(VolumeError::disk("copy", data))
+            };
+            let summary = blocking(work).await?;
+            conclude(context, operation, offer).await?;
+            return Ok(Some(summary));
+        }
+        let mut stream = context.open(self.target, Method::VolumeFiles).await?;
+        stream.send(&(operation, offer)).await?;
+        let answer = stream.recv::<Result<bool, String>>().await?.ok_or(StreamError::Truncated)?;
+        if !answer.map_err(|why| VolumeError::Unavailable(printable(&why, REASON_CHARS_MAX)))? {
+            return Ok(None);
+        }
+        let sender = self.sender.clone();
+        let work = move |pipe: &mut Pipe, limits: Limits| {
+            let mut sender = sender.lock();
+            let sender = sender.get_or_insert_with(|| Sender::new(data.clone()));
+            sender.pass(pipe, pass, &limits).map_err(VolumeError::disk("send", data))
+        };
+        Pipe::run(stream, work).await.map(Some)
+    }
+}
+
+async fn serve(
+    context: &Context,
+    operation: OperationId,
+    mut stream: RpcStream,
+    receiver: Memory<Receiver>,
+) -> Result<()> {
+    let (named, offer): (OperationId, Offer) =
+        stream.recv().await?.ok_or(StreamError::Truncated)?;
+    let accepted = match named == operation {
+        true => accept(context, operation, offer).await,
+        false => Err(VolumeError::Unavailable("the target has another order".to_owned())),
+    };
+    let Ok(Some(data)) = accepted else {
+        let answer = accepted.as_ref().map(|_| false).map_err(ToString::to_string);
+        let told = async { stream.send(&answer).await.and(stream.finish().await) }.await;
+        return accepted.and(told.map_err(VolumeError::from));
+    };
+    stream.send(&Ok::<bool, String>(true)).await?;
+    let work = move |pipe: &mut Pipe, limits: Limits| {
+        let limits = with_reserve(limits, &data);
+        let mut receiver = receiver.lock();
+        let receiver = receiver.get_or_insert_with(|| Receiver::new(data.clone()));
+        receiver.pass(pipe, &limits).map_err(VolumeError::disk("write", data))
+    };
+    let was_last = matches!(Pipe::run(stream, work).await?, Pass::Last);
+    if was_last != (offer == Offer::Last) {
+        return Err(VolumeError::Failed("the holder sent another pass than it offered".to_owned()));
+    }
+    conclude(context, operation, offer).await
+}
+
+/// Returns the directory for the pass that is offered, unless none is needed.
+async fn accept(context: &Context, id: OperationId, offer: Offer) -> Result<Option<PathBuf>> {
+    context.refuse_other_containers()?;
+    if offer == Offer::Last {
+        let agreed = tokio::time::timeout(ORDER_LAG_MAX, context.until(is_finishing)).await;
+        let lagging = |_| VolumeError::Unavailable("the target has an older order".to_owned());
+        agreed.map_err(lagging)?;
+    }
+    let StagedVolume { is_sealed, data, .. } = context.stage(id).await?;
+    match offer {
+        Offer::Last if is_sealed => context.report_progress(id, Progress::Finished),
+        // Only a cluster that was restored from a backup takes a step back. The tasks may have run since.
+        Offer::Early | Offer::Settled if is_sealed => {
+            return Err(VolumeError::Failed("the cluster was restored during the move".to_owned()));
+        }
+        Offer::Settled => context.report_progress(id, Progress::Staged),
+        Offer::Early | Offer::Last => return Ok(Some(data)),
+    }
+    Ok(None)
+}
+
+async fn conclude(context: &Context, operation: OperationId, offer: Offer) -> Result<()> {
+    if offer == Offer::Last {
+        context.engine.volume_seal(operation).await?;
+        context.report_progress(operation, Progress::Finished);
+    }
+    Ok(())
+}
+
+fn is_finishing(order: &VolumeOrder) -> bool {
+    order.volume.status.operation.as_ref().is_some_and(|it| it.step == Step::Finishing)
+}
+
+fn with_reserve(limits: Limits, dir: &Path) -> Limits {
+    let disk = nix::sys::statvfs::statvfs(dir);
+    let bytes = disk.map_or(0, |disk| disk.blocks().saturating_mul(disk.fragment_size()));
+    Limits { free_bytes_min: (bytes / RESERVE_DIVISOR).min(RESERVE_BYTES_MAX), ..limits }
+}

@@ -1,0 +1,46 @@
+//! The target's part in an operation whose data does not come from the holder.
+
+use crate::context::Context;
+use crate::error::{Result, VolumeError};
+use crate::jobs::Retries;
+use crate::{backup, copies};
+use shoal_model::OperationId;
+use shoal_model::volume::Source;
+use shoal_model::volume::feed::Progress;
+
+/// Stages and seals the data, and reports how that went.
+pub(crate) async fn stage(context: &Context, operation: OperationId, source: Source) {
+    let mut retries = Retries::default();
+    loop {
+        match attempt(context, operation, &source).await {
+            Ok(()) => return context.report_progress(operation, Progress::Staged),
+            Err(err) if err.is_lasting() => return context.fail(operation, &err),
+            Err(err) => retries.after(&context.volume().name, &err).await,
+        }
+    }
+}
+
+async fn attempt(context: &Context, operation: OperationId, source: &Source) -> Result<()> {
+    context.refuse_other_containers()?;
+    context.unstage_rivals(operation).await?;
+    let engine = &context.engine;
+    // The leader may already rely on sealed data, so that is never staged again.
+    if engine.volume_staged().await?.iter().any(|it| it.operation == operation && it.is_sealed) {
+        return Ok(());
+    }
+    engine.volume_unstage(operation).await?;
+    match source {
+        Source::Copy => copies::promote(context, operation).await?,
+        Source::Backup { repository, choice } => {
+            context.until(|order| order.restore_credentials.is_some()).await;
+            let staged = context.stage(operation).await?;
+            backup::stage(context, repository, choice, &staged.data).await?;
+        }
+        Source::Empty => drop(context.stage(operation).await?),
+        Source::Holder => {
+            return Err(VolumeError::Failed("only the holder has the data".to_owned()));
+        }
+    }
+    engine.volume_seal(operation).await?;
+    context.refuse_other_containers()
+}

@@ -1,0 +1,96 @@
+//! All jobs for one epoch of one volume.
+
+use crate::context::Context;
+use crate::{copies, former, holder, moving, target};
+use futures_util::FutureExt as _;
+use shoal_model::error::chain;
+use shoal_model::rpc::Method;
+use shoal_model::volume::feed::VolumeOrder;
+use shoal_model::volume::{Operation, Source, Step};
+use shoal_model::{NodeId, OperationId};
+use shoal_transport::RpcStream;
+use tokio::sync::{Mutex, mpsc};
+
+/// The streams that the holder has opened to this node.
+pub(crate) struct Inbox {
+    pub(crate) files: Mutex<mpsc::Receiver<RpcStream>>,
+    pub(crate) snapshots: Mutex<mpsc::Receiver<RpcStream>>,
+}
+
+/// Whether the order lets the holder call `method` on the node `own`.
+pub(crate) fn expects(order: &VolumeOrder, own: NodeId, method: Method) -> bool {
+    let source = staging(order, own).map(|it| &it.source);
+    if method == Method::VolumeFiles {
+        source == Some(&Source::Holder)
+    } else {
+        has_copy(order, own) && source != Some(&Source::Copy)
+    }
+}
+
+/// Runs until the order ends.
+pub(crate) async fn run(context: Context, inbox: Inbox) {
+    let (context, inbox, own) = (&context, &inbox, context.node_id);
+    let is_holder = context.volume().node_id == own;
+    let data = async {
+        if is_holder {
+            context.insist(|| holder::activate(context).boxed()).await;
+            tokio::join!(holder::hold(context).boxed(), former::tend(context).boxed());
+        } else {
+            former::tend(context).boxed().await;
+        }
+    };
+    let staged = |order: &VolumeOrder| {
+        // A holder that converts its own data needs no stream.
+        let operation = staging(order, own).filter(|it| !is_holder || it.source != Source::Holder);
+        operation.map(|it| (it.id, it.source.clone()))
+    };
+    let copied = |order: &VolumeOrder| has_copy(order, own).then_some(());
+    let sent = |order: &VolumeOrder| expects(order, own, Method::VolumeSnapshot).then_some(());
+    tokio::join!(
+        data,
+        context.follow(sent, |()| receive_snapshots(context, inbox).boxed()),
+        context.follow(copied, |()| copies::keep(context).map(|never| match never {}).boxed()),
+        context.follow(staged, |(id, source)| stage(context, inbox, id, source).boxed()),
+    );
+}
+
+/// The operation for which the node `own` is to stage data.
+fn staging(order: &VolumeOrder, own: NodeId) -> Option<&Operation> {
+    order
+        .volume
+        .status
+        .operation
+        .as_ref()
+        .filter(|it| it.target == own && it.step != Step::Activating)
+}
+
+fn has_copy(order: &VolumeOrder, own: NodeId) -> bool {
+    order.volume.status.copies.iter().any(|copy| copy.node_id == own)
+}
+
+async fn stage(context: &Context, inbox: &Inbox, operation: OperationId, source: Source) {
+    if source == Source::Holder {
+        moving::receive(context, operation, &mut *inbox.files.lock().await).await;
+    } else {
+        target::stage(context, operation, source).await;
+    }
+}
+
+/// Receives on one stream at a time. The holder opens a new one only when it has given the old one up.
+async fn receive_snapshots(context: &Context, inbox: &Inbox) {
+    let mut streams = inbox.snapshots.lock().await;
+    let mut next = streams.recv().await;
+    while let Some(stream) = next {
+        let receiving = async {
+            if let Err(err) = copies::receive(context, stream).await {
+                let volume = context.volume().name;
+                tracing::debug!(volume, err = chain(&err), "a stream of snapshots ended");
+            }
+            std::future::pending().await
+        };
+        next = tokio::select! {
+            next = streams.recv() => next,
+            next = receiving => next,
+        };
+    }
+}
