@@ -9,7 +9,7 @@ use bytes::Bytes;
 use shoal_engine::EngineHandle;
 use shoal_model::error::{chain, printable};
 use shoal_model::probe::{Check, ProbeKind};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -22,7 +22,24 @@ const QUOTE_CHARS_MAX: usize = 200;
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
 const USER_AGENT: &str = "shoal-probe";
 
+/// A failure during a freeze for a backup says nothing about the program.
 pub(crate) async fn run(
+    engine: &EngineHandle,
+    container: &str,
+    kind: ProbeKind,
+    check: &Check,
+    limit: Duration,
+) -> Finding {
+    let start = Instant::now();
+    match attempt(engine, container, kind, check, limit).await {
+        Finding::Failed(_) if engine.was_frozen_since(container, start).await => {
+            Finding::Unknown("the container was frozen for a backup".to_owned())
+        }
+        finding => finding,
+    }
+}
+
+async fn attempt(
     engine: &EngineHandle,
     container: &str,
     kind: ProbeKind,

@@ -42,6 +42,7 @@ pub use error::{EngineError, ErrorKind};
 pub use event::{Event, EventType};
 pub use handle::EngineHandle;
 pub use handle::commit::{Commit, TarStream};
+pub use handle::freeze::FreezeError;
 pub use handle::list::{LIST_FILTER_KEYS, NamePatterns};
 pub use host::processes::Process;
 pub use host::tree_size::tree_bytes;

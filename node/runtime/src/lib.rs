@@ -29,7 +29,7 @@ mod stream_fd;
 pub use bundle::{Bundle, BundleError, Exit, LogConfig, Rootfs, ShimSpec, StdioSpec};
 pub use client::{
     AttachInput, AttachOptions, AttachOutput, AttachStreams, EndWatch, ExecExit, ExecHandle,
-    ExecSpec, ExecStdio, Existing, IdleShim, ShimError, ShimHandle, SpawnOptions, StartError,
+    ExecSpec, ExecStdio, Existing, Frozen, IdleShim, ShimError, ShimHandle, SpawnOptions, StartError,
 };
 pub use container::open_subpath;
 pub use failure::{Failure, Stage};

@@ -13,7 +13,7 @@ use shoal_model::Timestamp;
 use shoal_model::spec::Healthcheck;
 use shoal_runtime::{ExecSpec, ExecStdio, ShimHandle};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Bytes of a probe's output that are kept, as in Docker.
 const PROBE_OUTPUT_BYTES_MAX: usize = 4096;
@@ -136,15 +136,15 @@ pub(crate) async fn probe_loop(prober: Prober) {
     }
 }
 
-/// `None` if the shim is at fault or the container is paused. That says nothing about the program,
-/// and an unhealthy task would be replaced.
+/// `None` if the shim is at fault, the container is paused, or a freeze fell into a failed probe. That says nothing
+/// about the program, and an unhealthy task would be replaced.
 pub(crate) async fn run_probe(
     site: &ProbeSite,
     cmd: Vec<String>,
     limit: Duration,
 ) -> Option<HealthProbe> {
     let start = crate::clock::now();
-    let fault = site.shim.fault();
+    let (fault, began) = (site.shim.fault(), Instant::now());
     let (exit_code, output) = match probe_process(site, cmd, limit).await {
         Ok(result) => result,
         Err(reason) => {
@@ -155,6 +155,9 @@ pub(crate) async fn run_probe(
             (PROBE_FAILED, reason)
         }
     };
+    if exit_code != 0 && site.shim.was_frozen_since(began) {
+        return None;
+    }
     Some(HealthProbe { start, end: crate::clock::now(), exit_code, output })
 }
 

@@ -441,6 +441,22 @@ impl Handler<GetShim> for ContainerActor {
     }
 }
 
+/// The shim of a container that runs and was not asked to stop. A freeze would use up the time that it has for that.
+pub(crate) struct GetSteadyShim {
+    /// A program may ignore its stop signal for good, and must still get its backups.
+    pub(crate) may_be_stopping: bool,
+}
+message!(GetSteadyShim => Option<ShimHandle>);
+
+impl Handler<GetSteadyShim> for ContainerActor {
+    type Result = Option<ShimHandle>;
+
+    fn handle(&mut self, message: GetSteadyShim, _: &mut Self::Context) -> Self::Result {
+        let run = self.state.run()?;
+        (run.stop == StopRequest::None || message.may_be_stopping).then(|| run.shim.clone())
+    }
+}
+
 /// The shim of a running container that the daemon is about to end.
 pub(crate) struct Halt;
 message!(Halt => Result<ShimHandle>);

@@ -208,7 +208,7 @@ struct Prepared {
 async fn prepare(input: &StartInput) -> Result<Prepared> {
     let StartInput { env, record, dir, .. } = input;
     let run = record.volume_run();
-    env.gates.enter(run, &record.mounts);
+    env.gates.enter_thawed(run, &record.mounts).await;
     env.gates.check(&record.mounts, run.is_fenced)?;
     load_profile(&record.config.host).await?;
     let image = env.image(&record.image_id)?;

@@ -2,6 +2,7 @@
 
 pub(crate) mod commit;
 pub(crate) mod filters;
+pub(crate) mod freeze;
 pub(crate) mod halt;
 pub(crate) mod handover;
 pub(crate) mod inside;

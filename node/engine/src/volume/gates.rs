@@ -37,12 +37,23 @@ pub(crate) struct Gates {
     /// Has a file for each volume that the managers have confirmed. A reboot empties it.
     confirmed: PathBuf,
     runs: watch::Sender<BTreeMap<ContainerId, (VolumeRun, Vec<String>)>>,
+    /// The volume whose containers are frozen. Starts on it wait.
+    frozen: watch::Sender<Option<String>>,
+}
+
+/// Keeps starts on a volume waiting until it is dropped.
+pub(crate) struct HeldStarts<'a>(&'a watch::Sender<Option<String>>);
+
+impl Drop for HeldStarts<'_> {
+    fn drop(&mut self) {
+        self.0.send_replace(None);
+    }
 }
 
 impl Gates {
     pub(crate) fn new(data_root: &Path, run_root: &Path) -> Self {
         let (volumes, confirmed) = (data_root.join("volumes"), run_root.join("volumes"));
-        Self { volumes, confirmed, runs: watch::Sender::default() }
+        Self { volumes, confirmed, runs: watch::Sender::default(), frozen: watch::Sender::default() }
     }
 
     /// Notes a run until [`Self::leave`].
@@ -51,6 +62,36 @@ impl Gates {
         if !names.is_empty() {
             self.runs.send_modify(|runs| drop(runs.insert(run.container, (run, names))));
         }
+    }
+
+    /// Like [`Self::enter`], once none of the volumes is frozen.
+    pub(crate) async fn enter_thawed(&self, run: VolumeRun, points: &[MountPoint]) {
+        let mut changes = self.frozen.subscribe();
+        loop {
+            {
+                // No freeze can begin while this is borrowed.
+                let frozen = changes.borrow_and_update();
+                if volumes(points).all(|point| Some(&point.name) != frozen.as_ref()) {
+                    return self.enter(run, points);
+                }
+            }
+            // The sender lives as long as `self`.
+            changes.changed().await.ok();
+        }
+    }
+
+    /// Waits for its turn first: one volume is frozen at a time, because a container may have several.
+    pub(crate) async fn hold_starts(&self, name: &str) -> HeldStarts<'_> {
+        let mut changes = self.frozen.subscribe();
+        let take = |frozen: &mut Option<String>| {
+            let is_free = frozen.is_none();
+            frozen.get_or_insert_with(|| name.to_owned());
+            is_free
+        };
+        while !self.frozen.send_if_modified(take) {
+            changes.changed().await.ok();
+        }
+        HeldStarts(&self.frozen)
     }
 
     pub(crate) fn leave(&self, container: ContainerId) {

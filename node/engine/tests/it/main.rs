@@ -7,6 +7,7 @@
 
 mod bench;
 mod containers;
+mod freeze;
 mod objects;
 mod options;
 mod restart;
@@ -23,7 +24,11 @@ fn main() -> ExitCode {
     if std::env::args().nth(1).as_deref() == Some("engine") {
         return restart::engine_process();
     }
+    if std::env::args().nth(1).as_deref() == Some("freezer") {
+        return freeze::engine_process();
+    }
     shared::run_all(&[
+        freeze::TESTS,
         containers::TESTS,
         options::TESTS,
         objects::TESTS,

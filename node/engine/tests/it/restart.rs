@@ -48,7 +48,7 @@ fn survive() {
 }
 
 /// The image store of an engine that has just ended may be let go a moment later.
-async fn reopen(site: &Site) -> EngineHandle {
+pub(crate) async fn reopen(site: &Site) -> EngineHandle {
     for _ in 0..12_000 {
         match EngineHandle::start(site.options()).await {
             Ok(engine) => return engine,
@@ -189,10 +189,10 @@ pub(crate) fn engine_process() -> ExitCode {
     })
 }
 
-fn spawn_engine(site: &Site) -> Child {
+fn spawn_engine(site: &Site, role: &str) -> Child {
     use std::io::BufRead as _;
     let mut child = Command::new(std::env::current_exe().unwrap())
-        .arg("engine")
+        .arg(role)
         .arg(site.path())
         .arg(site.subnet().to_string())
         .stdout(std::process::Stdio::piped())
@@ -213,7 +213,7 @@ fn killed_engine() {
         drop(engine);
         // Instants spread over several starts, ends and removals; each round's delay differs.
         for round in 0..24u64 {
-            let mut child = wait_for_engine(&site).await;
+            let mut child = wait_for_engine(&site, "engine").await;
             tokio::time::sleep(Duration::from_micros(1_700 * round + 300)).await;
             child.kill().unwrap();
             child.wait().unwrap();
@@ -235,14 +235,15 @@ fn killed_engine() {
     });
 }
 
-async fn wait_for_engine(site: &Site) -> Child {
+/// Starts an engine in a process of its own, which plays `role`, and waits until that says that it is ready.
+pub(crate) async fn wait_for_engine(site: &Site, role: &str) -> Child {
     let lock = site.path().join("data/images/lock");
     eventually("the image store is let go", || {
         let file = std::fs::File::open(&lock).map_err(|err| err.to_string())?;
         file.try_lock().map_err(|err| err.to_string())
     })
     .await;
-    spawn_engine(site)
+    spawn_engine(site, role)
 }
 
 fn quarantine() {

@@ -167,6 +167,23 @@ async fn the_fencing_deadline_kills_without_anybody() {
 }
 
 #[tokio::test]
+async fn a_frozen_container_is_thawed_for_the_stop_signal_of_its_fence() {
+    let mut fixture = Fixture::sh("trap 'exit 3' USR1; echo up; while true; do sleep 0.05; done");
+    fixture.shim.fencing_signal = Some(libc::SIGUSR1);
+    let handle = fixture.spawn().await;
+    let mut streams = handle.attach(OUTPUT).await.unwrap();
+    handle.start().await.unwrap();
+    within(streams.output.next()).await.unwrap();
+    let frozen = handle.freeze(Duration::from_secs(600)).await.unwrap();
+    handle.renew_deadline(Some(boottime_ns() + 4_000_000_000)).await.unwrap();
+    let exit = within(handle.wait()).await.unwrap();
+    assert_eq!((exit.code, exit.fenced), (3, true));
+    assert_eq!(frozen.thaw().await.unwrap_err().to_string(), "the container was fenced");
+    handle.delete(false).await.unwrap();
+    fixture.assert_clean();
+}
+
+#[tokio::test]
 async fn the_stop_signal_comes_before_the_fencing_deadline() {
     for (trap, code) in [("exit 3", 3), ("echo", 137)] {
         let mut fixture =

@@ -8,6 +8,7 @@ mod dns;
 mod dockerfile;
 mod grpc;
 mod headers;
+mod mirror;
 mod routing;
 mod tar;
 mod target;
@@ -16,7 +17,7 @@ mod websocket;
 
 pub(crate) use target::Target;
 
-pub(crate) const TARGETS: [Target; 12] = [
+pub(crate) const TARGETS: [Target; 13] = [
     codec::TARGET,
     apply::TARGET,
     tar::TARGET,
@@ -29,4 +30,5 @@ pub(crate) const TARGETS: [Target; 12] = [
     templates::TARGET,
     routing::TARGET,
     headers::TARGET,
+    mirror::TARGET,
 ];

@@ -1,11 +1,10 @@
 //! Tar archives: reading, writing them again, and unpacking them as a layer and as `cp` does.
 
-use super::target::Target;
+use super::target::{Target, fingerprint};
 use shoal_tree::unpack::{UnpackLimits, unpack};
 use shoal_tree::{Clash, Entry, Extractor, Kind, Root, TarReader, TarWriter, read_archive};
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 pub(super) const TARGET: Target = Target {
@@ -103,14 +102,6 @@ fn stays_inside(archive: &[u8]) {
 
     assert_eq!(watched.map(fingerprint), before, "the archive wrote outside of its root");
     shoal_tree::remove_tree(scratch.path()).expect("what was unpacked can be removed");
-}
-
-/// The clock of file times is coarse, so they alone would not show every change.
-fn fingerprint(path: &Path) -> String {
-    let meta = std::fs::symlink_metadata(path).expect("the archive removed a file outside");
-    let owner = (meta.mode(), meta.uid(), meta.gid());
-    let content = (std::fs::read_dir(path).map(Iterator::count).ok(), std::fs::read(path).ok());
-    format!("{:?}", (owner, meta.nlink(), meta.modified().ok(), meta.ctime_nsec(), content))
 }
 
 fn link(path: &str, kind: Kind, target: &[u8]) -> (Entry, Vec<u8>) {

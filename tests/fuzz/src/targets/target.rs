@@ -1,5 +1,6 @@
 //! What a target consists of, and the pieces that targets share.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 /// Separates the parts of an input. Unlike a length in front of each part, it survives the insertion of bytes.
@@ -58,4 +59,12 @@ pub(super) fn hex_lines(folder: &str, suffix: &str) -> Vec<Vec<u8>> {
     let lines = text.lines().filter(|line| !line.starts_with('#'));
     let words = lines.filter_map(|line| line.split(' ').next_back());
     words.map(|word| hex::decode(word).expect("hexadecimal digits")).collect()
+}
+
+/// The clock of file times is coarse, so they alone would not show every change.
+pub(super) fn fingerprint(path: &Path) -> String {
+    let meta = std::fs::symlink_metadata(path).expect("the input removed a file outside");
+    let owner = (meta.mode(), meta.uid(), meta.gid());
+    let content = (std::fs::read_dir(path).map(Iterator::count).ok(), std::fs::read(path).ok());
+    format!("{:?}", (owner, meta.nlink(), meta.modified().ok(), meta.ctime_nsec(), content))
 }

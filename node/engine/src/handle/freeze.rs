@@ -1,0 +1,105 @@
+//! Keeps all containers from writing to a volume for a bounded time.
+//!
+//! Nothing of this is recorded or published: the containers count as running, and their shims thaw them.
+
+use crate::container::lifecycle::{GetShim, GetSteadyShim};
+use crate::handle::EngineHandle;
+use crate::volume::gates::HeldStarts;
+use futures_util::future::{BoxFuture, join_all, try_join_all};
+use shoal_runtime::{ShimError, ShimHandle};
+use std::time::{Duration, Instant};
+use tokio::time::{sleep, timeout};
+
+/// The longest wait for containers that are starting or stopping.
+const STEADY_WAIT_MAX: Duration = Duration::from_secs(120);
+/// The time for one look at the containers, during which other starts wait, and the pause after it.
+const STEADY_LOOK_TIME: Duration = Duration::from_millis(250);
+
+/// Why a volume did not stand still. Its containers run again.
+#[derive(Debug, thiserror::Error)]
+pub enum FreezeError {
+    #[error("the work took longer than {limit:?}")]
+    Overrun { limit: Duration },
+    /// It was stopped, killed or fenced, or has exited. Another attempt may succeed.
+    #[error("container `{container}` did not stay frozen: {reason}")]
+    Broken { container: String, reason: String },
+    #[error("container `{container}` is still starting or stopping after {STEADY_WAIT_MAX:?}")]
+    Unsteady { container: String },
+    #[error("container `{container}` can't be frozen")]
+    Shim {
+        container: String,
+        #[source]
+        err: ShimError,
+    },
+}
+
+impl EngineHandle {
+    /// Runs `work` while every container that mounts the volume is frozen and none starts on it. Also returns for how
+    /// long containers were frozen. At `limit`, or when this is dropped, they are thawed and `work` is dropped.
+    ///
+    /// # Errors
+    /// The volume did not stand still for all of `work`.
+    pub async fn while_frozen<T>(
+        &self,
+        volume: &str,
+        limit: Duration,
+        work: BoxFuture<'_, T>,
+    ) -> Result<(T, Duration), FreezeError> {
+        let (_starts, shims) = self.steady_shims(volume).await?;
+        let start = Instant::now();
+        let failed = |container: &str, err| match (container.to_owned(), err) {
+            _ if start.elapsed() >= limit => FreezeError::Overrun { limit },
+            (container, ShimError::WrongState { message }) => {
+                FreezeError::Broken { container, reason: message }
+            }
+            (container, err) => FreezeError::Shim { container, err },
+        };
+        let frozen_work = async {
+            let freezing: Vec<_> = shims.iter().map(|(_, shim)| shim.freeze(limit)).collect();
+            let mut thawing = Vec::new();
+            for (frozen, (name, _)) in join_all(freezing).await.into_iter().zip(&shims) {
+                let frozen = frozen.map_err(|err| failed(name, err))?;
+                thawing.push(async move { frozen.thaw().await.map_err(|err| failed(name, err)) });
+            }
+            let done = work.await;
+            try_join_all(thawing).await.map(|_| done)
+        };
+        let done = timeout(limit, frozen_work).await.map_err(|_| FreezeError::Overrun { limit })?;
+        Ok((done?, if shims.is_empty() { Duration::ZERO } else { start.elapsed() }))
+    }
+
+    /// Whether [`Self::while_frozen`] had this container frozen at any time after `start`.
+    pub async fn was_frozen_since(&self, container: &str, start: Instant) -> bool {
+        let Ok(entry) = self.entry(container).await else { return false };
+        entry.ask(GetShim("probe")).await.is_ok_and(|shim| shim.was_frozen_since(start))
+    }
+
+    /// Waits until no container on the volume is starting or stopping, and returns their names and shims.
+    async fn steady_shims(
+        &self,
+        volume: &str,
+    ) -> Result<(HeldStarts<'_>, Vec<(String, ShimHandle)>), FreezeError> {
+        let (gates, start) = (&self.engine.env.gates, Instant::now());
+        'look: loop {
+            let (held, mut shims) = (gates.hold_starts(volume).await, Vec::new());
+            for run in gates.runs(volume) {
+                let (id, is_late) = (run.container.to_string(), start.elapsed() > STEADY_WAIT_MAX);
+                let asking = async {
+                    let entry = self.entry(&id).await.ok()?;
+                    let shim = entry.address.send(GetSteadyShim { may_be_stopping: is_late }).await.ok()??;
+                    Some((entry.info().name.clone(), shim))
+                };
+                if let Ok(Some(found)) = timeout(STEADY_LOOK_TIME, asking).await {
+                    shims.push(found);
+                } else if is_late {
+                    return Err(FreezeError::Unsteady { container: id });
+                } else {
+                    drop(held);
+                    sleep(STEADY_LOOK_TIME).await;
+                    continue 'look;
+                }
+            }
+            return Ok((held, shims));
+        }
+    }
+}
