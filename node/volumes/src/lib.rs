@@ -13,6 +13,7 @@ mod jobs;
 mod keeper;
 mod moving;
 mod pipe;
+mod still;
 mod target;
 mod worker;
 
