@@ -79,6 +79,7 @@ mod socket;
 mod spaces;
 mod spreading;
 mod stacks;
+mod standbys;
 mod stories;
 mod stubborn;
 mod systemd;

@@ -143,6 +143,11 @@ fn story(line: &str) {
 /// an [`act`], and is answered with the id of that host's first process when that is done.
 pub(crate) async fn tell(test: &mut TestCluster, line: &str, variables: &[(&str, String)]) {
     test.allow_slow_restarts().await;
+    play(test, line, variables).await;
+}
+
+/// As [`tell`], with the cluster's time limits as they are.
+pub(crate) async fn play(test: &mut TestCluster, line: &str, variables: &[(&str, String)]) {
     let (name, arguments) = line.split_once(' ').unwrap_or((line, ""));
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("it/stories/{name}.sh"));
     let (errors, first) = (test.dir().join("errors"), test.cluster().host("manager1").unwrap());

@@ -5,6 +5,7 @@
 //! picks a holder, and deletes only data that it has staged itself or that an order names.
 
 mod context;
+mod copies;
 mod error;
 mod feed;
 mod former;

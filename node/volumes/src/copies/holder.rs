@@ -46,9 +46,8 @@ struct Holder<'a> {
 
 async fn run(ctx: &Context) -> Result<Infallible> {
     let name = ctx.volume().name;
-    let local = ctx.engine.volume_local(&name).await?;
-    let home = local.and_then(|it| Some(it.data.parent()?.to_owned()));
-    let home = home.ok_or_else(|| VolumeError::Failed(format!("volume `{name}` is missing")))?;
+    let mut home = ctx.engine.volume_inspect(&name).await?.mountpoint;
+    home.pop();
     let store = blocking(move || Ok(Store::open(&home)?)).await?;
     let pins = store.snapshots().into_iter().take(INHERITED_MAX).map(Arc::new).collect();
     let used_until = Arc::new(Mutex::new(Instant::now()));
@@ -83,6 +82,10 @@ impl Holder<'_> {
             grown?;
             let text = "the volume is too full for snapshots; free space, or raise `--size`";
             return Err(VolumeError::Failed(text.to_owned()));
+        }
+        if self.snapshots.is_none() {
+            // Once a copy exists, the volume may fail over while this machine is off.
+            self.ctx.engine.volume_confirm(&volume.name).await?;
         }
         if self.due_in(policy.every).is_zero() {
             self.refresh().await?;

@@ -9,8 +9,3 @@ mod wire;
 
 pub(crate) use holder::send;
 pub(crate) use standby::{forget, keep, promote, receive};
-
-/// Whether this node can hold a volume with copies, or a copy.
-pub fn support(engine: &shoal_engine::EngineHandle) -> shoal_model::volume::BtrfsSupport {
-    shoal_engine::btrfs::support(&engine.options().data_root)
-}

@@ -87,6 +87,7 @@ const PACKAGES: &[(&str, &str)] = &[
     ("iproute2", "ip"),
     ("util-linux", "nsenter"),
     ("e2fsprogs", "mkfs.ext4"),
+    ("btrfs-progs", "mkfs.btrfs"),
     ("nginx", "nginx"),
     ("redis-server", "redis-server"),
     ("etcd-server", "etcd"),
@@ -113,6 +114,8 @@ const LONG_PACKAGES: &[(&str, &str)] = &[
     ("haproxy", "haproxy"),
     ("mosquitto", "mosquitto"),
     ("knot", "knotd"),
+    ("sqlite3", "sqlite3"),
+    ("rsync", "rsync"),
     ("mosquitto-clients", "mosquitto_pub"),
     ("dpkg-dev", "dpkg-scanpackages"),
 ];

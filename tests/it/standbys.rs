@@ -1,0 +1,78 @@
+//! Standby copies of volumes, and failover. The script is `stories/standbys.sh`.
+
+use crate::harness::{with_cluster, within};
+use crate::stories::play;
+use std::time::Duration;
+
+#[test]
+fn root_a_volume_fails_over_on_the_operators_word_and_its_old_data_is_kept_aside() {
+    story(1, 2, "by_hand");
+}
+
+#[test]
+#[ignore = "long: waits for a fence"]
+fn root_a_volume_fails_over_by_itself_and_never_has_two_writers() {
+    story(1, 3, "cut_cable");
+}
+
+#[test]
+#[ignore = "long: run by `cargo xtask long`"]
+fn root_copies_are_quiet_when_idle_keep_their_bandwidth_and_leave_the_task_its_room() {
+    story(1, 3, "idle dead_standby bandwidth room");
+}
+
+#[test]
+#[ignore = "long: many restarts"]
+fn root_copies_and_failovers_outlast_crashes_power_cuts_and_leaders() {
+    story(3, 3, "faults");
+}
+
+#[test]
+#[ignore = "long: run by `cargo xtask long`"]
+fn root_a_node_without_room_or_with_a_damaged_image_never_has_an_empty_volume() {
+    story(1, 2, "full_disk damaged_image");
+}
+
+#[test]
+#[ignore = "long: run by `cargo xtask long`"]
+fn root_hostile_snapshots_reach_nothing_and_never_count() {
+    story(1, 2, "on_btrfs hostile");
+}
+
+#[test]
+#[ignore = "long: run by `cargo xtask long`"]
+fn root_volumes_on_a_btrfs_data_root_are_subvolumes_and_fail_over_without_an_image() {
+    story(1, 3, "on_btrfs native");
+}
+
+/// `FAILOVERS` is their number.
+#[test]
+#[ignore = "long: thirty failovers"]
+fn root_postgresql_and_sqlite_keep_every_row_of_the_copy_in_random_failovers() {
+    story(1, 3, "databases");
+}
+
+/// `PGBENCH_SCALE` sets the size; 68 is 1 GiB. `--nocapture` shows the figures.
+#[test]
+#[ignore = "long: a benchmark"]
+fn root_copies_of_postgresql_are_measured_beside_rsync() {
+    story(1, 2, "measure");
+}
+
+fn story(managers: u8, workers: u8, parts: &str) {
+    with_cluster(managers, workers, async |test| {
+        test.fence_quickly().await;
+        play(test, &format!("standbys {parts}"), &[]).await;
+        for number in 1..=workers {
+            test.cluster_mut().host_mut(&format!("worker{number}")).unwrap().kill().await.unwrap();
+        }
+        let own = test.dir().file_name().unwrap().to_string_lossy().into_owned();
+        within(Duration::from_secs(60), "a power cut leaves no loop device", async || {
+            let devices = std::fs::read_dir("/sys/block").unwrap().flatten();
+            let mut files = devices
+                .filter_map(|it| std::fs::read_to_string(it.path().join("loop/backing_file")).ok());
+            files.find(|it| it.contains(&own)).map_or(Ok(()), Err)
+        })
+        .await;
+    });
+}
