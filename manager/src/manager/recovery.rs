@@ -133,14 +133,15 @@ pub struct Recovery {
 
 impl Recovery {
     /// Makes the node that signed the request the only manager, and all other managers workers. A key that `state`
-    /// does not know becomes a new node. The unlock key that its files are `sealed_with` stays in force. So does its
-    /// `present` certificate, if it will do and only an external authority could sign another.
+    /// does not know becomes a new node, with `availability`. The unlock key that its files are `sealed_with` stays in
+    /// force. So does its `present` certificate, if it will do and only an external authority could sign another.
     ///
     /// # Errors
     /// See [`RecoveryError`].
     pub async fn plan(
         mut state: State,
         (signing_request_der, addr): (&[u8], SocketAddr),
+        availability: Availability,
         sealed_with: Option<UnlockKey>,
         present: Option<&Identity>,
         clock: &dyn WallClock,
@@ -159,7 +160,7 @@ impl Recovery {
         let role = NodeRole::Manager;
         let mut actions: Vec<_> = state.nodes().filter_map(|node| recast(node, node_id)).collect();
         if known.is_none() {
-            let node = new_node(node_id, digest, role, Availability::Active);
+            let node = new_node(node_id, digest, role, availability);
             actions.push(StoreAction::Create(Object::Node(Box::new(node))));
         }
         let mut next = Cluster::clone(&cluster);

@@ -78,6 +78,11 @@ impl ImageStore {
         self.archive(selection.into(), &[]).map(|(_, archive)| archive)
     }
 
+    /// The archive of the images with these ids, each under these names.
+    pub fn save_each(&self, images: BTreeMap<Digest, BTreeSet<Reference>>) -> Result<Archive, ResolveError> {
+        self.archive(images, &[]).map(|(_, archive)| archive)
+    }
+
     fn archive(
         &self,
         selection: BTreeMap<Digest, BTreeSet<Reference>>,

@@ -54,6 +54,9 @@ struct Inner {
 /// The digest of an image, and for each node the bytes that it lacked.
 pub type Pushed = (Digest, Vec<Result<u64, RpcError>>);
 
+/// The id of an image, and its tags.
+pub type Gathered = (Digest, Vec<Reference>);
+
 type Turn = tokio::sync::Mutex<Option<(Order, Failure)>>;
 
 impl std::fmt::Debug for Spread {
@@ -304,6 +307,32 @@ impl Spread {
                 taken = join_all(each) => Ok((image.clone(), taken)),
                 never = renew => never,
             }
+        })
+    }
+
+    /// Brings the image of a service to this manager for a backup, unless a registry has it. Returns its id, and the
+    /// tags that it is to be restored with.
+    pub fn gather<'a>(&'a self, name: &'a Reference) -> BoxFuture<'a, Result<Option<Gathered>, RpcError>> {
+        Box::pin(async move {
+            let image = match name.digest() {
+                Some(digest) => digest.clone(),
+                None => match self.resolve(name.clone(), None).await? {
+                    Some(made) => made.digest,
+                    None => return Ok(None),
+                },
+            };
+            let lacking = |why: &str| RpcError::new(ErrorCode::NotFound, why);
+            let is_home_made: Option<bool> = self.link()?.ask(ImageRequest::IsHomeMade(image.clone())).await?;
+            if !is_home_made.ok_or_else(|| lacking("no node that is up has it"))? {
+                return Ok(None);
+            }
+            let store = self.0.engine.image_store();
+            if store.listed_as(&image).is_none() {
+                self.take(TakeImage { name: name.with_digest(image.clone()), image: image.clone() }).await?;
+            }
+            let (id, mut tags) = store.listed_as(&image).ok_or_else(|| lacking("an archive would change its digest"))?;
+            tags.extend(name.digest().is_none().then(|| name.clone()));
+            Ok(Some((id, tags)))
         })
     }
 

@@ -11,7 +11,7 @@ use shoal_manager::consensus::Leadership;
 use shoal_manager::manager::{ManagerError, Recovery};
 use shoal_manager::{ManagerHandle, Start, store};
 use shoal_model::rpc::{ErrorCode, RpcError};
-use shoal_model::{ClusterSpec, NodeId, NodeRole};
+use shoal_model::{Availability, ClusterSpec, NodeId, NodeRole};
 use shoal_transport::{Identity, NodeKey};
 use shoal_wire::v1::cluster::StateSummary;
 use std::net::SocketAddr;
@@ -143,7 +143,7 @@ async fn take_over(
     state: store::State,
 ) -> Result<NodeId, LifecycleError> {
     let key = node.files.identity.load_or_make_key()?;
-    let (plan, identity) = plan(node, state, &key, member.advertise).await?;
+    let (plan, identity) = plan(node, state, &key, member.advertise, Availability::Active).await?;
     write(node, &plan)?;
     node.files.identity.store(&identity)?;
     member.ports.identity().swap(Some(identity));
@@ -159,12 +159,14 @@ pub(super) async fn plan(
     state: store::State,
     key: &NodeKey,
     advertise: SocketAddr,
+    availability: Availability,
 ) -> Result<(Recovery, Identity), LifecycleError> {
     let (clock, ids) = (node.machine.wall_clock(), node.machine.ids());
     let present = node.state.get().member().and_then(|member| member.ports.identity().current());
     let plan = Recovery::plan(
         state,
         (&key.signing_request()?, advertise),
+        availability,
         node.files.keys.unlock_key(),
         present.as_ref(),
         &*clock,

@@ -71,6 +71,17 @@ impl ImageStore {
         }))
     }
 
+    /// The id and the tags of the image whose own manifest or index has this digest.
+    pub fn listed_as(&self, image: &Digest) -> Option<(Digest, Vec<Reference>)> {
+        let index = self.inner.index();
+        let is_own = |id: &&Digest| {
+            index.images.get(*id).is_some_and(|it| it.manifest == *image) || index.indexes(id).any(|it| it == image)
+        };
+        let id = index.pinned(image).filter(is_own)?;
+        let tags = index.names.iter().filter(|(_, named)| *named == id);
+        Some((id.clone(), tags.map(|(name, _)| name.clone()).collect()))
+    }
+
     /// Percent of the store's file system that are in use: of its space or its inodes, whichever is more. Blocks.
     pub fn disk_percent(&self) -> Option<u64> {
         let disk = nix::sys::statvfs::statvfs(self.inner.content.root()).ok()?;

@@ -1,0 +1,93 @@
+//! The backups of the cluster's own state in a repository.
+
+use crate::cluster::{self, ask};
+use crate::convert::volume::{write_backup, write_failure};
+use crate::edge::caller::Permission::{Read, Write};
+use crate::edge::table::Route;
+use crate::edge::v1::{V1, v1};
+use crate::error::{ApiError, ApiResult};
+use crate::ops::{InitOptions, StateRepository};
+use crate::state::Api;
+use shoal_model::Availability;
+use shoal_model::control::request::{BackUpCluster, SetClusterBackup};
+use shoal_model::schedule::{Overlap, Schedule};
+use shoal_model::volume::credentials::Credentials;
+use shoal_model::volume::policy::{CLUSTER_SECRET_DEFAULT, ClusterBackupPolicy};
+use shoal_model::volume::{Repository, Retention};
+use shoal_model::zone::Zone;
+use shoal_wire::v1::cluster::{RestoreQuery, StateSummary};
+use shoal_wire::v1::cluster_backup as wire;
+use shoal_wire::v1::volume::NewBackup;
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        v1(&wire::INSPECT, Read, inspect),
+        v1(&wire::SET_POLICY, Write, set_policy),
+        v1(&wire::TURN_OFF, Write, turn_off),
+        v1(&wire::BACK_UP, Write, back_up),
+        v1(&wire::RESTORE, Write, restore),
+    ]
+}
+
+async fn inspect(api: Api, _: V1) -> ApiResult<wire::ClusterBackups> {
+    let cluster = cluster::cluster(&api).await?;
+    let policy = cluster.backup_policy.map(|it| wire::ClusterBackupPolicy {
+        to: it.repository.location,
+        secret: Some(it.repository.secret),
+        schedule: it.schedule.map(|it| it.times),
+        keep_last: it.keep.last,
+        keep_hourly: it.keep.hourly,
+        keep_daily: it.keep.daily,
+        keep_weekly: it.keep.weekly,
+        keep_monthly: it.keep.monthly,
+        keep_yearly: it.keep.yearly,
+    });
+    Ok(wire::ClusterBackups {
+        policy,
+        running_backup: cluster.backups.wanted.map(|id| id.to_string()),
+        last_backup: cluster.backups.last_success.as_ref().map(write_backup),
+        failed_backup: cluster.backups.last_failure.as_ref().map(write_failure),
+    })
+}
+
+async fn set_policy(api: Api, call: V1<(), wire::ClusterBackupPolicy>) -> ApiResult<()> {
+    let it = call.body;
+    let secret = it.secret.unwrap_or_else(|| CLUSTER_SECRET_DEFAULT.to_owned());
+    let policy = ClusterBackupPolicy {
+        repository: Repository { location: it.to, secret },
+        schedule: it.schedule.map(|times| Schedule { times, zone: Zone::named(""), overlap: Overlap::Skip }),
+        keep: Retention {
+            last: it.keep_last,
+            hourly: it.keep_hourly,
+            daily: it.keep_daily,
+            weekly: it.keep_weekly,
+            monthly: it.keep_monthly,
+            yearly: it.keep_yearly,
+        },
+    };
+    ask(&api, SetClusterBackup(Some(Box::new(policy)))).await
+}
+
+async fn turn_off(api: Api, _: V1) -> ApiResult<()> {
+    ask(&api, SetClusterBackup(None)).await
+}
+
+async fn back_up(api: Api, call: V1<(), NewBackup>) -> ApiResult<()> {
+    let id = call.body.id.parse().map_err(|err| ApiError::field("ID", err))?;
+    ask(&api, BackUpCluster(id)).await
+}
+
+async fn restore(api: Api, call: V1<RestoreQuery, wire::StateSource>) -> ApiResult<StateSummary> {
+    let (RestoreQuery { dry_run, listen_addr, advertise_addr }, body) = (call.query, call.body);
+    let credentials = Credentials::parse(body.credentials.0.as_bytes());
+    let credentials = credentials.map_err(|why| ApiError::field("Credentials", why))?;
+    let options = (!dry_run).then(|| InitOptions {
+        listen_addr: listen_addr.unwrap_or_default(),
+        advertise_addr: advertise_addr.unwrap_or_default(),
+        // A global service would otherwise start here at once, on a new and empty volume.
+        availability: Availability::Pause,
+        ..InitOptions::default()
+    });
+    let from = StateRepository { location: body.from, credentials, snapshot: body.snapshot };
+    Ok(api.cluster.restore_from(from, options).await?)
+}

@@ -1,0 +1,146 @@
+//! Backs the cluster's own state up while this node leads, and restores it from a repository.
+
+use crate::lifecycle::Lifecycle;
+use shoal_agent::images::Spread;
+use shoal_api::{InitOptions, StateRepository};
+use shoal_engine::EngineHandle;
+use shoal_manager::ManagerHandle;
+use shoal_manager::consensus::IdSource as _;
+use shoal_manager::manager::{RandomIds, write_backup};
+use shoal_manager::store::State;
+use shoal_model::control::ControlRequest;
+use shoal_model::control::request::{BackUpCluster, EndClusterBackup};
+use shoal_model::error::{chain, printable};
+use shoal_model::reference::Reference;
+use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_model::volume::status::MadeBackup;
+use shoal_model::{NodeId, OperationId, Timestamp};
+use shoal_volumes::VolumeError;
+use shoal_volumes::cluster_backup::{self, Contents, Found, SealedState};
+use shoal_wire::v1::cluster::StateSummary;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+use tokio::time::sleep;
+
+/// How often the daemon looks whether a backup is due, or still wanted. That reads only its own memory.
+const PERIOD: Duration = Duration::from_millis(500);
+/// The most that the store keeps of a failure or a warning.
+const TEXT_CHARS_MAX: usize = 1000;
+
+/// The parts of the daemon that the backups need.
+pub(crate) struct ClusterBackups<'a> {
+    pub(crate) lifecycle: &'a Lifecycle,
+    pub(crate) engine: &'a EngineHandle,
+    pub(crate) spread: &'a Spread,
+}
+
+impl ClusterBackups<'_> {
+    /// Never returns. A backup stays wanted in the store until its end is recorded, so a new leader makes it again.
+    pub(crate) async fn run(&self) {
+        loop {
+            sleep(PERIOD).await;
+            let Some((manager, node_id)) = self.leader() else { continue };
+            let state = manager.store().view();
+            let request: ControlRequest = match wanted(&state) {
+                None if is_due(&state) => BackUpCluster(OperationId::from_bits(RandomIds.bits())).into(),
+                None => continue,
+                Some(id) => tokio::select! {
+                    made = self.make(state, node_id) => {
+                        let outcome = made.map_err(|why| printable(&why, TEXT_CHARS_MAX));
+                        match &outcome {
+                            Ok(made) => tracing::info!(snapshot = made.snapshot, "the cluster's state was backed up"),
+                            Err(err) => tracing::error!(err, "failed to back up the cluster's state"),
+                        }
+                        EndClusterBackup { id, outcome }.into()
+                    }
+                    () = self.unwanted(id) => continue,
+                },
+            };
+            if let Err(err) = manager.control().answer(node_id, request).await {
+                tracing::debug!(%err, "failed to record a step of the cluster's backup");
+            }
+        }
+    }
+
+    fn leader(&self) -> Option<(ManagerHandle, NodeId)> {
+        let leads = |(manager, _): &(ManagerHandle, _)| manager.consensus().leadership().borrow().is_leader();
+        self.lifecycle.state().require_manager().ok().filter(leads)
+    }
+
+    async fn unwanted(&self, id: OperationId) {
+        while self.leader().is_some_and(|(manager, _)| wanted(&manager.store().view()) == Some(id)) {
+            sleep(PERIOD).await;
+        }
+    }
+
+    async fn make(&self, state: Arc<State>, node_id: NodeId) -> Result<MadeBackup, String> {
+        let cluster = state.cluster().ok_or("the state holds no cluster")?;
+        let policy = cluster.backup_policy.as_ref().ok_or("the backups were turned off")?;
+        let (credentials, at) = (state.credentials_of(&policy.repository)?, SystemTime::now().into());
+        // The state is worth more than any image, so it is backed up without those that can't be had.
+        let (mut images, mut lacking) = (BTreeMap::<_, BTreeSet<_>>::new(), Vec::new());
+        for (name, is_present) in image_names(&state) {
+            match self.spread.gather(&name).await {
+                Ok(Some((id, tags))) => images.entry(id).or_default().extend(tags),
+                Err(err) if is_present => lacking.push(format!("`{}`: {err}", name.familiar())),
+                Ok(None) | Err(_) => {}
+            }
+        }
+        let warning = (!lacking.is_empty()).then(|| format!("it lacks images: {}", lacking.join("; ")));
+        let (view, key) = (Arc::clone(&state), RandomIds.unlock_key());
+        let seal = move || write_backup(&view, &key).map(|bytes| SealedState { key, bytes });
+        let sealed = shoal_spawn::spawn_blocking(seal).await.map_err(|err| chain(&err))?;
+        let contents = Contents {
+            state: sealed.map_err(|err| chain(&err))?,
+            at,
+            images,
+            warning: warning.map(|text| printable(&text, TEXT_CHARS_MAX)),
+        };
+        let made = cluster_backup::write((self.engine, node_id), (cluster, policy), &credentials, contents);
+        made.await.map_err(|err| chain(&err))
+    }
+
+    /// Checks a backup. With `options`, loads its images, and makes this node the only manager of its cluster.
+    pub(crate) async fn restore(&self, from: StateRepository, options: Option<InitOptions>) -> Result<StateSummary, RpcError> {
+        let failed = |err: VolumeError| RpcError::new(ErrorCode::FailedPrecondition, chain(&err));
+        let found = Found::find(&from.location, &from.credentials, from.snapshot.as_deref()).await.map_err(failed)?;
+        let SealedState { key, bytes } = found.state().await.map_err(failed)?;
+        let summary = self.lifecycle.restore(bytes.clone(), key.clone(), None).await?;
+        if options.is_none() {
+            return Ok(summary);
+        }
+        // Loading moves tags, which a refused command must not do.
+        if self.lifecycle.state().require_member().is_ok() {
+            let text = "this node is in a cluster: restore from a repository on a machine that is in none";
+            return Err(RpcError::new(ErrorCode::FailedPrecondition, text));
+        }
+        // The images come first: until the state is in place, the command can be repeated.
+        found.load_images(self.engine).await.map_err(failed)?;
+        self.lifecycle.restore(bytes, key, options).await
+    }
+}
+
+fn wanted(state: &State) -> Option<OperationId> {
+    state.cluster()?.backups.wanted
+}
+
+fn is_due(state: &State) -> bool {
+    let next = state.cluster().and_then(|cluster| {
+        cluster.backup_policy.as_ref()?.schedule.as_ref()?.next_after(cluster.backups.handled_until)
+    });
+    next.is_some_and(|next| next <= Timestamp::from(SystemTime::now()))
+}
+
+/// The images that services run or can roll back to, each with whether one runs it.
+fn image_names(state: &State) -> BTreeMap<Reference, bool> {
+    let services = || state.services().filter(|it| !it.pending_delete);
+    let all = services().flat_map(|it| it.specs()).map(|spec| (spec, false));
+    let specs = all.chain(services().map(|it| (&it.spec, true)));
+    let mut names = BTreeMap::new();
+    for (spec, is_present) in specs {
+        let images = spec.task.container.images().filter_map(|it| Reference::parse(it).ok());
+        names.extend(images.map(|name| (name, is_present)));
+    }
+    names
+}

@@ -1,0 +1,198 @@
+//! Backups of volumes: making, listing and restoring them. See docs/guides/backups.md.
+
+use crate::context::{Context, REASON_CHARS_MAX};
+use crate::error::{Result, VolumeError};
+use crate::restic::{Content, Restic, Snapshot, warn};
+use crate::still;
+use shoal_engine::EngineHandle;
+use shoal_model::error::{chain, printable};
+use shoal_model::volume::credentials::Credentials;
+use shoal_model::volume::feed::{BackupQuery, ListedBackup};
+use shoal_model::volume::status::{BackupChoice, MadeBackup};
+use shoal_model::volume::{BackupPolicy, Layout, Repository, Volume};
+use shoal_spawn::JoinHandle;
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+
+/// The tag of every backup of a volume.
+const TAG: &str = "shoal-volume";
+/// The keys of the tags with the volume's name and its id.
+const NAME: &str = "volume";
+const ID: &str = "volume-id";
+/// The longest time for a command before or after a backup. It may write the dump of a large database.
+const COMMAND_TIME_MAX: Duration = Duration::from_secs(6 * 3600);
+/// The time in which the node that might create a repository until now has heard that it must stop.
+const HANDOVER: Duration = Duration::from_secs(2);
+/// How often a node looks whether another has created the repository.
+const CREATION_PERIOD: Duration = Duration::from_secs(3);
+/// The most backups in a list, which travels in one frame.
+const LISTED_MAX: usize = 20_000;
+
+/// Backs the volume up by its policy, and removes the backups that it does not keep.
+pub(crate) async fn make(context: &Context) -> Result<MadeBackup> {
+    let (volume, credentials) = (context.volume(), context.order.borrow().backup_credentials.clone());
+    let turned_off = || VolumeError::Failed("the backups were turned off".to_owned());
+    let policy = volume.policy.backup.as_ref().ok_or_else(turned_off)?;
+    let restic = open(&policy.repository, credentials)?.on_node(context.node_id);
+    restic.keep_out_of(context.data_root()).await?;
+    let local = context.engine.volume_local(&volume.name).await?.filter(|it| it.is_on_disk);
+    let local = local.ok_or_else(|| {
+        VolumeError::Failed(format!("the data of volume `{}` is not in its node's data root", volume.name))
+    })?;
+    // No task is disturbed for a repository that does not open.
+    prepare(context, &restic).await?;
+    let tags = [TAG.to_owned(), format!("{NAME}={}", volume.name), format!("{ID}={}", volume.id)];
+    let commands = Commands::begin(&context.engine, &volume, policy).await?;
+    let (mut made, after) = if policy.pause_max.is_zero() && local.layout == Layout::Directory {
+        let made = restic.back_up(Content::Live(&local.data), &tags, SystemTime::now().into()).await;
+        let after = commands.end().await;
+        (made?, after)
+    } else {
+        let still = still::take(&context.engine, &volume.name, &context.scratch(), policy.pause_max).await;
+        let (at, after) = (SystemTime::now().into(), commands.end().await);
+        let still = still.map_err(|err| VolumeError::Failed(chain(&err)))?;
+        let (made, pause) = (restic.back_up(Content::Still(still.path()), &tags, at).await, still.pause());
+        still.remove().await;
+        (MadeBackup { pause, ..made? }, after)
+    };
+    if let Err(err) = after {
+        warn(&mut made, chain(&err));
+    }
+    restic.thin(&tags[2], policy.keep, &volume.status.backups, &mut made).await;
+    Ok(made)
+}
+
+/// Fills the empty `dir` with the chosen backup.
+pub(crate) async fn stage(context: &Context, repository: &Repository, choice: &BackupChoice, dir: &Path) -> Result<()> {
+    let restic = open(repository, context.order.borrow().restore_credentials.clone())?;
+    let snapshots = restic.snapshots(&format!("{NAME}={}", choice.volume)).await?;
+    let chosen = choose(&snapshots, choice).map_err(|why| {
+        VolumeError::Failed(format!("repository `{}` has {why}", repository.location))
+    })?;
+    restic.restore(chosen, dir).await
+}
+
+/// The backups of volumes in a repository, the oldest first.
+///
+/// # Errors
+/// The repository does not open.
+pub async fn list(query: BackupQuery) -> Result<Vec<ListedBackup>> {
+    let tag = query.volume.as_ref().map_or(TAG.to_owned(), |name| format!("{NAME}={name}"));
+    let snapshots = Restic::new(&query.repository.location, &query.credentials)?.snapshots(&tag).await?;
+    if snapshots.len() > LISTED_MAX {
+        return Err(VolumeError::Failed(format!(
+            "repository `{}` has more than {LISTED_MAX} backups: name a volume, or keep fewer",
+            query.repository.location
+        )));
+    }
+    let listed = |it: Snapshot| {
+        let (volume, volume_id) = (it.tag(NAME)?, it.tag(ID).and_then(|id| id.parse().ok()));
+        Some(ListedBackup { volume, volume_id, snapshot: it.id, at: it.at, host: it.host })
+    };
+    Ok(snapshots.into_iter().filter_map(listed).collect())
+}
+
+fn open(repository: &Repository, credentials: Option<Credentials>) -> Result<Restic> {
+    let missing = || VolumeError::Unavailable(format!("secret `{}` has not arrived", repository.secret));
+    Restic::new(&repository.location, &credentials.ok_or_else(missing)?)
+}
+
+/// Returns once the repository exists and opens. The leader says which node may create it.
+async fn prepare(context: &Context, restic: &Restic) -> Result<()> {
+    let mut order = context.order.clone();
+    while !restic.exists().await? {
+        let backups = context.volume().status.backups;
+        if restic.is_folder() {
+            return restic.create(&backups).await;
+        }
+        let is_allowed = async { order.wait_for(|it| it.may_create_repository).await.is_ok() };
+        if timeout(CREATION_PERIOD, is_allowed).await != Ok(true) {
+            continue;
+        }
+        let create = async {
+            sleep(HANDOVER).await;
+            restic.create(&backups).await
+        };
+        tokio::select! {
+            created = create => return created,
+            () = async { drop(order.wait_for(|it| !it.may_create_repository).await) } => {}
+        }
+    }
+    Ok(())
+}
+
+/// The newest of the snapshots that fit, or what the repository has instead.
+fn choose<'a>(snapshots: &'a [Snapshot], choice: &BackupChoice) -> Result<&'a Snapshot, String> {
+    let (name, id) = (&choice.volume, choice.volume_id.map(|id| id.to_string()));
+    let fits = |it: &&Snapshot| match &choice.snapshot {
+        Some(start) => it.id.starts_with(start),
+        None => choice.at.is_none_or(|at| it.at <= at) && (id.is_none() || it.tag(ID) == id),
+    };
+    let mut fitting = snapshots.iter().rev().filter(fits);
+    let newest = fitting.next().ok_or_else(|| format!("no such backup of volume `{name}`: see `shoal volume backups`"))?;
+    match fitting.any(|other| choice.snapshot.is_some() || other.tag(ID) != newest.tag(ID)) {
+        true => Err(format!("several backups of volumes named `{name}` that fit: choose one with `--snapshot`")),
+        false => Ok(newest),
+    }
+}
+
+/// The time between a policy's two commands. The second one also runs if the first has failed, or this is dropped.
+struct Commands {
+    reading: oneshot::Sender<()>,
+    after: JoinHandle<Result<()>>,
+}
+
+impl Commands {
+    async fn begin(engine: &EngineHandle, volume: &Volume, policy: &BackupPolicy) -> Result<Self> {
+        let (engine, name, policy) = (engine.clone(), volume.name.clone(), policy.clone());
+        let ((reading, read), (began, before)) = (oneshot::channel(), oneshot::channel());
+        let after = shoal_spawn::spawn(async move {
+            drop(began.send(run(&engine, &name, "before", policy.before).await));
+            // The sender only ever closes.
+            read.await.unwrap_or(());
+            run(&engine, &name, "after", policy.after).await
+        });
+        let commands = Self { reading, after };
+        match before.await.unwrap_or_else(|_| Err(stopping())) {
+            Ok(()) => Ok(commands),
+            Err(err) => {
+                drop(commands.end().await);
+                Err(err)
+            }
+        }
+    }
+
+    async fn end(self) -> Result<()> {
+        drop(self.reading);
+        self.after.await.map_err(|_| stopping())?
+    }
+}
+
+/// Runs a shell command in a task that mounts the volume.
+async fn run(engine: &EngineHandle, volume: &str, when: &str, command: Option<String>) -> Result<()> {
+    let Some(command) = command else { return Ok(()) };
+    let failed = |why: String| {
+        tracing::warn!(volume, when, why, "the command of a backup has failed");
+        VolumeError::Failed(format!("the command {when} the backup has failed: {why}"))
+    };
+    let mut tasks = Vec::new();
+    for run in engine.volume_runs(volume).into_iter().filter(|it| it.is_task) {
+        tasks.extend(engine.inspect(&run.container.to_string()).await);
+    }
+    // A task that only reads the volume is hardly the one with the database.
+    let task = tasks.iter().max_by_key(|it| it.mounts.iter().any(|mount| mount.name == volume && mount.writable));
+    let task = task.ok_or_else(|| failed(format!("no running task mounts volume `{volume}`")))?;
+    let shell = vec!["/bin/sh".to_owned(), "-c".to_owned(), command];
+    let ran = engine.probe(&task.id.to_string(), shell, COMMAND_TIME_MAX).await.map_err(|err| failed(chain(&err)))?;
+    match (ran.exit_code, printable(&ran.output, REASON_CHARS_MAX)) {
+        (0, _) => Ok(()),
+        (-1, output) => Err(failed(output.replace("Health check", "it"))),
+        (code, output) => Err(failed(format!("exit code {code}: {output}"))),
+    }
+}
+
+fn stopping() -> VolumeError {
+    VolumeError::Unavailable("the daemon is stopping".to_owned())
+}

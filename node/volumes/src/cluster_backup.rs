@@ -1,0 +1,164 @@
+//! The cluster's own state in a repository, with the images that no registry has.
+//!
+//! A snapshot is one tar file: `backup.key` and `cluster.bak`, as `shoal swarm restore --key-file` takes them, and then
+//! the entries of an image archive. It is streamed in both directions. So it needs no room on a manager's disk, and
+//! leaves nothing there that autolock would have to seal.
+
+use crate::error::{Result, VolumeError};
+use crate::restic::{Content, Restic, Snapshot, warn};
+use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine as _};
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::{StreamExt as _, stream};
+use shoal_engine::EngineHandle;
+use shoal_image::ProgressSink;
+use shoal_model::cluster::{Redacted, UnlockKey};
+use shoal_model::digest::Digest;
+use shoal_model::error::chain;
+use shoal_model::reference::Reference;
+use shoal_model::volume::credentials::Credentials;
+use shoal_model::volume::policy::ClusterBackupPolicy;
+use shoal_model::volume::status::MadeBackup;
+use shoal_model::{Cluster, NodeId, Timestamp};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use tokio::io::AsyncReadExt as _;
+use tokio::process::ChildStdout;
+
+/// The tag of every backup of a cluster.
+const TAG: &str = "shoal-cluster";
+/// The keys of the tags with the cluster's id and the number of images.
+const ID: &str = "cluster-id";
+const IMAGES: &str = "images";
+const FILE: &str = "cluster.tar";
+const KEY_ENTRY: &str = "backup.key";
+const STATE_ENTRY: &str = "cluster.bak";
+const KEY_PREFIX: &str = "SWMKEY-1-";
+const BLOCK_BYTES: usize = 512;
+/// Maximum bytes of a state. It is checked in memory.
+const STATE_BYTES_MAX: u64 = 2 << 30;
+
+/// A sealed state with its key.
+pub struct SealedState {
+    pub key: UnlockKey,
+    pub bytes: Vec<u8>,
+}
+
+/// What goes into a backup.
+pub struct Contents {
+    pub state: SealedState,
+    pub at: Timestamp,
+    /// The ids of images on this node, with their tags.
+    pub images: BTreeMap<Digest, BTreeSet<Reference>>,
+    /// Says which images are lacking, and why.
+    pub warning: Option<String>,
+}
+
+/// Makes a backup on the leader `node_id`, and removes those that are not kept.
+pub fn write<'a>(
+    (engine, node_id): (&'a EngineHandle, NodeId),
+    (cluster, policy): (&'a Cluster, &'a ClusterBackupPolicy),
+    credentials: &'a Credentials,
+    Contents { state, at, images, warning }: Contents,
+) -> BoxFuture<'a, Result<MadeBackup>> {
+    Box::pin(async move {
+        let restic = Restic::new(&policy.repository.location, credentials)?.on_node(node_id);
+        restic.keep_out_of(&engine.options().data_root).await?;
+        if !restic.exists().await? {
+            restic.create(&cluster.backups).await?;
+        }
+        let key = format!("{KEY_PREFIX}{}\n", BASE64_STANDARD_NO_PAD.encode(state.key.0));
+        let head = [entry(KEY_ENTRY, key.into_bytes(), at)?, entry(STATE_ENTRY, state.bytes, at)?];
+        let feed = || {
+            let archive = engine.image_store().save_each(images.clone());
+            let mut archive = archive.map_err(|err| VolumeError::Failed(chain(&err)))?;
+            let head = stream::iter(head.concat().into_iter().map(Ok));
+            Ok(head.chain(stream::poll_fn(move |context| archive.poll_recv(context))).boxed())
+        };
+        let tags = [TAG.to_owned(), format!("{ID}={}", cluster.id), format!("{IMAGES}={}", images.len())];
+        let mut made = restic.back_up(Content::File(FILE, &feed), &tags, at).await?;
+        if let Some(warning) = warning {
+            warn(&mut made, warning);
+        }
+        restic.thin(&tags[1], policy.keep, &cluster.backups, &mut made).await;
+        Ok(made)
+    })
+}
+
+/// One backup in a repository.
+pub struct Found {
+    restic: Restic,
+    snapshot: Snapshot,
+}
+
+impl Found {
+    /// Finds the snapshot whose id begins with `start`, or else the newest.
+    pub fn find<'a>(location: &'a str, credentials: &'a Credentials, start: Option<&'a str>) -> BoxFuture<'a, Result<Self>> {
+        Box::pin(async move {
+            let restic = Restic::new(location, credentials)?;
+            let mut fitting = restic.snapshots(TAG).await?;
+            fitting.retain(|it| start.is_none_or(|start| it.id.starts_with(start)));
+            let refused = |why| VolumeError::Failed(format!("repository `{location}` has {why}: see `restic snapshots`"));
+            let snapshot = fitting.pop().ok_or_else(|| refused("no such backup of a cluster"))?;
+            if fitting.iter().any(|other| start.is_some() || other.tag(ID) != snapshot.tag(ID)) {
+                return Err(refused("backups of several clusters, or several that fit, so `--snapshot` must name one"));
+            }
+            Ok(Self { restic, snapshot })
+        })
+    }
+
+    /// Reads the state.
+    pub fn state(&self) -> BoxFuture<'_, Result<SealedState>> {
+        Box::pin(self.restic.read(&self.snapshot, FILE, async |mut file| read_state(&mut file).await))
+    }
+
+    /// Gives the images to this node. Their content is checked against their digests.
+    pub fn load_images<'a>(&'a self, engine: &'a EngineHandle) -> BoxFuture<'a, Result<()>> {
+        if self.snapshot.tag(IMAGES).is_some_and(|count| count == "0") {
+            return Box::pin(async { Ok(()) });
+        }
+        Box::pin(self.restic.read(&self.snapshot, FILE, move |mut file| async move {
+            read_state(&mut file).await?;
+            engine.image_load(file, Vec::new(), ProgressSink::none()).await?;
+            Ok(())
+        }))
+    }
+}
+
+/// A file in a tar archive: its header, its content and its padding.
+fn entry(name: &str, content: Vec<u8>, at: Timestamp) -> Result<[Bytes; 3]> {
+    let mut header = tar::Header::new_gnu();
+    header.set_path(name).map_err(VolumeError::disk("pack", name))?;
+    header.set_size(content.len() as u64);
+    header.set_mode(0o600);
+    header.set_uid(0);
+    header.set_gid(0);
+    header.set_mtime(at.seconds().try_into().unwrap_or(0));
+    header.set_cksum();
+    let padding = vec![0; content.len().next_multiple_of(BLOCK_BYTES) - content.len()];
+    Ok([header.as_bytes().to_vec().into(), content.into(), padding.into()])
+}
+
+async fn read_state(file: &mut ChildStdout) -> Result<SealedState> {
+    let text = read_entry(file, KEY_ENTRY).await.map_err(VolumeError::disk("read", KEY_ENTRY))?;
+    let text = text.trim_ascii().strip_prefix(KEY_PREFIX.as_bytes());
+    let key = text.and_then(|it| BASE64_STANDARD_NO_PAD.decode(it).ok()?.try_into().ok());
+    let key = key.ok_or_else(|| VolumeError::Failed(format!("`{KEY_ENTRY}` in the backup is no key")))?;
+    let bytes = read_entry(file, STATE_ENTRY).await.map_err(VolumeError::disk("read", STATE_ENTRY))?;
+    Ok(SealedState { key: Redacted(key), bytes })
+}
+
+async fn read_entry(file: &mut ChildStdout, name: &str) -> io::Result<Vec<u8>> {
+    let mut header = tar::Header::new_gnu();
+    file.read_exact(header.as_mut_bytes()).await?;
+    let size = header.entry_size()?;
+    if *header.path_bytes() != *name.as_bytes() || size > STATE_BYTES_MAX {
+        return Err(io::Error::other("the snapshot is not a backup of a cluster"));
+    }
+    let (mut content, padded) = (Vec::new(), size.next_multiple_of(BLOCK_BYTES as u64));
+    if (file.take(padded).read_to_end(&mut content).await? as u64) < padded {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    content.truncate(size.try_into().unwrap_or(usize::MAX));
+    Ok(content)
+}

@@ -1,0 +1,247 @@
+//! Runs a program in a root of its own, with a low priority, for no longer than its caller lives.
+//!
+//! A repository is hostile, and restic restores as root. So its root is a read-only tmpfs with the system's libraries
+//! and the few paths that one call needs. It has no `/proc`, whose links lead to other roots, and no usable devices.
+//! The key for ssh is in that tmpfs, which no other process sees.
+
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use nix::sched::{CloneFlags, unshare};
+use nix::sys::signal::{Signal, killpg};
+use nix::sys::stat::{Mode, SFlag, makedev, mknod};
+use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
+use nix::unistd::{Pid, chdir, pivot_root, sethostname};
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc;
+use std::time::Duration;
+use tokio::io::AsyncReadExt as _;
+use tokio::process::{ChildStderr, ChildStdin, ChildStdout};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+/// What a program needs to start, to look names up and to check certificates.
+const SYSTEM: &str = "/usr /bin /lib /lib64 /nix/store /etc/ld.so.cache /etc/passwd /etc/group /etc/hosts \
+                      /etc/resolv.conf /etc/nsswitch.conf /etc/ssl /etc/pki /etc/ca-certificates";
+/// The new root is put together on top of this directory, which every machine has and no call needs.
+const SITE: &str = "/sys";
+/// The end of the standard error that is kept.
+const SAID_BYTES_MAX: usize = 8 << 10;
+/// A program that reads and writes less than this is silent. Renewing a lock takes less.
+const ACTIVITY_BYTES_MIN: u64 = 128 << 10;
+const ACTIVITY_PERIOD: Duration = Duration::from_secs(5);
+const NICENESS: i32 = 10;
+/// The lowest level of the class "best effort". The class "idle" would never finish beside a busy database.
+const IO_PRIORITY: libc::c_int = (2 << 13) | 7;
+
+/// A path of the host that the program sees.
+#[derive(Clone)]
+pub(crate) struct Bind {
+    pub(crate) from: PathBuf,
+    pub(crate) to: &'static str,
+    pub(crate) is_writable: bool,
+}
+
+/// A program with all that it sees. It has no `Debug`, because it holds credentials.
+#[derive(Clone)]
+pub(super) struct Jail {
+    /// A path inside.
+    pub(super) program: &'static str,
+    pub(super) args: Vec<String>,
+    pub(super) variables: Vec<(String, String)>,
+    pub(super) binds: Vec<Bind>,
+    pub(super) files: Vec<(&'static str, String)>,
+    pub(super) hostname: String,
+}
+
+/// A running program. Dropping it kills the program.
+pub(super) struct Process {
+    pid: Pid,
+    stderr: ChildStderr,
+    exit: oneshot::Receiver<Option<i32>>,
+    /// The program is reaped only after this is dropped, so `pid` never names another process.
+    _reaper: mpsc::Sender<()>,
+}
+
+/// How a program has ended.
+pub(super) struct Ended {
+    /// `None`: by a signal.
+    pub(super) code: Option<i32>,
+    /// The end of its standard error.
+    pub(super) said: String,
+}
+
+type Started = (Process, ChildStdin, ChildStdout);
+
+impl Jail {
+    pub(super) async fn start(self) -> io::Result<Started> {
+        let ((started, starting), runtime) = (oneshot::channel(), tokio::runtime::Handle::current());
+        // Namespaces and priorities belong to a thread. The kernel kills the program when this thread ends.
+        std::thread::Builder::new().name("shoal-restic".to_owned()).spawn(move || {
+            let _context = runtime.enter();
+            match self.enter().and_then(|()| self.command().spawn()) {
+                Ok(child) => attend(child, started),
+                Err(err) => drop(started.send(Err(err))),
+            }
+        })?;
+        let (process, stdin, stdout) = starting.await.map_err(io::Error::other)??;
+        // The daemon's unit makes its children the last choice of the OOM killer, and a backup must not cost a database.
+        if let Err(err) = fs::write(format!("/proc/{}/oom_score_adj", process.pid), "500") {
+            tracing::debug!(%err, "failed to raise the OOM score of restic");
+        }
+        Ok((process, stdin, stdout))
+    }
+
+    /// Moves this thread into the new root.
+    fn enter(&self) -> io::Result<()> {
+        const NONE: Option<&str> = None;
+        unshare(CloneFlags::CLONE_FS | CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWUTS)?;
+        sethostname(&self.hostname)?;
+        mount(NONE, "/", NONE, MsFlags::MS_REC | MsFlags::MS_PRIVATE, NONE)?;
+        mount(Some("tmpfs"), SITE, Some("tmpfs"), MsFlags::MS_NOSUID, Some("mode=700"))?;
+        chdir(SITE)?;
+        let system = SYSTEM.split_whitespace().filter(|path| Path::new(path).exists());
+        let system = system.map(|to| Bind { from: to.into(), to, is_writable: false });
+        for it in system.chain(self.binds.iter().cloned()) {
+            let context = |err: io::Error| io::Error::new(err.kind(), format!("`{}`: {err}", it.from.display()));
+            it.mount().map_err(context)?;
+        }
+        for (path, content) in &self.files {
+            let mut file = File::options().write(true).create_new(true).mode(0o600).open(inside(path))?;
+            file.write_all(content.as_bytes())?;
+        }
+        ["dev", "tmp"].iter().try_for_each(fs::create_dir)?;
+        for (path, minor) in [("dev/null", 3), ("dev/urandom", 9)] {
+            mknod(path, SFlag::S_IFCHR, Mode::S_IRUSR | Mode::S_IWUSR, makedev(1, minor))?;
+        }
+        mount(Some("tmpfs"), "tmp", Some("tmpfs"), MsFlags::MS_NOSUID | MsFlags::MS_NODEV, NONE)?;
+        mount(NONE, ".", NONE, MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_RDONLY, NONE)?;
+        // A copy of the host's mounts would keep the file systems of containers busy.
+        pivot_root(".", ".")?;
+        umount2(".", MntFlags::MNT_DETACH)?;
+        chdir("/")?;
+        // SAFETY: both calls take integers and touch no memory. A failure only leaves the priority as it is.
+        unsafe {
+            libc::setpriority(libc::PRIO_PROCESS, 0, NICENESS);
+            libc::syscall(libc::SYS_ioprio_set, 1, 0, IO_PRIORITY);
+        }
+        Ok(())
+    }
+
+    fn command(&self) -> Command {
+        let mut command = Command::new(self.program);
+        command.args(&self.args).env_clear().envs(self.variables.iter().cloned()).process_group(0);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let daemon = nix::unistd::getpid();
+        let tie = move || {
+            nix::sys::prctl::set_pdeathsig(Signal::SIGKILL)?;
+            if nix::unistd::getppid() == daemon { Ok(()) } else { Err(io::ErrorKind::Interrupted.into()) }
+        };
+        // SAFETY: the closure makes two system calls, and neither allocates nor locks.
+        unsafe { command.pre_exec(tie) };
+        command
+    }
+}
+
+impl Bind {
+    fn mount(&self) -> io::Result<()> {
+        const NONE: Option<&str> = None;
+        let to = inside(self.to);
+        to.parent().map_or(Ok(()), fs::create_dir_all)?;
+        if self.from.metadata()?.is_dir() { fs::create_dir(to) } else { fs::write(to, "") }?;
+        mount(Some(self.from.as_path()), to, NONE, MsFlags::MS_BIND, NONE)?;
+        let mut flags = MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_NODEV | MsFlags::MS_NOSUID;
+        flags.set(MsFlags::MS_RDONLY, !self.is_writable);
+        Ok(mount(NONE, to, NONE, flags, NONE)?)
+    }
+}
+
+fn inside(path: &str) -> &Path {
+    Path::new(path.trim_start_matches('/'))
+}
+
+/// Hands the program over, reports its end, and reaps it.
+fn attend(mut child: Child, started: oneshot::Sender<io::Result<Started>>) {
+    let pid = Pid::from_raw(child.id().cast_signed());
+    let ((exited, exit), (_reaper, dropped)) = (oneshot::channel(), mpsc::channel());
+    let handles = || {
+        let missing = || io::Error::other("a pipe is missing");
+        let stderr = ChildStderr::from_std(child.stderr.take().ok_or_else(missing)?)?;
+        let stdin = ChildStdin::from_std(child.stdin.take().ok_or_else(missing)?)?;
+        let stdout = ChildStdout::from_std(child.stdout.take().ok_or_else(missing)?)?;
+        Ok((Process { pid, stderr, exit, _reaper }, stdin, stdout))
+    };
+    let handles: io::Result<Started> = handles();
+    if handles.is_err() {
+        drop(child.kill());
+    }
+    drop(started.send(handles));
+    let code = loop {
+        match waitid(Id::Pid(pid), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT) {
+            Err(nix::errno::Errno::EINTR) => {}
+            Ok(WaitStatus::Exited(_, code)) => break Some(code),
+            _ => break None,
+        }
+    };
+    if exited.send(code).is_ok() {
+        // Nothing is ever sent.
+        while dropped.recv().is_ok() {}
+    }
+    drop(child.wait());
+}
+
+impl Process {
+    /// Waits for the end. It gives up only on a program that is silent for `silence_max`, never on a slow one.
+    pub(super) async fn finish(&mut self, silence_max: Duration) -> Ended {
+        let (mut said, mut chunk) = (Vec::new(), vec![0; SAID_BYTES_MAX]);
+        let pid = self.pid;
+        let ending = async {
+            while let Ok(count @ 1..) = self.stderr.read(&mut chunk).await {
+                said.extend_from_slice(&chunk[..count]);
+                said.drain(..said.len().saturating_sub(SAID_BYTES_MAX));
+            }
+            (&mut self.exit).await.ok().flatten()
+        };
+        let code = tokio::select! {
+            code = ending => code,
+            () = silence(pid, silence_max) => {
+                self.kill();
+                said.extend(format!("\nnothing was transferred for {} s", silence_max.as_secs()).bytes());
+                None
+            }
+        };
+        Ended { code, said: String::from_utf8_lossy(&said).into_owned() }
+    }
+
+    fn kill(&self) {
+        // Given the time to wind down, restic could still save a snapshot of files that are being removed.
+        if let Err(err) = killpg(self.pid, Signal::SIGKILL) {
+            tracing::trace!(%err, "restic had ended already");
+        }
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
+
+/// Returns once the process has hardly read or written for `limit`. Its output would not tell: some commands print
+/// nothing while they work, and others print their progress while they make none.
+async fn silence(pid: Pid, limit: Duration) {
+    let (mut since, mut mark) = (Instant::now(), 0);
+    while since.elapsed() < limit {
+        tokio::time::sleep(ACTIVITY_PERIOD).await;
+        let counters = fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
+        let counter = |name| counters.lines().find_map(|it| it.strip_prefix(name)?.parse::<u64>().ok());
+        let moved = counter("rchar: ").zip(counter("wchar: ")).map(|(read, written)| read + written);
+        // A kernel without these counters gives no reason to end anything.
+        if moved.is_none_or(|moved| moved >= mark + ACTIVITY_BYTES_MIN) {
+            (since, mark) = (Instant::now(), moved.unwrap_or(mark));
+        }
+    }
+}

@@ -1,0 +1,428 @@
+//! The program restic, version 0.14 or newer. Each call runs in a [`jail`], and ends when its future is dropped.
+//!
+//! Credentials are never on a command line or a disk. Reading takes no lock, so it changes nothing in a repository.
+
+mod jail;
+mod said;
+
+use crate::error::{Result, VolumeError, blocking};
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use futures_util::stream::BoxStream;
+use jail::{Bind, Ended, Jail};
+pub(crate) use said::Snapshot;
+use said::{Summary, Trouble, gist};
+use shoal_model::volume::Retention;
+use shoal_model::volume::credentials::{Credentials, PASSWORD, SSH_KNOWN_HOSTS};
+use shoal_model::volume::place::Place;
+use shoal_model::volume::status::{Backups, MadeBackup};
+use shoal_model::{NodeId, Timestamp};
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::process::ChildStdout;
+use tokio::time::{Instant, sleep};
+
+/// The directory that a volume's files have in a snapshot. As an entry of its own, it keeps its owner and its mode.
+const VOLUME: &str = "/volume";
+/// Where a restore puts that directory.
+const RESTORED_VOLUME: &str = "/restored/volume";
+const PROGRAM: &str = "/restic";
+const FOLDER: &str = "/repository";
+const SSH: &str = "/ssh -F /dev/null -i /ssh-key -o IdentitiesOnly=yes -o BatchMode=yes -o StrictHostKeyChecking=yes \
+                   -o UserKnownHostsFile=/known-hosts -o ConnectTimeout=30 -o ServerAliveInterval=60";
+
+/// The longest silence of a call that only looks. New versions would ask an unreachable server for a quarter of an hour.
+const LOOK_SILENCE_MAX: Duration = Duration::from_secs(60);
+/// The longest silence of a transfer. restic's own retries end sooner.
+const WORK_SILENCE_MAX: Duration = Duration::from_secs(20 * 60);
+/// How long a backup waits for a lock. That of a machine that has died counts as stale after half an hour.
+const BACKUP_LOCK_WAIT_MAX: Duration = Duration::from_secs(60 * 60);
+/// How long the removal of old backups waits for those of other volumes to end. The next backup tries again.
+const THINNING_LOCK_WAIT_MAX: Duration = Duration::from_secs(30);
+const LOCK_PAUSE_FIRST: Duration = Duration::from_millis(250);
+const LOCK_PAUSE_MAX: Duration = Duration::from_secs(15);
+/// The most that is read of restic's output. A snapshot takes less than 1 KiB in a list.
+const OUTPUT_BYTES_MAX: u64 = 64 << 20;
+/// The exit code of a backup that has left out files which it could not read.
+const INCOMPLETE: i32 = 3;
+const DAY_SECONDS: i64 = 24 * 3600;
+
+/// Makes the content of a backup, once for each attempt.
+pub(crate) type Feed<'a> = &'a (dyn Fn() -> Result<BoxStream<'static, io::Result<Bytes>>> + Sync);
+
+/// What goes into a backup.
+#[derive(Clone, Copy)]
+pub(crate) enum Content<'a> {
+    /// A directory that nothing changes.
+    Still(&'a Path),
+    /// A directory whose files may vanish meanwhile.
+    Live(&'a Path),
+    /// One file with this name.
+    File(&'a str, Feed<'a>),
+}
+
+/// One repository, with its credentials.
+pub(crate) struct Restic {
+    location: String,
+    folder: Option<PathBuf>,
+    /// What all calls have in common.
+    jail: Jail,
+}
+
+/// One run of the program.
+#[derive(Default)]
+struct Call<'a> {
+    args: Vec<String>,
+    /// It may change the repository.
+    writes: bool,
+    bind: Option<Bind>,
+    feed: Option<Feed<'a>>,
+    silence_max: Duration,
+}
+
+impl Call<'_> {
+    fn reading(args: &[&str], silence_max: Duration) -> Self {
+        let args = ["--no-lock"].iter().chain(args).map(ToString::to_string).collect();
+        Self { args, silence_max, ..Self::default() }
+    }
+
+    fn writing(args: &[&str]) -> Self {
+        let args = args.iter().map(ToString::to_string).collect();
+        Self { args, writes: true, silence_max: WORK_SILENCE_MAX, ..Self::default() }
+    }
+}
+
+impl Restic {
+    pub(crate) fn new(location: &str, credentials: &Credentials) -> Result<Self> {
+        let place = Place::parse(location);
+        let place = place.map_err(|why| VolumeError::Failed(format!("invalid location of a repository: {why}")))?;
+        let mut variables = credentials.variables.0.clone();
+        let known_hosts = variables.remove(SSH_KNOWN_HOSTS);
+        let folder = matches!(place, Place::Folder(_)).then(|| PathBuf::from(location));
+        let inside = if folder.is_some() { FOLDER } else { location };
+        let fixed = [("RESTIC_REPOSITORY", inside), ("HOME", "/"), ("TZ", "UTC")];
+        variables.extend(fixed.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        let mut jail = Jail {
+            program: PROGRAM,
+            args: vec!["--no-cache".to_owned(), "--quiet".to_owned()],
+            variables: variables.into_iter().collect(),
+            binds: vec![program(PROGRAM, "restic")?],
+            files: Vec::new(),
+            hostname: "shoal".to_owned(),
+        };
+        if let Place::Sftp { login, port } = place {
+            let (Some(key), Some(known_hosts)) = (&credentials.ssh_key, known_hosts) else {
+                return Err(VolumeError::Failed(format!(
+                    "`{location}` needs a line {SSH_KNOWN_HOSTS}=… and a private key among the credentials"
+                )));
+            };
+            jail.binds.push(program("/ssh", "openssh-client")?);
+            jail.files = vec![("/ssh-key", key.0.clone()), ("/known-hosts", known_hosts + "\n")];
+            let port = port.unwrap_or(22);
+            jail.args.push(format!("--option=sftp.command={SSH} -p {port} {login} -s sftp"));
+        }
+        Ok(Self { location: location.to_owned(), folder, jail })
+    }
+
+    /// Signs the locks. restic takes a lock for stale if it has this host's name and its process is gone, so two
+    /// machines of one name would break each other's.
+    pub(crate) fn on_node(mut self, node_id: NodeId) -> Self {
+        self.jail.hostname = format!("shoal-{node_id}");
+        self
+    }
+
+    pub(crate) const fn is_folder(&self) -> bool {
+        self.folder.is_some()
+    }
+
+    /// Refuses a folder that would be lost together with `dir`, or be backed up into itself.
+    pub(crate) async fn keep_out_of(&self, dir: &Path) -> Result<()> {
+        let (Some(folder), dir) = (self.folder.clone(), dir.to_owned()) else { return Ok(()) };
+        blocking(move || {
+            let real = folder.ancestors().find_map(|it| it.canonicalize().ok()).unwrap_or_default();
+            if !dir.canonicalize().is_ok_and(|dir| real.starts_with(dir)) {
+                return Ok(());
+            }
+            let (folder, dir) = (folder.display(), dir.display());
+            Err(VolumeError::Failed(format!("repository `{folder}` lies inside `{dir}`: use a folder on another disk")))
+        })
+        .await
+    }
+
+    /// Whether the repository opens. False only if there certainly is none.
+    pub(crate) async fn exists(&self) -> Result<bool> {
+        let (ended, _) = self.run(&Call::reading(&["cat", "config"], LOOK_SILENCE_MAX)).await?;
+        match Trouble::of(&ended) {
+            Trouble::Missing => Ok(false),
+            _ => self.check("open", &ended).map(|()| true),
+        }
+    }
+
+    /// Makes a repository where [`Self::exists`] has found none, unless that is a loss. `backups` are those that the
+    /// caller has made there. Only for a folder may two callers do this at once.
+    pub(crate) async fn create(&self, backups: &Backups) -> Result<()> {
+        // A folder is on its node, so a volume that has moved rightly finds none.
+        if backups.last_success.is_some() && !self.is_folder() {
+            return Err(VolumeError::Failed(format!(
+                "repository `{}` had backups, and is gone or has lost its file `config`: bring it back, or turn the \
+                 backups off and on to begin a new one",
+                self.location
+            )));
+        }
+        let _lock = match self.folder.clone() {
+            Some(folder) => Some(lock_folder(folder).await?),
+            None => None,
+        };
+        if self.exists().await? {
+            return Ok(());
+        }
+        if let Some(folder) = self.folder.clone() {
+            blocking(move || require_unused(&folder)).await?;
+        }
+        self.check("create", &self.run(&Call::writing(&["init"])).await?.0)
+    }
+
+    /// Makes a snapshot that shows the data as it was `at` that time.
+    pub(crate) async fn back_up(&self, content: Content<'_>, tags: &[String], at: Timestamp) -> Result<MadeBackup> {
+        let host = nix::unistd::gethostname().unwrap_or_default();
+        let (host, time) = (host.to_string_lossy(), at.format("%Y-%m-%d %H:%M:%S%.6f"));
+        // Without `--force`, restic would skip the files whose times and sizes are unchanged.
+        let mut call = Call::writing(&["backup", "--json", "--force", "--host", &host, "--time", &time]);
+        call.args.extend(tags.iter().map(|tag| format!("--tag={tag}")));
+        match content {
+            Content::Still(dir) | Content::Live(dir) => {
+                call.args.push(VOLUME.to_owned());
+                call.bind = Some(Bind { from: dir.to_owned(), to: VOLUME, is_writable: false });
+            }
+            Content::File(name, feed) => {
+                call.args.extend(["--stdin".to_owned(), format!("--stdin-filename={name}")]);
+                call.feed = Some(feed);
+            }
+        }
+        let (ended, output) = self.run_locking(&call, BACKUP_LOCK_WAIT_MAX).await?;
+        let summary = Summary::find(&output);
+        let warning = match (ended.code, &summary, content) {
+            (Some(INCOMPLETE), Some(_), Content::Live(_)) => {
+                Some(format!("some files could not be read: {}", gist(&ended.said)))
+            }
+            (Some(INCOMPLETE), Some(summary), _) => return Err(self.withdraw(summary, &ended).await),
+            _ => self.check("back up to", &ended).map(|()| None)?,
+        };
+        let summary = summary.ok_or_else(|| self.failure("back up to", "restic has named no snapshot"))?;
+        Ok(MadeBackup {
+            snapshot: summary.snapshot_id,
+            size_bytes: summary.total_bytes_processed,
+            added_bytes: summary.data_added_packed.unwrap_or(summary.data_added),
+            pause: Duration::ZERO,
+            warning,
+        })
+    }
+
+    /// Removes a snapshot that lacks files, because a restore would take it for a whole one.
+    async fn withdraw(&self, summary: &Summary, ended: &Ended) -> VolumeError {
+        let (id, why) = (&summary.snapshot_id, gist(&ended.said));
+        match self.run_locking(&Call::writing(&["forget", id]), BACKUP_LOCK_WAIT_MAX).await {
+            Ok((Ended { code: Some(0), .. }, _)) => self.failure("back up to", &why),
+            _ => self.failure("back up to", &format!("snapshot `{id}` lacks files: remove it with `restic forget`: {why}")),
+        }
+    }
+
+    /// Removes those snapshots with `tag` that are not to be kept. A failure leaves the new backup good.
+    pub(crate) async fn thin(&self, tag: &str, keep: Retention, earlier: &Backups, made: &mut MadeBackup) {
+        if keep == Retention::default() {
+            return;
+        }
+        // By default each host's snapshots would be counted apart, and a volume moves.
+        let mut call = Call::writing(&["forget", "--tag", tag, "--group-by="]);
+        let Retention { last, hourly, daily, weekly, monthly, yearly } = keep;
+        let counts = [("last", last), ("hourly", hourly), ("daily", daily)];
+        let counts = counts.into_iter().chain([("weekly", weekly), ("monthly", monthly), ("yearly", yearly)]);
+        call.args.extend(counts.map(|(period, count)| format!("--keep-{period}={count}")));
+        // Pruning reads all trees and locks all writers out, so it is done once a day, and again after trouble.
+        let day = |time: Timestamp| time.seconds().div_euclid(DAY_SECONDS);
+        let today = day(SystemTime::now().into());
+        let is_due = earlier.last_success.as_ref().is_some_and(|it| day(it.at) != today || it.made.warning.is_some());
+        for call in [Some(call), is_due.then(|| Call::writing(&["prune"]))].iter().flatten() {
+            let ran = self.run_locking(call, THINNING_LOCK_WAIT_MAX).await;
+            if let Err(err) = ran.and_then(|(ended, _)| self.check("remove old backups from", &ended)) {
+                return warn(made, shoal_model::error::chain(&err));
+            }
+        }
+    }
+
+    /// The snapshots with `tag`, the oldest first.
+    pub(crate) async fn snapshots(&self, tag: &str) -> Result<Vec<Snapshot>> {
+        let call = Call::reading(&["snapshots", "--json", &format!("--tag={tag}")], LOOK_SILENCE_MAX);
+        let (ended, output) = self.run(&call).await?;
+        self.check("read", &ended)?;
+        // restic passes over a snapshot that it can't read. The one before it would then be taken for the newest.
+        if ended.said.contains("Ignoring") || ended.said.contains("could not load") {
+            let why = format!("a snapshot is damaged: see `restic check`: {}", gist(&ended.said));
+            return Err(self.failure("read", &why));
+        }
+        Snapshot::list(&output).map_err(|err| self.failure("read", &format!("its list of snapshots is malformed: {err}")))
+    }
+
+    /// Fills the empty `dir` with a volume's snapshot, and compares what was written with the snapshot's hashes.
+    pub(crate) async fn restore(&self, snapshot: &Snapshot, dir: &Path) -> Result<()> {
+        let mut call = Call::reading(&["restore", &snapshot.id, "--target=/restored", "--verify"], WORK_SILENCE_MAX);
+        let (_, help) = self.run(&Call::reading(&["restore", "--help"], LOOK_SILENCE_MAX)).await?;
+        // Holes come back since 0.15.
+        if String::from_utf8_lossy(&help).contains("--sparse") {
+            call.args.push("--sparse".to_owned());
+        }
+        call.bind = Some(Bind { from: dir.to_owned(), to: RESTORED_VOLUME, is_writable: true });
+        self.check("restore from", &self.run(&call).await?.0)
+    }
+
+    /// Lets `consume` read a file of a snapshot, or its start.
+    pub(crate) async fn read<T, F: Future<Output = Result<T>>>(
+        &self,
+        snapshot: &Snapshot,
+        name: &str,
+        consume: impl FnOnce(ChildStdout) -> F,
+    ) -> Result<T> {
+        let call = Call::reading(&["dump", &snapshot.id, &format!("/{name}")], WORK_SILENCE_MAX);
+        let (mut process, _, stdout) = self.jail_for(&call).start().await.map_err(|err| self.unstarted(&err))?;
+        let (ended, consumed) = tokio::join!(process.finish(call.silence_max), consume(stdout));
+        // Once `consume` has closed the pipe, restic dies of SIGPIPE without a word.
+        if consumed.is_err() && !ended.said.trim().is_empty() {
+            self.check("restore from", &ended)?;
+        }
+        consumed
+    }
+
+    /// Runs a call that takes a lock. It removes stale locks, and waits for the others.
+    async fn run_locking(&self, call: &Call<'_>, wait_max: Duration) -> Result<(Ended, Vec<u8>)> {
+        let (began, mut pause) = (Instant::now(), LOCK_PAUSE_FIRST);
+        loop {
+            let (ended, output) = self.run(call).await?;
+            if Trouble::of(&ended) != Trouble::Locked || began.elapsed() >= wait_max {
+                return Ok((ended, output));
+            }
+            self.check("unlock", &self.run(&Call::writing(&["unlock"])).await?.0)?;
+            // Two nodes that have locked each other out must not come back at the same time.
+            sleep(pause.mul_f64(0.5 + rand::random::<f64>())).await;
+            pause = LOCK_PAUSE_MAX.min(pause * 2);
+        }
+    }
+
+    async fn run(&self, call: &Call<'_>) -> Result<(Ended, Vec<u8>)> {
+        let mut input = call.feed.map(|feed| feed()).transpose()?;
+        // The input is declared first, and so closed after the kill. restic would take its end for the end of the file.
+        let mut stdin;
+        let (mut process, pipe, stdout) = match self.jail_for(call).start().await {
+            Err(err) if err.kind() == io::ErrorKind::NotFound && self.lacks_folder().await => {
+                return Ok((Ended { code: Some(10), said: String::new() }, Vec::new()));
+            }
+            started => started.map_err(|err| self.unstarted(&err))?,
+        };
+        stdin = Some(pipe);
+        let feed = async {
+            while let (Some(input), Some(pipe)) = (&mut input, &mut stdin)
+                && let Some(chunk) = input.next().await
+            {
+                let chunk = chunk.map_err(|err| self.failure("back up to", &err.to_string()))?;
+                // restic has ended then, and says why.
+                if pipe.write_all(&chunk).await.is_err() {
+                    break;
+                }
+            }
+            stdin = None;
+            Ok(())
+        };
+        let collect = async {
+            let mut output = Vec::new();
+            match stdout.take(OUTPUT_BYTES_MAX).read_to_end(&mut output).await {
+                Ok(count) if (count as u64) < OUTPUT_BYTES_MAX => Ok(output),
+                Ok(_) => Err(self.failure("read", "restic has printed too much")),
+                Err(err) => Err(self.failure("read", &err.to_string())),
+            }
+        };
+        let finish = async { Result::Ok(process.finish(call.silence_max).await) };
+        let (ended, output, ()) = tokio::try_join!(finish, collect, feed)?;
+        Ok((ended, output))
+    }
+
+    async fn lacks_folder(&self) -> bool {
+        let Some(folder) = &self.folder else { return false };
+        tokio::fs::try_exists(folder).await.is_ok_and(|exists| !exists)
+    }
+
+    fn jail_for(&self, call: &Call<'_>) -> Jail {
+        let mut jail = self.jail.clone();
+        let folder = self.folder.clone().map(|from| Bind { from, to: FOLDER, is_writable: call.writes });
+        jail.binds.extend(folder.into_iter().chain(call.bind.clone()));
+        jail.args.extend(call.args.iter().cloned());
+        jail
+    }
+
+    fn check(&self, action: &str, ended: &Ended) -> Result<()> {
+        let why = match Trouble::of(ended) {
+            _ if ended.code == Some(0) => return Ok(()),
+            Trouble::Missing => "there is none at this location".to_owned(),
+            Trouble::WrongPassword => format!("wrong password: check {PASSWORD} in the credentials"),
+            Trouble::Locked => "another run of restic holds its lock".to_owned(),
+            Trouble::Other => gist(&ended.said),
+        };
+        Err(self.failure(action, &why))
+    }
+
+    fn unstarted(&self, err: &io::Error) -> VolumeError {
+        self.failure("start restic for", &err.to_string())
+    }
+
+    fn failure(&self, action: &str, why: &str) -> VolumeError {
+        VolumeError::Failed(format!("failed to {action} repository `{}`: {why}", self.location))
+    }
+}
+
+/// Adds trouble that leaves a backup good.
+pub(crate) fn warn(made: &mut MadeBackup, text: String) {
+    made.warning = Some(made.warning.take().map_or(text.clone(), |earlier| format!("{earlier}; {text}")));
+}
+
+/// Finds the program that is to be `inside` a jail.
+fn program(inside: &'static str, package: &str) -> Result<Bind> {
+    let (name, path) = (inside.trim_start_matches('/'), std::env::var_os("PATH").unwrap_or_default());
+    let dirs = std::env::split_paths(&path).filter(|dir| dir.is_absolute());
+    let from = dirs.map(|dir| dir.join(name)).find(|path| path.is_file()).ok_or_else(|| {
+        VolumeError::Failed(format!(
+            "the program `{name}` is not installed on node `{}`: run `apt install {package}` there",
+            nix::unistd::gethostname().unwrap_or_default().to_string_lossy()
+        ))
+    })?;
+    Ok(Bind { from, to: inside, is_writable: false })
+}
+
+/// Makes the folder, and keeps others from making a repository in it.
+async fn lock_folder(folder: PathBuf) -> Result<File> {
+    blocking(move || {
+        // A missing parent may be a disk that is not mounted.
+        match fs::DirBuilder::new().mode(0o700).create(&folder) {
+            Err(err) if err.kind() == io::ErrorKind::AlreadyExists => {}
+            made => made.map_err(VolumeError::disk("create the repository", &folder))?,
+        }
+        let path = folder.join(".init-lock");
+        let file = File::create(&path).map_err(VolumeError::disk("create", &path))?;
+        file.lock().map_err(VolumeError::disk("lock", &path))?;
+        Ok(file)
+    })
+    .await
+}
+
+/// Old versions would put a new key beside the remains of a repository, which makes them unreadable for good.
+fn require_unused(folder: &Path) -> Result<()> {
+    let is_used = |part: &&str| fs::read_dir(folder.join(part)).is_ok_and(|mut it| it.next().is_some());
+    match ["keys", "snapshots", "index"].iter().any(is_used) {
+        false => Ok(()),
+        true => Err(VolumeError::Failed(format!(
+            "repository `{}` is damaged: it has lost its file `config`: bring that back, or use another folder",
+            folder.display()
+        ))),
+    }
+}

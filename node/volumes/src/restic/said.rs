@@ -1,0 +1,147 @@
+//! What restic prints, in all versions from 0.14. It comes from a repository, so none of it is trusted.
+
+use super::jail::Ended;
+use serde::Deserialize;
+use shoal_model::Timestamp;
+use shoal_model::error::printable;
+
+/// The most that is repeated of restic's words.
+const SAID_CHARS_MAX: usize = 300;
+/// The most that is repeated of a name from a repository.
+const NAME_CHARS_MAX: usize = 255;
+
+/// How a folder, an SFTP server and S3 say that a file is not there.
+const ABSENT: [&str; 4] =
+    ["no such file or directory", "file does not exist", "specified key does not exist", "specified bucket does not exist"];
+
+/// Why a call has failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Trouble {
+    /// The server has answered that there is no repository.
+    Missing,
+    WrongPassword,
+    Locked,
+    Other,
+}
+
+impl Trouble {
+    /// restic has exit codes for these only since 0.17.
+    pub(super) fn of(ended: &Ended) -> Self {
+        // It also asks "Is there a repository?" when the server is unreachable or denies access.
+        let is_absent = |line: &str| {
+            let reason = line.split_once("unable to open config file").map_or("", |(_, reason)| reason);
+            ABSENT.iter().any(|words| reason.contains(words))
+        };
+        match ended.code {
+            Some(10) => Self::Missing,
+            Some(11) => Self::Locked,
+            Some(12) => Self::WrongPassword,
+            Some(1) if ended.said.contains("wrong password or no key found") => Self::WrongPassword,
+            Some(1) if ended.said.contains("repository is already locked") => Self::Locked,
+            Some(1) if ended.said.lines().any(is_absent) => Self::Missing,
+            _ => Self::Other,
+        }
+    }
+}
+
+/// The gist of an error output: its first line, which tends to have the cause, and the verdict.
+pub(super) fn gist(said: &str) -> String {
+    #[derive(Deserialize)]
+    struct Line {
+        message: String,
+    }
+    let plain = |line: &str| serde_json::from_str(line).map_or(line.to_owned(), |it: Line| it.message);
+    // Without a terminal, old versions complain about it before they start ssh.
+    let lines = said.lines().filter(|line| !line.trim().is_empty() && !line.contains("unable to open tty"));
+    let lines: Vec<_> = lines.map(plain).collect();
+    let verdict = lines.iter().rfind(|line| line.starts_with("Fatal")).or(lines.last());
+    let mut parts: Vec<_> = [lines.first(), verdict].into_iter().flatten().collect();
+    parts.dedup();
+    let parts = parts.iter().map(|line| printable(line.trim_start_matches("Fatal: "), SAID_CHARS_MAX));
+    let gist = parts.collect::<Vec<_>>().join("; ");
+    if gist.is_empty() { "restic was killed".to_owned() } else { gist }
+}
+
+/// The last line of `backup --json`.
+#[derive(Deserialize)]
+pub(super) struct Summary {
+    /// Old versions print only its start.
+    pub(super) snapshot_id: String,
+    pub(super) total_bytes_processed: u64,
+    pub(super) data_added: u64,
+    /// After compression; since 0.17.
+    pub(super) data_added_packed: Option<u64>,
+}
+
+impl Summary {
+    pub(super) fn find(output: &[u8]) -> Option<Self> {
+        let found = output.rsplit(|byte| *byte == b'\n').find_map(|line| serde_json::from_slice(line).ok());
+        found.filter(|it: &Self| is_id(&it.snapshot_id))
+    }
+}
+
+/// A snapshot in a repository.
+#[derive(Debug, Clone)]
+pub(crate) struct Snapshot {
+    pub(crate) id: String,
+    pub(crate) at: Timestamp,
+    pub(crate) host: String,
+    tags: Vec<String>,
+}
+
+impl Snapshot {
+    /// Reads the output of `snapshots --json`, and puts the oldest first.
+    pub(super) fn list(output: &[u8]) -> serde_json::Result<Vec<Self>> {
+        #[derive(Deserialize)]
+        struct Listed {
+            id: String,
+            time: String,
+            hostname: Option<String>,
+            tags: Option<Vec<String>>,
+        }
+        let read = |it: Listed| {
+            Some(Self {
+                at: Timestamp::from_rfc3339(&it.time)?,
+                host: printable(&it.hostname.unwrap_or_default(), NAME_CHARS_MAX),
+                tags: it.tags.unwrap_or_default(),
+                id: is_id(&it.id).then_some(it.id)?,
+            })
+        };
+        let listed: Option<Vec<Listed>> = serde_json::from_slice(output)?;
+        let mut all: Vec<_> = listed.into_iter().flatten().filter_map(read).collect();
+        all.sort_by_key(|it| it.at);
+        Ok(all)
+    }
+
+    /// The value of its tag `KEY=VALUE`.
+    pub(crate) fn tag(&self, key: &str) -> Option<String> {
+        let value = self.tags.iter().find_map(|tag| tag.strip_prefix(key)?.strip_prefix('='));
+        value.map(|it| printable(it, NAME_CHARS_MAX))
+    }
+}
+
+/// An id becomes an argument of the next call.
+fn is_id(text: &str) -> bool {
+    (8..=64).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_server_that_says_so_has_no_repository() {
+        let check = |reason: &str, expected| {
+            let said = format!("Fatal: {reason}\nIs there a repository at the following location?\nr");
+            assert_eq!(Trouble::of(&Ended { code: Some(1), said }), expected, "{reason}");
+        };
+        check("unable to open config file: stat r/config: no such file or directory", Trouble::Missing);
+        check("unable to open config file: Stat: The specified key does not exist.", Trouble::Missing);
+        check("unable to open config file: Lstat: file does not exist", Trouble::Missing);
+        check("unable to open config file: Stat: Access Denied.", Trouble::Other);
+        check("unable to open config file: Stat: dial tcp: connection refused", Trouble::Other);
+        check("unable to open config file: Stat: The Access Key Id you provided does not exist in our records.", Trouble::Other);
+        check("config or key 1a is damaged: ciphertext verification failed", Trouble::Other);
+        check("wrong password or no key found", Trouble::WrongPassword);
+    }
+}
