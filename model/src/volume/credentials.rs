@@ -10,7 +10,7 @@ pub const PASSWORD: &str = "RESTIC_PASSWORD";
 pub const SSH_KNOWN_HOSTS: &str = "SSH_KNOWN_HOSTS";
 
 /// The variables that a secret may set. Others, such as `RESTIC_PASSWORD_COMMAND`, would run programs on the node.
-const VARIABLES: [&str; 6] = [
+pub const VARIABLES: [&str; 6] = [
     PASSWORD,
     "AWS_ACCESS_KEY_ID",
     "AWS_SECRET_ACCESS_KEY",

@@ -108,6 +108,15 @@ pub struct JoinOptions {
     pub availability: Availability,
 }
 
+/// A backup of the cluster's state in a repository.
+#[derive(Debug)]
+pub struct StateRepository {
+    pub location: String,
+    pub credentials: shoal_model::volume::credentials::Credentials,
+    /// The start of a snapshot's id. `None`: the newest.
+    pub snapshot: Option<String>,
+}
+
 /// The daemon as the API sees it. One implementation wires the real thing; tests stand in for a cluster with another.
 #[async_trait]
 pub trait ClusterOps: Send + Sync + 'static {
@@ -148,6 +157,9 @@ pub trait ClusterOps: Send + Sync + 'static {
         key: UnlockKey,
         options: Option<InitOptions>,
     ) -> Result<StateSummary, RpcError>;
+
+    /// As [`Self::restore`], from a repository and with the images in it.
+    async fn restore_from(&self, from: StateRepository, options: Option<InitOptions>) -> Result<StateSummary, RpcError>;
 
     /// Asks the managers on behalf of `user`, whom the store records as the author of any change. The
     /// request is carried out even if the future is dropped.

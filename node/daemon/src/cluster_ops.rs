@@ -1,5 +1,6 @@
 //! The daemon as the API sees it: each request goes to the lifecycle, the local manager or another node.
 
+use crate::cluster_backup::ClusterBackups;
 use crate::lifecycle::{Lifecycle, join_token};
 use crate::linux::{DiskWatch, bulk_port, task_logs, usage};
 use crate::{answers, calls, metrics};
@@ -92,6 +93,10 @@ impl ClusterOps for Daemon {
         options: Option<InitOptions>,
     ) -> Result<StateSummary, RpcError> {
         self.lifecycle.restore(backup, key, options).await
+    }
+
+    async fn restore_from(&self, from: shoal_api::StateRepository, options: Option<InitOptions>) -> Result<StateSummary, RpcError> {
+        self.backups().restore(from, options).await
     }
 
     async fn control(
@@ -223,6 +228,10 @@ impl ClusterOps for Daemon {
 }
 
 impl Daemon {
+    pub(crate) fn backups(&self) -> ClusterBackups<'_> {
+        ClusterBackups { lifecycle: &self.lifecycle, engine: &self.engine, spread: &self.spread }
+    }
+
     /// What a node must prove when this manager calls it.
     fn expect(&self, node_id: NodeId) -> Result<Expect, RpcError> {
         let (manager, _) = self.lifecycle.state().require_manager()?;

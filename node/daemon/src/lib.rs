@@ -10,6 +10,7 @@
 mod answers;
 mod calls;
 mod clock;
+mod cluster_backup;
 mod cluster_ops;
 mod config;
 mod lifecycle;

@@ -239,6 +239,7 @@ async fn run(
     });
     let watching = daemon.disk.clone().run(server.build_cache());
     let _watching = AbortOnDropHandle::new(shoal_spawn::spawn(watching));
+    let backing_up = back_up_cluster(daemon.clone());
     let mut measuring = None;
     if let Some(addr) = options.metrics_addr {
         let server = MetricsServer::bind(addr, daemon.clone()).await.map_err(|err| chain(&err))?;
@@ -262,6 +263,7 @@ async fn run(
     service::notify("STOPPING=1");
     let last = &reloaded.as_ref().unwrap_or(first).options;
     resuming.abort();
+    backing_up.abort();
     lifecycle.interrupt();
     let ending = ending(&signals, last).await;
     stop_containers(&daemon, last, ending).await;
@@ -287,6 +289,10 @@ async fn run(
     }
     engine.shutdown().await;
     Ok(())
+}
+
+fn back_up_cluster(daemon: Arc<Daemon>) -> shoal_spawn::JoinHandle<()> {
+    shoal_spawn::spawn(async move { daemon.backups().run().await })
 }
 
 /// Warns of containers that have a dead socket mounted, because its daemon had no keeper or both were killed.

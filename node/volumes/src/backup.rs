@@ -3,19 +3,22 @@
 use crate::context::{Context, REASON_CHARS_MAX};
 use crate::error::{Result, VolumeError};
 use crate::restic::{Content, Restic, Snapshot, warn};
-use crate::still;
+use crate::still::{self, Still, StillError};
 use shoal_engine::EngineHandle;
+use shoal_model::Timestamp;
 use shoal_model::error::{chain, printable};
 use shoal_model::volume::credentials::Credentials;
 use shoal_model::volume::feed::{BackupQuery, ListedBackup};
 use shoal_model::volume::status::{BackupChoice, MadeBackup};
-use shoal_model::volume::{BackupPolicy, Layout, Repository, Volume};
+use shoal_model::volume::{BackupPolicy, Repository, Volume};
 use shoal_spawn::JoinHandle;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
+/// The directory in the data root with the copies that are being backed up.
+const SCRATCH: &str = "backups";
 /// The tag of every backup of a volume.
 const TAG: &str = "shoal-volume";
 /// The keys of the tags with the volume's name and its id.
@@ -37,31 +40,52 @@ pub(crate) async fn make(context: &Context) -> Result<MadeBackup> {
     let policy = volume.policy.backup.as_ref().ok_or_else(turned_off)?;
     let restic = open(&policy.repository, credentials)?.on_node(context.node_id);
     restic.keep_out_of(context.data_root()).await?;
-    let local = context.engine.volume_local(&volume.name).await?.filter(|it| it.is_on_disk);
-    let local = local.ok_or_else(|| {
-        VolumeError::Failed(format!("the data of volume `{}` is not in its node's data root", volume.name))
-    })?;
     // No task is disturbed for a repository that does not open.
     prepare(context, &restic).await?;
     let tags = [TAG.to_owned(), format!("{NAME}={}", volume.name), format!("{ID}={}", volume.id)];
     let commands = Commands::begin(&context.engine, &volume, policy).await?;
-    let (mut made, after) = if policy.pause_max.is_zero() && local.layout == Layout::Directory {
-        let made = restic.back_up(Content::Live(&local.data), &tags, SystemTime::now().into()).await;
-        let after = commands.end().await;
-        (made?, after)
+    let scratch = context.data_root().join(SCRATCH).join(volume.id.to_string());
+    let still = still::take(&context.engine, &volume.name, &scratch, policy.pause_max).await;
+    let (at, is_live) = (SystemTime::now().into(), policy.pause_max.is_zero());
+    let (made, after) = if is_live {
+        (upload(&restic, still, is_live, (&tags, at)).await, commands.end().await)
     } else {
-        let still = still::take(&context.engine, &volume.name, &context.scratch(), policy.pause_max).await;
-        let (at, after) = (SystemTime::now().into(), commands.end().await);
-        let still = still.map_err(|err| VolumeError::Failed(chain(&err)))?;
-        let (made, pause) = (restic.back_up(Content::Still(still.path()), &tags, at).await, still.pause());
-        still.remove().await;
-        (MadeBackup { pause, ..made? }, after)
+        let after = commands.end().await;
+        (upload(&restic, still, is_live, (&tags, at)).await, after)
     };
+    let mut made = made?;
     if let Err(err) = after {
         warn(&mut made, chain(&err));
     }
     restic.thin(&tags[2], policy.keep, &volume.status.backups, &mut made).await;
     Ok(made)
+}
+
+async fn upload(
+    restic: &Restic,
+    still: Result<Still, StillError>,
+    is_live: bool,
+    (tags, at): (&[String], Timestamp),
+) -> Result<MadeBackup> {
+    let failed = |err: StillError| VolumeError::Failed(chain(&err));
+    let still = still.map_err(failed)?;
+    let content = if is_live { Content::Live(still.path()) } else { Content::Still(still.path()) };
+    let made = tokio::select! {
+        made = restic.back_up(content, tags, at) => made,
+        err = still.crowded() => Err(failed(err)),
+    };
+    let pause = still.pause();
+    still.remove().await;
+    Ok(MadeBackup { pause, ..made? })
+}
+
+/// Removes the copies of volumes that an earlier daemon has left. Blocks.
+pub(crate) fn clear_scratch(data_root: &Path) {
+    for entry in std::fs::read_dir(data_root.join(SCRATCH)).into_iter().flatten().flatten() {
+        if let Err(err) = still::clear(&entry.path()) {
+            tracing::warn!(path = %entry.path().display(), %err, "failed to remove the copy for a backup");
+        }
+    }
 }
 
 /// Fills the empty `dir` with the chosen backup.

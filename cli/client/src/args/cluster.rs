@@ -231,21 +231,67 @@ pub(crate) struct CaArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct BackupArgs {
-    /// File with the key that encrypts the backup; created if it does not exist
-    #[arg(long, value_name = "FILE")]
-    pub(crate) key_file: PathBuf,
-    /// Back up this manager's state even if there is no quorum
-    #[arg(short, long)]
+    #[command(flatten)]
+    pub(crate) settings: StateBackupFlags,
+    /// Make no more backups to the repository; those in it stay
+    #[arg(long, conflicts_with = "StateBackupFlags")]
+    pub(crate) off: bool,
+    /// File with the key that encrypts FILE; created if it does not exist
+    #[arg(long, value_name = "FILE", requires = "file", conflicts_with_all = ["StateBackupFlags", "off"])]
+    pub(crate) key_file: Option<PathBuf>,
+    /// Write this manager's state to FILE even if there is no quorum
+    #[arg(short, long, requires = "file", conflicts_with_all = ["StateBackupFlags", "off"])]
     pub(crate) force: bool,
-    /// The file to write
-    pub(crate) file: PathBuf,
+    /// Write the state alone to this file, instead of to the repository
+    #[arg(requires = "key_file", conflicts_with_all = ["StateBackupFlags", "off"])]
+    pub(crate) file: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct StateBackupFlags {
+    /// A repository of restic that no volume uses: s3:HOST/BUCKET, sftp:USER@HOST:/PATH, or a path on the leader
+    #[arg(long, value_name = "URL")]
+    pub(crate) to: Option<String>,
+    /// The secret with RESTIC_PASSWORD=… and the other credentials (default: cluster-backup)
+    #[arg(long)]
+    pub(crate) secret: Option<String>,
+    /// When to back up, in UTC: five fields of cron, @hourly or '@every 90m'; '' for never
+    #[arg(long, value_name = "CRON")]
+    pub(crate) schedule: Option<String>,
+    /// Keep the last N backups. Without any --keep flag, all are kept
+    #[arg(long, value_name = "N")]
+    pub(crate) keep_last: Option<u32>,
+    /// Keep one backup of each of the last N hours
+    #[arg(long, value_name = "N")]
+    pub(crate) keep_hourly: Option<u32>,
+    /// Keep one backup of each of the last N days
+    #[arg(long, value_name = "N")]
+    pub(crate) keep_daily: Option<u32>,
+    /// Keep one backup of each of the last N weeks
+    #[arg(long, value_name = "N")]
+    pub(crate) keep_weekly: Option<u32>,
+    /// Keep one backup of each of the last N months
+    #[arg(long, value_name = "N")]
+    pub(crate) keep_monthly: Option<u32>,
+    /// Keep one backup of each of the last N years
+    #[arg(long, value_name = "N")]
+    pub(crate) keep_yearly: Option<u32>,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
+    /// The repository of `swarm backup --to`. Its images are loaded too, and this node begins paused
+    #[arg(long, value_name = "URL", conflicts_with_all = ["key_file", "file"])]
+    pub(crate) from: Option<String>,
+    /// File with the content of the repository's secret (default: RESTIC_PASSWORD and AWS_… of the environment)
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["key_file", "file"])]
+    pub(crate) credentials: Option<PathBuf>,
+    /// The snapshot in the repository (default: the newest)
+    #[arg(long, value_name = "ID", conflicts_with_all = ["key_file", "file"])]
+    pub(crate) snapshot: Option<String>,
     /// File with the key of the backup
-    #[arg(long, value_name = "FILE")]
-    pub(crate) key_file: PathBuf,
+    #[arg(long, value_name = "FILE", required_unless_present = "from")]
+    pub(crate) key_file: Option<PathBuf>,
     /// Only verify the backup, and show what it holds
     #[arg(long)]
     pub(crate) dry_run: bool,
@@ -256,7 +302,8 @@ pub(crate) struct RestoreArgs {
     #[arg(long)]
     pub(crate) listen_addr: Option<String>,
     /// The backup
-    pub(crate) file: PathBuf,
+    #[arg(required_unless_present = "from")]
+    pub(crate) file: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]

@@ -2,12 +2,15 @@
 
 use crate::args::cluster::{BackupArgs, RestoreArgs};
 use crate::client::Client;
-use crate::commands::{authority, print};
+use crate::commands::{authority, cluster_backup, print};
 use crate::error::{CliError, Result};
 use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine as _};
 use futures_util::{StreamExt as _, stream};
 use shoal_atomic_file::Durability;
+use shoal_model::volume::credentials::{PASSWORD, VARIABLES};
 use shoal_wire::docker::swarm::Swarm;
+use shoal_wire::docker::value::Sensitive;
+use shoal_wire::v1::cluster_backup::{RESTORE as RESTORE_FROM, StateSource};
 use shoal_wire::v1::cluster::{
     BACKUP, BACKUP_KEY_HEADER, BackupQuery, RESTORE, RestoreQuery, SURVIVOR, StateSummary,
 };
@@ -16,7 +19,13 @@ use std::io::{self, Read as _};
 use std::path::Path;
 
 pub(super) async fn write(client: &Client, args: BackupArgs) -> Result<()> {
-    let BackupArgs { key_file, force, file } = args;
+    let BackupArgs { settings, off, key_file, force, file } = args;
+    let Some((key_file, file)) = key_file.zip(file) else {
+        return match off {
+            true => cluster_backup::turn_off(client).await,
+            false => cluster_backup::back_up(client, settings).await,
+        };
+    };
     let is_new = !key_file.exists();
     if is_new {
         create_key(&key_file).map_err(CliError::file("create", &key_file))?;
@@ -44,16 +53,30 @@ async fn fetch(client: &Client, key_file: &Path, file: &Path, force: bool) -> Re
 }
 
 pub(super) async fn restore(client: &Client, args: RestoreArgs) -> Result<()> {
-    let backup = fs::read(&args.file).map_err(CliError::file("read", &args.file))?;
-    let RestoreArgs { dry_run, listen_addr, advertise_addr, .. } = args;
-    let (key, backup) = (read_key(&args.key_file)?, stream::iter([Ok(backup.into())]).boxed());
-    let call =
-        client.v1(&RESTORE, &[]).query(&RestoreQuery { dry_run, listen_addr, advertise_addr });
-    show(&call.with(|it| it.with_header(BACKUP_KEY_HEADER, &key).archive(backup)).send().await?)?;
+    let RestoreArgs { from, credentials, snapshot, key_file, file, dry_run, listen_addr, advertise_addr } = args;
+    let (query, is_paused) = (RestoreQuery { dry_run, listen_addr, advertise_addr }, from.is_some());
+    let summary = if let Some((key_file, file)) = key_file.zip(file) {
+        let backup = fs::read(&file).map_err(CliError::file("read", &file))?;
+        let (key, backup) = (read_key(&key_file)?, stream::iter([Ok(backup.into())]).boxed());
+        let call = client.v1(&RESTORE, &[]).query(&query);
+        call.with(|it| it.with_header(BACKUP_KEY_HEADER, &key).archive(backup)).send().await?
+    } else {
+        let credentials = read_credentials(credentials.as_deref())?;
+        let source = StateSource { from: from.unwrap_or_default(), credentials, snapshot };
+        client.v1(&RESTORE_FROM, &[]).query(&query).body(&source).send().await?
+    };
+    show(&summary)?;
     if dry_run {
         return Ok(());
     }
     print("\nSwarm restored: this node is now its only manager.\n")?;
+    if is_paused {
+        print(
+            "It is paused, so that no service starts on an empty volume. Join other machines with `--availability \
+             pause`,\nrun `shoal volume restore --all --from URL --node-is-off`, and then \
+             `shoal node update --availability active NODE`.\n",
+        )?;
+    }
     let swarm: Swarm = client.get(&["swarm"]).json().await?;
     if swarm.spec.encryption_config.auto_lock_managers == Some(true) {
         authority::unlock_key(client, false, false).await?;
@@ -78,6 +101,18 @@ fn show(state: &StateSummary) -> Result<()> {
         list(&state.services),
         list(&state.demoted),
     ))
+}
+
+/// No secret exists yet, so its content comes from a file, or from the variables that restic itself would read.
+fn read_credentials(file: Option<&Path>) -> Result<Sensitive> {
+    if let Some(file) = file {
+        return fs::read_to_string(file).map(Sensitive).map_err(CliError::file("read", file));
+    }
+    if std::env::var_os(PASSWORD).is_none() {
+        return Err(CliError::Usage(format!("the repository needs --credentials FILE, or {PASSWORD} in the environment")));
+    }
+    let lines = VARIABLES.iter().filter_map(|name| Some(format!("{name}={}\n", std::env::var(name).ok()?)));
+    Ok(Sensitive(lines.collect()))
 }
 
 fn read_key(path: &Path) -> Result<String> {

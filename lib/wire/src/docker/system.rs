@@ -163,6 +163,8 @@ objects! {
         nodes: Option<usize>,
         managers: Option<usize>,
         feature_level: Option<u32>,
+        /// When the cluster's state was last backed up to its repository.
+        last_backup: Option<String>,
         cluster: Option<Swarm>,
     }
 

@@ -8,6 +8,7 @@
 
 pub mod certificate;
 pub mod cluster;
+pub mod cluster_backup;
 mod endpoint;
 mod error;
 pub mod image;

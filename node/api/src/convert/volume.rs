@@ -87,11 +87,6 @@ pub(crate) fn write(volume: Volume, around: Option<&Surroundings>, now: Timestam
         kept: it.fate == Fate::Keep,
         name: it.aside_as.clone(),
     };
-    let failure = |it: &Failure| wire::FailedBackup {
-        id: it.id.to_string(),
-        at: rfc3339(it.at),
-        reason: it.reason.clone(),
-    };
     let status = &volume.status;
     wire::Volume {
         id: volume.id.to_string(),
@@ -116,7 +111,7 @@ pub(crate) fn write(volume: Volume, around: Option<&Surroundings>, now: Timestam
         failover_armed: status.is_failover_armed,
         running_backup: status.backups.wanted.map(|id| id.to_string()),
         last_backup: status.backups.last_success.as_ref().map(write_backup),
-        failed_backup: status.backups.last_failure.as_ref().map(failure),
+        failed_backup: status.backups.last_failure.as_ref().map(write_failure),
         operation: status
             .operation
             .as_ref()
@@ -130,7 +125,15 @@ pub(crate) fn write(volume: Volume, around: Option<&Surroundings>, now: Timestam
     }
 }
 
-fn write_backup(record: &BackupRecord) -> wire::FinishedBackup {
+pub(crate) fn write_failure(it: &Failure) -> wire::FailedBackup {
+wire::FailedBackup {
+        id: it.id.to_string(),
+        at: rfc3339(it.at),
+        reason: it.reason.clone(),
+    }
+}
+
+pub(crate) fn write_backup(record: &BackupRecord) -> wire::FinishedBackup {
     wire::FinishedBackup {
         id: record.id.to_string(),
         at: rfc3339(record.at),

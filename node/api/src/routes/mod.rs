@@ -5,6 +5,7 @@ mod archive;
 mod build;
 mod buildkit;
 mod certificates;
+mod cluster_backup;
 mod cluster_volumes;
 mod container_io;
 mod container_list;
@@ -48,6 +49,7 @@ pub(crate) fn table() -> Vec<Route> {
         build::routes,
         buildkit::routes,
         certificates::routes,
+        cluster_backup::routes,
         cluster_volumes::routes,
         container_io::routes,
         container_list::routes,

@@ -355,6 +355,14 @@ impl ClusterOps for FakeCluster {
         Err(error(ErrorCode::Unavailable, "this cluster has no files"))
     }
 
+    async fn restore_from(
+        &self,
+        _: shoal_api::StateRepository,
+        _: Option<InitOptions>,
+    ) -> Result<shoal_wire::v1::cluster::StateSummary, RpcError> {
+        Err(error(ErrorCode::Unavailable, "this cluster has no files"))
+    }
+
     async fn join(&self, _: JoinOptions) -> Result<(), RpcError> {
         Err(error(ErrorCode::PermissionDenied, "invalid join token"))
     }

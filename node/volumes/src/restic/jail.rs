@@ -33,16 +33,19 @@ const SAID_BYTES_MAX: usize = 8 << 10;
 /// A program that reads and writes less than this is silent. Renewing a lock takes less.
 const ACTIVITY_BYTES_MIN: u64 = 128 << 10;
 const ACTIVITY_PERIOD: Duration = Duration::from_secs(5);
+const MS_NOSYMFOLLOW: MsFlags = MsFlags::from_bits_retain(libc::MS_NOSYMFOLLOW);
 const NICENESS: i32 = 10;
 /// The lowest level of the class "best effort". The class "idle" would never finish beside a busy database.
 const IO_PRIORITY: libc::c_int = (2 << 13) | 7;
 
 /// A path of the host that the program sees.
 #[derive(Clone)]
-pub(crate) struct Bind {
-    pub(crate) from: PathBuf,
-    pub(crate) to: &'static str,
-    pub(crate) is_writable: bool,
+pub(super) struct Bind {
+    pub(super) from: PathBuf,
+    pub(super) to: &'static str,
+    pub(super) is_writable: bool,
+    /// Its symbolic links come from a task or a repository, and are not followed.
+    pub(super) is_hostile: bool,
 }
 
 /// A program with all that it sees. It has no `Debug`, because it holds credentials.
@@ -104,7 +107,7 @@ impl Jail {
         mount(Some("tmpfs"), SITE, Some("tmpfs"), MsFlags::MS_NOSUID, Some("mode=700"))?;
         chdir(SITE)?;
         let system = SYSTEM.split_whitespace().filter(|path| Path::new(path).exists());
-        let system = system.map(|to| Bind { from: to.into(), to, is_writable: false });
+        let system = system.map(|to| Bind { from: to.into(), to, is_writable: false, is_hostile: false });
         for it in system.chain(self.binds.iter().cloned()) {
             let context = |err: io::Error| io::Error::new(err.kind(), format!("`{}`: {err}", it.from.display()));
             it.mount().map_err(context)?;
@@ -155,6 +158,7 @@ impl Bind {
         mount(Some(self.from.as_path()), to, NONE, MsFlags::MS_BIND, NONE)?;
         let mut flags = MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_NODEV | MsFlags::MS_NOSUID;
         flags.set(MsFlags::MS_RDONLY, !self.is_writable);
+        flags.set(MS_NOSYMFOLLOW, self.is_hostile);
         Ok(mount(NONE, to, NONE, flags, NONE)?)
     }
 }

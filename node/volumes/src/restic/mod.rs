@@ -196,7 +196,7 @@ impl Restic {
         match content {
             Content::Still(dir) | Content::Live(dir) => {
                 call.args.push(VOLUME.to_owned());
-                call.bind = Some(Bind { from: dir.to_owned(), to: VOLUME, is_writable: false });
+                call.bind = Some(Bind { from: dir.to_owned(), to: VOLUME, is_writable: false, is_hostile: true });
             }
             Content::File(name, feed) => {
                 call.args.extend(["--stdin".to_owned(), format!("--stdin-filename={name}")]);
@@ -275,7 +275,7 @@ impl Restic {
         if String::from_utf8_lossy(&help).contains("--sparse") {
             call.args.push("--sparse".to_owned());
         }
-        call.bind = Some(Bind { from: dir.to_owned(), to: RESTORED_VOLUME, is_writable: true });
+        call.bind = Some(Bind { from: dir.to_owned(), to: RESTORED_VOLUME, is_writable: true, is_hostile: true });
         self.check("restore from", &self.run(&call).await?.0)
     }
 
@@ -355,7 +355,7 @@ impl Restic {
 
     fn jail_for(&self, call: &Call<'_>) -> Jail {
         let mut jail = self.jail.clone();
-        let folder = self.folder.clone().map(|from| Bind { from, to: FOLDER, is_writable: call.writes });
+        let folder = self.folder.clone().map(|from| Bind { from, to: FOLDER, is_writable: call.writes, is_hostile: true });
         jail.binds.extend(folder.into_iter().chain(call.bind.clone()));
         jail.args.extend(call.args.iter().cloned());
         jail
@@ -396,7 +396,7 @@ fn program(inside: &'static str, package: &str) -> Result<Bind> {
             nix::unistd::gethostname().unwrap_or_default().to_string_lossy()
         ))
     })?;
-    Ok(Bind { from, to: inside, is_writable: false })
+    Ok(Bind { from, to: inside, is_writable: false, is_hostile: false })
 }
 
 /// Makes the folder, and keeps others from making a repository in it.

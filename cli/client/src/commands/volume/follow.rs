@@ -21,7 +21,7 @@ const NO_ANSWER_MAX: Duration = Duration::from_secs(120);
 const ASIDE_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The id of a request, which makes it safe to repeat.
-pub(super) fn new_id() -> Result<String> {
+pub(crate) fn new_id() -> Result<String> {
     let mut bits = [0; 16];
     let read = std::fs::File::open("/dev/urandom").and_then(|mut it| it.read_exact(&mut bits));
     read.map_err(CliError::io("read random bytes"))?;

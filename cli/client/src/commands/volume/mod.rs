@@ -7,6 +7,8 @@ mod follow;
 mod replace;
 mod restore;
 
+pub(super) use follow::new_id;
+
 use crate::args::ListArgs;
 use crate::args::volume::VolumeCommand;
 use crate::client::{Client, protocol};

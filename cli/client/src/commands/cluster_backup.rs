@@ -1,0 +1,70 @@
+//! `shoal swarm backup`, when it goes to a repository.
+
+use crate::args::cluster::StateBackupFlags;
+use crate::client::Client;
+use crate::commands::converge::patiently;
+use crate::commands::volume::new_id;
+use crate::commands::{print, short_id};
+use crate::error::{CliError, Result};
+use crate::render::volumes::size;
+use shoal_wire::v1::cluster_backup::{BACK_UP, ClusterBackupPolicy, ClusterBackups, INSPECT, SET_POLICY, TURN_OFF};
+use shoal_wire::v1::volume::NewBackup;
+use std::time::Duration;
+
+const LOOK_PERIOD: Duration = Duration::from_millis(200);
+
+pub(super) async fn turn_off(client: &Client) -> Result<()> {
+    patiently(|| client.v1(&TURN_OFF, &[]).send()).await?;
+    print("The cluster's state is no longer backed up. Its backups stay.\n")
+}
+
+/// Stores the flags that were given, backs up, and waits.
+pub(super) async fn back_up(client: &Client, flags: StateBackupFlags) -> Result<()> {
+    let before = inspect(client).await?.policy.unwrap_or_default();
+    let policy = changed(before.clone(), flags);
+    if policy.to.is_empty() {
+        return Err(CliError::refused(
+            "the cluster's state has no repository yet: name one with --to, or give --key-file and a file",
+        ));
+    }
+    if policy != before {
+        patiently(|| client.v1(&SET_POLICY, &[]).body(&policy).send()).await?;
+        let when = policy.schedule.as_ref().map(|times| format!("on the schedule `{times}` (UTC)"));
+        let when = when.unwrap_or_else(|| "only on request: there is no --schedule".to_owned());
+        eprintln!("The cluster's state is backed up to {} from now on, {when}.", policy.to);
+    }
+    let request = NewBackup { id: new_id()? };
+    patiently(|| client.v1(&BACK_UP, &[]).body(&request).send()).await?;
+    loop {
+        let now = inspect(client).await?;
+        if let Some(made) = now.last_backup.filter(|it| it.id == request.id) {
+            made.warning.iter().for_each(|text| eprintln!("WARNING: {text}"));
+            let (snapshot, all, new) = (short_id(&made.snapshot), size(made.size_bytes), size(made.added_bytes));
+            return print(&format!("The cluster's state is backed up as snapshot {snapshot}: {all}, of which {new} is new.\n"));
+        }
+        if now.running_backup.as_ref() != Some(&request.id) {
+            let failed = now.failed_backup.filter(|it| it.id == request.id);
+            let why = failed.map_or("another backup or other settings have replaced it".to_owned(), |it| it.reason);
+            return Err(CliError::Refused(format!("the backup of the cluster's state failed: {why}")));
+        }
+        tokio::time::sleep(LOOK_PERIOD).await;
+    }
+}
+
+async fn inspect(client: &Client) -> Result<ClusterBackups> {
+    patiently(|| client.v1(&INSPECT, &[]).send()).await
+}
+
+fn changed(old: ClusterBackupPolicy, flags: StateBackupFlags) -> ClusterBackupPolicy {
+    ClusterBackupPolicy {
+        to: flags.to.unwrap_or(old.to),
+        secret: flags.secret.or(old.secret),
+        schedule: flags.schedule.or(old.schedule).filter(|times| !times.is_empty()),
+        keep_last: flags.keep_last.unwrap_or(old.keep_last),
+        keep_hourly: flags.keep_hourly.unwrap_or(old.keep_hourly),
+        keep_daily: flags.keep_daily.unwrap_or(old.keep_daily),
+        keep_weekly: flags.keep_weekly.unwrap_or(old.keep_weekly),
+        keep_monthly: flags.keep_monthly.unwrap_or(old.keep_monthly),
+        keep_yearly: flags.keep_yearly.unwrap_or(old.keep_yearly),
+    }
+}
