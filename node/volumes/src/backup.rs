@@ -4,14 +4,17 @@ use crate::context::{Context, REASON_CHARS_MAX};
 use crate::error::{Result, VolumeError};
 use crate::restic::{Content, Restic, Snapshot, warn};
 use crate::still::{self, Still, StillError};
+use futures_util::future::BoxFuture;
 use shoal_engine::EngineHandle;
 use shoal_model::Timestamp;
 use shoal_model::error::{chain, printable};
+use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::volume::credentials::Credentials;
 use shoal_model::volume::feed::{BackupQuery, ListedBackup};
 use shoal_model::volume::status::{BackupChoice, MadeBackup};
 use shoal_model::volume::{BackupPolicy, Repository, Volume};
 use shoal_spawn::JoinHandle;
+use shoal_transport::{RpcStream, StreamError};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 use tokio::sync::oneshot;
@@ -35,7 +38,8 @@ const LISTED_MAX: usize = 20_000;
 
 /// Backs the volume up by its policy, and removes the backups that it does not keep.
 pub(crate) async fn make(context: &Context) -> Result<MadeBackup> {
-    let (volume, credentials) = (context.volume(), context.order.borrow().backup_credentials.clone());
+    let (volume, credentials) =
+        (context.volume(), context.order.borrow().backup_credentials.clone());
     let turned_off = || VolumeError::Failed("the backups were turned off".to_owned());
     let policy = volume.policy.backup.as_ref().ok_or_else(turned_off)?;
     let restic = open(&policy.repository, credentials)?.on_node(context.node_id);
@@ -82,14 +86,23 @@ async fn upload(
 /// Removes the copies of volumes that an earlier daemon has left. Blocks.
 pub(crate) fn clear_scratch(data_root: &Path) {
     for entry in std::fs::read_dir(data_root.join(SCRATCH)).into_iter().flatten().flatten() {
-        if let Err(err) = still::clear(&entry.path()) {
+        // A backup that has begun meanwhile holds this lock, and has emptied the directory itself.
+        let lock = std::fs::File::open(entry.path()).ok().filter(|dir| dir.try_lock().is_ok());
+        if lock.is_some()
+            && let Err(err) = still::clear(&entry.path())
+        {
             tracing::warn!(path = %entry.path().display(), %err, "failed to remove the copy for a backup");
         }
     }
 }
 
 /// Fills the empty `dir` with the chosen backup.
-pub(crate) async fn stage(context: &Context, repository: &Repository, choice: &BackupChoice, dir: &Path) -> Result<()> {
+pub(crate) async fn stage(
+    context: &Context,
+    repository: &Repository,
+    choice: &BackupChoice,
+    dir: &Path,
+) -> Result<()> {
     let restic = open(repository, context.order.borrow().restore_credentials.clone())?;
     let snapshots = restic.snapshots(&format!("{NAME}={}", choice.volume)).await?;
     let chosen = choose(&snapshots, choice).map_err(|why| {
@@ -98,13 +111,22 @@ pub(crate) async fn stage(context: &Context, repository: &Repository, choice: &B
     restic.restore(chosen, dir).await
 }
 
+/// Serves [`shoal_model::rpc::Method::ListBackups`].
+pub fn serve_backups(mut stream: RpcStream) -> BoxFuture<'static, Result<(), StreamError>> {
+    Box::pin(async move {
+        let Some(query) = stream.recv::<BackupQuery>().await? else { return Ok(()) };
+        let listed = list(query)
+            .await
+            .map_err(|err| RpcError::new(ErrorCode::FailedPrecondition, chain(&err)));
+        stream.reply(&listed).await
+    })
+}
+
 /// The backups of volumes in a repository, the oldest first.
-///
-/// # Errors
-/// The repository does not open.
-pub async fn list(query: BackupQuery) -> Result<Vec<ListedBackup>> {
+async fn list(query: BackupQuery) -> Result<Vec<ListedBackup>> {
     let tag = query.volume.as_ref().map_or(TAG.to_owned(), |name| format!("{NAME}={name}"));
-    let snapshots = Restic::new(&query.repository.location, &query.credentials)?.snapshots(&tag).await?;
+    let snapshots =
+        Restic::new(&query.repository.location, &query.credentials)?.snapshots(&tag).await?;
     if snapshots.len() > LISTED_MAX {
         return Err(VolumeError::Failed(format!(
             "repository `{}` has more than {LISTED_MAX} backups: name a volume, or keep fewer",
@@ -119,7 +141,8 @@ pub async fn list(query: BackupQuery) -> Result<Vec<ListedBackup>> {
 }
 
 fn open(repository: &Repository, credentials: Option<Credentials>) -> Result<Restic> {
-    let missing = || VolumeError::Unavailable(format!("secret `{}` has not arrived", repository.secret));
+    let missing =
+        || VolumeError::Unavailable(format!("secret `{}` has not arrived", repository.secret));
     Restic::new(&repository.location, &credentials.ok_or_else(missing)?)
 }
 
@@ -155,9 +178,13 @@ fn choose<'a>(snapshots: &'a [Snapshot], choice: &BackupChoice) -> Result<&'a Sn
         None => choice.at.is_none_or(|at| it.at <= at) && (id.is_none() || it.tag(ID) == id),
     };
     let mut fitting = snapshots.iter().rev().filter(fits);
-    let newest = fitting.next().ok_or_else(|| format!("no such backup of volume `{name}`: see `shoal volume backups`"))?;
+    let newest = fitting
+        .next()
+        .ok_or_else(|| format!("no such backup of volume `{name}`: see `shoal volume backups`"))?;
     match fitting.any(|other| choice.snapshot.is_some() || other.tag(ID) != newest.tag(ID)) {
-        true => Err(format!("several backups of volumes named `{name}` that fit: choose one with `--snapshot`")),
+        true => Err(format!(
+            "several backups of volumes named `{name}` that fit: choose one with `--snapshot`"
+        )),
         false => Ok(newest),
     }
 }
@@ -195,7 +222,12 @@ impl Commands {
 }
 
 /// Runs a shell command in a task that mounts the volume.
-async fn run(engine: &EngineHandle, volume: &str, when: &str, command: Option<String>) -> Result<()> {
+async fn run(
+    engine: &EngineHandle,
+    volume: &str,
+    when: &str,
+    command: Option<String>,
+) -> Result<()> {
     let Some(command) = command else { return Ok(()) };
     let failed = |why: String| {
         tracing::warn!(volume, when, why, "the command of a backup has failed");
@@ -206,10 +238,15 @@ async fn run(engine: &EngineHandle, volume: &str, when: &str, command: Option<St
         tasks.extend(engine.inspect(&run.container.to_string()).await);
     }
     // A task that only reads the volume is hardly the one with the database.
-    let task = tasks.iter().max_by_key(|it| it.mounts.iter().any(|mount| mount.name == volume && mount.writable));
+    let task = tasks
+        .iter()
+        .max_by_key(|it| it.mounts.iter().any(|mount| mount.name == volume && mount.writable));
     let task = task.ok_or_else(|| failed(format!("no running task mounts volume `{volume}`")))?;
     let shell = vec!["/bin/sh".to_owned(), "-c".to_owned(), command];
-    let ran = engine.probe(&task.id.to_string(), shell, COMMAND_TIME_MAX).await.map_err(|err| failed(chain(&err)))?;
+    let ran = engine
+        .probe(&task.id.to_string(), shell, COMMAND_TIME_MAX)
+        .await
+        .map_err(|err| failed(chain(&err)))?;
     match (ran.exit_code, printable(&ran.output, REASON_CHARS_MAX)) {
         (0, _) => Ok(()),
         (-1, output) => Err(failed(output.replace("Health check", "it"))),

@@ -57,8 +57,10 @@ struct Worker {
 }
 
 impl Keeper {
-    /// A keeper that does nothing before [`Self::run`].
+    /// A keeper that only removes leftovers before [`Self::run`].
     pub fn new(engine: EngineHandle) -> Self {
+        let data_root = engine.options().data_root.clone();
+        shoal_spawn::spawn_blocking(move || crate::backup::clear_scratch(&data_root));
         Self { engine, entrances: Arc::default() }
     }
 

@@ -4,6 +4,8 @@
 //! with the disk and does what is missing, so any step may be cut short and repeated. The node decides nothing: it never
 //! picks a holder, and deletes only data that it has staged itself or that an order names.
 
+mod backup;
+pub mod cluster_backup;
 mod context;
 mod copies;
 mod error;
@@ -14,10 +16,12 @@ mod jobs;
 mod keeper;
 mod moving;
 mod pipe;
+mod restic;
 mod still;
 mod target;
 mod worker;
 
+pub use backup::serve_backups;
 pub use context::Context;
 pub use error::{Result, VolumeError};
 pub use feed::Leaders;

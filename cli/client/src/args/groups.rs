@@ -38,7 +38,7 @@ pub(crate) enum SwarmGroup {
     },
     /// Show or rotate the root certificate
     Ca(cluster::CaArgs),
-    /// Write the cluster's state to an encrypted file
+    /// Back the cluster's state up now, and store how that is done; or write it to a file
     Backup(cluster::BackupArgs),
     /// Make this machine the only manager of the cluster in a backup
     Restore(cluster::RestoreArgs),

@@ -105,6 +105,7 @@ impl RpcHandler for BulkHandler {
                 let Some(caller) = peer.identity else { return };
                 self.spread.serve(caller, method, stream).await
             }
+            Method::ListBackups => shoal_volumes::serve_backups(stream).await,
             Method::VolumeFiles | Method::VolumeSnapshot => {
                 let Some(caller) = &peer.identity else { return };
                 self.keeper.serve(caller, method, stream).await
