@@ -8,6 +8,52 @@ fn root_a_drain_moves_the_volumes_of_a_stack_and_wrong_commands_name_the_way_out
     with_cluster(1, 1, async |test| crate::stories::tell(test, "volume_commands", &[]).await);
 }
 
+#[test]
+fn root_a_volume_moves_under_its_writer_and_old_data_goes_only_when_it_may() {
+    moves(1, "basics");
+}
+
+#[test]
+#[ignore = "long: twelve moves"]
+fn root_a_move_outlives_a_killed_daemon_and_its_leader_at_each_step() {
+    moves(3, "daemons");
+}
+
+#[test]
+#[ignore = "long: eight moves"]
+fn root_a_move_outlives_a_power_cut_at_each_step() {
+    moves(1, "power");
+}
+
+#[test]
+#[ignore = "long: waits for the down limit in eight moves"]
+fn root_a_move_outlives_a_cut_cable_at_each_step() {
+    moves(1, "cables");
+}
+
+#[test]
+#[ignore = "long: run by `cargo xtask long`"]
+fn root_a_move_fails_cleanly_at_a_full_target_and_leaves_a_full_holder() {
+    moves(1, "disks");
+}
+
+#[test]
+#[ignore = "long: waits for twice the fence timeout"]
+fn root_a_volume_with_copies_is_fenced_in_place_and_waits_for_managers_after_a_reboot() {
+    moves(1, "guards");
+}
+
+#[test]
+#[ignore = "long: makes a database of 1 GiB"]
+fn root_postgresql_moves_under_pgbench_and_loses_no_row() {
+    moves(1, "postgres");
+}
+
+fn moves(managers: u8, part: &str) {
+    let line = format!("moves {part}");
+    with_cluster(managers, 2, async |test| crate::stories::tell(test, &line, &[]).await);
+}
+
 async fn create(test: &TestCluster) -> String {
     let host = test.cluster().host("manager1").unwrap();
     let script = "date > /data/stamp; exec sleep 100000";

@@ -44,6 +44,7 @@ pub(super) async fn at_rest(test: &TestCluster) {
             assert!(overlaps.is_empty(), "two writers in `{}`: {overlaps}", dir.display());
         }
         let first = &hosts(test)[0];
+        moves_are_over(test).await?;
         let tasks = real_tasks(first).await?;
         services(test, &tasks).await?;
         for node in list(first, "/nodes").await? {
@@ -60,6 +61,23 @@ pub(super) async fn at_rest(test: &TestCluster) {
         Ok(())
     })
     .await;
+}
+
+/// No volume is moving, and no host has staged data or an old copy.
+async fn moves_are_over(test: &TestCluster) -> Result<(), String> {
+    let line = "volume ls --cluster --format {{.Status}}";
+    let statuses = test.try_shoal("manager1", line).await.map_err(|error| error.to_string())?;
+    same("a volume is moving", statuses.contains("moving"), false)?;
+    for root in hosts(test).iter().map(|host| host.dir.join("data/volumes")) {
+        let mut left = names(&root.join(".staged"));
+        left.extend(
+            names(&root)
+                .into_iter()
+                .filter(|name| name.contains(".aside-") || name.starts_with(".old-")),
+        );
+        same(&format!("leftovers in `{}`", root.display()), left, BTreeSet::new())?;
+    }
+    Ok(())
 }
 
 async fn services(test: &TestCluster, tasks: &[Value]) -> Result<(), String> {

@@ -4,7 +4,7 @@ use super::checks::{list, patiently};
 use super::disks::Disks;
 use super::harm::{RELEASE_LABEL, Witness};
 use super::processes::{ALL_ROLES, Role, processes, signal};
-use super::{Journal, MOVABLE, SERVICES, hosts, managers};
+use super::{Journal, MOVABLE, MOVED, SERVICES, hosts, managers};
 use crate::harness::TestCluster;
 use nix::sys::signal::Signal;
 use rand::RngExt;
@@ -57,7 +57,7 @@ pub(super) struct Faults<'a> {
 }
 
 impl Faults<'_> {
-    /// Perhaps changes a service, injects one kind of trouble, and heals it.
+    /// Perhaps changes a service or moves a volume, injects one kind of trouble, and heals it.
     pub(super) async fn round(&mut self, test: &mut TestCluster) {
         self.rounds += 1;
         self.witness.look(test);
@@ -90,6 +90,14 @@ impl Faults<'_> {
             n if n < SERVICES.len() => {
                 let label = format!("--container-label-add {RELEASE_LABEL}={}", self.rounds);
                 format!("svc update -d --force {label} {}", SERVICES[n])
+            }
+            9..=12 => {
+                let (slot, to) = (
+                    self.random.random_range(1..=4),
+                    self.random.random_range(0..hosts(test).len()),
+                );
+                self.witness.moved.insert(format!("{MOVED}.{slot}"));
+                format!("volume move -d {MOVED}-{slot} {}", hosts(test)[to].name)
             }
             13 => {
                 self.witness.scaled = true;

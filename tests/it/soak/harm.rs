@@ -22,6 +22,8 @@ pub(super) struct Witness {
     hit: BTreeSet<String>,
     /// A user has changed the number of replicas of [`MOVABLE`].
     pub(super) scaled: bool,
+    /// The slots whose volume a user has moved, such as `db.1`.
+    pub(super) moved: BTreeSet<String>,
 }
 
 impl Witness {
@@ -59,6 +61,10 @@ impl Witness {
         let service = services.iter().find(|service| service["Spec"]["Name"] == name).unwrap();
         let spec = &service["Spec"]["TaskTemplate"]["ContainerSpec"];
         if name == FENCED || spec["Labels"][RELEASE_LABEL] != labels[RELEASE_LABEL] {
+            return true;
+        }
+        let task_name = text(&labels["com.docker.swarm.task.name"]);
+        if task_name.rsplit_once('.').is_some_and(|(slot, _)| self.moved.contains(slot)) {
             return true;
         }
         if name != MOVABLE {

@@ -37,6 +37,8 @@ const SERVICES: [&str; 5] = ["db", "solo", "web", "all", "pinned"];
 const FENCED: &str = "solo";
 /// The only unfenced service whose tasks can be replaced on another host.
 const MOVABLE: &str = "web";
+/// The service whose volumes a user moves.
+const MOVED: &str = "db";
 
 #[test]
 #[ignore = "takes a quarter of an hour: cargo xtask soak"]
