@@ -4,6 +4,7 @@ use crate::claims::Budgets;
 use crate::consensus::{Consensus, IdSource, WallClock};
 use crate::netfeed::NetFeeds;
 use crate::store::Store;
+use crate::volumes::VolumeFeeds;
 use shoal_model::Author;
 use shoal_transport::IdentityHandle;
 use std::sync::Arc;
@@ -20,6 +21,8 @@ pub struct Context {
     pub identity: IdentityHandle,
     /// The feeds of network state to the nodes. They are served as long as the dispatcher runs.
     pub netfeeds: NetFeeds,
+    /// The feeds about volumes. They are served as long as the loops run.
+    pub volume_feeds: VolumeFeeds,
     /// How much each node may still make this manager write.
     pub budgets: Budgets,
     /// Set in the copy that executes a user's request. Its proposals carry this author.
@@ -43,6 +46,7 @@ impl Context {
             ids,
             identity: IdentityHandle::new(None),
             netfeeds: NetFeeds::new(),
+            volume_feeds: VolumeFeeds::default(),
             budgets: Budgets::default(),
             author: None,
             cancel: CancellationToken::new(),

@@ -23,5 +23,6 @@ mod single_use;
 pub mod store;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+pub mod volumes;
 
 pub use manager::{Manager, ManagerHandle, ManagerOptions, Start};

@@ -19,6 +19,6 @@ mod task_map;
 mod volumes;
 
 pub use cluster::{Cluster, FAILURE_WINDOW, FAILURES_MAX};
-pub use filter::platform_matches;
+pub use filter::{platform_matches, way_out};
 pub use request::{Plan, TaskRequest};
 pub use schedule::{eligible, explain, fits, schedule};

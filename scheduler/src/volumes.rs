@@ -69,6 +69,12 @@ impl Volumes {
         }
     }
 
+    /// The volume of that name on a node, and whether other nodes have one too.
+    pub(crate) fn find(&self, name: &str, node_id: NodeId) -> Option<(&Volume, bool)> {
+        let named = self.by_name.get(name)?;
+        Some((named.get(&node_id)?, named.len() > 1))
+    }
+
     /// The request's volumes that restrict it to some nodes.
     pub(crate) fn homes<'a>(&self, request: &'a TaskRequest) -> Vec<Home<'a>> {
         let slot = request.slot_key();

@@ -403,7 +403,7 @@ fn a_slot_runs_only_where_its_volume_is() {
         refused.contains("volume `data` of slot `s1.2` is on node `n1`, not on `n2`, `n3`"),
         "{refused}"
     );
-    assert!(refused.contains("`shoal svc rebind-volume --slot 2 --volume data s1`"), "{refused}");
+    assert!(refused.contains("`shoal volume reset data@n1 --node-is-off`"), "{refused}");
     // Freed from its volume, the slot may go on.
     cluster.remove_volume(&volume(8, "data", 1, &[(1, 2)]));
     assert_eq!(place(&mut cluster, &task(3, 1, 2, &spec)), Ok(2));

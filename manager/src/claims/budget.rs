@@ -23,6 +23,8 @@ pub(crate) enum Lane {
     Tasks,
     /// The addresses of its own containers.
     Attachments,
+    /// The states of the volumes that concern it.
+    Volumes,
 }
 
 impl Lane {
@@ -30,7 +32,7 @@ impl Lane {
     const fn bytes_min(self) -> u64 {
         match self {
             Self::Node => 32 << 10,
-            Self::Tasks | Self::Attachments => 1 << 10,
+            Self::Tasks | Self::Attachments | Self::Volumes => 1 << 10,
         }
     }
 }

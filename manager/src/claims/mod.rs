@@ -8,7 +8,7 @@
 //! in the same way.
 //!
 //! * `check`: the rules for each message, and `Checked`, which only they can make.
-//! * `description`, `status`, `holdings`, `proxy`, `text`: the rules for the parts of messages.
+//! * `description`, `status`, `holdings`, `proxy`, `volume`, `text`: the rules for the parts of messages.
 //! * `rivals`: host names and keys that another node has.
 //! * `budget`: how much one node may make the leader write.
 
@@ -22,6 +22,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 mod text;
+mod volume;
 
 pub use budget::Budgets;
 pub(crate) use budget::Lane;
@@ -29,3 +30,4 @@ pub(crate) use check::{Checked, Claim, Reporter};
 pub(crate) use proxy::proxy_report;
 pub(crate) use rivals::yield_to_rivals;
 pub use text::printable;
+pub(crate) use volume::{Heard, NodeReports, volume_reports};

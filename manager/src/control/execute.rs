@@ -50,14 +50,12 @@ impl Context {
             ControlRequest::ExplainService(it) => it.handle(call).await?.into_frames(),
             ControlRequest::ListVolumes(it) => it.handle(call).await?.into_frames(),
             ControlRequest::RemoveVolume(it) => it.handle(call).await?.into_frames(),
-            ControlRequest::ReplaceVolumeData(_)
-            | ControlRequest::CancelVolumeOperation(_)
-            | ControlRequest::UpdateVolume(_)
-            | ControlRequest::BackUpVolume(_)
-            | ControlRequest::RestoreNewVolume(_)
-            | ControlRequest::GetBackupCredentials(_) => {
-                return Err(Failure::precondition("this manager can't do that yet".to_owned()));
-            }
+            ControlRequest::ReplaceVolumeData(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::CancelVolumeOperation(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::RestoreNewVolume(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::UpdateVolume(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::BackUpVolume(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::GetBackupCredentials(it) => it.handle(call).await?.into_frames(),
             ControlRequest::ListNetworks(it) => it.handle(call).await?.into_frames(),
             ControlRequest::GetNetwork(it) => it.handle(call).await?.into_frames(),
             ControlRequest::CreateNetwork(it) => it.handle(call).await?.into_frames(),

@@ -7,11 +7,12 @@ use super::service::serves;
 use crate::loops::orchestrator::{Obstacle, obstacle};
 use crate::loops::scheduler::{cluster_of, request_of};
 use crate::progress;
-use crate::store::State;
+use crate::store::{State, slot_of};
 use shoal_model::control::request::ExplainService;
 use shoal_model::control::{Explanation, TaskExplanation};
 use shoal_model::spec::RestartCondition;
 use shoal_model::task::{ExitRecord, RefusalKind};
+use shoal_model::time::human_duration;
 use shoal_model::{
     NodeState, Service, ServiceMode, Task, TaskId, TaskState, TaskStatus, Timestamp,
 };
@@ -47,7 +48,11 @@ fn explain(state: &State, service: &Service, now: Timestamp) -> Explanation {
     let mut tasks: Vec<_> = misplaced
         .iter()
         .take(TASKS_EXPLAINED_MAX)
-        .map(|task| explain_task(state, task, placement.as_ref(), &crashes))
+        .map(|task| {
+            let mut explanation = explain_task(state, task, placement.as_ref(), &crashes);
+            explanation.fix.extend(best_copies(state, task, now));
+            explanation
+        })
         .collect();
     if !service.pending_delete && !service.is_idle() {
         tasks.extend(explain_absence(state, service));
@@ -62,6 +67,27 @@ fn explain(state: &State, service: &Service, now: Timestamp) -> Explanation {
         summary = format!("{summary}\n{problem}");
     }
     Explanation { summary, tasks }
+}
+
+/// What a failover would lose, for each of the task's volumes whose holder is silent. A stored refusal can't say that,
+/// as it changes with time.
+fn best_copies(state: &State, task: &Task, now: Timestamp) -> Vec<String> {
+    let bound =
+        state.volumes_bound_to(slot_of(task)).filter(|it| task.spec.mount_of(&it.name).is_some());
+    let lost = bound.filter(|it| state.ready_node(it.node_id).is_none());
+    let notes = lost.filter_map(|volume| {
+        let heard = volume.whole_copies().filter(|(id, _)| state.ready_node(*id).is_some());
+        let (node_id, as_of) = heard.max_by_key(|(_, as_of)| *as_of)?;
+        let (node, age) = (state.node_name(node_id), now.since(as_of));
+        let automatic = match volume.failover_within() {
+            Some(within) if age > within => ", which is too old for an automatic failover",
+            Some(_) if !volume.status.is_failover_armed => ", and automatic failover was not armed",
+            Some(_) | None => "",
+        };
+        let (name, age) = (&volume.name, human_duration(age).to_lowercase());
+        Some(format!("; the best copy of `{name}`, on node `{node}`, is {age} old{automatic}"))
+    });
+    notes.collect()
 }
 
 /// Why an unfinished update is not advancing, and the way out.

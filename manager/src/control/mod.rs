@@ -33,9 +33,11 @@ mod task;
 mod tests;
 pub mod validate;
 pub(crate) mod volume;
+pub(crate) mod volume_data;
 mod watch;
 
 pub use answer::Answer;
 pub(crate) use error::{Effect, Failure, rpc_error};
 pub use forward::ControlApi;
+pub(crate) use node::orphan;
 pub(crate) use quorum::loss as quorum_loss;

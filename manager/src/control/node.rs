@@ -247,7 +247,7 @@ fn orphan_tasks(state: &State, node_id: NodeId, now: Timestamp, reason: &str) ->
 }
 
 /// Marks a task as orphaned, without waiting for its node's report.
-pub(super) fn orphan(task: &Task, now: Timestamp, reason: &str) -> [StoreAction; 2] {
+pub(crate) fn orphan(task: &Task, now: Timestamp, reason: &str) -> [StoreAction; 2] {
     let status = TaskStatus {
         state: TaskState::Orphaned,
         at: now,

@@ -73,6 +73,12 @@ impl Handler for RemoveSecret {
                 secret.spec.name, route.spec.key, route.service.spec.name
             )));
         }
+        if let Some(user) = call.state.backup_secret_user(secret) {
+            let name = &secret.spec.name;
+            return Err(Failure::precondition(format!(
+                "secret '{name}' is needed for the backups of {user}"
+            )));
+        }
         let key = ObjectKey::Secret(id);
         call.context.propose(vec![StoreAction::Remove { key, version: None }]).await
     }

@@ -182,6 +182,7 @@ fn check_update(state: &State, stored: &Service, spec: &ServiceSpec) -> Result<(
     validate::service(spec, down_limit_min(state))?;
     check_change(&stored.spec, spec)?;
     check_networks(state, spec)?;
+    validate::declared_repositories(state, spec)?;
     check_size(state, spec)?;
     validate::task_files(state, spec, None)?;
     Ok(())
@@ -225,6 +226,7 @@ pub(crate) fn creation(
     validate::service(spec, down_limit_min(state))?;
     refuse_taken_name(state, id, &spec.name)?;
     check_networks(state, spec)?;
+    validate::declared_repositories(state, spec)?;
     check_size(state, spec)?;
     let spec = pinned(state, spec, None);
     validate::task_files(state, &spec, None)?;

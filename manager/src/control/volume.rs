@@ -1,10 +1,18 @@
-//! Volumes of the cluster.
+//! Volumes of the cluster: list, removal, policies and backups.
 
 use super::error::Failure;
 use super::handler::{Call, Handler};
-use shoal_model::Volume;
+use super::validate;
+use crate::store::State;
+use crate::volumes::changes::{fail_backup, operation_name, set_policy, update};
+use crate::volumes::placement::check_layout;
 use shoal_model::command::{ObjectKey, StoreAction};
-use shoal_model::control::request::{ListVolumes, RemoveVolume};
+use shoal_model::control::request::{
+    BackUpVolume, GetBackupCredentials, ListVolumes, RemoveVolume, UpdateVolume,
+};
+use shoal_model::volume::credentials::Credentials;
+use shoal_model::volume::{Layout, Step};
+use shoal_model::{Timestamp, Volume, VolumeId};
 
 impl Handler for ListVolumes {
     async fn handle(self, call: Call<'_>) -> Result<Vec<Volume>, Failure> {
@@ -14,27 +22,155 @@ impl Handler for ListVolumes {
     }
 }
 
+/// The holder's directory and the data that is set aside stay, as ordinary local volumes. Nodes remove their copies.
 impl Handler for RemoveVolume {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
         let Self { id } = self;
-        let Call { context, state, repeated, .. } = call;
-        let Some(volume) = state.volume(id) else {
-            if repeated {
-                return Ok(());
-            }
-            return Err(Failure::not_found("volume", id));
+        let decide = |state: &State| match state.volume(id) {
+            Some(volume) => Ok((vec![removal(state, volume)?], ())),
+            None if call.repeated => Ok((Vec::new(), ())),
+            None => Err(Failure::not_found("volume", id)),
         };
-        if let Some(task) = state.volume_user(volume) {
-            return Err(Failure::precondition(format!(
-                "volume `{}` is used by task `{}` of service `{}`: scale the service down or remove it first",
-                volume.name,
-                task.name(),
-                task.service_name
-            )));
-        }
-        let key = ObjectKey::Volume(id);
-        let version = Some(volume.meta.version);
-        context.propose(vec![StoreAction::Remove { key, version }]).await?;
-        Ok(())
+        call.context.propose_decided(call.state, decide).await
     }
+}
+
+fn removal(state: &State, volume: &Volume) -> Result<StoreAction, Failure> {
+    let name = &volume.name;
+    if let Some(task) = state.volume_user(volume) {
+        return Err(Failure::precondition(format!(
+            "volume `{name}` is used by task `{}` of service `{}`: scale the service down or remove it first",
+            task.name(),
+            task.service_name
+        )));
+    }
+    if volume.status.operation.as_ref().is_some_and(|it| state.node(it.target).is_some()) {
+        refuse_operation(volume)?;
+    }
+    if let Some(node) = state.unsettled_node(volume).map(|id| state.node_name(id)) {
+        return Err(Failure::precondition(format!(
+            "node `{node}` still has old data of volume `{name}` under that name, which a new volume would mount: \
+             bring the node back, or run `shoal node rm {node}`"
+        )));
+    }
+    Ok(StoreAction::Remove {
+        key: ObjectKey::Volume(volume.id),
+        version: Some(volume.meta.version),
+    })
+}
+
+impl Handler for UpdateVolume {
+    async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+        let decide =
+            |state: &State| Ok((policy_change(state, &self, call.context.clock.now())?, ()));
+        call.context.propose_decided(call.state, decide).await
+    }
+}
+
+pub(crate) fn policy_change(
+    state: &State,
+    request: &UpdateVolume,
+    now: Timestamp,
+) -> Result<Vec<StoreAction>, Failure> {
+    let (stored, policy) = (local_volume(state, request.id)?, &*request.policy);
+    if stored.policy == *policy {
+        return Ok(Vec::new());
+    }
+    if stored.policy != *request.before {
+        return Err(Failure::out_of_date("volume", &stored.name));
+    }
+    validate::volume_policy("Policy", policy)?;
+    if policy.backup != stored.policy.backup {
+        validate::repository("Policy", state, policy)?;
+    }
+    let mut volume = stored.clone();
+    set_policy(&mut volume, policy.clone(), now);
+    // The target of an operation has staged the data in the layout and the size of the old policy.
+    let shape = |it: &Volume| it.policy.copies.as_ref().map(|copies| copies.size_bytes);
+    if shape(stored) != shape(&volume) {
+        refuse_operation(stored)?;
+        if let Some(holder) =
+            state.node(volume.node_id).filter(|_| volume.status.layout == Layout::Directory)
+        {
+            let refusal = |why| {
+                Failure::precondition(format!("volume `{}` can't have copies: {why}", stored.name))
+            };
+            check_layout(&volume, holder).map_err(refusal)?;
+        }
+    }
+    Ok(vec![update(volume)])
+}
+
+impl Handler for BackUpVolume {
+    async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+        let decide = |state: &State| Ok((backup(state, &self, call.context.clock.now())?, ()));
+        call.context.propose_decided(call.state, decide).await
+    }
+}
+
+/// A backup that is running gives way: it may be stuck, and it would lack what was written since its start.
+pub(crate) fn backup(
+    state: &State,
+    request: &BackUpVolume,
+    now: Timestamp,
+) -> Result<Vec<StoreAction>, Failure> {
+    let mut volume = local_volume(state, request.volume_id)?.clone();
+    let (name, backups) = (&volume.name, &volume.status.backups);
+    let ended = [
+        backups.last_success.as_ref().map(|it| it.id),
+        backups.last_failure.as_ref().map(|it| it.id),
+    ];
+    if backups.wanted == Some(request.id) || ended.contains(&Some(request.id)) {
+        return Ok(Vec::new());
+    }
+    refuse_operation(&volume)?;
+    let obstacle = if volume.policy.backup.is_none() {
+        Some(format!("it has no repository: name one with `shoal volume backup {name} --to URL`"))
+    } else if volume.status.awaits_data {
+        Some("it has no data".to_owned())
+    } else {
+        let holder = state.node(volume.node_id).filter(|it| !it.is_down());
+        holder
+            .is_none()
+            .then(|| format!("its node `{}` does not answer", state.node_name(volume.node_id)))
+    };
+    if let Some(why) = obstacle {
+        return Err(Failure::precondition(format!("can't back up volume `{name}`: {why}")));
+    }
+    let backups = &mut volume.status.backups;
+    fail_backup(backups, "a newer request has taken its place".to_owned(), now);
+    (backups.wanted, backups.handled_until) = (Some(request.id), now);
+    Ok(vec![update(volume)])
+}
+
+impl Handler for GetBackupCredentials {
+    async fn handle(self, call: Call<'_>) -> Result<Credentials, Failure> {
+        call.state.volume_credentials(&self.0).map_err(Failure::invalid)
+    }
+}
+
+/// The volume, if its data is Shoal's to copy and to replace.
+pub(super) fn local_volume(state: &State, id: VolumeId) -> Result<&Volume, Failure> {
+    let volume = state.volume(id).ok_or_else(|| Failure::not_found("volume", id))?;
+    if volume.has_local_data() {
+        return Ok(volume);
+    }
+    Err(Failure::precondition(format!(
+        "volume `{}` is on shared storage, a device or a plugin, and not in a node's data root: use the tools of \
+         that storage",
+        volume.name
+    )))
+}
+
+pub(super) fn refuse_operation(volume: &Volume) -> Result<(), Failure> {
+    let Some(operation) = &volume.status.operation else { return Ok(()) };
+    let (kind, name) = (operation_name(volume, operation), &volume.name);
+    let or = if operation.step < Step::Activating {
+        format!(", or run `shoal volume cancel {name}`")
+    } else {
+        String::new()
+    };
+    Err(Failure::precondition(format!(
+        "the {kind} of volume `{name}` is under way: wait for its end{or}"
+    )))
 }

@@ -174,8 +174,11 @@ fn materialized(
     node_id: NodeId,
     names: impl Iterator<Item = String>,
 ) -> Option<StoreAction> {
-    let is_new =
-        |name: &String| state.volume_by_name(node_id, name).is_some_and(|it| !it.materialized);
+    let is_new = |name: &String| {
+        state
+            .volume_by_name(node_id, name)
+            .is_some_and(|it| !it.materialized && !it.status.awaits_data)
+    };
     let names: Vec<_> = names.filter(is_new).collect();
     (!names.is_empty()).then_some(StoreAction::SetVolumesMaterialized { node_id, names })
 }
@@ -183,6 +186,11 @@ fn materialized(
 /// The user has removed a volume on its node: the next task of its slots may have a fresh one, anywhere.
 fn volume_removed(state: &State, node_id: NodeId, name: &str) -> Option<StoreAction> {
     let volume = state.volume_by_name(node_id, name)?;
+    // Copies would go with the record, and they may be all that is left. An operation removes directories by itself.
+    let is_busy = volume.status.operation.is_some() || volume.status.awaits_data;
+    if is_busy || volume.whole_copies().next().is_some() || state.unsettled_node(volume).is_some() {
+        return None;
+    }
     if state.volume_user(volume).is_none() {
         let key = ObjectKey::Volume(volume.id);
         let version = Some(volume.meta.version);

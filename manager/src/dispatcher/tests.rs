@@ -156,6 +156,7 @@ impl Fixture {
             clock: Arc::new(Fixed),
             ids: Arc::new(Counter(AtomicU64::new(1))),
             netfeeds: NetFeeds::new(),
+            volume_feeds: crate::volumes::VolumeFeeds::default(),
             budgets: crate::claims::Budgets::default(),
             cancel: CancellationToken::new(),
         });

@@ -40,6 +40,7 @@ pub(super) fn needs<'a>(
     of_globals.extend(tasks.flat_map(|task| task.spec.named_volumes()));
     let volumes = state.volumes_by_node(node).filter(|volume| {
         of_globals.contains(volume.name.as_str())
+            || volume.status.operation.is_some()
             || volume.bound_slots.iter().any(|slot| is_live(slot.service_id))
     });
     needs.volumes = volumes.map(|volume| volume.name.clone()).collect();

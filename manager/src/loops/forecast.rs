@@ -32,7 +32,7 @@ pub(crate) struct Forecast {
 
 impl Forecast {
     pub(crate) fn new(state: State, wall: Timestamp, ids: Arc<dyn IdSource>) -> Self {
-        let mut scheduler = SchedulerLoop::default();
+        let mut scheduler = SchedulerLoop::for_forecast();
         scheduler.reset(&state);
         Self {
             state,

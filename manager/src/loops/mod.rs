@@ -9,6 +9,7 @@
 //! * [`enforcer`] takes tasks off nodes that are drained or no longer satisfy the constraints.
 //! * [`allocator`] assigns mesh addresses and reclaims unused addresses.
 //! * [`deployer`] gives the objects of a stack their new specs, in the order of `depends_on`.
+//! * `volumes` takes the steps of operations on volumes, and sees to their copies, backups and failover.
 //! * [`reaper`] deletes objects that are no longer needed.
 //!
 //! `forecast` runs them on a copy of the store, for plans.
@@ -22,8 +23,11 @@ pub mod reaper;
 mod runner;
 pub mod scheduler;
 mod shutdown;
+mod silence;
 #[cfg(test)]
 mod tests;
+mod volume_waits;
+mod volumes;
 
 pub use runner::{Moment, Pass};
 
@@ -40,6 +44,9 @@ pub async fn run_all(context: Context) {
     loops.spawn(runner::run(context.clone(), reaper::Reaper::default()).boxed());
     loops.spawn(runner::run(context.clone(), deployer::Deployer::default()).boxed());
     loops.spawn(crate::certificates::run(context.clone()));
+    loops.spawn(crate::volumes::stream::run(context.clone()).boxed());
+    let volumes = volumes::VolumeLoop::new(context.volume_feeds.clone());
+    loops.spawn(runner::run(context.clone(), volumes).boxed());
     let netfeeds = context.netfeeds.clone();
     let allocator = allocator::AllocatorLoop::new(move || netfeeds.confirmed());
     loops.spawn(runner::run(context.clone(), allocator).boxed());

@@ -10,7 +10,10 @@ use crate::consensus::IdSource;
 use crate::store::{Change, Entity, State, holds_node};
 use shoal_model::command::{ObjectKey, StoreAction};
 use shoal_model::spec::OnPartition;
-use shoal_model::{NodeId, NodeState, Service, ServiceId, Task, TaskState, TaskStatus, Timestamp};
+use shoal_model::volume::VolumePolicy;
+use shoal_model::{
+    NodeId, NodeState, Service, ServiceId, Task, TaskState, TaskStatus, Timestamp, Volume,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -112,9 +115,11 @@ pub fn plan_node(state: &State, node_id: NodeId, now: Timestamp) -> Pass {
         .collect();
     if state.node(node_id).is_none() {
         // The data of a slot stays on record, so that its task waits for the user instead of starting without it.
-        let unused = state
-            .volumes_by_node(node_id)
-            .filter(|volume| volume.bound_slots.is_empty() && volume.used_by.is_empty());
+        let is_blank = |it: &&Arc<Volume>| {
+            (it.bound_slots.is_empty() && it.used_by.is_empty() && it.guests().is_empty())
+                && (it.policy == VolumePolicy::default() && !it.is_made_on_purpose())
+        };
+        let unused = state.volumes_by_node(node_id).filter(is_blank);
         pass.actions.extend(unused.map(|volume| StoreAction::Remove {
             key: ObjectKey::Volume(volume.id),
             version: Some(volume.meta.version),

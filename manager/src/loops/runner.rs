@@ -3,10 +3,12 @@
 use crate::consensus::{IdSource, ProposeError};
 use crate::context::Context;
 use crate::store::{Change, State, WatchItem, Watcher};
+use futures_util::future::OptionFuture;
 use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, StoreAction};
 use shoal_model::{Author, Timestamp};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
@@ -55,6 +57,11 @@ pub(crate) trait Reconciler: Send + 'static {
 
     /// The user in whose name the last atomic pass writes.
     fn author(&self) -> Option<Arc<Author>> {
+        None
+    }
+
+    /// Rings when the loop has news that do not come from the store.
+    fn bell(&self) -> Option<Arc<Notify>> {
         None
     }
 
@@ -150,14 +157,16 @@ async fn wait<R: Reconciler>(
     reconciler: &mut R,
     timer: Instant,
 ) -> bool {
+    let bell = reconciler.bell();
     let first = tokio::select! {
         item = watcher.next() => match item {
             Some(item) => Some(item),
             None => return false,
         },
         () = tokio::time::sleep_until(timer) => None,
+        Some(()) = OptionFuture::from(bell.as_deref().map(Notify::notified)) => None,
     };
-    let mut next = first;
+    let mut next = first.or_else(|| watcher.try_next());
     while let Some(item) = next {
         let state = context.store.view();
         match item {

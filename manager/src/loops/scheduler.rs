@@ -1,18 +1,18 @@
 //! Gives pending tasks their nodes, or the reasons why they have none.
 
 use super::runner::{Moment, Pass, Reconciler};
-use super::shutdown::is_released;
+use super::shutdown::is_on_down_node;
+use super::silence::Silence;
+use super::volume_waits::{self, RemovedWriters};
 use crate::allocator::{Addresses, AllocationError};
 use crate::consensus::IdSource;
 use crate::store::{Change, Entity, State, holds_node, last_node, predecessor};
-use shoal_model::command::StoreAction;
+use shoal_model::command::{Object, StoreAction};
 use shoal_model::network::Endpoint;
-use shoal_model::spec::OnPartition;
 use shoal_model::task::{Refusal, RefusalKind};
-use shoal_model::volume::SlotKey;
-use shoal_model::{NodeId, NodeState, Task, TaskId, TaskState, TaskStatus, Timestamp, VolumeId};
+use shoal_model::{NodeId, Task, TaskId, TaskState, TaskStatus, Timestamp, VolumeId};
 use shoal_scheduler::{Cluster, Plan, TaskRequest, schedule};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The status message of a task without a node.
@@ -24,6 +24,17 @@ pub struct SchedulerLoop {
     cluster: Cluster,
     /// Whether something changed that may give a waiting task a node.
     relevant: bool,
+    silence: Silence,
+    /// When the fence of a removed service's task runs out, by the loop's own clock.
+    recheck_at: Option<Duration>,
+    /// No node would answer, so no volume is prepared before its first task.
+    is_forecast: bool,
+}
+
+impl SchedulerLoop {
+    pub(crate) fn for_forecast() -> Self {
+        Self { is_forecast: true, ..Self::default() }
+    }
 }
 
 /// A fresh view of everything in `state`.
@@ -42,34 +53,41 @@ pub(crate) fn request_of(state: &State, task: &Task) -> TaskRequest {
 
 /// The placement decisions.
 #[derive(Debug, Default)]
-pub struct Placed {
+struct Placed {
     /// The actions to propose.
-    pub pass: Pass,
+    pass: Pass,
     /// Tasks wait for addresses that change their nodes with this pass: plan again once it is made.
-    pub again: bool,
+    again: bool,
 }
 
-/// Places the waiting tasks. `cluster` is the view of `state`, and holds the placements afterwards.
-pub fn plan(state: &State, cluster: &mut Cluster, now: Timestamp, ids: &dyn IdSource) -> Placed {
-    let mut placed = Placed::default();
+/// Places the waiting tasks. The loop's cluster is the view of `state`, and holds the placements afterwards.
+fn plan(own: &mut SchedulerLoop, state: &State, moment: Moment, ids: &dyn IdSource) -> Placed {
+    let (mut placed, now) = (Placed::default(), moment.wall);
     let pass = &mut placed.pass;
+    let down_for = own.silence.watch(state, moment.elapsed);
+    if state.tasks_unassigned().next().is_none() {
+        return placed;
+    }
+    let removed = RemovedWriters::of(state, &down_for, now);
+    own.recheck_at = removed.fence_left.map(|left| moment.elapsed + left);
     let (mut waiting, mut held_back) = (Vec::new(), Vec::new());
     for task in state.tasks_unassigned() {
         match task.not_before.filter(|&at| at > now) {
             Some(at) => pass.wake_after(at.since(now)),
             None if is_needless_standby(state, task) || awaits_last_writer(state, task) => {}
-            None => match second_writer(state, task) {
+            None => match volume_waits::before_placement(state, &removed, task) {
                 Some(refusal) => held_back.push((task.id, vec![refusal])),
                 None => waiting.push(&**task),
             },
         }
     }
-    if waiting.is_empty() && held_back.is_empty() {
-        return placed;
-    }
-    held_back.extend(hold_back_from_removed_services(state, &mut waiting));
+    let cluster = &mut own.cluster;
     let mut decided = decide(state, cluster, waiting, now);
     decided.unplaced.extend(held_back);
+    let prepared = match own.is_forecast {
+        true => Vec::new(),
+        false => volume_waits::to_prepare(state, &decided.placements, now, ids),
+    };
     let mut addresses = Addresses::new(state);
     let mut assigned = Vec::with_capacity(decided.placements.len());
     let mut unplaced = decided.unplaced;
@@ -77,6 +95,11 @@ pub fn plan(state: &State, cluster: &mut Cluster, now: Timestamp, ids: &dyn IdSo
         let Some(task) = state.task(task_id) else {
             continue;
         };
+        if let Some(refusal) = volume_waits::on_node(state, &prepared, task, node_id) {
+            cluster.upsert_task(task);
+            unplaced.push((task_id, vec![refusal]));
+            continue;
+        }
         match endpoints(state, &mut addresses, task, node_id) {
             Ok(endpoints) => assigned.push(assign(state, task, node_id, endpoints, ids)),
             Err(err) => {
@@ -96,48 +119,10 @@ pub fn plan(state: &State, cluster: &mut Cluster, now: Timestamp, ids: &dyn IdSo
     // Leases come first: an entry that holds an assignment, or one before it, holds its lease.
     pass.actions = addresses.into_actions();
     pass.actions.extend(assigned);
+    pass.actions
+        .extend(prepared.into_iter().map(|it| StoreAction::Create(Object::Volume(Box::new(it)))));
     pass.actions.extend(refused);
     placed
-}
-
-/// Takes the tasks out of `waiting` whose volume a removed service still has open, and returns them with the reason.
-/// Otherwise a database that is removed and created again would run twice on the same files.
-fn hold_back_from_removed_services(
-    state: &State,
-    waiting: &mut Vec<&Task>,
-) -> Vec<(TaskId, Vec<Refusal>)> {
-    let is_heard = |task: &Task| {
-        let node = task.node_id.and_then(|id| state.node(id));
-        node.is_some_and(|node| node.status.state == NodeState::Ready)
-    };
-    let removed = state.services().filter(|service| service.pending_delete);
-    let stopping = removed.flat_map(|service| state.tasks_by_service(service.id));
-    let open: BTreeMap<&str, &str> = stopping
-        .filter(|task| holds_node(task) && is_heard(task))
-        .flat_map(|task| task.spec.named_volumes().map(|name| (name, task.service_name.as_str())))
-        .collect();
-    let mut held = Vec::new();
-    waiting.retain(|task| {
-        let slot = SlotKey { service_id: task.service_id, slot: task.slot };
-        let is_new = |name: &&str| task.slot != 0 && state.home_of(slot, name).is_none();
-        let found = task.spec.named_volumes().filter(is_new).find_map(|it| open.get_key_value(it));
-        let Some((volume, service)) = found else { return true };
-        let refusal = Refusal {
-            filter: RefusalKind::Volume,
-            reason: format!("the removed service `{service}` is still using volume `{volume}`"),
-            fix: "wait until its tasks have stopped".to_owned(),
-            nodes: 0,
-        };
-        held.push((task.id, vec![refusal]));
-        false
-    });
-    held
-}
-
-/// A node that is shutting down counts as down for the tasks that need not wait for that.
-fn is_on_down_node(state: &State, task: &Task) -> bool {
-    let node = task.node_id.and_then(|id| state.node(id));
-    holds_node(task) && node.is_some_and(|node| node.is_down() || is_released(node, task))
 }
 
 /// The task was made to replace one whose node is back now, so the orchestrator is about to end it.
@@ -158,35 +143,6 @@ fn awaits_last_writer(state: &State, task: &Task) -> bool {
         && state
             .tasks_beside(task)
             .any(|old| holds_node(old) && !old.volumes.is_empty() && !is_on_down_node(state, old))
-}
-
-/// Refuses a task that could start with other data while its slot may still be writing to a volume on a silent node.
-/// That happens when an update changes the mounts. Otherwise the volume itself keeps the task waiting.
-fn second_writer(state: &State, task: &Task) -> Option<Refusal> {
-    let may_write = |old: &&Task| {
-        old.on_partition == OnPartition::Keep
-            && !old.volumes.is_empty()
-            && is_on_down_node(state, old)
-    };
-    let old = state.tasks_beside(task).find(may_write).filter(|_| task.slot != 0)?;
-    let slot = SlotKey { service_id: task.service_id, slot: task.slot };
-    if task.spec.named_volumes().any(|name| state.home_of(slot, name) == old.node_id) {
-        return None;
-    }
-    let (node, volume) = (state.node_name(old.node_id?), &old.volumes.first()?.name);
-    Some(Refusal {
-        filter: RefusalKind::Volume,
-        reason: format!(
-            "`{}` may still be running with volume `{volume}` on node `{node}`, which is down",
-            old.name()
-        ),
-        fix: format!(
-            "bring node `{node}` back, or switch it off and run `shoal svc rebind-volume --slot {} \
-             --volume {volume} --node-is-off {}`",
-            task.slot, task.service_name
-        ),
-        nodes: 0,
-    })
 }
 
 /// Places the successors of stopped tasks first, so that no other task takes the room that was freed for them.
@@ -355,9 +311,13 @@ impl Reconciler for SchedulerLoop {
                 self.relevant |= task_matters(Some(task), None);
                 self.cluster.remove_task(task);
             }
-            (_, Some(Entity::Volume(volume))) => {
+            (before, Some(Entity::Volume(volume))) => {
+                let before = before.as_ref().and_then(Entity::as_volume);
+                if let Some(moved) = before.filter(|it| it.node_id != volume.node_id) {
+                    self.cluster.remove_volume(moved);
+                }
                 self.cluster.upsert_volume(volume);
-                self.relevant = true;
+                self.relevant |= before.is_none_or(|it| !volume_waits::is_alike(it, volume));
             }
             (Some(Entity::Volume(volume)), None) => {
                 self.cluster.remove_volume(volume);
@@ -379,16 +339,20 @@ impl Reconciler for SchedulerLoop {
 
     fn plan(&mut self, state: &State, now: Moment, ids: &dyn IdSource) -> Pass {
         // A wake-up without a change comes from the timer of a task whose delay has passed.
-        let relevant = std::mem::take(&mut self.relevant);
+        let is_fence_over = self.recheck_at.take_if(|at| *at <= now.elapsed).is_some();
+        let relevant = std::mem::take(&mut self.relevant) || is_fence_over;
         let due = |task: &Task| task.not_before.is_some_and(|at| at <= now.wall);
-        if !relevant && !state.tasks_unassigned().any(|task| due(task)) {
-            return delays(state, now.wall);
-        }
-        let placed = plan(state, &mut self.cluster, now.wall, ids);
-        let mut pass = placed.pass;
-        if placed.again {
+        let Placed { mut pass, again } =
+            match relevant || state.tasks_unassigned().any(|task| due(task)) {
+                true => plan(self, state, now, ids),
+                false => Placed { pass: delays(state, now.wall), again: false },
+            };
+        if again {
             self.relevant = true;
             pass.wake_after(Duration::ZERO);
+        }
+        if let Some(at) = self.recheck_at {
+            pass.wake_after(at.saturating_sub(now.elapsed));
         }
         pass
     }

@@ -1,5 +1,6 @@
 //! Which tasks are replaced while their machine is still shutting down.
 
+use crate::store::{State, holds_node};
 use shoal_model::spec::{Mount, MountKind, OnPartition};
 use shoal_model::{Node, Task};
 
@@ -17,4 +18,10 @@ pub(super) fn is_released(node: &Node, task: &Task) -> bool {
         && task.on_partition == OnPartition::Keep
         && !task.of_job
         && !task.spec.container.mounts.iter().any(has_data)
+}
+
+/// A node that is shutting down counts as down for the tasks that need not wait for that.
+pub(super) fn is_on_down_node(state: &State, task: &Task) -> bool {
+    let node = task.node_id.and_then(|id| state.node(id));
+    holds_node(task) && node.is_some_and(|node| node.is_down() || is_released(node, task))
 }

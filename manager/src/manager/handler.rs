@@ -2,6 +2,7 @@
 
 use super::ManagerHandle;
 use crate::store::role_now;
+use crate::volumes::stream::serve as serve_volumes;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use shoal_model::NodeRole;
@@ -89,34 +90,25 @@ impl ManagerHandle {
             }
             (Method::Attach, Some(caller)) => parts.control.serve_attach(caller, stream).await,
             (Method::Images, Some(caller)) => parts.images.serve(caller, stream).await,
+            (Method::VolumeFeed, Some(caller)) => {
+                serve_volumes(&parts.context, caller, stream).await
+            }
             (Method::NetFeed, _) => {
                 parts.context.netfeeds.handle(peer, stream).await;
                 Ok(())
             }
-            (
-                Method::TaskLogs
-                | Method::NetCheck
-                | Method::Usage
-                | Method::Pieces
-                | Method::TakeImage
-                | Method::VolumeFeed
-                | Method::VolumeFiles
-                | Method::VolumeSnapshot
-                | Method::ListBackups
-                | Method::Reach,
-                _,
-            ) => {
-                let error = RpcError::new(
-                    ErrorCode::InvalidArgument,
-                    "logs, reports and images are served at a node's bulk port",
-                );
-                stream.reply::<()>(&Err(error)).await
+            (Method::TaskLogs | Method::NetCheck | Method::Usage | Method::Reach, _)
+            | (Method::Pieces | Method::TakeImage | Method::ListBackups, _)
+            | (Method::VolumeFiles | Method::VolumeSnapshot, _) => {
+                let reason = "logs, reports, images and volumes are served at a node's bulk port";
+                stream.reply::<()>(&Err(RpcError::new(ErrorCode::InvalidArgument, reason))).await
             }
             // The access table rejects callers without a certificate before this point.
             (
                 Method::Leave
                 | Method::Attach
                 | Method::Images
+                | Method::VolumeFeed
                 | Method::RaftJoin
                 | Method::Control
                 | Method::ControlWatch

@@ -62,6 +62,9 @@ impl Transaction<'_> {
         }
         task.endpoints = endpoints.to_vec();
         task.volumes = self.attach_volumes(&task, node_id, new_volumes)?;
+        if self.state.fails_over(&task) {
+            task.on_partition = OnPartition::Stop;
+        }
         task.node_id = Some(node_id);
         task.status = TaskStatus {
             state: TaskState::Assigned,
@@ -82,6 +85,10 @@ impl Transaction<'_> {
         let names: BTreeSet<&str> = task.spec.named_volumes().collect();
         let mut attachments = Vec::with_capacity(names.len());
         for name in names {
+            if let Some(obstacle) = self.state.mount_obstacle(node_id, name) {
+                let reason = format!("volume `{name}` is kept closed there by `{}`", obstacle.id);
+                return Err(Rejection::DoesNotFit { task_id: task.id, node_id, reason });
+            }
             let existing = self.state.volume_by_name(node_id, name);
             let (id, must_exist) = match existing {
                 Some(volume) => (volume.id, volume.materialized && !volume.is_shared()),

@@ -2,7 +2,7 @@
 
 use shoal_model::command::{Object, ObjectKey};
 use shoal_model::object::StoreObject;
-use shoal_model::{Author, Meta, Node, Task};
+use shoal_model::{Author, Meta, Node, Task, Volume};
 use std::sync::Arc;
 
 macro_rules! entities {
@@ -52,6 +52,11 @@ impl Entity {
     /// The task, if it is one.
     pub fn as_task(&self) -> Option<&Arc<Task>> {
         if let Self::Task(task) = self { Some(task) } else { None }
+    }
+
+    /// The volume, if it is one.
+    pub fn as_volume(&self) -> Option<&Arc<Volume>> {
+        if let Self::Volume(volume) = self { Some(volume) } else { None }
     }
 
     /// The node, if it is one.

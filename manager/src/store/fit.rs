@@ -49,12 +49,22 @@ pub(crate) fn check_fit(
         ));
     }
     check_disk(state, task, node)?;
+    check_room(state, task, node, without)?;
+    check_homes(state, task, node_id)
+}
+
+/// The part of [`check_fit`] that does not depend on where the task and its data are now.
+pub(crate) fn check_room(
+    state: &State,
+    task: &Task,
+    node: &Node,
+    without: Option<&Task>,
+) -> Result<(), String> {
     check_resources(state, task, node, without)?;
     check_generic_resources(state, task, node, without)?;
-    check_ports(state, task, node_id, without)?;
-    check_replicas(state, task, node_id, without)?;
-    check_properties(task, node)?;
-    check_homes(state, task, node_id)
+    check_ports(state, task, node.id, without)?;
+    check_replicas(state, task, node.id, without)?;
+    check_properties(task, node)
 }
 
 /// A node that is short of disk takes only the tasks whose data it has, or whose predecessor it ran.

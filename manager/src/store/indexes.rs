@@ -63,6 +63,10 @@ pub(super) struct Indexes {
     pub(super) ports: OrdSet<(NodeId, Protocol, u16, TaskId)>,
     pub(super) usage: OrdMap<NodeId, NodeUsage>,
     pub(super) volumes_by_slot: OrdSet<(SlotKey, VolumeId)>,
+    /// By [`shoal_model::Volume::guests`].
+    pub(super) volumes_by_guest: OrdSet<(NodeId, VolumeId)>,
+    /// Only the tasks that hold their node.
+    pub(super) tasks_by_volume: OrdSet<(VolumeId, TaskId)>,
     /// Services that name a network or have a virtual address in it.
     pub(super) services_by_network: OrdSet<(NetworkId, ServiceId)>,
     /// Ports that services publish, on every node or on those of their tasks.

@@ -29,9 +29,10 @@ mod tasks;
 #[cfg(test)]
 mod tests;
 mod transaction;
+mod volumes;
 
 pub use change::{Change, ChangeKind, Entity};
-pub(crate) use fit::{check_fit, last_node, predecessor};
+pub(crate) use fit::{check_fit, check_room, last_node, predecessor};
 pub use handle::{Batch, ChangeBatch, Store, WatchItem, Watcher};
 pub use indexes::NodeUsage;
 pub use invariants::{Violation, check_invariants};
@@ -40,5 +41,5 @@ pub(crate) use nodes::{key_holder, name_holder, role_now};
 pub(crate) use removals::Subject;
 pub use routes::Route;
 pub use state::State;
-pub(crate) use tasks::accepts_report;
+pub(crate) use tasks::{accepts_report, slot_of};
 pub use tasks::{forwards_desired, holds_node};

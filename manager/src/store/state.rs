@@ -3,7 +3,6 @@
 use super::change::Entity;
 use super::indexes::{Indexes, NodeUsage};
 use super::table::{Indexed, Name, Table};
-use super::tasks::holds_node;
 use shoal_model::command::ObjectKey;
 use shoal_model::spec::Protocol;
 use shoal_model::volume::SlotKey;
@@ -247,13 +246,6 @@ impl State {
     pub fn node_name(&self, id: NodeId) -> String {
         let node = self.node(id);
         node.map_or_else(|| id.to_string(), |node| node.display_name())
-    }
-
-    /// A task that holds its node and uses the volume there.
-    pub fn volume_user(&self, volume: &Volume) -> Option<&Arc<Task>> {
-        self.tasks_by_node(volume.node_id).find(|task| {
-            holds_node(task) && task.volumes.iter().any(|used| used.volume_id == volume.id)
-        })
     }
 
     /// The volumes that a slot is bound to.

@@ -60,6 +60,6 @@ pub(super) fn advances(stored: &TaskStatus, report: &TaskStatus) -> bool {
     (is_pulling || is_further) && !report.state.is_terminal() && report.has_had_no_fault()
 }
 
-pub(super) const fn slot_of(task: &Task) -> SlotKey {
+pub(crate) const fn slot_of(task: &Task) -> SlotKey {
     SlotKey { service_id: task.service_id, slot: task.slot }
 }

@@ -30,6 +30,7 @@ use replicas::ReplicasFilter;
 use resources::ResourceFilter;
 use shoal_model::task::Refusal;
 use volume::VolumeFilter;
+pub use volume::way_out;
 
 /// The filters of one request, in the order in which they are applied.
 pub(crate) struct Filters<'a> {

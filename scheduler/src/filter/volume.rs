@@ -6,11 +6,14 @@ use crate::node::{Candidate, NodeEntry};
 use crate::request::TaskRequest;
 use crate::volumes::Home;
 use shoal_model::task::RefusalKind;
+use shoal_model::{Node, NodeState, Volume};
 
 pub(super) struct VolumeFilter<'a> {
     request: &'a TaskRequest,
     /// The task's volumes, each with the names of the first few nodes that have it.
     homes: Vec<(Home<'a>, Vec<String>)>,
+    /// What the user can do about the volume that the task should do without, or fetch.
+    way_out: String,
 }
 
 /// Maximum number of nodes that a reason names for one volume.
@@ -23,7 +26,15 @@ impl<'a> VolumeFilter<'a> {
             let names = named.map(|id| format!("`{}`", cluster.node_name(*id))).collect();
             (home, names)
         });
-        Self { request, homes: homes.collect() }
+        let homes: Vec<_> = homes.collect();
+        // If the volumes are on different nodes, the slot should stay with its own data.
+        let blamed = homes.iter().map(|(home, _)| home).min_by_key(|home| home.is_own);
+        let way_out = blamed.and_then(|home| {
+            let (volume, is_ambiguous) = cluster.volumes.find(home.volume, *home.nodes.first()?)?;
+            let holder = cluster.node_by_id(volume.node_id).and_then(|(_, entry)| entry.node());
+            Some(way_out(volume, holder, is_ambiguous))
+        });
+        Self { request, homes, way_out: way_out.unwrap_or_default() }
     }
 }
 
@@ -46,15 +57,39 @@ impl Filter for VolumeFilter<'_> {
             }
         });
         let places = places.collect::<Vec<_>>().join(", ");
-        // If the volumes are on different nodes, the slot should keep its own data and give up the other.
-        let (volume, nodes) = (self.homes.iter().min_by_key(|(home, _)| home.is_own))
-            .map_or_else(Default::default, |(home, nodes)| (home.volume, nodes.join(" or ")));
-        (
-            format!("{places}, not on {}", names(refused.iter().copied())),
-            format!(
-                "make node {nodes} able to run the task, or give the slot a fresh, empty volume: \
-                 `shoal svc rebind-volume --slot {slot} --volume {volume} {service}`"
-            ),
+        (format!("{places}, not on {}", names(refused.iter().copied())), self.way_out.clone())
+    }
+}
+
+/// What the user can do about a volume on whose holder tasks can't have it. It names a command that is accepted in that
+/// state, and loses the least data. `holder` is `None` if it was removed. `is_ambiguous`: other volumes have that name.
+pub fn way_out(volume: &Volume, holder: Option<&Node>, is_ambiguous: bool) -> String {
+    let node = holder.map_or_else(|| volume.node_id.to_string(), Node::display_name);
+    let name = if is_ambiguous { format!("{}@{node}", volume.name) } else { volume.name.clone() };
+    let is_silent = holder.is_some_and(|it| it.status.state != NodeState::Ready);
+    let answers = holder.is_some() && !is_silent;
+    let flag = if is_silent { " --node-is-off" } else { "" };
+    let replacement = if !volume.has_local_data() && is_silent {
+        format!("run `shoal node rm {node}` and `shoal volume rm --cluster {name}`")
+    } else if !volume.has_local_data() {
+        format!("have the managers forget the volume: `shoal volume rm --cluster {name}`")
+    } else if answers && !volume.status.awaits_data {
+        format!("move the volume to a node that can: `shoal volume move {name} NODE`")
+    } else if volume.whole_copies().next().is_some() {
+        format!("go on with a standby copy: `shoal volume failover {name}{flag}`")
+    } else if volume.policy.backup.is_some() {
+        format!("go on with a backup: `shoal volume restore {name}{flag}`")
+    } else {
+        format!(
+            "go on with a backup, by `shoal volume restore {name} --from URL{flag}`, or with an empty volume, by \
+             `shoal volume reset {name}{flag}`"
         )
+    };
+    if is_silent {
+        format!("bring node `{node}` back, or make sure that it is off and {replacement}")
+    } else if answers && !volume.status.awaits_data {
+        format!("make node `{node}` able to run the task, or {replacement}")
+    } else {
+        replacement
     }
 }

@@ -12,6 +12,7 @@ mod secret;
 mod service;
 #[cfg(test)]
 mod tests;
+mod volume;
 
 pub use cluster::cluster;
 pub use names::{image_reference, network_name, service_name, volume_name};
@@ -20,6 +21,7 @@ pub use node::node;
 pub(crate) use route::{routes, traefik_labels};
 pub(crate) use secret::{secret, task_files};
 pub use service::service;
+pub(crate) use volume::{backup_choice, declared_repositories, repository, volume_policy};
 
 use shoal_model::Labels;
 use shoal_model::rpc::{ErrorCode, RpcError};

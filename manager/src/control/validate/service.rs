@@ -2,6 +2,7 @@
 
 use super::{
     Invalid, REPLICAS_MAX, container, duration, ensure, labels, list_bound, names, network, ports,
+    volume,
 };
 use crate::store::bounds::{SERVICE_SPEC_BYTES_MAX, service_spec_bytes};
 use shoal_model::probe::{Check, Probe, ProbeKind};
@@ -51,6 +52,7 @@ pub fn service(spec: &ServiceSpec, down_limit_ms_min: u64) -> Result<(), Invalid
         "RollbackConfig.FailureAction",
         || "a rollback can't be rolled back: use `pause` or `continue`".to_owned(),
     )?;
+    volume::declarations(spec)?;
     job(spec)?;
     schedule(spec)?;
     deadline(spec)?;

@@ -19,10 +19,12 @@ mod restart;
 mod updater;
 
 use super::runner::{FULL_PASS_PERIOD, Moment, Pass, Reconciler};
+use super::silence::Silence;
 use crate::consensus::IdSource;
 use crate::expansion;
 use crate::store::{Change, Entity, State};
-use inputs::{DownNodes, Inputs};
+use inputs::Inputs;
+pub(crate) use inputs::{DownNodes, NodePresence};
 pub(crate) use progress::{ATTEMPTS_PER_PLACE, Obstacle, obstacle};
 use shoal_model::{Node, NodeId, Service, ServiceId, ServiceMode};
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,8 +40,7 @@ const PASS_GAP_MAX: Duration = FULL_PASS_PERIOD.saturating_add(Duration::from_se
 #[derive(Debug, Default)]
 pub struct Orchestrator {
     dirty: BTreeSet<ServiceId>,
-    /// When each node that is down was first seen so, by the loop's own clock.
-    down_since: BTreeMap<NodeId, Duration>,
+    silence: Silence,
     /// When services must be looked at again.
     alarms: BTreeMap<ServiceId, Duration>,
     last_pass: Option<Moment>,
@@ -141,17 +142,6 @@ impl Orchestrator {
         }
         now.elapsed.saturating_sub(self.jumped_at)
     }
-
-    fn watch_silence(&mut self, state: &State, now: Duration) -> BTreeMap<NodeId, Duration> {
-        let down: BTreeSet<NodeId> =
-            state.nodes().filter(|node| node.is_down()).map(|node| node.id).collect();
-        self.down_since.retain(|id, _| down.contains(id));
-        for id in down {
-            self.down_since.entry(id).or_insert(now);
-        }
-        let passed = |(id, since): (&NodeId, &Duration)| (*id, now.saturating_sub(*since));
-        self.down_since.iter().map(passed).collect()
-    }
 }
 
 impl Reconciler for Orchestrator {
@@ -179,7 +169,7 @@ impl Reconciler for Orchestrator {
     }
 
     fn plan(&mut self, state: &State, now: Moment, ids: &dyn IdSource) -> Pass {
-        let down_for = self.watch_silence(state, now.elapsed);
+        let down_for = self.silence.watch(state, now.elapsed);
         let steady_for = (!self.ignores_deadlines).then(|| self.watch_clock(now));
         let mut dirty = std::mem::take(&mut self.dirty);
         let due = |at: &Duration| *at <= now.elapsed;

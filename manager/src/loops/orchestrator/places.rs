@@ -75,7 +75,8 @@ pub(crate) fn is_current(state: &State, service: &Service, task: &Task) -> bool 
         || (has_spec_of(state, service, task)
             && task.ports == service.ports
             && (task.needs_network() || service.spec.routes.is_empty())
-            && task.on_partition == service.spec.effective_on_partition())
+            && (task.on_partition == state.own_on_partition(service, task)
+                || state.fails_over(task)))
 }
 
 /// A task's spec has its placeholders filled in; those of its node once it is assigned.

@@ -176,6 +176,7 @@ fn context(consensus: &Arc<Alone>, cancel: &CancellationToken) -> Context {
         clock: Arc::new(Still),
         ids: Arc::new(Counter(AtomicU64::new(100))),
         netfeeds: crate::netfeed::NetFeeds::new(),
+        volume_feeds: crate::volumes::VolumeFeeds::default(),
         budgets: crate::claims::Budgets::default(),
         cancel: cancel.clone(),
     }

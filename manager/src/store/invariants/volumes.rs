@@ -1,13 +1,18 @@
-//! A slot has one home per volume name, and a task that holds a node finds all its volumes there.
+//! A slot has one home per volume name, and a task that holds a node finds all its volumes there. So only
+//! the holder has writers, and it has none from the last difference of an operation until the new data is in place.
 
 use crate::store::state::State;
 use crate::store::tasks::holds_node;
+use shoal_model::Volume;
+use shoal_model::spec::OnPartition;
+use shoal_model::volume::Step;
 use std::collections::BTreeMap;
 
 pub(super) fn check(state: &State) -> Vec<String> {
     let mut broken = Vec::new();
     let mut homes = BTreeMap::new();
     for volume in state.volumes() {
+        broken.extend(faults(state, volume).map(|fault| format!("`{}` {fault}", volume.id)));
         for slot in &volume.bound_slots {
             if let Some(other) = homes.insert((*slot, volume.name.clone()), volume.id) {
                 broken.push(format!("{slot:?} is bound to `{other}` and `{}`", volume.id));
@@ -28,4 +33,30 @@ pub(super) fn check(state: &State) -> Vec<String> {
         }
     }
     broken
+}
+
+fn faults(state: &State, volume: &Volume) -> impl Iterator<Item = &'static str> {
+    let status = &volume.status;
+    let step = status.operation.as_ref().map(|it| it.step);
+    let target = status.operation.as_ref().map(|it| it.target);
+    let is_shut = status.awaits_data || step > Some(Step::Stopping);
+    let is_unfenced = state.volume_tasks(volume.id).any(|it| it.on_partition != OnPartition::Stop);
+    let faults = [
+        (is_shut && state.volume_user(volume).is_some(), "has a writer while its data is replaced"),
+        (status.is_failover_armed && is_unfenced, "is armed for failover with an unfenced task"),
+        (
+            step == Some(Step::Activating) && target != Some(volume.node_id),
+            "has switched to a node that is not its holder",
+        ),
+        (
+            volume.epoch == 0 || status.former.iter().any(|it| it.epoch >= volume.epoch),
+            "has an epoch that is not newer than all of its former data",
+        ),
+        (status.copies.iter().any(|it| it.node_id == volume.node_id), "has a copy on its holder"),
+        (
+            state.name_rival(volume.node_id, &volume.name).is_some(),
+            "shares its name on its holder with the data of another volume",
+        ),
+    ];
+    faults.into_iter().filter_map(|(is_there, fault)| is_there.then_some(fault))
 }

@@ -40,7 +40,9 @@ impl Rules for Secret {
 
     fn removal_obstacle(&self, state: &State) -> Option<&'static str> {
         let in_route = || state.route_secret_users(self).next().map(|_| "a route uses it");
-        state.secret_users(self.id).next().map(|_| "a service uses it").or_else(in_route)
+        let in_backup = || state.backup_secret_user(self).map(|_| "a backup needs it");
+        let in_service = state.secret_users(self.id).next().map(|_| "a service uses it");
+        in_service.or_else(in_route).or_else(in_backup)
     }
 }
 

@@ -12,6 +12,7 @@ use crate::store::tasks::{
 use crate::store::transaction::Transaction;
 use shoal_model::command::{ObjectKey, Rejection};
 use shoal_model::netstate::EndpointId;
+use shoal_model::spec::OnPartition;
 use shoal_model::task::EXITS_KEPT_MAX;
 use shoal_model::{Task, TaskId, TaskSpec, TaskState, TaskStatus};
 use std::sync::Arc;
@@ -31,6 +32,9 @@ impl Indexed for Task {
             for (protocol, port) in host_ports(self) {
                 indexes.ports.insert((node_id, protocol, port, self.id));
             }
+            for used in &self.volumes {
+                indexes.tasks_by_volume.insert((used.volume_id, self.id));
+            }
             indexes.usage.entry(node_id).or_default().add(self);
             indexes.add_endpoints(&self.endpoints, EndpointId::Task(self.id));
         }
@@ -45,6 +49,9 @@ impl Indexed for Task {
         if holds_node(self) {
             for (protocol, port) in host_ports(self) {
                 indexes.ports.remove(&(node_id, protocol, port, self.id));
+            }
+            for used in &self.volumes {
+                indexes.tasks_by_volume.remove(&(used.volume_id, self.id));
             }
             indexes.remove_endpoints(&self.endpoints);
             let mut usage = indexes.usage.get(&node_id).copied().unwrap_or_default();
@@ -74,7 +81,7 @@ impl Indexed for Task {
 impl Rules for Task {
     fn check(&self, state: &State, before: Option<&Self>) -> Result<(), Rejection> {
         match before {
-            Some(before) => check_task_update(before, self),
+            Some(before) => check_task_update(before, self).and(check_fence(state, self)),
             None => check_new_task(state, self),
         }
     }
@@ -184,6 +191,15 @@ fn check_task_update(before: &Task, task: &Task) -> Result<(), Rejection> {
         && !task.status.state.is_terminal();
     if binds || (task.status != before.status && !accepts_report(&before.status, &task.status)) {
         return Err(invalid(key, "the observed state only moves forward"));
+    }
+    Ok(())
+}
+
+/// The leader relies on the fence of every task whose volume is armed for failover.
+fn check_fence(state: &State, task: &Task) -> Result<(), Rejection> {
+    let is_armed = state.volumes_of(task).any(|volume| volume.status.is_failover_armed);
+    if is_armed && holds_node(task) && task.on_partition != OnPartition::Stop {
+        return Err(invalid(ObjectKey::Task(task.id), "its volume needs it to be fenced"));
     }
     Ok(())
 }

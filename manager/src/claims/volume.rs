@@ -1,0 +1,133 @@
+//! What is believed of a node's reports about volumes: only its own part, and only for the present epoch.
+//!
+//! Figures that differ little from the stored ones are taken as equal, so that they cause no write.
+
+use super::text::printable;
+use crate::store::State;
+use shoal_model::volume::feed::{Held, Progress, VolumeReport};
+use shoal_model::volume::status::{MadeBackup, StandbyCopy};
+use shoal_model::{NodeId, OperationId, Timestamp, Volume, VolumeId};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Bytes of a reason or a warning.
+const TEXT_BYTES_MAX: usize = 1 << 10;
+
+/// Bytes of a snapshot's id or of a volume's name.
+const NAME_BYTES_MAX: usize = 300;
+
+/// Docker's clients read sizes as signed numbers.
+const BYTES_MAX: u64 = u64::MAX >> 1;
+
+/// A size is stored again when it has changed by this much, and by a sixteenth.
+const SIZE_STEP_BYTES: u64 = 64 << 10;
+
+/// The time that a report is taken to have been on its way. It makes a copy count as older, never as younger.
+const REPORT_DELAY: Duration = Duration::from_millis(250);
+
+/// The most by which two reports of one copy are taken to differ.
+const COPY_JITTER: Duration = Duration::from_secs(1);
+
+/// The checked part of one [`VolumeReport`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Heard {
+    pub(crate) epoch: u64,
+    pub(crate) held: Option<Held>,
+    pub(crate) copy: Option<StandbyCopy>,
+    pub(crate) operation: Option<(OperationId, Progress)>,
+    pub(crate) former: Vec<(u64, Option<String>)>,
+}
+
+/// All that one node has last said.
+pub(crate) type NodeReports = BTreeMap<VolumeId, Heard>;
+
+/// Checks a list that has arrived from `sender` at `now`.
+pub(crate) fn volume_reports(
+    state: &State,
+    sender: NodeId,
+    reports: Vec<VolumeReport>,
+    now: Timestamp,
+) -> NodeReports {
+    let check = |report: VolumeReport| {
+        let volume = state.volume(report.volume_id).filter(|it| it.epoch == report.epoch)?;
+        let is_concerned = volume.node_id == sender || volume.guests().contains(&sender);
+        is_concerned.then(|| (volume.id, heard(volume, sender, report, now)))
+    };
+    reports.into_iter().filter_map(check).collect()
+}
+
+fn heard(volume: &Volume, sender: NodeId, report: VolumeReport, now: Timestamp) -> Heard {
+    let VolumeReport { volume_id: _, epoch, held, copy_age, copy_problem, operation, former } =
+        report;
+    let status = &volume.status;
+    let copy = status.copies.iter().find(|it| it.node_id == sender).map(|stored| StandbyCopy {
+        node_id: sender,
+        as_of: copy_age.and_then(|age| copy_time(volume, stored, age, now)),
+        problem: copy_problem.as_deref().map(text),
+    });
+    let operation = operation.and_then(|(id, progress)| {
+        let own = status.operation.as_ref().filter(|it| it.id == id)?;
+        let is_target = own.target == sender;
+        match progress {
+            Progress::Failed(reason) => (is_target || volume.node_id == sender)
+                .then(|| (id, Progress::Failed(text(&reason)))),
+            Progress::Staged | Progress::Finished => is_target.then_some((id, progress)),
+        }
+    });
+    let own_former = status.former.iter().filter(|it| it.node_id == sender).filter_map(|stored| {
+        let (epoch, name) = former.iter().find(|(epoch, _)| *epoch == stored.epoch)?;
+        Some((*epoch, name.as_ref().map(|name| printable(name, NAME_BYTES_MAX))))
+    });
+    let held = held.filter(|_| volume.node_id == sender).map(|it| holding(volume, it));
+    Heard { epoch, held, copy, operation, former: own_former.collect() }
+}
+
+fn holding(volume: &Volume, reported: Held) -> Held {
+    let Held { layout, size_bytes, is_fenced, backup, copy_problems } = reported;
+    let status = &volume.status;
+    let size_bytes = size_bytes.map(|size| {
+        let is_near = |stored: &u64| stored.abs_diff(size) < SIZE_STEP_BYTES.max(stored / 16);
+        status.size_bytes.filter(is_near).unwrap_or(size.min(BYTES_MAX))
+    });
+    let backup = backup.filter(|(id, _)| status.backups.wanted == Some(*id));
+    let backup = backup.map(|(id, outcome)| (id, outcome.map(made).map_err(|why| text(&why))));
+    let problems = status.copies.iter().filter_map(|copy| {
+        let (node_id, problem) = copy_problems.iter().find(|(id, _)| *id == copy.node_id)?;
+        Some((*node_id, text(problem)))
+    });
+    Held { layout, size_bytes, is_fenced, backup, copy_problems: problems.collect() }
+}
+
+fn made(reported: MadeBackup) -> MadeBackup {
+    let MadeBackup { snapshot, size_bytes, added_bytes, pause, warning } = reported;
+    MadeBackup {
+        snapshot: printable(&snapshot, NAME_BYTES_MAX),
+        size_bytes: size_bytes.min(BYTES_MAX),
+        added_bytes: added_bytes.min(BYTES_MAX),
+        pause: pause.min(Duration::from_nanos(BYTES_MAX)),
+        warning: warning.as_deref().map(text),
+    }
+}
+
+/// The moment of a copy of this age, by the leader's clock. `None`: it holds data that has been replaced since.
+fn copy_time(
+    volume: &Volume,
+    stored: &StandbyCopy,
+    age: Duration,
+    now: Timestamp,
+) -> Option<Timestamp> {
+    let ago = |age: Duration| Timestamp::from_unix(now.since(Timestamp(0)).saturating_sub(age));
+    if ago(age) < volume.status.history_began_at {
+        return None;
+    }
+    let as_of = ago(age.saturating_add(REPORT_DELAY));
+    let step = COPY_JITTER.min(volume.policy.copies.as_ref()?.every / 2);
+    // After a restart a node knows only its last transfer, not that the volume has been idle since. A stored time in the
+    // future is from a clock that was wrong.
+    let stays = |it: &Timestamp| as_of.since(*it) < step && *it <= now;
+    Some(stored.as_of.filter(stays).unwrap_or(as_of))
+}
+
+fn text(reported: &str) -> String {
+    printable(reported, TEXT_BYTES_MAX)
+}

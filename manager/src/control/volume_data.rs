@@ -1,0 +1,313 @@
+//! The requests that begin and cancel operations on a volume's data. The leader's loop takes all further steps.
+
+use super::error::Failure;
+use super::handler::{Call, Handler};
+use super::validate;
+use super::volume::{local_volume, refuse_operation};
+use crate::consensus::IdSource;
+use crate::context::Context;
+use crate::store::State;
+use crate::volumes::changes::{end_operation, operation, operation_name, update};
+use crate::volumes::placement::{check_storage, check_tasks, companions, company, rank, summary};
+use shoal_model::command::{Object, ObjectKey, StoreAction};
+use shoal_model::control::request::{CancelVolumeOperation, ReplaceVolumeData, RestoreNewVolume};
+use shoal_model::rpc::ErrorCode;
+use shoal_model::volume::status::BackupChoice;
+use shoal_model::volume::{Layout, Operation, Repository, Source, Step};
+use shoal_model::{Node, NodeId, OperationId, Timestamp, Volume, VolumeId};
+use std::cmp::Reverse;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// A machine that was switched off a moment ago is given this long to be declared down.
+const DOWN_WAIT_MAX: Duration = Duration::from_secs(4);
+const DOWN_PERIOD: Duration = Duration::from_millis(50);
+
+impl Handler for ReplaceVolumeData {
+    async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+        let context = call.context;
+        if self.holder_is_off
+            && call.state.volume(self.volume_id).is_some_and(|it| !has_begun(it, self.id))
+        {
+            await_silence(context, self.volume_id).await;
+        }
+        let decide = |state: &State| {
+            let is_missing =
+                state.volume(self.volume_id).is_some_and(|it| context.volume_feeds.is_missing(it));
+            Ok((replacement(state, &self, is_missing, context.clock.now(), &*context.ids)?, ()))
+        };
+        let state = context.store.view();
+        context.propose_decided(&state, decide).await
+    }
+}
+
+async fn await_silence(context: &Context, id: VolumeId) {
+    let answers = || {
+        let state = context.store.view();
+        state.volume(id).is_some_and(|volume| state.ready_node(volume.node_id).is_some())
+    };
+    let end = Instant::now() + DOWN_WAIT_MAX;
+    while answers() && Instant::now() < end {
+        tokio::time::sleep(DOWN_PERIOD).await;
+    }
+}
+
+/// The actions that begin the operation. `is_missing`: the holder says that it does not have the data.
+pub(crate) fn replacement(
+    state: &State,
+    request: &ReplaceVolumeData,
+    is_missing: bool,
+    now: Timestamp,
+    ids: &dyn IdSource,
+) -> Result<Vec<StoreAction>, Failure> {
+    let ReplaceVolumeData { volume_id, id, source, .. } = request;
+    let volume = local_volume(state, *volume_id)?;
+    if has_begun(volume, *id) {
+        return Ok(Vec::new());
+    }
+    // A switch can't be taken back, so one that never ends must give way.
+    let is_stuck = volume.status.problem.is_some() || state.ready_node(volume.node_id).is_none();
+    if !(is_stuck && volume.status.operation.as_ref().is_some_and(|it| it.step == Step::Activating))
+    {
+        refuse_operation(volume)?;
+    }
+    if let Source::Backup { repository, choice } = source {
+        check_backup(state, repository, choice)?;
+    }
+    let verb = match source {
+        Source::Holder => "move",
+        Source::Copy => "fail over",
+        Source::Backup { .. } => "restore",
+        Source::Empty => "reset",
+    };
+    let refusal =
+        |why| Failure::precondition(format!("can't {verb} volume `{}`: {why}", volume.name));
+    let is_holder_off = check_holder(state, volume, request, is_missing).map_err(refusal)?;
+    let mut others = companions(state, volume);
+    let target = choose_target(state, volume, request, &others).map_err(refusal)?;
+    let begun = |volume: &Volume, id| {
+        let mut volume = volume.clone();
+        volume.status.operation =
+            Some(Operation { is_holder_off, ..operation(id, source.clone(), target, now) });
+        volume.status.problem = None;
+        update(volume)
+    };
+    others.retain(|it| {
+        *source == Source::Holder && target != volume.node_id && it.node_id == volume.node_id
+    });
+    others.iter().copied().try_for_each(refuse_operation)?;
+    let along = others.iter().map(|it| begun(it, OperationId::from_bits(ids.bits())));
+    Ok(along.chain([begun(volume, *id)]).collect())
+}
+
+fn has_begun(volume: &Volume, id: OperationId) -> bool {
+    let status = &volume.status;
+    status.operation.as_ref().is_some_and(|it| it.id == id)
+        || status.last_operation.as_ref().is_some_and(|it| it.id == id)
+}
+
+fn check_backup(
+    state: &State,
+    repository: &Repository,
+    choice: &BackupChoice,
+) -> Result<(), Failure> {
+    validate::backup_choice(choice)?;
+    state.volume_credentials(repository).map(drop).map_err(Failure::invalid)
+}
+
+/// Returns whether the holder is off.
+fn check_holder(
+    state: &State,
+    volume: &Volume,
+    request: &ReplaceVolumeData,
+    is_missing: bool,
+) -> Result<bool, String> {
+    let (node, name) = (state.node_name(volume.node_id), &volume.name);
+    let lacks_data = is_missing || volume.status.awaits_data;
+    if state.ready_node(volume.node_id).is_some() {
+        return match request.source {
+            Source::Holder if lacks_data || !volume.materialized => {
+                Err(format!("node `{node}` has no data of it"))
+            }
+            Source::Copy if !lacks_data => Err(format!(
+                "node `{node}` answers, and has newer data than any copy: `shoal volume move {name}` loses nothing"
+            )),
+            _ if request.holder_is_off && !lacks_data => {
+                Err(format!("node `{node}` answers, so it is not off: leave out `--node-is-off`"))
+            }
+            _ => Ok(false),
+        };
+    }
+    let holder = state.node(volume.node_id).map(|it| &**it);
+    if request.source == Source::Holder {
+        let is_ambiguous = state.volumes().any(|it| it.name == *name && it.id != volume.id);
+        let way_out = shoal_scheduler::way_out(volume, holder, is_ambiguous);
+        return Err(format!("node `{node}` does not answer: {way_out}"));
+    }
+    if holder.is_some() && !request.holder_is_off {
+        return Err(format!(
+            "node `{node}` does not answer, but a task may still be running there and writing to the volume: make \
+             sure that the machine is switched off, then repeat this command with `--node-is-off`"
+        ));
+    }
+    Ok(true)
+}
+
+/// A move needs a node on which the tasks can start. The others only prefer one: they are the way out of a disaster, in
+/// which labels may be missing and nodes paused.
+fn choose_target(
+    state: &State,
+    volume: &Volume,
+    request: &ReplaceVolumeData,
+    companions: &[&Volume],
+) -> Result<NodeId, String> {
+    let copy_on =
+        |node: &Node| volume.whole_copies().find(|(id, _)| *id == node.id).map(|(_, as_of)| as_of);
+    let check = |node: &Node| {
+        let name = node.display_name();
+        state.ready_node(node.id).ok_or_else(|| format!("node `{name}` does not answer"))?;
+        check_storage(state, volume, node)?;
+        match request.source {
+            Source::Holder if node.id != volume.node_id => {
+                let along = companions.iter().copied().filter(|it| it.node_id == volume.node_id);
+                along.chain([volume]).try_for_each(|it| {
+                    check_storage(state, it, node).and(check_tasks(state, it, node))
+                })
+            }
+            Source::Holder
+                if volume.status.layout == Layout::Btrfs || volume.policy.copies.is_none() =>
+            {
+                Err(format!("it is on node `{name}` already"))
+            }
+            Source::Copy if copy_on(node).is_none() => {
+                Err(format!("node `{name}` has no whole copy"))
+            }
+            _ => Ok(()),
+        }
+    };
+    if let Some(id) = request.target {
+        return check(state.node(id).ok_or_else(|| format!("node `{id}` does not exist"))?)
+            .map(|()| id);
+    }
+    if request.source == Source::Copy && volume.whole_copies().next().is_none() {
+        let name = &volume.name;
+        return Err(format!(
+            "it has no whole copy: use `shoal volume restore {name}` or `shoal volume reset {name}`"
+        ));
+    }
+    let nodes = state.nodes().map(|node| &**node).filter(|node| match request.source {
+        Source::Holder => node.id != volume.node_id,
+        Source::Copy => copy_on(node).is_some(),
+        Source::Backup { .. } | Source::Empty => {
+            node.id == volume.node_id || state.ready_node(volume.node_id).is_none()
+        }
+    });
+    let best = nodes.clone().filter(|node| check(node).is_ok()).min_by_key(|node| {
+        let youth = copy_on(node).filter(|_| request.source == Source::Copy);
+        let fit = (check_tasks(state, volume, node).is_ok(), company(companions, node.id), youth);
+        (Reverse(fit), rank(state, companions, node))
+    });
+    best.map(|node| node.id).ok_or_else(|| {
+        format!("no node can take it: {}", summary(nodes.filter_map(|node| check(node).err())))
+    })
+}
+
+impl Handler for CancelVolumeOperation {
+    async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+        let decide = |state: &State| {
+            let volume = local_volume(state, self.0)?;
+            if call.repeated && volume.status.operation.is_none() {
+                return Ok((Vec::new(), ()));
+            }
+            Ok((vec![cancellation(volume, call.context.clock.now())?], ()))
+        };
+        call.context.propose_decided(call.state, decide).await
+    }
+}
+
+pub(crate) fn cancellation(volume: &Volume, now: Timestamp) -> Result<StoreAction, Failure> {
+    let name = &volume.name;
+    let Some(operation) = &volume.status.operation else {
+        return Err(Failure::precondition(format!("volume `{name}` has no operation to cancel")));
+    };
+    if operation.step == Step::Activating {
+        return Err(Failure::precondition(format!(
+            "the {} of volume `{name}` has made its switch, which can't be taken back; if it does not end, a failover, \
+             a restore or a reset takes its place",
+            operation_name(volume, operation)
+        )));
+    }
+    let mut volume = volume.clone();
+    end_operation(&mut volume, Some("it was cancelled".to_owned()), now);
+    Ok(update(volume))
+}
+
+impl Handler for RestoreNewVolume {
+    async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+        let decide = |state: &State| Ok((creation(state, &self, call.context.clock.now())?, ()));
+        call.context.propose_decided(call.state, decide).await
+    }
+}
+
+/// The actions that make the volume. It takes the place of one whose first restore has failed.
+pub(crate) fn creation(
+    state: &State,
+    request: &RestoreNewVolume,
+    now: Timestamp,
+) -> Result<Vec<StoreAction>, Failure> {
+    let RestoreNewVolume { volume_id, id, name, node_id, repository, choice } = request;
+    if state.volume(*volume_id).is_some_and(|it| has_begun(it, *id)) {
+        return Ok(Vec::new());
+    }
+    validate::volume_name("Name", name)?;
+    check_backup(state, repository, choice)?;
+    let named = state.volumes().map(|it| &**it).filter(|it| it.name == *name);
+    let has_failed =
+        |it: &&Volume| it.epoch == 1 && it.status.awaits_data && it.status.operation.is_none();
+    let (failed, others): (Vec<&Volume>, Vec<&Volume>) = named.partition(has_failed);
+    // Volumes of one name from several nodes come back side by side.
+    let is_sibling =
+        |it: &Volume| restored_from(it).is_some_and(|from| Some(from) != choice.volume_id);
+    if let Some(other) =
+        others.iter().find(|it| node_id.map_or(!is_sibling(it), |id| id == it.node_id))
+    {
+        return Err(Failure::new(
+            ErrorCode::AlreadyExists,
+            format!(
+                "volume `{name}` exists on node `{}`: restore into it without `--as`, or choose another name",
+                state.node_name(other.node_id)
+            ),
+        ));
+    }
+    let is_free = |node: &Node| {
+        others.iter().all(|it| it.node_id != node.id) && state.name_rival(node.id, name).is_none()
+    };
+    let ready = state.nodes().filter_map(|node| state.ready_node(node.id));
+    let able = ready.filter(|node| node_id.is_none_or(|id| id == node.id) && is_free(node));
+    let node =
+        able.min_by_key(|node| (!node.takes_tasks(), rank(state, &[], node))).ok_or_else(|| {
+            let which = node_id
+                .map_or("every node".to_owned(), |id| format!("node `{}`", state.node_name(id)));
+            Failure::precondition(format!(
+                "can't restore volume `{name}`: {which} is silent, or has a volume of that name"
+            ))
+        })?;
+    let mut volume = Volume::new(*volume_id, name.clone(), node.id);
+    let source = Source::Backup { repository: repository.clone(), choice: choice.clone() };
+    volume.status.operation = Some(operation(*id, source, node.id, now));
+    volume.status.awaits_data = true;
+    let removals = failed.iter().map(|it| StoreAction::Remove {
+        key: ObjectKey::Volume(it.id),
+        version: Some(it.meta.version),
+    });
+    Ok(removals.chain([StoreAction::Create(Object::Volume(Box::new(volume)))]).collect())
+}
+
+/// The volume whose backup this one has got, or is getting.
+fn restored_from(volume: &Volume) -> Option<VolumeId> {
+    let last = volume.status.last_operation.as_ref().map(|it| &it.source);
+    match volume.status.operation.as_ref().map(|it| &it.source).or(last)? {
+        Source::Backup { choice, .. } => choice.volume_id,
+        Source::Holder | Source::Copy | Source::Empty => None,
+    }
+}

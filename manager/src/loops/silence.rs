@@ -1,0 +1,23 @@
+//! For how long nodes have been down, by a clock that never jumps.
+
+use crate::store::State;
+use shoal_model::NodeId;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// When a loop first saw each node that is down. A new leader starts to count anew.
+#[derive(Debug, Default)]
+pub(super) struct Silence(BTreeMap<NodeId, Duration>);
+
+impl Silence {
+    /// Returns for how long each node that is down has been so. `now` is the loop's own time.
+    pub(super) fn watch(&mut self, state: &State, now: Duration) -> BTreeMap<NodeId, Duration> {
+        let down: BTreeSet<NodeId> =
+            state.nodes().filter(|node| node.is_down()).map(|node| node.id).collect();
+        self.0.retain(|id, _| down.contains(id));
+        for id in down {
+            self.0.entry(id).or_insert(now);
+        }
+        self.0.iter().map(|(id, since)| (*id, now.saturating_sub(*since))).collect()
+    }
+}

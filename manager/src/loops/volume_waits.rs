@@ -1,0 +1,210 @@
+//! Why the scheduler keeps a task from its volumes although a node may fit. The texts are stored with the task, so they
+//! hold nothing that changes with time.
+
+use super::shutdown::is_on_down_node;
+use crate::consensus::IdSource;
+use crate::store::{State, holds_node, slot_of};
+use crate::volumes::changes::{declaration, operation, operation_name, set_policy};
+use crate::volumes::placement::check_layout;
+use shoal_model::spec::OnPartition;
+use shoal_model::task::{Refusal, RefusalKind};
+use shoal_model::volume::{BtrfsSupport, Source, Step};
+use shoal_model::{NodeId, OperationId, Task, TaskId, Timestamp, Volume, VolumeId, fence};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The volumes that the tasks of removed services may still have open. Without a wait for them, a database that is removed
+/// and created again would run twice on the same files.
+pub(super) struct RemovedWriters<'a> {
+    /// The name of a service, by the name of the volume.
+    open: BTreeMap<&'a str, &'a str>,
+    /// Until the first of them on a silent node is certain to have stopped.
+    pub(super) fence_left: Option<Duration>,
+}
+
+impl<'a> RemovedWriters<'a> {
+    pub(super) fn of(
+        state: &'a State,
+        down_for: &BTreeMap<NodeId, Duration>,
+        now: Timestamp,
+    ) -> Self {
+        let timeout =
+            state.cluster().map_or(fence::TIMEOUT_DEFAULT, |it| it.longest_fence_timeout(now));
+        let removed = state.services().filter(|service| service.pending_delete);
+        let stopping = removed.flat_map(|service| state.tasks_by_service(service.id));
+        let mut found = Self { open: BTreeMap::new(), fence_left: None };
+        for task in stopping.filter(|task| holds_node(task)) {
+            let Some(node_id) = task.node_id else { continue };
+            let answers = state.ready_node(node_id).is_some();
+            let passed = down_for.get(&node_id).copied().unwrap_or_default();
+            let left = (timeout + fence::MARGIN).saturating_sub(passed);
+            let is_fencing = task.on_partition == OnPartition::Stop && !left.is_zero();
+            // A volume on a silent node keeps new tasks waiting by itself, unless it is shared.
+            for volume in
+                state.volumes_of(task).filter(|it| answers || (is_fencing && it.is_shared()))
+            {
+                found.open.insert(&volume.name, &task.service_name);
+                if !answers {
+                    found.fence_left = Some(found.fence_left.map_or(left, |it| it.min(left)));
+                }
+            }
+        }
+        found
+    }
+
+    fn refusal(&self, state: &State, task: &Task) -> Option<Refusal> {
+        let is_new = |name: &&str| task.slot != 0 && state.home_of(slot_of(task), name).is_none();
+        let mut names = task.spec.named_volumes().filter(is_new);
+        let (volume, service) = names.find_map(|it| self.open.get_key_value(it))?;
+        let reason = format!("the removed service `{service}` is still using volume `{volume}`");
+        Some(refusal(reason, "wait until its tasks have stopped".to_owned()))
+    }
+}
+
+/// Why the task must wait on whatever node.
+pub(super) fn before_placement(
+    state: &State,
+    removed: &RemovedWriters<'_>,
+    task: &Task,
+) -> Option<Refusal> {
+    let mut bound = state.volumes_bound_to(slot_of(task));
+    let closed = bound.find(|it| it.is_closed() && task.spec.mount_of(&it.name).is_some());
+    let closed = closed.map(|volume| kept_closed(state, volume));
+    closed.or_else(|| second_writer(state, task)).or_else(|| removed.refusal(state, task))
+}
+
+/// Why the task must wait on the node that it has got. `prepared` are the volumes that this pass creates.
+pub(super) fn on_node(
+    state: &State,
+    prepared: &[Volume],
+    task: &Task,
+    node_id: NodeId,
+) -> Option<Refusal> {
+    task.spec.named_volumes().find_map(|name| {
+        let new = prepared.iter().find(|it| it.node_id == node_id && it.name == name);
+        let volume = new.or_else(|| state.mount_obstacle(node_id, name).map(|it| &**it))?;
+        if volume.node_id == node_id {
+            return Some(kept_closed(state, volume));
+        }
+        let (node, holder) = (state.node_name(node_id), state.node_name(volume.node_id));
+        Some(refusal(
+            format!("volume `{name}` of node `{holder}` is coming to node `{node}`, or has old data there"),
+            format!("wait, or pause node `{node}` so that the task goes to another"),
+        ))
+    })
+}
+
+fn kept_closed(state: &State, volume: &Volume) -> Refusal {
+    let name = &volume.name;
+    let holder = state.node(volume.node_id).map(|it| &**it);
+    let way_out = || {
+        let is_ambiguous = state.volumes().any(|it| it.name == *name && it.id != volume.id);
+        shoal_scheduler::way_out(volume, holder, is_ambiguous)
+    };
+    let Some(operation) = &volume.status.operation else {
+        let error = volume.status.last_operation.as_ref().and_then(|it| it.error.as_deref());
+        let reason = format!(
+            "volume `{name}` has no data: {}",
+            error.unwrap_or("it was never put in place")
+        );
+        return refusal(reason, way_out());
+    };
+    let is_stuck = volume.status.problem.is_some() || holder.is_none_or(|it| it.is_down());
+    let (kind, node) = (operation_name(volume, operation), state.node_name(operation.target));
+    if operation.step == Step::Activating && is_stuck {
+        return refusal(
+            format!("node `{node}` has not finished the {kind} of volume `{name}`"),
+            way_out(),
+        );
+    }
+    refusal(
+        format!("the {kind} of volume `{name}` is under way"),
+        "wait: `shoal volume ls --cluster` shows how far it is".to_owned(),
+    )
+}
+
+/// Refuses a task that could start with other data, or with the same shared data, while its slot may still be writing on
+/// a silent node. With local data that happens when an update changes the mounts. Otherwise the volume itself keeps the
+/// task waiting.
+fn second_writer(state: &State, task: &Task) -> Option<Refusal> {
+    let service = state.service(task.service_id).filter(|_| task.slot != 0)?;
+    let may_write =
+        |old: &&Task| old.on_partition == OnPartition::Keep && is_on_down_node(state, old);
+    let (old, volume) = state.tasks_beside(task).filter(may_write).find_map(|old| {
+        let has_one_writer = |name: &str| {
+            let target = old.spec.mount_of(name).map(|it| &it.target);
+            service.spec.one_writer_mounts().any(|it| Some(&it.target) == target)
+        };
+        Some((old, state.volumes_of(old).find(|it| !it.is_shared() || has_one_writer(&it.name))?))
+    })?;
+    if task.spec.named_volumes().any(|name| state.home_of(slot_of(task), name) == old.node_id) {
+        return None;
+    }
+    let (node, volume) = (state.node_name(old.node_id?), &volume.name);
+    Some(refusal(
+        format!(
+            "`{}` may still be running with volume `{volume}` on node `{node}`, which is down",
+            old.name()
+        ),
+        format!("bring node `{node}` back, or switch it off and run `shoal node rm {node}`"),
+    ))
+}
+
+/// The new volumes of these placements that need an image for their copies. Each gets it before its first task: a
+/// conversion afterwards would stop a database in the middle of its first start.
+pub(super) fn to_prepare(
+    state: &State,
+    placements: &[(TaskId, NodeId)],
+    now: Timestamp,
+    ids: &dyn IdSource,
+) -> Vec<Volume> {
+    let mut prepared: Vec<Volume> = Vec::new();
+    let placed = placements.iter().filter_map(|(task_id, node_id)| {
+        let task = state.task(*task_id)?;
+        let service = state.service(task.service_id).filter(|it| !it.spec.volumes.is_empty())?;
+        Some((service, task, state.node(*node_id)?))
+    });
+    for (service, task, node) in placed {
+        let needs_image =
+            node.description.as_ref().is_some_and(|it| it.volumes.btrfs == BtrfsSupport::Image);
+        for name in task.spec.named_volumes().filter(|_| needs_image) {
+            let is_taken = state.volume_by_name(node.id, name).is_some()
+                || state.name_rival(node.id, name).is_some()
+                || prepared.iter().any(|it| it.node_id == node.id && it.name == name);
+            let declared = declaration(&service.spec.volumes, service, task, name);
+            let Some(declared) = declared.filter(|it| it.copies.is_some() && !is_taken) else {
+                continue;
+            };
+            let id = VolumeId::from_bits(ids.bits());
+            let mut volume = Volume::for_task(id, name, node.id, &task.spec, node.volume_plugins());
+            volume.bound_slots.extend((task.slot != 0).then(|| slot_of(task)));
+            volume.declared = declared.clone();
+            set_policy(&mut volume, declared.clone(), now);
+            volume.status.operation =
+                Some(operation(OperationId::from_bits(ids.bits()), Source::Holder, node.id, now));
+            if volume.has_local_data() && check_layout(&volume, node).is_ok() {
+                prepared.push(volume);
+            }
+        }
+    }
+    prepared
+}
+
+/// Whether two versions of a volume give the same placements and the same refusals. Most changes are new sizes and ages.
+pub(super) fn is_alike(one: &Volume, other: &Volume) -> bool {
+    let seen = |it: &Volume| {
+        let flags =
+            [it.is_closed(), it.whole_copies().next().is_some(), it.policy.backup.is_some()];
+        (it.node_id, it.epoch, flags)
+    };
+    seen(one) == seen(other)
+        && (&one.bound_slots, &one.used_by) == (&other.bound_slots, &other.used_by)
+        && (&one.status.operation, &one.status.former)
+            == (&other.status.operation, &other.status.former)
+        && (one.status.problem == other.status.problem || !one.is_closed())
+}
+
+/// It holds on every node, which the number 0 says.
+const fn refusal(reason: String, fix: String) -> Refusal {
+    Refusal { filter: RefusalKind::Volume, reason, fix, nodes: 0 }
+}

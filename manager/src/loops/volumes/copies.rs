@@ -1,0 +1,151 @@
+//! Converts a volume that is to have copies, and chooses their nodes. A whole copy is given up only when enough others are
+//! whole.
+
+use super::scene::Scene;
+use crate::loops::enforcer::node_admits;
+use crate::loops::runner::Pass;
+use crate::volumes::changes::operation;
+use crate::volumes::placement::{check_layout, check_storage, companions, rank, summary};
+use shoal_model::volume::status::StandbyCopy;
+use shoal_model::volume::{Layout, Source};
+use shoal_model::{Availability, Node, Volume, fence};
+use std::cmp::Reverse;
+use std::time::Duration;
+
+/// A node with a whole copy is waited for this long, so that a reboot does not make the holder send everything again.
+const NODE_PATIENCE: Duration = Duration::from_secs(600);
+
+/// The wait before a conversion is tried again, and the one after an attempt that has stopped the tasks.
+const CONVERSION_RETRY: Duration = Duration::from_secs(60);
+const CONVERSION_RETRY_AFTER_STOP: Duration = Duration::from_secs(3_600);
+
+/// Acts only while the holder says that it has the data: without a holder, the copies are all that there is.
+pub(super) fn plan(scene: &Scene<'_>, volume: &mut Volume, pass: &mut Pass) {
+    let Some(count) = volume.policy.copies.as_ref().map(|it| usize::from(it.count)) else {
+        volume.status.problem = None;
+        return;
+    };
+    let is_held = scene.held(volume).is_some() && !volume.status.awaits_data;
+    let Some(holder) = scene.state.ready_node(volume.node_id).filter(|_| is_held) else { return };
+    let done = match volume.status.layout {
+        Layout::Directory => convert(scene, volume, holder, pass),
+        Layout::Btrfs => choose(scene, volume, count, pass),
+    };
+    volume.status.problem = done.and(check_fence(scene, volume)).err();
+}
+
+fn convert(
+    scene: &Scene<'_>,
+    volume: &mut Volume,
+    holder: &Node,
+    pass: &mut Pass,
+) -> Result<(), String> {
+    check_layout(volume, holder)?;
+    if let Some(last) =
+        volume.status.last_operation.as_ref().filter(|it| it.source == Source::Holder)
+    {
+        let wait =
+            if last.stopped_for.is_zero() { CONVERSION_RETRY } else { CONVERSION_RETRY_AFTER_STOP };
+        let left = wait.saturating_sub(scene.now.since(last.at));
+        if !left.is_zero() {
+            pass.wake_after(left);
+            let why = last.error.as_deref().unwrap_or("its data is still a plain directory");
+            return Err(format!(
+                "its conversion for copies has failed ({why}): `shoal volume move {} {}` tries again now",
+                volume.name,
+                holder.display_name()
+            ));
+        }
+    }
+    volume.status.operation = Some(operation(scene.new_id(), Source::Holder, holder.id, scene.now));
+    Ok(())
+}
+
+fn choose(
+    scene: &Scene<'_>,
+    volume: &mut Volume,
+    count: usize,
+    pass: &mut Pass,
+) -> Result<(), String> {
+    let (mut good, mut poor): (Vec<_>, Vec<_>) =
+        volume.status.copies.iter().cloned().partition(|copy| is_good(scene, volume, copy, pass));
+    let mut lack = Ok(());
+    if good.len() < count {
+        let is_free =
+            |node: &Node| node.id != volume.node_id && good.iter().all(|it| it.node_id != node.id);
+        let free = scene.state.nodes().filter(|node| is_free(node));
+        let (mut able, unable): (Vec<_>, Vec<_>) =
+            free.map(|node| (node, check_new(scene, volume, node))).partition(|it| it.1.is_ok());
+        let others = companions(scene.state, volume);
+        able.sort_by_cached_key(|(node, _)| rank(scene.state, &others, node));
+        let new = able.iter().map(|(node, _)| StandbyCopy {
+            node_id: node.id,
+            as_of: None,
+            problem: None,
+        });
+        good.extend(new.take(count - good.len()));
+        if good.len() < count {
+            let why = summary(unable.into_iter().filter_map(|it| it.1.err()));
+            lack = Err(format!("there are nodes for {} of its {count} copies: {why}", good.len()));
+        }
+    }
+    good.sort_by_key(|copy| Reverse(copy.as_of));
+    good.truncate(count);
+    poor.retain(|copy| copy.as_of.is_some());
+    poor.sort_by_key(|copy| Reverse(copy.as_of));
+    poor.truncate(count - good.iter().filter(|copy| copy.as_of.is_some()).count());
+    good.append(&mut poor);
+    good.sort_by_key(|copy| copy.node_id);
+    volume.status.copies = good;
+    lack
+}
+
+/// Whether a copy is on a node to which the volume could fail over, now or soon.
+fn is_good(scene: &Scene<'_>, volume: &Volume, copy: &StandbyCopy, pass: &mut Pass) -> bool {
+    let patience = if copy.as_of.is_some() { NODE_PATIENCE } else { Duration::ZERO };
+    match scene.patience_left(copy.node_id, patience) {
+        Some(Duration::ZERO) => return false,
+        Some(left) => pass.wake_after(left),
+        None => {}
+    }
+    scene.state.node(copy.node_id).is_some_and(|node| check_node(scene, volume, node).is_ok())
+}
+
+fn check_new(scene: &Scene<'_>, volume: &Volume, node: &Node) -> Result<(), String> {
+    check_node(scene, volume, node)?;
+    match node.disk_shortage() {
+        _ if !scene.answers(node.id) => {
+            Err(format!("node `{}` does not answer", node.display_name()))
+        }
+        Some(shortage) => Err(format!("node `{}` is {shortage}", node.display_name())),
+        None => Ok(()),
+    }
+}
+
+/// A node gets no data of a service that may not run on it.
+fn check_node(scene: &Scene<'_>, volume: &Volume, node: &Node) -> Result<(), String> {
+    if node.spec.availability == Availability::Drain {
+        return Err(format!("node `{}` is drained", node.display_name()));
+    }
+    let mut claimants = scene.state.volume_claimants(volume).into_iter();
+    if let Some((service, _)) = claimants.find(|(_, task)| !node_admits(node, task)) {
+        let (place, service) = (node.display_name(), &service.spec.name);
+        return Err(format!(
+            "node `{place}` does not satisfy the constraints of service `{service}`"
+        ));
+    }
+    check_storage(scene.state, volume, node)
+}
+
+/// Every copy is older than the fence by the time that the leader may fail over.
+fn check_fence(scene: &Scene<'_>, volume: &Volume) -> Result<(), String> {
+    let timeout =
+        scene.state.cluster().map_or(fence::TIMEOUT_DEFAULT, |it| it.spec.fence_timeout());
+    let wait = timeout + fence::MARGIN;
+    if volume.failover_within().is_some_and(|within| within <= wait) {
+        return Err(format!(
+            "it never fails over, as the fence alone takes {wait:?}: raise `--failover-within`"
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,165 @@
+//! Keeps each volume as its policy and its operation ask.
+//!
+//! A pass changes a copy of the volume in stages, each a pure function, and writes it back if it differs. The loop stops
+//! tasks, and never makes or places one: the orchestrator replaces them, and the scheduler waits for the volume to open.
+
+mod backups;
+mod copies;
+mod failover;
+mod operation;
+mod scene;
+mod status;
+
+use super::runner::{Moment, Pass, Reconciler};
+use super::silence::Silence;
+use crate::claims::NodeReports;
+use crate::consensus::IdSource;
+use crate::store::{Change, Entity, State, slot_of};
+use crate::volumes::VolumeFeeds;
+use crate::volumes::changes::update;
+use scene::Scene;
+use shoal_model::command::{Object, StoreAction};
+use shoal_model::{NodeId, Task, Volume, VolumeId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Notify;
+
+/// The leader's loop for volumes.
+#[derive(Debug, Default)]
+pub(super) struct VolumeLoop {
+    feeds: VolumeFeeds,
+    reports: BTreeMap<NodeId, Arc<NodeReports>>,
+    dirty: BTreeSet<VolumeId>,
+    /// The volumes with an operation. They wait for each other, so each pass looks at all of them.
+    busy: BTreeSet<VolumeId>,
+    /// The volumes that ask for copies. A change of any node may matter to them.
+    copied: BTreeSet<VolumeId>,
+    /// When volumes must be looked at again.
+    alarms: BTreeMap<VolumeId, Duration>,
+    silence: Silence,
+}
+
+impl VolumeLoop {
+    pub(super) fn new(feeds: VolumeFeeds) -> Self {
+        Self { feeds, ..Self::default() }
+    }
+
+    /// Takes the whole reports of a node in place of its last ones.
+    pub(super) fn hear(&mut self, node_id: NodeId, reports: Arc<NodeReports>) {
+        let before = self.reports.remove(&node_id).unwrap_or_default();
+        let news = reports.iter().filter(|(id, heard)| before.get(*id) != Some(*heard));
+        self.dirty.extend(news.map(|(id, _)| *id));
+        if !reports.is_empty() {
+            self.reports.insert(node_id, reports);
+        }
+    }
+
+    fn note_task(&mut self, task: &Task, state: &State) {
+        self.dirty.extend(task.volumes.iter().map(|used| used.volume_id));
+        self.dirty.extend(state.volumes_bound_to(slot_of(task)).map(|volume| volume.id));
+    }
+
+    /// The volumes to look at now.
+    fn take_due(&mut self, now: Duration) -> BTreeSet<VolumeId> {
+        for (node_id, reports) in self.feeds.take_news() {
+            self.hear(node_id, reports);
+        }
+        let mut due = std::mem::take(&mut self.dirty);
+        due.append(&mut self.busy);
+        due.extend(self.alarms.iter().filter(|(_, at)| **at <= now).map(|(id, _)| *id));
+        for id in &due {
+            self.alarms.remove(id);
+            self.copied.remove(id);
+        }
+        due
+    }
+}
+
+/// Decides about one volume.
+fn plan_volume(scene: &Scene<'_>, stored: &Volume) -> Pass {
+    let (mut volume, mut pass) = (stored.clone(), Pass::default());
+    status::take_reports(scene, &mut volume);
+    status::settle_former(scene, &mut volume, &mut pass);
+    failover::arm(scene, &mut volume);
+    if stored.status.operation.is_some() {
+        operation::advance(scene, &mut volume, &mut pass);
+    } else {
+        status::follow_declaration(scene, &mut volume);
+        copies::plan(scene, &mut volume, &mut pass);
+        failover::begin(scene, &mut volume, &mut pass);
+    }
+    backups::plan(scene, &mut volume, &mut pass);
+    if volume != *stored {
+        log_operation(stored, &volume);
+        pass.actions.push(update(volume));
+    }
+    pass
+}
+
+fn log_operation(before: &Volume, after: &Volume) {
+    let step = |it: &Volume| it.status.operation.as_ref().map(|it| it.step);
+    if step(before) != step(after) {
+        let outcome = after.status.last_operation.as_ref().filter(|_| step(after).is_none());
+        let err = outcome.and_then(|it| it.error.as_deref());
+        let (volume, node_id, epoch) = (after.name.as_str(), after.node_id, after.epoch);
+        tracing::info!(volume, %node_id, epoch, step = ?step(after), err, "an operation on a volume goes on");
+    }
+}
+
+impl Reconciler for VolumeLoop {
+    const NAME: &'static str = "volumes";
+
+    fn bell(&self) -> Option<Arc<Notify>> {
+        Some(self.feeds.bell())
+    }
+
+    fn reset(&mut self, state: &State) {
+        self.dirty = state.volumes().map(|volume| volume.id).collect();
+    }
+
+    fn note(&mut self, change: &Change, state: &State) {
+        match change.newest() {
+            Some(Entity::Volume(volume)) => {
+                self.dirty.insert(volume.id);
+            }
+            Some(Entity::Task(task)) => self.note_task(task, state),
+            Some(Entity::Service(service))
+                if service.spec.task.named_volumes().next().is_some() =>
+            {
+                state.tasks_by_service(service.id).for_each(|task| self.note_task(task, state));
+            }
+            Some(Entity::Node(node)) => {
+                self.dirty.extend(state.volumes_concerning(node.id).map(|volume| volume.id));
+                self.dirty.extend(&self.copied);
+            }
+            _ => {}
+        }
+    }
+
+    fn plan(&mut self, state: &State, now: Moment, ids: &dyn IdSource) -> Pass {
+        let due = self.take_due(now.elapsed);
+        let down_for = self.silence.watch(state, now.elapsed);
+        let scene =
+            Scene { state, now: now.wall, down_for: &down_for, reports: &self.reports, ids };
+        let (mut refenced, mut actions) = (BTreeMap::new(), Vec::new());
+        for volume in due.iter().filter_map(|id| state.volume(*id)).filter(|it| it.has_local_data())
+        {
+            let tasks = state.volume_tasks(volume.id);
+            refenced.extend(
+                tasks.filter_map(|task| Some((task.id, failover::refenced(&scene, task)?))),
+            );
+            let own = plan_volume(&scene, volume);
+            actions.extend(own.actions);
+            self.alarms
+                .extend(own.wake_after.map(|wait| (volume.id, now.elapsed.saturating_add(wait))));
+            self.busy.extend(volume.status.operation.as_ref().map(|_| volume.id));
+            self.copied.extend(volume.policy.copies.as_ref().map(|_| volume.id));
+        }
+        // A task is written whole, and so before any action that changes its version.
+        let refenced =
+            refenced.into_values().map(|it| StoreAction::Update(Object::Task(Box::new(it))));
+        let wake_after = self.alarms.values().min().map(|at| at.saturating_sub(now.elapsed));
+        Pass { actions: refenced.chain(actions).collect(), wake_after }
+    }
+}

@@ -1,0 +1,214 @@
+//! The steps of an operation. Tasks stop only once the new data is staged, and anything that goes wrong before the switch
+//! gives the operation up, which opens the volume again on its holder.
+
+use super::scene::Scene;
+use crate::control::orphan;
+use crate::loops::runner::Pass;
+use crate::volumes::changes::end_operation;
+use crate::volumes::placement::{check_tasks, companions};
+use shoal_model::command::StoreAction;
+use shoal_model::volume::feed::Progress;
+use shoal_model::volume::status::FormerData;
+use shoal_model::volume::{Fate, Operation, Source, Step};
+use shoal_model::{NodeId, TaskState, Volume};
+use std::time::Duration;
+
+/// Nodes report their own failures. The last difference is given up without that only when it takes longer than this,
+/// and than reading the whole volume from a slow disk.
+const FINISH_TIME_MIN: Duration = Duration::from_secs(120);
+const SLOW_DISK_BYTES_PER_S: u64 = 10 << 20;
+
+pub(super) fn advance(scene: &Scene<'_>, volume: &mut Volume, pass: &mut Pass) {
+    let Some(mut operation) = volume.status.operation.clone() else { return };
+    if operation.step == Step::Activating {
+        volume.status.problem =
+            failure(scene, volume, volume.node_id).filter(|_| volume.status.awaits_data);
+        if !volume.status.awaits_data {
+            end_operation(volume, None, scene.now);
+        }
+        return;
+    }
+    let others = companions(scene.state, volume);
+    let checked = check_nodes(scene, volume, &mut operation)
+        .and_then(|()| check_move(scene, volume, &operation, &others))
+        .and_then(|()| check_time(scene, volume, &operation, pass));
+    if let Err(reason) = checked {
+        return end_operation(volume, Some(reason), scene.now);
+    }
+    volume.status.operation = Some(operation.clone());
+    // The store has closed the volume before this pass, so no task can be assigned behind those that are stopped here.
+    if volume.is_closed() {
+        let wanted =
+            scene.state.volume_tasks(volume.id).filter(|it| it.desired <= TaskState::Running);
+        let stops = wanted
+            .map(|it| StoreAction::SetDesired { task_id: it.id, desired: TaskState::Shutdown });
+        pass.actions.extend(stops);
+    }
+    // Volumes that tasks mount together stop and switch together.
+    let is_fellow = |it: &Operation| {
+        it.step < Step::Activating && it.target == operation.target && it.source == operation.source
+    };
+    let fellows =
+        others.iter().copied().filter(|it| it.status.operation.as_ref().is_some_and(is_fellow));
+    let all: Vec<&Volume> = fellows.chain([&*volume]).collect();
+    let is_heard = scene.answers(operation.target)
+        && (operation.is_holder_off || scene.answers(volume.node_id));
+    if is_heard && all.iter().all(|it| may_switch(scene, it)) {
+        return switch(scene, volume, operation, pass);
+    }
+    let has_tasks = scene.state.volume_user(volume).is_some();
+    if operation.step == Step::Staging && is_heard && all.iter().all(|it| is_staged(scene, it)) {
+        (operation.step, operation.stopped_at) = (Step::Stopping, Some(scene.now));
+    } else if operation.step == Step::Stopping && operation.source == Source::Holder && !has_tasks {
+        operation.step = Step::Finishing;
+    }
+    volume.status.operation = Some(operation);
+}
+
+fn failure(scene: &Scene<'_>, volume: &Volume, node_id: NodeId) -> Option<String> {
+    match scene.progress(volume, node_id)? {
+        Progress::Failed(reason) => {
+            Some(format!("node `{}`: {reason}", scene.state.node_name(node_id)))
+        }
+        Progress::Staged | Progress::Finished => None,
+    }
+}
+
+/// Checks that the nodes can still do their parts. The word that the holder is off holds only while it stays silent.
+fn check_nodes(
+    scene: &Scene<'_>,
+    volume: &Volume,
+    operation: &mut Operation,
+) -> Result<(), String> {
+    let (state, holder) = (scene.state, volume.node_id);
+    if let Some(reason) =
+        failure(scene, volume, operation.target).or_else(|| failure(scene, volume, holder))
+    {
+        return Err(reason);
+    }
+    if let (Source::Backup { repository, .. }, Step::Staging) = (&operation.source, operation.step)
+    {
+        state.volume_credentials(repository)?;
+    }
+    if operation.is_holder_off && scene.answers(holder) {
+        if operation.source == Source::Copy {
+            return Err(format!(
+                "node `{}` is back, with newer data than the copy",
+                state.node_name(holder)
+            ));
+        }
+        operation.is_holder_off = false;
+    }
+    let needed = [Some(operation.target), (!operation.is_holder_off).then_some(holder)];
+    match needed.into_iter().flatten().find(|id| state.node(*id).is_none_or(|node| node.is_down()))
+    {
+        Some(lost) => Err(format!("node `{}` does not answer", state.node_name(lost))),
+        None => Ok(()),
+    }
+}
+
+/// A move must not stop tasks that could not start again afterwards.
+fn check_move(
+    scene: &Scene<'_>,
+    volume: &Volume,
+    operation: &Operation,
+    companions: &[&Volume],
+) -> Result<(), String> {
+    if operation.source != Source::Holder || operation.target == volume.node_id {
+        return Ok(());
+    }
+    let follows =
+        |it: &Volume| it.status.operation.as_ref().is_some_and(|it| it.target == operation.target);
+    if let Some(other) = companions.iter().find(|it| it.node_id == volume.node_id && !follows(it)) {
+        let why = other.status.last_operation.as_ref().filter(|it| it.at >= operation.started_at);
+        let why =
+            why.and_then(|it| it.error.as_ref()).map(|it| format!(": {it}")).unwrap_or_default();
+        return Err(format!(
+            "tasks mount it together with volume `{}`, which stays{why}",
+            other.name
+        ));
+    }
+    // A shortage that passes during a long copy does not matter.
+    match scene.state.ready_node(operation.target).filter(|_| is_staged(scene, volume)) {
+        Some(target) => check_tasks(scene.state, volume, target),
+        None => Ok(()),
+    }
+}
+
+fn check_time(
+    scene: &Scene<'_>,
+    volume: &Volume,
+    operation: &Operation,
+    pass: &mut Pass,
+) -> Result<(), String> {
+    let is_late = operation.step == Step::Finishing && !may_switch(scene, volume);
+    let Some(stopped_at) = operation.stopped_at.filter(|_| is_late) else { return Ok(()) };
+    let claimants = scene.state.volume_claimants(volume).into_iter();
+    let grace = claimants.filter_map(|(_, task)| task.spec.container.stop_grace_period_ns).max();
+    let reading =
+        Duration::from_secs(volume.status.size_bytes.unwrap_or(0) / SLOW_DISK_BYTES_PER_S);
+    let limit = FINISH_TIME_MIN + reading + Duration::from_nanos(grace.unwrap_or(0));
+    let left = limit.saturating_sub(scene.now.since(stopped_at));
+    if left.is_zero() {
+        return Err(format!("the last difference did not arrive within {} s", limit.as_secs()));
+    }
+    pass.wake_after(left);
+    Ok(())
+}
+
+fn is_staged(scene: &Scene<'_>, volume: &Volume) -> bool {
+    volume.status.operation.as_ref().is_some_and(|it| {
+        it.step > Step::Staging
+            || matches!(
+                scene.progress(volume, it.target),
+                Some(Progress::Staged | Progress::Finished)
+            )
+    })
+}
+
+/// Whether the target says that it has all of the new data, and no task can write to the old.
+fn may_switch(scene: &Scene<'_>, volume: &Volume) -> bool {
+    let Some(operation) = &volume.status.operation else { return false };
+    let progress = scene.progress(volume, operation.target);
+    match operation.source {
+        Source::Holder => {
+            operation.step == Step::Finishing && progress == Some(&Progress::Finished)
+        }
+        Source::Copy | Source::Backup { .. } | Source::Empty => {
+            operation.step == Step::Stopping
+                && matches!(progress, Some(Progress::Staged | Progress::Finished))
+                && (operation.is_holder_off || scene.state.volume_user(volume).is_none())
+        }
+    }
+}
+
+/// The tasks of a holder that is off are given up only now, so that an operation which fails never lets a new task start
+/// beside one of them.
+fn switch(scene: &Scene<'_>, volume: &mut Volume, operation: Operation, pass: &mut Pass) {
+    let reason = "its node is off, and its volume has gone to another";
+    let tasks = scene.state.volume_tasks(volume.id);
+    pass.actions.extend(tasks.flat_map(|task| orphan(task, scene.now, reason)));
+    let status = &mut volume.status;
+    let is_same_data = operation.source == Source::Holder;
+    let fate = if is_same_data { Fate::KeepUntilRun } else { Fate::Keep };
+    // A task that runs on other data proves nothing about an earlier move.
+    status
+        .former
+        .iter_mut()
+        .filter(|it| it.fate == Fate::KeepUntilRun)
+        .for_each(|it| it.fate = fate);
+    status.former.push(FormerData {
+        node_id: volume.node_id,
+        epoch: volume.epoch,
+        fate,
+        aside_as: None,
+    });
+    status.copies.retain(|copy| copy.node_id != operation.target);
+    if matches!(operation.source, Source::Backup { .. } | Source::Empty) {
+        (status.history_began_at, status.size_bytes) = (scene.now, None);
+        status.copies.iter_mut().for_each(|copy| copy.as_of = None);
+    }
+    (status.awaits_data, status.is_failover_armed) = (true, false);
+    (volume.node_id, volume.epoch) = (operation.target, volume.epoch + 1);
+    status.operation = Some(Operation { step: Step::Activating, ..operation });
+}

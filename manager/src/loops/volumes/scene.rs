@@ -1,0 +1,55 @@
+//! The inputs of a decision about a volume.
+
+use crate::claims::{Heard, NodeReports};
+use crate::consensus::IdSource;
+use crate::store::State;
+use shoal_model::volume::feed::{Held, Progress};
+use shoal_model::{NodeId, OperationId, Timestamp, Volume};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Everything that a decision may look at.
+pub(super) struct Scene<'a> {
+    pub(super) state: &'a State,
+    pub(super) now: Timestamp,
+    /// For how long each node that is down has been known to be.
+    pub(super) down_for: &'a BTreeMap<NodeId, Duration>,
+    pub(super) reports: &'a BTreeMap<NodeId, Arc<NodeReports>>,
+    pub(super) ids: &'a dyn IdSource,
+}
+
+impl<'a> Scene<'a> {
+    /// What the node says about the volume's present epoch.
+    pub(super) fn heard(&self, volume: &Volume, node_id: NodeId) -> Option<&'a Heard> {
+        self.reports.get(&node_id)?.get(&volume.id).filter(|it| it.epoch == volume.epoch)
+    }
+
+    /// What the holder says, if it has the data.
+    pub(super) fn held(&self, volume: &Volume) -> Option<&'a Held> {
+        self.heard(volume, volume.node_id)?.held.as_ref()
+    }
+
+    /// What the node says about the volume's present operation.
+    pub(super) fn progress(&self, volume: &Volume, node_id: NodeId) -> Option<&'a Progress> {
+        let (id, progress) = self.heard(volume, node_id)?.operation.as_ref()?;
+        (volume.status.operation.as_ref()?.id == *id).then_some(progress)
+    }
+
+    pub(super) fn answers(&self, node_id: NodeId) -> bool {
+        self.state.ready_node(node_id).is_some()
+    }
+
+    /// For how much longer a node that is down is waited for, if that is `patience` in all. Zero for one that was
+    /// removed, and `None` for one that is not down.
+    pub(super) fn patience_left(&self, node_id: NodeId, patience: Duration) -> Option<Duration> {
+        match self.state.node(node_id) {
+            Some(_) => self.down_for.get(&node_id).map(|passed| patience.saturating_sub(*passed)),
+            None => Some(Duration::ZERO),
+        }
+    }
+
+    pub(super) fn new_id(&self) -> OperationId {
+        OperationId::from_bits(self.ids.bits())
+    }
+}

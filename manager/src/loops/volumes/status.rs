@@ -1,0 +1,100 @@
+//! Brings into a volume what its nodes report and what its services declare.
+
+use super::scene::Scene;
+use crate::loops::runner::Pass;
+use crate::netfeed::in_rotation;
+use crate::volumes::changes::{declaration, set_policy};
+use shoal_model::Volume;
+use shoal_model::volume::{Fate, VolumePolicy};
+use std::time::Duration;
+
+/// A task has run on moved data once it has served for this long. Most programs that can't use their files exit sooner.
+const PROOF: Duration = Duration::from_secs(2);
+
+/// The most entries of former data that is set aside. Older ones stay on their nodes as ordinary volumes.
+const FORMER_KEPT_MAX: usize = 16;
+
+pub(super) fn take_reports(scene: &Scene<'_>, volume: &mut Volume) {
+    // In the first epoch a node takes any directory of that name for the data, but a restore is to replace that.
+    let held = scene.held(volume).filter(|_| volume.epoch > 1 || !volume.status.awaits_data);
+    if let Some(held) = held {
+        volume.materialized = true;
+        volume.status.awaits_data = false;
+        volume.status.layout = held.layout;
+        volume.status.size_bytes = held.size_bytes.or(volume.status.size_bytes);
+    }
+    let mut copies = std::mem::take(&mut volume.status.copies);
+    copies.retain(|copy| scene.state.node(copy.node_id).is_some());
+    for copy in &mut copies {
+        let own = scene.heard(volume, copy.node_id).and_then(|it| it.copy.as_ref());
+        let mut problems = held.into_iter().flat_map(|it| &it.copy_problems);
+        let sending =
+            problems.find(|(id, _)| *id == copy.node_id).map(|(_, problem)| problem.clone());
+        if let Some(own) = own {
+            copy.as_of = own.as_of;
+            copy.problem = own.problem.clone().or(sending);
+        } else if sending.is_some() {
+            copy.problem = sending;
+        }
+    }
+    volume.status.copies = copies;
+}
+
+/// Follows what nodes do with their former data, and lets them remove what a move has left behind.
+pub(super) fn settle_former(scene: &Scene<'_>, volume: &mut Volume, pass: &mut Pass) {
+    let mut former = std::mem::take(&mut volume.status.former);
+    let has_run =
+        former.iter().any(|it| it.fate == Fate::KeepUntilRun) && has_run(scene, volume, pass);
+    former.retain_mut(|data| {
+        if has_run && data.fate == Fate::KeepUntilRun {
+            data.fate = Fate::Discard;
+        }
+        let mut reported = scene.heard(volume, data.node_id).into_iter().flat_map(|it| &it.former);
+        match reported.find(|(epoch, _)| *epoch == data.epoch) {
+            Some((_, name)) => {
+                data.aside_as.clone_from(name);
+                name.is_some()
+            }
+            None => scene.state.node(data.node_id).is_some(),
+        }
+    });
+    if former.len() > FORMER_KEPT_MAX
+        && let Some(oldest) = former.iter().position(|it| it.aside_as.is_some())
+    {
+        former.remove(oldest);
+    }
+    volume.status.former = former;
+}
+
+/// The record of a serving task last changed when it began to serve.
+fn has_run(scene: &Scene<'_>, volume: &Volume, pass: &mut Pass) -> bool {
+    let serving = scene.state.volume_tasks(volume.id).filter(|task| in_rotation(scene.state, task));
+    let left =
+        serving.map(|task| PROOF.saturating_sub(scene.now.since(task.meta.updated_at))).min();
+    left.filter(|left| !left.is_zero()).into_iter().for_each(|left| pass.wake_after(left));
+    left == Some(Duration::ZERO) && scene.answers(volume.node_id)
+}
+
+/// Applies the parts of a service's declaration that have changed. A service that is removed takes nothing back, and
+/// neither does one that never declared anything.
+pub(super) fn follow_declaration(scene: &Scene<'_>, volume: &mut Volume) {
+    let claimants = scene.state.volume_claimants(volume);
+    let present = claimants.iter().find_map(|(service, task)| {
+        declaration(&service.spec.volumes, service, task, &volume.name).cloned()
+    });
+    let is_withdrawn = claimants.iter().any(|(service, task)| {
+        let previous = service.previous_spec.as_ref();
+        previous.and_then(|it| declaration(&it.volumes, service, task, &volume.name)).is_some()
+    });
+    let declared = present.or(is_withdrawn.then(VolumePolicy::default));
+    let Some(declared) = declared.filter(|it| *it != volume.declared) else { return };
+    let mut policy = volume.policy.clone();
+    if declared.backup != volume.declared.backup {
+        policy.backup.clone_from(&declared.backup);
+    }
+    if declared.copies != volume.declared.copies {
+        policy.copies.clone_from(&declared.copies);
+    }
+    volume.declared = declared;
+    set_policy(volume, policy, scene.now);
+}

@@ -1,0 +1,97 @@
+//! The changes of a volume that both the user and the leader's loop make.
+
+use shoal_model::command::{Object, StoreAction};
+use shoal_model::spec::MountKind;
+use shoal_model::volume::status::{Backups, Failure, Outcome};
+use shoal_model::volume::{Operation, Source, Step, VolumePolicy};
+use shoal_model::{NodeId, OperationId, Service, Task, Timestamp, Volume};
+use std::collections::BTreeMap;
+
+pub(crate) fn update(volume: Volume) -> StoreAction {
+    StoreAction::Update(Object::Volume(Box::new(volume)))
+}
+
+/// An operation at its first step, whose holder answers.
+pub(crate) const fn operation(
+    id: OperationId,
+    source: Source,
+    target: NodeId,
+    now: Timestamp,
+) -> Operation {
+    let step = Step::Staging;
+    Operation { id, source, target, step, started_at: now, stopped_at: None, is_holder_off: false }
+}
+
+/// What the user calls the operation.
+pub(crate) fn operation_name(volume: &Volume, operation: &Operation) -> &'static str {
+    let earlier = volume.status.former.last().filter(|_| operation.step == Step::Activating);
+    match operation.source {
+        Source::Holder if operation.target == earlier.map_or(volume.node_id, |it| it.node_id) => {
+            "conversion"
+        }
+        Source::Holder => "move",
+        Source::Copy => "failover",
+        Source::Backup { .. } => "restore",
+        Source::Empty => "reset",
+    }
+}
+
+/// Ends the volume's operation. With an error it is given up.
+pub(crate) fn end_operation(volume: &mut Volume, error: Option<String>, now: Timestamp) {
+    let Some(Operation { id, source, stopped_at, .. }) = volume.status.operation.take() else {
+        return;
+    };
+    let stopped_for = now.since(stopped_at.unwrap_or(now));
+    volume.status.last_operation = Some(Outcome { id, source, at: now, stopped_for, error });
+}
+
+/// Ends the backup that is wanted, if there is one.
+pub(crate) fn fail_backup(backups: &mut Backups, reason: String, at: Timestamp) {
+    if let Some(id) = backups.wanted.take() {
+        backups.last_failure = Some(Failure { id, at, reason });
+    }
+}
+
+/// Gives the volume a policy, and takes from its status what was true only of the old one.
+pub(crate) fn set_policy(volume: &mut Volume, policy: VolumePolicy, now: Timestamp) {
+    let old = std::mem::replace(&mut volume.policy, policy);
+    let (new, status) = (&volume.policy, &mut volume.status);
+    let [before, after] = [&old, new].map(|it| it.backup.as_ref());
+    if before.map(|it| &it.repository.location) != after.map(|it| &it.repository.location) {
+        let wanted = status.backups.wanted;
+        status.backups = Backups { handled_until: now, wanted, ..Backups::default() };
+        fail_backup(&mut status.backups, "the volume's repository was changed".to_owned(), now);
+    } else if before.map(|it| &it.schedule) != after.map(|it| &it.schedule) {
+        // The past times of a new schedule were not missed.
+        status.backups.handled_until = now;
+    }
+    if old.copies != new.copies {
+        status.problem = None;
+        // A conversion waits after the last one, but need not wait with other settings.
+        status.last_operation.take_if(|it| it.source == Source::Holder);
+    }
+    if new.copies.is_none() {
+        status.copies.clear();
+    }
+    status.is_failover_armed &= new.copies.as_ref().is_some_and(|it| it.failover_within.is_some());
+}
+
+/// What `declarations`, the [`shoal_model::ServiceSpec::volumes`] of some version of `service`, say about the volume that
+/// `task` mounts by `name`. The task's name has its placeholders filled in, and the service's has not.
+pub(crate) fn declaration<'a>(
+    declarations: &'a BTreeMap<String, VolumePolicy>,
+    service: &Service,
+    task: &Task,
+    name: &str,
+) -> Option<&'a VolumePolicy> {
+    let mut mounts = service.spec.task.container.mounts.iter().zip(&task.spec.container.mounts);
+    declarations.get(name).or_else(|| {
+        mounts.find_map(|(written, filled)| match (&written.kind, &filled.kind) {
+            (MountKind::Volume { name: template, .. }, MountKind::Volume { name: own, .. }) => {
+                let (start, _) = template.split_once("{{")?;
+                declarations.get(template).filter(|_| own == name && name.starts_with(start))
+            }
+            _ => None,
+        })
+    })
+}

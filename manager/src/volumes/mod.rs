@@ -1,0 +1,17 @@
+//! What the leader does for volumes, apart from its loop ([`crate::loops`]) and the control API.
+//!
+//! * `changes`: the changes of a volume that both of those make, pure.
+//! * `placement`: which nodes can have a volume, pure.
+//! * `orders`: what a node is told, pure.
+//! * `feeds`: the open streams, and what they have last reported. Nothing of it is durable.
+//! * `stream`: serves the streams, and wakes those that a change concerns.
+
+pub(crate) mod changes;
+mod feeds;
+pub(crate) mod orders;
+pub(crate) mod placement;
+pub(crate) mod stream;
+#[cfg(test)]
+mod tests;
+
+pub use feeds::VolumeFeeds;

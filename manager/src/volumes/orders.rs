@@ -1,0 +1,61 @@
+//! What a node is told about volumes. Credentials go only to the node that needs them, and only for that long.
+
+use crate::store::State;
+use shoal_model::volume::feed::{Peer, VolumeOrder, VolumeOrders};
+use shoal_model::volume::place::{Place, is_same_place};
+use shoal_model::volume::{Repository, Source, Step};
+use shoal_model::{NodeId, Volume};
+use std::collections::BTreeSet;
+
+pub(crate) fn orders(state: &State, node_id: NodeId) -> VolumeOrders {
+    let local = state.volumes_concerning(node_id).filter(|volume| volume.has_local_data());
+    let volumes = local.map(|volume| order(state, volume, node_id)).collect();
+    VolumeOrders { version: state.version(), volumes }
+}
+
+/// The holder and the guests.
+pub(super) fn parties(volume: &Volume) -> BTreeSet<NodeId> {
+    let mut all = volume.guests();
+    all.insert(volume.node_id);
+    all
+}
+
+fn order(state: &State, volume: &Volume, node_id: NodeId) -> VolumeOrder {
+    let peer = |id: NodeId| {
+        let node = state.node(id).filter(|_| id != node_id)?;
+        let addr = node.description.as_ref()?.bulk_addr?;
+        Some(Peer { node_id: id, addr, key: Some(node.public_key_digest) })
+    };
+    let written = repository_in_use(volume).filter(|_| volume.node_id == node_id);
+    let staged = volume.status.operation.as_ref();
+    let read = match staged
+        .filter(|it| it.target == node_id && it.step == Step::Staging)
+        .map(|it| &it.source)
+    {
+        Some(Source::Backup { repository, .. }) => Some(repository),
+        Some(Source::Holder | Source::Copy | Source::Empty) | None => None,
+    };
+    VolumeOrder {
+        volume: volume.clone(),
+        peers: parties(volume).into_iter().filter_map(peer).collect(),
+        backup_credentials: written.and_then(|it| state.volume_credentials(it).ok()),
+        may_create_repository: written.is_some_and(|it| is_first_at(state, volume, &it.location)),
+        restore_credentials: read.and_then(|it| state.volume_credentials(it).ok()),
+    }
+}
+
+fn repository_in_use(volume: &Volume) -> Option<&Repository> {
+    volume.status.backups.wanted.and(volume.policy.backup.as_ref()).map(|it| &it.repository)
+}
+
+/// Whether no other backup to this location has begun earlier. A folder is locked by its node.
+fn is_first_at(state: &State, volume: &Volume, location: &str) -> bool {
+    let turn = |it: &Volume| (it.status.backups.handled_until, it.id);
+    let is_before = |other: &Volume| {
+        turn(other) < turn(volume)
+            && repository_in_use(other).is_some_and(|it| is_same_place(&it.location, location))
+            && state.node(other.node_id).is_some_and(|node| !node.is_down())
+    };
+    matches!(Place::parse(location), Ok(Place::Folder(_)))
+        || !state.volumes().any(|it| is_before(it))
+}

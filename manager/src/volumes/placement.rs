@@ -1,0 +1,109 @@
+//! Which nodes can have a volume's data, and run its tasks. Each refusal names the node and says what would help.
+
+use crate::store::{State, check_room, slot_of};
+use shoal_model::volume::BtrfsSupport;
+use shoal_model::{Node, NodeId, Volume};
+use std::collections::BTreeSet;
+
+/// The most volumes that go together.
+const COMPANIONS_MAX: usize = 64;
+
+/// Checks that the node can store the volume in the layout that its policy needs.
+pub(crate) fn check_layout(volume: &Volume, node: &Node) -> Result<(), String> {
+    let Some(copies) = &volume.policy.copies else { return Ok(()) };
+    let support = node.description.as_ref().map(|it| it.volumes.btrfs).unwrap_or_default();
+    let lack = match support {
+        BtrfsSupport::Native => return Ok(()),
+        BtrfsSupport::Image if copies.size_bytes.is_some() => return Ok(()),
+        BtrfsSupport::Image => {
+            "keeps volumes with copies in an image, as its data root is not btrfs: set `--size`"
+        }
+        BtrfsSupport::NoPrograms => {
+            "lacks the programs for volumes with copies: install btrfs-progs there"
+        }
+        BtrfsSupport::NoKernel => {
+            "lacks btrfs or loop devices, which volumes with copies need: run `modprobe -a btrfs loop` there"
+        }
+    };
+    Err(format!("node `{}` {lack}", node.display_name()))
+}
+
+/// Checks that the node could become the holder.
+pub(crate) fn check_storage(state: &State, volume: &Volume, node: &Node) -> Result<(), String> {
+    check_layout(volume, node)?;
+    if node.id == volume.node_id {
+        return Ok(());
+    }
+    let (name, place) = (&volume.name, node.display_name());
+    if let Some(task) = state.volume_tasks(volume.id).find(|task| task.slot == 0) {
+        let service = &task.service_name;
+        return Err(format!(
+            "the task of the global service `{service}` can't follow it to node `{place}`"
+        ));
+    }
+    let rival = state.volume_by_name(node.id, name).or_else(|| state.name_rival(node.id, name));
+    if rival.is_some_and(|it| it.id != volume.id) {
+        return Err(format!("node `{place}` has another volume `{name}`"));
+    }
+    if volume.status.former.iter().any(|it| it.node_id == node.id && it.aside_as.is_none()) {
+        return Err(format!("node `{place}` has not set its old data aside yet"));
+    }
+    Ok(())
+}
+
+/// Checks that the volume's tasks could start on the node now.
+pub(crate) fn check_tasks(state: &State, volume: &Volume, node: &Node) -> Result<(), String> {
+    let place = node.display_name();
+    if !node.takes_tasks() {
+        return Err(format!("node `{place}` takes no tasks: see `shoal node ls`"));
+    }
+    state.volume_claimants(volume).into_iter().try_for_each(|(_, task)| {
+        let room = match task.needs_network() && node.mesh.is_none() {
+            true => Err("the node is not part of the mesh".to_owned()),
+            false => check_room(state, task, node, None),
+        };
+        room.map_err(|why| format!("`{}` could not run on node `{place}`: {why}", task.name()))
+    })
+}
+
+/// The other volumes that must be on the same node as this one, because tasks mount them together.
+pub(crate) fn companions<'a>(state: &'a State, volume: &Volume) -> Vec<&'a Volume> {
+    let beside = |volume: &Volume| {
+        let tasks = state.volume_claimants(volume).into_iter().map(|(_, task)| task);
+        let mounted = tasks.flat_map(|task| {
+            let bound = state.volumes_bound_to(slot_of(task));
+            bound.filter(move |it| task.spec.mount_of(&it.name).is_some())
+        });
+        mounted.map(|it| &**it).collect::<Vec<&'a Volume>>()
+    };
+    let (mut found, mut seen, mut open) = (Vec::new(), BTreeSet::from([volume.id]), beside(volume));
+    while let Some(next) = open.pop().filter(|_| found.len() < COMPANIONS_MAX) {
+        if seen.insert(next.id) {
+            found.push(next);
+            open.extend(beside(next));
+        }
+    }
+    found
+}
+
+/// How many of `companions` are on the node, have a copy there, or are on their way to it.
+pub(crate) fn company(companions: &[&Volume], node: NodeId) -> usize {
+    let is_there = |it: &Volume| {
+        it.node_id == node
+            || it.status.copies.iter().any(|copy| copy.node_id == node)
+            || it.status.operation.as_ref().is_some_and(|operation| operation.target == node)
+    };
+    companions.iter().filter(|it| is_there(it)).count()
+}
+
+/// Orders nodes by how well they suit more data: the least is the best.
+pub(crate) fn rank(state: &State, companions: &[&Volume], node: &Node) -> impl Ord + use<> {
+    let (company, load) = (company(companions, node.id), state.volumes_concerning(node.id).count());
+    (std::cmp::Reverse(company), node.disk_shortage().is_some(), load, node.id)
+}
+
+/// The first few of the reasons that speak against nodes, as one text.
+pub(crate) fn summary(reasons: impl Iterator<Item = String>) -> String {
+    let first: Vec<_> = reasons.take(3).collect();
+    if first.is_empty() { "add a node".to_owned() } else { first.join("; ") }
+}

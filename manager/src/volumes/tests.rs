@@ -1,0 +1,1 @@
+//! The feed over streams in memory.
