@@ -193,9 +193,7 @@ async fn act(test: &mut TestCluster, action: &str, host: &str) {
             test.cluster_mut().host_mut(host).unwrap().kill_daemon().await.unwrap();
             test.cluster_mut().restart_daemon(host).await.unwrap();
         }
-        "unplug" | "plug" => {
-            test.cluster().switch().set_cable(host, action == "plug").await.unwrap()
-        }
+        "unplug" | "plug" => test.cluster().switch.set_cable(host, action == "plug").await.unwrap(),
         "find" => {}
         "shrink" => on_small_disk(test, host, SMALL_DISK_BYTES).await,
         "fill" => {
