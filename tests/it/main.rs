@@ -6,6 +6,7 @@
 
 mod attachments;
 mod authority;
+mod backups;
 mod bridges;
 mod builds;
 mod busybox;

@@ -73,7 +73,8 @@ mod tests {
 
     #[test]
     fn a_secret_can_run_no_program_and_is_never_quoted() {
-        let error = Credentials::parse(b"RESTIC_PASSWORD=a\nRESTIC_PASSWORD_COMMAND=hunter2").unwrap_err();
+        let error =
+            Credentials::parse(b"RESTIC_PASSWORD=a\nRESTIC_PASSWORD_COMMAND=hunter2").unwrap_err();
         assert!(error.starts_with("line 2 ") && !error.contains("hunter2"), "{error}");
         assert!(Credentials::parse(b"AWS_ACCESS_KEY_ID=a").is_err());
     }

@@ -45,7 +45,9 @@ pub use error::ApiError;
 pub use handover::OpenStreams;
 pub use keeper::streams_main;
 pub use metrics::{MetricsBindError, MetricsServer};
-pub use ops::{ClusterOps, ControlFrames, InitOptions, JoinOptions, LocalNode, LocalState, StateRepository};
+pub use ops::{
+    ClusterOps, ControlFrames, InitOptions, JoinOptions, LocalNode, LocalState, StateRepository,
+};
 pub use server::{ApiOptions, ApiServer, BuildCache};
 pub use settings::DaemonSettings;
 pub use socket_file::SocketFile;

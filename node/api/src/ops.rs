@@ -159,7 +159,11 @@ pub trait ClusterOps: Send + Sync + 'static {
     ) -> Result<StateSummary, RpcError>;
 
     /// As [`Self::restore`], from a repository and with the images in it.
-    async fn restore_from(&self, from: StateRepository, options: Option<InitOptions>) -> Result<StateSummary, RpcError>;
+    async fn restore_from(
+        &self,
+        from: StateRepository,
+        options: Option<InitOptions>,
+    ) -> Result<StateSummary, RpcError>;
 
     /// Asks the managers on behalf of `user`, whom the store records as the author of any change. The
     /// request is carried out even if the future is dropped.

@@ -43,7 +43,9 @@ impl ClusterBackups<'_> {
             let Some((manager, node_id)) = self.leader() else { continue };
             let state = manager.store().view();
             let request: ControlRequest = match wanted(&state) {
-                None if is_due(&state) => BackUpCluster(OperationId::from_bits(RandomIds.bits())).into(),
+                None if is_due(&state) => {
+                    BackUpCluster(OperationId::from_bits(RandomIds.bits())).into()
+                }
                 None => continue,
                 Some(id) => tokio::select! {
                     made = self.make(state, node_id) => {
@@ -64,12 +66,15 @@ impl ClusterBackups<'_> {
     }
 
     fn leader(&self) -> Option<(ManagerHandle, NodeId)> {
-        let leads = |(manager, _): &(ManagerHandle, _)| manager.consensus().leadership().borrow().is_leader();
+        let leads = |(manager, _): &(ManagerHandle, _)| {
+            manager.consensus().leadership().borrow().is_leader()
+        };
         self.lifecycle.state().require_manager().ok().filter(leads)
     }
 
     async fn unwanted(&self, id: OperationId) {
-        while self.leader().is_some_and(|(manager, _)| wanted(&manager.store().view()) == Some(id)) {
+        while self.leader().is_some_and(|(manager, _)| wanted(&manager.store().view()) == Some(id))
+        {
             sleep(PERIOD).await;
         }
     }
@@ -77,7 +82,8 @@ impl ClusterBackups<'_> {
     async fn make(&self, state: Arc<State>, node_id: NodeId) -> Result<MadeBackup, String> {
         let cluster = state.cluster().ok_or("the state holds no cluster")?;
         let policy = cluster.backup_policy.as_ref().ok_or("the backups were turned off")?;
-        let (credentials, at) = (state.credentials_of(&policy.repository)?, SystemTime::now().into());
+        let (credentials, at) =
+            (state.credentials_of(&policy.repository)?, SystemTime::now().into());
         // The state is worth more than any image, so it is backed up without those that can't be had.
         let (mut images, mut lacking) = (BTreeMap::<_, BTreeSet<_>>::new(), Vec::new());
         for (name, is_present) in image_names(&state) {
@@ -87,7 +93,8 @@ impl ClusterBackups<'_> {
                 Ok(None) | Err(_) => {}
             }
         }
-        let warning = (!lacking.is_empty()).then(|| format!("it lacks images: {}", lacking.join("; ")));
+        let warning =
+            (!lacking.is_empty()).then(|| format!("it lacks images: {}", lacking.join("; ")));
         let (view, key) = (Arc::clone(&state), RandomIds.unlock_key());
         let seal = move || write_backup(&view, &key).map(|bytes| SealedState { key, bytes });
         let sealed = shoal_spawn::spawn_blocking(seal).await.map_err(|err| chain(&err))?;
@@ -97,14 +104,25 @@ impl ClusterBackups<'_> {
             images,
             warning: warning.map(|text| printable(&text, TEXT_CHARS_MAX)),
         };
-        let made = cluster_backup::write((self.engine, node_id), (cluster, policy), &credentials, contents);
+        let made = cluster_backup::write(
+            (self.engine, node_id),
+            (cluster, policy),
+            &credentials,
+            contents,
+        );
         made.await.map_err(|err| chain(&err))
     }
 
     /// Checks a backup. With `options`, loads its images, and makes this node the only manager of its cluster.
-    pub(crate) async fn restore(&self, from: StateRepository, options: Option<InitOptions>) -> Result<StateSummary, RpcError> {
+    pub(crate) async fn restore(
+        &self,
+        from: StateRepository,
+        options: Option<InitOptions>,
+    ) -> Result<StateSummary, RpcError> {
         let failed = |err: VolumeError| RpcError::new(ErrorCode::FailedPrecondition, chain(&err));
-        let found = Found::find(&from.location, &from.credentials, from.snapshot.as_deref()).await.map_err(failed)?;
+        let found = Found::find(&from.location, &from.credentials, from.snapshot.as_deref())
+            .await
+            .map_err(failed)?;
         let SealedState { key, bytes } = found.state().await.map_err(failed)?;
         let summary = self.lifecycle.restore(bytes.clone(), key.clone(), None).await?;
         if options.is_none() {
@@ -112,7 +130,8 @@ impl ClusterBackups<'_> {
         }
         // Loading moves tags, which a refused command must not do.
         if self.lifecycle.state().require_member().is_ok() {
-            let text = "this node is in a cluster: restore from a repository on a machine that is in none";
+            let text =
+                "this node is in a cluster: restore from a repository on a machine that is in none";
             return Err(RpcError::new(ErrorCode::FailedPrecondition, text));
         }
         // The images come first: until the state is in place, the command can be repeated.

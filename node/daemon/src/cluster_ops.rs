@@ -95,7 +95,11 @@ impl ClusterOps for Daemon {
         self.lifecycle.restore(backup, key, options).await
     }
 
-    async fn restore_from(&self, from: shoal_api::StateRepository, options: Option<InitOptions>) -> Result<StateSummary, RpcError> {
+    async fn restore_from(
+        &self,
+        from: shoal_api::StateRepository,
+        options: Option<InitOptions>,
+    ) -> Result<StateSummary, RpcError> {
         self.backups().restore(from, options).await
     }
 

@@ -79,7 +79,10 @@ impl ImageStore {
     }
 
     /// The archive of the images with these ids, each under these names.
-    pub fn save_each(&self, images: BTreeMap<Digest, BTreeSet<Reference>>) -> Result<Archive, ResolveError> {
+    pub fn save_each(
+        &self,
+        images: BTreeMap<Digest, BTreeSet<Reference>>,
+    ) -> Result<Archive, ResolveError> {
         self.archive(images, &[]).map(|(_, archive)| archive)
     }
 

@@ -75,7 +75,8 @@ pub fn write<'a>(
             let head = stream::iter(head.concat().into_iter().map(Ok));
             Ok(head.chain(stream::poll_fn(move |context| archive.poll_recv(context))).boxed())
         };
-        let tags = [TAG.to_owned(), format!("{ID}={}", cluster.id), format!("{IMAGES}={}", images.len())];
+        let tags =
+            [TAG.to_owned(), format!("{ID}={}", cluster.id), format!("{IMAGES}={}", images.len())];
         let mut made = restic.back_up(Content::File(FILE, &feed), &tags, at).await?;
         if let Some(warning) = warning {
             warn(&mut made, warning);
@@ -93,15 +94,25 @@ pub struct Found {
 
 impl Found {
     /// Finds the snapshot whose id begins with `start`, or else the newest.
-    pub fn find<'a>(location: &'a str, credentials: &'a Credentials, start: Option<&'a str>) -> BoxFuture<'a, Result<Self>> {
+    pub fn find<'a>(
+        location: &'a str,
+        credentials: &'a Credentials,
+        start: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<Self>> {
         Box::pin(async move {
             let restic = Restic::new(location, credentials)?;
             let mut fitting = restic.snapshots(TAG).await?;
             fitting.retain(|it| start.is_none_or(|start| it.id.starts_with(start)));
-            let refused = |why| VolumeError::Failed(format!("repository `{location}` has {why}: see `restic snapshots`"));
+            let refused = |why| {
+                VolumeError::Failed(format!(
+                    "repository `{location}` has {why}: see `restic snapshots`"
+                ))
+            };
             let snapshot = fitting.pop().ok_or_else(|| refused("no such backup of a cluster"))?;
             if fitting.iter().any(|other| start.is_some() || other.tag(ID) != snapshot.tag(ID)) {
-                return Err(refused("backups of several clusters, or several that fit, so `--snapshot` must name one"));
+                return Err(refused(
+                    "backups of several clusters, or several that fit, so `--snapshot` must name one",
+                ));
             }
             Ok(Self { restic, snapshot })
         })
@@ -109,7 +120,9 @@ impl Found {
 
     /// Reads the state.
     pub fn state(&self) -> BoxFuture<'_, Result<SealedState>> {
-        Box::pin(self.restic.read(&self.snapshot, FILE, async |mut file| read_state(&mut file).await))
+        Box::pin(
+            self.restic.read(&self.snapshot, FILE, async |mut file| read_state(&mut file).await),
+        )
     }
 
     /// Gives the images to this node. Their content is checked against their digests.
@@ -143,8 +156,10 @@ async fn read_state(file: &mut ChildStdout) -> Result<SealedState> {
     let text = read_entry(file, KEY_ENTRY).await.map_err(VolumeError::disk("read", KEY_ENTRY))?;
     let text = text.trim_ascii().strip_prefix(KEY_PREFIX.as_bytes());
     let key = text.and_then(|it| BASE64_STANDARD_NO_PAD.decode(it).ok()?.try_into().ok());
-    let key = key.ok_or_else(|| VolumeError::Failed(format!("`{KEY_ENTRY}` in the backup is no key")))?;
-    let bytes = read_entry(file, STATE_ENTRY).await.map_err(VolumeError::disk("read", STATE_ENTRY))?;
+    let key =
+        key.ok_or_else(|| VolumeError::Failed(format!("`{KEY_ENTRY}` in the backup is no key")))?;
+    let bytes =
+        read_entry(file, STATE_ENTRY).await.map_err(VolumeError::disk("read", STATE_ENTRY))?;
     Ok(SealedState { key: Redacted(key), bytes })
 }
 

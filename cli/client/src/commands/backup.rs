@@ -10,10 +10,10 @@ use shoal_atomic_file::Durability;
 use shoal_model::volume::credentials::{PASSWORD, VARIABLES};
 use shoal_wire::docker::swarm::Swarm;
 use shoal_wire::docker::value::Sensitive;
-use shoal_wire::v1::cluster_backup::{RESTORE as RESTORE_FROM, StateSource};
 use shoal_wire::v1::cluster::{
     BACKUP, BACKUP_KEY_HEADER, BackupQuery, RESTORE, RestoreQuery, SURVIVOR, StateSummary,
 };
+use shoal_wire::v1::cluster_backup::{RESTORE as RESTORE_FROM, StateSource};
 use std::fs;
 use std::io::{self, Read as _};
 use std::path::Path;
@@ -53,8 +53,18 @@ async fn fetch(client: &Client, key_file: &Path, file: &Path, force: bool) -> Re
 }
 
 pub(super) async fn restore(client: &Client, args: RestoreArgs) -> Result<()> {
-    let RestoreArgs { from, credentials, snapshot, key_file, file, dry_run, listen_addr, advertise_addr } = args;
-    let (query, is_paused) = (RestoreQuery { dry_run, listen_addr, advertise_addr }, from.is_some());
+    let RestoreArgs {
+        from,
+        credentials,
+        snapshot,
+        key_file,
+        file,
+        dry_run,
+        listen_addr,
+        advertise_addr,
+    } = args;
+    let (query, is_paused) =
+        (RestoreQuery { dry_run, listen_addr, advertise_addr }, from.is_some());
     let summary = if let Some((key_file, file)) = key_file.zip(file) {
         let backup = fs::read(&file).map_err(CliError::file("read", &file))?;
         let (key, backup) = (read_key(&key_file)?, stream::iter([Ok(backup.into())]).boxed());
@@ -109,9 +119,12 @@ fn read_credentials(file: Option<&Path>) -> Result<Sensitive> {
         return fs::read_to_string(file).map(Sensitive).map_err(CliError::file("read", file));
     }
     if std::env::var_os(PASSWORD).is_none() {
-        return Err(CliError::Usage(format!("the repository needs --credentials FILE, or {PASSWORD} in the environment")));
+        return Err(CliError::Usage(format!(
+            "the repository needs --credentials FILE, or {PASSWORD} in the environment"
+        )));
     }
-    let lines = VARIABLES.iter().filter_map(|name| Some(format!("{name}={}\n", std::env::var(name).ok()?)));
+    let lines =
+        VARIABLES.iter().filter_map(|name| Some(format!("{name}={}\n", std::env::var(name).ok()?)));
     Ok(Sensitive(lines.collect()))
 }
 

@@ -7,7 +7,9 @@ use crate::commands::volume::new_id;
 use crate::commands::{print, short_id};
 use crate::error::{CliError, Result};
 use crate::render::volumes::size;
-use shoal_wire::v1::cluster_backup::{BACK_UP, ClusterBackupPolicy, ClusterBackups, INSPECT, SET_POLICY, TURN_OFF};
+use shoal_wire::v1::cluster_backup::{
+    BACK_UP, ClusterBackupPolicy, ClusterBackups, INSPECT, SET_POLICY, TURN_OFF,
+};
 use shoal_wire::v1::volume::NewBackup;
 use std::time::Duration;
 
@@ -39,13 +41,21 @@ pub(super) async fn back_up(client: &Client, flags: StateBackupFlags) -> Result<
         let now = inspect(client).await?;
         if let Some(made) = now.last_backup.filter(|it| it.id == request.id) {
             made.warning.iter().for_each(|text| eprintln!("WARNING: {text}"));
-            let (snapshot, all, new) = (short_id(&made.snapshot), size(made.size_bytes), size(made.added_bytes));
-            return print(&format!("The cluster's state is backed up as snapshot {snapshot}: {all}, of which {new} is new.\n"));
+            let (snapshot, all, new) =
+                (short_id(&made.snapshot), size(made.size_bytes), size(made.added_bytes));
+            return print(&format!(
+                "The cluster's state is backed up as snapshot {snapshot}: {all}, of which {new} is new.\n"
+            ));
         }
         if now.running_backup.as_ref() != Some(&request.id) {
             let failed = now.failed_backup.filter(|it| it.id == request.id);
-            let why = failed.map_or("another backup or other settings have replaced it".to_owned(), |it| it.reason);
-            return Err(CliError::Refused(format!("the backup of the cluster's state failed: {why}")));
+            let why = failed
+                .map_or("another backup or other settings have replaced it".to_owned(), |it| {
+                    it.reason
+                });
+            return Err(CliError::Refused(format!(
+                "the backup of the cluster's state failed: {why}"
+            )));
         }
         tokio::time::sleep(LOOK_PERIOD).await;
     }

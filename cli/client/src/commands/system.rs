@@ -164,7 +164,10 @@ fn info_text(info: &Info) -> String {
         (" Managers", known(swarm.managers)),
         (" Nodes", known(swarm.nodes)),
         (" Feature Level", known(swarm.feature_level.map(|level| level as usize))),
-        (" Last Backup", swarm.last_backup.as_deref().map(crate::render::volumes::local).unwrap_or_default()),
+        (
+            " Last Backup",
+            swarm.last_backup.as_deref().map(crate::render::volumes::local).unwrap_or_default(),
+        ),
         (" Node Address", swarm.node_addr.clone()),
         ("Runtimes", runtimes.join(" ")),
         ("Default Runtime", info.default_runtime.clone()),

@@ -82,7 +82,12 @@ async fn everything(client: &Client, read: ReadSetup) -> Vec<Finding> {
 
 fn of_machine(setup: &DaemonSetup) -> Vec<Finding> {
     let mut found = kernel::check(Path::new("/"));
-    found.extend([machine::disk(setup), machine::clock(), machine::docker(setup)]);
+    found.extend([
+        machine::disk(setup),
+        machine::clock(),
+        machine::docker(setup),
+        machine::programs(),
+    ]);
     found.extend(machine::ports(setup));
     found.extend(security::firewall(setup));
     found.push(security::modules(Path::new("/")));

@@ -35,6 +35,7 @@ pub(crate) enum Check {
     Ports,
     Security,
     Docker,
+    Programs,
     Daemon,
     Quorum,
     Nodes,

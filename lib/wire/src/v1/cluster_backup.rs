@@ -6,14 +6,26 @@ use super::volume::{FailedBackup, FinishedBackup, NewBackup};
 use crate::define::objects;
 use crate::docker::value::Sensitive;
 
-pub const INSPECT: Endpoint<ClusterBackups> =
-    Endpoint::new(Method::Get, "/swarm/backups", "Shows how the cluster's state is backed up, and how that went.");
-pub const SET_POLICY: Endpoint<(), (), ClusterBackupPolicy> =
-    Endpoint::new(Method::Put, "/swarm/backups/policy", "Replaces the settings for backups of the cluster's state.");
-pub const TURN_OFF: Endpoint =
-    Endpoint::new(Method::Delete, "/swarm/backups/policy", "Ends the backups of the cluster's state. The repository stays.");
-pub const BACK_UP: Endpoint<(), (), NewBackup> =
-    Endpoint::new(Method::Post, "/swarm/backups", "Begins a backup of the cluster's state by its settings.");
+pub const INSPECT: Endpoint<ClusterBackups> = Endpoint::new(
+    Method::Get,
+    "/swarm/backups",
+    "Shows how the cluster's state is backed up, and how that went.",
+);
+pub const SET_POLICY: Endpoint<(), (), ClusterBackupPolicy> = Endpoint::new(
+    Method::Put,
+    "/swarm/backups/policy",
+    "Replaces the settings for backups of the cluster's state.",
+);
+pub const TURN_OFF: Endpoint = Endpoint::new(
+    Method::Delete,
+    "/swarm/backups/policy",
+    "Ends the backups of the cluster's state. The repository stays.",
+);
+pub const BACK_UP: Endpoint<(), (), NewBackup> = Endpoint::new(
+    Method::Post,
+    "/swarm/backups",
+    "Begins a backup of the cluster's state by its settings.",
+);
 pub const RESTORE: Endpoint<StateSummary, RestoreQuery, StateSource> = Endpoint::new(
     Method::Post,
     "/swarm/backups/restore",

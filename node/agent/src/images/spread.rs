@@ -312,7 +312,10 @@ impl Spread {
 
     /// Brings the image of a service to this manager for a backup, unless a registry has it. Returns its id, and the
     /// tags that it is to be restored with.
-    pub fn gather<'a>(&'a self, name: &'a Reference) -> BoxFuture<'a, Result<Option<Gathered>, RpcError>> {
+    pub fn gather<'a>(
+        &'a self,
+        name: &'a Reference,
+    ) -> BoxFuture<'a, Result<Option<Gathered>, RpcError>> {
         Box::pin(async move {
             let image = match name.digest() {
                 Some(digest) => digest.clone(),
@@ -322,15 +325,22 @@ impl Spread {
                 },
             };
             let lacking = |why: &str| RpcError::new(ErrorCode::NotFound, why);
-            let is_home_made: Option<bool> = self.link()?.ask(ImageRequest::IsHomeMade(image.clone())).await?;
+            let is_home_made: Option<bool> =
+                self.link()?.ask(ImageRequest::IsHomeMade(image.clone())).await?;
             if !is_home_made.ok_or_else(|| lacking("no node that is up has it"))? {
                 return Ok(None);
             }
             let store = self.0.engine.image_store();
             if store.listed_as(&image).is_none() {
-                self.take(TakeImage { name: name.with_digest(image.clone()), image: image.clone() }).await?;
+                self.take(TakeImage {
+                    name: name.with_digest(image.clone()),
+                    image: image.clone(),
+                })
+                .await?;
             }
-            let (id, mut tags) = store.listed_as(&image).ok_or_else(|| lacking("an archive would change its digest"))?;
+            let (id, mut tags) = store
+                .listed_as(&image)
+                .ok_or_else(|| lacking("an archive would change its digest"))?;
             tags.extend(name.digest().is_none().then(|| name.clone()));
             Ok(Some((id, tags)))
         })

@@ -126,11 +126,7 @@ pub(crate) fn write(volume: Volume, around: Option<&Surroundings>, now: Timestam
 }
 
 pub(crate) fn write_failure(it: &Failure) -> wire::FailedBackup {
-wire::FailedBackup {
-        id: it.id.to_string(),
-        at: rfc3339(it.at),
-        reason: it.reason.clone(),
-    }
+    wire::FailedBackup { id: it.id.to_string(), at: rfc3339(it.at), reason: it.reason.clone() }
 }
 
 pub(crate) fn write_backup(record: &BackupRecord) -> wire::FinishedBackup {

@@ -55,7 +55,11 @@ async fn set_policy(api: Api, call: V1<(), wire::ClusterBackupPolicy>) -> ApiRes
     let secret = it.secret.unwrap_or_else(|| CLUSTER_SECRET_DEFAULT.to_owned());
     let policy = ClusterBackupPolicy {
         repository: Repository { location: it.to, secret },
-        schedule: it.schedule.map(|times| Schedule { times, zone: Zone::named(""), overlap: Overlap::Skip }),
+        schedule: it.schedule.map(|times| Schedule {
+            times,
+            zone: Zone::named(""),
+            overlap: Overlap::Skip,
+        }),
         keep: Retention {
             last: it.keep_last,
             hourly: it.keep_hourly,

@@ -172,7 +172,8 @@ fn add_nodes(info: &mut wire::Info, views: &[NodeView], cluster: &shoal_model::C
     let (failure, success) = (&cluster.backups.last_failure, cluster.backups.last_success.as_ref());
     info.swarm.last_backup = success.map(|it| crate::time::rfc3339(it.at));
     let failed = failure.as_ref().map(|it| format!("has failed: {}", it.reason));
-    let backup = failed.or_else(|| Some(format!("had trouble: {}", success?.made.warning.as_ref()?)));
+    let backup =
+        failed.or_else(|| Some(format!("had trouble: {}", success?.made.warning.as_ref()?)));
     let backup = backup.map(|text| format!("the last backup of the cluster's state {text}"));
     let all = [level::warning(&nodes, level), unread_key, rotation, unheard, full, backup];
     let corrected = nodes.iter().filter_map(|node| {

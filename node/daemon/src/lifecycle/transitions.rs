@@ -60,7 +60,8 @@ async fn try_restore(
         address::choose(&node.options, &options.listen_addr, &options.advertise_addr, &[])?;
     let data_path_addr = address::data_path(&options.data_path_addr)?;
     let key = node.files.identity.load_or_make_key()?;
-    let (plan, identity) = recovery::plan(node, state, &key, advertise, options.availability).await?;
+    let (plan, identity) =
+        recovery::plan(node, state, &key, advertise, options.availability).await?;
     let ports = member::open_ports(node, listen, &key, Some(identity.clone()))?;
     node.files.identity.store(&identity)?;
     recovery::write(node, &plan)?;

@@ -75,7 +75,8 @@ impl ImageStore {
     pub fn listed_as(&self, image: &Digest) -> Option<(Digest, Vec<Reference>)> {
         let index = self.inner.index();
         let is_own = |id: &&Digest| {
-            index.images.get(*id).is_some_and(|it| it.manifest == *image) || index.indexes(id).any(|it| it == image)
+            index.images.get(*id).is_some_and(|it| it.manifest == *image)
+                || index.indexes(id).any(|it| it == image)
         };
         let id = index.pinned(image).filter(is_own)?;
         let tags = index.names.iter().filter(|(_, named)| *named == id);

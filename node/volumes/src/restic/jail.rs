@@ -81,7 +81,8 @@ type Started = (Process, ChildStdin, ChildStdout);
 
 impl Jail {
     pub(super) async fn start(self) -> io::Result<Started> {
-        let ((started, starting), runtime) = (oneshot::channel(), tokio::runtime::Handle::current());
+        let ((started, starting), runtime) =
+            (oneshot::channel(), tokio::runtime::Handle::current());
         // Namespaces and priorities belong to a thread. The kernel kills the program when this thread ends.
         std::thread::Builder::new().name("shoal-restic".to_owned()).spawn(move || {
             let _context = runtime.enter();
@@ -107,13 +108,17 @@ impl Jail {
         mount(Some("tmpfs"), SITE, Some("tmpfs"), MsFlags::MS_NOSUID, Some("mode=700"))?;
         chdir(SITE)?;
         let system = SYSTEM.split_whitespace().filter(|path| Path::new(path).exists());
-        let system = system.map(|to| Bind { from: to.into(), to, is_writable: false, is_hostile: false });
+        let system =
+            system.map(|to| Bind { from: to.into(), to, is_writable: false, is_hostile: false });
         for it in system.chain(self.binds.iter().cloned()) {
-            let context = |err: io::Error| io::Error::new(err.kind(), format!("`{}`: {err}", it.from.display()));
+            let context = |err: io::Error| {
+                io::Error::new(err.kind(), format!("`{}`: {err}", it.from.display()))
+            };
             it.mount().map_err(context)?;
         }
         for (path, content) in &self.files {
-            let mut file = File::options().write(true).create_new(true).mode(0o600).open(inside(path))?;
+            let mut file =
+                File::options().write(true).create_new(true).mode(0o600).open(inside(path))?;
             file.write_all(content.as_bytes())?;
         }
         ["dev", "tmp"].iter().try_for_each(fs::create_dir)?;
@@ -141,7 +146,11 @@ impl Jail {
         let daemon = nix::unistd::getpid();
         let tie = move || {
             nix::sys::prctl::set_pdeathsig(Signal::SIGKILL)?;
-            if nix::unistd::getppid() == daemon { Ok(()) } else { Err(io::ErrorKind::Interrupted.into()) }
+            if nix::unistd::getppid() == daemon {
+                Ok(())
+            } else {
+                Err(io::ErrorKind::Interrupted.into())
+            }
         };
         // SAFETY: the closure makes two system calls, and neither allocates nor locks.
         unsafe { command.pre_exec(tie) };
@@ -156,7 +165,8 @@ impl Bind {
         to.parent().map_or(Ok(()), fs::create_dir_all)?;
         if self.from.metadata()?.is_dir() { fs::create_dir(to) } else { fs::write(to, "") }?;
         mount(Some(self.from.as_path()), to, NONE, MsFlags::MS_BIND, NONE)?;
-        let mut flags = MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_NODEV | MsFlags::MS_NOSUID;
+        let mut flags =
+            MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_NODEV | MsFlags::MS_NOSUID;
         flags.set(MsFlags::MS_RDONLY, !self.is_writable);
         flags.set(MS_NOSYMFOLLOW, self.is_hostile);
         Ok(mount(NONE, to, NONE, flags, NONE)?)
@@ -241,8 +251,10 @@ async fn silence(pid: Pid, limit: Duration) {
     while since.elapsed() < limit {
         tokio::time::sleep(ACTIVITY_PERIOD).await;
         let counters = fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
-        let counter = |name| counters.lines().find_map(|it| it.strip_prefix(name)?.parse::<u64>().ok());
-        let moved = counter("rchar: ").zip(counter("wchar: ")).map(|(read, written)| read + written);
+        let counter =
+            |name| counters.lines().find_map(|it| it.strip_prefix(name)?.parse::<u64>().ok());
+        let moved =
+            counter("rchar: ").zip(counter("wchar: ")).map(|(read, written)| read + written);
         // A kernel without these counters gives no reason to end anything.
         if moved.is_none_or(|moved| moved >= mark + ACTIVITY_BYTES_MIN) {
             (since, mark) = (Instant::now(), moved.unwrap_or(mark));

@@ -99,7 +99,9 @@ impl Call<'_> {
 impl Restic {
     pub(crate) fn new(location: &str, credentials: &Credentials) -> Result<Self> {
         let place = Place::parse(location);
-        let place = place.map_err(|why| VolumeError::Failed(format!("invalid location of a repository: {why}")))?;
+        let place = place.map_err(|why| {
+            VolumeError::Failed(format!("invalid location of a repository: {why}"))
+        })?;
         let mut variables = credentials.variables.0.clone();
         let known_hosts = variables.remove(SSH_KNOWN_HOSTS);
         let folder = matches!(place, Place::Folder(_)).then(|| PathBuf::from(location));
@@ -148,7 +150,9 @@ impl Restic {
                 return Ok(());
             }
             let (folder, dir) = (folder.display(), dir.display());
-            Err(VolumeError::Failed(format!("repository `{folder}` lies inside `{dir}`: use a folder on another disk")))
+            Err(VolumeError::Failed(format!(
+                "repository `{folder}` lies inside `{dir}`: use a folder on another disk"
+            )))
         })
         .await
     }
@@ -187,16 +191,27 @@ impl Restic {
     }
 
     /// Makes a snapshot that shows the data as it was `at` that time.
-    pub(crate) async fn back_up(&self, content: Content<'_>, tags: &[String], at: Timestamp) -> Result<MadeBackup> {
+    pub(crate) async fn back_up(
+        &self,
+        content: Content<'_>,
+        tags: &[String],
+        at: Timestamp,
+    ) -> Result<MadeBackup> {
         let host = nix::unistd::gethostname().unwrap_or_default();
         let (host, time) = (host.to_string_lossy(), at.format("%Y-%m-%d %H:%M:%S%.6f"));
         // Without `--force`, restic would skip the files whose times and sizes are unchanged.
-        let mut call = Call::writing(&["backup", "--json", "--force", "--host", &host, "--time", &time]);
+        let mut call =
+            Call::writing(&["backup", "--json", "--force", "--host", &host, "--time", &time]);
         call.args.extend(tags.iter().map(|tag| format!("--tag={tag}")));
         match content {
             Content::Still(dir) | Content::Live(dir) => {
                 call.args.push(VOLUME.to_owned());
-                call.bind = Some(Bind { from: dir.to_owned(), to: VOLUME, is_writable: false, is_hostile: true });
+                call.bind = Some(Bind {
+                    from: dir.to_owned(),
+                    to: VOLUME,
+                    is_writable: false,
+                    is_hostile: true,
+                });
             }
             Content::File(name, feed) => {
                 call.args.extend(["--stdin".to_owned(), format!("--stdin-filename={name}")]);
@@ -209,10 +224,13 @@ impl Restic {
             (Some(INCOMPLETE), Some(_), Content::Live(_)) => {
                 Some(format!("some files could not be read: {}", gist(&ended.said)))
             }
-            (Some(INCOMPLETE), Some(summary), _) => return Err(self.withdraw(summary, &ended).await),
+            (Some(INCOMPLETE), Some(summary), _) => {
+                return Err(self.withdraw(summary, &ended).await);
+            }
             _ => self.check("back up to", &ended).map(|()| None)?,
         };
-        let summary = summary.ok_or_else(|| self.failure("back up to", "restic has named no snapshot"))?;
+        let summary =
+            summary.ok_or_else(|| self.failure("back up to", "restic has named no snapshot"))?;
         Ok(MadeBackup {
             snapshot: summary.snapshot_id,
             size_bytes: summary.total_bytes_processed,
@@ -227,12 +245,21 @@ impl Restic {
         let (id, why) = (&summary.snapshot_id, gist(&ended.said));
         match self.run_locking(&Call::writing(&["forget", id]), BACKUP_LOCK_WAIT_MAX).await {
             Ok((Ended { code: Some(0), .. }, _)) => self.failure("back up to", &why),
-            _ => self.failure("back up to", &format!("snapshot `{id}` lacks files: remove it with `restic forget`: {why}")),
+            _ => self.failure(
+                "back up to",
+                &format!("snapshot `{id}` lacks files: remove it with `restic forget`: {why}"),
+            ),
         }
     }
 
     /// Removes those snapshots with `tag` that are not to be kept. A failure leaves the new backup good.
-    pub(crate) async fn thin(&self, tag: &str, keep: Retention, earlier: &Backups, made: &mut MadeBackup) {
+    pub(crate) async fn thin(
+        &self,
+        tag: &str,
+        keep: Retention,
+        earlier: &Backups,
+        made: &mut MadeBackup,
+    ) {
         if keep == Retention::default() {
             return;
         }
@@ -240,15 +267,24 @@ impl Restic {
         let mut call = Call::writing(&["forget", "--tag", tag, "--group-by="]);
         let Retention { last, hourly, daily, weekly, monthly, yearly } = keep;
         let counts = [("last", last), ("hourly", hourly), ("daily", daily)];
-        let counts = counts.into_iter().chain([("weekly", weekly), ("monthly", monthly), ("yearly", yearly)]);
+        let counts = counts.into_iter().chain([
+            ("weekly", weekly),
+            ("monthly", monthly),
+            ("yearly", yearly),
+        ]);
         call.args.extend(counts.map(|(period, count)| format!("--keep-{period}={count}")));
         // Pruning reads all trees and locks all writers out, so it is done once a day, and again after trouble.
         let day = |time: Timestamp| time.seconds().div_euclid(DAY_SECONDS);
         let today = day(SystemTime::now().into());
-        let is_due = earlier.last_success.as_ref().is_some_and(|it| day(it.at) != today || it.made.warning.is_some());
+        let is_due = earlier
+            .last_success
+            .as_ref()
+            .is_some_and(|it| day(it.at) != today || it.made.warning.is_some());
         for call in [Some(call), is_due.then(|| Call::writing(&["prune"]))].iter().flatten() {
             let ran = self.run_locking(call, THINNING_LOCK_WAIT_MAX).await;
-            if let Err(err) = ran.and_then(|(ended, _)| self.check("remove old backups from", &ended)) {
+            if let Err(err) =
+                ran.and_then(|(ended, _)| self.check("remove old backups from", &ended))
+            {
                 return warn(made, shoal_model::error::chain(&err));
             }
         }
@@ -256,7 +292,8 @@ impl Restic {
 
     /// The snapshots with `tag`, the oldest first.
     pub(crate) async fn snapshots(&self, tag: &str) -> Result<Vec<Snapshot>> {
-        let call = Call::reading(&["snapshots", "--json", &format!("--tag={tag}")], LOOK_SILENCE_MAX);
+        let call =
+            Call::reading(&["snapshots", "--json", &format!("--tag={tag}")], LOOK_SILENCE_MAX);
         let (ended, output) = self.run(&call).await?;
         self.check("read", &ended)?;
         // restic passes over a snapshot that it can't read. The one before it would then be taken for the newest.
@@ -264,18 +301,28 @@ impl Restic {
             let why = format!("a snapshot is damaged: see `restic check`: {}", gist(&ended.said));
             return Err(self.failure("read", &why));
         }
-        Snapshot::list(&output).map_err(|err| self.failure("read", &format!("its list of snapshots is malformed: {err}")))
+        Snapshot::list(&output).map_err(|err| {
+            self.failure("read", &format!("its list of snapshots is malformed: {err}"))
+        })
     }
 
     /// Fills the empty `dir` with a volume's snapshot, and compares what was written with the snapshot's hashes.
     pub(crate) async fn restore(&self, snapshot: &Snapshot, dir: &Path) -> Result<()> {
-        let mut call = Call::reading(&["restore", &snapshot.id, "--target=/restored", "--verify"], WORK_SILENCE_MAX);
+        let mut call = Call::reading(
+            &["restore", &snapshot.id, "--target=/restored", "--verify"],
+            WORK_SILENCE_MAX,
+        );
         let (_, help) = self.run(&Call::reading(&["restore", "--help"], LOOK_SILENCE_MAX)).await?;
         // Holes come back since 0.15.
         if String::from_utf8_lossy(&help).contains("--sparse") {
             call.args.push("--sparse".to_owned());
         }
-        call.bind = Some(Bind { from: dir.to_owned(), to: RESTORED_VOLUME, is_writable: true, is_hostile: true });
+        call.bind = Some(Bind {
+            from: dir.to_owned(),
+            to: RESTORED_VOLUME,
+            is_writable: true,
+            is_hostile: true,
+        });
         self.check("restore from", &self.run(&call).await?.0)
     }
 
@@ -287,7 +334,8 @@ impl Restic {
         consume: impl FnOnce(ChildStdout) -> F,
     ) -> Result<T> {
         let call = Call::reading(&["dump", &snapshot.id, &format!("/{name}")], WORK_SILENCE_MAX);
-        let (mut process, _, stdout) = self.jail_for(&call).start().await.map_err(|err| self.unstarted(&err))?;
+        let (mut process, _, stdout) =
+            self.jail_for(&call).start().await.map_err(|err| self.unstarted(&err))?;
         let (ended, consumed) = tokio::join!(process.finish(call.silence_max), consume(stdout));
         // Once `consume` has closed the pipe, restic dies of SIGPIPE without a word.
         if consumed.is_err() && !ended.said.trim().is_empty() {
@@ -355,7 +403,12 @@ impl Restic {
 
     fn jail_for(&self, call: &Call<'_>) -> Jail {
         let mut jail = self.jail.clone();
-        let folder = self.folder.clone().map(|from| Bind { from, to: FOLDER, is_writable: call.writes, is_hostile: true });
+        let folder = self.folder.clone().map(|from| Bind {
+            from,
+            to: FOLDER,
+            is_writable: call.writes,
+            is_hostile: true,
+        });
         jail.binds.extend(folder.into_iter().chain(call.bind.clone()));
         jail.args.extend(call.args.iter().cloned());
         jail
@@ -365,7 +418,9 @@ impl Restic {
         let why = match Trouble::of(ended) {
             _ if ended.code == Some(0) => return Ok(()),
             Trouble::Missing => "there is none at this location".to_owned(),
-            Trouble::WrongPassword => format!("wrong password: check {PASSWORD} in the credentials"),
+            Trouble::WrongPassword => {
+                format!("wrong password: check {PASSWORD} in the credentials")
+            }
             Trouble::Locked => "another run of restic holds its lock".to_owned(),
             Trouble::Other => gist(&ended.said),
         };
@@ -383,12 +438,14 @@ impl Restic {
 
 /// Adds trouble that leaves a backup good.
 pub(crate) fn warn(made: &mut MadeBackup, text: String) {
-    made.warning = Some(made.warning.take().map_or(text.clone(), |earlier| format!("{earlier}; {text}")));
+    made.warning =
+        Some(made.warning.take().map_or(text.clone(), |earlier| format!("{earlier}; {text}")));
 }
 
 /// Finds the program that is to be `inside` a jail.
 fn program(inside: &'static str, package: &str) -> Result<Bind> {
-    let (name, path) = (inside.trim_start_matches('/'), std::env::var_os("PATH").unwrap_or_default());
+    let (name, path) =
+        (inside.trim_start_matches('/'), std::env::var_os("PATH").unwrap_or_default());
     let dirs = std::env::split_paths(&path).filter(|dir| dir.is_absolute());
     let from = dirs.map(|dir| dir.join(name)).find(|path| path.is_file()).ok_or_else(|| {
         VolumeError::Failed(format!(
@@ -417,7 +474,8 @@ async fn lock_folder(folder: PathBuf) -> Result<File> {
 
 /// Old versions would put a new key beside the remains of a repository, which makes them unreadable for good.
 fn require_unused(folder: &Path) -> Result<()> {
-    let is_used = |part: &&str| fs::read_dir(folder.join(part)).is_ok_and(|mut it| it.next().is_some());
+    let is_used =
+        |part: &&str| fs::read_dir(folder.join(part)).is_ok_and(|mut it| it.next().is_some());
     match ["keys", "snapshots", "index"].iter().any(is_used) {
         false => Ok(()),
         true => Err(VolumeError::Failed(format!(

@@ -11,8 +11,12 @@ const SAID_CHARS_MAX: usize = 300;
 const NAME_CHARS_MAX: usize = 255;
 
 /// How a folder, an SFTP server and S3 say that a file is not there.
-const ABSENT: [&str; 4] =
-    ["no such file or directory", "file does not exist", "specified key does not exist", "specified bucket does not exist"];
+const ABSENT: [&str; 4] = [
+    "no such file or directory",
+    "file does not exist",
+    "specified key does not exist",
+    "specified bucket does not exist",
+];
 
 /// Why a call has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,7 +33,8 @@ impl Trouble {
     pub(super) fn of(ended: &Ended) -> Self {
         // It also asks "Is there a repository?" when the server is unreachable or denies access.
         let is_absent = |line: &str| {
-            let reason = line.split_once("unable to open config file").map_or("", |(_, reason)| reason);
+            let reason =
+                line.split_once("unable to open config file").map_or("", |(_, reason)| reason);
             ABSENT.iter().any(|words| reason.contains(words))
         };
         match ended.code {
@@ -50,14 +55,17 @@ pub(super) fn gist(said: &str) -> String {
     struct Line {
         message: String,
     }
-    let plain = |line: &str| serde_json::from_str(line).map_or(line.to_owned(), |it: Line| it.message);
+    let plain =
+        |line: &str| serde_json::from_str(line).map_or(line.to_owned(), |it: Line| it.message);
     // Without a terminal, old versions complain about it before they start ssh.
-    let lines = said.lines().filter(|line| !line.trim().is_empty() && !line.contains("unable to open tty"));
+    let lines =
+        said.lines().filter(|line| !line.trim().is_empty() && !line.contains("unable to open tty"));
     let lines: Vec<_> = lines.map(plain).collect();
     let verdict = lines.iter().rfind(|line| line.starts_with("Fatal")).or(lines.last());
     let mut parts: Vec<_> = [lines.first(), verdict].into_iter().flatten().collect();
     parts.dedup();
-    let parts = parts.iter().map(|line| printable(line.trim_start_matches("Fatal: "), SAID_CHARS_MAX));
+    let parts =
+        parts.iter().map(|line| printable(line.trim_start_matches("Fatal: "), SAID_CHARS_MAX));
     let gist = parts.collect::<Vec<_>>().join("; ");
     if gist.is_empty() { "restic was killed".to_owned() } else { gist }
 }
@@ -75,7 +83,8 @@ pub(super) struct Summary {
 
 impl Summary {
     pub(super) fn find(output: &[u8]) -> Option<Self> {
-        let found = output.rsplit(|byte| *byte == b'\n').find_map(|line| serde_json::from_slice(line).ok());
+        let found =
+            output.rsplit(|byte| *byte == b'\n').find_map(|line| serde_json::from_slice(line).ok());
         found.filter(|it: &Self| is_id(&it.snapshot_id))
     }
 }
@@ -132,15 +141,25 @@ mod tests {
     #[test]
     fn only_a_server_that_says_so_has_no_repository() {
         let check = |reason: &str, expected| {
-            let said = format!("Fatal: {reason}\nIs there a repository at the following location?\nr");
+            let said =
+                format!("Fatal: {reason}\nIs there a repository at the following location?\nr");
             assert_eq!(Trouble::of(&Ended { code: Some(1), said }), expected, "{reason}");
         };
-        check("unable to open config file: stat r/config: no such file or directory", Trouble::Missing);
-        check("unable to open config file: Stat: The specified key does not exist.", Trouble::Missing);
+        check(
+            "unable to open config file: stat r/config: no such file or directory",
+            Trouble::Missing,
+        );
+        check(
+            "unable to open config file: Stat: The specified key does not exist.",
+            Trouble::Missing,
+        );
         check("unable to open config file: Lstat: file does not exist", Trouble::Missing);
         check("unable to open config file: Stat: Access Denied.", Trouble::Other);
         check("unable to open config file: Stat: dial tcp: connection refused", Trouble::Other);
-        check("unable to open config file: Stat: The Access Key Id you provided does not exist in our records.", Trouble::Other);
+        check(
+            "unable to open config file: Stat: The Access Key Id you provided does not exist in our records.",
+            Trouble::Other,
+        );
         check("config or key 1a is damaged: ciphertext verification failed", Trouble::Other);
         check("wrong password or no key found", Trouble::WrongPassword);
     }

@@ -94,6 +94,9 @@ const PACKAGES: &[(&str, &str)] = &[
     ("postgresql", "pg_ctlcluster"),
     ("socat", "socat"),
     ("rclone", "rclone"),
+    ("restic", "restic"),
+    ("sqlite3", "sqlite3"),
+    ("attr", "setfattr"),
     ("fuse3", "fusermount3"),
     ("procps", "sysctl"),
     ("mmdebstrap", "mmdebstrap"),
@@ -114,7 +117,6 @@ const LONG_PACKAGES: &[(&str, &str)] = &[
     ("haproxy", "haproxy"),
     ("mosquitto", "mosquitto"),
     ("knot", "knotd"),
-    ("sqlite3", "sqlite3"),
     ("rsync", "rsync"),
     ("mosquitto-clients", "mosquitto_pub"),
     ("dpkg-dev", "dpkg-scanpackages"),
@@ -328,7 +330,8 @@ fn long(filters: &[&str]) -> Result<()> {
     let pebble = ["pebble", "pebble-challtestsrv"].map(|name| {
         tools::go_program(name, &format!("github.com/letsencrypt/pebble/v2/cmd/{name}@v2.10.1"))
     });
-    command.env("PATH", tools::path_with(&pebble.into_iter().collect::<Result<Vec<_>>>()?)?);
+    let programs = pebble.into_iter().chain([tools::rclone()]).collect::<Result<Vec<_>>>()?;
+    command.env("PATH", tools::path_with(&programs)?).env("SHOAL_RESTIC", tools::restic()?);
     command.args(["--test-threads=1", "--ignored", "--nocapture", "--skip", "soak::"]);
     // The scenes among them need the programs of `clients`.
     for name in [

@@ -25,6 +25,25 @@ pub(crate) fn go_program(name: &str, package: &str) -> Result<PathBuf> {
     if is_installed(name) {
         return Ok(name.into());
     }
+    from_go(name, package)
+}
+
+/// The path of today's rclone. Debian's can't serve S3.
+pub(crate) fn rclone() -> Result<PathBuf> {
+    todays("rclone", "1.73.3", "github.com/rclone/rclone")
+}
+
+/// The path of today's restic, which the tests use beside Debian's.
+pub(crate) fn restic() -> Result<PathBuf> {
+    todays("restic", "0.18.1", "github.com/restic/restic/cmd/restic")
+}
+
+fn todays(name: &str, version: &str, package: &str) -> Result<PathBuf> {
+    from_conda_forge(name, version, name)
+        .map_or_else(|| from_go(name, &format!("{package}@v{version}")), Ok)
+}
+
+fn from_go(name: &str, package: &str) -> Result<PathBuf> {
     let dir = root().canonicalize()?.join("target").join(package.replace(['/', '@'], "-"));
     if !dir.join(name).exists() {
         run(Command::new("go").args(["install", package]).env("GOBIN", &dir))
@@ -33,11 +52,11 @@ pub(crate) fn go_program(name: &str, package: &str) -> Result<PathBuf> {
     Ok(dir.join(name))
 }
 
-/// A value for `PATH` with which these programs are found, too.
+/// A value for `PATH` with which these programs are found first.
 pub(crate) fn path_with(programs: &[PathBuf]) -> Result<OsString> {
     let dirs = programs.iter().filter_map(|program| program.parent()).filter(|dir| dir.is_dir());
     let usual = std::env::var_os("PATH").unwrap_or_default();
-    let all = std::env::split_paths(&usual).chain(dirs.map(Path::to_owned));
+    let all = dirs.map(Path::to_owned).chain(std::env::split_paths(&usual));
     Ok(std::env::join_paths(all)?)
 }
 

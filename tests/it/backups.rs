@@ -1,0 +1,43 @@
+//! Backups of volumes and of the cluster. The script is `stories/backups.sh`.
+
+use crate::harness::with_cluster;
+use crate::stories::tell;
+
+#[test]
+fn root_a_database_that_is_being_written_comes_back_from_a_folder() {
+    story(1, 0, "folder");
+}
+
+#[test]
+#[ignore = "long: needs today's rclone and restic"]
+fn root_two_versions_of_restic_share_a_repository_on_s3() {
+    story(1, 2, "s3");
+}
+
+#[test]
+#[ignore = "long: needs today's rclone and restic"]
+fn root_two_versions_of_restic_share_a_repository_on_sftp() {
+    story(1, 2, "sftp");
+}
+
+#[test]
+#[ignore = "long: needs today's restic"]
+fn root_a_damaged_or_hostile_repository_changes_nothing() {
+    story(1, 1, "damage");
+}
+
+#[test]
+#[ignore = "long: six faults in the middle of a transfer"]
+fn root_backups_and_restores_outlive_crashes_power_cuts_leaders_and_full_disks() {
+    story(3, 2, "faults");
+}
+
+#[test]
+#[ignore = "long: wipes all machines"]
+fn root_state_images_and_volumes_come_back_on_empty_machines() {
+    story(1, 2, "disaster");
+}
+
+fn story(managers: u8, workers: u8, part: &str) {
+    with_cluster(managers, workers, async |test| tell(test, &format!("backups {part}"), &[]).await);
+}
