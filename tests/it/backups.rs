@@ -1,4 +1,4 @@
-//! Backups of volumes and of the cluster. The script is `stories/backups.sh`.
+//! Backups of volumes and of the cluster. The scripts are `stories/backups.sh` and `stories/pauses.sh`.
 
 use crate::harness::with_cluster;
 use crate::stories::tell;
@@ -36,6 +36,33 @@ fn root_backups_and_restores_outlive_crashes_power_cuts_leaders_and_full_disks()
 #[ignore = "long: wipes all machines"]
 fn root_state_images_and_volumes_come_back_on_empty_machines() {
     story(1, 2, "disaster");
+}
+
+#[test]
+fn root_a_backup_without_snapshots_is_of_one_moment_and_its_pause_is_bounded() {
+    pauses(0, "moment");
+}
+
+#[test]
+#[ignore = "long: freezes a task for seconds"]
+fn root_a_long_freeze_fails_no_probe_and_ends_with_its_daemon() {
+    pauses(0, "long");
+}
+
+#[test]
+#[ignore = "long: makes a small disk"]
+fn root_a_backup_never_fills_the_disk_of_its_volume() {
+    pauses(1, "room");
+}
+
+#[test]
+#[ignore = "long: makes a database of 1 GiB"]
+fn root_postgresql_is_backed_up_under_pgbench_and_comes_back_sound() {
+    pauses(0, "postgres");
+}
+
+fn pauses(workers: u8, part: &str) {
+    with_cluster(1, workers, async |test| tell(test, &format!("pauses {part}"), &[]).await);
 }
 
 fn story(managers: u8, workers: u8, part: &str) {

@@ -8,7 +8,7 @@ use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::statfs::{BTRFS_SUPER_MAGIC, XFS_SUPER_MAGIC, statfs};
 use shoal_engine::btrfs::Snapshot;
-use shoal_engine::{EngineError, EngineHandle, FreezeError};
+use shoal_engine::{EngineError, EngineHandle, FreezeError, LocalVolume};
 use shoal_tree::mirror::{Limits, Local, Pass, Summary};
 use std::fs::{DirBuilder, File};
 use std::io;
@@ -95,8 +95,9 @@ pub(crate) async fn take(
     pause_max: Duration,
 ) -> Result<Still, StillError> {
     let volume = engine.volume_local(name).await?.filter(|volume| volume.is_on_disk);
-    let data = volume.ok_or_else(|| StillError::Missing(name.to_owned()))?.data;
-    let (dir, home) = (scratch.to_owned(), data.parent().unwrap_or(&data).to_owned());
+    let LocalVolume { data, home, .. } =
+        volume.ok_or_else(|| StillError::Missing(name.to_owned()))?;
+    let dir = scratch.to_owned();
     let mut still = Still {
         name: name.to_owned(),
         path: scratch.join(DATA),
@@ -155,7 +156,8 @@ impl Still {
     async fn check_room(&self, data: &Path) -> Result<u64, StillError> {
         let size = shoal_engine::tree_bytes(data.to_owned()).await?;
         let path = self.path.clone();
-        let Space { free_bytes, total_bytes, may_share } = self.blocking(move || Space::of(&path)).await?;
+        let Space { free_bytes, total_bytes, may_share } =
+            self.blocking(move || Space::of(&path)).await?;
         // A disk that is nearly full already can still spare a little for a small volume.
         let reserve = (total_bytes / 20).min(RESERVE_BYTES_MAX).min(free_bytes / 10 * 9);
         let room = free_bytes - reserve;
@@ -201,7 +203,8 @@ impl Still {
     async fn pass(&self, mirror: &Arc<Mutex<Local>>, pass: Pass) -> Result<Summary, StillError> {
         let limits = Limits { free_bytes_min: self.reserve_bytes, ..Limits::default() };
         let (mirror, _cancel) = (Arc::clone(mirror), limits.cancel.clone().drop_guard());
-        let work = move || mirror.lock().unwrap_or_else(PoisonError::into_inner).pass(pass, &limits);
+        let work =
+            move || mirror.lock().unwrap_or_else(PoisonError::into_inner).pass(pass, &limits);
         match self.blocking(work).await {
             Err(StillError::Disk { err, .. }) if err.kind() == io::ErrorKind::StorageFull => {
                 Err(self.no_room("it would get too full".to_owned()))

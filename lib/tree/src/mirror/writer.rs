@@ -54,6 +54,8 @@ struct OpenFile {
     position: u64,
     /// From here on the file has nothing of its earlier content.
     old_size: u64,
+    /// The file is known to have no hole from `position` up to here.
+    dense_until: u64,
 }
 
 impl<'a> Writer<'a> {
@@ -111,8 +113,12 @@ impl<'a> Writer<'a> {
     /// Writes a piece unless the open file has it already. Returns whether it was missing.
     pub(super) fn mend(&mut self, offset: u64, data: &[u8]) -> io::Result<bool> {
         self.reach(offset, data.len())?;
-        let is_old = offset < self.file()?.old_size;
-        if is_old && self.read(offset, data.len())? == Some(data) {
+        let open = self.file()?;
+        if open.position > open.dense_until && offset < open.old_size {
+            open.dense_until = files::next_hole(&open.file, offset)?.unwrap_or(0);
+        }
+        // Zeros that were written must not stay a hole: they reserve space.
+        if open.position <= open.dense_until && self.read(offset, data.len())? == Some(data) {
             return Ok(false);
         }
         self.write(offset, data).map(|()| true)
@@ -258,7 +264,7 @@ impl<'a> Writer<'a> {
                 (openat(&self.dir()?.fd, name, flags, Mode::S_IRUSR | Mode::S_IWUSR)?, 0)
             }
         };
-        self.open = Some(OpenFile { file: fd.into(), position: 0, old_size });
+        self.open = Some(OpenFile { file: fd.into(), position: 0, old_size, dense_until: 0 });
         Ok(())
     }
 
@@ -293,11 +299,12 @@ impl<'a> Writer<'a> {
     }
 
     fn close(&mut self, size: u64, attributes: &Attributes) -> io::Result<()> {
-        let open = self.file()?;
-        let has_size = open.position == size && open.old_size <= size;
-        self.reach(size, 0)?;
-        let file = self.open.take().ok_or_else(out_of_order)?.file;
-        if !has_size {
+        let open = self.open.take().filter(|open| open.position <= size);
+        let OpenFile { file, position, old_size, .. } = open.ok_or_else(out_of_order)?;
+        if old_size > position {
+            file.set_len(position)?;
+        }
+        if size > position {
             file.set_len(size)?;
         }
         attributes.apply(&Node::new(file.into())?)

@@ -98,7 +98,7 @@ impl EngineHandle {
                 true => (btrfs::layout(&home), dir.real_data(&info.name)),
                 false => (Layout::Directory, info.mountpoint),
             };
-            Ok(Some(LocalVolume { stamp: Stamp::read(&home)?, layout, data, is_on_disk }))
+            Ok(Some(LocalVolume { stamp: Stamp::read(&home)?, layout, data, home, is_on_disk }))
         })
         .await
     }

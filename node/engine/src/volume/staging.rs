@@ -55,6 +55,8 @@ pub struct LocalVolume {
     pub stamp: Option<Stamp>,
     pub layout: Layout,
     pub data: PathBuf,
+    /// The directory with its record. The data of an image is not directly in it.
+    pub home: PathBuf,
     /// The data is in the data root, not on a device or with a plugin.
     pub is_on_disk: bool,
 }
