@@ -1,0 +1,451 @@
+# Standby copies and failover of the volume `data`, which the service `db` uses on a worker. The arguments name the parts.
+#
+# Each task writes numbered rows, and notes each one with its time in a file in `out` once it is on the disk.
+. "${0%/*}/prelude.sh"
+here=${0%/*}
+
+volume() { shoal volume inspect --cluster -f "$1" data; }
+holder() { volume '{{.Node}}'; }
+standbys() { volume '{{range .Copies}}{{.Node}} {{end}}'; }
+problems() { volume '{{range .Copies}}{{.Problem}} {{end}}'; }
+as_of() { volume "{{range .Copies}}{{if eq .Node \"$1\"}}{{.AsOf}}{{end}}{{end}}" | grep ^2 | date -f - +%s.%N | grep .; }
+now() { date +%s.%N; }
+holds() { awk "BEGIN { exit !($1) }" || { echo "not true: $1" >&2; false; }; }
+is_newer() { local time; time=$(as_of $1) && holds "$time > $2"; }
+# Waits until these standbys, or all, have what was written so far.
+copied() { local node since=$(now); for node in ${@:-$(standbys)}; do soon is_newer $node $since; done; }
+in_task() { on $(holder) within db "$@"; }
+data_root() { echo $HOSTS/$1/data; }
+snapshots() { inside $1 sh -c "ls $(data_root $1)/volumes/data/fs/snapshots"; }
+power_off() { host kill $1; rm -rf $HOSTS/$1/run/*; }
+is_down() { is Down docker node ls -f name=$1 --format '{{.Status}}'; }
+is_ready() { is Ready docker node ls -f name=$1 --format '{{.Status}}'; }
+received_bytes() { nsenter --net=$NETNS/$1 awk '$1 == "eth0:" { print $2 }' /proc/net/dev; }
+
+mkdir -m 777 out
+# A run begins its file with the number of rows that it has found, if they are whole.
+cat >out/.program <<'END'
+file=/out/$(cat /out/.epoch)-$NODE-$(date +%s%N); touch /data/rows
+n=$(wc -l </data/rows); seq $n | cmp -s - /data/rows || n=torn
+echo found $n >$file
+while :; do
+    [ -e /out/.idle ] || { n=$((n + 1)); echo $n >>/data/rows && sync /data/rows && echo $n $(date +%s.%N) >>$file || exit; }
+    sleep 0.1
+done
+END
+echo 1 >out/.epoch
+# The tasks use this machine's programs.
+system=$(for dir in /usr /lib /lib64 /etc/passwd; do [ ! -e $dir ] || echo --mount type=bind,src=$dir,dst=$dir,ro; done)
+start() {
+    create db --constraint node.role==worker -e 'NODE={{.Node.Hostname}}' -e PATH=/usr/bin:/bin $system \
+        --mount src=data,dst=/data --mount type=bind,src=$PWD/out,dst=/out busybox bash /out/.program
+    soon serves 1
+}
+finish() {
+    docker service rm db
+    soon shoal volume rm --cluster data
+    rm -f out/* out/.idle; echo 1 >out/.epoch
+    for node in $(docker node ls --format '{{.Hostname}}'); do
+        soon is '' inside $node find $(data_root $node) -path '*/data/copies/*' -prune -print
+        for name in $(on $node docker volume ls -q); do on $node soon docker volume rm -f $name; done
+    done
+}
+runs() { ls out/$1-*; }
+serves() { grep -qs '^[0-9]' out/$1-${2:-*}-*; }
+next_epoch() { epoch=$(($(cat out/.epoch) + 1)); echo $epoch >out/.epoch; }
+# `has_rows_until TIME`: the first run of this epoch found every row that the runs before it wrote up to that time.
+has_rows_until() {
+    soon serves $prefix$epoch $(holder)
+    local found=$(awk '$1 == "found" { print $2; exit }' $(ls out/$prefix$epoch-$(holder)-* | head -1))
+    local needed=$(awk -v time=$1 '$1 != "found" && $2 < time && $1 > n { n = $1 } END { print n + 0 }' out/$prefix$((epoch - 1))-*)
+    [[ $found =~ ^[0-9]+$ ]] && holds "$needed > 0 && $found >= $needed"
+}
+# Powers the holder off, and goes on with the copy on that standby.
+fail_over() {
+    old=$(holder)
+    power_off $old; next_epoch
+    soon is_down $old
+    stated=$(as_of $1)
+    shoal volume failover data --node $1 --node-is-off
+    is $1 holder
+    has_rows_until $stated
+}
+
+by_hand() {
+    start
+    shoal volume update data --copies 1 --copy-every 200ms --size 128m
+    is btrfs volume '{{.Layout}}'
+    local standby=$(echo $(standbys)) old=$(holder)
+    soon is 1/1 replicas db
+    soon in_task sh -c 'echo kept >/data/file'
+    copied
+    power_off $old; next_epoch
+    soon has 'shoal volume failover data' shoal svc explain db
+    refused --node-is-off shoal volume failover data
+    local stated=$(as_of $standby)
+    shoal volume failover data --node-is-off
+    is $standby holder
+    has_rows_until $stated
+    is kept in_task cat /data/file
+
+    host reboot $old
+    soon has data.aside- volume '{{range .Former}}{{.Name}}{{end}}'
+    local aside=$(volume '{{range .Former}}{{if .Kept}}{{.Name}}{{end}}{{end}}')
+    is kept on $old docker run --rm --network none -v $aside:/data busybox cat /data/file
+    is '' find out -name "$epoch-$old-*"
+    copied $old
+}
+
+cut_cable() {
+    start
+    shoal volume update data --copies 2 --copy-every 500ms --size 128m --failover-within 2m
+    for round in 1 2; do
+        soon is true volume '{{.FailoverArmed}}'
+        soon is 1/1 replicas db
+        copied
+        local old=$(holder) cut=$(now)
+        local stated=$(for node in $(standbys); do as_of $node; done | sort | head -1)
+        next_epoch; host unplug $old
+        soon eval '[ $(holder) != $old ]'
+        has_rows_until $stated
+        local last=$(tail -qn1 out/*-$old-* | awk '$2 > t { t = $2 } END { print t }' OFMT=%f CONVFMT=%f)
+        local first=$(awk 'NR == 2 { print $2 }' out/$epoch-$(holder)-*)
+        holds "$cut < $last && $last < $first"
+        echo "serving again $(awk "BEGIN { print $first - $last }") s after the fence stopped the task" >&2
+
+        # Cut off and rebooted, it still believes that it is the holder.
+        power_off $old; host reboot $old
+        refused 'no manager has confirmed' on $old docker run --rm --network none -v data:/data:ro busybox true
+        host plug $old
+        soon has data.aside- on $old docker volume ls -q
+        is '' find out -name "$epoch-$old-*"
+        soon is 2 eval 'standbys | wc -w'
+    done
+}
+
+idle() {
+    start
+    shoal volume update data --copies 2 --copy-every 200ms --size 128m
+    touch out/.idle
+    local holder=$(holder) standby=$(standbys | cut -d' ' -f1)
+    writes() { inside $1 sh -c "cat /sys/block/\$(findmnt -nro SOURCE $(data_root $1)/$2/fs | cut -d/ -f3)/stat" | awk '{ print $5 }' | grep .; }
+    state() { writes $holder volumes/data; writes $standby 'copies/*/*'; snapshots $holder; }
+    is_quiet() { local before=$(state); copied; copied; copied; [ "$before" = "$(state)" ]; }
+    soon is_quiet
+    is 1 lines snapshots $holder
+
+    # A page that is dirtied through a mapping changes no time, if it was dirty at the last snapshot too.
+    in_task python3 -c '
+import mmap, os, time
+direct = os.open("/data/direct", os.O_CREAT | os.O_WRONLY | os.O_DIRECT)
+mapped = os.open("/data/mapped", os.O_CREAT | os.O_RDWR); os.ftruncate(mapped, 4096)
+page, block = mmap.mmap(mapped, 4096), mmap.mmap(-1, 4096)
+for n in range(1000, 2001):
+    page[:5] = block[:5] = b"%d\n" % n; os.pwrite(direct, block, 0); time.sleep(0.001)'
+    copied
+    is '2000 2000' inside $standby sh -c "cd $(data_root $standby)/copies/*/*/fs/snapshots &&
+        head -qn1 \$(btrfs subvolume list --sort=-ogen -r . | awk -F/ 'NR == 1 { print \$NF \"/direct\", \$NF \"/mapped\" }')"
+    rm out/.idle
+}
+
+# Goes on from `idle`.
+dead_standby() {
+    local holder=$(holder) dead live
+    read -r dead live < <(standbys)
+    in_task sh -c 'head -c 30m /dev/urandom >/data/large'
+    copied
+    power_off $dead
+    for _ in 1 2 3 4 5; do copied $live; done
+    holds "$(lines snapshots $holder) <= 5"
+    host restart $holder
+    local before=$(received_bytes $dead)
+    host reboot $dead
+    copied
+    holds "$(received_bytes $dead) - $before < 5e6"
+
+    before=$(received_bytes $dead)
+    fail_over $live
+    copied $dead
+    holds "$(received_bytes $dead) - $before < 5e6"
+    host reboot $old
+    soon is 2 eval 'standbys | wc -w'
+    copied
+}
+
+bandwidth() {
+    shoal volume update data --bandwidth 2m
+    copied
+    local began=$(now)
+    in_task sh -c 'head -c 5m /dev/urandom >/data/slow'
+    copied
+    holds "$(now) - $began > 4.5"
+    shoal volume update data --bandwidth 0
+}
+
+room() {
+    local holder=$(holder)
+    size() { inside $holder df --output=size -BM $(data_root $holder)/volumes/data/_data/ | tr -dc 0-9; }
+    is 416 size
+    in_task fallocate -l 340m /data/ballast
+    soon has 'too full for snapshots' problems
+    is '' snapshots $holder
+    shoal volume update -d data --size 512m
+    soon is 896 size
+    copied
+    shoal volume update data --copies 0
+    soon is '' snapshots $holder
+    is 1 lines runs $epoch
+    finish
+    for node in worker1 worker2 worker3; do is '' inside $node sed -n "\\|$(data_root $node)|p" /proc/mounts; done
+}
+
+# Each fault meets a transfer of everything, and then a failover.
+faults() {
+    start
+    in_task sh -c 'head -c 12m /dev/urandom >/data/large; sha256sum /data/large >/data/sum'
+    shoal volume update data --copies 2 --copy-every 500ms --size 128m
+    strike() {
+        case $1 in
+        crash) host crash $2 ;;
+        power) power_off $2; host reboot $2 ;;
+        leader) local leader=$(leader); power_off $leader; host reboot $leader; soon eval 'leader | grep -q .' ;;
+        esac
+    }
+    for fault in crash power leader; do
+        soon is 1/1 replicas db
+        shoal volume update -d data --bandwidth 4m
+        for victim in $(standbys | cut -d' ' -f1) $(holder); do
+            soon in_task sh -c 'head -c 8m /dev/urandom >/data/more; sync /data/more'
+            local before=$(received_bytes $(standbys | cut -d' ' -f1))
+            soon eval 'holds "$(received_bytes $(standbys | cut -d" " -f1)) > $before + 1e6"'
+            strike $fault $victim
+            soon is_ready $victim
+            copied
+        done
+        shoal volume update -d data --bandwidth 0
+        local old=$(holder) target=$(standbys | cut -d' ' -f1)
+        power_off $old; next_epoch
+        soon is_down $old
+        local stated=$(as_of $target)
+        shoal volume failover -d data --node $target --node-is-off
+        strike $fault $target
+        # A failover whose target was away may have been given up.
+        soon eval 'is $target holder || { shoal volume failover -d data --node $target --node-is-off; false; }'
+        has_rows_until $stated
+        soon in_task sha256sum -c /data/sum
+        host reboot $old
+        soon is 2 eval 'standbys | wc -w'
+        copied
+        is '' find out -name "$epoch-$old-*"
+    done
+    no_match -r torn out --exclude=.program
+}
+
+full_disk() {
+    start
+    local holder=$(holder) other=worker1
+    [ $holder != $other ] || other=worker2
+    host shrink $other
+    shoal volume update -d data --copies 1 --copy-every 200ms --size 128m
+    soon has 'the disk can spare' problems
+    soon is '' inside $other find $(data_root $other)/copies -name btrfs.img
+    is $other volume '{{range .Copies}}{{if not .AsOf}}{{.Node}}{{end}}{{end}}'
+    soon is 1/1 replicas db
+}
+
+# Goes on from `full_disk`.
+damaged_image() {
+    local holder=$(holder)
+    local image=$(data_root $holder)/volumes/data/btrfs.img
+    power_off $holder; next_epoch
+    soon is '' losetup -j $image
+    dd if=$image of=head bs=1M count=1 status=none
+    dd if=/dev/zero of=$image bs=1M count=1 conv=notrunc status=none
+    host reboot $holder
+    soon has btrfs.img docker service ps --no-trunc db
+    is '' find out -name "$epoch-*"
+    dd if=head of=$image conv=notrunc status=none
+    has_rows_until $(now)
+    host crash $holder
+    is 1 lines losetup -j $image
+}
+
+on_btrfs() {
+    for node in $(docker node ls -f role=worker --format '{{.Hostname}}'); do
+        local root=$(data_root $node)
+        truncate -s 400m $node.btrfs; mkfs.btrfs -q -m single $node.btrfs; mkdir $root.new
+        inside $node sh -ec "mount -o loop $PWD/$node.btrfs $root.new; cp -a $root/. $root.new/; mount --move $root.new $root"
+        host crash $node
+        soon is_ready $node
+    done
+}
+
+native() {
+    # An image's content gets into a subvolume.
+    has busybox on worker1 docker run --rm --network none -v filled:/bin busybox ls /bin
+    on worker1 docker volume rm filled
+    start
+    soon is btrfs volume '{{.Layout}}'
+    in_task sh -c 'head -c 20m /dev/urandom >/data/large'
+    shoal volume update data --copies 2 --copy-every 200ms
+    is 1 lines runs 1
+    in_task btrfs subvolume create /data/inner
+    soon has 'subvolumes inside' problems
+    in_task rmdir /data/inner
+    copied
+
+    local old=$(holder) target other
+    read -r target other < <(standbys)
+    local before=$(received_bytes $other)
+    host unplug $old; on $old docker kill $(on $old containers db)
+    soon is_down $old
+    local stated=$(as_of $target)
+    next_epoch
+    shoal volume failover data --node $target --node-is-off
+    has_rows_until $stated
+    copied $other
+    holds "$(received_bytes $other) - $before < 5e6"
+    host plug $old
+    soon is 2 eval 'standbys | wc -w'
+    copied
+    is '' inside $old find $(data_root $old) -name btrfs.img
+    finish
+    for node in worker1 worker2 worker3; do soon is '' inside $node btrfs subvolume list $(data_root $node); done
+}
+
+# The holder's `btrfs send` is replaced by a program that prints the attack which the file `attack` names.
+hostile() {
+    start
+    shoal volume update data --copies 1 --copy-every 200ms
+    local holder=$(holder) standby=$(echo $(standbys)) program=$(command -v btrfs)
+    cp $program btrfs
+    printf '#!/bin/sh\ncd %s; test -e attack || exec ./btrfs "$@"; exec /usr/bin/python3 %s "$@"\n' $PWD $here/hostile_send.py >fake
+    chmod +x fake; echo untouched >victim
+    inside $holder mount --bind $PWD/fake $program
+    inside $standby sh -c "head -c 4096 /dev/urandom >$(data_root $standby)/secret"
+    while read -r attack expected; do
+        copied
+        echo $attack >attack.new; mv attack.new attack
+        soon has "$expected" problems
+        is untouched cat victim
+        is '' find . /usr -maxdepth 1 -name planted
+        [ $attack = flood ] || rm attack
+    done <<END
+link No such file
+dots No such file
+system Read-only file system
+device Permission denied
+steal cannot open
+rename Device or resource busy
+overwrite Read-only file system
+misnamed did not contain it
+cut btrfs send\` failed
+flood nearly full
+END
+    fail_over $standby
+}
+
+postgres=$(echo /usr/lib/postgresql/*/bin | awk '{ print $NF }')
+# `with_postgres SCRIPT`: the tasks run a server, and then that script.
+with_postgres() {
+    cat >out/.program <<END
+set -eo pipefail
+export PATH=$postgres:\$PATH PGHOST=/tmp PGUSER=nobody PGDATABASE=postgres PGDATA=/data/pg
+[ \$UID != 0 ] || { mkdir -p /tmp; chmod 1777 /tmp; chown 65534 /data; exec setpriv --reuid 65534 --regid 65534 --clear-groups bash \$0; }
+file=/out/\$(cat /out/.epoch)-\$NODE-\$(date +%s%N)
+[ -e \$PGDATA ] || { rm -rf /data/new; initdb -k /data/new; mv /data/new \$PGDATA; }
+rm -f \$PGDATA/postmaster.pid
+postgres -k /tmp -h '' -c dynamic_shared_memory_type=sysv -c max_wal_size=\$(cat /out/.wal) -c min_wal_size=32MB &
+until pg_isready -q; do sleep 0.05; done
+$1
+END
+}
+
+databases() {
+    echo 48MB >out/.wal
+    with_postgres '
+table="create table if not exists rows (n integer primary key, pad text)"
+whole="select case when count(*) = coalesce(max(n), 0) then count(*) else -1 end from rows"
+add="insert into rows select coalesce(max(n), 0) + 1, $(printf "\x27%02000d\x27" 7) from rows;"
+psql -c "$table"; sqlite3 /data/lite "pragma journal_mode = wal; $table"
+pg_amcheck --install-missing --heapallindexed --parent-check --table rows --table "pg_catalog.pg_class"
+[ "$(sqlite3 /data/lite "pragma integrity_check")" = ok ]
+echo found $(psql -Atc "$whole") >$file; echo found $(sqlite3 /data/lite "$whole") >/out/lite$(basename $file)
+each() { while echo "$add $1"; do sleep 0.03; done; }
+each "select max(n), extract(epoch from clock_timestamp()) from rows;" | psql -qAtF " " -v ON_ERROR_STOP=1 >>$file &
+each "select max(n), (julianday() - 2440587.5) * 86400 + 0.002 from rows;" |
+    stdbuf -oL sqlite3 -bail -separator " " -cmd "pragma mmap_size = 100000000; pragma synchronous = full" /data/lite |
+    grep --line-buffered " " >>/out/lite$(basename $file) &
+wait -n'
+    start
+    shoal volume update data --copies 2 --copy-every 500ms --size 256m
+    next_epoch; docker service update -d --force db; soon serves $epoch
+    for round in $(seq ${FAILOVERS:-30}); do
+        soon is 2 eval 'standbys | wc -w'
+        soon grep -qs '^[0-9]' out/lite$epoch-*
+        copied
+        # The cut comes at any moment of a transfer.
+        sleep 0.$((RANDOM % 10))$((RANDOM % 10))
+        local target=$(shuf -n1 -e $(standbys))
+        fail_over $target
+        prefix=lite has_rows_until $stated
+        host reboot $old
+        soon has data.aside- on $old docker volume ls -q
+        for name in $(on $old docker volume ls -qf name=aside); do soon on $old docker volume rm $name; done
+    done
+    no_match -r 'found -1' out
+}
+
+measure() {
+    local scale=${PGBENCH_SCALE:-68}
+    echo 256MB >out/.wal
+    with_postgres 'echo found 0 >$file; echo 1 $(date +%s.%N) >>$file; wait'
+    pgbench() { on $(holder) eval 'timeout 900 "$DOCKER" exec -e PGHOST=/tmp -e PGUSER=nobody -e PGDATABASE=postgres $(containers db)' $postgres/pgbench "$@" 8>&- 9<&-; }
+    tps() { pgbench -n -c 4 -T ${PGBENCH_SECONDS:-20} | awk '/^tps/ { print int($3) }'; }
+    since() { awk "BEGIN { printf \"%.1f\", $(now) - $1 }"; }
+    patiently() { for _ in {1..15}; do soon "$@" 2>/dev/null && return; done; "$@"; }
+    start
+    pgbench -i -q -s $scale 2>/dev/null
+    local holder=$(holder) other=worker1
+    [ $holder != $other ] || other=worker2
+    echo "pgbench in a plain directory: $(tps) tps" >&2
+
+    # Without a node for the copy, the volume is only converted.
+    shoal node drain $other; next_epoch
+    shoal volume update -d data --copies 1 --copy-every 10s --size $((scale * 30 + 512))m
+    patiently serves $epoch
+    echo "pgbench in an image, without a copy: $(tps) tps" >&2
+    in_task psql -h /tmp -U nobody postgres -c checkpoint; sync
+
+    ssh-keygen -q -t ed25519 -N '' -f key; dropbearkey -t ed25519 -f host_key 2>/dev/null; mkdir rsynced
+    inside $other sh -ec "mount -t tmpfs -o mode=700 home ~root; mkdir ~root/.ssh; cp $PWD/key.pub ~root/.ssh/authorized_keys
+        dropbear -s -W 10000000 -r $PWD/host_key -P /run/dropbear.pid -p 2222"
+    local address=$(docker node inspect -f '{{.Status.Addr}}' $other) began=$(now)
+    inside $holder rsync -a --fsync $(data_root $holder)/volumes/data/_data/ $address:$PWD/rsynced/ \
+        -e "ssh -q -F none -p 2222 -i $PWD/key -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null"
+    echo "rsync --fsync of $(du -sm rsynced | cut -f1) MiB: $(since $began) s" >&2
+    rm -r rsynced; sync
+    began=$(now)
+    shoal node activate $other
+    patiently eval "test -e $(data_root $other)/copies/*/record"
+    echo "first copy: $(since $began) s" >&2
+    echo "pgbench with a copy every 10 s: $(tps) tps" >&2
+
+    shoal volume update data --failover-within 10m
+    patiently is_newer $other $(now)
+    pgbench -n -c 4 -T 900 2>/dev/null &
+    patiently is_newer $other $(now)
+    next_epoch; host unplug $holder
+    soon is '' on $holder containers db
+    began=$(now)
+    patiently serves $epoch
+    echo "from the fence to a server that answers: $(since $began) s" >&2
+
+    host plug $holder; docker service scale -d db=0
+    for _ in 1 2; do patiently is_newer $holder $(now); done
+    local before=$(received_bytes $holder); began=$(now)
+    for _ in 1 2; do patiently is_newer $holder $(now); done
+    echo "idle: the standby's machine received $(($(received_bytes $holder) - before)) bytes in $(since $began) s, heartbeats included" >&2
+}
+
+for part; do echo "--- $part, after ${SECONDS}s" >&2; $part; done
