@@ -46,8 +46,8 @@ struct Holder<'a> {
 
 async fn run(ctx: &Context) -> Result<Infallible> {
     let name = ctx.volume().name;
-    let mut home = ctx.engine.volume_inspect(&name).await?.mountpoint;
-    home.pop();
+    let local = ctx.engine.volume_local(&name).await?;
+    let home = local.ok_or_else(|| VolumeError::missing(&name))?.home;
     let store = blocking(move || Ok(Store::open(&home)?)).await?;
     let pins = store.snapshots().into_iter().take(INHERITED_MAX).map(Arc::new).collect();
     let used_until = Arc::new(Mutex::new(Instant::now()));
