@@ -1,8 +1,8 @@
 //! The proxy without a cluster, for its tests and its benchmark.
 //!
 //! It prints its ports for HTTP and HTTPS on loopback. It then reads states from its input, each after its length, and
-//! prints `served` when one is in force. It ends with its input. `timeout-ms=N` sets all limits on time, and `places=N`
-//! those on connections and requests.
+//! prints `served` when one is in force. It ends with its input. `timeout-ms=N` sets the limits on silence,
+//! `unacknowledged-ms=N` that for a dead machine, and `places=N` those on connections and requests.
 
 use anyhow::{Result, bail};
 use shoal_proxy::{Limits, Proxy, Scheme};
@@ -22,10 +22,13 @@ fn limits() -> Result<Limits> {
                 (limits.handshake, limits.idle, limits.client_silence) = (time, time, time);
                 (limits.answer, limits.stream_silence, limits.hold) = (time, time, time);
             }
+            Some(("unacknowledged-ms", number)) => {
+                limits.unacknowledged = Duration::from_millis(number.parse()?);
+            }
             Some(("places", number)) => {
                 (limits.connections, limits.requests) = (number.parse()?, number.parse()?);
             }
-            _ => bail!("`{word}` is not `timeout-ms=N` or `places=N`"),
+            _ => bail!("`{word}` is not `timeout-ms=N`, `unacknowledged-ms=N` or `places=N`"),
         }
     }
     Ok(limits)

@@ -1,12 +1,13 @@
 //! Gets one request to some task of a service: choosing, holding, and repeating what is safe to repeat.
 
 use crate::limits::Limits;
-use crate::link::{Kind, Link, Sent};
-use crate::service::Service;
+use crate::link::{BUFFER_BYTES, Kind, Link, Sent};
+use crate::service::Target;
 use crate::task::{Lease, Task};
 use crate::upload::{Progress, Upload};
 use hyper::body::{Body, Incoming};
 use hyper::{Method, Request, Response, StatusCode};
+use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -16,13 +17,17 @@ use tokio::time::{Instant, timeout};
 const SENDINGS_MAX: u32 = 3;
 /// Between two rounds over all tasks.
 const PAUSE: Duration = Duration::from_millis(250);
+/// A machine that does not acknowledge a request for so long is taken for dead, if the request can be repeated.
+const HASTE: Duration = Duration::from_secs(3);
 const AVOID_REFUSING: Duration = Duration::from_secs(1);
 /// Each new attempt delays some requests, so this is about as long as the managers need to notice a dead node.
 const AVOID_SILENT: Duration = Duration::from_secs(15);
 
 pub(crate) struct Exchange<'a> {
-    pub(crate) service: &'a Service,
-    pub(crate) kind: Kind,
+    pub(crate) target: Target,
+    /// Where the request's route leads by now. It is asked only when no task is left to try.
+    pub(crate) present_target: &'a (dyn Fn() -> Option<Target> + Sync),
+    pub(crate) is_http2: bool,
     pub(crate) sticky: Option<&'a [u8]>,
     pub(crate) limits: &'a Limits,
 }
@@ -30,7 +35,7 @@ pub(crate) struct Exchange<'a> {
 impl Exchange<'_> {
     /// The lease must be kept, and its link driven, for as long as the response's body is read.
     pub(crate) async fn run(
-        &self,
+        mut self,
         mut request: Request<Upload>,
     ) -> Result<(Response<Incoming>, Lease), StatusCode> {
         let progress = request.body().progress();
@@ -42,15 +47,21 @@ impl Exchange<'_> {
                 self.reach(&mut tried, is_repeatable, sendings == 0).await?;
             sendings += 1;
             let mut spare = (is_repeatable && sendings < SENDINGS_MAX).then(|| copy(&request));
-            link.set_hasty(spare.is_some());
+            link.set_patience(Some(if spare.is_some() {
+                HASTE
+            } else {
+                self.limits.unacknowledged
+            }));
             let sent = self.answer(&mut link, request, progress.as_deref()).await;
             let mut error = match sent {
                 Some(Ok(response)) => {
                     lease.task.count(response.status().is_server_error());
-                    if response.body().size_hint().exact().is_none()
+                    // A download can't be repeated, and must outlast a short loss of packets.
+                    let length = response.body().size_hint().exact();
+                    if length.is_none_or(|length| length > BUFFER_BYTES as u64)
                         || response.status().is_informational()
                     {
-                        link.set_hasty(false);
+                        link.set_patience(None);
                     }
                     lease.link = Some(link);
                     return Ok((response, lease));
@@ -67,7 +78,7 @@ impl Exchange<'_> {
             };
             let is_silent = is_timeout(error.error());
             if is_silent {
-                lease.task.avoid(AVOID_SILENT);
+                lease.task.avoid(self.target.port, AVOID_SILENT);
             }
             spare = error.take_message().filter(|_| sendings < SENDINGS_MAX).or(spare);
             // A task may close an idle connection at any time, which is no fault.
@@ -81,22 +92,27 @@ impl Exchange<'_> {
 
     /// Finds a connection to a task, and says whether it has been used before. Waits while there is none.
     async fn reach(
-        &self,
+        &mut self,
         tried: &mut Vec<Arc<Task>>,
         is_repeatable: bool,
         may_reuse: bool,
     ) -> Result<(Lease, Link, bool), StatusCode> {
         let mut deadline = None;
         loop {
-            let lease = self.service.choose(self.sticky, tried);
-            let idle = lease.as_ref().and_then(|lease| lease.idle_link(self.kind, is_repeatable));
+            let kind = Kind { port: self.target.port, is_http2: self.is_http2 };
+            let lease = self.target.service.choose(kind.port, self.sticky, tried);
+            if lease.is_none() && self.follow_route() {
+                tried.clear();
+                continue;
+            }
+            let idle = lease.as_ref().and_then(|lease| lease.idle_link(kind, is_repeatable));
             let lease = match (lease, idle.filter(|_| may_reuse)) {
                 (Some(lease), Some(link)) => return Ok((lease, link, true)),
                 (lease, _) => lease,
             };
             if Instant::now() >= *deadline.get_or_insert_with(|| Instant::now() + self.limits.hold)
             {
-                let has_tasks = !self.service.tasks().is_empty();
+                let has_tasks = !self.target.service.tasks().is_empty();
                 return Err(if has_tasks {
                     StatusCode::BAD_GATEWAY
                 } else {
@@ -105,18 +121,27 @@ impl Exchange<'_> {
             }
             let Some(lease) = lease else {
                 tried.clear();
-                let _paused = Box::pin(timeout(PAUSE, self.service.changed())).await;
+                let _paused = Box::pin(timeout(PAUSE, self.target.service.changed())).await;
                 continue;
             };
-            let connecting = Link::connect((lease.task.address, self.kind.port).into(), self.kind);
+            let connecting = Link::connect((lease.task.address, kind.port).into(), kind);
             // Boxed, so that the future of every request is not as large as this rare one.
             match Box::pin(timeout(self.limits.connect, connecting)).await {
                 Ok(Ok(link)) => return Ok((lease, link, false)),
-                Ok(Err(_)) => lease.task.avoid(AVOID_REFUSING),
-                Err(_) => lease.task.avoid(AVOID_SILENT),
+                Ok(Err(error)) if is_local(&error) => {}
+                Ok(Err(_)) => lease.task.avoid(kind.port, AVOID_REFUSING),
+                Err(_) => lease.task.avoid(kind.port, AVOID_SILENT),
             }
             tried.push(Arc::clone(&lease.task));
         }
+    }
+
+    /// Returns whether the route has moved to another service or port.
+    fn follow_route(&mut self) -> bool {
+        let old = &self.target;
+        let moved = (self.present_target)()
+            .filter(|new| new.port != old.port || !Arc::ptr_eq(&new.service, &old.service));
+        moved.map(|new| self.target = new).is_some()
     }
 
     /// `None` if the backend neither answers nor takes more of the body.
@@ -146,10 +171,30 @@ fn copy(request: &Request<Upload>) -> Request<Upload> {
 }
 
 fn is_timeout(error: &hyper::Error) -> bool {
-    use std::io::ErrorKind::{HostUnreachable, NetworkUnreachable, TimedOut};
     let cause =
-        std::error::Error::source(error).and_then(|cause| cause.downcast_ref::<std::io::Error>());
-    cause.is_some_and(|cause| {
-        matches!(cause.kind(), TimedOut | HostUnreachable | NetworkUnreachable)
-    })
+        std::error::Error::source(error).and_then(|cause| cause.downcast_ref::<io::Error>());
+    cause.is_some_and(is_unreachable)
+}
+
+fn is_unreachable(error: &io::Error) -> bool {
+    use ErrorKind::{HostUnreachable, NetworkUnreachable, TimedOut};
+    matches!(error.kind(), TimedOut | HostUnreachable | NetworkUnreachable)
+}
+
+/// Whether this machine lacks a port, a descriptor or memory. The task's idle connections are then all the more needed.
+fn is_local(error: &io::Error) -> bool {
+    use ErrorKind::{ConnectionRefused, ConnectionReset};
+    !is_unreachable(error) && !matches!(error.kind(), ConnectionRefused | ConnectionReset)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use nix::errno::Errno::{EADDRNOTAVAIL, ECONNREFUSED, EHOSTUNREACH, EMFILE, ENOBUFS};
+
+    #[test]
+    fn a_task_is_not_blamed_for_what_this_machine_lacks() {
+        let errors = [EADDRNOTAVAIL, EMFILE, ENOBUFS, ECONNREFUSED, EHOSTUNREACH];
+        assert_eq!(errors.map(|errno| is_local(&errno.into())), [true, true, true, false, false]);
+    }
 }

@@ -1,19 +1,29 @@
 //! Asks another service whether a request may pass, with the headers that Traefik sends.
 
 use crate::exchange::Exchange;
-use crate::headers::{is_alias, remove_if, text};
+use crate::headers::{self, is_alias, remove_if, text};
 use crate::limits::Limits;
-use crate::link::Kind;
+use crate::link::BUFFER_BYTES;
 use crate::reply::{self, Content};
+use crate::router::host_name;
+use crate::service::Target;
 use crate::table::Authority;
+use crate::task::Lease;
 use crate::upload::Upload;
-use hyper::header;
+use hyper::body::{Body, Incoming};
+use hyper::header::{self, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Request, Response, StatusCode};
+use std::pin::Pin;
+use std::time::Duration;
+
+/// For how long an admitted request waits for the body of the authority's answer.
+const DRAIN: Duration = Duration::from_secs(1);
 
 /// `None` admits the request, which then has the authority's headers. Otherwise the response is the client's.
 pub(crate) async fn ask(
     authority: &Authority,
+    present_target: &(dyn Fn() -> Option<Target> + Sync),
     head: &mut Parts,
     limits: &Limits,
 ) -> Result<Option<Response<Content>>, StatusCode> {
@@ -33,12 +43,17 @@ pub(crate) async fn ask(
         name.as_str().get(..11).is_some_and(|start| is_alias(start, "x-original-"))
     });
     headers.remove(header::CONTENT_LENGTH);
+    // An authority has rules by host. Another spelling, or a port that the client made up, must not miss them.
+    let host = head.headers.get(header::HOST).and_then(|host| host_name(host.to_str().ok()?));
+    headers.insert(headers::HOST, text(host.ok_or(StatusCode::BAD_REQUEST)?.into_owned()));
+    let is_secure = headers.get(headers::PROTO).is_some_and(|scheme| scheme == "https");
+    headers.insert(headers::PORT, HeaderValue::from_static(if is_secure { "443" } else { "80" }));
     headers.insert(header::HOST, authority.host.clone());
     headers.insert("x-forwarded-method", text(head.method.to_string()));
     headers.insert("x-forwarded-uri", text(head.uri.to_string()));
-    let kind = Kind { port: authority.port, is_http2: false };
-    let (answer, lease) =
-        Exchange { service: &authority.service, kind, sticky: None, limits }.run(question).await?;
+    let target = authority.target();
+    let exchange = Exchange { target, present_target, is_http2: false, sticky: None, limits };
+    let (answer, lease) = exchange.run(question).await?;
     if !answer.status().is_success() {
         return reply::relayed(answer, lease).map(Some);
     }
@@ -48,5 +63,21 @@ pub(crate) async fn ask(
             head.headers.append(name, value.clone());
         }
     }
+    drain(answer.into_body(), lease).await;
     Ok(None)
+}
+
+/// Reads a short body to its end, since only then the connection can carry the next question.
+async fn drain(mut body: Incoming, mut lease: Lease) {
+    let Some(link) = &mut lease.link else { return };
+    let reading = async {
+        let mut bytes = 0;
+        while bytes <= BUFFER_BYTES
+            && let Some(Ok(frame)) =
+                std::future::poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await
+        {
+            bytes += frame.data_ref().map_or(0, bytes::Bytes::len);
+        }
+    };
+    let _ended = tokio::time::timeout(DRAIN, link.driving(reading)).await;
 }

@@ -87,8 +87,10 @@ impl Proxy {
         let (_applying, mut problems) = (lock(&self.applying), Vec::new());
         self.certificates.update(&state.certificates, &mut problems);
         let old = self.shared.table();
-        let (table, removed) = old.next(state, &mut problems);
-        *self.shared.table.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(table);
+        let (table, mut removed) = old.next(state, &mut problems);
+        let table = Arc::new(table);
+        *self.shared.table.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&table);
+        removed.extend(old.retire(&table));
         let drained = Box::pin(async move {
             for task in removed {
                 task.drained().await;

@@ -1,7 +1,9 @@
 //! All bounds of the proxy, and how clients share what is bounded.
 
+use ipnet::IpNet;
 use std::collections::HashMap;
-use std::net::{IpAddr, Ipv6Addr};
+use std::collections::hash_map::Entry;
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -24,6 +26,8 @@ pub struct Limits {
     pub stream_silence: Duration,
     /// For each attempt to reach a backend.
     pub connect: Duration,
+    /// For how long a task's machine may fail to acknowledge a small request that can't be repeated.
+    pub unacknowledged: Duration,
     /// For how long a request waits while no backend can be reached.
     pub hold: Duration,
 }
@@ -40,6 +44,7 @@ impl Default for Limits {
             answer: Duration::from_secs(300),
             stream_silence: Duration::from_secs(3600),
             connect: Duration::from_secs(2),
+            unacknowledged: Duration::from_secs(15),
             hold: Duration::from_secs(10),
         }
     }
@@ -47,6 +52,8 @@ impl Default for Limits {
 
 /// What an address may have when the proxy is half full.
 const MODEST: usize = 32;
+/// A /48 of IPv6 may have as much as so many addresses, up to a quarter of all.
+const ADDRESSES_PER_SITE: usize = 4;
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
@@ -56,55 +63,62 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 pub(crate) struct Places {
     total: usize,
     each: usize,
-    taken: Mutex<(usize, HashMap<IpAddr, usize>)>,
+    taken: Mutex<(usize, HashMap<IpNet, usize>)>,
 }
 
 /// Is given back when it is dropped.
 pub(crate) struct Place(Arc<Places>, Option<IpAddr>);
 
 impl Places {
+    /// An address gets `each`, but at most an eighth.
     pub(crate) fn new(total: usize, each: usize) -> Arc<Self> {
-        Arc::new(Self { total, each, taken: Mutex::default() })
+        Arc::new(Self { total, each: each.min(total / 8), taken: Mutex::default() })
     }
 
     /// A trusted proxy speaks for many, and gives no `address`.
     pub(crate) fn take(self: &Arc<Self>, address: Option<IpAddr>) -> Option<Place> {
-        let owner = address.map(owner);
-        let (all, owners) = &mut *lock(&self.taken);
-        if *all >= self.total {
+        let (all, counts) = &mut *lock(&self.taken);
+        let each = if *all < self.total / 2 { self.each } else { MODEST.min(self.each) };
+        let shares = [each, (each * ADDRESSES_PER_SITE).min(self.total / 4)];
+        let is_greedy = std::iter::zip(owners(address), shares)
+            .any(|(owner, most)| counts.get(&owner).is_some_and(|held| *held >= most));
+        if *all >= self.total || is_greedy {
             return None;
         }
-        if let Some(owner) = owner {
-            let most = if *all < self.total / 2 { self.each } else { MODEST.min(self.total / 8) };
-            let held = owners.entry(owner).or_default();
-            if *held >= most.max(1) {
-                return None;
-            }
-            *held += 1;
-        }
+        owners(address).for_each(|owner| *counts.entry(owner).or_default() += 1);
         *all += 1;
-        Some(Place(Arc::clone(self), owner))
+        Some(Place(Arc::clone(self), address))
     }
 }
 
-/// One customer has a whole /64.
-fn owner(address: IpAddr) -> IpAddr {
-    match address {
-        IpAddr::V4(_) => address,
-        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+/// What counts as one address: a customer has a whole /64.
+pub(crate) fn customer(address: IpAddr) -> IpNet {
+    IpNet::new_assert(address, if address.is_ipv4() { 32 } else { 64 }).trunc()
+}
+
+/// The customer, and then its /48, which anybody can get for nothing.
+fn owners(address: Option<IpAddr>) -> impl Iterator<Item = IpNet> {
+    let site = address.filter(IpAddr::is_ipv6).map(|it| IpNet::new_assert(it, 48).trunc());
+    address.map(customer).into_iter().chain(site)
+}
+
+impl Place {
+    /// For whom it is counted.
+    pub(crate) fn address(&self) -> Option<IpAddr> {
+        self.1
     }
 }
 
 impl Drop for Place {
     fn drop(&mut self) {
-        let (all, owners) = &mut *lock(&self.0.taken);
+        let (all, counts) = &mut *lock(&self.0.taken);
         *all -= 1;
-        if let Some(std::collections::hash_map::Entry::Occupied(mut held)) =
-            self.1.map(|it| owners.entry(it))
-        {
-            *held.get_mut() -= 1;
-            if *held.get() == 0 {
-                held.remove();
+        for owner in owners(self.1) {
+            if let Entry::Occupied(mut held) = counts.entry(owner) {
+                *held.get_mut() -= 1;
+                if *held.get() == 0 {
+                    held.remove();
+                }
             }
         }
     }
@@ -117,12 +131,21 @@ mod tests {
     #[test]
     fn greedy_addresses_leave_room_for_others() {
         let places = Places::new(1000, 1000);
-        let grab = |address: &str| -> Vec<_> {
-            std::iter::from_fn(|| places.take(address.parse().ok())).collect()
-        };
-        let held =
-            [grab("2001:db8::1"), grab("2001:db8::2"), grab("192.0.2.1"), grab("a trusted proxy")];
-        assert_eq!(held.each_ref().map(Vec::len), [500, 0, 32, 468]);
+        let mut held = Vec::new();
+        for (address, expected) in [
+            ("2001:db8::1", 125),
+            ("2001:db8::2", 0),
+            ("2001:db8:0:1::1", 125),
+            ("2001:db8:0:2::1", 0),
+            ("2001:db8:1::1", 125),
+            ("192.0.2.1", 125),
+            ("192.0.2.2", 32),
+            ("a trusted proxy", 468),
+        ] {
+            let before = held.len();
+            held.extend(std::iter::from_fn(|| places.take(address.parse().ok())));
+            assert_eq!(held.len() - before, expected, "{address}");
+        }
         drop(held);
         assert_eq!(*lock(&places.taken), (0, HashMap::new()));
     }

@@ -12,16 +12,17 @@ use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::task::{Context, Poll, Waker};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
 /// The most that is buffered for one direction of one request, and so the longest head.
 pub(crate) const BUFFER_BYTES: usize = 64 * 1024;
-/// A machine that does not acknowledge a request for so long is taken for dead, if the request can be repeated.
-const HASTE: Duration = Duration::from_secs(3);
+/// So much of a request fits into the buffer of the task's kernel. More may wait for a healthy task that reads slowly,
+/// and `TCP_USER_TIMEOUT` would count that wait too.
+const UNREAD_BYTES_MAX: usize = 32 * 1024;
 
 /// Starts the tasks of hyper's HTTP/2.
 #[derive(Clone, Copy)]
@@ -52,19 +53,29 @@ pub(crate) struct Link {
     pub(crate) kind: Kind,
     sender: Sender,
     driver: Option<Driver>,
-    is_hasty: Arc<AtomicBool>,
+    orders: Arc<Orders>,
+}
+
+/// What a [`Link`] tells its socket after hyper has taken it.
+#[derive(Default)]
+struct Orders {
+    /// Zero leaves it to the kernel.
+    patience_ms: AtomicU64,
+    /// Of the present request.
+    written_bytes: AtomicUsize,
+    closes_gently: AtomicBool,
 }
 
 impl Link {
     pub(crate) async fn connect(address: SocketAddr, kind: Kind) -> io::Result<Self> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
-        // A silent stream ends 25 s after its machine has died.
+        // A silent stream ends 24 s after its machine has died. Several probes fit into a shorter patience.
         let probes = TcpKeepalive::new().with_time(Duration::from_secs(10));
-        let probes = probes.with_interval(Duration::from_secs(5)).with_retries(3);
+        let probes = probes.with_interval(Duration::from_secs(2)).with_retries(7);
         SockRef::from(&stream).set_tcp_keepalive(&probes)?;
-        let is_hasty = Arc::new(AtomicBool::new(false));
-        let wire = TokioIo::new(Wire { stream, wanted: Arc::clone(&is_hasty), is_hasty: false });
+        let orders = Arc::new(Orders::default());
+        let wire = TokioIo::new(Wire { stream, orders: Arc::clone(&orders), patience_ms: 0 });
         let (sender, driver): (_, Option<Driver>) = if kind.is_http2 {
             let mut builder = http2::Builder::new(Spawner);
             builder
@@ -80,12 +91,18 @@ impl Link {
             let (sender, connection) = builder.handshake(wire).await.map_err(io::Error::other)?;
             (Sender::One(sender), Some(Box::pin(connection.with_upgrades())))
         };
-        Ok(Self { kind, sender, driver, is_hasty })
+        Ok(Self { kind, sender, driver, orders })
     }
 
-    /// Whether a short silence of the other machine ends the connection.
-    pub(crate) fn set_hasty(&self, is_hasty: bool) {
-        self.is_hasty.store(is_hasty, Relaxed);
+    /// For how long the other machine may acknowledge nothing. It holds while the request is small.
+    pub(crate) fn set_patience(&self, patience: Option<Duration>) {
+        self.orders.patience_ms.store(patience.unwrap_or_default().as_millis() as u64, Relaxed);
+    }
+
+    /// Until the next request, the connection ends in order. Otherwise it is reset, because an orderly close keeps our
+    /// port for a minute, and a client that cancels requests could use up all ports.
+    pub(crate) fn close_gently(&self) {
+        self.orders.closes_gently.store(true, Relaxed);
     }
 
     /// Moves bytes in both directions. Errors reach the response or its body.
@@ -105,6 +122,8 @@ impl Link {
     }
 
     pub(crate) async fn send(&mut self, request: Request<Upload>) -> Sent {
+        self.orders.closes_gently.store(false, Relaxed);
+        self.orders.written_bytes.store(0, Relaxed);
         match &mut self.sender {
             Sender::One(sender) => {
                 let response = sender.try_send_request(request);
@@ -124,21 +143,35 @@ impl Link {
     }
 }
 
-/// A socket that follows [`Link::set_hasty`] after hyper has taken it. Only a change costs a system call.
+/// A socket that follows its [`Orders`]. Only a change costs a system call.
 struct Wire {
     stream: TcpStream,
-    wanted: Arc<AtomicBool>,
-    is_hasty: bool,
+    orders: Arc<Orders>,
+    patience_ms: u64,
 }
 
 impl Wire {
-    fn stream(self: Pin<&mut Self>) -> io::Result<Pin<&mut TcpStream>> {
-        let wire = self.get_mut();
-        if wire.wanted.load(Relaxed) != wire.is_hasty {
-            wire.is_hasty = !wire.is_hasty;
-            SockRef::from(&wire.stream).set_tcp_user_timeout(wire.is_hasty.then_some(HASTE))?;
+    fn stream(&mut self) -> io::Result<Pin<&mut TcpStream>> {
+        let is_small = self.orders.written_bytes.load(Relaxed) <= UNREAD_BYTES_MAX;
+        let wanted = if is_small { self.orders.patience_ms.load(Relaxed) } else { 0 };
+        if std::mem::replace(&mut self.patience_ms, wanted) != wanted {
+            let patience = (wanted > 0).then(|| Duration::from_millis(wanted));
+            SockRef::from(&self.stream).set_tcp_user_timeout(patience)?;
         }
-        Ok(Pin::new(&mut wire.stream))
+        Ok(Pin::new(&mut self.stream))
+    }
+
+    fn wrote(&mut self, count: usize) -> io::Result<usize> {
+        self.orders.written_bytes.fetch_add(count, Relaxed);
+        self.stream().map(|_| count)
+    }
+}
+
+impl Drop for Wire {
+    fn drop(&mut self) {
+        if !self.orders.closes_gently.load(Relaxed) {
+            drop(SockRef::from(&self.stream).set_linger(Some(Duration::ZERO)));
+        }
     }
 }
 
@@ -148,7 +181,7 @@ impl AsyncRead for Wire {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.stream()?.poll_read(context, buffer)
+        self.get_mut().stream()?.poll_read(context, buffer)
     }
 }
 
@@ -158,7 +191,9 @@ impl AsyncWrite for Wire {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.stream()?.poll_write(context, bytes)
+        let wire = self.get_mut();
+        let count = ready!(wire.stream()?.poll_write(context, bytes))?;
+        Poll::Ready(wire.wrote(count))
     }
 
     fn poll_write_vectored(
@@ -166,7 +201,9 @@ impl AsyncWrite for Wire {
         context: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.stream()?.poll_write_vectored(context, parts)
+        let wire = self.get_mut();
+        let count = ready!(wire.stream()?.poll_write_vectored(context, parts))?;
+        Poll::Ready(wire.wrote(count))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -178,6 +215,10 @@ impl AsyncWrite for Wire {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.stream()?.poll_shutdown(context)
+        if !self.orders.closes_gently.load(Relaxed) {
+            // The reset follows. A task that answered an orderly end before it would leave our port taken.
+            return Poll::Ready(Ok(()));
+        }
+        self.get_mut().stream()?.poll_shutdown(context)
     }
 }

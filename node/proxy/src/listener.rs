@@ -97,7 +97,7 @@ impl Arrival {
             peer: Peer::new(address, is_tls),
             activity,
             is_stopping,
-            _place: place,
+            place,
         });
         drop(match is_http2 {
             true => shoal_spawn::spawn(serve_http2(connection, stream)),
@@ -145,7 +145,9 @@ impl hyper::service::Service<hyper::Request<Incoming>> for Handler {
         if connection.activity.is_abusive() {
             return Box::pin(std::future::ready(Err("too many cancelled requests")));
         }
-        let ticket = Ticket { open: connection.activity.begin(), _place: None, entry: None };
+        // It is taken before any work, since even a redirect holds memory until the client has read it.
+        let place = connection.shared.requests.take(connection.place.address());
+        let ticket = Ticket { open: connection.activity.begin(), place, entry: None };
         Box::pin(async move { Ok(request::handle(connection, request, ticket).await) })
     }
 }

@@ -1,32 +1,53 @@
 //! Basic authentication against the lines of `htpasswd`: bcrypt, `$apr1$` and `{SHA}`.
 
-use crate::limits::{Places, lock};
+use crate::limits::{Places, customer, lock};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hyper::StatusCode;
 use hyper::header::HeaderValue;
+use ipnet::IpNet;
 use md5::{Digest, Md5};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use subtle::ConstantTimeEq;
 use tokio::sync::Semaphore;
 
 const CREDENTIALS_BYTES_MAX: usize = 1024;
 /// A check at this cost takes a second or two, and each step doubles it.
 const BCRYPT_COST_MAX: u32 = 14;
+const QUEUE_PLACES: usize = 1024;
+const REQUESTS_PER_GATE_MAX: usize = 128;
 
-/// Hashes are slow on purpose. They are computed one at a time, so guessing takes at most one core, and one address
-/// can fill only a part of the queue.
+/// Hashes are slow on purpose. They are computed one at a time, so guessing takes at most one core.
 pub(crate) struct Checker {
+    /// The requests of an address pass its gate one by one, so it has at most one place in the queue.
+    gates: Mutex<HashMap<IpNet, Weak<Semaphore>>>,
     queue: Arc<Places>,
     turn: Arc<Semaphore>,
 }
 
 impl Default for Checker {
     fn default() -> Self {
-        Self { queue: Places::new(1024, 128), turn: Arc::new(Semaphore::new(1)) }
+        let queue = Places::new(QUEUE_PLACES, QUEUE_PLACES);
+        Self { gates: Mutex::default(), queue, turn: Arc::new(Semaphore::new(1)) }
+    }
+}
+
+impl Checker {
+    /// `None` if too many wait there.
+    fn gate(&self, client: IpAddr) -> Option<Arc<Semaphore>> {
+        let mut gates = lock(&self.gates);
+        if gates.len() == gates.capacity() {
+            gates.retain(|_, gate| gate.strong_count() > 0);
+            let used = gates.len();
+            gates.reserve(used);
+        }
+        let slot = gates.entry(customer(client)).or_default();
+        let gate = slot.upgrade().unwrap_or_else(|| Arc::new(Semaphore::new(1)));
+        *slot = Arc::downgrade(&gate);
+        (Arc::strong_count(&gate) <= REQUESTS_PER_GATE_MAX).then_some(gate)
     }
 }
 
@@ -35,7 +56,7 @@ pub(crate) struct Users(HashMap<String, User>);
 struct User {
     hash: String,
     /// A digest of the password that was last right, so that only the first request pays for the hash.
-    known: Mutex<Option<Vec<u8>>>,
+    known: Arc<Mutex<Option<Vec<u8>>>>,
 }
 
 impl Users {
@@ -47,7 +68,7 @@ impl Users {
             match (fields.next(), fields.next()) {
                 _ if line.is_empty() || line.starts_with('#') => {}
                 (Some(name), Some(hash)) if is_usable(hash) => {
-                    users.insert(name.to_owned(), User { hash: hash.to_owned(), known: Mutex::default() });
+                    users.insert(name.to_owned(), User { hash: hash.to_owned(), known: Arc::default() });
                 }
                 _ => problems.push(format!(
                     "line {} of its users is ignored: write it with `htpasswd -B`, at a cost of at most {BCRYPT_COST_MAX}",
@@ -71,25 +92,25 @@ impl Users {
         // An unknown name takes as long as a wrong password.
         let hash = user.or(self.0.values().next()).ok_or(StatusCode::UNAUTHORIZED)?.hash.clone();
         let proof = digest(&SHA256, &[hash.as_bytes(), &password].concat()).as_ref().to_vec();
-        let is_known = || {
-            user.is_some_and(|user| {
-                lock(&user.known).as_ref().is_some_and(|known| known.ct_eq(&proof).into())
-            })
-        };
-        if is_known() {
+        // Whoever may not wait for a hash learns nothing from `known` either. Otherwise guesses would cost nothing.
+        let gate = checker.gate(client).ok_or(StatusCode::TOO_MANY_REQUESTS)?;
+        let passage = gate.acquire_owned().await;
+        let place = checker.queue.take(Some(client)).ok_or(StatusCode::TOO_MANY_REQUESTS)?;
+        let known = user.map(|user| Arc::clone(&user.known));
+        if known.as_ref().is_some_and(|known| {
+            lock(known).as_ref().is_some_and(|known| known.ct_eq(&proof).into())
+        }) {
             return Ok(name);
         }
-        let _place = checker.queue.take(Some(client)).ok_or(StatusCode::TOO_MANY_REQUESTS)?;
-        let turn = Arc::clone(&checker.turn).acquire_owned().await;
-        if is_known() {
-            return Ok(name);
-        }
-        // The turn ends with the work, even if the client has left by then.
-        let checked = shoal_spawn::spawn_blocking(move || (verify(&password, &hash), turn)).await;
-        let user =
-            user.filter(|_| matches!(checked, Ok((true, _)))).ok_or(StatusCode::UNAUTHORIZED)?;
-        *lock(&user.known) = Some(proof);
-        Ok(name)
+        let turn = Arc::clone(&checker.turn);
+        // The gate stays shut even if the client leaves, since the lack of a quick answer has told it enough.
+        let checking = shoal_spawn::spawn(async move {
+            let _held = (place, passage, turn.acquire_owned().await);
+            let checked = shoal_spawn::spawn_blocking(move || verify(&password, &hash)).await;
+            let known = known.filter(|_| matches!(checked, Ok(true)));
+            known.map(|known| *lock(&known) = Some(proof)).is_some()
+        });
+        matches!(checking.await, Ok(true)).then_some(name).ok_or(StatusCode::UNAUTHORIZED)
     }
 }
 
@@ -154,6 +175,7 @@ fn apr1(password: &[u8], salt: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::headers::text;
 
     #[tokio::test]
     async fn each_kind_of_hash_admits_only_its_password() {
@@ -177,5 +199,32 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[tokio::test]
+    async fn a_remembered_password_cannot_be_guessed_faster_than_its_hash() {
+        use std::task::{Context, Poll, Waker};
+        let users = Users::parse("b:{SHA}qUqP5cyxm6YcTAhz05Hph5gvu9M=", &mut Vec::new());
+        let checker = Checker::default();
+        let [right, wrong] =
+            ["b:test", "b:wrong"].map(|pair| text(format!("Basic {}", STANDARD.encode(pair))));
+        let login = |header, client: u8| {
+            Box::pin(users.admit(Some(header), [192, 0, 2, client].into(), &checker))
+        };
+        let mut context = Context::from_waker(Waker::noop());
+        let mut at_once = |header, client| login(header, client).as_mut().poll(&mut context);
+        assert!(login(&right, 1).await.is_ok());
+
+        let turn = checker.turn.acquire().await;
+        assert!(at_once(&wrong, 2).is_pending());
+        assert!(at_once(&right, 2).is_pending(), "the guess that was given up still counts");
+        assert_eq!(at_once(&right, 1), Poll::Ready(Ok("b".to_owned())));
+        let full: Vec<_> = std::iter::from_fn(|| checker.queue.take(None)).collect();
+        assert_eq!(full.len(), QUEUE_PLACES - 1);
+        for header in [&right, &wrong] {
+            assert_eq!(at_once(header, 3), Poll::Ready(Err(StatusCode::TOO_MANY_REQUESTS)));
+        }
+        drop((turn, full));
+        assert!(login(&right, 2).await.is_ok());
     }
 }

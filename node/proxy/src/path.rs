@@ -47,6 +47,21 @@ pub fn loosely(path: &str) -> String {
     loose
 }
 
+/// Whether a parameter has something that only some backends take for `/`. Those that drop parameters before they
+/// decode then see other segments than [`loosely`] does.
+pub(crate) fn has_unclear_parameter(path: &str) -> bool {
+    path.split('/').any(|segment| {
+        let decoded = decode(segment, |byte| byte.is_ascii()).unwrap_or_default();
+        decoded.split_once(';').is_some_and(|(_, parameter)| parameter.contains(['/', '\\']))
+    })
+}
+
+/// The normal path that is left without `prefix`. What is left of a partial segment may be `..`.
+pub fn without_prefix(path: &str, prefix: &str) -> Option<String> {
+    let rest = path.strip_prefix(prefix)?;
+    normalize(&format!("/{}", rest.strip_prefix('/').unwrap_or(rest))).map(Cow::into_owned)
+}
+
 /// Whether `path` is `prefix` or lies below it. A prefix ends with a whole segment, and has no final `/`.
 pub fn is_below(path: &str, prefix: &str) -> bool {
     path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))

@@ -20,7 +20,8 @@ pub(crate) enum Content {
 /// What lasts from a request's head to the end of its response.
 pub(crate) struct Ticket {
     pub(crate) open: Open,
-    pub(crate) _place: Option<Place>,
+    /// A request that finds none is refused.
+    pub(crate) place: Option<Place>,
     pub(crate) entry: Option<Box<Entry>>,
 }
 

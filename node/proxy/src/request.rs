@@ -3,7 +3,6 @@
 use crate::access_log::Entry;
 use crate::exchange::Exchange;
 use crate::headers::{self, Client, is_in, text};
-use crate::link::Kind;
 use crate::reply::{self, Content, Reply, Ticket};
 use crate::router::{Found, host_name};
 use crate::shared::Connection;
@@ -77,6 +76,9 @@ fn direct(
     let table = shared.table();
     let log = shared.log.as_ref().filter(|_| table.settings.access_log);
     ticket.entry = log.map(|log| Entry::new(request, peer.address, log));
+    if ticket.place.is_none() {
+        return Err(StatusCode::TOO_MANY_REQUESTS);
+    }
     if request.method() == Method::CONNECT {
         return Err(StatusCode::METHOD_NOT_ALLOWED);
     }
@@ -159,9 +161,12 @@ impl Passage<'_> {
         if let Some(redirect) = self.redirect(&head) {
             return Ok(redirect);
         }
-        ticket._place = Some(
-            shared.requests.take(Some(self.client.address)).ok_or(StatusCode::TOO_MANY_REQUESTS)?,
-        );
+        // Only now it is known for whom a trusted proxy speaks.
+        if self.connection.place.address() != Some(self.client.address) {
+            ticket.place = None;
+            let place = shared.requests.take(Some(self.client.address));
+            ticket.place = Some(place.ok_or(StatusCode::TOO_MANY_REQUESTS)?);
+        }
         if self.route.users.is_some() || options.forward_auth.is_some() {
             // Boxed, so that requests without a login have a small future.
             if let Some(refusal) = Box::pin(self.authenticate(&mut head, ticket)).await? {
@@ -171,10 +176,11 @@ impl Passage<'_> {
         let cookie = options.sticky_cookie.as_deref();
         let sticky =
             cookie.and_then(|name| headers::cookie(&head.headers, name)).map(<[u8]>::to_vec);
-        let (request, kind) = self.outgoing(head, body, wish.as_ref())?;
+        let (request, is_http2) = self.outgoing(head, body, wish.as_ref())?;
         let exchange = Exchange {
-            service: &self.route.service,
-            kind,
+            target: self.route.target(),
+            present_target: &|| Some(shared.table().successor(self.route)?.target()),
+            is_http2,
             sticky: sticky.as_deref(),
             limits: &shared.limits,
         };
@@ -182,15 +188,7 @@ impl Passage<'_> {
         if let Some(entry) = &mut ticket.entry {
             entry.line.task = Some(lease.task.id);
         }
-        let token = &lease.task.token;
-        let secure = if self.client.is_secure { "; Secure" } else { "" };
-        let cookie = cookie.filter(|_| sticky.as_deref() != Some(token.as_bytes()));
-        let cookie = cookie.map(|name| {
-            text(format!(
-                "{name}={token}; Path={}; HttpOnly; SameSite=Lax{secure}",
-                self.route.key.path.as_str()
-            ))
-        });
+        let cookie = self.sticky_cookie(sticky.as_deref(), &lease.task.token);
         let mut response = match wish {
             Some(wish) if response.status() == StatusCode::SWITCHING_PROTOCOLS => {
                 Box::pin(wish.grant(response, lease, self.connection)).await?
@@ -205,6 +203,15 @@ impl Passage<'_> {
             response.headers_mut().append(header::SET_COOKIE, cookie);
         }
         Ok(response)
+    }
+
+    /// `None` if the route has no such cookie, or the client has `sent` the right one.
+    fn sticky_cookie(&self, sent: Option<&[u8]>, token: &str) -> Option<HeaderValue> {
+        let name = self.route.source.options.sticky_cookie.as_deref()?;
+        let path = self.route.key.path.as_str();
+        let secure = if self.client.is_secure { "; Secure" } else { "" };
+        (sent != Some(token.as_bytes()))
+            .then(|| text(format!("{name}={token}; Path={path}; HttpOnly; SameSite=Lax{secure}")))
     }
 
     fn redirect(&self, head: &Parts) -> Option<Response<Content>> {
@@ -247,16 +254,17 @@ impl Passage<'_> {
             return Ok(None);
         }
         let authority = self.route.authority.as_ref().ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
-        forward_auth::ask(authority, head, &shared.limits).await
+        let present = || Some(shared.table().successor(self.route)?.authority.as_ref()?.target());
+        forward_auth::ask(authority, &present, head, &shared.limits).await
     }
 
-    /// The request as the task gets it. Its framing follows from the body alone.
+    /// The request as the task gets it, and whether by HTTP/2. Its framing follows from the body alone.
     fn outgoing(
         &self,
         mut head: Parts,
         body: Incoming,
         wish: Option<&Wish>,
-    ) -> Result<(Request<Upload>, Kind), StatusCode> {
+    ) -> Result<(Request<Upload>, bool), StatusCode> {
         let (options, limits) = (&self.route.source.options, &self.connection.shared.limits);
         let (length, bytes_max) =
             (body.size_hint().exact(), options.body_bytes_max.unwrap_or(u64::MAX));
@@ -265,11 +273,8 @@ impl Passage<'_> {
         }
         if options.strip_prefix && !self.route.key.path.is_root() {
             let prefix = self.route.key.path.as_str();
-            let rest = head.uri.path().strip_prefix(prefix).unwrap_or_default();
-            let rest = format!("/{}", rest.strip_prefix('/').unwrap_or(rest));
-            // What is left of a partial segment may be `..`.
-            head.uri =
-                with_path(&head.uri, &path::normalize(&rest).ok_or(StatusCode::BAD_REQUEST)?)?;
+            let rest = path::without_prefix(head.uri.path(), prefix);
+            head.uri = with_path(&head.uri, &rest.ok_or(StatusCode::BAD_REQUEST)?)?;
             head.headers.insert(headers::PREFIX, text(prefix.to_owned()));
         }
         let content_type =
@@ -306,6 +311,6 @@ impl Passage<'_> {
         head.version = Version::HTTP_11;
         head.extensions.clear();
         let body = Upload::new(body, rules, &self.connection.activity);
-        Ok((Request::from_parts(head, body), Kind { port: self.route.source.port, is_http2 }))
+        Ok((Request::from_parts(head, body), is_http2))
     }
 }

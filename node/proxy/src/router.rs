@@ -1,6 +1,6 @@
 //! From a host and a path to a route. Pure, and as fast with thousands of hosts as with one.
 
-use crate::path::{is_below, loosely};
+use crate::path::{has_unclear_parameter, is_below, loosely, without_prefix};
 use std::borrow::Cow;
 use std::collections::HashMap;
 
@@ -56,7 +56,7 @@ pub struct Router<T>(Hosts<Vec<Entry<T>>>);
 
 struct Entry<T> {
     prefix: String,
-    is_partial: bool,
+    matching: Matching,
     /// The prefix as a lenient backend reads it, if the route keeps somebody out.
     guarded: Option<String>,
     route: T,
@@ -69,6 +69,8 @@ pub struct Matching {
     pub is_guarded: bool,
     /// The prefix may end within a segment.
     pub is_partial: bool,
+    /// The task sees the path without the prefix.
+    pub is_stripped: bool,
 }
 
 /// What a [`Router`] finds.
@@ -93,23 +95,42 @@ impl<T> Router<T> {
         let entries = self.0.entry(host).or_default();
         let at = entries.partition_point(|entry| entry.prefix.len() >= prefix.len());
         let guarded = matching.is_guarded.then(|| loosely(&prefix));
-        entries.insert(at, Entry { prefix, is_partial: matching.is_partial, guarded, route });
+        entries.insert(at, Entry { prefix, matching, guarded, route });
     }
 
     /// Takes the results of [`host_name`] and [`normalize`](crate::path::normalize).
     pub fn find(&self, host: &str, path: &str) -> Found<&T> {
-        let mut loose = None;
+        let entry = match self.first(host, path) {
+            Found::Route(entry) => entry,
+            Found::Nothing => return Found::Nothing,
+            Found::Ambiguous => return Found::Ambiguous,
+        };
+        // Without `/api`, a task can't tell `/apiadmin` from `/api/admin`, which may have a route of its own.
+        if entry.matching.is_stripped && !is_below(path, &entry.prefix) {
+            let twin = without_prefix(path, &entry.prefix)
+                .map(|rest| self.first(host, &format!("{}{rest}", entry.prefix)));
+            if !matches!(twin, Some(Found::Route(twin)) if std::ptr::eq(twin, entry)) {
+                return Found::Ambiguous;
+            }
+        }
+        Found::Route(&entry.route)
+    }
+
+    fn first(&self, host: &str, path: &str) -> Found<&Entry<T>> {
+        let mut reading = None;
         for entry in self.0.matching(host).flatten() {
             let covers = |path: &str, prefix: &str| {
-                is_below(path, prefix) || entry.is_partial && path.starts_with(prefix)
+                is_below(path, prefix) || entry.matching.is_partial && path.starts_with(prefix)
             };
             if covers(path, &entry.prefix) {
-                return Found::Route(&entry.route);
+                return Found::Route(entry);
             }
-            if let Some(guarded) = &entry.guarded
-                && covers(loose.get_or_insert_with(|| loosely(path)).as_str(), guarded)
-            {
-                return Found::Ambiguous;
+            if let Some(guarded) = &entry.guarded {
+                let (loose, is_unclear) =
+                    reading.get_or_insert_with(|| (loosely(path), has_unclear_parameter(path)));
+                if *is_unclear || covers(loose.as_str(), guarded) {
+                    return Found::Ambiguous;
+                }
             }
         }
         Found::Nothing
@@ -139,6 +160,11 @@ mod tests {
             ("shop.test", "/ADMIN/x", Found::Ambiguous),
             ("shop.test", "/admin;x/y", Found::Ambiguous),
             ("shop.test", "/admin%2Fy", Found::Ambiguous),
+            ("shop.test", "/;%2Fx/admin", Found::Ambiguous),
+            ("shop.test", "/;%5cx/admin", Found::Ambiguous),
+            ("shop.test", "/%3B\\x/admin", Found::Ambiguous),
+            ("shop.test", "/a%2Fb;c/d", Found::Route(&"shop")),
+            ("api.test", "/v1/a;b=%2F", Found::Route(&"v1")),
             ("shop.test", "/old.php", Found::Route(&"old")),
             ("api.test", "/v1/x", Found::Route(&"v1")),
             ("api.test", "/V1", Found::Route(&"any")),
@@ -147,6 +173,18 @@ mod tests {
         ] {
             assert_eq!(router.find(host, path), expected, "{host}{path}");
         }
+    }
+
+    #[test]
+    fn what_is_left_of_a_partial_segment_passes_no_guard() {
+        let (mut router, open) = (Router::default(), Matching::default());
+        let stripped = Matching { is_partial: true, is_stripped: true, ..open };
+        router.insert("shop.test", "/api", stripped, "api");
+        router.insert("shop.test", "/api/admin", Matching { is_guarded: true, ..open }, "admin");
+        for path in ["/apiadmin", "/apiADMIN/x", "/api../admin", "/api./admin", "/api;x/admin"] {
+            assert_eq!(router.find("shop.test", path), Found::Ambiguous, "{path}");
+        }
+        assert_eq!(router.find("shop.test", "/apiother"), Found::Route(&"api"));
     }
 
     #[test]

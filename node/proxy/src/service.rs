@@ -15,6 +15,12 @@ pub(crate) struct Service {
     turns: [AtomicUsize; 2],
 }
 
+/// Where a request is sent.
+pub(crate) struct Target {
+    pub(crate) service: Arc<Service>,
+    pub(crate) port: u16,
+}
+
 #[derive(Default)]
 struct Members {
     source: Backends,
@@ -58,15 +64,20 @@ impl Service {
     }
 
     /// Chooses the task of the `sticky` token, or else the less busy of the next two in turn. Tasks that were `tried`
-    /// are left out, and those that could not be reached lately come last.
-    pub(crate) fn choose(&self, sticky: Option<&[u8]>, tried: &[Arc<Task>]) -> Option<Lease> {
+    /// are left out, and those that could not be reached at `port` lately come last.
+    pub(crate) fn choose(
+        &self,
+        port: u16,
+        sticky: Option<&[u8]>,
+        tried: &[Arc<Task>],
+    ) -> Option<Lease> {
         // The lease is taken while this is borrowed, so whoever removes the task sees it.
         let members = self.members.borrow();
         let is_new = |task: &&Arc<Task>| !tried.iter().any(|other| Arc::ptr_eq(task, other));
         let all = || members.groups.iter().flatten().filter(is_new);
         if let Some(token) = sticky
             && let Some(task) =
-                all().find(|task| task.token.as_bytes() == token && !task.is_avoided())
+                all().find(|task| task.token.as_bytes() == token && !task.is_avoided(port))
         {
             return Some(task.lease());
         }
@@ -77,7 +88,7 @@ impl Service {
             let (before, after) =
                 tasks.split_at(self.turns[group].fetch_add(1, Relaxed).checked_rem(tasks.len())?);
             let usable =
-                after.iter().chain(before).filter(is_new).filter(|task| !task.is_avoided());
+                after.iter().chain(before).filter(is_new).filter(|task| !task.is_avoided(port));
             usable.take(2).min_by_key(|task| task.active())
         };
         let chosen = in_group(usize::from(first)).or_else(|| in_group(usize::from(!first)));
@@ -104,7 +115,7 @@ mod tests {
 
     fn shares(service: &Service, sticky: Option<&[u8]>) -> [usize; 3] {
         let chosen: Vec<_> =
-            (0..100).map(|_| service.choose(sticky, &[]).unwrap().task.id).collect();
+            (0..100).map(|_| service.choose(80, sticky, &[]).unwrap().task.id).collect();
         [0, 1, 2].map(|id| chosen.iter().filter(|it| **it == TaskId::from_bits(id)).count())
     }
 
@@ -119,18 +130,26 @@ mod tests {
         let busy = tasks[0].lease();
         assert_eq!(shares(&service, None), [0, 90, 10]);
         drop(busy);
-        tasks[1].avoid(Duration::from_secs(600));
-        tasks[2].avoid(Duration::from_secs(600));
+        tasks[1].avoid(80, Duration::from_secs(600));
+        tasks[2].avoid(80, Duration::from_secs(600));
         assert_eq!(shares(&service, sticky), [100, 0, 0]);
-        assert_eq!(service.choose(None, &tasks[..2]).unwrap().task.id, tasks[2].id);
-        assert!(service.choose(None, &tasks).is_none());
+        assert_eq!(service.choose(80, None, &tasks[..2]).unwrap().task.id, tasks[2].id);
+        assert!(service.choose(80, None, &tasks).is_none());
+    }
+
+    #[test]
+    fn a_closed_port_does_not_turn_requests_away_from_another() {
+        let service = Service::default();
+        service.update(&backends(&[0, 1]));
+        service.tasks()[0].avoid(81, Duration::from_secs(600));
+        assert!(shares(&service, None)[0] >= 45);
     }
 
     #[tokio::test]
     async fn a_removed_task_is_drained_when_its_last_request_ends() {
         let service = Service::default();
         service.update(&backends(&[0]));
-        let lease = service.choose(None, &[]).unwrap();
+        let lease = service.choose(80, None, &[]).unwrap();
         let removed = service.update(&backends(&[1]));
         assert_eq!(shares(&service, None), [0, 100, 0]);
         let mut drained = std::pin::pin!(removed[0].drained());

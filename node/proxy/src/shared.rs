@@ -32,5 +32,5 @@ pub(crate) struct Connection {
     pub(crate) peer: Peer,
     pub(crate) activity: Arc<Activity>,
     pub(crate) is_stopping: watch::Receiver<bool>,
-    pub(crate) _place: Place,
+    pub(crate) place: Place,
 }

@@ -3,7 +3,7 @@
 use crate::limits::lock;
 use crate::password::Users;
 use crate::router::{Matching, Router};
-use crate::service::Service;
+use crate::service::{Service, Target};
 use crate::task::Task;
 use hyper::header::{self, HeaderName, HeaderValue};
 use hyper::{StatusCode, Uri};
@@ -48,7 +48,7 @@ pub(crate) struct Authority {
 }
 
 impl Table {
-    /// The table after this one. Services that both have change at once. Also returns the tasks that have left.
+    /// The table after this one. Services that both have change at once. Also returns the tasks that have left them.
     pub(crate) fn next(
         &self,
         state: &IngressState,
@@ -78,7 +78,11 @@ impl Table {
             let is_guarded = route.users.is_some()
                 || options.forward_auth.is_some()
                 || !options.allow.is_empty();
-            let matching = Matching { is_guarded, is_partial: options.partial_segment };
+            let matching = Matching {
+                is_guarded,
+                is_partial: options.partial_segment,
+                is_stripped: options.strip_prefix,
+            };
             next.router.insert(key.host.as_str(), key.path.as_str(), matching, Arc::clone(&route));
             next.routes.insert(key.clone(), route);
         }
@@ -86,10 +90,21 @@ impl Table {
         for (id, service) in &next.services {
             removed.extend(service.update(state.services.get(id).unwrap_or(&none)));
         }
-        for (_, service) in self.services.iter().filter(|(id, _)| !next.services.contains_key(id)) {
-            removed.extend(service.update(&none));
-        }
         (next, removed)
+    }
+
+    /// Empties the services that `next` lacks, and returns their tasks. `next` must be in force already, so that
+    /// requests find where their routes have gone.
+    pub(crate) fn retire(&self, next: &Self) -> Vec<Arc<Task>> {
+        let gone = self.services.iter().filter(|(id, _)| !next.services.contains_key(id));
+        gone.flat_map(|(_, service)| service.update(&Backends::default())).collect()
+    }
+
+    /// What has become of a route of an earlier table. A request that passed other guards must not follow it.
+    pub(crate) fn successor(&self, old: &Route) -> Option<Arc<Route>> {
+        let new = self.routes.get(&old.key)?;
+        (new.source.options == old.source.options && new.source.htpasswd == old.source.htpasswd)
+            .then(|| Arc::clone(new))
     }
 
     fn route(
@@ -156,7 +171,17 @@ fn is_framing(name: &HeaderName) -> bool {
         .contains(name)
 }
 
+impl Authority {
+    pub(crate) fn target(&self) -> Target {
+        Target { service: Arc::clone(&self.service), port: self.port }
+    }
+}
+
 impl Route {
+    pub(crate) fn target(&self) -> Target {
+        Target { service: Arc::clone(&self.service), port: self.source.port }
+    }
+
     pub(crate) fn count(&self, status: StatusCode, time: Duration) {
         let micros = time.as_micros() as u64;
         let mut counters = lock(&self.counters);

@@ -4,6 +4,7 @@ use crate::limits::lock;
 use crate::link::{Kind, Link};
 use shoal_model::TaskId;
 use shoal_model::ingress::{Backend, TaskCounters};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
@@ -35,7 +36,8 @@ struct Pool {
     /// The one that was used last comes last.
     idle: Vec<(Instant, Link)>,
     is_swept: bool,
-    avoided_until: Option<Instant>,
+    /// By port, since one that is closed says nothing about the others.
+    avoided_until: BTreeMap<u16, Instant>,
 }
 
 impl Task {
@@ -73,15 +75,16 @@ impl Task {
         TaskCounters { requests: self.requests.load(Relaxed), errors: self.errors.load(Relaxed) }
     }
 
-    /// Other tasks are preferred for that long.
-    pub(crate) fn avoid(&self, time: Duration) {
-        let mut pool = lock(&self.pool);
-        pool.avoided_until = Some(Instant::now() + time);
-        pool.idle.clear();
+    /// Other tasks are preferred at this port for that long.
+    pub(crate) fn avoid(&self, port: u16, time: Duration) {
+        let (mut pool, now) = (lock(&self.pool), Instant::now());
+        pool.avoided_until.retain(|_, until| now < *until);
+        pool.avoided_until.insert(port, now + time);
+        pool.idle.retain(|(_, link)| link.kind.port != port);
     }
 
-    pub(crate) fn is_avoided(&self) -> bool {
-        lock(&self.pool).avoided_until.is_some_and(|until| Instant::now() < until)
+    pub(crate) fn is_avoided(&self, port: u16) -> bool {
+        lock(&self.pool).avoided_until.get(&port).is_some_and(|until| Instant::now() < *until)
     }
 
     /// Closes the idle connections, since many servers wait for them when they stop.
@@ -124,7 +127,7 @@ impl Task {
 pub(crate) struct Lease {
     pub(crate) task: Arc<Task>,
     pub(crate) link: Option<Link>,
-    /// The connection is closed in any case.
+    /// The connection is reset in any case.
     pub(crate) is_spoiled: bool,
 }
 
@@ -156,6 +159,7 @@ impl Drop for Lease {
             && !self.is_spoiled
             && link.is_reusable()
         {
+            link.close_gently();
             let mut pool = lock(&task.pool);
             if pool.idle.len() < IDLE_LINKS_MAX && !task.is_removed.load(SeqCst) {
                 pool.idle.push((Instant::now(), link));

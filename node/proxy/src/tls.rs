@@ -3,7 +3,7 @@
 use crate::limits::lock;
 use crate::router::{Hosts, host_name};
 use rustls::ServerConfig;
-use rustls::crypto::ring::{Ticketer, default_provider};
+use rustls::crypto::{CryptoProvider, ring::Ticketer};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
@@ -47,16 +47,25 @@ impl Certificates {
     }
 
     pub(crate) fn server_config(self: &Arc<Self>) -> Result<ServerConfig, rustls::Error> {
-        let builder = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+        let builder = ServerConfig::builder_with_provider(Arc::new(provider()))
             .with_safe_default_protocol_versions()?;
         let mut config = builder
             .with_no_client_auth()
             .with_cert_resolver(Arc::clone(self) as Arc<dyn ResolvesServerCert>);
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), b"http/1.0".to_vec()];
+        config.ignore_client_order = true;
         config.ticketer = Ticketer::new()?;
         config.send_tls13_tickets = 1;
         Ok(config)
     }
+}
+
+#[expect(
+    deprecated,
+    reason = "ring lacks post-quantum key exchange; it is the only provider that we link"
+)]
+fn provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
 }
 
 fn load(site: &SiteCertificate) -> Result<CertifiedKey, Box<dyn std::error::Error>> {
@@ -64,7 +73,7 @@ fn load(site: &SiteCertificate) -> Result<CertifiedKey, Box<dyn std::error::Erro
     // The parser's message may quote the key.
     let key = PrivateKeyDer::from_pem_slice(site.key.0.as_bytes())
         .map_err(|_| "its key is not in PEM")?;
-    Ok(CertifiedKey::from_der(chain, key, &default_provider())?)
+    Ok(CertifiedKey::from_der(chain, key, &provider())?)
 }
 
 impl ResolvesServerCert for Certificates {

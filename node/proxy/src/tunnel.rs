@@ -47,6 +47,7 @@ impl Wish {
         let link =
             lease.link.take().filter(|_| has_item(response.headers(), header::UPGRADE, wanted));
         let mut link = link.ok_or(StatusCode::BAD_GATEWAY)?;
+        link.close_gently();
         let backend = link
             .driving(hyper::upgrade::on(&mut response))
             .await

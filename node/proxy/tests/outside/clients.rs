@@ -48,7 +48,13 @@ fn h2spec_passes_at_least_as_many_cases_as_with_caddy() {
 #[ignore = "needs testssl.sh, and takes minutes"]
 fn testssl_finds_nothing_above_low() {
     let (mut site, tasks) = Site::echoing();
-    site.route("shop.test", tasks.port, |_| {});
+    // These headers are the choice of a route's owner, and testssl counts their lack against the server.
+    site.route("shop.test", tasks.port, |route| {
+        let pairs =
+            [("Strict-Transport-Security", "max-age=31536000"), ("X-Frame-Options", "DENY")];
+        route.options.response_headers =
+            pairs.map(|(name, value)| (name.into(), value.into())).into();
+    });
     let line = "testssl --quiet --color 0 --warnings off --nodns none --ip 127.0.0.1 --csvfile found.csv \
         --protocols --std --pfs --server-preference --headers --vulnerable shop.test:$PORT";
     let text = output(&site, line);

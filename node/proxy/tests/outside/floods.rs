@@ -124,3 +124,16 @@ fn one_address_does_not_take_all_requests() {
     assert_eq!(refusals.take(20).count(), 20);
     site.assert_serves_others();
 }
+
+#[test]
+fn a_request_needs_a_place_even_if_it_reaches_no_task() {
+    let tasks = waiting();
+    let site = Site::with_args(tasks.port, &["places=64"]);
+    let mut frames = Frames::open(&site, 1);
+    frames
+        .0
+        .send((0..8).flat_map(|at| open(at * 2 + 1, END_HEADERS | END_STREAM)).collect::<Vec<_>>());
+    until("the address has its eighth", || tasks.heads().len() == 8);
+    let redirected = |client| Wire::new(tcp(client, site.http)).ask(get("/")).status();
+    assert_eq!([redirected(1), redirected(2)], [429, 308]);
+}

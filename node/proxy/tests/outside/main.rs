@@ -8,6 +8,7 @@ mod clients;
 mod floods;
 mod frames;
 mod grpc;
+mod links;
 mod options;
 mod process;
 mod site;

@@ -71,6 +71,20 @@ fn a_prefix_is_stripped() {
 }
 
 #[test]
+fn a_stripped_part_of_a_segment_passes_no_guard() {
+    let (mut site, tasks) = Site::echoing();
+    site.route("shop.test/api", tasks.port, |route| {
+        (route.options.strip_prefix, route.options.partial_segment) = (true, true);
+    });
+    site.route("shop.test/api/admin", tasks.port, |route| {
+        route.htpasswd = Some(Redacted(String::new()))
+    });
+    let paths = ["/api/admin", "/apiadmin", "/api/;%2Fx/admin", "/apiother"];
+    assert_eq!(paths.map(|path| site.ask(get(path)).status()), [401, 400, 400, 200]);
+    assert_eq!(tasks.targets(), ["/other"]);
+}
+
+#[test]
 fn a_host_is_redirected_to_another() {
     let (mut site, tasks) = Site::echoing();
     site.route("other.test", tasks.port, |route| route.options.redirect = "shop.test".parse().ok());
@@ -183,6 +197,10 @@ fn forward_authentication_decides_and_its_headers_cannot_be_forged() {
     assert_eq!(question.line, "GET /verify?a HTTP/1.1");
     let asked = ["x-forwarded-method", "x-forwarded-host", "x-forwarded-uri"];
     assert_eq!(asked.map(|name| question.get(name).unwrap()), ["POST", "shop.test", "/a?b"]);
+    site.ask(get("/").replace("shop.test", "SHOP.test.:8443"));
+    let question = guard.last();
+    let asked = ["x-forwarded-host", "x-forwarded-port"].map(|name| question.get(name).unwrap());
+    assert_eq!(asked, ["shop.test", "443"]);
     site.change(|state| state.routes.values_mut().for_each(|route| route.auth_service_id = None));
     assert_eq!(ask(&site, "ann").status(), 503);
 }
@@ -280,4 +298,27 @@ fn a_request_is_held_until_a_task_is_ready_but_not_for_ever() {
     site.ready(tasks.port, &[2]);
     until("the request has reached the task", || !tasks.heads().is_empty());
     assert_eq!(held.message().unwrap().body, "/pay");
+}
+
+#[test]
+fn a_held_request_follows_its_route_unless_the_guards_change() {
+    let (old, new) = (Tasks::start(echo), Tasks::start(echo));
+    let mut site = Site::impatient(old.port);
+    site.route("shop.test/closed", old.port, |_| {});
+    site.route("shop.test/other", new.port, |_| {});
+    site.ready(old.port, &[]);
+    let held = ["/", "/closed"].map(|path| {
+        let mut wire = site.connect();
+        wire.send(request("POST", path, "Content-Length: 3\r\n") + "pay");
+        wire
+    });
+    // A whole later exchange gives the proxy the time to read the requests.
+    assert_eq!(site.ask(get("/other")).status(), 200);
+    site.route("shop.test", new.port, |_| {});
+    site.route("shop.test/closed", new.port, |route| {
+        route.htpasswd = Some(Redacted(String::new()))
+    });
+    let [moved, closed] = held.map(|mut wire| wire.message().unwrap());
+    assert_eq!(moved.body, "/pay");
+    assert!([503, 401].contains(&closed.status()), "{closed:?}");
 }

@@ -1,14 +1,14 @@
 //! The proxy's choice of a route. An input is a host and a path.
 
 use super::target::{Target, first_parts, joined};
-use shoal_proxy::path::normalize;
+use shoal_proxy::path::{normalize, without_prefix};
 use shoal_proxy::router::{Found, Matching, Router, host_name};
 
 pub(super) const TARGET: Target = Target {
     name: "routing",
     run,
     seeds,
-    words: "\n~~~\n shop.test :443 /admin /open /.. /. // %2e %2F %5c %25 %3b %61 ; \\",
+    words: "\n~~~\n shop.test :443 /admin /api /open /.. /. // %2e %2F %5c %25 %3b %61 ; \\",
 };
 
 fn run(input: &[u8]) {
@@ -21,7 +21,10 @@ fn run(input: &[u8]) {
     for (host, prefix) in [("shop.test", "/"), ("shop.test", "/open"), ("*.test", "/")] {
         router.insert(host, prefix, Matching::default(), (host, prefix));
     }
-    let guarded = Matching { is_guarded: true, is_partial: false };
+    let guarded = Matching { is_guarded: true, ..Matching::default() };
+    let stripped = Matching { is_partial: true, is_stripped: true, ..Matching::default() };
+    router.insert("shop.test", "/api", stripped, ("shop.test", "/api"));
+    router.insert("shop.test", "/api/admin", guarded, ("shop.test", "/api/admin"));
     router.insert("shop.test", "/admin", guarded, ("shop.test", "/admin"));
     let Found::Route((pattern, prefix)) = router.find(&host, &path) else { return };
     let labels: Vec<_> = host.split('.').collect();
@@ -30,9 +33,12 @@ fn run(input: &[u8]) {
         ("shop.test", ["shop", "test"]) | ("*.test", [_, "test"])
     ));
     assert!(path.starts_with(prefix));
-    if host == "shop.test" && *prefix != "/admin" {
+    if host == "shop.test" && !prefix.ends_with("/admin") {
+        let sent =
+            if *prefix == "/api" { without_prefix(&path, prefix) } else { Some(path.to_string()) };
+        let Some(sent) = sent else { return };
         for habits in 0..32 {
-            let read = as_a_task_reads(&path, habits);
+            let read = as_a_task_reads(&sent, habits);
             assert_ne!(
                 read.first().map(String::as_str),
                 Some("admin"),
@@ -73,8 +79,18 @@ fn as_a_task_reads(path: &str, habits: u8) -> Vec<String> {
 }
 
 fn seeds() -> Vec<Vec<u8>> {
-    let paths =
-        ["/", "/admin/a", "/open/%2e%2e/admin", "/a/..;/admin", "//Admin%2Fa", "/open;a/b%20c"];
+    let paths = [
+        "/",
+        "/admin/a",
+        "/open/%2e%2e/admin",
+        "/a/..;/admin",
+        "//Admin%2Fa",
+        "/open;a/b%20c",
+        "/;%2Fx/admin",
+        "/%3B\\x/admin",
+        "/apiadmin",
+        "/api../admin",
+    ];
     let hosts = ["Shop.test.:443", "a.test", "[::1]:80"];
     hosts.iter().flat_map(|host| paths.map(|path| joined(&[*host, path]))).collect()
 }

@@ -1,0 +1,108 @@
+//! The proxy's connections to tasks: when they are kept, how they end, and when a machine counts as dead.
+
+use crate::process::{backends, service};
+use crate::site::{SHORT, Site, Tasks, echo, get, request};
+use crate::wire::{PATIENCE, Wire, until};
+use shoal_model::route::ForwardAuth;
+use socket2::{SockFilter, SockRef};
+use std::io::{ErrorKind, Read};
+use std::net::{TcpListener, TcpStream};
+
+/// A task whose connections the test serves itself.
+fn listen() -> (TcpListener, u16) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    SockRef::from(&listener).set_read_timeout(Some(PATIENCE)).unwrap();
+    let port = listener.local_addr().unwrap().port();
+    (listener, port)
+}
+
+/// The next connection, after the head of its request.
+fn accept(listener: &TcpListener) -> (TcpStream, Wire) {
+    let stream = listener.accept().unwrap().0;
+    let mut wire = Wire::new(stream.try_clone().unwrap());
+    wire.head().unwrap();
+    (stream, wire)
+}
+
+/// An orderly close would keep a port of the proxy in TIME_WAIT.
+#[test]
+fn a_connection_that_a_client_spoils_is_reset_and_an_idle_one_is_not() {
+    let (listener, port) = listen();
+    let mut site = Site::new(port);
+    let end = |mut stream: TcpStream| stream.read(&mut [0]).map_err(|error| error.kind());
+    let upgrade = request("GET", "/", "Connection: upgrade\r\nUpgrade: other\r\n");
+    for (text, answer) in [
+        (get("/"), ""),
+        (get("/"), "HTTP/1.1 200 X\r\nContent-Length: 9\r\n\r\na"),
+        (upgrade, "HTTP/1.1 200 X\r\nContent-Length: 0\r\n\r\n"),
+    ] {
+        let mut client = site.connect();
+        client.send(&text);
+        let (stream, mut task) = accept(&listener);
+        if !answer.is_empty() {
+            task.send(answer);
+            client.head().unwrap();
+        }
+        drop(client);
+        assert_eq!(end(stream), Err(ErrorKind::ConnectionReset), "{text}{answer}");
+    }
+    let mut client = site.connect();
+    client.send(get("/"));
+    let (stream, mut task) = accept(&listener);
+    task.answer(200, "", "a");
+    client.message().unwrap();
+    site.ready(port, &[]);
+    assert_eq!(end(stream), Ok(0));
+}
+
+#[test]
+fn a_post_to_a_dead_machine_fails_soon() {
+    let (listener, port) = listen();
+    let site = Site::with_args(port, &["unacknowledged-ms=500"]);
+    std::thread::spawn(move || {
+        let mut dead = Vec::new();
+        for stream in listener.incoming().map_while(Result::ok) {
+            let mut wire = Wire::new(stream.try_clone().unwrap());
+            wire.head().unwrap();
+            // This program is `ret #0`: the kernel drops all further packets of the connection.
+            SockRef::from(&stream).attach_filter(&[SockFilter::new(6, 0, 0, 0)]).unwrap();
+            wire.answer(200, "", "");
+            dead.push(stream);
+        }
+    });
+    let mut client = site.connect();
+    until("a connection is used again", || client.ask(request("POST", "/", "")).status() == 502);
+}
+
+#[test]
+fn a_task_that_is_slow_to_read_is_not_taken_for_dead() {
+    let tasks = Tasks::start(|head, wire| {
+        // The task's slowness is what is tested.
+        std::thread::sleep(SHORT);
+        echo(head, wire)
+    });
+    let site = Site::with_args(tasks.port, &["unacknowledged-ms=500"]);
+    for length in [1, 1 << 20] {
+        let head = request("POST", "/", &format!("Content-Length: {length}\r\n"));
+        assert_eq!(site.ask(head + &"a".repeat(length)).body.len(), 1 + length);
+    }
+}
+
+#[test]
+fn an_authority_that_answers_with_a_body_keeps_its_connection() {
+    let ((listener, port), (mut site, tasks)) = (listen(), Site::echoing());
+    site.state.services.insert(service(port), backends(port, &[1]));
+    site.route("shop.test", tasks.port, |route| {
+        let (path, copy_headers) = ("/".into(), Vec::new());
+        route.options.forward_auth =
+            Some(ForwardAuth { service: "guard".into(), port, path, copy_headers });
+        route.auth_service_id = Some(service(port));
+    });
+    let mut client = site.connect();
+    client.send(get("/"));
+    let (_stream, mut guard) = accept(&listener);
+    guard.answer(200, "", &"a".repeat(50_000));
+    assert_eq!(client.message().unwrap().status(), 200);
+    client.send(get("/"));
+    assert!(guard.head().is_some(), "the proxy has closed the connection");
+}
