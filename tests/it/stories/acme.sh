@@ -44,7 +44,8 @@ for node in $managers; do resolves $node; docker node update --label-add shoal.i
 docker node update --label-add shoal.ingress=true worker1
 printf %s $binding | shoal secret create binding -
 shoal cert config --directory https://$ingress:14443/dir --directory-roots api.crt --binding team:binding --profile long --email a@example.com
-shoal svc create -d --name shop --constraint node.role==worker --route first.test:8080 flow:latest /flow http 8080
+shoal svc create -d --name shop --constraint node.role==worker --route first.test:8080 --no-resolve-image --stop-signal KILL \
+  busybox sh -c 'echo hello >/tmp/index.html; exec httpd -f -p 8080 -h /tmp'
 
 issued() {
   route shop.example.com
@@ -68,7 +69,7 @@ renewed() {
   local end=$((SECONDS + 125)) now=$before
   while [ "$now" = "$before" ]; do
     ((SECONDS < end))
-    get 'shop.example.com/[1-20]' --fail-early -H 'Connection: close' --http1.1
+    get 'shop.example.com/?[1-20]' --fail-early -H 'Connection: close' --http1.1
     now=$(served shop.example.com)
     [ -n "$now" ]
   done

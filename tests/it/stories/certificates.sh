@@ -12,7 +12,7 @@ own() {
 
 refused 'no local authority yet' shoal cert root
 shoal svc create -d --name shop --route www.shop.test:8080 --route '*.apps.internal:8080' --route plain.test:8080,tls=off \
-  flow:latest /flow http 8080
+  --no-resolve-image --stop-signal KILL busybox sh -c 'echo hello >/tmp/index.html; exec httpd -f -p 8080 -h /tmp'
 soon trust
 soon get root.pem www.shop.test
 get root.pem a.apps.internal
