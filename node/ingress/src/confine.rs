@@ -1,21 +1,27 @@
 //! Takes from the proxy all that it does not need to move bytes between TCP sockets.
 
 use nix::errno::Errno;
+use nix::fcntl::{FcntlArg, fcntl};
 use nix::sys::prctl;
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::unistd::{Gid, Uid, chdir, chroot, setgroups, setresgid, setresuid};
-use shoal_runtime::seccomp::{Condition, allow_only};
+use shoal_runtime::seccomp::{Condition, allow_only, refuse};
 use std::io;
-use std::os::fd::RawFd;
+use std::net::TcpListener;
+use std::os::fd::{FromRawFd as _, RawFd};
 
 /// `nobody`, as user and as group.
 const NOBODY: u32 = 65_534;
 /// The bits of a socket's type that are not flags.
 const SOCKET_TYPE_MASK: u32 = 0xf;
+/// The kernel keeps eight bytes for each number up to the highest descriptor in use.
+const FILES_MAX: u64 = 1 << 17;
 
-/// No call here takes a path, starts a program, or reaches another process.
+/// No call here takes a path, starts a program, or reaches another process. `recvmsg` is absent because a process can
+/// send a descriptor to itself, and would so get a listener under a number that no rule protects.
 const ALWAYS: &str = "
-    accept4 connect getpeername getsockname getsockopt setsockopt shutdown recvfrom recvmsg sendto sendmsg
-    read readv write writev close fcntl
+    accept4 connect getpeername getsockname getsockopt setsockopt shutdown recvfrom sendto sendmsg
+    read readv write writev close
     epoll_create1 epoll_ctl epoll_wait epoll_pwait eventfd2 futex sched_yield sched_getaffinity
     brk madvise mremap munmap getrandom
     clock_gettime gettimeofday clock_nanosleep nanosleep restart_syscall
@@ -35,8 +41,22 @@ pub(crate) unsafe fn close_inherited(kept: &[RawFd]) -> io::Result<()> {
     Ok(())
 }
 
+/// Moves the listeners above the limit on descriptors. The filter knows them by their numbers, so no connection may get
+/// one of those after the listeners are closed.
+pub(crate) fn set_apart(listeners: [TcpListener; 2]) -> io::Result<[TcpListener; 2]> {
+    let limit = getrlimit(Resource::RLIMIT_NOFILE)?.0.min(FILES_MAX).saturating_sub(2);
+    let lowest = RawFd::try_from(limit).map_err(io::Error::other)?;
+    let [http, https] = listeners.map(|listener| -> io::Result<_> {
+        let moved = fcntl(&listener, FcntlArg::F_DUPFD_CLOEXEC(lowest))?;
+        // SAFETY: the descriptor is new, so it has no other owner.
+        Ok(unsafe { TcpListener::from_raw_fd(moved) })
+    });
+    setrlimit(Resource::RLIMIT_NOFILE, limit, limit)?;
+    Ok([http?, https?])
+}
+
 /// Confines this process, whose working directory must be empty. It must be root, and have one thread.
-pub(crate) fn confine() -> io::Result<()> {
+pub(crate) fn confine(listeners: [RawFd; 2]) -> io::Result<()> {
     // The daemon's unit makes its children the last choice of the OOM killer, and a flood must not cost a database.
     if let Err(err) = std::fs::write("/proc/self/oom_score_adj", "0") {
         tracing::debug!(%err, "failed to reset the OOM score");
@@ -55,6 +75,9 @@ pub(crate) fn confine() -> io::Result<()> {
     // Other processes of `nobody` must not read the keys from its memory.
     prctl::set_dumpable(false)?;
     prctl::set_no_new_privs()?;
+    for shared in listeners.into_iter().chain([libc::STDOUT_FILENO, libc::STDERR_FILENO]) {
+        protect(shared)?;
+    }
     filter()
 }
 
@@ -70,10 +93,23 @@ fn empty_bounding_set() -> io::Result<()> {
     Ok(())
 }
 
+/// The next proxy gets the same open file, so this one must not change it, or copy it to another number.
+fn protect(shared: RawFd) -> io::Result<()> {
+    let on_it = [is(0, shared)];
+    refuse(&[
+        ("setsockopt", &on_it),
+        ("shutdown", &on_it),
+        ("ioctl", &on_it),
+        // With the address family `AF_UNSPEC`, each of these three ends the listening.
+        ("connect", &on_it),
+        ("sendto", &on_it),
+        ("sendmsg", &on_it),
+        ("fcntl", &[is(0, shared), is(1, libc::F_SETFL)]),
+        ("fcntl", &[is(0, shared), is(1, libc::F_DUPFD_CLOEXEC)]),
+    ])
+}
+
 fn filter() -> io::Result<()> {
-    let bits =
-        |argument, mask, value: i32| Condition { argument, mask, value: value.cast_unsigned() };
-    let is = |argument, value| bits(argument, u32::MAX, value);
     let stream = |family| [is(0, family), bits(1, SOCKET_TYPE_MASK, libc::SOCK_STREAM), is(2, 0)];
     let is_not_code = [bits(2, libc::PROT_EXEC.cast_unsigned(), 0)];
     allow_only(
@@ -87,6 +123,10 @@ fn filter() -> io::Result<()> {
             ("mmap", &is_not_code),
             ("mprotect", &is_not_code),
             ("clone", &[bits(0, libc::CLONE_THREAD.cast_unsigned(), libc::CLONE_THREAD)]),
+            ("fcntl", &[is(1, libc::F_GETFD)]),
+            ("fcntl", &[is(1, libc::F_GETFL)]),
+            ("fcntl", &[is(1, libc::F_SETFL)]),
+            ("fcntl", &[is(1, libc::F_DUPFD_CLOEXEC)]),
             ("ioctl", &[is(1, libc::FIONBIO as i32)]),
             ("prctl", &[is(0, libc::PR_SET_NAME)]),
             // This is how `abort` ends the process.
@@ -95,11 +135,20 @@ fn filter() -> io::Result<()> {
     )
 }
 
+const fn bits(argument: usize, mask: u32, value: i32) -> Condition {
+    Condition { argument, mask, value: value.cast_unsigned() }
+}
+
+const fn is(argument: usize, value: i32) -> Condition {
+    bits(argument, u32::MAX, value)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use std::io::ErrorKind::Unsupported;
-    use std::net::{TcpListener, TcpStream, UdpSocket};
+    use std::net::{TcpStream, UdpSocket};
+    use std::os::fd::AsRawFd as _;
     use std::os::unix::net::UnixStream;
 
     /// The filter binds only the calling thread, so the other tests go on.
@@ -127,6 +176,35 @@ mod tests {
             ];
             assert_eq!(attempts.map(|it| it.unwrap_err().kind()), [Unsupported; 6]);
             std::thread::spawn(move || TcpStream::connect(addr).unwrap()).join().unwrap();
+        });
+        confined.join().unwrap();
+    }
+
+    #[test]
+    fn a_filtered_thread_accepts_connections_but_cannot_spoil_the_listener() {
+        use nix::sys::socket::{self, MsgFlags, SockaddrIn, sockopt};
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let confined = std::thread::spawn(move || {
+            let (fd, addr) = (listener.as_raw_fd(), SockaddrIn::new(127, 0, 0, 1, 1));
+            prctl::set_no_new_privs().unwrap();
+            protect(fd).unwrap();
+            filter().unwrap();
+            let attempts = [
+                socket::shutdown(fd, socket::Shutdown::Both),
+                socket::setsockopt(&listener, sockopt::RcvBuf, &1),
+                socket::connect(fd, &addr),
+                socket::sendto(fd, &[], &addr, MsgFlags::empty()).map(drop),
+                socket::recvmsg::<()>(fd, &mut [], None, MsgFlags::empty()).map(drop),
+                fcntl(&listener, FcntlArg::F_SETFL(nix::fcntl::OFlag::empty())).map(drop),
+                fcntl(&listener, FcntlArg::F_DUPFD(0)).map(drop),
+                fcntl(&listener, FcntlArg::F_DUPFD_CLOEXEC(0)).map(drop),
+            ];
+            assert_eq!(attempts, [Err(Errno::ENOSYS); 8]);
+            assert_eq!(listener.set_nonblocking(false).unwrap_err().kind(), Unsupported);
+            let _client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+            let (connection, _) = listener.accept().unwrap();
+            connection.set_nodelay(true).unwrap();
+            connection.shutdown(std::net::Shutdown::Write).unwrap();
         });
         confined.join().unwrap();
     }

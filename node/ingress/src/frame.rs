@@ -2,6 +2,7 @@
 //!
 //! A frame is `u32 LE length of the body | kind | body`. Each request gets one reply, and an unknown one gets [`FAILED`].
 
+use shoal_model::error::printable;
 use std::io;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -10,6 +11,8 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 pub(crate) const SOCKET: &str = "proxy.sock";
 /// The messages of keeper and proxy, in the run root.
 pub(crate) const LOG: &str = "proxy.log";
+/// The empty directory in the run root that is the root of each proxy.
+pub(crate) const ROOT: &str = "proxy.root";
 
 /// Route by this encoded `IngressState`. The first one makes a proxy accept connections.
 pub(crate) const STATE: u8 = 1;
@@ -24,6 +27,8 @@ pub(crate) const DONE: u8 = 128;
 pub(crate) const FAILED: u8 = 129;
 /// The body is a port that another socket has, as `u16 LE`.
 pub(crate) const PORT_TAKEN: u8 = 130;
+/// The state is in use, but by a proxy from an earlier binary. The body is a sentence that says why.
+pub(crate) const OUTDATED: u8 = 131;
 
 /// How long open connections may go on when no proxy is wanted any more.
 pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -48,8 +53,7 @@ impl Frame {
 
     /// The body, made fit for a log or a terminal.
     pub(crate) fn reason(&self) -> String {
-        let text = String::from_utf8_lossy(&self.body);
-        text.chars().filter(|it| !it.is_control()).take(REASON_CHARS_MAX).collect()
+        printable(&String::from_utf8_lossy(&self.body), REASON_CHARS_MAX)
     }
 
     pub(crate) async fn write(&self, to: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
@@ -90,7 +94,10 @@ mod tests {
         let mut bytes = Vec::new();
         Frame::failed("no").write(&mut bytes).await.unwrap();
         assert_eq!(bytes, [2, 0, 0, 0, 129, b'n', b'o']);
-        assert_eq!([STATE, COUNTERS, DRAIN, BUSY, DONE, PORT_TAKEN], [1, 2, 3, 4, 128, 130]);
+        assert_eq!(
+            [STATE, COUNTERS, DRAIN, BUSY, DONE, PORT_TAKEN, OUTDATED],
+            [1, 2, 3, 4, 128, 130, 131]
+        );
         assert_eq!(Frame::read(&mut &bytes[..], 2).await.unwrap().reason(), "no");
         assert!(Frame::read(&mut &bytes[..], 1).await.is_err());
     }

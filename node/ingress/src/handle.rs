@@ -1,8 +1,10 @@
 //! The daemon's side: starts a keeper while there are routes, and sends it each state.
 
 use crate::frame::{
-    BUSY, COUNTERS, DONE, DRAIN, Frame, LOG, PORT_TAKEN, REPLY_BYTES_MAX, SOCKET, STATE,
+    BUSY, COUNTERS, DONE, DRAIN, Frame, LOG, OUTDATED, PORT_TAKEN, REPLY_BYTES_MAX, ROOT, SOCKET,
+    STATE,
 };
+use crate::orphans::{self, Orphan};
 use crate::proxies::ANSWER_TIMEOUT;
 use crate::{log_file, ports};
 use futures_util::future::BoxFuture;
@@ -43,7 +45,7 @@ pub struct ProxyOptions {
     pub port_holder: PortHolder,
 }
 
-/// Why the proxy does not route by the last state. It is tried again until it does.
+/// What is wrong with the proxy. The last state is sent again until nothing is.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProxyError {
     /// Something else has one of the proxy's ports.
@@ -54,6 +56,9 @@ pub enum ProxyError {
     /// The keeper or the proxy did not start, or did not answer.
     #[error("{reason}; see `{}`", log.display())]
     Failed { reason: String, log: PathBuf },
+    /// The proxy routes by the last state, but is not of the daemon's version.
+    #[error("the proxy of an earlier version serves on: {reason}; see `{}`", log.display())]
+    Outdated { reason: String, log: PathBuf },
     /// The daemon's runtime is shutting down.
     #[error("the daemon is stopping")]
     Stopping,
@@ -86,9 +91,13 @@ impl ProxyHandle {
     /// Returns when the proxy routes by `state`. Without routes, the proxy ends and its ports are free.
     ///
     /// # Errors
-    /// When the first attempt fails. More follow, and [`Self::problem`] tells how they went.
+    /// When the first attempt fails. More follow, and [`Self::problem`] tells how they went. A failed upgrade is such a
+    /// problem, but no error if the earlier proxy has taken the state.
     pub async fn apply(&self, state: Arc<IngressState>) -> Result<(), ProxyError> {
-        self.call(|reply| Call::Apply(state, reply)).await.unwrap_or(Err(ProxyError::Stopping))
+        match self.call(|reply| Call::Apply(state, reply)).await {
+            Some(Err(ProxyError::Outdated { .. })) => Ok(()),
+            applied => applied.unwrap_or(Err(ProxyError::Stopping)),
+        }
     }
 
     /// Returns when no request is left in a task that [`Self::apply`] has removed. A request counts for at most 30 s, and
@@ -110,7 +119,7 @@ impl ProxyHandle {
         self.call(Call::Counters).await.flatten()
     }
 
-    /// Why the proxy does not route by the last state.
+    /// Why the proxy does not route by the last state, or is of an earlier version.
     pub fn problem(&self) -> Option<String> {
         self.problem.borrow().as_ref().map(ProxyError::to_string)
     }
@@ -144,10 +153,7 @@ impl Link {
                         drop(reply.send(self.reconcile().await));
                     }
                     Some(Call::Counters(reply)) => drop(reply.send(self.counters().await)),
-                    Some(Call::IsBusy(reply)) => {
-                        let is_busy = self.query(BUSY).await.is_some_and(|body| body == [1]);
-                        reply.send(is_busy).unwrap_or_default();
-                    }
+                    Some(Call::IsBusy(reply)) => reply.send(self.is_busy().await).unwrap_or_default(),
                     None => return,
                 },
                 () = closed(self.keeper.as_mut()) => {
@@ -175,7 +181,7 @@ impl Link {
         self.pause = if problem.is_some() { RETRY_MAX.min(self.pause * 2) } else { RETRY_MIN };
         if self.report.send_replace(problem.clone()) != problem {
             match problem {
-                Some(err) => tracing::error!(%err, "the proxy does not serve this node's routes"),
+                Some(err) => tracing::error!(%err, "the proxy has a problem"),
                 None => tracing::info!("the proxy's problem is gone"),
             }
         }
@@ -197,18 +203,23 @@ impl Link {
         if self.connect().await? {
             self.ask(&Frame::empty(DRAIN)).await?;
             self.keeper = None;
+            return Ok(());
         }
-        Ok(())
+        let root = self.options.run_root.join(ROOT);
+        let dismiss = move || orphans::find(&root).into_iter().for_each(Orphan::dismiss);
+        shoal_spawn::spawn_blocking(dismiss).await.map_err(|_| ProxyError::Stopping)
+    }
+
+    /// A keeper that does not answer may have a busy proxy.
+    async fn is_busy(&mut self) -> bool {
+        self.connect().await != Ok(false)
+            && !self.ask(&Frame::empty(BUSY)).await.is_ok_and(|body| body == [0])
     }
 
     async fn counters(&mut self) -> Option<ProxyCounters> {
-        let body = self.query(COUNTERS).await?;
-        codec::decode_within(REPLY_BYTES_MAX, &body).ok().map(|(counters, _)| counters)
-    }
-
-    async fn query(&mut self, kind: u8) -> Option<Vec<u8>> {
         self.connect().await.ok().filter(|is_running| *is_running)?;
-        self.ask(&Frame::empty(kind)).await.ok()
+        let body = self.ask(&Frame::empty(COUNTERS)).await.ok()?;
+        codec::decode_within(REPLY_BYTES_MAX, &body).ok().map(|(counters, _)| counters)
     }
 
     /// Returns whether a keeper is running.
@@ -261,6 +272,10 @@ impl Link {
         match (reply.kind, &reply.body[..]) {
             (DONE, _) => Ok(reply.body),
             (PORT_TAKEN, &[low, high]) => Err(self.taken(u16::from_le_bytes([low, high])).await),
+            (OUTDATED, _) => Err(ProxyError::Outdated {
+                reason: reply.reason(),
+                log: self.options.run_root.join(LOG),
+            }),
             _ => Err(self.failed(reply.reason())),
         }
     }

@@ -3,16 +3,18 @@
 //! A keeper stays through upgrades, so it understands nothing that may change: a state is only bytes. It runs proxies
 //! from the binary of the daemon that has sent the last state.
 
-use crate::frame::{BUSY, DONE, DRAIN, Frame, LOG, PORT_TAKEN, SOCKET, STATE, STOP_TIMEOUT};
-use crate::proxies::{Launch, Proxies};
+use crate::frame::{BUSY, DONE, DRAIN, Frame, LOG, PORT_TAKEN, ROOT, SOCKET, STATE, STOP_TIMEOUT};
+use crate::orphans::{self, Orphan};
+use crate::proxies::Launch;
+use crate::upkeep::{Setup, Upkeep};
 use crate::{log_file, ports};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use shoal_model::ingress::PROXY_PORTS;
-use std::fs::{self, File};
+use std::fs::{self, File, Permissions};
 use std::io;
 use std::net::TcpListener;
 use std::os::fd::AsFd as _;
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +24,10 @@ use tokio::time::{Instant, interval, sleep_until, timeout};
 
 /// How often the keeper looks whether its socket is still there.
 const WATCH_PERIOD: Duration = Duration::from_secs(1);
+/// How often the keeper asks its proxies something, to find one that hangs while no daemon asks.
+const PING_PERIOD: Duration = Duration::from_secs(5);
+/// The keeper is small, and nothing restarts a proxy without it.
+const OOM_SCORE: &str = "-999";
 /// The least time between two starts after a crash.
 const RESTART_PERIOD: Duration = Duration::from_millis(500);
 /// How long a daemon may pause in the middle of a frame. It connects again afterwards.
@@ -48,8 +54,12 @@ pub fn keeper_main(args: KeeperArgs) -> io::Result<()> {
     setrlimit(Resource::RLIMIT_NOFILE, files_max, files_max)?;
     // A core file would hold the keys of the sites.
     setrlimit(Resource::RLIMIT_CORE, 0, 0)?;
-    let root = args.run_root.join("proxy.root");
+    if let Err(err) = fs::write("/proc/self/oom_score_adj", OOM_SCORE) {
+        tracing::debug!(%err, "failed to lower the OOM score");
+    }
+    let root = args.run_root.join(ROOT);
     fs::create_dir_all(&root)?;
+    fs::set_permissions(&root, Permissions::from_mode(0o700))?;
     let access_log = log_file::pipe_to(args.access_log, ACCESS_LOG_BYTES_MAX)?;
     let control = std::os::unix::net::UnixListener::from(io::stdin().as_fd().try_clone_to_owned()?);
     control.set_nonblocking(true)?;
@@ -58,11 +68,8 @@ pub fn keeper_main(args: KeeperArgs) -> io::Result<()> {
     let keeper = Keeper {
         inode: socket.metadata()?.ino(),
         socket,
-        launch: Launch { root, access_log },
-        listeners: Vec::new(),
-        state: Frame::empty(STATE),
-        proxies: Proxies::default(),
-        crashed: None,
+        orphans: orphans::find(&root),
+        upkeep: Upkeep::new(Launch { root, access_log, listeners: Vec::new() }),
         restart_at: Instant::now(),
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -73,13 +80,9 @@ pub fn keeper_main(args: KeeperArgs) -> io::Result<()> {
 struct Keeper {
     socket: PathBuf,
     inode: u64,
-    launch: Launch,
-    /// They stay open while no proxy runs, so connections wait instead of being refused.
-    listeners: Vec<TcpListener>,
-    state: Frame,
-    proxies: Proxies,
-    /// The binary of a proxy that has to be started again.
-    crashed: Option<Arc<File>>,
+    /// The proxies of earlier keepers, which serve until the first state is here.
+    orphans: Vec<Orphan>,
+    upkeep: Upkeep,
     restart_at: Instant,
 }
 
@@ -100,7 +103,9 @@ impl Keeper {
     async fn run(mut self, control: UnixListener) -> io::Result<()> {
         let (mut terminate, mut watch) = (signal(SignalKind::terminate())?, interval(WATCH_PERIOD));
         let mut daemon: Option<Daemon> = None;
+        let mut ping = interval(PING_PERIOD);
         loop {
+            let is_down = self.upkeep.is_down();
             tokio::select! {
                 Ok((stream, _)) = control.accept() => daemon = Daemon::new(stream).ok(),
                 () = has_request(daemon.as_ref()) => {
@@ -111,15 +116,19 @@ impl Keeper {
                         Err(err) => tracing::debug!(%err, "the daemon is gone"),
                     }
                 }
-                crashed = self.proxies.exited() => self.crashed = crashed.or(self.crashed.take()),
-                () = sleep_until(self.restart_at), if self.crashed.is_some() => self.restart().await,
+                () = self.upkeep.proxies.exited() => {}
+                () = sleep_until(self.restart_at), if is_down => {
+                    self.restart_at = Instant::now() + RESTART_PERIOD;
+                    self.upkeep.restart().await;
+                }
+                _ = ping.tick() => { self.upkeep.proxies.is_any_busy().await; }
                 _ = terminate.recv() => break,
                 _ = watch.tick() => if !self.has_socket() { break },
             }
         }
         self.close().await;
         drop((control, daemon));
-        if timeout(STOP_TIMEOUT, self.proxies.all_exited()).await.is_err() {
+        if timeout(STOP_TIMEOUT, self.upkeep.proxies.all_exited()).await.is_err() {
             tracing::info!("closing the connections that are still open");
         }
         Ok(())
@@ -135,13 +144,15 @@ impl Keeper {
         let kind = request.kind;
         let reply = match kind {
             STATE => self.apply(request, &daemon.binary).await,
-            BUSY => Frame { kind: DONE, body: vec![self.proxies.is_any_busy().await.into()] },
+            BUSY => {
+                Frame { kind: DONE, body: vec![self.upkeep.proxies.is_any_busy().await.into()] }
+            }
             DRAIN => {
                 self.close().await;
                 Frame::empty(DONE)
             }
             // A newer daemon and its proxy may know more requests.
-            _ => self.proxies.ask_current(&request).await,
+            _ => self.upkeep.proxies.ask_current(&request).await,
         };
         let written = timeout(FRAME_TIMEOUT, reply.write(&mut daemon.stream)).await;
         if kind != DRAIN {
@@ -151,10 +162,9 @@ impl Keeper {
     }
 
     async fn apply(&mut self, state: Frame, binary: &Arc<File>) -> Frame {
-        self.state = state;
-        if self.listeners.is_empty() {
-            match listen() {
-                Ok(listeners) => self.listeners = listeners,
+        if self.upkeep.launch.listeners.is_empty() {
+            match self.listen() {
+                Ok(listeners) => self.upkeep.launch.listeners = listeners,
                 Err((port, err)) if err.kind() == io::ErrorKind::AddrInUse => {
                     return Frame { kind: PORT_TAKEN, body: port.to_le_bytes().into() };
                 }
@@ -163,51 +173,36 @@ impl Keeper {
                 }
             }
         }
-        let reply = match self.proxies.runs(binary) {
-            true => self.proxies.ask_current(&self.state).await,
-            false => match self.start(binary).await {
-                Ok(()) => Frame::empty(DONE),
-                Err(err) => {
-                    // The proxy of the previous version serves on, if there is one.
-                    self.proxies.ask_current(&self.state).await;
-                    Frame::failed(format!("failed to start the proxy: {err}"))
-                }
-            },
-        };
-        self.proxies.tell_draining(&self.state).await;
+        let reply = self.upkeep.apply(Setup { binary: binary.clone(), state: state.into() }).await;
+        // Even if no proxy has started: the daemon then acknowledges states, which an orphan would not follow.
+        self.dismiss_orphans();
         reply
     }
 
-    async fn start(&mut self, binary: &Arc<File>) -> io::Result<()> {
-        self.proxies.start(&self.launch, binary, &self.listeners, &self.state).await?;
-        self.crashed = None;
-        Ok(())
+    /// Takes both ports or none. Those of a dead keeper's proxy are taken over, so that no connection is refused.
+    fn listen(&mut self) -> Result<Vec<TcpListener>, (u16, io::Error)> {
+        if let Some(listeners) = self.orphans.iter().find_map(Orphan::listeners) {
+            return Ok(listeners);
+        }
+        self.dismiss_orphans();
+        PROXY_PORTS.into_iter().map(|port| ports::listen(port).map_err(|err| (port, err))).collect()
     }
 
-    async fn restart(&mut self) {
-        self.restart_at = Instant::now() + RESTART_PERIOD;
-        if let Some(binary) = self.crashed.clone()
-            && let Err(err) = self.start(&binary).await
-        {
-            tracing::error!(%err, "failed to restart the proxy");
-        }
+    fn dismiss_orphans(&mut self) {
+        self.orphans.drain(..).for_each(Orphan::dismiss);
     }
 
     /// Frees the ports and the socket's path for another keeper.
     async fn close(&mut self) {
-        self.listeners.clear();
-        self.proxies.drain().await;
+        self.dismiss_orphans();
+        self.upkeep.launch.listeners.clear();
+        self.upkeep.proxies.drain().await;
         if self.has_socket()
             && let Err(err) = fs::remove_file(&self.socket)
         {
             tracing::warn!(%err, "failed to remove the proxy's socket");
         }
     }
-}
-
-/// Takes both ports or none.
-fn listen() -> Result<Vec<TcpListener>, (u16, io::Error)> {
-    PROXY_PORTS.into_iter().map(|port| ports::listen(port).map_err(|err| (port, err))).collect()
 }
 
 /// Returns when a read would not wait. It takes no byte, so it can be cancelled.

@@ -12,9 +12,11 @@ mod frame;
 mod handle;
 mod keeper;
 mod log_file;
+mod orphans;
 mod ports;
 mod proxies;
 mod proxy;
+mod upkeep;
 
 pub use handle::{PortHolder, ProxyError, ProxyHandle, ProxyOptions};
 pub use keeper::{KeeperArgs, keeper_main};

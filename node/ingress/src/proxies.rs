@@ -25,6 +25,8 @@ pub(crate) struct Launch {
     /// An empty directory, which becomes its root.
     pub(crate) root: PathBuf,
     pub(crate) access_log: PipeWriter,
+    /// They stay open while no proxy runs, so connections wait instead of being refused.
+    pub(crate) listeners: Vec<TcpListener>,
 }
 
 /// The children. They are killed when this is dropped.
@@ -45,8 +47,11 @@ struct Process {
 impl Proxies {
     /// Whether the current proxy runs `binary`.
     pub(crate) fn runs(&self, binary: &File) -> bool {
-        let id = |file: &File| file.metadata().ok().map(|it| (it.dev(), it.ino()));
-        self.current.as_ref().is_some_and(|current| id(&current.binary) == id(binary))
+        self.current.as_ref().is_some_and(|current| is_same_file(&current.binary, binary))
+    }
+
+    pub(crate) const fn has_current(&self) -> bool {
+        self.current.is_some()
     }
 
     /// Starts a proxy. The previous one accepts connections until the new one does, and stays if that fails.
@@ -54,10 +59,9 @@ impl Proxies {
         &mut self,
         launch: &Launch,
         binary: &Arc<File>,
-        listeners: &[TcpListener],
         state: &Frame,
     ) -> io::Result<()> {
-        let mut new = Process::spawn(launch, binary, listeners)?;
+        let mut new = Process::spawn(launch, binary)?;
         let reply = new.ask(state).await;
         if reply.kind != DONE {
             return Err(io::Error::other(reply.reason()));
@@ -75,20 +79,25 @@ impl Proxies {
         }
     }
 
-    /// The open connections of earlier proxies must follow the tasks too.
+    /// The open connections of earlier proxies must follow the tasks too. A proxy that can't is killed.
     pub(crate) async fn tell_draining(&mut self, state: &Frame) {
         for process in &mut self.draining {
-            process.ask(state).await;
+            let reply = process.ask(state).await;
+            if reply.kind != DONE {
+                tracing::warn!(err = reply.reason(), "an earlier proxy did not take the state");
+                process.kill();
+            }
         }
     }
 
+    /// Asks every proxy, and so also kills those that hang. Only a clear no counts as one.
     pub(crate) async fn is_any_busy(&mut self) -> bool {
+        let mut is_busy = false;
         for process in self.draining.iter_mut().chain(&mut self.current) {
-            if process.ask(&Frame::empty(BUSY)).await.body == [1] {
-                return true;
-            }
+            let reply = process.ask(&Frame::empty(BUSY)).await;
+            is_busy |= reply.kind != DONE || reply.body != [0];
         }
-        false
+        is_busy
     }
 
     /// Makes the current proxy close its listeners.
@@ -102,8 +111,8 @@ impl Proxies {
         }
     }
 
-    /// Waits until a proxy exits. If it was the current one, returns its binary.
-    pub(crate) async fn exited(&mut self) -> Option<Arc<File>> {
+    /// Waits until a proxy exits.
+    pub(crate) async fn exited(&mut self) {
         let all = self.draining.iter_mut().chain(&mut self.current);
         let waits: Vec<_> = all.map(|process| Box::pin(process.child.wait())).collect();
         if waits.is_empty() {
@@ -114,10 +123,10 @@ impl Proxies {
         if index < self.draining.len() {
             tracing::info!(status, "an earlier proxy has exited");
             self.draining.remove(index);
-            return None;
+            return;
         }
         tracing::error!(status, "the proxy has exited");
-        self.current.take().map(|process| process.binary)
+        self.current = None;
     }
 
     pub(crate) async fn all_exited(&mut self) {
@@ -129,19 +138,21 @@ impl Proxies {
 
 impl Process {
     /// The command line and the standard streams are frozen: `binary` may be of any version.
-    fn spawn(launch: &Launch, binary: &Arc<File>, listeners: &[TcpListener]) -> io::Result<Self> {
+    fn spawn(launch: &Launch, binary: &Arc<File>) -> io::Result<Self> {
         let (control, theirs) = UnixStream::pair()?;
-        let fds: Vec<_> = listeners.iter().map(TcpListener::as_raw_fd).collect();
+        let theirs = theirs.into_std()?;
+        theirs.set_nonblocking(false)?;
+        let fds: Vec<_> = launch.listeners.iter().map(TcpListener::as_raw_fd).collect();
         let mut command = Command::new(format!("/proc/self/fd/{}", binary.as_raw_fd()));
         command
             .arg0("shoal")
             .arg("proxy")
             .args(fds.iter().map(ToString::to_string))
-            .stdin(OwnedFd::from(theirs.into_std()?))
+            .stdin(OwnedFd::from(theirs))
             .stdout(launch.access_log.try_clone()?)
             .current_dir(&launch.root)
             .kill_on_drop(true);
-        // SAFETY: the closure only makes system calls, on descriptors that `listeners` keeps open.
+        // SAFETY: the closure only makes system calls, on descriptors that `launch` keeps open.
         unsafe {
             command.pre_exec(move || {
                 for fd in &fds {
@@ -159,8 +170,17 @@ impl Process {
             Ok(Err(err)) => err,
             Err(elapsed) => elapsed.into(),
         };
-        // This fails only if it has exited already.
-        drop(self.child.start_kill());
+        self.kill();
         Frame::failed(format!("the proxy did not answer: {err}"))
     }
+
+    fn kill(&mut self) {
+        // This fails only if it has exited already.
+        drop(self.child.start_kill());
+    }
+}
+
+pub(crate) fn is_same_file(one: &File, other: &File) -> bool {
+    let id = |file: &File| file.metadata().ok().map(|it| (it.dev(), it.ino()));
+    id(one) == id(other)
 }

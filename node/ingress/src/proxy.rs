@@ -1,6 +1,6 @@
 //! `shoal proxy`: gives up every privilege, and then serves its listeners by the states that the keeper sends.
 
-use crate::confine::{close_inherited, confine};
+use crate::confine::{close_inherited, confine, set_apart};
 use crate::frame::{BUSY, COUNTERS, DONE, DRAIN, Frame, STATE, STOP_TIMEOUT};
 use nix::sys::resource::{Resource, getrlimit};
 use shoal_model::codec;
@@ -9,10 +9,11 @@ use shoal_proxy::{Limits, Proxy, Scheme};
 use std::io::{self, BufWriter, Write as _};
 use std::net::TcpListener;
 use std::num::NonZero;
-use std::os::fd::{FromRawFd as _, RawFd};
+use std::os::fd::{AsRawFd as _, FromRawFd as _, RawFd};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 use tokio::net::UnixStream;
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -23,7 +24,7 @@ const LOG_LINES_MAX: usize = 4096;
 /// After this time, a request in a removed task no longer makes the proxy [`BUSY`].
 const REMOVED_TASK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Runs the proxy until its keeper is gone, or has told it to drain and the last connection has ended.
+/// Runs the proxy until it has been told to drain and the last connection has ended.
 ///
 /// # Errors
 /// When it can't be confined. It never serves without that.
@@ -40,8 +41,9 @@ pub unsafe fn proxy_main(listeners: [RawFd; 2]) -> io::Result<()> {
     control.set_nonblocking(true)?;
     nix::sys::prctl::set_name(c"shoal")?;
     let threads = std::thread::available_parallelism().map_or(1, NonZero::get).min(THREADS_MAX);
+    let listeners = set_apart(listeners)?;
     let limits = limits(getrlimit(Resource::RLIMIT_NOFILE)?.0);
-    confine()?;
+    confine(listeners.each_ref().map(TcpListener::as_raw_fd))?;
     let proxy = Proxy::new(limits, Some(access_log()?));
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(threads)
@@ -51,6 +53,7 @@ pub unsafe fn proxy_main(listeners: [RawFd; 2]) -> io::Result<()> {
     let server = Control {
         proxy,
         listeners: listeners.into_iter().zip([Scheme::Http, Scheme::Https]).collect(),
+        is_accepting: false,
         problems: Vec::new(),
         removals: Arc::new(()),
         is_drained: watch::Sender::new(false),
@@ -92,6 +95,7 @@ struct Control {
     proxy: Proxy,
     /// They wait here for the first state.
     listeners: Vec<(TcpListener, Scheme)>,
+    is_accepting: bool,
     problems: Vec<String>,
     /// Each state that has removed a task holds a clone, until the requests in that task have ended.
     removals: Arc<()>,
@@ -101,6 +105,7 @@ struct Control {
 impl Control {
     async fn run(mut self, mut keeper: UnixStream) -> io::Result<()> {
         let mut is_drained = self.is_drained.subscribe();
+        let mut dismissal = signal(SignalKind::user_defined1())?;
         loop {
             let request = tokio::select! {
                 request = Frame::read(&mut keeper, usize::MAX) => request,
@@ -112,7 +117,10 @@ impl Control {
                 break;
             }
         }
-        // No state can reach this process any more, and the next keeper needs the ports.
+        if self.is_accepting {
+            // The sites stay up with the last state until a daemon has started another keeper.
+            dismissal.recv().await;
+        }
         self.listeners.clear();
         Ok(timeout(STOP_TIMEOUT, self.proxy.stop()).await?)
     }
@@ -124,6 +132,7 @@ impl Control {
             COUNTERS => body = codec::encode(&self.proxy.counters()).map_err(io::Error::other)?,
             BUSY => body.push((Arc::strong_count(&self.removals) > 1).into()),
             DRAIN => {
+                self.is_accepting = false;
                 let (stopped, is_drained) = (self.proxy.stop(), self.is_drained.clone());
                 shoal_spawn::spawn(async move {
                     stopped.await;
@@ -147,6 +156,7 @@ impl Control {
         shoal_spawn::spawn(async move { drop((drained.await, removal)) });
         for (listener, scheme) in self.listeners.drain(..) {
             self.proxy.serve(tokio::net::TcpListener::from_std(listener)?, scheme);
+            self.is_accepting = true;
         }
         Ok(())
     }

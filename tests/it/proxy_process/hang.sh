@@ -9,8 +9,14 @@ timeout 90 tail --pid $proxy -f /dev/null
 soon is hello curl -fsSk -m 20 --resolve more.test:443:127.0.0.1 https://more.test/
 soon says '^shoal_proxy_failing 0' metrics
 
-# `shoal uninstall` removes the run root, and with it the keeper's socket.
+# The keeper also finds a hung proxy while no daemon runs.
 crash
+proxy=$(pids proxy)
+kill -STOP $proxy
+timeout 90 tail --pid $proxy -f /dev/null
+soon is hello get
+
+# `shoal uninstall` removes the run root, and with it the keeper's socket.
 rm $run/proxy.sock
 soon is_gone
 start

@@ -49,11 +49,27 @@ start
 soon shoal svc update -d --route-add more.test:8080 shop
 soon is hello curl -fsSk --resolve more.test:443:127.0.0.1 https://more.test/
 is "$keeper $proxy" echo $(pids proxy-keeper) $(pids proxy)
+is 0 cat /proc/$proxy/oom_score_adj
 
-# A daemon replaces a keeper that has died.
+# A daemon replaces a keeper that has died, and the new one has the same sockets.
+sockets() { ss -Hltne '( sport = :80 or sport = :443 )' | grep -o 'ino:[0-9]*' | sort; }
+before=$(sockets)
 kill -9 $keeper
+is hello get
 soon test ! -e /proc/$proxy/exe
-soon is hello get
+is hello get
+is "$before" sockets
+
+# Without daemon and keeper, the proxy serves on until the next daemon has replaced it.
+proxy=$(pids proxy) keeper=$(pids proxy-keeper)
+crash
+kill -9 $keeper
+soon test ! -e /proc/$keeper/exe
+is hello get
+start
+soon test ! -e /proc/$proxy/exe
+is hello get
+is "$before" sockets
 
 # The ports are freed with the last route, by a daemon that takes its containers along, and by leaving.
 shoal svc rm shop

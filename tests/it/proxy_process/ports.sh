@@ -26,7 +26,8 @@ nft 'add table inet filter; add chain inet filter input { type filter hook input
 says 'port 443/tcp is closed' shoal info
 says 'port 443/tcp is closed' shoal svc create -d --name blog --no-resolve-image --stop-signal KILL --route blog.test:80 busybox sleep 600
 
-# `shoal uninstall` ends the proxy in this way.
+# `shoal uninstall` ends the proxy in this way, even if its keeper has died.
 down
+kill -9 $(pids proxy-keeper)
 dockerd --cgroup-parent "$cgroup" --exec-root $run --data-root /var/lib/node --stop-containers
 soon is_gone

@@ -34,31 +34,9 @@ impl Filter {
     /// # Errors
     /// When it is too long.
     pub fn new(always: &[&str], conditional: &[(&str, &[Condition])]) -> io::Result<Self> {
-        let mut rules = Vec::new();
         let always = always.iter().map(|name| (*name, &[] as &[Condition]));
-        for (name, conditions) in always.chain(conditional.iter().copied()) {
-            let args = conditions.iter().map(|condition| {
-                LinuxSeccompArgBuilder::default()
-                    .index(condition.argument)
-                    .op(LinuxSeccompOperator::ScmpCmpMaskedEq)
-                    .value(u64::from(condition.mask))
-                    .value_two(u64::from(condition.value))
-                    .build()
-            });
-            let args = args.collect::<Result<Vec<_>, _>>().map_err(io::Error::other)?;
-            let mut rule = LinuxSyscall::default();
-            rule.set_names(vec![name.to_owned()])
-                .set_action(LinuxSeccompAction::ScmpActAllow)
-                .set_errno_ret(None)
-                .set_args((!args.is_empty()).then_some(args));
-            rules.push(rule);
-        }
-        let mut profile = LinuxSeccomp::default();
-        profile
-            .set_default_action(LinuxSeccompAction::ScmpActErrno)
-            .set_default_errno_ret(Some(libc::ENOSYS.unsigned_abs()))
-            .set_syscalls(Some(rules));
-        compile(&profile).map(Self).map_err(io::Error::other)
+        let calls: Vec<_> = always.chain(conditional.iter().copied()).collect();
+        build(&calls, LinuxSeccompAction::ScmpActAllow, LinuxSeccompAction::ScmpActErrno)
     }
 
     /// Binds this thread and its later children.
@@ -68,4 +46,47 @@ impl Filter {
     pub fn load(&self) -> io::Result<()> {
         Ok(load(&self.0)?)
     }
+}
+
+/// Makes the system calls in `calls` fail with `ENOSYS` if all conditions of one entry hold, whatever other filters
+/// allow. It must come before [`allow_only`], which leaves no way to add a filter.
+///
+/// # Errors
+/// When the kernel refuses the filter, as it does without `no_new_privs`.
+pub fn refuse(calls: &[(&str, &[Condition])]) -> io::Result<()> {
+    build(calls, LinuxSeccompAction::ScmpActErrno, LinuxSeccompAction::ScmpActAllow)?.load()
+}
+
+fn build(
+    calls: &[(&str, &[Condition])],
+    listed: LinuxSeccompAction,
+    others: LinuxSeccompAction,
+) -> io::Result<Filter> {
+    let errno = |action| {
+        (action == LinuxSeccompAction::ScmpActErrno).then_some(libc::ENOSYS.unsigned_abs())
+    };
+    let mut rules = Vec::new();
+    for &(name, conditions) in calls {
+        let args = conditions.iter().map(|condition| {
+            LinuxSeccompArgBuilder::default()
+                .index(condition.argument)
+                .op(LinuxSeccompOperator::ScmpCmpMaskedEq)
+                .value(u64::from(condition.mask))
+                .value_two(u64::from(condition.value))
+                .build()
+        });
+        let args = args.collect::<Result<Vec<_>, _>>().map_err(io::Error::other)?;
+        let mut rule = LinuxSyscall::default();
+        rule.set_names(vec![name.to_owned()])
+            .set_action(listed)
+            .set_errno_ret(errno(listed))
+            .set_args((!args.is_empty()).then_some(args));
+        rules.push(rule);
+    }
+    let mut profile = LinuxSeccomp::default();
+    profile
+        .set_default_action(others)
+        .set_default_errno_ret(errno(others))
+        .set_syscalls(Some(rules));
+    compile(&profile).map(Filter).map_err(io::Error::other)
 }

@@ -1,0 +1,74 @@
+//! Proxies whose keeper has died. They serve on until they are dismissed, and the next keeper takes their listeners.
+
+use nix::errno::Errno;
+use nix::sys::socket::{getsockopt, sockopt};
+use shoal_model::ingress::PROXY_PORTS;
+use std::fs;
+use std::net::TcpListener;
+use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd, RawFd};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+/// A proxy that is not a child of this process.
+pub(crate) struct Orphan {
+    pid: libc::pid_t,
+    pidfd: OwnedFd,
+}
+
+/// The processes whose root is `root`. Only root may enter that directory, so each is a proxy. Blocks.
+pub(crate) fn find(root: &Path) -> Vec<Orphan> {
+    let id = |path: &Path| path.metadata().ok().map(|it| (it.dev(), it.ino()));
+    let (Some(root), Ok(processes)) = (id(root), fs::read_dir("/proc")) else { return Vec::new() };
+    let orphan = |process: fs::DirEntry| {
+        let is_proxy = || id(&process.path().join("root")) == Some(root);
+        let pid = process.file_name().to_str()?.parse().ok().filter(|_| is_proxy())?;
+        let pidfd = open_process(pid)?;
+        // The number may have gone to another process before it was opened.
+        is_proxy().then_some(Orphan { pid, pidfd })
+    };
+    processes.flatten().filter_map(orphan).collect()
+}
+
+impl Orphan {
+    /// Copies of its listeners, in the order of the ports. They are its two highest descriptors, if it still has them.
+    pub(crate) fn listeners(&self) -> Option<Vec<TcpListener>> {
+        let files = fs::read_dir(format!("/proc/{}/fd", self.pid)).ok()?.flatten();
+        let last: RawFd = files.filter_map(|it| it.file_name().to_str()?.parse().ok()).max()?;
+        let copy = |(fd, port)| {
+            let listener = TcpListener::from(self.copy(fd)?);
+            // A proxy can neither bind nor listen, so it can't forge such a socket.
+            let listens = getsockopt(&listener, sockopt::AcceptConn).ok()?;
+            (listens && listener.local_addr().ok()?.port() == port).then_some(listener)
+        };
+        [last - 1, last].into_iter().zip(PROXY_PORTS).map(copy).collect()
+    }
+
+    /// Makes it close its listeners, and exit after its requests. A proxy that still has a keeper ignores this.
+    pub(crate) fn dismiss(self) {
+        let (pidfd, no_info) = (self.pidfd.as_raw_fd(), std::ptr::null::<libc::siginfo_t>());
+        // SAFETY: the call takes integers and a pointer that may be null.
+        let sent =
+            unsafe { libc::syscall(libc::SYS_pidfd_send_signal, pidfd, libc::SIGUSR1, no_info, 0) };
+        if let Err(err) = Errno::result(sent) {
+            tracing::debug!(%err, pid = self.pid, "failed to dismiss a proxy");
+        }
+    }
+
+    fn copy(&self, fd: RawFd) -> Option<OwnedFd> {
+        // SAFETY: the call takes integers, and returns a new descriptor or -1.
+        unsafe { owned(libc::syscall(libc::SYS_pidfd_getfd, self.pidfd.as_raw_fd(), fd, 0)) }
+    }
+}
+
+fn open_process(pid: libc::pid_t) -> Option<OwnedFd> {
+    // SAFETY: the call takes integers, and returns a new descriptor or -1.
+    unsafe { owned(libc::syscall(libc::SYS_pidfd_open, pid, 0)) }
+}
+
+/// # Safety
+/// `result` must be negative, or a descriptor without an owner.
+unsafe fn owned(result: libc::c_long) -> Option<OwnedFd> {
+    let fd = RawFd::try_from(result).ok().filter(|fd| *fd >= 0)?;
+    // SAFETY: the caller promises that it has no owner.
+    Some(unsafe { OwnedFd::from_raw_fd(fd) })
+}

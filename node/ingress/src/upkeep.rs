@@ -1,0 +1,193 @@
+//! Chooses the binary and the state of the proxy: the newest that work, and otherwise the last that did.
+
+use crate::frame::{DONE, Frame, OUTDATED};
+use crate::proxies::{Launch, Proxies, is_same_file};
+use std::fs::File;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// A binary that hangs at its start delays a state, so one that has failed is left alone while an earlier one will do.
+const UPGRADE_PAUSE: Duration = Duration::from_secs(300);
+
+/// What a proxy runs, and routes by.
+#[derive(Clone)]
+pub(crate) struct Setup {
+    pub(crate) binary: Arc<File>,
+    pub(crate) state: Arc<Frame>,
+}
+
+pub(crate) struct Upkeep {
+    pub(crate) launch: Launch,
+    pub(crate) proxies: Proxies,
+    wanted: Option<Setup>,
+    /// The last setup that a proxy has taken.
+    good: Option<Setup>,
+    /// No proxy has taken the wanted state. The next one is tried on a new process, because it may be fatal too.
+    is_behind: bool,
+    failed_start: Option<FailedStart>,
+}
+
+struct FailedStart {
+    binary: Arc<File>,
+    at: Instant,
+    reason: String,
+}
+
+impl Upkeep {
+    pub(crate) fn new(launch: Launch) -> Self {
+        let proxies = Proxies::default();
+        Self { launch, proxies, wanted: None, good: None, is_behind: false, failed_start: None }
+    }
+
+    /// Whether a proxy has run, and none does now.
+    pub(crate) fn is_down(&self) -> bool {
+        self.good.is_some() && !self.proxies.has_current()
+    }
+
+    /// Returns the reply for the daemon.
+    pub(crate) async fn apply(&mut self, wanted: Setup) -> Frame {
+        self.wanted = Some(wanted.clone());
+        let reply = self.take(&wanted).await;
+        self.is_behind = !matches!(reply.kind, DONE | OUTDATED);
+        if !self.is_behind {
+            self.proxies.tell_draining(&wanted.state).await;
+        }
+        reply
+    }
+
+    /// Replaces a proxy that has exited.
+    pub(crate) async fn restart(&mut self) {
+        let (Some(wanted), Some(good)) = (self.wanted.clone(), self.good.clone()) else { return };
+        self.apply(wanted).await;
+        if self.is_behind {
+            match self.start(good).await {
+                Ok(()) => tracing::warn!("the proxy runs with the last state that it could use"),
+                Err(err) => tracing::error!(%err, "failed to restart the proxy"),
+            }
+        }
+    }
+
+    async fn take(&mut self, wanted: &Setup) -> Frame {
+        let earlier = self.good.as_ref().filter(|it| !is_same_file(&it.binary, &wanted.binary));
+        let earlier = earlier.map(|it| Setup { binary: it.binary.clone(), ..wanted.clone() });
+        let Some(earlier) = earlier else {
+            return self
+                .run(wanted.clone())
+                .await
+                .map_or_else(Frame::failed, |()| Frame::empty(DONE));
+        };
+        let recent = self.failed_start.as_ref().filter(|it| {
+            is_same_file(&it.binary, &wanted.binary) && it.at.elapsed() < UPGRADE_PAUSE
+        });
+        let reason = match recent.filter(|_| !self.is_behind) {
+            Some(recent) => recent.reason.clone(),
+            None => {
+                let Err(reason) = self.run(wanted.clone()).await else { return Frame::empty(DONE) };
+                let (binary, at) = (wanted.binary.clone(), Instant::now());
+                self.failed_start = Some(FailedStart { binary, at, reason: reason.clone() });
+                reason
+            }
+        };
+        match self.run(earlier).await {
+            Ok(()) => Frame { kind: OUTDATED, body: reason.into_bytes() },
+            Err(_) => Frame::failed(reason),
+        }
+    }
+
+    /// Gives the state to the current proxy if that is of this binary, and otherwise starts one.
+    async fn run(&mut self, setup: Setup) -> Result<(), String> {
+        if self.is_behind || !self.proxies.runs(&setup.binary) {
+            let started = self.start(setup).await;
+            return started.map_err(|err| format!("failed to start the proxy: {err}"));
+        }
+        let reply = self.proxies.ask_current(&setup.state).await;
+        if reply.kind != DONE {
+            return Err(reply.reason());
+        }
+        self.good = Some(setup);
+        Ok(())
+    }
+
+    async fn start(&mut self, setup: Setup) -> io::Result<()> {
+        self.proxies.start(&self.launch, &setup.binary, &setup.state).await?;
+        self.good = Some(setup);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::frame::{COUNTERS, FAILED, STATE};
+
+    /// A proxy is run as `BINARY proxy` in its root, so with a shell as the binary it is this script. It dies of the
+    /// state `x`, refuses `r`, and answers with its state and its process id.
+    const SCRIPT: &str = r#"
+        while header=$(dd bs=1 count=5 status=none | od -An -tu1) && [ -n "$header" ]; do
+            set -- $header
+            if [ $5 = 1 ]; then
+                new=$(dd bs=1 count=1 status=none)
+                [ $new = x ] && exit 1
+                [ $new = r ] && printf '\0\0\0\0\201' >&0 && continue
+                state=$new
+            fi
+            printf '\11\0\0\0\200%s%8d' $state $$ >&0
+        done"#;
+
+    #[tokio::test]
+    async fn a_fatal_state_leaves_the_last_good_one_serving() {
+        let (_root, mut upkeep) = upkeep();
+        assert_eq!(upkeep.apply(setup("/bin/sh", b'a')).await.kind, DONE);
+        assert_eq!(upkeep.apply(setup("/bin/sh", b'x')).await.kind, FAILED);
+        upkeep.proxies.exited().await;
+        assert!(upkeep.is_down());
+        upkeep.restart().await;
+        let fallback = serving(&mut upkeep).await;
+        assert!(fallback.starts_with('a'), "{fallback}");
+        assert_eq!(upkeep.apply(setup("/bin/sh", b'x')).await.kind, FAILED);
+        assert_eq!(serving(&mut upkeep).await, fallback, "another attempt costs no connection");
+        assert_eq!(upkeep.apply(setup("/bin/sh", b'b')).await.kind, DONE);
+        assert!(serving(&mut upkeep).await.starts_with('b'));
+    }
+
+    #[tokio::test]
+    async fn after_a_failed_upgrade_the_earlier_binary_takes_the_states() {
+        let (_root, mut upkeep) = upkeep();
+        assert_eq!(upkeep.apply(setup("/bin/sh", b'a')).await.kind, DONE);
+        let first = serving(&mut upkeep).await;
+        assert_eq!(upkeep.apply(setup("/bin/false", b'b')).await.kind, OUTDATED);
+        assert_eq!(serving(&mut upkeep).await, first.replace('a', "b"));
+        assert_eq!(upkeep.apply(setup("/bin/false", b'r')).await.kind, FAILED);
+        assert_eq!(upkeep.apply(setup("/bin/false", b'c')).await.kind, OUTDATED);
+        assert!(serving(&mut upkeep).await.starts_with('c'));
+    }
+
+    #[tokio::test]
+    async fn an_earlier_proxy_is_busy_unless_it_denies_that_and_dies_if_it_refuses_a_state() {
+        let (_root, mut upkeep) = upkeep();
+        upkeep.apply(setup("/bin/sh", b'a')).await;
+        upkeep.proxies.drain().await;
+        assert!(upkeep.proxies.is_any_busy().await);
+        upkeep.proxies.tell_draining(&setup("/bin/sh", b'r').state).await;
+        tokio::time::timeout(Duration::from_secs(30), upkeep.proxies.all_exited()).await.unwrap();
+        assert!(!upkeep.proxies.is_any_busy().await);
+    }
+
+    fn upkeep() -> (tempfile::TempDir, Upkeep) {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("proxy"), SCRIPT).unwrap();
+        let (root, access_log) = (dir.path().to_owned(), io::pipe().unwrap().1);
+        (dir, Upkeep::new(Launch { root, access_log, listeners: Vec::new() }))
+    }
+
+    fn setup(binary: &str, state: u8) -> Setup {
+        let state = Arc::new(Frame { kind: STATE, body: vec![state] });
+        Setup { binary: Arc::new(File::open(binary).unwrap()), state }
+    }
+
+    async fn serving(upkeep: &mut Upkeep) -> String {
+        upkeep.proxies.ask_current(&Frame::empty(COUNTERS)).await.reason()
+    }
+}
