@@ -47,6 +47,21 @@ pub struct Certificate {
     pub unused_since: Option<Timestamp>,
 }
 
+/// How a host stands with its certificate.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CertificateState {
+    /// The first certificate is being ordered.
+    Pending,
+    Valid,
+    /// It is served while its successor is ordered.
+    Renewing,
+    /// The last attempt failed. An earlier certificate may still be served.
+    Failing,
+    Expired,
+    /// No route needs it.
+    Unused,
+}
+
 /// Where a certificate comes from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Source {
@@ -200,15 +215,15 @@ impl Certificate {
         copy
     }
 
-    /// Its state in one word: `valid`, `renewing`, `pending`, `failing`, `expired` or `unused`.
-    pub fn state(&self, now: Timestamp) -> &'static str {
+    /// Its state, as lists show it.
+    pub fn state(&self, now: Timestamp) -> CertificateState {
         match &self.issued {
-            _ if self.unused_since.is_some() => "unused",
-            Some(issued) if issued.not_after < now => "expired",
-            _ if self.trouble.is_some() => "failing",
-            None => "pending",
-            Some(_) if self.order.is_some() => "renewing",
-            Some(_) => "valid",
+            _ if self.unused_since.is_some() => CertificateState::Unused,
+            Some(issued) if issued.not_after < now => CertificateState::Expired,
+            _ if self.trouble.is_some() => CertificateState::Failing,
+            None => CertificateState::Pending,
+            Some(_) if self.order.is_some() => CertificateState::Renewing,
+            Some(_) => CertificateState::Valid,
         }
     }
 
@@ -275,6 +290,19 @@ impl TsigAlgorithm {
             Self::Sha384 => "hmac-sha384",
             Self::Sha512 => "hmac-sha512",
         }
+    }
+}
+
+impl fmt::Display for CertificateState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Pending => "pending",
+            Self::Valid => "valid",
+            Self::Renewing => "renewing",
+            Self::Failing => "failing",
+            Self::Expired => "expired",
+            Self::Unused => "unused",
+        })
     }
 }
 

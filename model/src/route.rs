@@ -13,8 +13,6 @@ pub const ROUTES_PER_SERVICE_MAX: usize = 100;
 const HOST_BYTES_MAX: usize = 253;
 const LABEL_BYTES_MAX: usize = 63;
 const PATH_BYTES_MAX: usize = 1_024;
-/// No public authority signs names below these.
-const PRIVATE_DOMAINS: [&str; 3] = ["localhost", "internal", "test"];
 
 /// A host name in lower case without a final dot. It may begin with `*.`, which stands for exactly one label.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -139,11 +137,6 @@ impl Host {
     /// Whether the name begins with `*.`.
     pub fn is_wildcard(&self) -> bool {
         self.0.starts_with("*.")
-    }
-
-    /// Whether the name gets its certificate from the cluster's local authority.
-    pub fn is_private(&self) -> bool {
-        self.0.rsplit('.').next().is_some_and(|top| PRIVATE_DOMAINS.contains(&top))
     }
 }
 

@@ -1,12 +1,12 @@
 //! Writes the TXT record of a DNS-01 challenge: by a signed update (RFC 2136, RFC 8945), or through a hook.
 
 use super::settings::{secret_key, secret_text};
-use super::web::describe;
 use crate::store::State;
 use ring::hmac;
 use shoal_http::{Client, Payload, Request, Url, successful};
 use shoal_model::Timestamp;
 use shoal_model::certificate::{DnsProvider, TsigAlgorithm};
+use shoal_model::error::chain;
 use simple_dns::rdata::RData;
 use std::io;
 use std::time::Duration;
@@ -73,10 +73,10 @@ impl Edit<'_> {
         let (method, payload) = (http::Method::POST, Payload::Bytes(body.into()));
         let headers = [(http::header::CONTENT_TYPE, "application/json")];
         let request = Request { method: &method, headers: &headers, payload: &payload };
-        let response = client.once(&url, request, secret).await.map_err(|err| describe(&err))?;
+        let response = client.once(&url, request, secret).await.map_err(|err| chain(&err))?;
         // The body is not shown, since it may repeat the credentials.
         let checked = successful(response, |_, _| "the hook refused".to_owned()).await;
-        checked.map(drop).map_err(|err| describe(&err))
+        checked.map(drop).map_err(|err| chain(&err))
     }
 
     /// The answer's signature is not verified. A forged success gains nothing: the authority reads the record itself.

@@ -14,11 +14,11 @@ use instant_acme::{
 };
 use rustls_pki_types::{Der, PrivatePkcs8KeyDer};
 use shoal_http::Trust;
-use shoal_model::Timestamp;
 use shoal_model::certificate::{
     self, AcmeSettings, Certificate, Challenge, DnsSettings, Issued, Issuers, Order, Source,
 };
 use shoal_model::cluster::Redacted;
+use shoal_model::{Timestamp, error};
 use shoal_transport::ca::site::{self, Site};
 use std::sync::Arc;
 use std::time::Duration;
@@ -87,11 +87,7 @@ impl Attempt {
             Ok(answer) => answer,
             Err(Error::Unsupported(_)) => return usual,
             Err(err) => {
-                debug!(
-                    name = self.certificate.name,
-                    err = web::describe(&err),
-                    "no renewal advice"
-                );
+                debug!(name = self.certificate.name, err = error::chain(&err), "no renewal advice");
                 return usual.min(FAILED_ADVICE_PAUSE_MAX);
             }
         };
@@ -452,7 +448,7 @@ fn words(err: &Error) -> String {
     match err {
         Error::Api(Problem { detail: Some(detail), .. }) => format!("the authority says: {detail}"),
         Error::Api(problem) => format!("the authority says: {problem}"),
-        _ => format!("the authority does not answer properly: {}", web::describe(err)),
+        _ => format!("the authority does not answer properly: {}", error::chain(err)),
     }
 }
 
@@ -461,7 +457,7 @@ fn judged(err: &Error) -> Setback {
 }
 
 fn passing(err: impl std::error::Error) -> Setback {
-    Setback::Passing(web::describe(&err))
+    Setback::Passing(error::chain(&err))
 }
 
 impl From<Error> for Setback {

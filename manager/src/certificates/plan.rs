@@ -4,12 +4,14 @@ use crate::store::State;
 use shoal_model::certificate::{
     AcmeSettings, Certificate, Issued, SECRET_LABEL, Source, Trouble, covers, is_private,
 };
+use shoal_model::error::printable;
 use shoal_model::secret::SecretKind;
 use shoal_model::{Secret, Timestamp};
 use shoal_transport::ca::site::Site;
 use std::time::Duration;
 
 const MINUTE: Duration = Duration::from_secs(60);
+const MESSAGE_CHARS_MAX: usize = 700;
 
 /// The minutes between an order and the next, by the number of orders in a row. The second is free, so that a new
 /// leader replaces a lost one at once. No hour has five, which is where Let's Encrypt's limit on failures lies.
@@ -124,7 +126,7 @@ pub(super) fn record(
         }
     };
     // The text may be a stranger's, and ends up on a terminal.
-    let message: String = message.chars().filter(|it| !it.is_control()).take(700).collect();
+    let message = printable(message, MESSAGE_CHARS_MAX);
     let is_known = |known: &Trouble| known.message == message && known.retry_at.is_none();
     if wait.is_none() && certificate.trouble.as_ref().is_some_and(is_known) {
         return;

@@ -97,17 +97,6 @@ fn seconds(retry_after: &str) -> Option<u64> {
     retry_after.trim().parse().ok().or_else(|| Some(date()?.as_secs()))
 }
 
-/// An error with its causes, in one line.
-pub(super) fn describe(err: &dyn Error) -> String {
-    let mut text = err.to_string();
-    let mut cause = err.source();
-    while let Some(next) = cause {
-        text = format!("{text}: {next}");
-        cause = next.source();
-    }
-    text
-}
-
 /// Fetches a challenge from each address of the host, as the authority will. An address that does not answer is
 /// forgiven if another does: the leader may lack IPv6, and authorities fall back too.
 pub(super) async fn check(host: &str, token: &str, answer: &str) -> Result<(), String> {

@@ -80,7 +80,7 @@ async fn set_settings(api: Api, call: V1<(), wire::AcmeSettings>) -> ApiResult<(
 fn certificate_out(certificate: &Certificate, now: Timestamp) -> wire::Certificate {
     wire::Certificate {
         host: certificate.name.clone(),
-        state: certificate.state(now).to_owned(),
+        state: certificate.state(now).to_string(),
         source: certificate.source.to_string(),
         problem: certificate.problem(now),
         issued: certificate.issued.as_ref().map(|issued| wire::IssuedCertificate {

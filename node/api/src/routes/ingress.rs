@@ -7,6 +7,7 @@ use crate::edge::table::Route;
 use crate::edge::v1::{V1, v1};
 use crate::error::{ApiError, ApiResult};
 use crate::state::Api;
+use shoal_model::certificate::CertificateState;
 use shoal_model::control::request::ListRoutes;
 use shoal_model::control::{RouteBackend, RouteView};
 use shoal_model::route::{Host, RouteTls};
@@ -26,7 +27,9 @@ fn write(view: RouteView) -> wire::RouteStatus {
     let stored = view.certificate.as_ref();
     let issued = stored.and_then(|it| it.issued.as_ref());
     let certificate = wire::RouteCertificate {
-        state: stored.map_or("pending", |it| it.state(crate::time::now())).to_owned(),
+        state: stored
+            .map_or(CertificateState::Pending, |it| it.state(crate::time::now()))
+            .to_string(),
         issuer: issued.map(|it| it.issuer.clone()),
         expires_at: issued.map(|it| crate::time::rfc3339(it.not_after)),
     };
