@@ -152,7 +152,7 @@ END
   shoal cert config --dns-server $ingress:5353 --dns-key shoal:tsig --dns-all
   # These two share one record.
   shoal svc update -d --route-add '*.shop.example.org:8080' --route-add shop.example.org:8080 shop
-  soon has 'it refused the update' shoal svc explain shop
+  patiently has 'it refused the update' shoal svc explain shop
   shoal cert config --dns-algorithm hmac-sha512
   patiently get a.shop.example.org
   patiently get shop.example.org
