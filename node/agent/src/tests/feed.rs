@@ -205,7 +205,9 @@ async fn a_state_is_applied_kept_and_acknowledged() {
 #[tokio::test(start_paused = true)]
 async fn an_acknowledgement_waits_a_while_for_open_requests_and_later_states_do_not() {
     let mut scene = Scene::new().await;
-    let (_manager, mut feed) = scene.feed().await;
+    let (mut manager, mut feed) = scene.feed().await;
+    // The wait is longer than a session lasts without answers to its heartbeats.
+    let _answers = shoal_spawn::spawn(async move { manager.until("never", |_| false).await });
     *scene.sink.drains.lock().unwrap() = Duration::from_secs(3_600);
     let begun = tokio::time::Instant::now();
     send(&mut feed, COMPLETE, 5, vec![network(1)]).await;
