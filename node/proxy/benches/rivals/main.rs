@@ -93,8 +93,10 @@ fn client(dir: &Path) -> Arc<ClientConfig> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(dir.join("site.crt")).unwrap()).unwrap();
     #[expect(deprecated, reason = "it is the only provider that we link")]
-    let builder =
-        ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
+    let mut provider = rustls::crypto::ring::default_provider();
+    // Browsers offer this one. The provider's first choice is P-384, which would be most of what is measured.
+    provider.kx_groups = vec![rustls::crypto::ring::kx_group::X25519];
+    let builder = ClientConfig::builder_with_provider(provider.into());
     let builder = builder.with_safe_default_protocol_versions().unwrap();
     let mut config = builder.with_root_certificates(roots).with_no_client_auth();
     config.resumption = rustls::client::Resumption::disabled();
