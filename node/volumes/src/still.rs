@@ -34,7 +34,7 @@ const WITHOUT_A_COPY: &str = "write a dump with `--before` and set `--max-pause 
 
 /// Why there is no [`Still`]. The volume is unchanged, and its containers run.
 #[derive(Debug, thiserror::Error)]
-pub enum StillError {
+pub(crate) enum StillError {
     #[error("volume `{0}` has no data on this node's disk")]
     Missing(String),
     #[error(

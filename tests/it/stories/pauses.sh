@@ -98,7 +98,7 @@ room() {
 }
 
 postgres() {
-    inside manager1 env SHOAL=$SHOAL SHOAL_HOST=$DOCKER_HOST sh ${0%/*}/../../../examples/images.sh postgres
+    CLIENT=$SHOAL SHOAL_HOST=$DOCKER_HOST sh ${0%/*}/../../../examples/compose/images.sh postgres
     shoal svc create --name db -e POSTGRES_PASSWORD=secret --mount src=data,dst=/data example/postgres
     local bin=$(echo /usr/lib/postgresql/*/bin) round
     slowly() { timeout 1800 "$SHOAL" --host $DOCKER_HOST "$@" 8>&- 9<&-; }
