@@ -65,9 +65,9 @@ pub(super) async fn at_rest(test: &TestCluster) {
 
 /// No volume is moving, and no host has staged data or an old copy.
 async fn moves_are_over(test: &TestCluster) -> Result<(), String> {
-    let line = "volume ls --cluster --format {{.Status}}";
-    let statuses = test.try_shoal("manager1", line).await.map_err(|error| error.to_string())?;
-    same("a volume is moving", statuses.contains("moving"), false)?;
+    for volume in list(&hosts(test)[0], "/shoal/v1/volumes").await? {
+        same(&format!("operation of {}", volume["Name"]), &volume["Operation"], &Value::Null)?;
+    }
     for root in hosts(test).iter().map(|host| host.dir.join("data/volumes")) {
         let mut left = names(&root.join(".staged"));
         left.extend(

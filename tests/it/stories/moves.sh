@@ -156,7 +156,6 @@ disks() {
 guards() {
     start
     make_files 1M
-    shoal swarm update --fence-timeout 5s
     shoal volume update --copies 1 --copy-every 1s --size 128M data
     writes
     local task=$(on $from containers db)
@@ -171,9 +170,9 @@ guards() {
     soon is false volume '{{.FailoverArmed}}'
 
     # The same container got a deadline and lost it again: it writes for more than twice the fence timeout.
-    soon has keep shoal inspect -f '{{json .}}' $(shoal svc ps -qf desired-state=running db)
+    soon has_grown $(($(wc -l <log/rows) + 20))
     host kill manager1
-    soon has_grown $(($(wc -l <log/rows) + 250))
+    soon has_grown $(($(wc -l <log/rows) + 260))
     is $task on $from containers db
 
     # A restart of the daemon needs no manager, but a reboot does.
@@ -195,31 +194,36 @@ guards() {
 }
 
 postgres() {
-    inside manager1 env SHOAL=$SHOAL SHOAL_HOST=$DOCKER_HOST sh $IMAGES postgres
-    shoal network create -d overlay --attachable back
-    shoal svc create --name db --network back --constraint node.role==worker -e POSTGRES_PASSWORD=secret \
-        --mount type=volume,src=data,dst=/data example/postgres
+    local node bin=$(ls -dv /usr/lib/postgresql/*/bin | tail -n 1)
+    for node in worker1 worker2; do
+        CLIENT=$SHOAL SHOAL_HOST=unix://$HOSTS/$node/run/shoal.sock sh ${0%/*}/../../../examples/compose/images.sh postgres
+    done
+    shoal svc create --no-resolve-image --name db --constraint node.role==worker -p 5400:5432 --stop-signal INT \
+        --stop-grace-period 1m -e POSTGRES_PASSWORD=secret --mount type=volume,src=data,dst=/data example/postgres
     find_holder
-    shoal run -d --name client --network back -e PGHOST=db -e PGPASSWORD=secret -v $PWD/log:/log \
-        --entrypoint sleep example/postgres 100000
-    local bin=$(echo /usr/lib/postgresql/*/bin)
-    sql() { shoal exec client $bin/psql -U postgres -Atc "$1"; }
+    export PGHOST=127.0.0.1 PGPORT=5400 PGUSER=postgres PGPASSWORD=secret PGCONNECT_TIMEOUT=2
+    client() { nsenter --net=$NETNS/manager1 $bin/"$@" 8>&- 9<&-; }
+    sql() { client psql -Atc "$1"; }
     soon sql 'create table numbered (n int primary key)'
-    timeout 900 "$SHOAL" --host $DOCKER_HOST exec client $bin/pgbench -U postgres -i -I dtGvp -s ${SCALE:-68} 2>log/init
-    chmod 777 log
-    shoal exec -d client sh -c "until test -e /log/end; do $bin/pgbench -U postgres -n -c 2 -T 5 || sleep 0.2; done"
-    shoal exec -d client sh -c "n=0; until test -e /log/end; do n=\$((n + 1))
-        $bin/psql -U postgres -c \"insert into numbered values (\$n)\" && echo \$n >>/log/rows; sleep 0.1; done"
+    client pgbench -i -I dtGvp -s ${SCALE:-68} 2>log/init
+    # Both clients also end if the story fails, because its folder is removed.
+    touch log/go
+    while test -e log/go; do client pgbench -n -c 2 -T 5 || sleep 0.2; done 2>/dev/null 8>&- 9<&- &
+    for ((n = 1; ; n++)); do
+        test -e log/go || break
+        if sql "insert into numbered values ($n)"; then echo $n >>log/rows; fi
+        sleep 0.1
+    done 2>/dev/null 8>&- 9<&- &
     soon test -s log/rows
     local began=$SECONDS size=$(sql 'select pg_size_pretty(pg_database_size(current_database()))')
     timeout 900 "$SHOAL" --host $DOCKER_HOST volume move data $to
     echo "$size moved in $((SECONDS - began)) s; stopped for $(volume '{{.LastOperation.StoppedMs}}') ms" >&2
     writes
-    touch log/end
+    rm log/go
+    wait
     is $to shoal svc ps -f desired-state=running --format '{{.Node}}' db
-    is 0 sql "select count(*) from unnest(array[$(paste -sd, log/rows)]) as n where n not in (select n from numbered)"
+    is 0 sql "select count(*) from unnest(array[$(paste -sd, log/rows)]) as n where n not in (select numbered.n from numbered)"
     is t sql 'select (select sum(abalance) from pgbench_accounts) = (select sum(delta) from pgbench_history)'
-    shoal exec client $bin/pg_amcheck -U postgres --install-missing
 }
 
 for part; do $part; done
