@@ -204,9 +204,8 @@ fn other_mounts_start_no_second_copy_beside_a_silent_writer() {
         "wait 60
          containers 1
          refused db.1 may still be running with volume `data` on node `a`
-         refused db.1 --node-is-off
-         kill a
-         rebind db 1
+         refused db.1 shoal node rm a
+         forget a
          = db.1@b/2",
     );
 }

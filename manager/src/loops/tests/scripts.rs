@@ -1,18 +1,17 @@
 //! Behaviour of the loops as scripts: one step a line, `= …` compares the wanted tasks.
 
+use super::volume_steps::{copy_policy, mount, volume_step};
 use super::world::{Host, World};
 use shoal_model::network::NetworkAttachment;
 use shoal_model::schedule::{Overlap, Schedule};
 use shoal_model::service::UpdateStatus;
 use shoal_model::spec::{
-    FailureAction, Healthcheck, Job, Mount, MountKind, OnPartition, PortConfig, PublishMode,
-    RestartCondition, UpdateOrder,
+    FailureAction, Healthcheck, Job, OnPartition, PortConfig, PublishMode, RestartCondition,
+    UpdateOrder,
 };
+use shoal_model::volume::VolumePolicy;
 use shoal_model::zone::Zone;
-use shoal_model::{
-    Availability, Labels, NodeState, ServiceMode, ServiceSpec, TaskState, Timestamp,
-};
-use std::collections::BTreeMap;
+use shoal_model::{Availability, NodeState, ServiceMode, ServiceSpec, TaskState, Timestamp};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -20,10 +19,11 @@ use std::time::Duration;
 ///
 /// `node NAME [key=value]`, `drain|active|pause|kill|cut|heal|stuck|unstuck|bye|shutdown|boot|forget|full|roomy NODE`, `label NODE KEY VALUE`,
 /// `service NAME REPLICAS|global [options]`, `scale NAME N`, `update NAME [options]`, `delete NAME`, `sick NAME STATE`,
-/// `well NAME`, `fail|reject|complete NAME.SLOT`, `rebind NAME SLOT`, `wait SECONDS`, `fence SECONDS`, `history TASKS`,
+/// `well NAME`, `fail|reject|complete NAME.SLOT`, `wait SECONDS`, `fence SECONDS`, `history TASKS`,
 /// `leader` (loops start over), `mesh NODE` (it has a WireGuard key), `network NAME SUBNET`,
 /// `attach CONTAINER NODE NETWORK`, `detach CONTAINER`, `unconfirmed|confirmed` (what every node has applied), `leases NETWORK LEASES`, `addresses NETWORK N`,
-/// `= TASKS`, `refused NAME.SLOT TEXT`, `status NAME TEXT`, `state NAME STATE` (of its update), `runs NAME STATES`, `containers N`.
+/// `= TASKS`, `refused NAME.SLOT TEXT`, `status NAME TEXT`, `state NAME STATE` (of its update), `runs NAME STATES`, `containers N`,
+/// and those of [`volume_step`].
 pub(super) fn check(script: &str) {
     let mut world = World::new();
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
@@ -91,7 +91,9 @@ pub(super) fn step(world: &mut World, line: &str) {
         ["containers", count] => assert_eq!(world.containers().to_string(), *count, "{line}"),
         ["refused", task, text @ ..] => refused(world, task, &text.join(" ")),
         words => {
-            let known = update_step(world, words, line) || network_step(world, words, line);
+            let known = update_step(world, words, line)
+                || network_step(world, words, line)
+                || volume_step(world, words, line);
             assert!(known, "not a step: {line}");
         }
     }
@@ -179,18 +181,13 @@ fn set(spec: &mut ServiceSpec, options: &[&str]) {
     for option in options {
         match option.split_once('=').unwrap_or((option, "")) {
             ("constraint", text) => spec.task.placement.constraints.push(text.to_owned()),
-            ("volume", name) => spec.task.container.mounts.push(Mount {
-                options: Default::default(),
-                kind: MountKind::Volume {
-                    name: name.to_owned(),
-                    driver: String::new(),
-                    options: BTreeMap::new(),
-                    labels: Labels::new(),
-                    no_copy: false,
-                },
-                target: "/data".to_owned(),
-                read_only: false,
-            }),
+            ("volume", name) => spec.task.container.mounts.push(mount(name)),
+            ("copies", count) => {
+                let names: Vec<_> = spec.task.named_volumes().map(str::to_owned).collect();
+                let policy = VolumePolicy { copies: copy_policy(count, None), backup: None };
+                spec.volumes = names.into_iter().map(|name| (name, policy.clone())).collect();
+            }
+            ("no-copies", _) => spec.volumes.clear(),
             ("no-volumes", _) => spec.task.container.mounts.clear(),
             ("port", port) => spec.endpoint.ports.push(PortConfig {
                 target: 80,
@@ -512,13 +509,15 @@ fn a_slot_waits_for_its_volume_until_it_is_told_otherwise() {
          wait 10
          = db.1@a db.2@- db.2@b
          refused db.2 volume `data` of slot `db.2` is on node `b`
-         refused db.2 shoal svc rebind-volume --slot 2 --volume data db
+         refused db.2 shoal volume reset data@b --node-is-off
          heal b
          = db.1@a db.2@b
          kill b
          wait 10
-         rebind db 2
-         = db.1@a db.2@a",
+         node c
+         reset data@b
+         wait 1
+         = db.1@a db.2@c",
     );
 }
 

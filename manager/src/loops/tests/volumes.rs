@@ -4,7 +4,12 @@ use super::scripts::check;
 
 #[test]
 fn a_service_that_is_created_again_waits_for_its_data() {
-    for (away, back) in [("drain", "active"), ("pause", "active"), ("kill", "heal")] {
+    let ways = [
+        ("drain", "active", "move data NODE"),
+        ("pause", "active", "move data NODE"),
+        ("kill", "heal", "reset data --node-is-off"),
+    ];
+    for (away, back, way_out) in ways {
         check(&format!(
             "node a
              node b
@@ -17,7 +22,7 @@ fn a_service_that_is_created_again_waits_for_its_data() {
              service db 1 volume=data
              = db.1@-
              refused db.1 volume `data` of slot `db.1` is on node `a`
-             refused db.1 shoal svc rebind-volume --slot 1 --volume data db
+             refused db.1 shoal volume {way_out}
              {back} a
              = db.1@a"
         ));
@@ -35,8 +40,9 @@ fn the_data_of_a_removed_node_is_waited_for_until_the_user_gives_it_up() {
          wait 60
          service db 1 volume=data
          = db.1@-
-         refused db.1 rebind-volume
-         rebind db 1
+         refused db.1 `shoal volume reset data`
+         reset data
+         wait 1
          = db.1@b",
     );
 }
@@ -52,7 +58,8 @@ fn a_service_that_was_removed_while_its_node_was_down_can_start_afresh() {
          delete db
          service db 1 volume=data
          refused db.1 volume `data` of slot `db.1` is on node `a`
-         rebind db 1
+         reset data
+         wait 1
          = db.1@b",
     );
 }
@@ -80,7 +87,7 @@ fn each_slot_returns_to_its_own_data_and_takes_no_other() {
 }
 
 #[test]
-fn another_service_goes_to_the_data_unless_the_user_wants_a_fresh_volume() {
+fn another_service_goes_to_the_data_or_waits_until_that_is_moved() {
     check(
         "node a
          node b zone=2
@@ -90,8 +97,11 @@ fn another_service_goes_to_the_data_unless_the_user_wants_a_fresh_volume() {
          service other 1 volume=data constraint=node.labels.zone==2
          = backup.1@a db.1@a other.1@-
          refused other.1 volume `data` already exists on node `a`
-         rebind other 1
-         = backup.1@a db.1@a other.1@b",
+         refused other.1 shoal volume move data NODE
+         wait 1
+         move data b
+         wait 2
+         = backup.1@b db.1@b other.1@b",
     );
 }
 
@@ -105,9 +115,8 @@ fn services_that_share_a_lost_volume_meet_again_at_the_fresh_one() {
          service backup 1 volume=data
          kill a
          wait 20
-         rebind db 1
-         = backup.1@- backup.1@a db.1@b
-         rebind backup 1
+         reset data
+         wait 1
          = backup.1@b db.1@b",
     );
 }

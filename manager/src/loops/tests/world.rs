@@ -1,5 +1,6 @@
 //! A world of one state, the real reconcilers, and hosts whose containers are followed as they really are.
 
+use super::keepers::Keepers;
 use crate::allocator;
 use crate::allocator::Addresses;
 use crate::consensus::IdSource;
@@ -10,6 +11,7 @@ use crate::loops::orchestrator::Orchestrator;
 use crate::loops::reaper::Reaper;
 use crate::loops::runner::{Moment, Reconciler};
 use crate::loops::scheduler::SchedulerLoop;
+use crate::loops::volumes::VolumeLoop;
 use crate::store::{State, check_invariants, holds_node};
 use shoal_model::command::{Command, Object, ObjectKey, Outcome, StoreAction};
 use shoal_model::network::{
@@ -30,7 +32,7 @@ use std::time::Duration;
 const ROUNDS_MAX: usize = 500;
 
 #[derive(Default)]
-struct Ids(AtomicU64);
+pub(super) struct Ids(AtomicU64);
 
 impl IdSource for Ids {
     fn bits(&self) -> u128 {
@@ -55,20 +57,24 @@ pub(super) enum Host {
 pub(super) struct World {
     pub(super) state: State,
     now: Duration,
-    ids: Ids,
+    pub(super) ids: Ids,
     orchestrator: Orchestrator,
     scheduler: SchedulerLoop,
     enforcer: Enforcer,
     reaper: Reaper,
     deployer: Deployer,
     allocator: AllocatorLoop,
+    pub(super) volumes: VolumeLoop,
+    pub(super) keepers: Keepers,
     /// The version of the networks that is in force everywhere.
     pub(super) confirmed: Arc<AtomicU64>,
     pub(super) hosts: BTreeMap<NodeId, Host>,
     /// The fence timeouts of hosts that are not heard.
     leases: BTreeMap<NodeId, Duration>,
     /// Containers that really run, with their hosts.
-    containers: BTreeMap<TaskId, NodeId>,
+    pub(super) containers: BTreeMap<TaskId, NodeId>,
+    /// The tasks that their hosts take for fenced.
+    pub(super) fenced: BTreeSet<TaskId>,
     /// Services whose tasks end like this as soon as they start.
     pub(super) sick: BTreeMap<ServiceId, TaskState>,
     /// Services whose health is not known yet.
@@ -92,6 +98,9 @@ impl World {
             enforcer: Enforcer::default(),
             reaper: Reaper::default(),
             deployer: Deployer::default(),
+            volumes: VolumeLoop::default(),
+            keepers: Keepers::default(),
+            fenced: BTreeSet::new(),
             hosts: BTreeMap::new(),
             leases: BTreeMap::new(),
             containers: BTreeMap::new(),
@@ -124,6 +133,7 @@ impl World {
             self.reaper.note(change, &self.state);
             self.deployer.note(change, &self.state);
             self.allocator.note(change, &self.state);
+            self.volumes.note(change, &self.state);
         }
         assert_eq!(check_invariants(&self.state), []);
         self.check_reality();
@@ -140,6 +150,8 @@ impl World {
         self.enforcer.reset(&self.state);
         self.reaper.reset(&self.state);
         self.deployer.reset(&self.state);
+        self.volumes = VolumeLoop::default();
+        self.volumes.reset(&self.state);
     }
 
     /// Lets loops and agents act until nothing changes.
@@ -159,6 +171,8 @@ impl World {
             let plan = self.enforcer.plan(&self.state, moment, &self.ids);
             self.propose(plan.actions);
             let plan = self.reaper.plan(&self.state, moment, &self.ids);
+            self.propose(plan.actions);
+            let plan = self.volumes.plan(&self.state, moment, &self.ids);
             self.propose(plan.actions);
             let reports = self.agents();
             self.propose(reports);
@@ -185,6 +199,10 @@ impl World {
             if self.hosts.get(&node_id) != Some(&Host::Up) {
                 continue;
             }
+            match task.on_partition {
+                OnPartition::Stop => self.fenced.insert(task.id),
+                OnPartition::Keep => self.fenced.remove(&task.id),
+            };
             let runs = self.containers.contains_key(&task.id);
             let next = match (task.desired > TaskState::Running, task.status.state) {
                 (true, _) if runs && self.stuck.contains(&node_id) => continue,
@@ -214,7 +232,8 @@ impl World {
         let hosts = &self.hosts;
         // A host stops the tasks that are not assigned to run on it.
         self.containers.retain(|task_id, node_id| {
-            hosts.get(node_id) != Some(&Host::Up) || state.task(*task_id).is_some()
+            hosts.get(node_id) != Some(&Host::Up)
+                || state.task(*task_id).is_some_and(|it| holds_node(it))
         });
         reports
     }
@@ -263,12 +282,8 @@ impl World {
                 };
                 let state = &self.state;
                 if self.now >= since + self.leases[node_id] {
-                    self.containers.retain(|task_id, on| {
-                        let stops = state
-                            .task(*task_id)
-                            .is_none_or(|task| task.on_partition == OnPartition::Stop);
-                        on != node_id || !stops
-                    });
+                    self.containers
+                        .retain(|task_id, on| on != node_id || !self.fenced.contains(task_id));
                 }
                 let ready =
                     state.node(*node_id).is_some_and(|node| node.status.state == NodeState::Ready);
@@ -279,6 +294,7 @@ impl World {
             for node_id in silent {
                 self.set_node_state(node_id, NodeState::Down);
             }
+            self.keep_volumes();
             self.settle();
         }
     }

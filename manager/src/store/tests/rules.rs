@@ -275,6 +275,50 @@ fn a_slot_stays_where_its_volume_is() {
 }
 
 #[test]
+fn a_volume_changes_its_holder_only_by_a_switch_after_its_tasks_have_ended() {
+    use shoal_model::volume::status::FormerData;
+    use shoal_model::volume::{Fate, Source, Step};
+    let mut log = Log::with_nodes();
+    log.ok(vec![
+        create_task(with_volume(task(1, 1), "data")),
+        create_task(with_volume(task(2, 2), "data")),
+    ]);
+    log.ok(vec![log.assign(1, 1)]);
+    let (old, new) = (NodeId::from_bits(1), NodeId::from_bits(2));
+    let at = |log: &Log, step, node_id, epoch| {
+        let mut volume = shoal_model::Volume::clone(log.state.volumes().next().unwrap());
+        let id = shoal_model::OperationId::from_bits(1);
+        let mut operation =
+            crate::volumes::changes::operation(id, Source::Empty, new, Default::default());
+        (operation.step, volume.node_id, volume.epoch) = (step, node_id, epoch);
+        volume.status.operation = Some(operation);
+        if step == Step::Activating {
+            volume.status.awaits_data = true;
+            volume.status.former =
+                vec![FormerData { node_id: old, epoch: 1, fate: Fate::Keep, aside_as: None }];
+        }
+        vec![StoreAction::Update(Object::Volume(Box::new(volume)))]
+    };
+    log.ok(at(&log, Step::Staging, old, 1));
+    log.refused(at(&log, Step::Activating, new, 2));
+    log.ok(at(&log, Step::Stopping, old, 1));
+    let writer = log.refused(at(&log, Step::Activating, new, 2));
+    assert!(writer.to_string().contains("may still be writing"), "{writer}");
+    log.ok(vec![report(1, TaskState::Shutdown)]);
+    log.refused(vec![log.assign(2, 1)]);
+    log.refused(vec![log.assign(2, 2)]);
+    for (step, node_id, epoch) in
+        [(Step::Stopping, new, 1), (Step::Activating, new, 3), (Step::Activating, old, 2)]
+    {
+        log.refused(at(&log, step, node_id, epoch));
+    }
+    log.ok(at(&log, Step::Activating, new, 2));
+    let old_data = log.refused(vec![log.assign(2, 1)]);
+    assert!(old_data.to_string().contains("kept closed"), "{old_data}");
+    assert_eq!(check_invariants(&log.state), []);
+}
+
+#[test]
 fn a_volume_that_was_planned_with_and_is_gone_refuses_the_plan() {
     let mut log = Log::with_nodes();
     log.ok(vec![create_task(with_volume(task(1, 1), "data"))]);

@@ -1,0 +1,188 @@
+//! The part of each host that follows orders about volumes, and the data as it really is.
+//!
+//! Each container writes a new, higher row with every tick, so a volume's data is just its last row. A host takes one step
+//! with each tick, which lets faults fall between any two steps.
+
+use super::world::{Host, World};
+use crate::claims::volume_reports;
+use crate::volumes::orders::orders;
+use shoal_model::volume::feed::{Held, Progress, VolumeReport};
+use shoal_model::volume::status::MadeBackup;
+use shoal_model::volume::{Fate, Layout, Operation, Source, Step};
+use shoal_model::{NodeId, OperationId, Timestamp, Volume, VolumeId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+#[derive(Default)]
+pub(super) struct Keepers {
+    disks: BTreeMap<(NodeId, VolumeId), Disk>,
+    /// The row that the next container must find in each volume.
+    newest: BTreeMap<VolumeId, u64>,
+    /// The last epoch in which each volume was written.
+    written_in: BTreeMap<VolumeId, u64>,
+    rows: u64,
+    /// The rows of the backups that were made, of whatever volume.
+    pub(super) backups: Vec<u64>,
+    /// Hosts that don't look at their orders.
+    pub(super) slow: BTreeSet<NodeId>,
+    /// Hosts whose backups and staging fail.
+    pub(super) broken: BTreeSet<NodeId>,
+}
+
+/// What a host has of one volume.
+#[derive(Default, Clone)]
+struct Disk {
+    /// The epoch and the row of the data that has the volume's name.
+    live: Option<(u64, u64)>,
+    layout: Layout,
+    staged: Option<(OperationId, u64)>,
+    aside: BTreeSet<u64>,
+    copy: Option<(Timestamp, u64)>,
+    backed_up: Option<OperationId>,
+}
+
+impl World {
+    /// One tick: containers write, and the hosts that are heard take a step and report.
+    pub(super) fn keep_volumes(&mut self) {
+        let state = self.state.clone();
+        for task in self.containers.keys().filter_map(|id| state.task(*id)) {
+            for (used, volume) in task.volumes.iter().zip(state.volumes_of(task)) {
+                assert_eq!(task.node_id, Some(volume.node_id), "a former holder writes");
+                self.keepers.write(volume, used.must_exist);
+            }
+        }
+        for volume in state.volumes() {
+            for (node_id, as_of) in volume.whole_copies() {
+                let copy = self.keepers.disks.get(&(node_id, volume.id)).and_then(|it| it.copy);
+                assert!(
+                    copy.is_some_and(|(at, _)| at >= as_of),
+                    "a copy is older than it is said to be"
+                );
+            }
+        }
+        let working: Vec<_> = self.hosts.keys().copied().filter(|id| self.works(*id)).collect();
+        for node_id in working {
+            let orders = orders(&state, node_id).volumes;
+            let reports = orders.iter().map(|order| self.keep(node_id, &order.volume)).collect();
+            self.volumes
+                .hear(node_id, Arc::new(volume_reports(&state, node_id, reports, self.wall())));
+        }
+    }
+
+    fn works(&self, node_id: NodeId) -> bool {
+        self.hosts[&node_id] == Host::Up && !self.keepers.slow.contains(&node_id)
+    }
+
+    fn keep(&mut self, node_id: NodeId, volume: &Volume) -> VolumeReport {
+        let mut disk = self.keepers.disks.get(&(node_id, volume.id)).cloned().unwrap_or_default();
+        let own = volume.status.operation.as_ref().filter(|it| it.target == node_id);
+        disk.staged.take_if(|(id, _)| own.is_none_or(|it| it.id != *id));
+        disk.aside.extend(disk.live.take_if(|(epoch, _)| *epoch < volume.epoch).map(|it| it.0));
+        let progress = own
+            .and_then(|operation| Some((operation.id, self.stage(&mut disk, volume, operation)?)));
+        let is_standby = volume.status.copies.iter().any(|it| it.node_id == node_id);
+        let every = volume.policy.copies.as_ref().map_or(Duration::ZERO, |it| it.every);
+        if !is_standby {
+            disk.copy = None;
+        } else if disk.copy.is_none_or(|(at, _)| self.wall().since(at) >= every) {
+            disk.copy = self.row_on_holder(volume).map(|row| (self.wall(), row)).or(disk.copy);
+        }
+        let mut former = Vec::new();
+        for data in volume.status.former.iter().filter(|it| it.node_id == node_id) {
+            if data.fate == Fate::Discard && disk.aside.remove(&data.epoch) {
+                assert!(
+                    self.keepers.written_in[&volume.id] > data.epoch,
+                    "data goes before its successor has run"
+                );
+            }
+            former.push((data.epoch, disk.aside.contains(&data.epoch).then(|| "aside".to_owned())));
+        }
+        let held = disk
+            .live
+            .filter(|_| volume.node_id == node_id)
+            .map(|(_, row)| self.hold(&mut disk, volume, row));
+        let copy_age = disk.copy.map(|(at, _)| self.wall().since(at));
+        self.keepers.disks.insert((node_id, volume.id), disk);
+        let (volume_id, epoch) = (volume.id, volume.epoch);
+        VolumeReport {
+            volume_id,
+            epoch,
+            held,
+            copy_age,
+            copy_problem: None,
+            operation: progress,
+            former,
+        }
+    }
+
+    /// The data of the present epoch, if its holder can send it.
+    fn row_on_holder(&self, volume: &Volume) -> Option<u64> {
+        let live = self.keepers.disks.get(&(volume.node_id, volume.id))?.live?;
+        (live.0 == volume.epoch && self.works(volume.node_id)).then_some(live.1)
+    }
+
+    fn stage(
+        &mut self,
+        disk: &mut Disk,
+        volume: &Volume,
+        operation: &Operation,
+    ) -> Option<Progress> {
+        if operation.step == Step::Activating {
+            let (_, row) = disk.staged.take()?;
+            let newest = self.keepers.newest.insert(volume.id, row).unwrap_or(0);
+            assert!(operation.source != Source::Holder || row == newest, "a move has lost rows");
+            (disk.live, disk.layout) = (Some((volume.epoch, row)), volume.wanted_layout());
+            return None;
+        }
+        let row = match operation.source {
+            _ if self.keepers.broken.contains(&operation.target) => None,
+            Source::Holder => {
+                Some(self.row_on_holder(volume).or((!volume.materialized).then_some(0))?)
+            }
+            Source::Copy => disk.copy.map(|(_, row)| row),
+            Source::Backup { .. } => self.keepers.backups.last().copied(),
+            Source::Empty => Some(0),
+        };
+        let Some(row) = row else { return Some(Progress::Failed("it is broken".to_owned())) };
+        disk.staged = Some((operation.id, row));
+        Some(if operation.step == Step::Finishing { Progress::Finished } else { Progress::Staged })
+    }
+
+    fn hold(&mut self, disk: &mut Disk, volume: &Volume, row: u64) -> Held {
+        let backup = volume.status.backups.wanted.map(|id| {
+            if self.keepers.broken.contains(&volume.node_id) {
+                return (id, Err("it is broken".to_owned()));
+            }
+            if disk.backed_up.replace(id) != Some(id) {
+                self.keepers.backups.push(row);
+            }
+            let (snapshot, pause) = (row.to_string(), Duration::ZERO);
+            (id, Ok(MadeBackup { snapshot, size_bytes: 1, added_bytes: 1, pause, warning: None }))
+        });
+        let mut running =
+            self.state.volume_tasks(volume.id).filter(|it| self.containers.contains_key(&it.id));
+        let is_fenced =
+            volume.failover_within().is_some() && running.all(|it| self.fenced.contains(&it.id));
+        Held {
+            layout: disk.layout,
+            size_bytes: Some(row),
+            is_fenced,
+            backup,
+            copy_problems: Vec::new(),
+        }
+    }
+}
+
+impl Keepers {
+    fn write(&mut self, volume: &Volume, must_exist: bool) {
+        let disk = self.disks.entry((volume.node_id, volume.id)).or_default();
+        assert!(disk.live.is_some() || !must_exist, "a task has got an empty volume");
+        let newest = self.newest.get(&volume.id).copied().unwrap_or(0);
+        assert_eq!(disk.live.unwrap_or((1, 0)), (volume.epoch, newest), "a task has got old data");
+        self.rows += 1;
+        disk.live = Some((volume.epoch, self.rows));
+        self.newest.insert(volume.id, self.rows);
+        self.written_in.insert(volume.id, volume.epoch);
+    }
+}

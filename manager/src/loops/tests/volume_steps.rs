@@ -1,0 +1,202 @@
+//! The steps of scripts that concern volumes. The user's commands go through the real handlers.
+
+use super::world::World;
+use crate::consensus::IdSource as _;
+use crate::control::{Failure, secret, volume, volume_data};
+use shoal_model::cluster::Redacted;
+use shoal_model::command::StoreAction;
+use shoal_model::control::request::{
+    BackUpVolume, CreateSecret, ReplaceVolumeData, RestoreNewVolume, UpdateVolume,
+};
+use shoal_model::schedule::{Overlap, Schedule};
+use shoal_model::secret::{OnChange, SecretKind, SecretSpec};
+use shoal_model::spec::{Mount, MountKind};
+use shoal_model::volume::status::BackupChoice;
+use shoal_model::volume::{
+    BackupPolicy, BtrfsSupport, CopyPolicy, Repository, Retention, Source, VolumePolicy,
+};
+use shoal_model::zone::Zone;
+use shoal_model::{Labels, OperationId, SecretId, Volume, VolumeId};
+use std::time::Duration;
+
+/// `btrfs NODE`, `slow|quick|broken|mended NODE`, `volume NAME = STATE`, `problem|outcome NAME TEXT`, `backups N`, the steps
+/// of [`command`], and `no COMMAND : TEXT` for one that is refused. False: it is none of these.
+pub(super) fn volume_step(world: &mut World, words: &[&str], line: &str) -> bool {
+    match words {
+        ["btrfs", name] => world.change_node(name, |node| {
+            node.description.as_mut().unwrap().volumes.btrfs = BtrfsSupport::Image;
+        }),
+        ["slow", name] => drop(world.keepers.slow.insert(world.node(name))),
+        ["quick", name] => drop(world.keepers.slow.remove(&world.node(name))),
+        ["broken", name] => drop(world.keepers.broken.insert(world.node(name))),
+        ["mended", name] => drop(world.keepers.broken.remove(&world.node(name))),
+        ["volume", name, "=", state @ ..] => {
+            assert_eq!(show(world, name), state.join(" "), "{line}")
+        }
+        ["backups", count] => assert_eq!(world.keepers.backups.len().to_string(), *count, "{line}"),
+        [word @ ("problem" | "outcome"), name, text @ ..] => {
+            let status = find(world, name).status;
+            let found = if *word == "problem" {
+                status.problem
+            } else {
+                status.last_operation.unwrap().error
+            };
+            assert!(
+                found.as_deref().unwrap_or("none").contains(&text.join(" ")),
+                "{line}: {found:?}"
+            );
+        }
+        ["no", rest @ ..] => {
+            let (request, text) = rest.split_at(rest.iter().position(|word| *word == ":").unwrap());
+            let message = command(world, request).unwrap().unwrap_err().error.message;
+            assert!(message.contains(&text[1..].join(" ")), "{line}: {message}");
+        }
+        _ => match command(world, words) {
+            Some(actions) => world.apply(actions.unwrap_or_else(|err| panic!("{line}: {err:?}"))),
+            None => return false,
+        },
+    }
+    true
+}
+
+/// `move|failover|restore|reset NAME [NODE]`, with the word that a silent holder is off unless NODE is `unsure`; `cancel NAME`;
+/// `copies NAME N [FAILOVER_SECONDS]`; `secret`; `schedule NAME SECONDS`; `backup NAME`; `restore-new NAME NODE`.
+pub(super) fn command(world: &World, words: &[&str]) -> Option<Result<Vec<StoreAction>, Failure>> {
+    let (state, now, bits) = (&world.state, world.wall(), world.ids.bits());
+    let id = OperationId::from_bits(bits);
+    Some(match words {
+        [word @ ("move" | "failover" | "restore" | "reset"), name, node @ ..] => {
+            let volume = find(world, name);
+            let source = match *word {
+                "move" => Source::Holder,
+                "failover" => Source::Copy,
+                "restore" => Source::Backup { repository: repository(), choice: choice() },
+                _ => Source::Empty,
+            };
+            let is_sure = node != ["unsure"];
+            let target = node.first().filter(|_| is_sure).map(|name| world.node(name));
+            let holder_is_off = is_sure && state.ready_node(volume.node_id).is_none();
+            let request =
+                ReplaceVolumeData { volume_id: volume.id, id, source, target, holder_is_off };
+            volume_data::replacement(state, &request, false, now, &world.ids)
+        }
+        ["cancel", name] => volume_data::cancellation(&find(world, name), now).map(|it| vec![it]),
+        ["copies", name, count, within @ ..] => {
+            change_policy(world, name, |it| it.copies = copy_policy(count, within.first().copied()))
+        }
+        ["schedule", name, seconds] => {
+            change_policy(world, name, |it| it.backup = Some(backup_policy(seconds)))
+        }
+        ["backup", name] => {
+            volume::backup(state, &BackUpVolume { volume_id: find(world, name).id, id }, now)
+        }
+        ["secret"] => {
+            let (kind, name, labels) = (SecretKind::Secret, "backup".to_owned(), Labels::new());
+            let spec = Box::new(SecretSpec {
+                kind,
+                name,
+                labels,
+                templated: false,
+                on_change: OnChange::Restart,
+            });
+            let data = Redacted(b"RESTIC_PASSWORD=x".to_vec());
+            secret::creation(state, &CreateSecret { id: SecretId::from_bits(bits), spec, data })
+        }
+        ["restore-new", name, node] => {
+            let (volume_id, name, node_id) =
+                (VolumeId::from_bits(bits), (*name).to_owned(), Some(world.node(node)));
+            let request = RestoreNewVolume {
+                volume_id,
+                id,
+                name,
+                node_id,
+                repository: repository(),
+                choice: choice(),
+            };
+            volume_data::creation(state, &request, now)
+        }
+        _ => return None,
+    })
+}
+
+/// The volume `NAME` or `NAME@NODE`.
+pub(super) fn find(world: &World, text: &str) -> Volume {
+    let (name, node) =
+        text.split_once('@').map_or((text, None), |(name, node)| (name, Some(world.node(node))));
+    let mut volumes = world.state.volumes();
+    Volume::clone(
+        volumes.find(|it| it.name == name && node.is_none_or(|id| id == it.node_id)).unwrap(),
+    )
+}
+
+/// Holder and epoch, the step, `+NODE` for a copy and `-NODE:FATE` for former data, each with `?` while unfinished.
+pub(super) fn show(world: &World, name: &str) -> String {
+    let Volume { node_id, epoch, status, .. } = find(world, name);
+    let (node, open) = (|id| world.state.node_name(id), |is_done| if is_done { "" } else { "?" });
+    let mut words = vec![format!("{}/{epoch}", node(node_id))];
+    words.extend(status.operation.map(|it| format!("{:?}", it.step)));
+    words.extend(
+        status.copies.iter().map(|it| format!("+{}{}", node(it.node_id), open(it.as_of.is_some()))),
+    );
+    let former = status.former.iter();
+    words.extend(
+        former.map(|it| {
+            format!("-{}:{:?}{}", node(it.node_id), it.fate, open(it.aside_as.is_some()))
+        }),
+    );
+    words.extend(status.is_failover_armed.then(|| "armed".to_owned()));
+    words.join(" ")
+}
+
+fn change_policy(
+    world: &World,
+    name: &str,
+    change: impl FnOnce(&mut VolumePolicy),
+) -> Result<Vec<StoreAction>, Failure> {
+    let volume = find(world, name);
+    let mut policy = Box::new(volume.policy.clone());
+    change(&mut policy);
+    let request = UpdateVolume { id: volume.id, before: Box::new(volume.policy), policy };
+    volume::policy_change(&world.state, &request, world.wall())
+}
+
+pub(super) fn copy_policy(count: &str, within: Option<&str>) -> Option<CopyPolicy> {
+    (count != "0").then(|| CopyPolicy {
+        count: count.parse().unwrap(),
+        every: Duration::from_secs(2),
+        size_bytes: Some(1 << 30),
+        bytes_per_second_max: None,
+        failover_within: within.map(|seconds| Duration::from_secs(seconds.parse().unwrap())),
+    })
+}
+
+fn backup_policy(seconds: &str) -> BackupPolicy {
+    let schedule = Schedule {
+        times: format!("@every {seconds}s"),
+        zone: Zone::named(""),
+        overlap: Overlap::Skip,
+    };
+    let (repository, keep, pause_max) = (repository(), Retention::default(), Duration::ZERO);
+    BackupPolicy {
+        repository,
+        schedule: Some(schedule),
+        keep,
+        pause_max,
+        before: None,
+        after: None,
+    }
+}
+
+fn repository() -> Repository {
+    Repository { location: "s3:host/bucket".to_owned(), secret: "backup".to_owned() }
+}
+
+fn choice() -> BackupChoice {
+    BackupChoice { volume: "data".to_owned(), volume_id: None, snapshot: None, at: None }
+}
+
+pub(super) fn mount(name: &str) -> Mount {
+    let (driver, options, labels) = (String::new(), Labels::new(), Labels::new());
+    let kind = MountKind::Volume { name: name.to_owned(), driver, options, labels, no_copy: false };
+    Mount { options: Default::default(), kind, target: "/data".to_owned(), read_only: false }
+}
