@@ -115,7 +115,7 @@ impl<'a> Filters<'a> {
     ) -> Option<Refusal> {
         let refused = candidates.filter(|candidate| !self.volume.admits(*candidate));
         let nodes: Vec<_> = refused.map(|candidate| candidate.node).collect();
-        (!nodes.is_empty()).then(|| refusal(&self.volume, &self.plugin, &nodes))
+        (!nodes.is_empty()).then(|| refusal(&self.volume, &nodes))
     }
 
     /// One refusal per filter over all nodes; a node counts for the first filter that refuses it.
