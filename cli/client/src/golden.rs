@@ -63,6 +63,10 @@ fn golden_help_of_every_command_about_networks() {
         "service create",
         "service update",
         "stack deploy",
+        "volume",
+        "volume backup",
+        "volume restore",
+        "volume update",
     ] {
         let name = words.replace(' ', "-");
         check(&format!("help-{name}.txt"), &help(words));
@@ -77,6 +81,11 @@ fn golden_errors_of_the_command_line() {
         "network rm",
         "net rotate-keys a b",
         "svc create --endpoint-mode random image",
+        "volume update data",
+        "volume backup --off --keep-last 3 data",
+        "volume restore --all",
+        "volume restore --all --from /backups data",
+        "node drain --force --move-volumes a",
     ];
     let mut text = String::new();
     for line in refusals {

@@ -1,4 +1,5 @@
 # PostgreSQL with streaming replicas, at most one per node. Clients write to `primary` and read from `replica`.
+# This is for data that standby copies of a volume do not serve well: see docs/guides/volumes.md. Nothing promotes a replica.
 services:
   primary:
     extends: {file: ../parts/postgres.yaml, service: db}

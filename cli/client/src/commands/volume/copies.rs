@@ -115,7 +115,7 @@ fn awaited(volume: &Volume, policy: &CopyPolicy) -> Option<String> {
     } else if policy.failover_within_ms > 0 && !volume.failover_armed {
         Some(format!("waiting for {} to confirm that it fences the tasks", volume.node))
     } else {
-        None
+        volume.problem.clone()
     }
 }
 

@@ -162,7 +162,7 @@ pub(super) async fn operation(client: &Client, before: &Volume, id: &str) -> Res
         OperationKind::Reset => "is now empty, on",
     };
     let had_tasks = !before.used_by.is_empty() && before.node_state == Some(HolderState::Ready);
-    let stop = had_tasks.then(|| stopped(ended.stopped_ms)).unwrap_or_default();
+    let stop = if had_tasks { stopped(ended.stopped_ms) } else { String::new() };
     print(&format!("Volume `{name}` {result} {}.{stop}\n", volume.node))?;
     let began = Instant::now();
     while let Some(former) = volume.former.iter().find(|it| it.kept && it.epoch == before.epoch) {

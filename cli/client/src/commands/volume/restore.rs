@@ -94,6 +94,14 @@ async fn restore_all(client: &Client, args: &RestoreArgs, until: Option<Timestam
     let (mut started, mut errors) = (Vec::new(), Vec::new());
     for (backup, volume) in newest_of_each(&listed, &known) {
         let name = &backup.volume;
+        if volume.is_none()
+            && listed.iter().any(|it| it.volume == *name && it.volume_id != backup.volume_id)
+        {
+            eprintln!(
+                "WARNING: several volumes were called `{name}`, and only the newest backup is \
+                 restored: for another, use `shoal volume restore {name} --snapshot ID --as NAME`"
+            );
+        }
         let begun = volume.and_then(|it| it.operation.as_ref());
         match (volume, begun.filter(|it| it.kind == OperationKind::Restore)) {
             (Some(volume), Some(begun)) => started.push((volume.clone(), begun.id.clone())),
