@@ -61,15 +61,19 @@ fn removal(state: &State, volume: &Volume) -> Result<StoreAction, Failure> {
 
 impl Handler for UpdateVolume {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
-        let decide =
-            |state: &State| Ok((policy_change(state, &self, call.context.clock.now())?, ()));
+        let decide = |state: &State| {
+            let is_missing = call.context.volume_feeds.is_missing(local_volume(state, self.id)?);
+            Ok((policy_change(state, &self, is_missing, call.context.clock.now())?, ()))
+        };
         call.context.propose_decided(call.state, decide).await
     }
 }
 
+/// `is_missing`: the holder says that it does not have the data.
 pub(crate) fn policy_change(
     state: &State,
     request: &UpdateVolume,
+    is_missing: bool,
     now: Timestamp,
 ) -> Result<Vec<StoreAction>, Failure> {
     let (stored, policy) = (local_volume(state, request.id)?, &*request.policy);
@@ -82,6 +86,14 @@ pub(crate) fn policy_change(
     validate::volume_policy("Policy", policy)?;
     if policy.backup != stored.policy.backup {
         validate::repository("Policy", state, policy)?;
+    }
+    let is_held =
+        state.ready_node(stored.node_id).is_some() && !is_missing && !stored.status.awaits_data;
+    if policy.copies.is_none() && !is_held && stored.whole_copies().next().is_some() {
+        let name = &stored.name;
+        return Err(Failure::precondition(format!(
+            "the copies of volume `{name}` may be all that is left of it: run `shoal volume failover {name}` first"
+        )));
     }
     let mut volume = stored.clone();
     set_policy(&mut volume, policy.clone(), now);

@@ -8,6 +8,7 @@ use crate::raft::{self, Disk, Envelope, KeyError, OpenError, RaftKey};
 use crate::role_manager::manager_peers;
 use crate::store::snapshot::{ImportError, Importer, export};
 use crate::store::{State, Violation, check_invariants, role_now};
+use crate::volumes::changes::after_recovery;
 use shoal_model::cluster::UnlockKey;
 use shoal_model::codec::CodecError;
 use shoal_model::command::{Command, Object, Outcome, Rejection, StoreAction};
@@ -163,6 +164,7 @@ impl Recovery {
             let node = new_node(node_id, digest, role, availability);
             actions.push(StoreAction::Create(Object::Node(Box::new(node))));
         }
+        actions.extend(state.volumes().filter_map(|volume| after_recovery(volume, now)));
         let mut next = Cluster::clone(&cluster);
         if cluster.spec.autolock && cluster.unlock_key != sealed_with {
             // The operator may have thrown the stored key away since.

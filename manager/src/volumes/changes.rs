@@ -45,6 +45,17 @@ pub(crate) fn end_operation(volume: &mut Volume, error: Option<String>, now: Tim
     volume.status.last_operation = Some(Outcome { id, source, at: now, stopped_for, error });
 }
 
+/// The change of a volume in a state that may be weeks old. Its operation may have ended or been cancelled since, and its
+/// holder may no longer be fenced.
+pub(crate) fn after_recovery(stored: &Volume, now: Timestamp) -> Option<StoreAction> {
+    let mut volume = stored.clone();
+    if volume.status.operation.as_ref().is_some_and(|it| it.step < Step::Activating) {
+        end_operation(&mut volume, Some("the cluster was recovered".to_owned()), now);
+    }
+    volume.status.is_failover_armed = false;
+    (volume != *stored).then(|| update(volume))
+}
+
 /// Ends the backup that is wanted, if there is one.
 pub(crate) fn fail_backup(backups: &mut Backups, reason: String, at: Timestamp) {
     if let Some(id) = backups.wanted.take() {

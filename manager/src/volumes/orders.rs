@@ -3,7 +3,7 @@
 use crate::store::State;
 use shoal_model::volume::feed::{Peer, VolumeOrder, VolumeOrders};
 use shoal_model::volume::place::{Place, is_same_place};
-use shoal_model::volume::{Repository, Source, Step};
+use shoal_model::volume::{Repository, Source, Step, VolumePolicy};
 use shoal_model::{NodeId, Volume};
 use std::collections::BTreeSet;
 
@@ -35,8 +35,11 @@ fn order(state: &State, volume: &Volume, node_id: NodeId) -> VolumeOrder {
         Some(Source::Backup { repository, .. }) => Some(repository),
         Some(Source::Holder | Source::Copy | Source::Empty) | None => None,
     };
+    // The commands of a backup may hold passwords.
+    let mut told = Volume { declared: VolumePolicy::default(), ..volume.clone() };
+    told.policy.backup.take_if(|_| volume.node_id != node_id);
     VolumeOrder {
-        volume: volume.clone(),
+        volume: told,
         peers: parties(volume).into_iter().filter_map(peer).collect(),
         backup_credentials: written.and_then(|it| state.volume_credentials(it).ok()),
         may_create_repository: written.is_some_and(|it| is_first_at(state, volume, &it.location)),

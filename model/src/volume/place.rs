@@ -26,7 +26,8 @@ impl<'a> Place<'a> {
         if location.len() > LOCATION_BYTES_MAX || location.contains(char::is_control) {
             Err("it is too long, or has a control character")
         } else if location.starts_with('/') {
-            let is_plain = location != "/" && location.split('/').all(|part| part != "..");
+            let is_plain = location.split('/').any(|part| !matches!(part, "" | "."))
+                && location.split('/').all(|part| part != "..");
             is_plain
                 .then_some(Self::Folder(location))
                 .ok_or("a folder can't be `/`, or have `..` in its path")
@@ -105,6 +106,7 @@ mod tests {
             "s3:host",
             "b",
             "/a/../b",
+            "//.",
         ];
         for location in refused {
             assert!(Place::parse(location).is_err(), "{location}");

@@ -204,6 +204,7 @@ fn without_the_setting_a_failover_waits_for_the_operator() {
          kill a
          wait 100
          refused db.1 `shoal volume failover data --node-is-off`
+         no copies data 0 : may be all that is left
          slow b
          failover data b
          heal a

@@ -66,10 +66,7 @@ fn outcome(
 
 /// All times that were missed make one backup together.
 fn follow(scene: &Scene<'_>, volume: &mut Volume, schedule: &Schedule, pass: &mut Pass) {
-    let is_possible = volume.materialized
-        && !volume.status.awaits_data
-        && volume.status.operation.is_none()
-        && scene.answers(volume.node_id);
+    let is_possible = volume.materialized && !volume.is_closed() && scene.answers(volume.node_id);
     let (backups, now) = (&mut volume.status.backups, scene.now);
     if backups.handled_until.since(now) > CLOCK_SETBACK_MAX {
         backups.handled_until = now;

@@ -2,13 +2,13 @@
 //! whole.
 
 use super::scene::Scene;
-use crate::loops::enforcer::node_admits;
+use crate::loops::enforcer::placement_admits;
 use crate::loops::runner::Pass;
 use crate::volumes::changes::operation;
 use crate::volumes::placement::{check_layout, check_storage, companions, rank, summary};
 use shoal_model::volume::status::StandbyCopy;
 use shoal_model::volume::{Layout, Source};
-use shoal_model::{Availability, Node, Volume, fence};
+use shoal_model::{Availability, Node, Service, Volume, fence};
 use std::cmp::Reverse;
 use std::time::Duration;
 
@@ -70,7 +70,11 @@ fn choose(
     let (mut good, mut poor): (Vec<_>, Vec<_>) =
         volume.status.copies.iter().cloned().partition(|copy| is_good(scene, volume, copy, pass));
     let mut lack = Ok(());
-    if good.len() < count {
+    if good.len() < count && volume.bound_slots.is_empty() && !volume.used_by.is_empty() {
+        lack =
+            Err("it gets no new copies while no service says on which nodes its data may be"
+                .to_owned());
+    } else if good.len() < count {
         let is_free =
             |node: &Node| node.id != volume.node_id && good.iter().all(|it| it.node_id != node.id);
         let free = scene.state.nodes().filter(|node| is_free(node));
@@ -127,14 +131,23 @@ fn check_node(scene: &Scene<'_>, volume: &Volume, node: &Node) -> Result<(), Str
     if node.spec.availability == Availability::Drain {
         return Err(format!("node `{}` is drained", node.display_name()));
     }
-    let mut claimants = scene.state.volume_claimants(volume).into_iter();
-    if let Some((service, _)) = claimants.find(|(_, task)| !node_admits(node, task)) {
+    if let Some(service) =
+        services(scene, volume).find(|it| !placement_admits(node, &it.spec.task.placement))
+    {
         let (place, service) = (node.display_name(), &service.spec.name);
         return Err(format!(
             "node `{place}` does not satisfy the constraints of service `{service}`"
         ));
     }
     check_storage(scene.state, volume, node)
+}
+
+fn services<'a>(
+    scene: &Scene<'a>,
+    volume: &'a Volume,
+) -> impl Iterator<Item = &'a Service> + use<'a> {
+    let state = scene.state;
+    volume.bound_slots.iter().filter_map(move |slot| state.service(slot.service_id).map(|it| &**it))
 }
 
 /// Every copy is older than the fence by the time that the leader may fail over.

@@ -87,9 +87,8 @@ fn usable_copy(scene: &Scene<'_>, volume: &Volume, node: &Node) -> Option<Timest
 /// the store can't start again, because its node learns of that before it gets a new lease.
 fn is_due(scene: &Scene<'_>, volume: &Volume, pass: &mut Pass) -> bool {
     let state = scene.state;
-    if !volume.status.is_failover_armed
-        || state.node(volume.node_id).is_some_and(|it| !it.is_down())
-    {
+    // A holder that was removed is no longer counted, so its fence may not have run out.
+    if !volume.status.is_failover_armed || !scene.down_for.contains_key(&volume.node_id) {
         return false;
     }
     let claimants = state.volume_claimants(volume);

@@ -107,29 +107,31 @@ fn check_nodes(
     }
 }
 
-/// A move must not stop tasks that could not start again afterwards.
+/// A move or a failover must not leave behind a volume that tasks mount together with this one, and a move must not stop
+/// tasks that could not start again.
 fn check_move(
     scene: &Scene<'_>,
     volume: &Volume,
     operation: &Operation,
     companions: &[&Volume],
 ) -> Result<(), String> {
-    if operation.source != Source::Holder || operation.target == volume.node_id {
+    let is_move = operation.source == Source::Holder;
+    if !(is_move || operation.source == Source::Copy) || operation.target == volume.node_id {
         return Ok(());
     }
     let follows =
         |it: &Volume| it.status.operation.as_ref().is_some_and(|it| it.target == operation.target);
-    if let Some(other) = companions.iter().find(|it| it.node_id == volume.node_id && !follows(it)) {
-        let why = other.status.last_operation.as_ref().filter(|it| it.at >= operation.started_at);
-        let why =
-            why.and_then(|it| it.error.as_ref()).map(|it| format!(": {it}")).unwrap_or_default();
-        return Err(format!(
-            "tasks mount it together with volume `{}`, which stays{why}",
-            other.name
-        ));
+    for other in companions.iter().filter(|it| it.node_id == volume.node_id && !follows(it)) {
+        let ended = other.status.last_operation.as_ref().filter(|it| it.at >= operation.started_at);
+        let why = ended.and_then(|it| it.error.as_ref()).map(|it| format!(": {it}"));
+        // The user fails volumes over one after the other, so one that has not begun is no obstacle there.
+        if is_move || why.is_some() {
+            let (name, why) = (&other.name, why.unwrap_or_default());
+            return Err(format!("tasks mount it together with volume `{name}`, which stays{why}"));
+        }
     }
     // A shortage that passes during a long copy does not matter.
-    match scene.state.ready_node(operation.target).filter(|_| is_staged(scene, volume)) {
+    match scene.state.ready_node(operation.target).filter(|_| is_move && is_staged(scene, volume)) {
         Some(target) => check_tasks(scene.state, volume, target),
         None => Ok(()),
     }

@@ -88,6 +88,14 @@ pub(super) fn follow_declaration(scene: &Scene<'_>, volume: &mut Volume) {
     });
     let declared = present.or(is_withdrawn.then(VolumePolicy::default));
     let Some(declared) = declared.filter(|it| *it != volume.declared) else { return };
+    // Copies may be all that is left. A rollback or an older file must not take them away then.
+    let is_held = scene.held(volume).is_some() && scene.answers(volume.node_id);
+    if declared.copies != volume.declared.copies
+        && !is_held
+        && volume.whole_copies().next().is_some()
+    {
+        return;
+    }
     let mut policy = volume.policy.clone();
     if declared.backup != volume.declared.backup {
         policy.backup.clone_from(&declared.backup);
