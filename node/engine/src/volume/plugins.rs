@@ -34,6 +34,8 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Plugins {
     greetings: Arc<Mutex<BTreeMap<String, Greeting>>>,
+    /// The volumes that each plugin has last listed.
+    listed: Arc<Mutex<BTreeMap<String, BTreeSet<String>>>>,
 }
 
 /// The handshake with a plugin.
@@ -74,6 +76,12 @@ struct Answer {
     mountpoint: Option<PathBuf>,
     volume: Option<Named>,
     volumes: Option<Vec<Named>>,
+}
+
+impl Answer {
+    fn is_good(&self) -> bool {
+        self.err.as_ref().is_none_or(String::is_empty)
+    }
 }
 
 #[derive(Default, Deserialize)]
@@ -130,27 +138,38 @@ impl Plugins {
         greetings.values().filter_map(|it| it.plugin.clone().flatten()).collect()
     }
 
-    /// The names of each plugin's volumes. A plugin that does not answer soon is left out.
+    /// The names of each plugin's volumes. For a plugin that does not answer soon, they are those of its last answer.
     pub(crate) async fn list(&self) -> Vec<(String, BTreeSet<String>)> {
-        let list = async |plugin: Plugin| {
-            let answer = plugin.ask("List", Question::default()).await;
-            let volumes = answer.and_then(|it| it.volumes).unwrap_or_default();
-            (plugin.name, volumes.into_iter().map(|it| it.name).collect())
-        };
+        let list = async |plugin: Plugin| (plugin.name.clone(), self.names(&plugin).await);
         join_all(self.scan().into_iter().map(list)).await
     }
 
-    /// The name of a plugin that has this volume and says so soon.
+    /// The name of a plugin that has this volume. One that is silent still counts if it has listed the volume before,
+    /// or else an empty local volume would take the name.
     pub(crate) async fn owner(&self, volume: &str) -> Option<String> {
         let has = async |plugin: Plugin| {
-            let answer = plugin.ask("Get", Question { name: Some(volume), ..Question::default() });
-            answer.await?.volume.filter(|it| it.name == volume).map(|_| plugin.name.clone())
+            let question = Question { name: Some(volume), ..Question::default() };
+            let asked = plugin.ask("Get", question);
+            let (answer, names) = tokio::join!(asked, self.names(&plugin));
+            let found = answer.and_then(|it| it.volume).is_some_and(|it| it.name == volume);
+            (found || names.contains(volume)).then(|| plugin.name.clone())
         };
         join_all(self.scan().into_iter().map(has)).await.into_iter().flatten().next()
     }
 
+    async fn names(&self, plugin: &Plugin) -> BTreeSet<String> {
+        let answer = plugin.ask("List", Question::default()).await.filter(Answer::is_good);
+        let mut listed = self.listed.lock().unwrap_or_else(PoisonError::into_inner);
+        let names = listed.entry(plugin.name.clone()).or_default();
+        if let Some(answer) = answer {
+            *names = answer.volumes.into_iter().flatten().map(|it| it.name).collect();
+        }
+        names.clone()
+    }
+
     async fn greet(self, plugin: Plugin, file: (u64, i64, i64)) {
         let answer = plugin.describe().await;
+        self.names(&plugin).await;
         if let Some(greeting) = self.greetings().get_mut(&plugin.name) {
             greeting.is_running = false;
             if let Ok(described) = answer {
@@ -198,11 +217,11 @@ impl Plugin {
 
     /// Removes a volume. Whether its data goes too is up to the plugin.
     pub(crate) async fn remove(&self, volume: &str) -> Result<()> {
-        let question = || Question { name: Some(volume), ..Question::default() };
-        if self.work("Get", question()).await?.volume.is_some() {
-            self.order("Remove", question()).await?;
-        }
-        Ok(())
+        let question = Question { name: Some(volume), ..Question::default() };
+        let Err(refusal) = self.order("Remove", question).await else { return Ok(()) };
+        // The protocol has no code for a volume that is gone already, as after its removal on another node.
+        let listed = self.order("List", Question::default()).await?.volumes;
+        if listed.iter().flatten().any(|it| it.name == volume) { Err(refusal) } else { Ok(()) }
     }
 
     /// Mounts a volume for the user `id`, and returns where.
