@@ -66,12 +66,19 @@ impl VolumeDir {
             let entry = entry.map_err(EngineError::disk("read", &root))?;
             if is_leftover(&entry) && entry.file_name() != STAGED {
                 discard(&entry.path());
-            } else if btrfs::recover(&entry.path()) {
-                fill::finish(&entry.path())?;
+            } else if let Err(err) =
+                btrfs::recover(&entry.path()).and_then(|()| fill::finish(&entry.path()))
+            {
+                tracing::error!(
+                    err = chain(&err),
+                    "a volume can't be opened; each use tries again"
+                );
             }
         }
         for staged in fs::read_dir(root.join(STAGED)).into_iter().flatten().flatten() {
-            btrfs::recover(&staged.path());
+            if let Err(err) = btrfs::recover(&staged.path()) {
+                tracing::error!(err = chain(&err), "a staged volume can't be opened");
+            }
         }
         Ok(Self(root))
     }
@@ -109,8 +116,9 @@ impl VolumeDir {
     /// Makes a volume visible by one rename. Blocks.
     pub(crate) fn create(&self, record: &VolumeRecord) -> Result<()> {
         self.create_at(&record.name, record, |home| {
-            // With a device or a plugin, the directory is only a mount point.
-            if record.plugin.is_some() || record.options.contains_key("device") {
+            // With a device or a plugin, the directory is only a mount point. An anonymous volume has no backups.
+            if record.anonymous || record.plugin.is_some() || record.options.contains_key("device")
+            {
                 return disk::create_dir_all(&home.join("_data"), 0o755);
             }
             btrfs::create_data(home, Layout::Directory, None)

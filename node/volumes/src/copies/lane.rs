@@ -26,6 +26,9 @@ const CONNECT_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// The longest pause after a transfer has failed, which may have cost much.
 const TRANSFER_PAUSE_MAX: Duration = Duration::from_secs(30);
 
+/// A standby that is connected but takes nothing for this long has failed. Its disk may need minutes for a sync.
+const SILENCE_MAX: Duration = Duration::from_secs(10 * 60);
+
 /// Unused bandwidth can be made up for within this time, which evens out the pauses of the disks.
 const BURST: Duration = Duration::from_millis(100);
 
@@ -86,7 +89,7 @@ impl Lane {
     }
 
     async fn exchange(&mut self, stream: &mut RpcStream) -> Result<()> {
-        let Offer(offered) = next(stream).await?;
+        let Offer(offered) = patiently(next(stream)).await?;
         let (snapshot, as_of, all) = {
             let now = self.snapshots.borrow_and_update();
             (now.newest, now.as_of, now.all.iter().filter_map(Weak::upgrade).collect::<Vec<_>>())
@@ -97,15 +100,16 @@ impl Lane {
         drop(all);
         let parent = common.as_deref().filter(|_| !self.needs_all).cloned();
         self.pins = newest.iter().cloned().chain(common).collect();
-        stream.send(&Plan { snapshot, parent: parent.clone(), age: as_of.elapsed() }).await?;
+        let plan = Plan { snapshot, parent: parent.clone(), age: as_of.elapsed() };
+        patiently(stream.send(&plan)).await?;
         if offered.first() != Some(&name) {
             let mut child = wire::start(self.store.sender(&name, parent.as_deref())?)?;
             let output = child.stdout.take();
             let sent = tokio::try_join!(self.pump(stream, output), wire::outcome(child, "send"));
             self.needs_all = matches!(sent, Err(VolumeError::Failed(_)));
-            stream.send(&Piece::End(sent?.0)).await?;
+            patiently(stream.send(&Piece::End(sent?.0))).await?;
         }
-        next::<()>(stream).await?;
+        patiently(next::<()>(stream)).await?;
         self.pins = newest.into_iter().collect();
         Ok(())
     }
@@ -123,7 +127,7 @@ impl Lane {
             if let Some(turn) = self.take_turn(data.len()) {
                 tokio::time::sleep_until(turn).await;
             }
-            stream.send(&Piece::Data(data.freeze())).await?;
+            patiently(stream.send(&Piece::Data(data.freeze()))).await?;
         }
     }
 
@@ -135,4 +139,9 @@ impl Lane {
         *until = (*until).max(Instant::now() - BURST) + cost;
         Some(*until)
     }
+}
+
+async fn patiently<T, E: Into<VolumeError>>(step: impl Future<Output = Result<T, E>>) -> Result<T> {
+    let silent = |_| VolumeError::Unavailable("the standby is stuck; look at its disk".to_owned());
+    tokio::time::timeout(SILENCE_MAX, step).await.map_err(silent)?.map_err(Into::into)
 }

@@ -75,13 +75,9 @@ pub(crate) fn mount(home: &Path) -> Result<()> {
     Store::open(home).map(drop)
 }
 
-/// Prepares a home after a start of the daemon, and tells whether that worked.
-pub(crate) fn recover(home: &Path) -> bool {
-    let cleared = Store::open(home).and_then(|it| remove_all_in(&it.top.join(STILLS), &[]));
-    if let Err(err) = &cleared {
-        tracing::error!(err = chain(err), "a volume can't be opened; each use tries again");
-    }
-    cleared.is_ok()
+/// Prepares a home after a start of the daemon.
+pub(crate) fn recover(home: &Path) -> Result<()> {
+    remove_all_in(&Store::open(home)?.top.join(STILLS), &[])
 }
 
 /// Unmounts the image in `home`. Its loop device goes away once nothing uses it.
