@@ -178,8 +178,13 @@ impl Tracker {
         loop {
             let answer = self.with(|term, state, now_ms| {
                 require(catalogue::is_manager(state, caller))?;
-                // One voice is enough: a worker that names a registry must not keep an image out of the backups.
-                let voices = term.catalogue.holders(image).map(|(_, held)| held.home_made);
+                // A plain worker is heard only if no trusted node has the image. One voice is enough then, so that no
+                // worker can keep an image out of the backups.
+                let is_trusted = |id| catalogue::is_trusted(state, id);
+                let has_trusted = term.catalogue.holders(image).any(|(id, _)| is_trusted(id));
+                let heard =
+                    term.catalogue.holders(image).filter(|(id, _)| is_trusted(*id) == has_trusted);
+                let voices = heard.map(|(_, held)| held.home_made);
                 Ok(term.is_settled(state, now_ms).then(|| voices.max()))
             })?;
             match answer {

@@ -21,10 +21,12 @@ use shoal_wire::v1::cluster::StateSummary;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout_at};
 
 /// How often the daemon looks whether a backup is due, or still wanted. That reads only its own memory.
 const PERIOD: Duration = Duration::from_millis(500);
+/// How long a backup waits for images from other nodes. The next one finds those that have arrived.
+const GATHERING_MAX: Duration = Duration::from_secs(30 * 60);
 /// The most that the store keeps of a failure or a warning.
 const TEXT_CHARS_MAX: usize = 1000;
 
@@ -86,8 +88,12 @@ impl ClusterBackups<'_> {
             (state.credentials_of(&policy.repository)?, SystemTime::now().into());
         // The state is worth more than any image, so it is backed up without those that can't be had.
         let (mut images, mut lacking) = (BTreeMap::<_, BTreeSet<_>>::new(), Vec::new());
+        let deadline = Instant::now() + GATHERING_MAX;
         for (name, is_present) in image_names(&state) {
-            match self.spread.gather(&name).await {
+            let late = |_| {
+                Err(RpcError::new(ErrorCode::Unavailable, "it has not reached the leader in time"))
+            };
+            match timeout_at(deadline, self.spread.gather(&name)).await.unwrap_or_else(late) {
                 Ok(Some((id, tags))) => images.entry(id).or_default().extend(tags),
                 Err(err) if is_present => lacking.push(format!("`{}`: {err}", name.familiar())),
                 Ok(None) | Err(_) => {}

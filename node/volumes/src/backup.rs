@@ -12,7 +12,7 @@ use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::volume::credentials::Credentials;
 use shoal_model::volume::feed::{BackupQuery, ListedBackup};
 use shoal_model::volume::status::{BackupChoice, MadeBackup};
-use shoal_model::volume::{BackupPolicy, Repository, Volume};
+use shoal_model::volume::{BackupPolicy, Repository, Volume, VolumeStatus};
 use shoal_spawn::JoinHandle;
 use shoal_transport::{RpcStream, StreamError};
 use std::path::Path;
@@ -33,6 +33,9 @@ const COMMAND_TIME_MAX: Duration = Duration::from_secs(6 * 3600);
 const HANDOVER: Duration = Duration::from_secs(2);
 /// How often a node looks whether another has created the repository.
 const CREATION_PERIOD: Duration = Duration::from_secs(3);
+/// A restore leaves a fortieth of the disk free, but this is enough on any disk.
+const RESERVE_BYTES_MAX: u64 = 5 << 30;
+const SPACE_WATCH_PERIOD: Duration = Duration::from_millis(100);
 /// The most backups in a list, which travels in one frame.
 const LISTED_MAX: usize = 20_000;
 
@@ -45,7 +48,7 @@ pub(crate) async fn make(context: &Context) -> Result<MadeBackup> {
     let restic = open(&policy.repository, credentials)?.on_node(context.node_id);
     restic.keep_out_of(context.data_root()).await?;
     // No task is disturbed for a repository that does not open.
-    prepare(context, &restic).await?;
+    let begun = prepare(context, &restic).await?;
     let tags = [TAG.to_owned(), format!("{NAME}={}", volume.name), format!("{ID}={}", volume.id)];
     let commands = Commands::begin(&context.engine, &volume, policy).await?;
     let scratch = context.data_root().join(SCRATCH).join(volume.id.to_string());
@@ -58,8 +61,8 @@ pub(crate) async fn make(context: &Context) -> Result<MadeBackup> {
         (upload(&restic, still, is_live, (&tags, at)).await, after)
     };
     let mut made = made?;
-    if let Err(err) = after {
-        warn(&mut made, chain(&err));
+    for warning in [begun, after.err().map(|err| chain(&err))].into_iter().flatten() {
+        warn(&mut made, warning);
     }
     restic.thin(&tags[2], policy.keep, &volume.status.backups, &mut made).await;
     Ok(made)
@@ -104,11 +107,34 @@ pub(crate) async fn stage(
     dir: &Path,
 ) -> Result<()> {
     let restic = open(repository, context.order.borrow().restore_credentials.clone())?;
-    let snapshots = restic.snapshots(&format!("{NAME}={}", choice.volume)).await?;
+    let snapshots =
+        restic.snapshots(&format!("{NAME}={}", choice.volume), choice.snapshot.is_none()).await?;
     let chosen = choose(&snapshots, choice).map_err(|why| {
         VolumeError::Failed(format!("repository `{}` has {why}", repository.location))
     })?;
-    restic.restore(chosen, dir).await
+    tokio::select! {
+        restored = restic.restore(chosen, dir) => restored,
+        () = crowded(context.data_root()) => Err(VolumeError::Failed(
+            "the node has no space left for the backup: free some, or choose another with `--node`".to_owned(),
+        )),
+    }
+}
+
+/// Returns when the disk is about to be full. The size of a backup is only its repository's word, and running
+/// databases need the rest of the room more.
+async fn crowded(data_root: &Path) {
+    let space = || {
+        let disk = nix::sys::statvfs::statvfs(data_root).ok()?;
+        Some(
+            [disk.blocks_available(), disk.blocks()]
+                .map(|it| it.saturating_mul(disk.fragment_size())),
+        )
+    };
+    let reserve =
+        space().map_or(0, |[free, total]| (total / 40).min(RESERVE_BYTES_MAX).min(free / 2));
+    while space().is_none_or(|[free, _]| free >= reserve) {
+        sleep(SPACE_WATCH_PERIOD).await;
+    }
 }
 
 /// Serves [`shoal_model::rpc::Method::ListBackups`].
@@ -126,7 +152,7 @@ pub fn serve_backups(mut stream: RpcStream) -> BoxFuture<'static, Result<(), Str
 async fn list(query: BackupQuery) -> Result<Vec<ListedBackup>> {
     let tag = query.volume.as_ref().map_or(TAG.to_owned(), |name| format!("{NAME}={name}"));
     let snapshots =
-        Restic::new(&query.repository.location, &query.credentials)?.snapshots(&tag).await?;
+        Restic::new(&query.repository.location, &query.credentials)?.snapshots(&tag, false).await?;
     if snapshots.len() > LISTED_MAX {
         return Err(VolumeError::Failed(format!(
             "repository `{}` has more than {LISTED_MAX} backups: name a volume, or keep fewer",
@@ -146,13 +172,15 @@ fn open(repository: &Repository, credentials: Option<Credentials>) -> Result<Res
     Restic::new(&repository.location, &credentials.ok_or_else(missing)?)
 }
 
-/// Returns once the repository exists and opens. The leader says which node may create it.
-async fn prepare(context: &Context, restic: &Restic) -> Result<()> {
+/// Returns once the repository exists and opens, perhaps with a warning. The leader says which node may create it.
+async fn prepare(context: &Context, restic: &Restic) -> Result<Option<String>> {
     let mut order = context.order.clone();
     while !restic.exists().await? {
-        let backups = context.volume().status.backups;
+        let VolumeStatus { backups, last_operation, .. } = context.volume().status;
+        let backed_up_at = backups.last_success.as_ref().map(|it| it.at);
+        let may_have_moved = last_operation.map(|it| it.at) > backed_up_at;
         if restic.is_folder() {
-            return restic.create(&backups).await;
+            return restic.create(&backups, may_have_moved).await;
         }
         let is_allowed = async { order.wait_for(|it| it.may_create_repository).await.is_ok() };
         if timeout(CREATION_PERIOD, is_allowed).await != Ok(true) {
@@ -160,14 +188,14 @@ async fn prepare(context: &Context, restic: &Restic) -> Result<()> {
         }
         let create = async {
             sleep(HANDOVER).await;
-            restic.create(&backups).await
+            restic.create(&backups, may_have_moved).await
         };
         tokio::select! {
             created = create => return created,
             () = async { drop(order.wait_for(|it| !it.may_create_repository).await) } => {}
         }
     }
-    Ok(())
+    Ok(None)
 }
 
 /// The newest of the snapshots that fit, or what the repository has instead.

@@ -64,9 +64,9 @@ pub fn write<'a>(
     Box::pin(async move {
         let restic = Restic::new(&policy.repository.location, credentials)?.on_node(node_id);
         restic.keep_out_of(&engine.options().data_root).await?;
-        if !restic.exists().await? {
-            restic.create(&cluster.backups).await?;
-        }
+        let is_there = restic.exists().await?;
+        // Any manager may have been the leader at the last backup.
+        let begun = if is_there { None } else { restic.create(&cluster.backups, true).await? };
         let key = format!("{KEY_PREFIX}{}\n", BASE64_STANDARD_NO_PAD.encode(state.key.0));
         let head = [entry(KEY_ENTRY, key.into_bytes(), at)?, entry(STATE_ENTRY, state.bytes, at)?];
         let feed = || {
@@ -78,7 +78,7 @@ pub fn write<'a>(
         let tags =
             [TAG.to_owned(), format!("{ID}={}", cluster.id), format!("{IMAGES}={}", images.len())];
         let mut made = restic.back_up(Content::File(FILE, &feed), &tags, at).await?;
-        if let Some(warning) = warning {
+        for warning in [begun, warning].into_iter().flatten() {
             warn(&mut made, warning);
         }
         restic.thin(&tags[1], policy.keep, &cluster.backups, &mut made).await;
@@ -101,7 +101,7 @@ impl Found {
     ) -> BoxFuture<'a, Result<Self>> {
         Box::pin(async move {
             let restic = Restic::new(location, credentials)?;
-            let mut fitting = restic.snapshots(TAG).await?;
+            let mut fitting = restic.snapshots(TAG, start.is_none()).await?;
             fitting.retain(|it| start.is_none_or(|start| it.id.starts_with(start)));
             let refused = |why| {
                 VolumeError::Failed(format!(

@@ -152,6 +152,11 @@ HOSTILE
     inside worker1 umount "$(command -v restic)"
     is ours cat $(data worker1 jailed)/reached victim
 
+    restic -r repository backup --time '2099-01-01 00:00:00' --tag volume-id=$(volume db '{{.ID}}') victim
+    has 'from the future' shoal volume backup db --keep-last 1
+    restic -r repository forget --path $PWD/victim latest
+    shoal volume backup db
+
     pack=$(find repository/data -size +1M -type f)
     dd if=/dev/zero of=$pack bs=1k seek=100 count=1 conv=notrunc status=none
     refused 'failed to restore from' shoal volume restore db
@@ -159,10 +164,13 @@ HOSTILE
     refused 'failed to restore from' shoal volume restore db
     inside worker1 umount "$(command -v restic)"
     dd if=/dev/zero of=$(echo repository/snapshots/*) bs=8 count=1 conv=notrunc status=none
-    refused 'a snapshot is damaged' shoal volume restore db
+    has 'a snapshot is damaged' shoal volume backup db --keep-last 1
+    is 1 lines shoal volume backups -q db
     rm repository/config
     first=$(sums repository)
-    refused 'has lost its file' shoal volume backup db
+    refused 'had backups' shoal volume backup db
+    shoal volume backup db --off
+    refused 'has lost its file' shoal volume backup db --to $PWD/repository
     is "$first" sums repository
     is "$before 1 1/1" eval "sums $dir; volume db '{{.Epoch}}'; replicas db"
 }

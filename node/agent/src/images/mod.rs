@@ -25,4 +25,4 @@ mod uploads;
 
 pub use link::Link;
 pub use policy::SpreadOptions;
-pub use spread::{Pushed, Spread};
+pub use spread::{Gathered, Pushed, Spread};

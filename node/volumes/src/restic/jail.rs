@@ -3,6 +3,9 @@
 //! A repository is hostile, and restic restores as root. So its root is a read-only tmpfs with the system's libraries
 //! and the few paths that one call needs. It has no `/proc`, whose links lead to other roots, and no usable devices.
 //! The key for ssh is in that tmpfs, which no other process sees.
+//!
+//! This confines the paths that a repository names. restic keeps its capabilities, without which it could not read and
+//! restore `trusted.*` attributes.
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, unshare};
@@ -125,7 +128,13 @@ impl Jail {
         for (path, minor) in [("dev/null", 3), ("dev/urandom", 9)] {
             mknod(path, SFlag::S_IFCHR, Mode::S_IRUSR | Mode::S_IWUSR, makedev(1, minor))?;
         }
-        mount(Some("tmpfs"), "tmp", Some("tmpfs"), MsFlags::MS_NOSUID | MsFlags::MS_NODEV, NONE)?;
+        mount(
+            Some("tmpfs"),
+            "tmp",
+            Some("tmpfs"),
+            MsFlags::MS_NOSUID | MsFlags::MS_NODEV,
+            Some("size=1g"),
+        )?;
         mount(NONE, ".", NONE, MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_RDONLY, NONE)?;
         // A copy of the host's mounts would keep the file systems of containers busy.
         pivot_root(".", ".")?;

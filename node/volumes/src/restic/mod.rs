@@ -19,7 +19,7 @@ use shoal_model::volume::status::{Backups, MadeBackup};
 use shoal_model::{NodeId, Timestamp};
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -49,6 +49,8 @@ const LOCK_PAUSE_MAX: Duration = Duration::from_secs(15);
 const OUTPUT_BYTES_MAX: u64 = 64 << 20;
 /// The exit code of a backup that has left out files which it could not read.
 const INCOMPLETE: i32 = 3;
+/// How far the clock of the node that made an earlier backup may be ahead.
+const CLOCK_ERROR_MAX: Duration = Duration::from_secs(5 * 60);
 const DAY_SECONDS: i64 = 24 * 3600;
 
 /// Makes the content of a backup, once for each attempt.
@@ -167,10 +169,14 @@ impl Restic {
     }
 
     /// Makes a repository where [`Self::exists`] has found none, unless that is a loss. `backups` are those that the
-    /// caller has made there. Only for a folder may two callers do this at once.
-    pub(crate) async fn create(&self, backups: &Backups) -> Result<()> {
-        // A folder is on its node, so a volume that has moved rightly finds none.
-        if backups.last_success.is_some() && !self.is_folder() {
+    /// caller has made there, perhaps `on_another_node`, whose folder this one need not see. Returns a warning then.
+    /// Only for a folder may two callers do this at once.
+    pub(crate) async fn create(
+        &self,
+        backups: &Backups,
+        on_another_node: bool,
+    ) -> Result<Option<String>> {
+        if backups.last_success.is_some() && !(self.is_folder() && on_another_node) {
             return Err(VolumeError::Failed(format!(
                 "repository `{}` had backups, and is gone or has lost its file `config`: bring it back, or turn the \
                  backups off and on to begin a new one",
@@ -182,12 +188,17 @@ impl Restic {
             None => None,
         };
         if self.exists().await? {
-            return Ok(());
+            return Ok(None);
         }
         if let Some(folder) = self.folder.clone() {
             blocking(move || require_unused(&folder)).await?;
         }
-        self.check("create", &self.run(&Call::writing(&["init"])).await?.0)
+        self.check("create", &self.run(&Call::writing(&["init"])).await?.0)?;
+        let warning = format!(
+            "the earlier backups are not in `{}` on this node, so a new repository was made",
+            self.location
+        );
+        Ok(backups.last_success.is_some().then_some(warning))
     }
 
     /// Makes a snapshot that shows the data as it was `at` that time.
@@ -263,6 +274,17 @@ impl Restic {
         if keep == Retention::default() {
             return;
         }
+        // Backups from a wrong clock, or forged ones, would push out the real ones.
+        let soon = Timestamp::from(SystemTime::now()).plus(CLOCK_ERROR_MAX);
+        let obstacle = match self.snapshots(tag, true).await {
+            Ok(all) => all.last().filter(|it| it.at > soon).map(|it| {
+                format!("snapshot `{}` is from the future: remove it with `restic forget`", it.id)
+            }),
+            Err(err) => Some(shoal_model::error::chain(&err)),
+        };
+        if let Some(why) = obstacle {
+            return warn(made, format!("old backups are not removed: {why}"));
+        }
         // By default each host's snapshots would be counted apart, and a volume moves.
         let mut call = Call::writing(&["forget", "--tag", tag, "--group-by="]);
         let Retention { last, hourly, daily, weekly, monthly, yearly } = keep;
@@ -290,16 +312,22 @@ impl Restic {
         }
     }
 
-    /// The snapshots with `tag`, the oldest first.
-    pub(crate) async fn snapshots(&self, tag: &str) -> Result<Vec<Snapshot>> {
+    /// The snapshots with `tag`, the oldest first. A damaged one may have any tag. It is an error if the caller
+    /// `needs_all`, and otherwise must not keep the good ones from being restored.
+    pub(crate) async fn snapshots(&self, tag: &str, needs_all: bool) -> Result<Vec<Snapshot>> {
         let call =
             Call::reading(&["snapshots", "--json", &format!("--tag={tag}")], LOOK_SILENCE_MAX);
         let (ended, output) = self.run(&call).await?;
         self.check("read", &ended)?;
-        // restic passes over a snapshot that it can't read. The one before it would then be taken for the newest.
         if ended.said.contains("Ignoring") || ended.said.contains("could not load") {
-            let why = format!("a snapshot is damaged: see `restic check`: {}", gist(&ended.said));
-            return Err(self.failure("read", &why));
+            let said = gist(&ended.said);
+            tracing::warn!(repository = self.location, said, "a repository has a damaged snapshot");
+            if needs_all {
+                let why = format!(
+                    "a snapshot is damaged: see `restic check`, and restore a good one with `--snapshot`: {said}"
+                );
+                return Err(self.failure("read", &why));
+            }
         }
         Snapshot::list(&output).map_err(|err| {
             self.failure("read", &format!("its list of snapshots is malformed: {err}"))
@@ -465,7 +493,10 @@ async fn lock_folder(folder: PathBuf) -> Result<File> {
             made => made.map_err(VolumeError::disk("create the repository", &folder))?,
         }
         let path = folder.join(".init-lock");
-        let file = File::create(&path).map_err(VolumeError::disk("create", &path))?;
+        // Others may write to the folder, so the name could be a link to any file of this node, or a pipe.
+        let mut options = File::options();
+        options.create(true).append(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK);
+        let file = options.open(&path).map_err(VolumeError::disk("create", &path))?;
         file.lock().map_err(VolumeError::disk("lock", &path))?;
         Ok(file)
     })
