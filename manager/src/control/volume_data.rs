@@ -202,13 +202,17 @@ fn choose_target(
             node.id == volume.node_id || state.ready_node(volume.node_id).is_none()
         }
     });
-    let best = nodes.clone().filter(|node| check(node).is_ok()).min_by_key(|node| {
+    let nodes: Vec<&Node> = nodes.collect();
+    let best = nodes.iter().filter(|node| check(node).is_ok()).min_by_key(|node| {
         let youth = copy_on(node).filter(|_| request.source == Source::Copy);
         let fit = (check_tasks(state, volume, node).is_ok(), company(companions, node.id), youth);
         (Reverse(fit), rank(state, companions, node))
     });
     best.map(|node| node.id).ok_or_else(|| {
-        format!("no node can take it: {}", summary(nodes.filter_map(|node| check(node).err())))
+        format!(
+            "no node can take it: {}",
+            summary(nodes.iter().filter_map(|node| check(node).err()))
+        )
     })
 }
 
