@@ -175,6 +175,9 @@ impl ClusterOps for Daemon {
         addr: SocketAddr,
         query: &BackupQuery,
     ) -> Result<Vec<ListedBackup>, RpcError> {
+        if node_id == self.lifecycle.state().require_member()?.node_id {
+            return shoal_volumes::list_backups(query.clone()).await.map(answers::backups);
+        }
         let listed = self.ask(node_id, addr, Method::ListBackups, query, LISTING_MAX);
         listed.await.map(answers::backups)
     }

@@ -137,14 +137,17 @@ async fn crowded(data_root: &Path) {
     }
 }
 
+/// The backups in a repository, as this node reads them.
+pub fn list_backups(query: BackupQuery) -> BoxFuture<'static, Result<Vec<ListedBackup>, RpcError>> {
+    let refusal = |err| RpcError::new(ErrorCode::FailedPrecondition, chain(&err));
+    Box::pin(async move { list(query).await.map_err(refusal) })
+}
+
 /// Serves [`shoal_model::rpc::Method::ListBackups`].
 pub fn serve_backups(mut stream: RpcStream) -> BoxFuture<'static, Result<(), StreamError>> {
     Box::pin(async move {
         let Some(query) = stream.recv::<BackupQuery>().await? else { return Ok(()) };
-        let listed = list(query)
-            .await
-            .map_err(|err| RpcError::new(ErrorCode::FailedPrecondition, chain(&err)));
-        stream.reply(&listed).await
+        stream.reply(&list_backups(query).await).await
     })
 }
 

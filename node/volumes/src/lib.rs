@@ -21,7 +21,7 @@ mod still;
 mod target;
 mod worker;
 
-pub use backup::serve_backups;
+pub use backup::{list_backups, serve_backups};
 pub use context::Context;
 pub use error::{Result, VolumeError};
 pub use feed::Leaders;

@@ -305,6 +305,6 @@ pub struct BackupsQuery {
     pub secret: Option<String>,
     /// Only the backups of volumes with this name.
     pub volume: Option<String>,
-    /// The node that reads the repository. Without it, a holder of the volume is tried first, then this node, then others.
+    /// The node that reads the repository. Without it, the nodes that back up to it are tried, and then managers.
     pub node: Option<String>,
 }

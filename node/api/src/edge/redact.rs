@@ -15,6 +15,8 @@ use shoal_model::secret::Revision;
 use shoal_model::service::UpdateStatus;
 use shoal_model::spec::{ContainerSpec, LogDriver, Mount, MountKind};
 use shoal_model::task::ExitRecord;
+use shoal_model::volume::policy::ClusterBackupPolicy;
+use shoal_model::volume::status::Backups;
 use shoal_model::volume::{BackupPolicy, Repository, VolumePolicy, VolumeStatus};
 use shoal_model::{
     Cluster, ClusterSpec, Labels, Secret, Service, ServiceSpec, Task, TaskSpec, TaskStatus, Volume,
@@ -116,8 +118,10 @@ impl Redact for Cluster {
             version_before_key: None,
             former_managers: self.former_managers,
             single_use_tokens: Vec::new(),
-            backup_policy: self.backup_policy,
-            backups: self.backups,
+            backup_policy: self
+                .backup_policy
+                .map(|it| ClusterBackupPolicy { repository: it.repository.redacted(), ..it }),
+            backups: self.backups.redacted(),
         }
     }
 }
@@ -308,9 +312,8 @@ impl Redact for Volume {
 
 impl Redact for VolumePolicy {
     fn redacted(self) -> Self {
-        // A location may have a password in it, and so may a command.
         let backup = self.backup.map(|it| BackupPolicy {
-            repository: Repository { location: hidden(&it.repository.location), ..it.repository },
+            repository: it.repository.redacted(),
             schedule: it.schedule,
             keep: it.keep,
             pause_max: it.pause_max,
@@ -323,14 +326,27 @@ impl Redact for VolumePolicy {
 
 impl Redact for VolumeStatus {
     fn redacted(mut self) -> Self {
-        // Errors quote locations, commands and their output, and the names of files. No route shows an operation's source.
-        let backups = &mut self.backups;
+        // Errors quote locations and the names of files. No route shows an operation's source.
         let texts = (self.copies.iter_mut().filter_map(|it| it.problem.as_mut()))
             .chain(self.problem.as_mut())
-            .chain(backups.last_success.iter_mut().filter_map(|it| it.made.warning.as_mut()))
-            .chain(backups.last_failure.iter_mut().map(|it| &mut it.reason))
             .chain(self.last_operation.iter_mut().filter_map(|it| it.error.as_mut()));
         texts.for_each(|text| *text = hidden(text));
+        Self { backups: self.backups.redacted(), ..self }
+    }
+}
+
+impl Redact for Repository {
+    fn redacted(self) -> Self {
+        Self { location: hidden(&self.location), secret: self.secret }
+    }
+}
+
+impl Redact for Backups {
+    fn redacted(mut self) -> Self {
+        // These quote the output of restic, of ssh and of the user's commands.
+        let warnings = self.last_success.iter_mut().filter_map(|it| it.made.warning.as_mut());
+        let reasons = self.last_failure.iter_mut().map(|it| &mut it.reason);
+        warnings.chain(reasons).for_each(|text| *text = hidden(text));
         self
     }
 }

@@ -133,6 +133,8 @@ async fn backups(api: Api, call: V1<wire::BackupsQuery>) -> ApiResult<Vec<wire::
 }
 
 /// The nodes to ask, the likeliest first: one that backs up to the repository has restic, and has the folder.
+///
+/// A reader gets the credentials, and its list is believed. So no other worker is asked unless the user names it.
 async fn readers(api: &Api, query: &BackupQuery) -> ApiResult<Vec<Node>> {
     let volumes = cluster::volumes(api).await?;
     let is_named = |it: &Volume| query.volume.as_ref() == Some(&it.name);
@@ -140,10 +142,15 @@ async fn readers(api: &Api, query: &BackupQuery) -> ApiResult<Vec<Node>> {
         |it: &Volume| it.policy.backup.as_ref().is_some_and(|it| it.repository == query.repository);
     let own = api.cluster.local().node_id;
     let mut nodes: Vec<_> = cluster::nodes(api).await?.into_iter().map(|it| it.node).collect();
-    nodes.retain(|node| node.status.state == NodeState::Ready);
+    let writers = Vec::from_iter(volumes.iter().filter(|it| writes(it)));
+    let written = |id: NodeId| writers.iter().filter(move |it| it.node_id == id);
+    nodes.retain(|node| {
+        node.status.state == NodeState::Ready
+            && (node.manager.is_some() || written(node.id).next().is_some())
+    });
     nodes.sort_by_cached_key(|node| {
-        let held = || volumes.iter().filter(|it| it.node_id == node.id);
-        (!held().any(is_named), !held().any(writes), Some(node.id) != own)
+        let has_named = written(node.id).any(|it| is_named(it));
+        (!has_named, written(node.id).next().is_none(), Some(node.id) != own)
     });
     nodes.truncate(READERS_MAX);
     Ok(nodes)
