@@ -86,7 +86,8 @@ fn mtime(stat: &FileStat) -> (i64, u32) {
 }
 
 fn travels(name: &[u8]) -> bool {
-    TRAVELLING.iter().any(|start| name.starts_with(start))
+    // XFS also lists each ACL under a name of its own.
+    TRAVELLING.iter().any(|start| name.starts_with(start)) && !name.starts_with(b"trusted.SGI_")
 }
 
 /// This path leads to the file itself, even if that is a link or a device, and opens nothing.

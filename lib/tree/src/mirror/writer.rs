@@ -274,7 +274,11 @@ impl<'a> Writer<'a> {
         let end = offset.checked_add(length as u64).filter(|end| i64::try_from(*end).is_ok());
         let end = end.filter(|_| offset >= open.position && length <= PIECE_BYTES_MAX);
         let start = std::mem::replace(&mut open.position, end.ok_or_else(out_of_order)?);
-        if start < offset.min(open.old_size)
+        if start < open.old_size && open.old_size <= offset {
+            // btrfs would otherwise fill the block in which the file used to end.
+            open.file.set_len(start)?;
+            open.old_size = start;
+        } else if start < offset.min(open.old_size)
             && files::next_data(&open.file, start)?.is_some_and(|data| data < offset)
         {
             let flags = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
