@@ -227,10 +227,10 @@ fn guarded_names(orders: &VolumeOrders, own: NodeId) -> BTreeSet<String> {
 
 /// Removes staged data and standby copies that the orders don't need. It does nothing before there are orders.
 async fn tidy(engine: EngineHandle, own: NodeId, mut orders: watch::Receiver<Orders>) {
-    let mut kept = None;
+    let mut forgetter = copies::Forgetter::new();
     while orders.changed().await.is_ok() {
         let mut retries = Retries::default();
-        while let Err(err) = tidy_once(&engine, own, &orders, &mut kept).await {
+        while let Err(err) = tidy_once(&engine, own, &orders, &mut forgetter).await {
             retries.after("", &err).await;
         }
     }
@@ -240,7 +240,7 @@ async fn tidy_once(
     engine: &EngineHandle,
     own: NodeId,
     orders: &watch::Receiver<Orders>,
-    kept: &mut Option<BTreeSet<VolumeId>>,
+    forgetter: &mut copies::Forgetter,
 ) -> Result<()> {
     let newest = || orders.borrow().clone();
     for staged in engine.volume_staged().await? {
@@ -251,17 +251,13 @@ async fn tidy_once(
     }
     let Some(orders) = newest() else { return Ok(()) };
     let volumes = orders.volumes.iter().map(|order| &order.volume);
-    let copied = volumes.filter(|volume| {
+    let copied = volumes.clone().filter(|volume| {
         let status = &volume.status;
         status.copies.iter().any(|copy| copy.node_id == own)
             || status.operation.as_ref().is_some_and(|it| it.target == own)
     });
-    let keep = copied.map(|volume| volume.id).collect();
-    if kept.as_ref() != Some(&keep) {
-        copies::forget(engine, &keep).await?;
-        *kept = Some(keep);
-    }
-    Ok(())
+    let (named, keep) = (volumes.map(|it| it.id).collect(), copied.map(|it| it.id).collect());
+    forgetter.follow(engine, named, keep).await
 }
 
 fn needs(order: &VolumeOrder, own: NodeId, staged: &StagedVolume) -> bool {

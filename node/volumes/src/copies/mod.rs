@@ -1,5 +1,6 @@
 //! Standby copies: snapshots of btrfs that a holder sends to other nodes. See docs/explanations/volumes.md.
 
+mod forget;
 mod holder;
 mod lane;
 mod moment;
@@ -7,5 +8,6 @@ mod shelf;
 mod standby;
 mod wire;
 
+pub(crate) use forget::Forgetter;
 pub(crate) use holder::send;
-pub(crate) use standby::{forget, keep, promote, receive};
+pub(crate) use standby::{keep, promote, receive};

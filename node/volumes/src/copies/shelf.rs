@@ -40,10 +40,14 @@ pub(super) fn volumes(data_root: &Path) -> Vec<VolumeId> {
     entries.filter_map(|it| it.file_name().to_str()?.parse().ok()).collect()
 }
 
+pub(super) fn path(data_root: &Path, volume_id: VolumeId) -> PathBuf {
+    data_root.join(COPIES).join(volume_id.to_string())
+}
+
 impl Shelf {
     pub(super) fn lock(data_root: &Path, volume_id: VolumeId) -> Result<Self> {
         use std::os::unix::fs::DirBuilderExt as _;
-        let dir = data_root.join(COPIES).join(volume_id.to_string());
+        let dir = path(data_root, volume_id);
         let locked = || -> io::Result<File> {
             if !dir.exists() {
                 fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;

@@ -1,18 +1,17 @@
 //! A standby's part: receives snapshots, says how old its copy is, and stages it for a failover.
 
 use super::moment::{Clocks, Moment};
-use super::shelf::{self, Record, Shelf};
+use super::shelf::{Record, Shelf};
 use super::wire::{self, Offer, Piece, Plan, next};
 use crate::context::Context;
 use crate::error::{Result, VolumeError, blocking};
 use sha2::{Digest as _, Sha256};
+use shoal_engine::VolumeStage;
 use shoal_engine::btrfs::Store;
-use shoal_engine::{EngineHandle, VolumeStage};
+use shoal_model::OperationId;
 use shoal_model::error::chain;
 use shoal_model::volume::Source;
-use shoal_model::{OperationId, VolumeId};
 use shoal_transport::RpcStream;
-use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 use tokio::io::AsyncWriteExt as _;
@@ -62,20 +61,6 @@ pub(crate) async fn promote(ctx: &Context, operation: OperationId) -> Result<()>
     let stage = VolumeStage { copy: Some((store, record.snapshots)), ..ctx.stage_of(operation) };
     ctx.engine.volume_stage(stage).await?;
     Ok(())
-}
-
-/// Removes the copies of all volumes but those to `keep`.
-pub(crate) async fn forget(engine: &EngineHandle, keep: &BTreeSet<VolumeId>) -> Result<()> {
-    let (data_root, keep) = (engine.options().data_root.clone(), keep.clone());
-    blocking(move || {
-        let mut outcome = Ok(());
-        for volume_id in shelf::volumes(&data_root).into_iter().filter(|it| !keep.contains(it)) {
-            tracing::info!(%volume_id, "removing a standby copy that is no longer wanted");
-            outcome = Shelf::lock(&data_root, volume_id).and_then(Shelf::remove).and(outcome);
-        }
-        outcome
-    })
-    .await
 }
 
 async fn find(ctx: &Context) -> Result<()> {
