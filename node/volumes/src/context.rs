@@ -30,6 +30,9 @@ pub(crate) struct Noted {
     pub(crate) report: VolumeReport,
     /// The moment of the node's standby copy.
     pub(crate) copied_at: Option<Instant>,
+    /// The report is not sent before the node has looked at its data and its copy. It would say that they are gone.
+    pub(crate) is_data_unknown: bool,
+    pub(crate) is_copy_unknown: bool,
 }
 
 /// One epoch of one volume on this node. All its jobs are dropped when the epoch or the order ends.
@@ -71,7 +74,15 @@ impl Context {
 
     /// Reports the moment of this node's newest whole standby copy.
     pub fn report_copy(&self, moment: Option<Instant>) {
-        self.note(|noted| noted.copied_at = moment);
+        self.note(|noted| (noted.copied_at, noted.is_copy_unknown) = (moment, false));
+    }
+
+    pub(crate) fn note_looked_at_data(&self) {
+        self.note(|noted| noted.is_data_unknown = false);
+    }
+
+    pub(crate) fn note_looked_at_copy(&self) {
+        self.note(|noted| noted.is_copy_unknown = false);
     }
 
     fn note(&self, change: impl FnOnce(&mut Noted)) {

@@ -6,7 +6,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
 use shoal_model::error::chain;
 use shoal_model::rpc::Method;
-use shoal_model::volume::feed::{VolumeOrders, VolumeReport};
+use shoal_model::volume::feed::{VolumeOrder, VolumeOrders, VolumeReport};
 use shoal_transport::{Connector, Expect, StreamError};
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -19,7 +19,13 @@ const REOPEN_MIN: Duration = Duration::from_millis(50);
 const REOPEN_MAX: Duration = Duration::from_secs(2);
 
 /// The newest orders. `None` until a leader has sent any, which is different from having none.
-pub(crate) type Orders = Option<Arc<VolumeOrders>>;
+pub(crate) type Orders = Option<Arc<Received>>;
+
+/// Orders, and the number of the stream that brought them.
+pub(crate) struct Received {
+    pub(crate) stream: u64,
+    pub(crate) volumes: Vec<VolumeOrder>,
+}
 
 /// Yields the manager with which the node has a session, or `None`, at the start and after each change.
 pub type Leaders = BoxStream<'static, Option<(SocketAddr, Expect)>>;
@@ -64,7 +70,8 @@ impl Feed {
         let mut reports = self.reports.subscribe();
         let sending = async {
             loop {
-                let list: Vec<_> = reports.borrow_and_update().values().map(as_of_now).collect();
+                let list: Vec<_> =
+                    reports.borrow_and_update().values().filter_map(as_of_now).collect();
                 if let Err(err) = sender.send(&list).await {
                     return err;
                 }
@@ -72,12 +79,15 @@ impl Feed {
                 drop(reports.changed().await);
             }
         };
+        let number = self.orders.borrow().as_ref().map_or(0, |last| last.stream + 1);
         let receiving = async {
             loop {
                 match receiver.recv::<VolumeOrders>().await {
-                    // A leader's first orders are from a linearizable read, so they are the newest. Their version
-                    // may still be lower than the last one, in a cluster that was restored from a backup.
-                    Ok(Some(orders)) => drop(self.orders.send_replace(Some(Arc::new(orders)))),
+                    // A leader's first orders are from a linearizable read, so no stream brings older ones.
+                    Ok(Some(VolumeOrders { volumes, .. })) => {
+                        self.orders
+                            .send_replace(Some(Arc::new(Received { stream: number, volumes })));
+                    }
                     Ok(None) => return StreamError::Truncated,
                     Err(err) => return err,
                 }
@@ -91,7 +101,8 @@ impl Feed {
     }
 }
 
-fn as_of_now(noted: &Noted) -> VolumeReport {
+fn as_of_now(noted: &Noted) -> Option<VolumeReport> {
     let copy_age = noted.copied_at.map(|moment| moment.elapsed());
-    VolumeReport { copy_age, ..noted.report.clone() }
+    let is_known = !noted.is_data_unknown && !noted.is_copy_unknown;
+    is_known.then(|| VolumeReport { copy_age, ..noted.report.clone() })
 }

@@ -2,8 +2,10 @@
 
 use crate::context::Context;
 use crate::error::{Result, VolumeError};
+use crate::jobs::Retries;
 use crate::{backup, copies, moving};
 use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use shoal_engine::{Gate, LocalVolume};
 use shoal_model::OperationId;
 use shoal_model::error::chain;
@@ -22,6 +24,9 @@ const MEASURE_REST_FACTOR: u32 = 200;
 
 /// A new size is reported once it differs by this part of the last one, because each report is a write to the store.
 const SIZE_STEP_DIVISOR: u64 = 20;
+
+/// How often a holder looks for data that it lacks, such as an image that did not mount.
+const MISSING_PERIOD: Duration = Duration::from_secs(30);
 
 /// What the order demands of the containers on the volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,7 +53,7 @@ impl Guard {
 }
 
 /// Puts the staged data of this epoch in place, if there is any.
-pub(crate) async fn activate(context: &Context) -> Result<()> {
+async fn try_activate(context: &Context) -> Result<()> {
     let staged = context.engine.volume_staged().await?;
     // The operation may have been replaced by another meanwhile, so the stamp decides.
     if let Some(staged) = staged.iter().find(|it| it.is_sealed && it.stamp == Some(context.stamp)) {
@@ -59,19 +64,58 @@ pub(crate) async fn activate(context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// Does all that a holder does after [`activate`].
-pub(crate) async fn hold(context: &Context) {
-    let mut orders = context.order.clone();
-    let local = loop {
-        orders.mark_unchanged();
-        if let Some(local) = context.insist(|| adopt(context).boxed()).await {
-            break local;
+/// Puts the new data in place, however long that takes. The user hears what is in the way.
+pub(crate) async fn activate(context: &Context) {
+    let mut retries = Retries::default();
+    while let Err(err) = try_activate(context).await {
+        let volume = context.volume();
+        if let Some(operation) = volume.status.operation.filter(|it| it.step == Step::Activating) {
+            context.report_progress(operation.id, Progress::Failed(chain(&err)));
+            context.note_looked_at_data();
         }
-        go_without_data(context).await;
-        if orders.changed().await.is_err() {
+        retries.after(&volume.name, &err).await;
+    }
+    context.report(|report| report.operation = None);
+}
+
+/// Does all that a holder does after [`activate`], whenever it has the data.
+pub(crate) async fn hold(context: &Context) {
+    let (mut orders, name) = (context.order.clone(), context.volume().name);
+    loop {
+        orders.mark_unchanged();
+        let changed = context.engine.volume_changed(&name);
+        if let Some(local) = context.insist(|| adopt(context).boxed()).await {
+            tokio::select! {
+                biased;
+                () = lost(context, changed) => context.report(|report| report.held = None),
+                () = work_on(context, local).boxed() => return,
+            }
+        } else {
+            go_without_data(context).await;
+            context.note_looked_at_data();
+            tokio::select! {
+                () = changed => {}
+                () = tokio::time::sleep(MISSING_PERIOD) => {}
+                order = orders.changed() => if order.is_err() { return },
+            }
+        }
+    }
+}
+
+/// Ends when the user has removed the volume.
+async fn lost(context: &Context, mut changed: BoxFuture<'static, ()>) {
+    let name = context.volume().name;
+    loop {
+        changed.await;
+        changed = context.engine.volume_changed(&name);
+        let local = context.engine.volume_local(&name).await;
+        if local.is_ok_and(|it| it.is_none_or(|it| it.stamp != Some(context.stamp))) {
             return;
         }
-    };
+    }
+}
+
+async fn work_on(context: &Context, local: LocalVolume) {
     let first = || {
         let guard = Guard::of(&context.order.borrow());
         apply(context, guard).boxed()
@@ -80,6 +124,7 @@ pub(crate) async fn hold(context: &Context) {
     let size_bytes = context.volume().status.size_bytes;
     let held = Held { layout: local.layout, size_bytes, ..Held::default() };
     context.report(|report| report.held = Some(held));
+    context.note_looked_at_data();
     let copying = async {
         if local.layout == Layout::Btrfs {
             match copies::send(context).await {}
@@ -100,17 +145,26 @@ pub(crate) async fn hold(context: &Context) {
 /// The local volume, if it has the data of this epoch.
 async fn adopt(context: &Context) -> Result<Option<LocalVolume>> {
     let (volume, stamp) = (context.volume(), context.stamp);
-    let Some(local) = context.engine.volume_local(&volume.name).await? else { return Ok(None) };
-    let step = volume.status.operation.map(|it| it.step);
+    // A new volume that waits for its restore has nothing to do with a local one of the same name.
+    let local = context.engine.volume_local(&volume.name).await?;
+    let Some(local) = local.filter(|_| stamp.epoch > 1 || !volume.status.awaits_data) else {
+        return Ok(None);
+    };
+    let step = volume.status.operation.as_ref().map(|it| it.step);
     let is_ours = match local.stamp.filter(|it| it.volume_id == stamp.volume_id) {
         // A later epoch is found by a cluster that was restored from a backup.
         Some(found) => {
             found.epoch >= stamp.epoch && (found == stamp || step != Some(Step::Activating))
         }
-        // The first epoch has whatever its first task found. A later one may have been put back by hand.
-        None => stamp.epoch == 1 || step.is_none(),
+        // The first epoch has whatever its first task found. A later one may have been put back by hand. But a
+        // volume that somebody has made anew must never overwrite the standby copies.
+        None => {
+            let is_first = stamp.epoch == 1;
+            (is_first || (step.is_none() && !volume.status.awaits_data))
+                && volume.whole_copies().next().is_none()
+        }
     };
-    if !is_ours {
+    if !is_ours || !local.is_readable {
         context.engine.volume_gate(&volume.name, Gate::Closed).await?;
         return Ok(None);
     }
@@ -172,7 +226,9 @@ async fn guard(context: &Context, guard: Guard) {
     let name = context.volume().name;
     loop {
         let runs = context.engine.volume_runs(&name);
-        context.report_held(|held| held.is_fenced = runs.iter().all(|run| run.is_fenced));
+        context.report_held(|held| {
+            held.is_fenced = runs.iter().all(|run| run.is_fenced || !run.writes)
+        });
         context.engine.volume_runs_changed(&name, &runs).await;
     }
 }

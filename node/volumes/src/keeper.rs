@@ -1,16 +1,14 @@
-//! Keeps one worker for each order, hands them the streams of other nodes, and clears away what no order needs.
+//! Keeps one worker for each order, and hands them the streams of other nodes.
 
 use crate::context::{Context, Hello, Noted, Reports};
-use crate::copies;
-use crate::error::Result;
-use crate::feed::{Feed, Leaders, Orders};
-use crate::jobs::Retries;
+use crate::feed::{Feed, Leaders, Orders, Received};
+use crate::tidy::Tidy;
 use crate::worker::{self, Inbox};
 use futures_util::future::BoxFuture;
-use shoal_engine::{EngineHandle, StagedVolume, Stamp};
+use shoal_engine::{EngineHandle, Stamp};
 use shoal_model::error::chain;
 use shoal_model::rpc::Method;
-use shoal_model::volume::feed::{VolumeOrder, VolumeOrders, VolumeReport};
+use shoal_model::volume::feed::{VolumeOrder, VolumeReport};
 use shoal_model::volume::status::FormerData;
 use shoal_model::{NodeId, VolumeId};
 use shoal_spawn::AbortOnDropHandle;
@@ -70,7 +68,7 @@ impl Keeper {
         Box::pin(async move {
             let Link { node_id, leaders, calls, peers, transfers } = link;
             let (orders, reports) = (watch::Sender::default(), Reports::default());
-            let tidying = tidy(keeper.engine.clone(), node_id, orders.subscribe());
+            let tidying = Tidy::new(keeper.engine.clone(), node_id, orders.subscribe()).run();
             let crew =
                 Crew { keeper, node_id, peers, reports: reports.clone(), workers: BTreeMap::new() };
             let _tasks = [
@@ -155,7 +153,7 @@ impl Crew {
         }
     }
 
-    fn assign(&mut self, orders: &VolumeOrders) {
+    fn assign(&mut self, orders: &Received) {
         let mut old = std::mem::take(&mut self.workers);
         for order in &orders.volumes {
             let volume = &order.volume;
@@ -188,7 +186,12 @@ impl Crew {
             operation: None,
             former: Vec::new(),
         };
-        let noted = Noted { report, copied_at: None };
+        let noted = Noted {
+            report,
+            copied_at: None,
+            is_data_unknown: order.volume.node_id == self.node_id,
+            is_copy_unknown: worker::has_copy(order, self.node_id),
+        };
         self.reports.send_modify(|reports| drop(reports.insert(volume_id, noted)));
         let (sender, order) = watch::channel(order.clone());
         let (files, files_in) = mpsc::channel(STREAMS_WAITING_MAX);
@@ -216,53 +219,11 @@ impl Drop for Crew {
 }
 
 /// The names of the local volumes whose gates belong to a worker.
-fn guarded_names(orders: &VolumeOrders, own: NodeId) -> BTreeSet<String> {
+fn guarded_names(orders: &Received, own: NodeId) -> BTreeSet<String> {
     let volumes = orders.volumes.iter().map(|order| &order.volume);
     let guarded = volumes.filter(|volume| {
         let is_due = |it: &FormerData| it.node_id == own && it.aside_as.is_none();
         volume.node_id == own || volume.status.former.iter().any(is_due)
     });
     guarded.map(|volume| volume.name.clone()).collect()
-}
-
-/// Removes staged data and standby copies that the orders don't need. It does nothing before there are orders.
-async fn tidy(engine: EngineHandle, own: NodeId, mut orders: watch::Receiver<Orders>) {
-    let mut forgetter = copies::Forgetter::new();
-    while orders.changed().await.is_ok() {
-        let mut retries = Retries::default();
-        while let Err(err) = tidy_once(&engine, own, &orders, &mut forgetter).await {
-            retries.after("", &err).await;
-        }
-    }
-}
-
-async fn tidy_once(
-    engine: &EngineHandle,
-    own: NodeId,
-    orders: &watch::Receiver<Orders>,
-    forgetter: &mut copies::Forgetter,
-) -> Result<()> {
-    let newest = || orders.borrow().clone();
-    for staged in engine.volume_staged().await? {
-        // The orders are read after the list, so they are at least as new as those that anything was staged for.
-        if newest().is_some_and(|it| !it.volumes.iter().any(|order| needs(order, own, &staged))) {
-            engine.volume_unstage(staged.operation).await?;
-        }
-    }
-    let Some(orders) = newest() else { return Ok(()) };
-    let volumes = orders.volumes.iter().map(|order| &order.volume);
-    let copied = volumes.clone().filter(|volume| {
-        let status = &volume.status;
-        status.copies.iter().any(|copy| copy.node_id == own)
-            || status.operation.as_ref().is_some_and(|it| it.target == own)
-    });
-    let (named, keep) = (volumes.map(|it| it.id).collect(), copied.map(|it| it.id).collect());
-    forgetter.follow(engine, named, keep).await
-}
-
-fn needs(order: &VolumeOrder, own: NodeId, staged: &StagedVolume) -> bool {
-    let volume = &order.volume;
-    let held = Stamp { volume_id: volume.id, epoch: volume.epoch };
-    volume.status.operation.as_ref().is_some_and(|it| it.id == staged.operation)
-        || (volume.node_id == own && staged.is_sealed && staged.stamp == Some(held))
 }

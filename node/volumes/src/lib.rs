@@ -19,6 +19,7 @@ mod pipe;
 mod restic;
 mod still;
 mod target;
+mod tidy;
 mod worker;
 
 pub use backup::{list_backups, serve_backups};

@@ -36,6 +36,9 @@ const FAILURES_MAX: u32 = 3;
 /// How long stopped tasks wait for a target that can't be reached, before they get their old data back.
 const STUCK_MAX: Duration = Duration::from_secs(10);
 
+/// The same while the tasks still run, as when a firewall keeps the two nodes apart.
+const UNREACHABLE_MAX: Duration = Duration::from_secs(120);
+
 /// How long the target's order may lag behind the holder's before it refuses the last pass.
 const ORDER_LAG_MAX: Duration = Duration::from_secs(5);
 
@@ -72,7 +75,15 @@ pub(crate) async fn send(context: &Context, (operation, target): (OperationId, N
         previous: None,
     };
     let mut attempts = Attempts::default();
-    while attempts.go_on(context, operation, sending.step().await).await {}
+    loop {
+        let began = Instant::now();
+        let stepped = sending.step().await;
+        // A pass that breaks after a long time has got somewhere.
+        attempts.stuck_since.take_if(|_| began.elapsed() > UNREACHABLE_MAX);
+        if !attempts.go_on(context, operation, stepped).await {
+            return;
+        }
+    }
 }
 
 /// The target's side.
@@ -121,7 +132,7 @@ impl<T> Clone for Memory<T> {
 struct Attempts {
     retries: Retries,
     failures: u32,
-    /// The first of the errors in a row that came while the tasks were stopped.
+    /// The first of the errors in a row.
     stuck_since: Option<Instant>,
 }
 
@@ -139,9 +150,8 @@ impl Attempts {
             }
             other => other.is_lasting(),
         };
-        let is_stopped = is_finishing(&context.order.borrow());
-        let is_stuck =
-            is_stopped && self.stuck_since.get_or_insert_with(Instant::now).elapsed() > STUCK_MAX;
+        let limit = if is_finishing(&context.order.borrow()) { STUCK_MAX } else { UNREACHABLE_MAX };
+        let is_stuck = self.stuck_since.get_or_insert_with(Instant::now).elapsed() > limit;
         if is_hopeless || is_stuck || self.failures >= FAILURES_MAX {
             context.fail(id, &err);
             return false;

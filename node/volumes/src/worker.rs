@@ -33,7 +33,7 @@ pub(crate) async fn run(context: Context, inbox: Inbox) {
     let is_holder = context.volume().node_id == own;
     let data = async {
         if is_holder {
-            context.insist(|| holder::activate(context).boxed()).await;
+            holder::activate(context).await;
             tokio::join!(holder::hold(context).boxed(), former::tend(context).boxed());
         } else {
             former::tend(context).boxed().await;
@@ -44,12 +44,12 @@ pub(crate) async fn run(context: Context, inbox: Inbox) {
         let operation = staging(order, own).filter(|it| !is_holder || it.source != Source::Holder);
         operation.map(|it| (it.id, it.source.clone()))
     };
-    let copied = |order: &VolumeOrder| has_copy(order, own).then_some(());
+    let copied = |order: &VolumeOrder| Some(has_copy(order, own));
     let sent = |order: &VolumeOrder| expects(order, own, Method::VolumeSnapshot).then_some(());
     tokio::join!(
         data,
         context.follow(sent, |()| receive_snapshots(context, inbox).boxed()),
-        context.follow(copied, |()| copies::keep(context).map(|never| match never {}).boxed()),
+        context.follow(copied, |has_copy| keep_copy(context, has_copy).boxed()),
         context.follow(staged, |(id, source)| stage(context, inbox, id, source).boxed()),
     );
 }
@@ -64,8 +64,15 @@ fn staging(order: &VolumeOrder, own: NodeId) -> Option<&Operation> {
         .filter(|it| it.target == own && it.step != Step::Activating)
 }
 
-fn has_copy(order: &VolumeOrder, own: NodeId) -> bool {
+pub(crate) fn has_copy(order: &VolumeOrder, own: NodeId) -> bool {
     order.volume.status.copies.iter().any(|copy| copy.node_id == own)
+}
+
+async fn keep_copy(context: &Context, has_copy: bool) {
+    if has_copy {
+        match copies::keep(context).await {}
+    }
+    context.report_copy(None);
 }
 
 async fn stage(context: &Context, inbox: &Inbox, operation: OperationId, source: Source) {

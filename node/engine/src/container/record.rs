@@ -7,7 +7,6 @@ use crate::error::Result;
 use crate::event::Event;
 use crate::info::{MountPoint, MountPointKind};
 use crate::network::Lease;
-use crate::volume::gates::VolumeRun;
 use serde::{Deserialize, Serialize};
 use shoal_model::{ContainerId, Timestamp};
 use std::path::{Path, PathBuf};
@@ -66,11 +65,6 @@ impl ContainerRecord {
             .filter(|point| point.kind == MountPointKind::Volume)
             .map(|point| point.name.clone())
             .collect()
-    }
-
-    pub(crate) fn volume_run(&self) -> VolumeRun {
-        let (is_task, is_fenced) = (self.config.owner.task().is_some(), self.config.fencing.is_some());
-        VolumeRun { container: self.id, is_task, is_fenced }
     }
 
     pub(crate) fn anonymous_volumes(&self) -> Vec<String> {

@@ -8,7 +8,6 @@ use super::{quarantine, removal, restart};
 use crate::config::RestartPolicy;
 use crate::disk::{self, Durability};
 use crate::env::Env;
-use crate::volume::gates::VolumeRun;
 use crate::error::{EngineError, ErrorKind, Result, chain};
 use crate::network::Lease;
 use serde::{Deserialize, Serialize};
@@ -259,7 +258,7 @@ async fn recover_one(env: &Arc<Env>, name: &str, path: PathBuf) -> Result<Option
     let mut kept = env.sources.keep_images(id, &record.mounts);
     if shim.is_some() {
         // The record on disk may not know that the deadline was lifted. The next renewal tells.
-        env.gates.enter(VolumeRun { is_fenced: false, ..record.volume_run() }, &record.mounts);
+        env.gates.enter(id, record.config.owner, false, &record.mounts);
         kept = kept.and(env.sources.begin_run(id, &record.config.host, &record.mounts).await);
     }
     if let Err(err) = kept {

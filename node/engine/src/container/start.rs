@@ -207,9 +207,9 @@ struct Prepared {
 /// Layers, the user's number, and the sources of binds.
 async fn prepare(input: &StartInput) -> Result<Prepared> {
     let StartInput { env, record, dir, .. } = input;
-    let run = record.volume_run();
-    env.gates.enter_thawed(run, &record.mounts).await;
-    env.gates.check(&record.mounts, run.is_fenced)?;
+    let is_fenced = record.config.fencing.is_some();
+    env.gates.enter_thawed(record.id, record.config.owner, is_fenced, &record.mounts).await;
+    env.gates.check(&record.mounts, is_fenced)?;
     load_profile(&record.config.host).await?;
     let image = env.image(&record.image_id)?;
     let lower = env.lower(&image).await?;

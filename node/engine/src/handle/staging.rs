@@ -8,6 +8,7 @@ use crate::volume::gates::{Gate, VolumeRun};
 use crate::volume::marks::Stamp;
 use crate::volume::staging::{LocalVolume, Rearrange, Records, StagedVolume, VolumeStage};
 use crate::volume::{GetVolume, VolumeDir, btrfs};
+use futures_util::future::BoxFuture;
 use shoal_model::OperationId;
 use shoal_model::volume::Layout;
 use std::collections::BTreeSet;
@@ -94,13 +95,28 @@ impl EngineHandle {
         self.on_volumes(move |dir| {
             // A look at the data of a device could hang on its server.
             let (home, is_on_disk) = (dir.path(&info.name), !info.is_elsewhere());
+            let is_readable =
+                !is_on_disk || (btrfs::mount(&home).is_ok() && info.mountpoint.exists());
             let (layout, data) = match is_on_disk {
                 true => (btrfs::layout(&home), dir.real_data(&info.name)),
                 false => (Layout::Directory, info.mountpoint),
             };
-            Ok(Some(LocalVolume { stamp: Stamp::read(&home)?, layout, data, home, is_on_disk }))
+            Ok(Some(LocalVolume {
+                stamp: Stamp::read(&home)?,
+                layout,
+                data,
+                home,
+                is_on_disk,
+                is_readable,
+            }))
         })
         .await
+    }
+
+    /// Ends when a volume with this name may have been created or removed since this call.
+    pub fn volume_changed(&self, name: &str) -> BoxFuture<'static, ()> {
+        let (name, mut changes) = (name.to_owned(), self.engine.env.volume_dir.1.subscribe());
+        Box::pin(async move { while changes.recv().await.is_ok_and(|changed| changed != name) {} })
     }
 
     /// Notes whose data a volume has.
@@ -112,7 +128,8 @@ impl EngineHandle {
         self.on_volumes(move |dir| dir.stamp(&name, stamp)).await
     }
 
-    /// Decides which containers may start on a volume, also after a reboot. Those that run are left alone.
+    /// Decides which containers may start on a volume, also after a reboot. Those that run are left alone. Opening it
+    /// counts as a confirmation.
     ///
     /// # Errors
     /// There is no such volume, or the disk fails.

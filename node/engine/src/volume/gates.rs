@@ -4,12 +4,14 @@
 //! So at least one of the two sees the other.
 
 use super::marks::Mark;
+use crate::config::owner::Owner;
 use crate::disk;
 use crate::error::{EngineError, Result};
 use crate::info::{MountPoint, MountPointKind};
 use shoal_model::ContainerId;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use tokio::sync::watch;
 
 /// Which containers may start on a volume.
@@ -28,6 +30,8 @@ pub struct VolumeRun {
     pub is_task: bool,
     /// Its shim has a fencing deadline.
     pub is_fenced: bool,
+    /// It has a mount of the volume that is not read-only.
+    pub writes: bool,
 }
 
 /// The gates of all volumes.
@@ -36,7 +40,7 @@ pub(crate) struct Gates {
     volumes: PathBuf,
     /// Has a file for each volume that the managers have confirmed. A reboot empties it.
     confirmed: PathBuf,
-    runs: watch::Sender<BTreeMap<ContainerId, (VolumeRun, Vec<String>)>>,
+    runs: watch::Sender<BTreeMap<ContainerId, Run>>,
     /// The volume whose containers are frozen. Starts on it wait.
     frozen: watch::Sender<Option<String>>,
 }
@@ -50,29 +54,54 @@ impl Drop for HeldStarts<'_> {
     }
 }
 
+#[derive(Debug)]
+struct Run {
+    is_task: bool,
+    is_fenced: bool,
+    points: Arc<Vec<MountPoint>>,
+}
+
 impl Gates {
     pub(crate) fn new(data_root: &Path, run_root: &Path) -> Self {
         let (volumes, confirmed) = (data_root.join("volumes"), run_root.join("volumes"));
-        Self { volumes, confirmed, runs: watch::Sender::default(), frozen: watch::Sender::default() }
+        Self {
+            volumes,
+            confirmed,
+            runs: watch::Sender::default(),
+            frozen: watch::Sender::default(),
+        }
     }
 
     /// Notes a run until [`Self::leave`].
-    pub(crate) fn enter(&self, run: VolumeRun, points: &[MountPoint]) {
-        let names: Vec<_> = volumes(points).map(|point| point.name.clone()).collect();
-        if !names.is_empty() {
-            self.runs.send_modify(|runs| drop(runs.insert(run.container, (run, names))));
+    pub(crate) fn enter(
+        &self,
+        id: ContainerId,
+        owner: Owner,
+        is_fenced: bool,
+        points: &Arc<Vec<MountPoint>>,
+    ) {
+        if volumes(points).next().is_some() {
+            let run =
+                Run { is_task: owner.task().is_some(), is_fenced, points: Arc::clone(points) };
+            self.runs.send_modify(|runs| drop(runs.insert(id, run)));
         }
     }
 
     /// Like [`Self::enter`], once none of the volumes is frozen.
-    pub(crate) async fn enter_thawed(&self, run: VolumeRun, points: &[MountPoint]) {
+    pub(crate) async fn enter_thawed(
+        &self,
+        id: ContainerId,
+        owner: Owner,
+        is_fenced: bool,
+        points: &Arc<Vec<MountPoint>>,
+    ) {
         let mut changes = self.frozen.subscribe();
         loop {
             {
                 // No freeze can begin while this is borrowed.
                 let frozen = changes.borrow_and_update();
                 if volumes(points).all(|point| Some(&point.name) != frozen.as_ref()) {
-                    return self.enter(run, points);
+                    return self.enter(id, owner, is_fenced, points);
                 }
             }
             // The sender lives as long as `self`.
@@ -100,15 +129,19 @@ impl Gates {
 
     pub(crate) fn note_fence(&self, container: ContainerId, is_fenced: bool) {
         self.runs.send_if_modified(|runs| {
-            let Some((run, _)) = runs.get_mut(&container) else { return false };
+            let Some(run) = runs.get_mut(&container) else { return false };
             std::mem::replace(&mut run.is_fenced, is_fenced) != is_fenced
         });
     }
 
     pub(crate) fn runs(&self, name: &str) -> Vec<VolumeRun> {
         let runs = self.runs.borrow();
-        let on_it = runs.values().filter(|(_, names)| names.iter().any(|it| it == name));
-        on_it.map(|(run, _)| *run).collect()
+        let on_it = runs.iter().filter_map(|(&container, run)| {
+            let writes =
+                volumes(&run.points).filter(|it| it.name == name).map(|it| it.writable).max()?;
+            Some(VolumeRun { container, is_task: run.is_task, is_fenced: run.is_fenced, writes })
+        });
+        on_it.collect()
     }
 
     /// Waits until the runs on a volume differ from `known`.
@@ -122,7 +155,7 @@ impl Gates {
         for MountPoint { name, writable, .. } in volumes(points) {
             let has = |mark: Mark| mark.is_on(&self.volumes.join(name));
             let reason = if has(Mark::Closed)? {
-                "its data is being moved or replaced; `shoal volume ls --cluster` shows how far that is"
+                "its data is being moved or replaced, or is not what the cluster expects; see `shoal volume ls --cluster`"
             } else if has(Mark::Copied)? && !self.confirmed.join(name).exists() {
                 "it has standby copies, and since this machine started no manager has confirmed that it still holds \
                  the volume"
@@ -141,6 +174,10 @@ impl Gates {
     pub(crate) fn set(&self, name: &str, gate: Gate) -> Result<()> {
         let volume = self.volumes.join(name);
         if gate != Gate::Closed {
+            // The mark outlives the copies.
+            if Mark::Copied.is_on(&volume)? {
+                self.confirm(name)?;
+            }
             Mark::Fenced.set(&volume, gate == Gate::Fenced)?;
         }
         Mark::Closed.set(&volume, gate == Gate::Closed)

@@ -29,11 +29,15 @@ use shoal_model::{Labels, Timestamp};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use tokio::sync::broadcast;
 
 const RECORD_FILE: &str = "volume.json";
 
 /// The directory of the staged volumes.
 const STAGED: &str = ".staged";
+
+/// A listener that is further behind looks at its volume again.
+const CHANGES_WAITING_MAX: usize = 64;
 
 /// The record of a volume.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,7 +60,11 @@ impl VolumeRecord {
 
 /// Where volumes are on disk. Its actor creates and removes one at a time.
 #[derive(Debug, Clone)]
-pub(crate) struct VolumeDir(PathBuf);
+pub(crate) struct VolumeDir(
+    PathBuf,
+    /// Gets the name of each volume that is created or removed.
+    pub(crate) broadcast::Sender<String>,
+);
 
 impl VolumeDir {
     /// Opens the directory and clears what was half made or half removed.
@@ -80,7 +88,7 @@ impl VolumeDir {
                 tracing::error!(err = chain(&err), "a staged volume can't be opened");
             }
         }
-        Ok(Self(root))
+        Ok(Self(root, broadcast::Sender::new(CHANGES_WAITING_MAX)))
     }
 
     /// Where the data of a volume is.
@@ -115,6 +123,7 @@ impl VolumeDir {
 
     /// Makes a volume visible by one rename. Blocks.
     pub(crate) fn create(&self, record: &VolumeRecord) -> Result<()> {
+        self.announce(&record.name);
         self.create_at(&record.name, record, |home| {
             // With a device or a plugin, the directory is only a mount point. An anonymous volume has no backups.
             if record.anonymous || record.plugin.is_some() || record.options.contains_key("device")
@@ -157,6 +166,7 @@ impl VolumeDir {
 
     /// Makes a volume invisible by one rename, then removes its data. Blocks.
     pub(crate) fn remove(&self, name: &str) -> Result<()> {
+        self.announce(name);
         let path = self.0.join(name);
         // The files of a mounted device are not ours to delete.
         if crate::host::mounts::is_mounted(&self.data(name))? {
@@ -178,6 +188,12 @@ impl VolumeDir {
             Err(err) if err.kind() == std::io::ErrorKind::NotFound => Ok(()),
             Err(err) => Err(EngineError::disk("remove", path)(err)),
         }
+    }
+
+    /// It may come before the change, because the actor answers a listener only afterwards.
+    fn announce(&self, name: &str) {
+        // Nobody may be listening.
+        drop(self.1.send(name.to_owned()));
     }
 
     pub(crate) fn info(&self, record: &VolumeRecord) -> VolumeInfo {

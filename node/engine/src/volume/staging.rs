@@ -59,6 +59,8 @@ pub struct LocalVolume {
     pub home: PathBuf,
     /// The data is in the data root, not on a device or with a plugin.
     pub is_on_disk: bool,
+    /// False if its data directory is gone, or its image can't be mounted.
+    pub is_readable: bool,
 }
 
 /// Where the staged volume of an operation is, in the form of a volume's name.

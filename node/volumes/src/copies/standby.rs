@@ -26,8 +26,10 @@ const AGE_MAX: Duration = Duration::from_secs(20 * 365 * 24 * 60 * 60);
 pub(crate) async fn keep(ctx: &Context) -> Infallible {
     while let Err(err) = find(ctx).await {
         ctx.report(|report| report.copy_problem = Some(chain(&err)));
+        ctx.note_looked_at_copy();
         tokio::time::sleep(RETRY_PAUSE).await;
     }
+    ctx.note_looked_at_copy();
     std::future::pending().await
 }
 

@@ -1,0 +1,71 @@
+//! Removes staged data and standby copies that the orders don't need. It does nothing before there are orders.
+
+use crate::copies::Forgetter;
+use crate::error::Result;
+use crate::feed::Orders;
+use crate::jobs::Retries;
+use shoal_engine::{EngineHandle, StagedVolume, Stamp};
+use shoal_model::volume::feed::VolumeOrder;
+use shoal_model::NodeId;
+use tokio::sync::watch;
+
+pub(crate) struct Tidy {
+    engine: EngineHandle,
+    own: NodeId,
+    orders: watch::Receiver<Orders>,
+    /// With the number of the stream whose orders it has seen.
+    forgetter: (u64, Forgetter),
+}
+
+impl Tidy {
+    pub(crate) fn new(engine: EngineHandle, own: NodeId, orders: watch::Receiver<Orders>) -> Self {
+        Self { engine, own, orders, forgetter: (0, Forgetter::new()) }
+    }
+
+    pub(crate) async fn run(mut self) {
+        while self.orders.changed().await.is_ok() {
+            let mut retries = Retries::default();
+            while let Err(err) = self.staged().await.and(self.copies().await) {
+                retries.after("", &err).await;
+            }
+        }
+    }
+
+    fn newest(&self) -> Orders {
+        self.orders.borrow().clone()
+    }
+
+    async fn staged(&self) -> Result<()> {
+        for staged in self.engine.volume_staged().await? {
+            // The orders are read after the list, so they are at least as new as those that anything was staged for.
+            let Some(orders) = self.newest() else { break };
+            if !orders.volumes.iter().any(|order| self.needs(order, &staged)) {
+                self.engine.volume_unstage(staged.operation).await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn needs(&self, order: &VolumeOrder, staged: &StagedVolume) -> bool {
+        let volume = &order.volume;
+        let held = Stamp { volume_id: volume.id, epoch: volume.epoch };
+        volume.status.operation.as_ref().is_some_and(|it| it.id == staged.operation)
+            || (volume.node_id == self.own && staged.is_sealed && staged.stamp == Some(held))
+    }
+
+    async fn copies(&mut self) -> Result<()> {
+        let Some(orders) = self.newest() else { return Ok(()) };
+        if self.forgetter.0 != orders.stream {
+            // Another leader may be that of a cluster which was restored from an older backup.
+            self.forgetter = (orders.stream, Forgetter::new());
+        }
+        let volumes = orders.volumes.iter().map(|order| &order.volume);
+        let copied = volumes.clone().filter(|volume| {
+            volume.status.copies.iter().any(|copy| copy.node_id == self.own)
+                || volume.status.operation.as_ref().is_some_and(|it| it.target == self.own)
+        });
+        let keep = copied.map(|it| it.id).collect();
+        let named = volumes.map(|it| it.id).collect();
+        self.forgetter.1.follow(&self.engine, named, keep).await
+    }
+}
