@@ -8,6 +8,16 @@ use shoal_wire::v1::watch::{Kind, WatchLine};
 use shoal_wire::v1::{Error, ErrorCode};
 use std::collections::BTreeSet;
 
+/// Something for each route to answer about.
+const OBJECTS: &str = r#"
+    echo a | docker secret create web -; echo a | docker config create web -
+    docker network create -d overlay net
+    shoal svc create --name web --stop-signal KILL --network net --mount type=volume,src=data,dst=/data busybox sleep 600
+    shoal svc update -d --label-add a=b web
+    shoal svc create -d --name stuck --constraint node.hostname==none busybox true
+    shoal svc create -d --name job --schedule @yearly busybox true
+"#;
+
 #[test]
 fn root_every_json_answer_fits_the_openapi_document() {
     with_hosts(1, 1, &["--insecure-registry", REGISTRY], async |test| {
@@ -15,15 +25,7 @@ fn root_every_json_answer_fits_the_openapi_document() {
         test.wait_ready(2).await;
         let registry = Registry::start(test, Users::Open).await;
         registry.push("shop", "1", &[noise_layer("file", 16).0]);
-        let script = r#"
-            echo a | docker secret create web -; echo a | docker config create web -
-            docker network create -d overlay net
-            shoal svc create --name web --stop-signal KILL --network net --mount type=volume,src=data,dst=/data busybox sleep 600
-            shoal svc update -d --label-add a=b web
-            shoal svc create -d --name stuck --constraint node.hostname==none busybox true
-            shoal svc create -d --name job --schedule @yearly busybox true
-        "#;
-        test.shoal_script(script).await;
+        test.shoal_script(OBJECTS).await;
         let document: Value =
             serde_json::from_str(&request(test, "GET /shoal/v1/openapi.json", "").1).unwrap();
         let mut unchecked = json_operations(&document);
