@@ -193,6 +193,10 @@ impl TaskRuntime for NoContainers {
         Ok(())
     }
 
+    async fn unfence(&self, _: ContainerId) -> Result<(), RuntimeError> {
+        Ok(())
+    }
+
     async fn found(&self) -> Result<Vec<Found>, RuntimeError> {
         Ok(Vec::new())
     }

@@ -147,6 +147,10 @@ impl TaskRuntime for NoContainers {
         refused()
     }
 
+    async fn unfence(&self, _: ContainerId) -> Result<(), RuntimeError> {
+        Ok(())
+    }
+
     async fn found(&self) -> Result<Vec<Found>, RuntimeError> {
         Ok(Vec::new())
     }
