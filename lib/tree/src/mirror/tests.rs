@@ -8,6 +8,7 @@ use super::{Limits, Local, Pass, Receiver, Sender, Summary, files};
 use crate::root::{Root, path_of};
 use nix::sys::mman::{MapFlags, ProtFlags, mmap, munmap};
 use nix::sys::stat::{Mode, SFlag, mknod};
+use nix::sys::statfs::{XFS_SUPER_MAGIC, fstatfs};
 use std::collections::BTreeMap;
 use std::ffi::CString;
 use std::fs::{self, File};
@@ -20,7 +21,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 const PIECE: u64 = PIECE_BYTES_MAX as u64;
-const ACL: &str = "0200000001000700ffffffff02000500e803000004000500ffffffff10000500ffffffff20000000ffffffff";
+const ACL: &str =
+    "0200000001000700ffffffff02000500e803000004000500ffffffff10000500ffffffff20000000ffffffff";
 const XATTRS: [(&str, &str); 5] = [
     ("user.a", "00ff"),
     ("trusted.overlay.opaque", "79"),
@@ -50,7 +52,8 @@ impl Site {
 
     fn inside(parent: &Path) -> Self {
         let dir = tempfile::tempdir_in(parent).unwrap();
-        let [from, near, far, outside] = ["from", "near", "far", "outside"].map(|name| dir.path().join(name));
+        let [from, near, far, outside] =
+            ["from", "near", "far", "outside"].map(|name| dir.path().join(name));
         [&from, &near, &far, &outside].iter().for_each(|dir| fs::create_dir(dir).unwrap());
         fs::write(outside.join("canary"), "secret").unwrap();
         let (local, sender) = (Local::scratch(from.clone(), near), Sender::new(from.clone()));
@@ -97,7 +100,8 @@ impl Site {
         let mut wire = Wire::new(&mut said, true);
         wire.send(&Begin { pass: Pass::Last, id: [1; 16], previous: None }, &[])?;
         for step in steps {
-            let length = if let Step::Piece { length, is_sent: true, .. } = step { *length } else { 0 };
+            let length =
+                if let Step::Piece { length, is_sent: true, .. } = step { *length } else { 0 };
             wire.send(step, &vec![0; length as usize])?;
         }
         wire.flush()?;
@@ -126,7 +130,8 @@ impl Write for Replay<'_> {
 #[test]
 fn random_trees_arrive_through_random_changes_and_restarts() {
     for seed in 1..=24 {
-        let (mut site, mut random) = (if seed > 2 { Site::in_memory() } else { Site::new() }, Random(seed));
+        let (mut site, mut random) =
+            (if seed > 2 { Site::in_memory() } else { Site::new() }, Random(seed));
         for round in 0..6 {
             (0..30).for_each(|_| drop(random.change(&site.from)));
             if round == 3 {
@@ -152,7 +157,8 @@ fn the_last_pass_reads_only_changed_files_and_believes_no_modification_time() {
     let modified = hot.metadata().unwrap().modified().unwrap();
     hot.write_all_at(b"new", 7 * PIECE + 1).unwrap();
     hot.set_modified(modified).unwrap();
-    let expected = Summary { entries: 4, changed_entries: 1, read_bytes: 20 * PIECE, sent_bytes: PIECE };
+    let expected =
+        Summary { entries: 4, changed_entries: 1, read_bytes: 20 * PIECE, sent_bytes: PIECE };
     assert_eq!(site.finish(), expected);
 
     // A new sender learns what is there.
@@ -165,7 +171,8 @@ fn a_write_through_a_page_that_was_dirty_already_arrives() {
     for (mut site, has_stamps) in [(Site::new(), true), (Site::in_memory(), false)] {
         let file = File::create_new(site.from.join("mapped")).unwrap();
         file.set_len(4_096).unwrap();
-        let (length, access) = (4_096.try_into().unwrap(), ProtFlags::PROT_READ | ProtFlags::PROT_WRITE);
+        let (length, access) =
+            (4_096.try_into().unwrap(), ProtFlags::PROT_READ | ProtFlags::PROT_WRITE);
         // SAFETY: the mapping is new, and the file is as long.
         let page = unsafe { mmap(None, length, access, MapFlags::MAP_SHARED, &file, 0) }.unwrap();
         // SAFETY: the page is mapped for writing.
@@ -199,10 +206,12 @@ fn a_task_that_swaps_links_gets_nothing_from_outside() {
     let (is_over, start) = (AtomicBool::new(false), Instant::now());
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            let (dir, flags) = (File::open(&from).unwrap(), nix::fcntl::RenameFlags::RENAME_EXCHANGE);
+            let (dir, flags) =
+                (File::open(&from).unwrap(), nix::fcntl::RenameFlags::RENAME_EXCHANGE);
             // The time ends this thread if an assertion below fails.
             while !is_over.load(Ordering::Relaxed) && start.elapsed() < Duration::from_secs(30) {
-                for (one, other) in [("dir", "dir.other"), ("file", "file.other"), ("file", "pipe")] {
+                for (one, other) in [("dir", "dir.other"), ("file", "file.other"), ("file", "pipe")]
+                {
                     nix::fcntl::renameat2(&dir, one, &dir, other, flags).unwrap();
                 }
             }
@@ -210,7 +219,9 @@ fn a_task_that_swaps_links_gets_nothing_from_outside() {
         for _ in 0..200 {
             site.pass(Pass::Early);
             for copy in ["near", "far"] {
-                assert!(witness(&site.path(copy)).values().all(|(_, content)| content != b"secret"));
+                assert!(
+                    witness(&site.path(copy)).values().all(|(_, content)| content != b"secret")
+                );
             }
         }
         is_over.store(true, Ordering::Relaxed);
@@ -224,8 +235,11 @@ fn a_hostile_sender_is_refused_and_reaches_nothing_outside() {
     let own = |mode| Attributes { mode, uid, gid, ..Attributes::default() };
     let open = |name: &str| Step::Open { name: name.into(), is_new: false };
     let link = |first: &str| Step::Link { name: "z".into(), first: first.into() };
-    let piece = |offset, length: u32, is_sent| {
-        Step::Piece { offset, length, digest: Digest::of(offset, &vec![0; length as usize]), is_sent }
+    let piece = |offset, length: u32, is_sent| Step::Piece {
+        offset,
+        length,
+        digest: Digest::of(offset, &vec![0; length as usize]),
+        is_sent,
     };
     let special = |name: &str, mode, target: &str| Step::Special {
         name: name.into(),
@@ -263,7 +277,8 @@ fn a_hostile_sender_is_refused_and_reaches_nothing_outside() {
         let mut site = Site::in_memory();
         let before = witness(&site.path("outside"));
         // The end is in order, so that only the steps of the case can be the reason.
-        let error = site.receive(&[steps.clone(), vec![Step::Leave(own(0o700))]].concat()).unwrap_err();
+        let error =
+            site.receive(&[steps.clone(), vec![Step::Leave(own(0o700))]].concat()).unwrap_err();
         assert_ne!(error.kind(), ErrorKind::UnexpectedEof, "{steps:?}");
         assert_eq!(witness(&site.path("outside")), before, "{steps:?}");
     }
@@ -271,7 +286,8 @@ fn a_hostile_sender_is_refused_and_reaches_nothing_outside() {
     // A link that an earlier pass has left is replaced, and not written through.
     let mut site = Site::in_memory();
     let before = witness(&site.path("outside"));
-    site.receive(&[special("a", libc::S_IFLNK, "../outside/canary"), Step::Leave(own(0o700))]).unwrap();
+    site.receive(&[special("a", libc::S_IFLNK, "../outside/canary"), Step::Leave(own(0o700))])
+        .unwrap();
     let close = Step::Close { size: 1, attributes: own(0o666) };
     site.receive(&[open("a"), piece(0, 1, true), close, Step::Leave(own(0o700))]).unwrap();
     assert_eq!(witness(&site.path("outside")), before);
@@ -323,19 +339,26 @@ fn a_huge_file_of_holes_costs_nothing() {
 
 /// Describes every name below `root` by paths alone, and shares no code with the mirror.
 fn witness(root: &Path) -> BTreeMap<PathBuf, (String, Vec<u8>)> {
-    let (mut found, mut waiting, mut first_names) = (BTreeMap::new(), vec![PathBuf::new()], BTreeMap::new());
+    let (mut found, mut waiting, mut first_names) =
+        (BTreeMap::new(), vec![PathBuf::new()], BTreeMap::new());
     while let Some(name) = waiting.pop() {
         let path = root.join(&name);
         let meta = fs::symlink_metadata(&path).unwrap();
         let (mut content, mut holes) = (Vec::new(), Vec::new());
         if meta.is_dir() {
             let start = waiting.len();
-            waiting.extend(fs::read_dir(&path).unwrap().map(|it| name.join(it.unwrap().file_name())));
+            waiting
+                .extend(fs::read_dir(&path).unwrap().map(|it| name.join(it.unwrap().file_name())));
             waiting[start..].sort();
         } else if meta.is_file() {
             let file = File::open(&path).unwrap();
-            let is_data = |at| nix::unistd::lseek(&file, at, nix::unistd::Whence::SeekData) == Ok(at);
+            let is_data =
+                |at| nix::unistd::lseek(&file, at, nix::unistd::Whence::SeekData) == Ok(at);
             holes.extend((0..meta.len().cast_signed()).step_by(4_096).filter(|at| !is_data(*at)));
+            // XFS shows space that it has allocated ahead as data once it was read.
+            if fstatfs(&file).unwrap().filesystem_type() == XFS_SUPER_MAGIC {
+                holes.clear();
+            }
             content = fs::read(&path).unwrap();
         } else if meta.is_symlink() {
             content = fs::read_link(&path).unwrap().as_os_str().as_bytes().to_vec();
@@ -343,11 +366,14 @@ fn witness(root: &Path) -> BTreeMap<PathBuf, (String, Vec<u8>)> {
         let xattrs = XATTRS.map(|(name, _)| {
             let (path, name, mut value) = (c_string(&path), c_string(Path::new(name)), [0_u8; 64]);
             // SAFETY: both are C strings, and the buffer has the length passed to the kernel.
-            let length = unsafe { libc::lgetxattr(path.as_ptr(), name.as_ptr(), value.as_mut_ptr().cast(), 64) };
+            let length = unsafe {
+                libc::lgetxattr(path.as_ptr(), name.as_ptr(), value.as_mut_ptr().cast(), 64)
+            };
             usize::try_from(length).ok().map(|length| value[..length].to_vec())
         });
         let first = first_names.entry(meta.ino()).or_insert_with(|| name.clone());
-        let owner = (meta.mode(), meta.uid(), meta.gid(), meta.rdev(), meta.mtime(), meta.mtime_nsec());
+        let owner =
+            (meta.mode(), meta.uid(), meta.gid(), meta.rdev(), meta.mtime(), meta.mtime_nsec());
         let line = format!("{:?}", (owner, first, xattrs, holes));
         found.insert(name, (line, content));
     }
@@ -362,7 +388,8 @@ struct Random(u64);
 
 impl Random {
     fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        self.0 =
+            self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) % bound
     }
 
@@ -396,18 +423,30 @@ impl Random {
             9 | 10 => fs::hard_link(&path, other),
             11 => symlink(format!("nowhere/{}", self.below(3)), &path),
             12 => {
-                let kind = [SFlag::S_IFIFO, SFlag::S_IFSOCK, SFlag::S_IFCHR][self.below(3) as usize];
+                let kind =
+                    [SFlag::S_IFIFO, SFlag::S_IFSOCK, SFlag::S_IFCHR][self.below(3) as usize];
                 Ok(mknod(&path, kind, Mode::S_IRWXU, self.below(300))?)
             }
             13 => lchown(any, Some(self.below(3) as u32), Some(self.below(3) as u32)),
-            14 => fs::set_permissions(any, fs::Permissions::from_mode(self.below(0o10_000) as u32 | 0o700)),
+            14 => fs::set_permissions(
+                any,
+                fs::Permissions::from_mode(self.below(0o10_000) as u32 | 0o700),
+            ),
             _ => {
                 let (name, hex) = XATTRS[self.below(5) as usize];
                 let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
                 let value: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect();
                 let (path, name) = (c_string(any), c_string(Path::new(name)));
                 // SAFETY: both are C strings, and `value` is readable for its length.
-                unsafe { libc::lsetxattr(path.as_ptr(), name.as_ptr(), value.as_ptr().cast(), value.len(), 0) };
+                unsafe {
+                    libc::lsetxattr(
+                        path.as_ptr(),
+                        name.as_ptr(),
+                        value.as_ptr().cast(),
+                        value.len(),
+                        0,
+                    )
+                };
                 Ok(())
             }
         }
