@@ -52,6 +52,7 @@ fn root_every_json_answer_fits_the_openapi_document() {
             ("get /tokens", "", "", ""),
             ("post /tokens/rotate", "", "?role=worker", ""),
             ("post /tokens/single-use", "", "?role=worker", ""),
+            ("get /swarm/backups", "", "", ""),
             ("get /swarm/survivor", "", "", ""),
             ("post /images/push", "", "?name=busybox", ""),
             ("get /registry/repositories", "", &image, ""),
@@ -80,7 +81,8 @@ fn root_every_json_answer_fits_the_openapi_document() {
             unchecked.remove(route);
         }
         // A restore answers with the same type as `survivor`. The stories of backups read their list.
-        assert_eq!(unchecked, ["get /backups", "post /swarm/restore"].map(str::to_owned).into());
+        let untried = ["get /backups", "post /swarm/backups/restore", "post /swarm/restore"];
+        assert_eq!(unchecked, untried.map(str::to_owned).into());
 
         errors_have_codes(test);
         registry.stop(test).await;

@@ -1,4 +1,5 @@
 # The commands on volumes, on manager1 and worker1: what a stack declares, a drain, and the wrong ways.
+. "${0%/*}/prelude.sh"
 volume() { shoal volume inspect --cluster -f "$1" shop_data; }
 cat >shop.yaml <<EOF
 services:
