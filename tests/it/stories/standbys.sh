@@ -144,7 +144,7 @@ for n in range(1000, 2001):
     page[:5] = block[:5] = b"%d\n" % n; os.pwrite(direct, block, 0); time.sleep(0.001)'
     copied
     is '2000 2000' inside $standby sh -c "cd $(data_root $standby)/copies/*/*/fs/snapshots &&
-        head -qn1 \$(btrfs subvolume list --sort=-ogen -r . | awk -F/ 'NR == 1 { print \$NF \"/direct\", \$NF \"/mapped\" }')"
+        cd \$(btrfs subvolume list --sort=-ogen -r . | grep -om1 '[0-9a-f]*\$') && head -qn1 direct mapped"
     rm out/.idle
 }
 
@@ -322,7 +322,7 @@ hostile() {
     printf '#!/bin/sh\ncd %s; test -e attack || exec ./btrfs "$@"; exec /usr/bin/python3 %s "$@"\n' $PWD $here/hostile_send.py >fake
     chmod +x fake; echo untouched >victim
     inside $holder mount --bind $PWD/fake $program
-    inside $standby sh -c "head -c 4096 /dev/urandom >$(data_root $standby)/secret"
+    inside $standby sh -c "head -c 4096 /dev/urandom >$(data_root $standby)/secret; fallocate -l 300m $(data_root $standby)/ballast"
     while read -r attack expected; do
         copied
         echo $attack >attack.new; mv attack.new attack

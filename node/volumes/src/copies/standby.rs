@@ -19,6 +19,9 @@ use tokio::process::ChildStdin;
 
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
+/// How long a stream writes to a btrfs data root before its free space is brought up to date.
+const UNSYNCED_MAX: Duration = Duration::from_secs(2);
+
 /// Any greater age is reported as this one, which every clock can count back.
 const AGE_MAX: Duration = Duration::from_secs(20 * 365 * 24 * 60 * 60);
 
@@ -147,7 +150,7 @@ async fn unpack(stream: &mut RpcStream, store: &Store) -> Result<()> {
 }
 
 async fn feed(stream: &mut RpcStream, store: &Store, mut input: Option<ChildStdin>) -> Result<()> {
-    let mut digest = Sha256::new();
+    let (mut digest, mut unsynced_bytes, mut synced_at) = (Sha256::new(), 0, Instant::now());
     loop {
         let data = match next(stream).await? {
             Piece::Data(data) => data,
@@ -158,8 +161,19 @@ async fn feed(stream: &mut RpcStream, store: &Store, mut input: Option<ChildStdi
         };
         digest.update(&data);
         // An image is its own bound.
-        if !store.is_image() && store.room().map(|it| it.free_bytes < it.reserve_bytes)? {
-            return Err(VolumeError::Unavailable("the disk is nearly full; free some".to_owned()));
+        if !store.is_image() {
+            let room = store.room()?;
+            if room.free_bytes < room.reserve_bytes {
+                let text = "the disk is nearly full; free some";
+                return Err(VolumeError::Unavailable(text.to_owned()));
+            }
+            // btrfs counts dirty pages as free space, and a few bytes of a stream can dirty a whole one.
+            unsynced_bytes += data.len() as u64;
+            if unsynced_bytes > room.reserve_bytes / 2 || synced_at.elapsed() > UNSYNCED_MAX {
+                let store = store.clone();
+                blocking(move || Ok(store.sync()?)).await?;
+                (unsynced_bytes, synced_at) = (0, Instant::now());
+            }
         }
         // A program that has stopped reading says why itself.
         if let Some(pipe) = &mut input
