@@ -70,7 +70,7 @@ long() {
     is "$before" task
 
     is_frozen() { (($(date +%s) > $(stat -c %Y $dir/z) + 1)); }
-    back_up -d --max-pause 1h
+    back_up -d --max-pause 10m
     soon is_frozen
     host crash manager1
     writes
