@@ -34,7 +34,7 @@ start_rclone() {
     inside $1 mkdir -p /run/docker/plugins
     inside $1 setsid -f sh -c "echo \$\$ >rclone-$1.pid; exec \"\$@\"" sh \
         rclone serve docker --base-dir $PWD/rclone-$1 --cache-dir $PWD/rclone-cache-$1 \
-        --config $PWD/rclone.conf --log-file $PWD/rclone-$1.log 8>&- 9<&- 2>/dev/null
+        --config $PWD/rclone.conf --log-file $PWD/rclone-$1.log 2>rclone-$1.errors
     soon has rclone on $1 docker info -f '{{.Plugins.Volume}}'
 }
 
