@@ -44,7 +44,10 @@ fn root_acme_orders_and_limits_outlive_their_leader() {
 
 #[test]
 fn root_the_one_writer_of_a_shared_volume_is_fenced_before_it_moves() {
-    with_cluster(1, 2, async |test| tell(test, "shared_storage moves", &[]).await);
+    with_cluster(1, 2, async |test| {
+        test.fence_quickly().await;
+        play(test, "shared_storage moves", &[]).await;
+    });
 }
 
 #[test]

@@ -42,7 +42,7 @@ fn root_a_move_fails_cleanly_at_a_full_target_and_leaves_a_full_holder() {
 fn root_a_volume_with_copies_is_fenced_in_place_and_waits_for_managers_after_a_reboot() {
     with_cluster(1, 2, async |test| {
         test.fence_quickly().await;
-        crate::stories::tell(test, "moves guards", &[]).await;
+        crate::stories::play(test, "moves guards", &[]).await;
     });
 }
 
