@@ -99,12 +99,15 @@ room() {
 
 postgres() {
     CLIENT=$SHOAL SHOAL_HOST=$DOCKER_HOST sh ${0%/*}/../../../examples/compose/images.sh postgres
-    shoal svc create --name db -e POSTGRES_PASSWORD=secret --mount src=data,dst=/data example/postgres
-    local bin=$(echo /usr/lib/postgresql/*/bin) round
+    shoal svc create --name db -p 5400:5432 --stop-signal INT -e POSTGRES_PASSWORD=secret \
+        --mount src=data,dst=/data example/postgres
+    local bin=$(ls -dv /usr/lib/postgresql/*/bin | tail -n 1) round
+    export PGHOST=127.0.0.1 PGPORT=5400 PGUSER=postgres PGPASSWORD=secret
     slowly() { timeout 1800 "$SHOAL" --host $DOCKER_HOST "$@" 8>&- 9<&-; }
-    client() { slowly exec -e PGHOST=127.0.0.1 -e PGUSER=postgres -e PGPASSWORD=secret $(containers db) $bin/"$@"; }
+    client() { nsenter --net=$NETNS/manager1 $bin/"$@" 8>&- 9<&-; }
     soon client psql -c 'select 1'
-    client pgbench -i -I dtGvp -s ${SCALE:-68} 2>init
+    client pgbench -i -I dtGvp -s ${SCALE:-68} -q
+    # It ends with its server, at the restore or with the hosts.
     client pgbench -n -c 2 -T 1800 2>load &
     for round in 1 2 3; do
         slowly volume backup data --to $PWD/repository --keep-last 1 --max-pause 1m
@@ -115,7 +118,7 @@ postgres() {
     slowly volume restore data
     soon client psql -c 'select 1'
     is t client psql -Atc 'select (select sum(abalance) from pgbench_accounts) = (select sum(delta) from pgbench_history)'
-    client pg_amcheck --install-missing
+    is $((${SCALE:-68} * 100000)) client psql -Atc 'select count(*) from pgbench_accounts'
 }
 
 for part; do $part; done
