@@ -60,10 +60,12 @@ has_rows_until() {
     local needed=$(awk -v time=$1 '$1 != "found" && $2 < time && $1 > n { n = $1 } END { print n + 0 }' out/$prefix$((epoch - 1))-*)
     [[ $found =~ ^[0-9]+$ ]] && holds "$needed > 0 && $found >= $needed"
 }
+# Standbys that can't keep up skip different snapshots. This gives them one in common.
+settle() { touch out/.idle; copied; copied; }
 # Powers the holder off, and goes on with the copy on that standby.
 fail_over() {
     old=$(holder)
-    power_off $old; next_epoch
+    power_off $old; next_epoch; rm -f out/.idle
     soon is_down $old
     stated=$(as_of $1)
     shoal volume failover data --node $1 --node-is-off
@@ -163,6 +165,7 @@ dead_standby() {
     copied
     holds "$(received_bytes $dead) - $before < 5e6"
 
+    settle
     before=$(received_bytes $dead)
     fail_over $live
     copied $dead
@@ -184,13 +187,13 @@ bandwidth() {
 
 room() {
     local holder=$(holder)
-    size() { inside $holder df --output=size -BM $(data_root $holder)/volumes/data/_data/ | tr -dc 0-9; }
-    is 416 size
-    in_task fallocate -l 340m /data/ballast
+    mib() { inside $holder df --output=$1 -BM $(data_root $holder)/volumes/data/_data/ | tail -1 | tr -dc 0-9; }
+    is 416 mib size
+    in_task fallocate -l $(($(mib avail) - 25))m /data/ballast
     soon has 'too full for snapshots' problems
     is '' snapshots $holder
     shoal volume update -d data --size 512m
-    soon is 896 size
+    soon is 896 mib size
     copied
     shoal volume update data --copies 0
     soon is '' snapshots $holder
@@ -292,7 +295,7 @@ native() {
     in_task btrfs subvolume create /data/inner
     soon has 'subvolumes inside' problems
     in_task rmdir /data/inner
-    copied
+    settle
 
     local old=$(holder) target other
     read -r target other < <(standbys)
@@ -300,7 +303,7 @@ native() {
     host unplug $old; on $old docker kill $(on $old containers db)
     soon is_down $old
     local stated=$(as_of $target)
-    next_epoch
+    next_epoch; rm out/.idle
     shoal volume failover data --node $target --node-is-off
     has_rows_until $stated
     copied $other
