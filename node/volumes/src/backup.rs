@@ -281,6 +281,7 @@ async fn run(
     match (ran.exit_code, printable(&ran.output, REASON_CHARS_MAX)) {
         (0, _) => Ok(()),
         (-1, output) => Err(failed(output.replace("Health check", "it"))),
+        (code, output) if output.is_empty() => Err(failed(format!("exit code {code}"))),
         (code, output) => Err(failed(format!("exit code {code}: {output}"))),
     }
 }

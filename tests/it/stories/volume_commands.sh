@@ -34,6 +34,7 @@ refused 'the cluster has no volume' shoal volume reset "$(volume '{{.ID}}' | cut
 refused --to shoal volume backup shop_wal
 refused --from shoal volume restore nothing
 refused '--copies 1' shoal volume update --copy-every 5s shop_data
+refused 'the cluster has it on `worker1`' shoal volume rm shop_data
 refused 'no operation' shoal volume cancel shop_data
 
 refused 'volume `shop_data` of shop_db.1' shoal node drain worker1

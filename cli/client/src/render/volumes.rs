@@ -151,6 +151,11 @@ pub(crate) fn step(volume: &Volume, operation: &VolumeOperation) -> String {
     if is_held_up { format!("{text}, but {} does not answer", volume.node) } else { text }
 }
 
+/// The id of a snapshot, as short as restic shows it.
+pub(crate) fn snapshot_id(id: &str) -> String {
+    id.chars().take(8).collect()
+}
+
 pub(crate) fn size(bytes: u64) -> String {
     human::size(bytes.try_into().unwrap_or(i64::MAX))
 }

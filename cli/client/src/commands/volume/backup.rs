@@ -4,9 +4,9 @@ use super::follow::{Watch, apply, change_policy, interruptible, new_id};
 use crate::args::volume::{BackupArgs, BackupFlags};
 use crate::client::Client;
 use crate::commands::converge::patiently;
-use crate::commands::{print, short_id};
+use crate::commands::print;
 use crate::error::{CliError, Result};
-use crate::render::volumes::{size, span};
+use crate::render::volumes::{size, snapshot_id, span};
 use shoal_wire::docker::volume_policy::VolumePolicy;
 use shoal_wire::v1::volume::{BACK_UP, FinishedBackup, HolderState, NewBackup, Volume};
 
@@ -23,11 +23,24 @@ pub(super) async fn back_up(client: &Client, args: &BackupArgs) -> Result<()> {
     let Some(settings) = &policy.backup else {
         return print(&format!("Volume `{name}` is no longer backed up. Its backups stay.\n"));
     };
-    if policy != before.policy {
+    let old = before.policy.backup.as_ref();
+    if old.is_none_or(|old| (&old.to, &old.schedule) != (&settings.to, &settings.schedule)) {
         let when =
             settings.schedule.as_ref().map(|times| format!("on the schedule `{times}` (UTC)"));
         let when = when.unwrap_or_else(|| "only on request: there is no --schedule".to_owned());
         eprintln!("Volume `{name}` is backed up to {} from now on, {when}.", settings.to);
+    }
+    let keeps_older =
+        [settings.keep_daily, settings.keep_weekly, settings.keep_monthly, settings.keep_yearly]
+            != [0; 4];
+    if policy != before.policy
+        && keeps_older
+        && (settings.keep_last, settings.keep_hourly) == (0, 0)
+    {
+        eprintln!(
+            "WARNING: each backup takes the place of the earlier ones of its day, also if the data \
+             was damaged meanwhile: --keep-hourly or --keep-last keeps them"
+        );
     }
     interruptible(make(client, &before, args.target.detach), "A backup can't be cancelled.").await
 }
@@ -101,9 +114,9 @@ fn report(volume: &Volume, made: &FinishedBackup) -> Result<()> {
         ms => format!("Its tasks were paused for {}", span(ms)),
     };
     print(&format!(
-        "Volume `{}` is backed up as snapshot {}: {}, of which {} is new. {pause}.\n",
+        "Volume `{}` is backed up as snapshot {}: {} of data, {} added to the repository. {pause}.\n",
         volume.name,
-        short_id(&made.snapshot),
+        snapshot_id(&made.snapshot),
         size(made.size_bytes),
         size(made.added_bytes)
     ))

@@ -39,7 +39,9 @@ pub(super) async fn update(client: &Client, args: &UpdateArgs) -> Result<()> {
     if args.target.detach {
         return Ok(());
     }
-    let hint = format!("To give it up, use `shoal volume update --copies 0 {given}`.");
+    let hint = format!(
+        "To give it up, use `shoal volume update --copies 0 {given}`; during the conversion, first `shoal volume cancel {given}`."
+    );
     interruptible(wait(client, &before), &hint).await
 }
 
@@ -115,7 +117,7 @@ fn awaited(volume: &Volume, policy: &CopyPolicy) -> Option<String> {
     } else if policy.failover_within_ms > 0 && !volume.failover_armed {
         Some(format!("waiting for {} to confirm that it fences the tasks", volume.node))
     } else {
-        volume.problem.clone()
+        volume.problem.as_ref().map(|_| "checking the settings".to_owned())
     }
 }
 

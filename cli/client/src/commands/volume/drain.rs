@@ -66,7 +66,7 @@ pub(crate) async fn interruptible(drain: impl Future<Output = Result<()>>) -> Re
 pub(crate) async fn warn(client: &Client, node: &str) {
     for volume in held(client, node).await.unwrap_or_default() {
         eprintln!(
-            "WARNING: the {} is on {}: these tasks stop until the node is activated, or until \
+            "WARNING: the {} is on {}: its tasks stop until the node is activated, or until \
              `shoal volume move {}` has moved it",
             describe(&volume),
             volume.node,

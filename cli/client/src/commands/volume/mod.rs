@@ -20,8 +20,10 @@ use crate::render::{disk_usage, human, volumes};
 use crate::spec::parse;
 use shoal_wire::docker::volume::{Volume, VolumeCreate, VolumeList};
 use shoal_wire::v1::volume::{INSPECT, LIST, REMOVE};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
+/// A local command does not wait for managers that have no leader.
+const HINT_WAIT_MAX: Duration = Duration::from_secs(1);
 const COLUMNS: &[Column] = &[("DRIVER", "Driver"), ("VOLUME NAME", "Name")];
 
 pub(crate) async fn dispatch(client: &Client, command: VolumeCommand) -> Result<()> {
@@ -48,7 +50,7 @@ pub(crate) async fn dispatch(client: &Client, command: VolumeCommand) -> Result<
         }
         VolumeCommand::Inspect { format, volumes, cluster: false } => {
             inspect_each(&volumes, &format, async |name| {
-                client.get(&["volumes", name]).json().await
+                or_elsewhere(client, name, client.get(&["volumes", name]).json().await).await
             })
             .await
         }
@@ -59,7 +61,8 @@ pub(crate) async fn dispatch(client: &Client, command: VolumeCommand) -> Result<
         VolumeCommand::Rm { force, volumes, .. } => {
             for_each(&volumes, async |name| {
                 let options = [("force", force)];
-                client.delete(&["volumes", name]).query(&options).send().await?;
+                let removed = client.delete(&["volumes", name]).query(&options).send().await;
+                or_elsewhere(client, name, removed).await?;
                 print(&format!("{name}\n"))
             })
             .await
@@ -73,6 +76,19 @@ pub(crate) async fn dispatch(client: &Client, command: VolumeCommand) -> Result<
         VolumeCommand::Reset(args) => replace::reset(client, &args).await,
         VolumeCommand::Cancel { volume } => replace::cancel(client, &volume).await,
     }
+}
+
+/// Adds to "no such volume" where it is, if the cluster knows that.
+async fn or_elsewhere<T>(client: &Client, name: &str, answer: Result<T>) -> Result<T> {
+    let Err(CliError::Daemon { status: 404, code, mut message }) = answer else { return answer };
+    let asked = tokio::time::timeout(HINT_WAIT_MAX, client.v1(&INSPECT, &[name]).send()).await;
+    if let Ok(Ok(volume)) = asked {
+        let node = volume.node;
+        message += &format!(
+            " on this node; the cluster has it on `{node}`: see `shoal volume inspect --cluster {name}`"
+        );
+    }
+    Err(CliError::Daemon { status: 404, code, message })
 }
 
 async fn ls(client: &Client, args: ListArgs) -> Result<()> {

@@ -5,7 +5,7 @@ use super::replace;
 use crate::args::volume::{BackupsArgs, PlaceFlags, RepositoryFlags, RestoreArgs};
 use crate::client::Client;
 use crate::commands::converge::patiently;
-use crate::commands::{print, short_id};
+use crate::commands::print;
 use crate::error::{CliError, Result};
 use crate::render::list::{self, Column, ListStyle};
 use crate::render::{human, volumes};
@@ -41,7 +41,7 @@ pub(super) async fn list_backups(client: &Client, args: &BackupsArgs) -> Result<
     let now: Timestamp = SystemTime::now().into();
     let rows = list::rows(listed.iter().map(|it| {
         json!({
-            "Snapshot": short_id(&it.snapshot),
+            "Snapshot": volumes::snapshot_id(&it.snapshot),
             "Volume": it.volume,
             "Time": volumes::local(&it.at),
             "Age": human::parse(&it.at).map(|at| volumes::age(now.since(at).as_secs())),
@@ -67,7 +67,9 @@ pub(super) async fn restore(client: &Client, args: &RestoreArgs) -> Result<()> {
     }
     let backup = choose(&listed, args.snapshot.as_deref(), until).map_err(|why| {
         let from = &query.from;
-        CliError::Refused(format!("{why}: see `shoal volume backups --from {from} {name}`"))
+        CliError::Refused(format!(
+            "can't restore `{name}`: {why}; see `shoal volume backups --from {from} {name}`"
+        ))
     })?;
     let (name, known) = match &args.new_name {
         Some(other) => (other, find_if_known(client, other).await?),
@@ -181,7 +183,7 @@ async fn start(
         patiently(|| client.v1(&RESTORE_NEW, &[]).body(&request).send()).await?;
         (Volume { id: request.id.clone(), ..Volume::default() }, request.id)
     };
-    let (id, time) = (short_id(&backup.snapshot), volumes::local(&backup.at));
+    let (id, time) = (volumes::snapshot_id(&backup.snapshot), volumes::local(&backup.at));
     eprintln!("{name}: restoring snapshot {id} of {time}, made on {}", backup.host);
     Ok(started)
 }
@@ -249,7 +251,7 @@ fn choose<'a>(
     snapshot: Option<&str>,
     until: Option<Timestamp>,
 ) -> std::result::Result<&'a ListedBackup, String> {
-    let oldest = listed.first().ok_or("the repository has no backup of that volume")?;
+    let oldest = listed.first().ok_or("the repository has no backup of it")?;
     let Some(start) = snapshot else {
         let none = || format!("its oldest backup is of {}", volumes::local(&oldest.at));
         return listed.iter().rfind(|it| is_until(it, until)).ok_or_else(none);
@@ -258,7 +260,7 @@ fn choose<'a>(
         listed.iter().filter(|it| !start.is_empty() && it.snapshot.starts_with(start));
     match (matches.next(), matches.next()) {
         (Some(backup), None) => Ok(backup),
-        (None, _) => Err(format!("that volume has no snapshot `{start}`")),
+        (None, _) => Err(format!("it has no snapshot `{start}`")),
         (Some(_), Some(_)) => Err(format!("several snapshots begin with `{start}`")),
     }
 }
