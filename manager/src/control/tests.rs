@@ -4,6 +4,7 @@ mod canary;
 mod networks;
 mod secrets;
 mod steering;
+mod volumes;
 mod watching;
 
 use super::ControlApi;
