@@ -124,7 +124,7 @@ impl<'a> Filters<'a> {
         candidates: impl Iterator<Item = Candidate<'n>>,
     ) -> Vec<Refusal> {
         let filters = self.all();
-        let mut refused: [Vec<&NodeEntry>; 9] = Default::default();
+        let mut refused = filters.map(|_| Vec::<&NodeEntry>::new());
         let mut any = false;
         for candidate in candidates {
             any = true;

@@ -77,6 +77,7 @@ fn a_move_is_refused_where_the_task_could_not_run() {
          no move data a : it is on node `a` already
          no failover data : `shoal volume move data` loses nothing
          service logs global volume=logs
+         wait 1
          no move logs@a b : global service `logs`
          kill a
          wait 4
