@@ -15,7 +15,7 @@ holding() {
 # Gives a host today's restic instead of Debian's, until it is switched off.
 todays() { inside $1 mount --bind "${SHOAL_RESTIC:?names the newest restic}" "$(command -v restic)"; }
 # Starts a server on a host. It ends with that host.
-serve() { inside $1 setsid -f "${@:2}" 8>&- 9<&- 2>>server.log; }
+serve() { inside $1 setsid -f "${@:2}" 2>>server.log; }
 
 rows() { sqlite3 -cmd '.timeout 10000' $1/db 'pragma integrity_check; select count(*) = max(n) and max(n) >= '$2' from row'; }
 folder() {
@@ -273,12 +273,11 @@ disaster() {
     RESTIC_PASSWORD=for-the-cluster has 'Services: agent, bare, db' shoal swarm restore --dry-run --from $PWD/cluster
     is '' shoal images -q
     has SWMKEY-1- shoal swarm restore --from $PWD/cluster --credentials cluster.credentials
+    shoal node rm --force $(shoal node ls -q | grep -v $(shoal info -f '{{.Swarm.NodeID}}'))
     local address=$(docker info -f '{{.Swarm.NodeAddr}}') token=$(shoal join-token -q worker)
     for node in worker1 worker2; do on $node shoal join --availability pause --token $token $address; done
-    lost() { shoal node ls --format '{{.ID}} {{.Status}}' | sed -n 's/ Down$//p'; }
-    soon is 3 lines lost
-    shoal volume restore --all --from $PWD/volumes --node-is-off
-    shoal node rm $(lost)
+    soon is 'manager1 Ready worker1 Ready worker2 Ready' sorted shoal node ls --format '{{.Hostname}} {{.Status}}'
+    shoal volume restore --all --from $PWD/volumes
     for node in $machines; do shoal node update --availability active $node; done
 
     soon is '2/2 1/1 1/1' shoal svc ls --format '{{.Replicas}}'
