@@ -11,7 +11,6 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
 use shoal_engine::EngineHandle;
-use shoal_image::ProgressSink;
 use shoal_model::cluster::{Redacted, UnlockKey};
 use shoal_model::digest::Digest;
 use shoal_model::error::chain;
@@ -132,7 +131,7 @@ impl Found {
         }
         Box::pin(self.restic.read(&self.snapshot, FILE, move |mut file| async move {
             read_state(&mut file).await?;
-            engine.image_load(file, Vec::new(), ProgressSink::none()).await?;
+            engine.image_load(file, Vec::new(), Default::default()).await?;
             Ok(())
         }))
     }

@@ -82,9 +82,11 @@ pub(super) async fn restore(client: &Client, args: RestoreArgs) -> Result<()> {
     print("\nSwarm restored: this node is now its only manager.\n")?;
     if is_paused {
         print(
-            "It is paused, so that no service starts on an empty volume. Join other machines with `--availability \
-             pause`,\nrun `shoal volume restore --all --from URL --node-is-off`, and then \
-             `shoal node update --availability active NODE`.\n",
+            "It is paused, so that no service starts on an empty volume. If the other machines are lost too:\n\
+             1. Remove the old nodes: `shoal node rm --force ID…`\n\
+             2. Join new machines with `--availability pause`\n\
+             3. Restore the volumes: `shoal volume restore --all --from URL`\n\
+             Then let tasks start: `shoal node update --availability active NODE`\n",
         )?;
     }
     let swarm: Swarm = client.get(&["swarm"]).json().await?;

@@ -1,4 +1,4 @@
-//! Runs a program in a root of its own, with a low priority, for no longer than its caller lives.
+//! Runs a program in a root of its own, for no longer than its caller lives.
 //!
 //! A repository is hostile, and restic restores as root. So its root is a read-only tmpfs with the system's libraries
 //! and the few paths that one call needs. It has no `/proc`, whose links lead to other roots, and no usable devices.
@@ -37,7 +37,7 @@ const SAID_BYTES_MAX: usize = 8 << 10;
 const ACTIVITY_BYTES_MIN: u64 = 128 << 10;
 const ACTIVITY_PERIOD: Duration = Duration::from_secs(5);
 const MS_NOSYMFOLLOW: MsFlags = MsFlags::from_bits_retain(libc::MS_NOSYMFOLLOW);
-const NICENESS: i32 = 10;
+const NICENESS: i32 = 5;
 /// The lowest level of the class "best effort". The class "idle" would never finish beside a busy database.
 const IO_PRIORITY: libc::c_int = (2 << 13) | 7;
 
@@ -61,6 +61,8 @@ pub(super) struct Jail {
     pub(super) binds: Vec<Bind>,
     pub(super) files: Vec<(&'static str, String)>,
     pub(super) hostname: String,
+    /// It gets a low priority for processors and disks.
+    pub(super) gives_way: bool,
 }
 
 /// A running program. Dropping it kills the program.
@@ -140,10 +142,12 @@ impl Jail {
         pivot_root(".", ".")?;
         umount2(".", MntFlags::MNT_DETACH)?;
         chdir("/")?;
-        // SAFETY: both calls take integers and touch no memory. A failure only leaves the priority as it is.
-        unsafe {
-            libc::setpriority(libc::PRIO_PROCESS, 0, NICENESS);
-            libc::syscall(libc::SYS_ioprio_set, 1, 0, IO_PRIORITY);
+        if self.gives_way {
+            // SAFETY: both calls take integers and touch no memory. A failure only leaves the priority as it is.
+            unsafe {
+                libc::setpriority(libc::PRIO_PROCESS, 0, NICENESS);
+                libc::syscall(libc::SYS_ioprio_set, 1, 0, IO_PRIORITY);
+            }
         }
         Ok(())
     }

@@ -117,6 +117,7 @@ impl Restic {
             binds: vec![program(PROGRAM, "restic")?],
             files: Vec::new(),
             hostname: "shoal".to_owned(),
+            gives_way: false,
         };
         if let Place::Sftp { login, port } = place {
             let (Some(key), Some(known_hosts)) = (&credentials.ssh_key, known_hosts) else {
@@ -438,6 +439,9 @@ impl Restic {
             is_hostile: true,
         });
         jail.binds.extend(folder.into_iter().chain(call.bind.clone()));
+        // Somebody waits for a list or a restore, and other nodes wait for the short calls that hold a lock.
+        jail.gives_way =
+            call.args.first().is_some_and(|command| command == "backup" || command == "prune");
         jail.args.extend(call.args.iter().cloned());
         jail
     }
