@@ -142,7 +142,7 @@ damage() {
 case "\$*" in *--target*) exec 2>/dev/null; cd /restored/volume; ln -s /tmp link; mknod zero c 1 5
     for path in $PWD/victim /proc/1/root$PWD/victim /usr/victim /etc/hosts /repository/victim /victim link/file zero; do
         (: >>\$path) && echo \$path
-    done >reached; exit ;;
+    done >reached; exit 0 ;;
 esac
 exec $(command -v restic) "\$@"
 HOSTILE

@@ -67,7 +67,7 @@ pub(super) fn gist(said: &str) -> String {
     let parts =
         parts.iter().map(|line| printable(line.trim_start_matches("Fatal: "), SAID_CHARS_MAX));
     let gist = parts.collect::<Vec<_>>().join("; ");
-    if gist.is_empty() { "restic was killed".to_owned() } else { gist }
+    if gist.is_empty() { "restic has ended without a word".to_owned() } else { gist }
 }
 
 /// The last line of `backup --json`.
