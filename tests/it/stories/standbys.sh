@@ -13,7 +13,7 @@ now() { date +%s.%N; }
 holds() { awk "BEGIN { exit !($1) }" || { echo "not true: $1" >&2; false; }; }
 is_newer() { local time; time=$(as_of $1) && holds "$time > $2"; }
 # Waits until these standbys, or all, have what was written so far.
-copied() { local node since=$(now); for node in ${@:-$(standbys)}; do soon is_newer $node $since; done; }
+copied() { local node since=$(now); for node in ${@:-$(standbys)}; do soon is_newer $node $since || { problems >&2; false; }; done; }
 in_task() { on $(holder) within db "$@"; }
 data_root() { echo $HOSTS/$1/data; }
 snapshots() { inside $1 sh -c "ls $(data_root $1)/volumes/data/fs/snapshots"; }
@@ -276,7 +276,7 @@ damaged_image() {
 on_btrfs() {
     for node in $(docker node ls -f role=worker --format '{{.Hostname}}'); do
         local root=$(data_root $node)
-        truncate -s 400m $node.btrfs; mkfs.btrfs -q -m single $node.btrfs; mkdir $root.new
+        truncate -s 400m $node.btrfs; mkfs.btrfs -q --mixed $node.btrfs; mkdir $root.new
         inside $node sh -ec "mount -o loop $PWD/$node.btrfs $root.new; cp -a $root/. $root.new/; mount --move $root.new $root"
         host crash $node
         soon is_ready $node
@@ -325,9 +325,10 @@ hostile() {
     printf '#!/bin/sh\ncd %s; test -e attack || exec ./btrfs "$@"; exec /usr/bin/python3 %s "$@"\n' $PWD $here/hostile_send.py >fake
     chmod +x fake; echo untouched >victim
     inside $holder mount --bind $PWD/fake $program
-    inside $standby sh -c "head -c 4096 /dev/urandom >$(data_root $standby)/secret; fallocate -l 300m $(data_root $standby)/ballast"
+    inside $standby sh -c "head -c 4096 /dev/urandom >$(data_root $standby)/secret"
     while read -r attack expected; do
         copied
+        [ $attack != flood ] || inside $standby fallocate -l 300m $(data_root $standby)/ballast
         echo $attack >attack.new; mv attack.new attack
         soon has "$expected" problems
         is untouched cat victim

@@ -43,8 +43,11 @@ pub(super) fn are_installed() -> bool {
 }
 
 /// Makes a file system in `image`, without giving back any of its blocks.
+///
+/// Data and metadata share their space. Otherwise a task that fills the volume once leaves none for metadata, and every
+/// write fails even after its files are gone.
 pub(super) fn format(image: &Path) -> io::Result<()> {
-    let options = ["--quiet", "--nodiscard", "--metadata", "single", "--data", "single"];
+    let options = ["--quiet", "--nodiscard", "--mixed", "--metadata", "single", "--data", "single"];
     let output = command("mkfs.btrfs")?.args(options).arg(image).output()?;
     if output.status.success() {
         return Ok(());
