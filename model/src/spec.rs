@@ -50,7 +50,7 @@ pub struct ServiceSpec {
     /// Sorted by key. The store adds those of Traefik's labels.
     pub routes: Vec<crate::route::RouteSpec>,
     /// Settings for the volumes that its tasks mount, by the name in the mount. A change of them replaces no task.
-    pub volumes: std::collections::BTreeMap<String, crate::volume::VolumePolicy>,
+    pub volumes: std::collections::BTreeMap<String, crate::volume::policy::VolumePolicy>,
 }
 
 /// The optional sections of Docker's spec that the user did not send. This changes nothing about the tasks. Docker
@@ -587,20 +587,6 @@ impl ServiceSpec {
     /// a shared volume is fenced by default, because it could not move otherwise.
     pub fn effective_on_partition(&self) -> OnPartition {
         self.on_partition_with(&[])
-    }
-
-    /// [`Self::effective_on_partition`] on a node with these plugins, whose scope may make a volume shared.
-    pub fn on_partition_with(&self, plugins: &[crate::volume::VolumePlugin]) -> OnPartition {
-        let is_fenced = self.one_writer_mounts().any(|mount| mount.is_shared(plugins));
-        self.on_partition.unwrap_or(if is_fenced { OnPartition::Stop } else { OnPartition::Keep })
-    }
-
-    /// The mounts whose volume, if it is shared, only one task may write. A global service's tasks never move.
-    pub fn one_writer_mounts(&self) -> impl Iterator<Item = &Mount> {
-        self.task.container.mounts.iter().filter(|mount| match self.mode {
-            ServiceMode::Replicated { replicas } => mount.has_one_writer(replicas <= 1),
-            ServiceMode::Global => false,
-        })
     }
 
     /// Whether its tasks may be reached through the ingress network: by published ports, or by routes if they have no

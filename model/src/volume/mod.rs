@@ -8,6 +8,7 @@ pub mod sharing;
 pub mod status;
 
 pub use policy::{BackupPolicy, CopyPolicy, Repository, Retention, VolumePolicy};
+pub use sharing::VolumePlugin;
 pub use status::{Fate, Layout, Operation, Source, Step, VolumeStatus};
 
 use crate::spec::MountKind;
@@ -86,14 +87,6 @@ pub enum BtrfsSupport {
     Image,
     /// The data root is btrfs.
     Native,
-}
-
-/// A volume plugin of Docker.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct VolumePlugin {
-    pub name: String,
-    /// Its scope is `global`: a volume of one name is the same on all nodes.
-    pub is_global: bool,
 }
 
 /// Why a slot that is not bound yet belongs to an existing volume, the strongest reason first.

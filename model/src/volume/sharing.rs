@@ -1,8 +1,8 @@
 //! Volumes whose data every node can reach (docs/reference/shared-storage.md).
 
-use super::VolumePlugin;
 use crate::Labels;
-use crate::spec::{Mount, MountKind};
+use crate::spec::{Mount, MountKind, OnPartition, ServiceMode, ServiceSpec};
+use serde::{Deserialize, Serialize};
 
 /// The label that marks a volume as shared. Its value is one of [`LABEL_VALUES`].
 pub const LABEL: &str = "shoal.shared";
@@ -14,6 +14,14 @@ const MANY_WRITERS: &str = "many-writers";
 
 /// Values of the option `type` that name a network file system.
 const NETWORK_TYPES: [&str; 6] = ["nfs", "nfs4", "cifs", "smb3", "ceph", "glusterfs"];
+
+/// A volume plugin of Docker.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumePlugin {
+    pub name: String,
+    /// Its scope is `global`: a volume of one name is the same on all nodes.
+    pub is_global: bool,
+}
 
 /// Whether `driver` is the built-in one.
 pub fn is_local_driver(driver: &str) -> bool {
@@ -55,5 +63,21 @@ impl Mount {
                 // A placeholder gives each replica a volume of its own.
                 _ => is_alone || name.contains("{{"),
             }
+    }
+}
+
+impl ServiceSpec {
+    /// [`Self::effective_on_partition`] on a node with these plugins, whose scope may make a volume shared.
+    pub fn on_partition_with(&self, plugins: &[VolumePlugin]) -> OnPartition {
+        let is_fenced = self.one_writer_mounts().any(|mount| mount.is_shared(plugins));
+        self.on_partition.unwrap_or(if is_fenced { OnPartition::Stop } else { OnPartition::Keep })
+    }
+
+    /// The mounts whose volume, if it is shared, only one task may write. A global service's tasks never move.
+    pub fn one_writer_mounts(&self) -> impl Iterator<Item = &Mount> {
+        self.task.container.mounts.iter().filter(|mount| match self.mode {
+            ServiceMode::Replicated { replicas } => mount.has_one_writer(replicas <= 1),
+            ServiceMode::Global => false,
+        })
     }
 }

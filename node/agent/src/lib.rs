@@ -36,8 +36,8 @@ mod reports;
 mod runs;
 pub mod runtime;
 mod session;
-pub mod shared_volumes;
-mod step;
+mod shared_volumes;
+pub mod step;
 mod task;
 mod tasks;
 #[cfg(test)]
