@@ -29,11 +29,13 @@ mod stream_fd;
 pub use bundle::{Bundle, BundleError, Exit, LogConfig, Rootfs, ShimSpec, StdioSpec};
 pub use client::{
     AttachInput, AttachOptions, AttachOutput, AttachStreams, EndWatch, ExecExit, ExecHandle,
-    ExecSpec, ExecStdio, Existing, Frozen, IdleShim, ShimError, ShimHandle, SpawnOptions, StartError,
+    ExecSpec, ExecStdio, Existing, Frozen, IdleShim, ShimError, ShimHandle, SpawnOptions,
+    StartError,
 };
 pub use container::open_subpath;
 pub use failure::{Failure, Stage};
 pub use id_map::{IdMap, IdRanges};
+pub use procfs::boot_name;
 pub use shim::{ShimArgs, shim_main};
 pub use spec::default_spec;
 pub use stats::{BlockIoStats, Stats};

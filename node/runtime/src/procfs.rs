@@ -8,6 +8,14 @@ pub(crate) fn boot_id() -> io::Result<String> {
     Ok(fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim().to_owned())
 }
 
+/// A name for the present boot. It also changes when a machine that is itself a container starts again.
+///
+/// # Errors
+/// `/proc` can't be read.
+pub fn boot_name() -> io::Result<String> {
+    Ok(format!("{}.{}", boot_id()?, start_ticks(1).unwrap_or_default()))
+}
+
 /// When process `pid` started, in clock ticks since boot; with the number it names one process of this boot.
 pub(crate) fn start_ticks(pid: u32) -> Option<u64> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;

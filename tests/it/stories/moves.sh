@@ -33,7 +33,7 @@ describe() {
 }
 # The task runs on the target with all its data, and nothing else is left.
 arrived() {
-    soon is $to volume '{{.Node}}{{.Operation.Step}}{{range .Former}} {{.Name}}{{end}}'
+    soon is $to volume '{{.Node}}{{with .Operation}} {{.Step}}{{end}}{{range .Former}} {{.Name}}{{end}}'
     writes
     is "$(echo $files)" describe $to
     in_data $to 'awk "NR != \$1 { exit 1 }" rows'
@@ -58,7 +58,7 @@ basics() {
     rm log/hold
     soon is $to volume '{{.Node}}'
     # A container that has ended does not bring the volume back empty.
-    soon is data.aside-1 on $from shoal volume ls -q
+    soon refused 'no such volume' on $from shoal volume inspect data
     refused data on $from shoal start visitor
     arrived
 

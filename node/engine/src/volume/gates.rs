@@ -38,7 +38,7 @@ pub struct VolumeRun {
 #[derive(Debug)]
 pub(crate) struct Gates {
     volumes: PathBuf,
-    /// Has a file for each volume that the managers have confirmed. A reboot empties it.
+    /// Has a file for each volume that the managers have confirmed in this boot.
     confirmed: PathBuf,
     runs: watch::Sender<BTreeMap<ContainerId, Run>>,
     /// The volume whose containers are frozen. Starts on it wait.
@@ -62,14 +62,16 @@ struct Run {
 }
 
 impl Gates {
-    pub(crate) fn new(data_root: &Path, run_root: &Path) -> Self {
-        let (volumes, confirmed) = (data_root.join("volumes"), run_root.join("volumes"));
-        Self {
+    pub(crate) fn new(data_root: &Path, run_root: &Path) -> Result<Self> {
+        // A run root may be on a disk, and so outlive a reboot.
+        let boot = shoal_runtime::boot_name().map_err(EngineError::disk("read", "/proc"))?;
+        let (volumes, confirmed) = (data_root.join("volumes"), run_root.join("volumes").join(boot));
+        Ok(Self {
             volumes,
             confirmed,
             runs: watch::Sender::default(),
             frozen: watch::Sender::default(),
-        }
+        })
     }
 
     /// Notes a run until [`Self::leave`].
