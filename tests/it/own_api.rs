@@ -13,7 +13,8 @@ const OBJECTS: &str = r#"
     echo a | docker secret create web -; echo a | docker config create web -
     docker network create -d overlay net
     shoal svc create --name web --stop-signal KILL --network net --mount type=volume,src=data,dst=/data busybox sleep 600
-    shoal svc update -d --label-add a=b web
+    shoal svc update -d --label-add a=b --route-add web.test:80 web
+    soon shoal cert root
     shoal svc create -d --name stuck --constraint node.hostname==none busybox true
     shoal svc create -d --name job --schedule @yearly busybox true
 "#;
@@ -49,6 +50,10 @@ fn root_every_json_answer_fits_the_openapi_document() {
             ("post /stacks/{name}/rollback", "shop", "", r#"{"To":1}"#),
             ("get /volumes", "", "", ""),
             ("get /volumes/{name}", "data", "", ""),
+            ("get /routes", "", "", ""),
+            ("get /certificates", "", "", ""),
+            ("get /acme", "", "", ""),
+            ("get /local-root", "", "", ""),
             ("get /tokens", "", "", ""),
             ("post /tokens/rotate", "", "?role=worker", ""),
             ("post /tokens/single-use", "", "?role=worker", ""),
