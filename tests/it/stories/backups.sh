@@ -2,6 +2,7 @@
 . "$(dirname "$0")/prelude.sh"
 
 export RESTIC_PASSWORD=for-volumes RESTIC_CACHE_DIR=$PWD/restic-cache
+mkdir $RESTIC_CACHE_DIR
 volume() { shoal volume inspect --cluster -f "$2" $1; }
 data() { on $1 shoal volume inspect -f '{{.Mountpoint}}' $2; }
 secret() { printf '%s\n' "${@:2}" | shoal secret create $1 -; }
@@ -83,15 +84,16 @@ remote() {
     local before=$(sums store) name
     for name in one two; do refused 'wrong password' shoal volume backup $name --secret wrong; done
     mv store/bucket/volumes/config config
-    for name in one two; do refused 'had backups' shoal volume backup $name --secret backup; done
+    for name in one two; do soon refused 'had backups' shoal volume backup $name --secret backup; done
     mv config store/bucket/volumes/config
     is "$before" sums store
+    soon shoal volume backup one
 }
 
 s3() {
     mkdir -p store/bucket
     export AWS_ACCESS_KEY_ID=key AWS_SECRET_ACCESS_KEY=s3-secret
-    serve manager1 rclone serve s3 --config /dev/null --dir-cache-time 0s --addr :9000 --auth-key key,s3-secret $PWD/store
+    serve manager1 rclone serve s3 --config /dev/null --dir-cache-time 3s --addr :9000 --auth-key key,s3-secret $PWD/store
     soon inside manager1 curl -s --noproxy '*' http://127.0.0.1:9000
     env | grep -E '^(RESTIC_PASSWORD|AWS_ACCESS_KEY_ID|AWS_SECRET_ACCESS_KEY)=' >credentials
     shoal secret create backup credentials
@@ -107,7 +109,7 @@ s3() {
 sftp() {
     mkdir -p store/bucket
     ssh-keygen -qt ed25519 -N '' -f client && ssh-keygen -qt ed25519 -N '' -f server
-    serve manager1 rclone serve sftp --config /dev/null --dir-cache-time 0s --addr :2222 --key $PWD/server \
+    serve manager1 rclone serve sftp --config /dev/null --dir-cache-time 3s --addr :2222 --key $PWD/server \
         --authorized-keys $PWD/client.pub $PWD/store
     local address=$(docker info -f '{{.Swarm.NodeAddr}}')
     soon inside manager1 ssh-keyscan -t ed25519 -p 2222 $address

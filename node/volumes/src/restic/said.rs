@@ -57,9 +57,11 @@ pub(super) fn gist(said: &str) -> String {
     }
     let plain =
         |line: &str| serde_json::from_str(line).map_or(line.to_owned(), |it: Line| it.message);
-    // Without a terminal, old versions complain about it before they start ssh.
-    let lines =
-        said.lines().filter(|line| !line.trim().is_empty() && !line.contains("unable to open tty"));
+    // Without a terminal, old versions complain about it before they start ssh. ssh draws a frame around its alarm.
+    let is_noise = |line: &str| {
+        line.trim().is_empty() || line.contains("unable to open tty") || line.contains("@@@@")
+    };
+    let lines = said.lines().filter(|line| !is_noise(line));
     let lines: Vec<_> = lines.map(plain).collect();
     let verdict = lines.iter().rfind(|line| line.starts_with("Fatal")).or(lines.last());
     let mut parts: Vec<_> = [lines.first(), verdict].into_iter().flatten().collect();
