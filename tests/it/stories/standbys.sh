@@ -91,9 +91,8 @@ by_hand() {
     is kept in_task cat /data/file
 
     host reboot $old
-    soon has data.aside- volume '{{range .Former}}{{.Name}}{{end}}'
-    local aside=$(volume '{{range .Former}}{{if .Kept}}{{.Name}}{{end}}{{end}}')
-    is kept on $old docker run --rm --network none -v $aside:/data busybox cat /data/file
+    soon has data.aside-2 volume '{{range .Former}}{{if .Kept}}{{.Name}}{{end}}{{end}}'
+    is kept on $old docker run --rm --network none -v data.aside-2:/data busybox cat /data/file
     is '' find out -name "$epoch-$old-*"
     copied $old
 }
@@ -131,10 +130,10 @@ idle() {
     touch out/.idle
     local holder=$(holder) standby=$(standbys | cut -d' ' -f1)
     writes() { inside $1 sh -c "cat /sys/block/\$(findmnt -nro SOURCE $(data_root $1)/$2/fs | cut -d/ -f3)/stat" | awk '{ print $5 }' | grep .; }
-    state() { writes $holder volumes/data; writes $standby 'copies/*/*'; snapshots $holder; }
-    is_quiet() { local before=$(state); copied; copied; copied; [ "$before" = "$(state)" ]; }
+    activity() { writes $holder volumes/data; writes $standby 'copies/*/*'; snapshots $holder; }
+    is_quiet() { local before=$(activity); copied; copied; copied; [ "$before" = "$(activity)" ]; }
     soon is_quiet
-    is 1 lines snapshots $holder
+    is 3 lines activity
 
     # A page that is dirtied through a mapping changes no time, if it was dirty at the last snapshot too.
     in_task python3 -c '
@@ -395,7 +394,7 @@ wait -n'
         prefix=lite has_rows_until $stated
         host reboot $old
         soon has data.aside- on $old docker volume ls -q
-        for name in $(on $old docker volume ls -qf name=aside); do soon on $old docker volume rm $name; done
+        for name in $(on $old docker volume ls -qf name=aside); do soon on $old docker volume rm -f $name; done
     done
     no_match -r 'found -1' out
 }

@@ -1,10 +1,9 @@
 //! Sends a holder's snapshots to one standby, at that standby's own pace.
 
-use super::wire::{self, Offer, Piece, Plan, next};
+use super::wire::{self, Checksum, Offer, Piece, Plan, next};
 use crate::context::Context;
 use crate::error::{Result, VolumeError};
 use bytes::BytesMut;
-use sha2::{Digest as _, Sha256};
 use shoal_engine::btrfs::Store;
 use shoal_model::NodeId;
 use shoal_model::error::chain;
@@ -114,16 +113,16 @@ impl Lane {
         Ok(())
     }
 
-    /// Returns the digest of what it has sent.
-    async fn pump(&self, stream: &mut RpcStream, output: Option<ChildStdout>) -> Result<[u8; 32]> {
+    /// Returns the checksum of what it has sent.
+    async fn pump(&self, stream: &mut RpcStream, output: Option<ChildStdout>) -> Result<Checksum> {
         let broken = || VolumeError::Unavailable("`btrfs send` can't be read".to_owned());
-        let (mut output, mut digest) = (output.ok_or_else(broken)?, Sha256::new());
+        let (mut output, mut checksum) = (output.ok_or_else(broken)?, Checksum::default());
         loop {
             let mut data = BytesMut::with_capacity(PIECE_BYTES_MAX);
             if output.read_buf(&mut data).await.map_err(|_| broken())? == 0 {
-                return Ok(digest.finalize().into());
+                return Ok(checksum);
             }
-            digest.update(&data);
+            checksum.add(&data);
             if let Some(turn) = self.take_turn(data.len()) {
                 tokio::time::sleep_until(turn).await;
             }

@@ -2,10 +2,9 @@
 
 use super::moment::{Clocks, Moment};
 use super::shelf::{Record, Shelf};
-use super::wire::{self, Offer, Piece, Plan, next};
+use super::wire::{self, Checksum, Offer, Piece, Plan, next};
 use crate::context::Context;
 use crate::error::{Result, VolumeError, blocking};
-use sha2::{Digest as _, Sha256};
 use shoal_engine::VolumeStage;
 use shoal_engine::btrfs::Store;
 use shoal_model::OperationId;
@@ -150,16 +149,17 @@ async fn unpack(stream: &mut RpcStream, store: &Store) -> Result<()> {
 }
 
 async fn feed(stream: &mut RpcStream, store: &Store, mut input: Option<ChildStdin>) -> Result<()> {
-    let (mut digest, mut unsynced_bytes, mut synced_at) = (Sha256::new(), 0, Instant::now());
+    let (mut checksum, mut unsynced_bytes, mut synced_at) =
+        (Checksum::default(), 0, Instant::now());
     loop {
         let data = match next(stream).await? {
             Piece::Data(data) => data,
-            Piece::End(sent) if digest.clone().finalize()[..] == sent => return Ok(()),
+            Piece::End(sent) if sent == checksum => return Ok(()),
             Piece::End(_) => {
                 return Err(VolumeError::Unavailable("a snapshot arrived damaged".to_owned()));
             }
         };
-        digest.update(&data);
+        checksum.add(&data);
         // An image is its own bound.
         if !store.is_image() {
             let room = store.room()?;

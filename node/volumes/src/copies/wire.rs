@@ -35,8 +35,23 @@ pub(super) struct Plan {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Piece {
     Data(Bytes),
-    /// The program has succeeded, and this is the SHA-256 of all that it printed.
-    End([u8; 32]),
+    /// The program has succeeded, and this sums up all that it printed.
+    End(Checksum),
+}
+
+/// Finds bytes that were lost or changed between the two programs. TLS keeps strangers out, and a holder could sum up
+/// any lie, so a cryptographic hash would only halve the speed.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Checksum {
+    bytes: u64,
+    crc32: u32,
+}
+
+impl Checksum {
+    pub(super) fn add(&mut self, data: &[u8]) {
+        self.bytes += data.len() as u64;
+        self.crc32 = zlib_rs::crc32::crc32(self.crc32, data);
+    }
 }
 
 /// The name of a snapshot on every node's disk.
