@@ -17,8 +17,8 @@ use crate::network::Networks;
 use crate::network::overlay::Overlay;
 use crate::options::EngineOptions;
 use crate::volume::drivers::Drivers;
-use crate::volume::plugins::Plugins;
 use crate::volume::gates::Gates;
+use crate::volume::plugins::Plugins;
 use crate::volume::sources::Sources;
 use crate::volume::{VolumeActor, VolumeDir};
 use actix::Addr;
@@ -62,7 +62,8 @@ impl Engine {
         let arbiters = Arc::new(arbiters);
         let events = arbiters.start_shared(EventBus::new());
         let runtime = tokio::runtime::Handle::current();
-        let volumes = arbiters.start_shared(VolumeActor::new(volume_dir.clone(), volumes, events.clone()));
+        let volumes =
+            arbiters.start_shared(VolumeActor::new(volume_dir.clone(), volumes, events.clone()));
         let drivers = Drivers { plugins: Plugins::default(), volumes: volumes.clone() };
         // The handshakes begin now, so that the node's first description has the plugins.
         drivers.plugins.known();
@@ -76,7 +77,7 @@ impl Engine {
             policy: tokio::sync::watch::Sender::new(policy),
             volumes,
             volume_dir,
-            gates: Gates::new(&options.data_root, &options.run_root),
+            gates: Gates::new(&options.data_root, &options.run_root)?,
             drivers,
             events: events.clone(),
             runtime: runtime.clone(),
