@@ -177,6 +177,8 @@ impl Sending<'_> {
         let context = self.context;
         let data = self.source().await?;
         context.refuse_other_containers()?;
+        // A pass that began while the tasks stop would only delay the last one.
+        context.until(|order| step(order) != Some(Step::Stopping)).await;
         if is_finishing(&context.order.borrow()) {
             self.vacate().await?;
             self.offer(Offer::Last, data).await?;
@@ -315,7 +317,11 @@ async fn conclude(context: &Context, operation: OperationId, offer: Offer) -> Re
 }
 
 fn is_finishing(order: &VolumeOrder) -> bool {
-    order.volume.status.operation.as_ref().is_some_and(|it| it.step == Step::Finishing)
+    step(order) == Some(Step::Finishing)
+}
+
+fn step(order: &VolumeOrder) -> Option<Step> {
+    order.volume.status.operation.as_ref().map(|it| it.step)
 }
 
 fn with_reserve(limits: Limits, dir: &Path) -> Limits {

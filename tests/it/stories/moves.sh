@@ -136,7 +136,7 @@ disks() {
     host clear $to
     head -c 30M /dev/urandom >log/last
     inside $to fallocate -l 25M $(volumes $to)/../ballast
-    refused 'space' shoal volume move data $to
+    refused 'would stay free' shoal volume move data $to
     rm log/last
     host clear $to
     writes
