@@ -52,6 +52,9 @@ impl EngineHandle {
             (container, ShimError::WrongState { message }) => {
                 FreezeError::Broken { container, reason: message }
             }
+            (container, ShimError::Lost { .. }) => {
+                FreezeError::Broken { container, reason: "the container has exited".to_owned() }
+            }
             (container, err) => FreezeError::Shim { container, err },
         };
         let frozen_work = async {
@@ -86,7 +89,11 @@ impl EngineHandle {
                 let (id, is_late) = (run.container.to_string(), start.elapsed() > STEADY_WAIT_MAX);
                 let asking = async {
                     let entry = self.entry(&id).await.ok()?;
-                    let shim = entry.address.send(GetSteadyShim { may_be_stopping: is_late }).await.ok()??;
+                    let shim = entry
+                        .address
+                        .send(GetSteadyShim { may_be_stopping: is_late })
+                        .await
+                        .ok()??;
                     Some((entry.info().name.clone(), shim))
                 };
                 if let Ok(Some(found)) = timeout(STEADY_LOOK_TIME, asking).await {

@@ -49,7 +49,11 @@ impl Frozen {
         let (shim, conn) = (&self.shim, &mut self.conn);
         let bundle = shim.bundle();
         let exchange = async {
-            conn.send(request).await.map_err(|source| bundle.gone_or("ask", source))?;
+            match conn.send(request).await {
+                // A shim that has exited with its container has said so first.
+                Err(err) if err.kind() == std::io::ErrorKind::BrokenPipe => {}
+                sent => sent.map_err(|source| bundle.gone_or("ask", source))?,
+            }
             let answer = conn.recv().await.map_err(|source| bundle.gone_or("hear from", source))?;
             answer.ok_or_else(|| bundle.lost())
         };
