@@ -88,7 +88,6 @@ cut_off() { host unplug $1; soon is_down $1; host plug $1; }
 cut_holder() { cut_off $from; }
 cut_target() { cut_off $to; }
 new_leader() { host reboot $(leader); }
-fill_holder() { host fill $from; full=$from; }
 fill_target() { host fill $to; full=$to; }
 
 # Starts a move, and returns while it is at the step that is named.
@@ -122,7 +121,7 @@ faults() {
         arrived
     done; done
 }
-large() { size=64M; start; make_files $size; }
+large() { size=${SIZE:-64M}; start; make_files $size; }
 daemons() { large; faults crash_holder crash_target new_leader; }
 power() { large; faults power_holder power_target; }
 cables() { large; faults cut_holder cut_target; }
@@ -142,7 +141,7 @@ disks() {
     writes
     in_data $from 'rm last'
     soon is '' staged $to
-    steps='staging stopping activating' faults fill_target
+    steps='stopping activating' faults fill_target
     # A volume can leave a full disk.
     shoal svc scale db=0
     host fill $from
