@@ -87,8 +87,8 @@ fn a_setting_is_never_dropped() {
 
 #[test]
 fn unknown_version_is_named() {
-    let error = decode::<u32>(&[9, 1]).unwrap_err();
-    assert_eq!(error.to_string(), "format version 9 is not supported by this binary");
+    let error = decode::<u32>(&[200, 1]).unwrap_err();
+    assert_eq!(error.to_string(), "format version 200 is not supported by this binary");
     assert!(matches!(decode::<u32>(&[2, 1]), Err(CodecError::Obsolete { found: 2 })));
 }
 
