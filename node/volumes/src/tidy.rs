@@ -5,8 +5,8 @@ use crate::error::Result;
 use crate::feed::Orders;
 use crate::jobs::Retries;
 use shoal_engine::{EngineHandle, StagedVolume, Stamp};
-use shoal_model::volume::feed::VolumeOrder;
 use shoal_model::NodeId;
+use shoal_model::volume::feed::VolumeOrder;
 use tokio::sync::watch;
 
 pub(crate) struct Tidy {
@@ -60,12 +60,11 @@ impl Tidy {
             self.forgetter = (orders.stream, Forgetter::new());
         }
         let volumes = orders.volumes.iter().map(|order| &order.volume);
-        let copied = volumes.clone().filter(|volume| {
+        let copied = volumes.filter(|volume| {
             volume.status.copies.iter().any(|copy| copy.node_id == self.own)
                 || volume.status.operation.as_ref().is_some_and(|it| it.target == self.own)
         });
         let keep = copied.map(|it| it.id).collect();
-        let named = volumes.map(|it| it.id).collect();
-        self.forgetter.1.follow(&self.engine, named, keep).await
+        self.forgetter.1.follow(&self.engine, keep).await
     }
 }

@@ -7,14 +7,14 @@ use shoal_model::VolumeId;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-/// A copy that no order has ever named stays this long. The cluster may have been restored from a state that is older
+/// A copy that no order has ever asked for stays this long. The cluster may have been restored from a state that is older
 /// than the copy, which is then perhaps all that is left of the volume.
 const UNKNOWN_KEPT: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 /// What the orders have said since this daemon got its first ones.
 pub(crate) struct Forgetter {
     began: Instant,
-    /// The copies that the orders have known, and that are still on the disk.
+    /// The copies that the orders have asked for, and that are still on the disk.
     known: BTreeSet<VolumeId>,
     has_warned: bool,
 }
@@ -24,17 +24,17 @@ impl Forgetter {
         Self { began: Instant::now(), known: BTreeSet::new(), has_warned: false }
     }
 
-    /// Takes in complete orders: the volumes that they name, and those of them whose copy this node is to keep.
+    /// Takes in the volumes whose copy this node is to keep, by complete orders. Naming a volume in another role proves
+    /// nothing: a restored state may take this node for the holder.
     pub(crate) async fn follow(
         &mut self,
         engine: &EngineHandle,
-        named: BTreeSet<VolumeId>,
         keep: BTreeSet<VolumeId>,
     ) -> Result<()> {
         let data_root = &engine.options().data_root;
         let present = shelf::volumes(data_root);
         self.known.retain(|it| present.contains(it));
-        self.known.extend(named);
+        self.known.extend(&keep);
         let should_warn = !std::mem::replace(&mut self.has_warned, true);
         for volume_id in present.into_iter().filter(|it| !keep.contains(it)) {
             if self.known.contains(&volume_id) || self.began.elapsed() > UNKNOWN_KEPT {
