@@ -51,6 +51,11 @@ async fn settle(context: &Context, former: &FormerData) -> Result<()> {
 /// Renames the volume that still has the name, if it is that data and not a new one of the user's.
 async fn set_aside(context: &Context, former: &FormerData, stamp: Stamp) -> Result<Option<String>> {
     let volume = context.volume();
+    // The switch to this data was made, but another operation replaced it before this node had put it in place.
+    let staged = context.engine.volume_staged().await?;
+    if let Some(staged) = staged.iter().find(|it| it.is_sealed && it.stamp == Some(stamp)) {
+        return Ok(Some(context.engine.volume_set_staged_aside(staged.operation).await?));
+    }
     let Some(local) = context.engine.volume_local(&volume.name).await? else { return Ok(None) };
     // A node that died before its first order has no stamp. Data is never discarded on such a guess.
     let may_lack_stamp = former.epoch == 1

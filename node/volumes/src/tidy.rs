@@ -48,9 +48,12 @@ impl Tidy {
 
     fn needs(&self, order: &VolumeOrder, staged: &StagedVolume) -> bool {
         let volume = &order.volume;
-        let held = Stamp { volume_id: volume.id, epoch: volume.epoch };
+        let is_of =
+            |epoch| staged.is_sealed && staged.stamp == Some(Stamp { volume_id: volume.id, epoch });
+        let mut former = volume.status.former.iter();
         volume.status.operation.as_ref().is_some_and(|it| it.id == staged.operation)
-            || (volume.node_id == self.own && staged.is_sealed && staged.stamp == Some(held))
+            || (volume.node_id == self.own && is_of(volume.epoch))
+            || former.any(|it| it.node_id == self.own && is_of(it.epoch))
     }
 
     async fn copies(&mut self) -> Result<()> {

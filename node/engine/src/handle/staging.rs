@@ -76,6 +76,14 @@ impl EngineHandle {
         .await
     }
 
+    /// Gives a sealed volume the name `NAME.aside-EPOCH`, and returns it.
+    ///
+    /// # Errors
+    /// There is no such sealed volume, or the disk fails.
+    pub async fn volume_set_staged_aside(&self, operation: OperationId) -> Result<String> {
+        self.rearrange(move |_, dir, records| dir.set_staged_aside(records, operation)).await
+    }
+
     /// The name of the volume that was set aside with this stamp.
     ///
     /// # Errors

@@ -172,12 +172,7 @@ impl VolumeDir {
         name: &str,
         epoch: u64,
     ) -> Result<String> {
-        let stem: String = name.chars().take(ASIDE_STEM_CHARS_MAX).collect();
-        let (mut aside, mut number) = (format!("{stem}{ASIDE}{epoch}"), 1);
-        while self.path(&aside).exists() {
-            number += 1;
-            aside = format!("{stem}{ASIDE}{epoch}-{number}");
-        }
+        let aside = self.aside_name(name, epoch);
         let (from, to) = (self.path(name), self.path(&aside));
         Mark::Aside.set(&from, true)?;
         fs::rename(&from, &to).map_err(EngineError::disk("rename", from))?;
@@ -190,6 +185,33 @@ impl VolumeDir {
             mark.set(&to, false)?;
         }
         Ok(aside)
+    }
+
+    /// Turns a sealed staged volume into one that is set aside, and leaves the volume of its name alone.
+    pub(crate) fn set_staged_aside(
+        &self,
+        records: &mut Records,
+        operation: OperationId,
+    ) -> Result<String> {
+        let (record, stamp) = self.sealed(operation)?;
+        let aside = self.aside_name(&record.name, stamp.epoch);
+        let from = self.path(&place(operation));
+        Mark::Aside.set(&from, true)?;
+        fs::rename(&from, self.path(&aside)).map_err(EngineError::disk("rename", from))?;
+        records.insert(aside.clone(), VolumeRecord { name: aside.clone(), ..record });
+        disk::sync_dir(&self.path(STAGED))?;
+        disk::sync_dir(&self.0)?;
+        Ok(aside)
+    }
+
+    fn aside_name(&self, name: &str, epoch: u64) -> String {
+        let stem: String = name.chars().take(ASIDE_STEM_CHARS_MAX).collect();
+        let (mut aside, mut number) = (format!("{stem}{ASIDE}{epoch}"), 1);
+        while self.path(&aside).exists() {
+            number += 1;
+            aside = format!("{stem}{ASIDE}{epoch}-{number}");
+        }
+        aside
     }
 
     /// The record of a sealed staged volume, and its stamp.
