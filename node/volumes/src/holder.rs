@@ -211,6 +211,8 @@ async fn apply(context: &Context, guard: Guard) -> Result<()> {
     context.engine.volume_gate(&name, gate).await?;
     if guard.has_copies {
         context.engine.volume_confirm(&name).await?;
+    } else {
+        context.engine.volume_unconfirm(&name).await?;
     }
     Ok(())
 }

@@ -355,7 +355,6 @@ impl EngineHandle {
             let wanted = wanted
                 && !keep.contains(&volume.name)
                 && !self.engine.env.volume_dir.is_precious(&volume.name)?
-                && !self.engine.env.volume_dir.is_precious(&volume.name)?
                 && !volume.is_elsewhere();
             if !volume.used_by.is_empty() || !(every || volume.anonymous) || !wanted {
                 continue;

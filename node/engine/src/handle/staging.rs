@@ -136,8 +136,7 @@ impl EngineHandle {
         self.on_volumes(move |dir| dir.stamp(&name, stamp)).await
     }
 
-    /// Decides which containers may start on a volume, also after a reboot. Those that run are left alone. Opening it
-    /// counts as a confirmation.
+    /// Decides which containers may start on a volume, also after a reboot. Those that run are left alone.
     ///
     /// # Errors
     /// There is no such volume, or the disk fails.
@@ -154,6 +153,15 @@ impl EngineHandle {
     pub async fn volume_confirm(&self, name: &str) -> Result<()> {
         let name = self.known_volume(name).await?;
         self.rearrange(move |env, _, _| env.gates.confirm(&name)).await
+    }
+
+    /// Undoes [`Self::volume_confirm`] for a volume that has no copies any more.
+    ///
+    /// # Errors
+    /// There is no such volume, or the disk fails.
+    pub async fn volume_unconfirm(&self, name: &str) -> Result<()> {
+        let name = self.known_volume(name).await?;
+        self.rearrange(move |env, _, _| env.gates.unconfirm(&name)).await
     }
 
     /// Undoes [`Self::volume_gate`] and [`Self::volume_confirm`] for all volumes but those in `keep`.

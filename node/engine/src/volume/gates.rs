@@ -176,10 +176,6 @@ impl Gates {
     pub(crate) fn set(&self, name: &str, gate: Gate) -> Result<()> {
         let volume = self.volumes.join(name);
         if gate != Gate::Closed {
-            // The mark outlives the copies.
-            if Mark::Copied.is_on(&volume)? {
-                self.confirm(name)?;
-            }
             Mark::Fenced.set(&volume, gate == Gate::Fenced)?;
         }
         Mark::Closed.set(&volume, gate == Gate::Closed)
@@ -193,9 +189,14 @@ impl Gates {
         Mark::Copied.set(&self.volumes.join(name), true)
     }
 
+    /// Lets containers start on a volume after any reboot. Blocks.
+    pub(crate) fn unconfirm(&self, name: &str) -> Result<()> {
+        Mark::Copied.set(&self.volumes.join(name), false)
+    }
+
     /// Makes a volume an ordinary local one again. Blocks.
     pub(crate) fn release(&self, name: &str) -> Result<()> {
-        Mark::Copied.set(&self.volumes.join(name), false)?;
+        self.unconfirm(name)?;
         self.set(name, Gate::Open)
     }
 }
