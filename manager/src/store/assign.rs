@@ -91,7 +91,12 @@ impl Transaction<'_> {
             }
             let existing = self.state.volume_by_name(node_id, name);
             let (id, must_exist) = match existing {
-                Some(volume) => (volume.id, volume.materialized && !volume.is_shared()),
+                // A node can make a shared volume again from a mount that describes it. A bare name would give an empty one.
+                Some(volume) if volume.is_shared() => {
+                    let mount = task.spec.mount_of(name);
+                    (volume.id, !mount.is_some_and(|it| it.plugin().is_some() || it.is_shared(&[])))
+                }
+                Some(volume) => (volume.id, volume.materialized),
                 None => (self.make_volume(task, node_id, name, new_volumes)?, false),
             };
             if task.slot != 0 {

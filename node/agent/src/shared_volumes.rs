@@ -15,7 +15,7 @@ pub(crate) async fn check(engine: &EngineHandle, task: &Task) -> Result<(), Runt
             // After a reboot the plugin may start later than the daemon.
             if !engine.volume_plugins().iter().any(|it| it.name == plugin) {
                 let reason = format!("volume plugin `{plugin}` does not answer on this node");
-                return Err(RuntimeError::Unavailable { reason });
+                return Err(RuntimeError::Withheld { reason });
             }
         } else if mount.is_shared(&[]) {
             let device = options.get("device");
