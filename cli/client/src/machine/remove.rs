@@ -91,6 +91,22 @@ async fn refuse_loss(cluster: &Cluster, node: &Node, others: &[Node], purge: boo
     // No slot is bound to the volume of a global or a removed service, but a purge deletes its data too.
     let held =
         volumes.iter().filter(|it| it.node_id == node.id && (purge || !it.bound_slots.is_empty()));
+    let is_ready =
+        |id: &str| others.iter().any(|it| it.id == id && it.status.state == NodeState::Ready);
+    for volume in &volumes {
+        let has_copy = volume.copies.iter().any(|it| it.node_id == node.id && it.as_of.is_some());
+        let way_out = if has_copy && (volume.awaits_data || !is_ready(&volume.node_id)) {
+            "has a standby copy there, which may be all that is left of it: use `shoal volume failover`"
+        } else if purge && volume.former.iter().any(|it| it.node_id == node.id) {
+            "has earlier data set aside there: remove that with `shoal volume rm` on the machine"
+        } else {
+            continue;
+        };
+        return Err(CliError::Refused(format!(
+            "volume `{}` {way_out}, or use --force",
+            volume.name
+        )));
+    }
     let names: Vec<_> = held.map(|volume| format!("`{}`", volume.name)).collect();
     if names.is_empty() {
         return Ok(());
