@@ -42,6 +42,9 @@ const TYPES: &[fn(&[u8]) -> bool] = &[
     round_trip::<session::NodeMessage>,
     round_trip::<shoal_model::volume::feed::VolumeOrders>,
     round_trip::<Vec<shoal_model::volume::feed::VolumeReport>>,
+    round_trip::<shoal_model::volume::feed::VolumeReport>,
+    round_trip::<shoal_model::volume::feed::BackupQuery>,
+    round_trip::<shoal_model::volume::feed::ListedBackup>,
 ];
 
 fn run(input: &[u8]) {
