@@ -89,7 +89,8 @@ impl EngineHandle {
     /// # Errors
     /// The disk can't be read.
     pub async fn volume_find_aside(&self, stamp: Stamp) -> Result<Option<String>> {
-        self.on_volumes(move |dir| dir.find_aside(stamp)).await
+        // A rename goes on when its caller is cancelled, so the search queues behind it.
+        self.rearrange(move |_, dir, _| dir.find_aside(stamp)).await
     }
 
     /// The volume with this name, if there is one.
