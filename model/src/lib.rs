@@ -56,8 +56,8 @@ pub use author::Author;
 pub use cluster::{Cluster, ClusterSpec};
 pub use id::CertificateId;
 pub use id::{
-    ClusterId, ContainerId, DeploymentId, NetworkId, NodeId, RaftNodeId, SecretId, ServiceId,
-    OperationId, SessionId, StackId, TaskId, VolumeId,
+    ClusterId, ContainerId, DeploymentId, NetworkId, NodeId, OperationId, RaftNodeId, SecretId,
+    ServiceId, SessionId, StackId, TaskId, VolumeId,
 };
 pub use meta::{Labels, Meta, Version};
 pub use netstate::NetState;

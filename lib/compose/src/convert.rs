@@ -203,7 +203,8 @@ impl Context<'_> {
 
     /// Settings reach the cluster only with a service that mounts their volume.
     fn warn_of_unused_policies(&self, services: &[Service]) {
-        let used: BTreeSet<_> = services.iter().flat_map(|it| it.spec.shoal.volumes.keys()).collect();
+        let used: BTreeSet<_> =
+            services.iter().flat_map(|it| it.spec.shoal.volumes.keys()).collect();
         for (key, volume) in self.volumes.iter().filter(|(_, it)| !is_default(&it.policy)) {
             let node = self.project.root.get("volumes").and_then(|all| all.get(key));
             if let Some(node) = node.filter(|_| !used.contains(&volume.name)) {

@@ -1,11 +1,11 @@
 //! The loop that drives one task: it observes the task's state, takes the next step, and repeats.
 
 use crate::clock::AgentClock;
-use crate::runs::{cause, describe, served_since};
 use crate::lease::{Grant, Lease};
 use crate::probes::Probes;
 use crate::repair::{End, GOOD_RUN, History, Verdict};
 use crate::reports::Reports;
+use crate::runs::{cause, describe, served_since};
 use crate::runtime::{
     ContainerChange, ContainerPhase, Exit, Found, Health, Running, RuntimeError, TaskRuntime,
 };

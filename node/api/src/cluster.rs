@@ -8,8 +8,8 @@ use crate::task_list::{self, Row};
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use shoal_model::control::request::{
-    FindNetwork, FindNode, FindSecret, FindService, FindTask, GetCluster, ListNetworks,
-    ListNodes, ListRepairedTasks, ListServices, ListTasks, ListVolumes,
+    FindNetwork, FindNode, FindSecret, FindService, FindTask, GetCluster, ListNetworks, ListNodes,
+    ListRepairedTasks, ListServices, ListTasks, ListVolumes,
 };
 use shoal_model::control::{
     NetworkView, NodeView, Request, Response, ServiceView, WatchEvent, WatchRequest, only_match,

@@ -178,7 +178,9 @@ impl EngineError {
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::NoSuch { .. } | Self::NoNetwork { .. } => ErrorKind::NotFound,
-            Self::NameTaken { .. } | Self::Conflict { .. } | Self::VolumeWithheld { .. } => ErrorKind::Conflict,
+            Self::NameTaken { .. } | Self::Conflict { .. } | Self::VolumeWithheld { .. } => {
+                ErrorKind::Conflict
+            }
             Self::AmbiguousPrefix { .. } | Self::BadName { .. } | Self::Invalid { .. } => {
                 ErrorKind::InvalidArgument
             }

@@ -61,10 +61,10 @@ pub use requests::{
     STOP_TIMEOUT_DEFAULT, StdStream, VolumeCreate, WaitCondition, WaitResult,
 };
 pub use shoal_runtime::{EndWatch, fd_message};
+pub use volume::btrfs;
 pub use volume::gates::{Gate, VolumeRun};
 pub use volume::marks::Stamp;
 pub use volume::staging::{LocalVolume, StagedVolume, VolumeStage};
-pub use volume::btrfs;
 
 /// The running program, even after an upgrade has replaced its file. A daemon starts helpers of its own version only.
 pub const OWN_PROGRAM: &str = "/proc/self/exe";

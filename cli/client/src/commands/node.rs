@@ -60,8 +60,10 @@ pub(crate) async fn dispatch(client: &Client, command: NodeCommand) -> Result<()
             drain::interruptible(all).await
         }
         NodeCommand::Activate { nodes } => {
-            for_each(&nodes, async |name| set_availability(client, name, Availability::Active).await)
-                .await
+            for_each(&nodes, async |name| {
+                set_availability(client, name, Availability::Active).await
+            })
+            .await
         }
         NodeCommand::Promote { nodes } => {
             set_role(client, &nodes, NodeRole::Manager, "promoted to a manager").await
@@ -75,7 +77,12 @@ pub(crate) async fn dispatch(client: &Client, command: NodeCommand) -> Result<()
                 let body = client.delete(&["nodes", name]).query(&options).bytes().await?;
                 // The answer has a body only for a former manager.
                 let answer: Updated = serde_json::from_slice(&body).unwrap_or_default();
-                answer.warnings.iter().flatten().chain(&notes).for_each(|text| eprintln!("WARNING: {text}"));
+                answer
+                    .warnings
+                    .iter()
+                    .flatten()
+                    .chain(&notes)
+                    .for_each(|text| eprintln!("WARNING: {text}"));
                 print(&format!("{name}\n"))
             })
             .await

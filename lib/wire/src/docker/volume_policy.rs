@@ -156,7 +156,8 @@ pub(crate) fn transfer(all: &mut BTreeMap<String, VolumePolicy>, to: &mut Transf
         policy.copies.take_if(|it| is_default(it));
     }
     all.retain(|_, policy| !is_default(policy));
-    let reason = format!("expected NAME.backup.KEY with {BACKUP_KEYS}; or NAME.copies.KEY with {COPY_KEYS}");
+    let reason =
+        format!("expected NAME.backup.KEY with {BACKUP_KEYS}; or NAME.copies.KEY with {COPY_KEYS}");
     to.refuse_rest(LABEL_PREFIX, &reason)
 }
 
@@ -167,7 +168,9 @@ mod tests {
     #[test]
     fn the_settings_of_a_volume_with_dots_in_its_name_go_to_labels_and_back() {
         let (mut backup, mut copies) = (BackupPolicy::default(), CopyPolicy::default());
-        for (key, text) in [("to", "/b"), ("keep-daily", "7"), ("max-pause", "0"), ("before", "a; b")] {
+        for (key, text) in
+            [("to", "/b"), ("keep-daily", "7"), ("max-pause", "0"), ("before", "a; b")]
+        {
             backup.set(key, text).unwrap();
         }
         for (key, text) in [("count", "2"), ("size", "1g"), ("failover-within", "1m")] {

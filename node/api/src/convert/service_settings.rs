@@ -50,7 +50,11 @@ pub(super) fn write(spec: &ServiceSpec) -> ServiceSettings {
         shm_size_bytes: container.shm_size_bytes,
         cpu_shares: container.cpu_shares,
         routes: spec.routes.iter().map(route::write).collect(),
-        volumes: spec.volumes.iter().map(|(name, it)| (name.clone(), volume::write_policy(it))).collect(),
+        volumes: spec
+            .volumes
+            .iter()
+            .map(|(name, it)| (name.clone(), volume::write_policy(it)))
+            .collect(),
     }
 }
 

@@ -83,7 +83,9 @@ fn write(event: WatchEvent) -> WatchLine {
         WatchEvent::Network(network) => {
             WatchLine::Network(Box::new(network_out::summary(&network)))
         }
-        WatchEvent::Volume(it) => WatchLine::Volume(Box::new(volume::write(*it, None, crate::time::now()))),
+        WatchEvent::Volume(it) => {
+            WatchLine::Volume(Box::new(volume::write(*it, None, crate::time::now())))
+        }
         WatchEvent::Secret(it) => match it.spec.kind {
             SecretKind::Secret => WatchLine::Secret(Box::new(secret::write(&it))),
             SecretKind::Config => WatchLine::Config(Box::new(secret::write(&it))),

@@ -25,7 +25,8 @@ const WATCH_TIME: Duration = Duration::from_millis(300);
 
 /// Appends to the file `name` in the volume `data`.
 fn writer(name: &str) -> ContainerConfig {
-    let mut config = shell(&format!("trap 'exit 3' TERM; while :; do echo >>/v/{name}; sleep 0.01; done"));
+    let mut config =
+        shell(&format!("trap 'exit 3' TERM; while :; do echo >>/v/{name}; sleep 0.01; done"));
     config.host.binds = vec!["data:/v".to_owned()];
     config
 }
@@ -36,7 +37,8 @@ fn written(site: &Site, name: &str) -> u64 {
 
 async fn until_writing(site: &Site, name: &str) {
     let before = written(site, name);
-    let check = || if written(site, name) > before { Ok(()) } else { Err(format!("{before} bytes")) };
+    let check =
+        || if written(site, name) > before { Ok(()) } else { Err(format!("{before} bytes")) };
     eventually("the container writes", check).await;
 }
 
@@ -89,8 +91,19 @@ fn health_and_pause() {
         let test = ["CMD", "sleep", "0.2"].map(str::to_owned).into();
         let timeout = Duration::from_secs(2);
         let timeout_ns = timeout.as_nanos().try_into().unwrap();
-        let check = Healthcheck { test, interval_ns: 1_000_000, timeout_ns, retries: 1, ..Default::default() };
-        launch(&engine, Some("checked"), ContainerConfig { healthcheck: Some(check), ..writer("checked") }).await;
+        let check = Healthcheck {
+            test,
+            interval_ns: 1_000_000,
+            timeout_ns,
+            retries: 1,
+            ..Default::default()
+        };
+        launch(
+            &engine,
+            Some("checked"),
+            ContainerConfig { healthcheck: Some(check), ..writer("checked") },
+        )
+        .await;
         launch_writer(&site, &engine, "paused").await;
         launch_writer(&site, &engine, "resumed").await;
         let is_healthy = |info: &shoal_engine::ContainerInfo| {

@@ -88,7 +88,8 @@ fn seeds() -> Vec<Vec<u8>> {
     fs::create_dir(from.join("host")).expect("a folder");
     fs::write(from.join("host/canary"), "dead").expect("a file");
     let ((near, far), limits) = (UnixStream::pair().expect("sockets"), Limits::default());
-    let [mut sending, mut receiving] = [&near, &far].map(|end| Halves(Recorder(end, Vec::new()), end));
+    let [mut sending, mut receiving] =
+        [&near, &far].map(|end| Halves(Recorder(end, Vec::new()), end));
     std::thread::scope(|scope| {
         scope.spawn(|| Receiver::new(to).pass(&mut receiving, &limits).expect("a pass"));
         Sender::new(from).pass(&mut sending, Pass::Last, &limits).expect("a pass");
