@@ -61,6 +61,8 @@ pub enum Method {
     Reach = 100,
     /// Raft: the members according to the called manager's log.
     RaftMembers = 26,
+    /// The node's history of usage, what fills its disk, or a prune. Request and answer are JSON text.
+    Resources = 80,
 }
 
 /// The rights that a method needs, or that a caller has. Each level includes those before it.
@@ -81,7 +83,7 @@ pub enum Access {
 
 impl Method {
     /// All methods.
-    pub const ALL: [Self; 28] = [
+    pub const ALL: [Self; 29] = [
         Self::Join,
         Self::Readmit,
         Self::RenewCertificate,
@@ -102,6 +104,7 @@ impl Method {
         Self::TaskLogs,
         Self::NetCheck,
         Self::Usage,
+        Self::Resources,
         Self::Images,
         Self::Pieces,
         Self::TakeImage,
@@ -140,6 +143,7 @@ impl Method {
             | Self::TaskLogs
             | Self::NetCheck
             | Self::Usage
+            | Self::Resources
             | Self::TakeImage
             | Self::ListBackups
             | Self::Reach => Access::Manager,

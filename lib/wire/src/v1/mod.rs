@@ -9,6 +9,7 @@
 pub mod certificate;
 pub mod cluster;
 pub mod cluster_backup;
+pub mod disk;
 mod endpoint;
 mod error;
 pub mod image;
@@ -19,6 +20,7 @@ pub mod route;
 pub mod service;
 pub mod stack;
 pub mod usage;
+pub mod usage_history;
 pub mod volume;
 pub mod watch;
 mod word;

@@ -1,0 +1,103 @@
+//! The last day of the use of processors, memory, network and disks.
+//!
+//! Nodes also send these types to each other, so a field that is added needs a default.
+
+use super::endpoint::{Endpoint, Method};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// `GET /shoal/v1/usage/history`
+pub const USAGE_HISTORY: Endpoint<UsageHistory, UsageQuery> = Endpoint::new(
+    Method::Get,
+    "/usage/history",
+    "Reads what the cluster, a node, a stack, a service, a task or a container has used, for up to a day.",
+);
+
+/// Whose usage is wanted, and when. At most one of `stack`, `service`, `task` and `container` may be given. With none
+/// of them, the answer is about machines.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct UsageQuery {
+    /// Asks only this node: a name, an id, or `self`, which also works on a worker and outside of a cluster.
+    pub node: Option<String>,
+    pub stack: Option<String>,
+    /// A name or an id. A service that was removed is found by its name.
+    pub service: Option<String>,
+    /// An id, or its beginning.
+    pub task: Option<String>,
+    /// A name, an id, or its beginning. Without `node`, the container is one of this node.
+    pub container: Option<String>,
+    /// The length of the time span: 1 to 86,400, and 3,600 by default.
+    pub seconds: Option<u32>,
+    /// The end of the time span in seconds since 1970, and now by default.
+    pub until: Option<u64>,
+    /// The most steps into which the span is divided: 1 to 720, and 120 by default.
+    pub points: Option<u32>,
+}
+
+/// Columns of numbers, with one entry for each of `Times`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct UsageHistory {
+    /// The end of each step in seconds since 1970, oldest first.
+    pub times: Vec<u64>,
+    pub step_seconds: u32,
+    /// All that was asked for together. For the cluster or a node, that is the whole of the machines.
+    pub total: UsageSeries,
+    /// The nodes of the cluster; the services and other containers of a node; the services of a stack; the replicas
+    /// of a service. They are sorted by name. Of more than 32, the largest are kept, but every node is.
+    pub parts: Vec<UsageSeries>,
+    /// The nodes whose share is missing.
+    pub silent_nodes: Vec<UsageGap>,
+}
+
+/// Rates are the mean of a step, and amounts its peak. An entry is `null` if nothing ran or nothing was recorded.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct UsageSeries {
+    /// The name of a node, a service or a container, or `SERVICE.SLOT`. The total has none.
+    pub name: String,
+    /// 1,000 is one busy processor.
+    #[serde(rename = "MilliCPUs")]
+    pub milli_cpus: Vec<Option<u64>>,
+    /// Without the file cache that the kernel can drop.
+    pub memory_bytes: Vec<Option<u64>>,
+    /// A machine's memory, or the sum of the containers' limits, which is zero if they have none.
+    pub memory_limit_bytes: Vec<Option<u64>>,
+    pub received_bytes_per_second: Vec<Option<u64>>,
+    pub sent_bytes_per_second: Vec<Option<u64>>,
+    pub read_bytes_per_second: Vec<Option<u64>>,
+    pub written_bytes_per_second: Vec<Option<u64>>,
+    /// The space in use on the file system of a machine's data root. It is zero for containers.
+    pub disk_bytes: Vec<Option<u64>>,
+    /// That space and the free space together.
+    pub disk_total_bytes: Vec<Option<u64>>,
+}
+
+/// A node that gave no answer.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct UsageGap {
+    /// Empty if the list of nodes could not be read, so that all other nodes are missing.
+    #[serde(rename = "ID")]
+    pub id: String,
+    pub name: String,
+    pub error: String,
+}
+
+impl UsageSeries {
+    /// All columns, in the order of the fields.
+    pub const fn columns_mut(&mut self) -> [&mut Vec<Option<u64>>; 9] {
+        [
+            &mut self.milli_cpus,
+            &mut self.memory_bytes,
+            &mut self.memory_limit_bytes,
+            &mut self.received_bytes_per_second,
+            &mut self.sent_bytes_per_second,
+            &mut self.read_bytes_per_second,
+            &mut self.written_bytes_per_second,
+            &mut self.disk_bytes,
+            &mut self.disk_total_bytes,
+        ]
+    }
+}
