@@ -6,8 +6,10 @@ use crate::netfeed::NetFeeds;
 use crate::store::Store;
 use crate::volumes::VolumeFeeds;
 use shoal_model::Author;
+use shoal_model::condition::Condition;
 use shoal_transport::IdentityHandle;
 use std::sync::Arc;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// The control API, the loops, the dispatcher, the authority and the role manager each hold a clone.
@@ -23,6 +25,8 @@ pub struct Context {
     pub netfeeds: NetFeeds,
     /// The feeds about volumes. They are served as long as the loops run.
     pub volume_feeds: VolumeFeeds,
+    /// The condition `quorum_lost`, while this manager has it. All others are in the store: `State::conditions`.
+    pub lost_quorum: watch::Sender<Option<Condition>>,
     /// How much each node may still make this manager write.
     pub budgets: Budgets,
     /// Set in the copy that executes a user's request. Its proposals carry this author.
@@ -47,6 +51,7 @@ impl Context {
             identity: IdentityHandle::new(None),
             netfeeds: NetFeeds::new(),
             volume_feeds: VolumeFeeds::default(),
+            lost_quorum: watch::Sender::new(None),
             budgets: Budgets::default(),
             author: None,
             cancel: CancellationToken::new(),

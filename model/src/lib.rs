@@ -10,6 +10,7 @@ pub mod certificate;
 pub mod cluster;
 pub mod codec;
 pub mod command;
+pub mod condition;
 pub mod container;
 pub mod control;
 pub mod device;

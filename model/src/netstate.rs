@@ -36,6 +36,8 @@ pub enum NetFeedRequest {
     },
     /// The state of the node's proxy has changed.
     Proxy(ProxyReport),
+    /// The peers that do not answer this node's probes have changed. A feed begins with none.
+    Suspects(BTreeSet<NodeId>),
 }
 
 /// A message of the network feed from the leader to the node.

@@ -92,6 +92,8 @@ pub struct NodeDescription {
     pub data_path_addr: Option<IpAddr>,
     /// Set while its disk is nearly full. It then takes no tasks that are new to it.
     pub disk_shortage: Option<DiskShortage>,
+    /// Set while the machine has very little memory available. Nothing is decided by it.
+    pub is_short_of_memory: bool,
     /// Set from the start of the machine's shutdown until its next session. It then takes no tasks.
     pub is_shutting_down: bool,
     /// What the leader has changed or left out in the node's report, in words for the user. A node's own entries are

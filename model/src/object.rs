@@ -26,6 +26,7 @@ macro_rules! with_object_kinds {
             StackPart(deployment_id: $crate::DeploymentId, index: u32) = $crate::stack::StackPart, stack_part, stack_parts;
             Certificate(id: $crate::CertificateId) = $crate::certificate::Certificate, certificate, certificates;
             Issuers = $crate::certificate::Issuers, issuers, all_issuers;
+            Condition(kind: $crate::condition::ConditionKind, subject: $crate::condition::Subject) = $crate::condition::Condition, condition, conditions;
         }
     };
 }
@@ -38,6 +39,7 @@ impl ObjectKey {
             | Self::Certificate(..)
             | Self::Issuers
             | Self::Node(..)
+            | Self::Condition(..)
             | Self::Service(..)
             | Self::Task(..)
             | Self::Volume(..)

@@ -51,6 +51,7 @@ pub(super) fn bounded(reported: NodeDescription, state: &State) -> NodeDescripti
         trust,
         data_path_addr,
         disk_shortage,
+        is_short_of_memory,
         is_shutting_down,
         corrections: _,
         volumes,
@@ -83,6 +84,7 @@ pub(super) fn bounded(reported: NodeDescription, state: &State) -> NodeDescripti
             it.filter(|ip| is_of_machine(state, *ip))
         }),
         disk_shortage,
+        is_short_of_memory,
         is_shutting_down,
         corrections: Vec::new(),
         volumes: notes.fix("volume plugins", &volumes, volume_support),

@@ -27,7 +27,7 @@ mod volume;
 pub use budget::Budgets;
 pub(crate) use budget::Lane;
 pub(crate) use check::{Checked, Claim, Reporter};
-pub(crate) use proxy::proxy_report;
+pub(crate) use proxy::{proxy_report, suspects};
 pub(crate) use rivals::yield_to_rivals;
 pub use text::printable;
 pub(crate) use volume::{Heard, NodeReports, volume_reports};

@@ -1,8 +1,10 @@
-//! The rules for what an ingress node says about its proxy.
+//! The rules for what a node says in its network feed: about its proxy, and about its peers.
 
 use super::text::printable;
 use crate::store::State;
+use shoal_model::NodeId;
 use shoal_model::ingress::ProxyReport;
+use std::collections::BTreeSet;
 
 const PROBLEM_BYTES_MAX: usize = 512;
 
@@ -12,4 +14,13 @@ pub(crate) fn proxy_report(state: &State, report: ProxyReport) -> ProxyReport {
     routes.retain(|key, _| state.route(key).is_some());
     tasks.retain(|id, _| state.task(*id).is_some());
     ProxyReport { problem: problem.map(|text| printable(&text, PROBLEM_BYTES_MAX)), routes, tasks }
+}
+
+/// Keeps only the other nodes that exist. The result is a condition of the `reporter`, and nothing is decided by it.
+pub(crate) fn suspects(
+    state: &State,
+    reporter: NodeId,
+    peers: BTreeSet<NodeId>,
+) -> BTreeSet<NodeId> {
+    state.nodes().map(|node| node.id).filter(|id| *id != reporter && peers.contains(id)).collect()
 }

@@ -157,6 +157,7 @@ impl Fixture {
             ids: Arc::new(Counter(AtomicU64::new(1))),
             netfeeds: NetFeeds::new(),
             volume_feeds: crate::volumes::VolumeFeeds::default(),
+            lost_quorum: Default::default(),
             budgets: crate::claims::Budgets::default(),
             cancel: CancellationToken::new(),
         });

@@ -36,7 +36,7 @@ use shoal_model::control::NodeNetworkView;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::{NodeId, Version};
 use shoal_transport::{Peer, RpcStream};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -123,6 +123,11 @@ impl NetFeeds {
     /// What the proxies of all connected nodes have counted; nothing while this manager does not lead.
     pub fn traffic(&self) -> Traffic {
         self.term().map(|term| term.traffic()).unwrap_or_default()
+    }
+
+    /// For each connected node, the peers that do not answer its probes; nothing while this manager does not lead.
+    pub(crate) fn suspects(&self) -> BTreeMap<NodeId, BTreeSet<NodeId>> {
+        self.term().map(|term| term.suspects()).unwrap_or_default()
     }
 
     /// Requests a new WireGuard key from `node_id`, or from every node, and returns the nodes notified. `None` while

@@ -76,6 +76,7 @@ impl Active {
                         }
                     }
                     Some(NetFeedRequest::Proxy(report)) => self.term.reported(self.node_id, self.id, report),
+                    Some(NetFeedRequest::Suspects(peers)) => self.term.suspected(self.node_id, self.id, peers),
                     Some(NetFeedRequest::Hello) => return Err(FeedError::Protocol),
                     None => return Ok(()),
                 },

@@ -3,7 +3,7 @@
 use super::catalogue::{Catalogue, Differences, Topic, dirty};
 use super::rotation::Schedule;
 use super::traffic::{NodeTraffic, Traffic};
-use crate::claims::proxy_report;
+use crate::claims::{proxy_report, suspects};
 use crate::consensus::WallClock;
 use crate::store::{ChangeBatch, State, Store, WatchItem, Watcher};
 use shoal_model::command::ObjectKey;
@@ -76,6 +76,8 @@ struct Feed {
     /// The version last announced to this node as having reached all nodes.
     told: Version,
     traffic: Option<NodeTraffic>,
+    /// The peers that do not answer the node's probes.
+    suspects: BTreeSet<NodeId>,
 }
 
 /// Updates queued for a node.
@@ -339,6 +341,7 @@ impl FeedTerm {
             applied: Version(0),
             told: Version(0),
             traffic: None,
+            suspects: BTreeSet::new(),
         };
         feed.complete(inner.handed_out);
         feed.wake.notify_one();
@@ -420,6 +423,18 @@ impl FeedTerm {
             let (last, exists) = (feed.traffic.take(), |id| state.task(id).is_some());
             feed.traffic = Some(NodeTraffic::after(last, report, exists, Instant::now()));
         }
+    }
+
+    /// Notes whom a node suspects.
+    pub(super) fn suspected(&self, node_id: NodeId, id: u64, peers: BTreeSet<NodeId>) {
+        let peers = suspects(&self.store.view(), node_id, peers);
+        if let Some(feed) = self.lock().feeds.get_mut(&node_id).filter(|feed| feed.id == id) {
+            feed.suspects = peers;
+        }
+    }
+
+    pub(super) fn suspects(&self) -> BTreeMap<NodeId, BTreeSet<NodeId>> {
+        self.lock().feeds.iter().map(|(node_id, feed)| (*node_id, feed.suspects.clone())).collect()
     }
 
     pub(super) fn traffic(&self) -> Traffic {

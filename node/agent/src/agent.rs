@@ -279,13 +279,14 @@ impl AgentHandle {
         }
     }
 
-    /// Sends this node's description to the managers. Root certificates, bulk port, disk and btrfs have their own methods.
+    /// Sends this node's description to the managers. Root certificates, bulk port, disk, memory and btrfs have their own methods.
     pub fn describe(&self, description: NodeDescription) {
         self.description.send_modify(|old| {
             *old = NodeDescription {
                 trust: old.trust.take(),
                 bulk_addr: old.bulk_addr,
                 disk_shortage: old.disk_shortage,
+                is_short_of_memory: old.is_short_of_memory,
                 is_shutting_down: old.is_shutting_down,
                 volumes: std::mem::take(&mut old.volumes),
                 ..description
@@ -303,6 +304,13 @@ impl AgentHandle {
     pub fn describe_disk(&self, shortage: Option<DiskShortage>) {
         self.description.send_if_modified(|old| {
             std::mem::replace(&mut old.disk_shortage, shortage) != shortage
+        });
+    }
+
+    /// Tells the managers whether this node is short of memory.
+    pub fn describe_memory(&self, is_short: bool) {
+        self.description.send_if_modified(|old| {
+            std::mem::replace(&mut old.is_short_of_memory, is_short) != is_short
         });
     }
 

@@ -19,6 +19,7 @@ pub mod progress;
 pub mod route;
 pub mod service;
 pub mod stack;
+pub mod status;
 pub mod usage;
 pub mod usage_history;
 pub mod volume;

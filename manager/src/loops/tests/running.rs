@@ -177,6 +177,7 @@ fn context(consensus: &Arc<Alone>, cancel: &CancellationToken) -> Context {
         ids: Arc::new(Counter(AtomicU64::new(100))),
         netfeeds: crate::netfeed::NetFeeds::new(),
         volume_feeds: crate::volumes::VolumeFeeds::default(),
+        lost_quorum: Default::default(),
         budgets: crate::claims::Budgets::default(),
         cancel: cancel.clone(),
     }

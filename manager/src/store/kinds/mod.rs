@@ -3,6 +3,7 @@
 mod attachment;
 mod certificate;
 mod cluster;
+mod condition;
 mod lease;
 mod network;
 mod node;

@@ -168,6 +168,7 @@ async fn applied(feed: &mut RpcStream) -> u64 {
     match answer.expect("nothing is applied").unwrap().unwrap() {
         NetFeedRequest::Applied { version } => version.0,
         NetFeedRequest::Hello => panic!("a second hello"),
+        NetFeedRequest::Suspects(_) => panic!("suspects without probes"),
         NetFeedRequest::Proxy(_) => panic!("a report without a proxy"),
     }
 }

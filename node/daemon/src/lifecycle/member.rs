@@ -172,6 +172,7 @@ async fn describe(node: &Context, record: &NodeRecord, identity: &Identity) -> N
         local_addresses: Vec::new(),
         generic_resources: node.options.generic_resources.clone(),
         disk_shortage: *node.machine.disk_shortage().borrow(),
+        is_short_of_memory: false,
         is_shutting_down: false,
         trust: Some(identity.trust().clone()),
         corrections: Vec::new(),

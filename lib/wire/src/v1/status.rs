@@ -1,0 +1,100 @@
+//! What is wrong, in one list. See docs/reference/conditions.md.
+
+use super::endpoint::{Endpoint, Lines, Method};
+use crate::define::{objects, words};
+
+pub const STATUS: Endpoint<Status> = Endpoint::new(
+    Method::Get,
+    "/status",
+    "Tells what is wrong. It answers on every node, also without a cluster or a leader.",
+);
+pub const WATCH_STATUS: Endpoint<Lines<Status>> = Endpoint::new(
+    Method::Get,
+    "/status/watch",
+    "Streams the whole status: at once, when a condition or the leader changes, and at least every 10 seconds.",
+);
+
+words! {
+    /// What a status covers. A manager reports on the `cluster`. A node without a running manager is a `worker`, and a
+    /// daemon outside of a cluster is an `engine`: both report only on their own machine.
+    pub enum Scope {
+        Engine = "engine",
+        Worker = "worker",
+        Cluster = "cluster",
+    }
+
+    /// How much a condition matters. A `notice` is worth knowing, but probably meant.
+    pub enum Severity {
+        Notice = "notice",
+        Warning = "warning",
+        Critical = "critical",
+    }
+
+    /// The kind of object that a condition is about. `engine` is the machine that was asked.
+    pub enum SubjectKind {
+        Cluster = "cluster",
+        Node = "node",
+        Service = "service",
+        Volume = "volume",
+        Certificate = "certificate",
+        Engine = "engine",
+        Container = "container",
+    }
+}
+
+objects! {
+    /// The state of a cluster or of one machine.
+    pub struct Status {
+        scope: Scope,
+        /// The name of the node that answers.
+        node: String,
+        /// The name of the leading manager. Null if this node knows none, or runs no manager.
+        leader: Option<String>,
+        /// This manager has no leader, so all but `quorum_lost` is what it knew last.
+        stale: bool,
+        /// The gravest first.
+        conditions: Vec<Condition>,
+        /// The nodes that are up. This and the next three are zero unless the scope is `cluster`.
+        nodes: Count,
+        managers: Count,
+        /// The services that have all their replicas. Jobs are left out.
+        services: Count,
+        /// The replicas of these services that serve.
+        replicas: Count,
+        /// This machine's containers that run. Zero if the scope is `cluster`.
+        containers: Count,
+    }
+
+    /// How many of some objects are well.
+    pub struct Count {
+        ready: u64,
+        total: u64,
+    }
+
+    /// Something that is wrong now.
+    pub struct Condition {
+        /// The same text whenever this subject has this kind, such as `node_down/ID`.
+        key: String,
+        /// A word such as `node_down` or `crash_loop`. Later versions may add kinds.
+        kind: String,
+        severity: Severity,
+        subject: Subject,
+        /// When it began.
+        since: String,
+        /// One line for people, which names the subject. It may quote a node or a program.
+        reason: String,
+        /// The command that helps.
+        command: String,
+    }
+
+    /// The object that a condition is about.
+    pub struct Subject {
+        kind: SubjectKind,
+        /// The object's id. For the cluster and the engine it repeats the kind.
+        #[serde(rename = "ID")]
+        id: String,
+        name: String,
+        /// The stack that it belongs to.
+        stack: Option<String>,
+    }
+}

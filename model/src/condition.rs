@@ -1,0 +1,195 @@
+//! Conditions: the one notion of what is wrong. docs/reference/conditions.md has the rule of each kind.
+//!
+//! The leader keeps one object in the store for each condition that lasts, so every manager has the list, and a start
+//! survives a change of leader. Those that no leader can know of are made by the node that has them.
+
+use crate::error::printable;
+use crate::{CertificateId, ContainerId, Meta, NodeId, ServiceId, Timestamp, VolumeId};
+use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
+use std::fmt;
+
+/// The most characters of [`Condition::reason`].
+pub const REASON_CHARS_MAX: usize = 600;
+/// The most characters of [`Condition::name`] and [`Condition::stack`].
+pub const NAME_CHARS_MAX: usize = 256;
+
+/// Something that is wrong now. There is at most one of each kind for a subject.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Condition {
+    pub kind: ConditionKind,
+    pub subject: Subject,
+    pub meta: Meta,
+    /// The subject's name, as users know it.
+    pub name: String,
+    /// The stack that the subject belongs to.
+    pub stack: Option<String>,
+    /// It may change while the condition lasts, and so may the reason and the command.
+    pub severity: Severity,
+    /// When it began. It never changes, so with [`Self::key`] it identifies one occurrence.
+    pub since: Timestamp,
+    /// One line that names the subject. It quotes nodes and programs, and so is hostile text.
+    pub reason: String,
+    /// The command that helps. It only looks, or repeats something that has failed; it never destroys.
+    pub command: String,
+}
+
+/// How much a condition matters.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Severity {
+    /// Worth knowing, but probably meant. It does not fail `shoal status`.
+    Notice,
+    /// Somebody should look today.
+    Warning,
+    /// Something does not serve, or is about to stop.
+    Critical,
+}
+
+/// The object that a condition is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum Subject {
+    Cluster,
+    Node(NodeId),
+    Service(ServiceId),
+    Volume(VolumeId),
+    Certificate(CertificateId),
+    /// The machine that is asked, if it runs no manager. Never stored.
+    Engine,
+    /// A container of a machine that runs no manager. Never stored.
+    Container(ContainerId),
+}
+
+macro_rules! kinds {
+    ($($(#[$doc:meta])* $kind:ident = $word:literal,)*) => {
+        /// What is wrong.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+        pub enum ConditionKind {
+            $($(#[$doc])* $kind,)*
+        }
+
+        impl ConditionKind {
+            /// Every kind.
+            pub const ALL: &[Self] = &[$(Self::$kind),*];
+
+            /// The word in the API, in metrics and in alerts.
+            pub const fn as_str(self) -> &'static str {
+                match self {
+                    $(Self::$kind => $word,)*
+                }
+            }
+        }
+    };
+}
+
+// The order of the rows is the order on disk and on the wire: append only.
+kinds! {
+    /// A manager has no leader. Each manager reports this itself, so it is never stored.
+    QuorumLost = "quorum_lost",
+    /// A manager is missing, and the loss of another one would lose the quorum.
+    QuorumFragile = "quorum_fragile",
+    NodeDown = "node_down",
+    DiskLow = "disk_low",
+    MemoryLow = "memory_low",
+    /// A node gets no answers from other nodes that are up.
+    MeshPathBroken = "mesh_path_broken",
+    ReplicasMissing = "replicas_missing",
+    CrashLoop = "crash_loop",
+    /// The kernel has lately killed a container for lack of memory.
+    OutOfMemory = "out_of_memory",
+    UpdateStuck = "update_stuck",
+    UpdateRolledBack = "update_rolled_back",
+    JobFailed = "job_failed",
+    JobHanging = "job_hanging",
+    JobMissed = "job_missed",
+    CertificateNotRenewed = "certificate_not_renewed",
+    /// The backup of a volume, or of the cluster's state, has failed or is overdue.
+    BackupLate = "backup_late",
+    /// A volume has fewer recent standby copies than its policy asks for.
+    CopyLate = "copy_late",
+    /// A receiver does not take its alerts.
+    AlertsUndelivered = "alerts_undelivered",
+    /// The machine that is asked belongs to a cluster, and has no contact with it. Never stored.
+    Disconnected = "disconnected",
+    /// A container fails its health check. Never stored: in a cluster such a task is replaced.
+    Unhealthy = "unhealthy",
+}
+
+impl Condition {
+    /// A condition without a stack, with its texts cut to their bounds and free of control characters.
+    pub fn new(
+        kind: ConditionKind,
+        (subject, name): (Subject, &str),
+        severity: Severity,
+        since: Timestamp,
+        reason: &str,
+        command: &str,
+    ) -> Self {
+        Self {
+            kind,
+            subject,
+            meta: Meta::default(),
+            name: printable(name, NAME_CHARS_MAX),
+            stack: None,
+            severity,
+            since,
+            reason: printable(reason, REASON_CHARS_MAX),
+            command: printable(command, REASON_CHARS_MAX),
+        }
+    }
+
+    /// The same text whenever this subject has this kind, such as `node_down/ID` or `quorum_lost/cluster`.
+    pub fn key(&self) -> String {
+        format!("{}/{}", self.kind, self.subject)
+    }
+
+    /// Sorts the gravest first, and among equals the causes before their effects.
+    pub fn sort(all: &mut [Self]) {
+        all.sort_by_cached_key(|it| (Reverse(it.severity), it.kind, it.name.clone()));
+    }
+}
+
+impl Severity {
+    /// The word in the API, in metrics and in alerts.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Notice => "notice",
+            Self::Warning => "warning",
+            Self::Critical => "critical",
+        }
+    }
+}
+
+impl Subject {
+    /// The word for its kind in the API, in metrics and in alerts.
+    pub const fn kind(self) -> &'static str {
+        match self {
+            Self::Cluster => "cluster",
+            Self::Node(_) => "node",
+            Self::Service(_) => "service",
+            Self::Volume(_) => "volume",
+            Self::Certificate(_) => "certificate",
+            Self::Engine => "engine",
+            Self::Container(_) => "container",
+        }
+    }
+}
+
+/// The id, or the kind of a subject that has none.
+impl fmt::Display for Subject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Cluster | Self::Engine => f.pad(self.kind()),
+            Self::Node(id) => fmt::Display::fmt(id, f),
+            Self::Service(id) => fmt::Display::fmt(id, f),
+            Self::Volume(id) => fmt::Display::fmt(id, f),
+            Self::Certificate(id) => fmt::Display::fmt(id, f),
+            Self::Container(id) => fmt::Display::fmt(id, f),
+        }
+    }
+}
+
+impl fmt::Display for ConditionKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.as_str())
+    }
+}
