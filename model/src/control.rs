@@ -141,6 +141,10 @@ pub struct LogsRequest {
     pub tail: Option<u64>,
     /// Only this container of the tasks. Not for `follow`.
     pub container_id: Option<crate::ContainerId>,
+    /// Only lines that match this regular expression. `tail` then counts those.
+    pub grep: Option<String>,
+    /// Also the kept logs of these services' containers that were removed. They are never followed.
+    pub removed_of: Vec<crate::ServiceId>,
 }
 
 /// A line of a log.
@@ -155,6 +159,8 @@ pub struct LogLine {
     pub data: Vec<u8>,
     /// Attributes, for `--details`.
     pub attributes: Labels,
+    /// The service and slot of a removed container, whose task the managers may have forgotten.
+    pub removed_from: Option<(crate::ServiceId, u64)>,
 }
 
 #[cfg(test)]

@@ -7,10 +7,12 @@ use serde::{Deserialize, Serialize};
 pub const TASK_ID_LABEL: &str = "com.docker.swarm.task.id";
 
 /// The node answers with one `Result<(), RpcError>`. After that the call is a tunnel.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReachRequest {
     pub task_id: TaskId,
     pub target: Target,
+    /// Who has asked the manager, as `USER@NODE`. The node names them in its events.
+    pub author: String,
 }
 
 /// The far end of a tunnel.

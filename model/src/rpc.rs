@@ -63,6 +63,8 @@ pub enum Method {
     RaftMembers = 26,
     /// The node's history of usage, what fills its disk, or a prune. Request and answer are JSON text.
     Resources = 80,
+    /// The events that a node has kept, and new ones, as JSON texts.
+    Events = 70,
 }
 
 /// The rights that a method needs, or that a caller has. Each level includes those before it.
@@ -83,7 +85,7 @@ pub enum Access {
 
 impl Method {
     /// All methods.
-    pub const ALL: [Self; 29] = [
+    pub const ALL: [Self; 30] = [
         Self::Join,
         Self::Readmit,
         Self::RenewCertificate,
@@ -102,6 +104,7 @@ impl Method {
         Self::ControlWatch,
         Self::ControlForward,
         Self::TaskLogs,
+        Self::Events,
         Self::NetCheck,
         Self::Usage,
         Self::Resources,
@@ -141,6 +144,7 @@ impl Method {
             | Self::ControlWatch
             | Self::ControlForward
             | Self::TaskLogs
+            | Self::Events
             | Self::NetCheck
             | Self::Usage
             | Self::Resources

@@ -120,6 +120,7 @@ fn harmful(method: Method, own: &Identity, victim: NodeId) -> Vec<Vec<u8>> {
         }
         Method::ControlWatch => vec![frames!(WatchRequest::default())],
         Method::TaskLogs => vec![frames!(LogsRequest::default())],
+        Method::Events => vec![frames!("{}")],
         Method::RaftMembers | Method::NetCheck | Method::Usage => vec![frames!(())],
         Method::Pieces => vec![frames!(PeerRequest::Documents(image))],
         Method::TakeImage => vec![frames!(TakeImage { name, image })],
@@ -129,7 +130,11 @@ fn harmful(method: Method, own: &Identity, victim: NodeId) -> Vec<Vec<u8>> {
         }
         Method::ListBackups => vec![frames!(("/etc", "backup", none, none, none))],
         Method::Reach => {
-            vec![frames!(ReachRequest { task_id: TaskId::from_bits(1), target: Target::Api })]
+            vec![frames!(ReachRequest {
+                task_id: TaskId::from_bits(1),
+                target: Target::Api,
+                author: String::new()
+            })]
         }
     }
 }

@@ -162,7 +162,10 @@ fn root_only_managers_reach_in_and_only_into_the_task() {
         let addr = SocketAddr::new(test.cluster().host("worker1").unwrap().address.into(), 2378);
         let open = async |from: &Endpoint, target| -> Result<DuplexStream, String> {
             let mut stream = from.open(addr, Expect::AnyNode, Method::Reach).await.unwrap();
-            stream.send(&ReachRequest { task_id, target }).await.map_err(|err| err.to_string())?;
+            stream
+                .send(&ReachRequest { task_id, target, author: String::new() })
+                .await
+                .map_err(|err| err.to_string())?;
             let answer =
                 stream.recv::<Result<(), RpcError>>().await.map_err(|err| err.to_string())?;
             answer.ok_or("no answer")?.map_err(|err| err.message)?;

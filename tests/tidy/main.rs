@@ -51,6 +51,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         ],
     ),
     ("shoal-ingress", &["shoal-proxy", "shoal-runtime", "shoal-model"]),
+    ("shoal-history", &["shoal-engine", "shoal-runtime", "shoal-wire", "shoal-model"]),
     ("shoal-agent", &["shoal-engine", "shoal-image", "shoal-transport", "shoal-model"]),
     (
         "shoal-volumes",
@@ -75,6 +76,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "shoal-buildkit",
             "shoal-wire",
             "shoal-build",
+            "shoal-history",
             "shoal-image",
             "shoal-dockerfile",
             "shoal-http",
@@ -93,6 +95,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "shoal-wire",
             "shoal-agent",
             "shoal-volumes",
+            "shoal-history",
             "shoal-image",
             "shoal-http",
             "shoal-engine",

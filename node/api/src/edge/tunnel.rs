@@ -81,7 +81,7 @@ impl TaskTunnels {
 
     async fn open(
         &self,
-        ReachRequest { task_id, target }: ReachRequest,
+        ReachRequest { task_id, target, .. }: ReachRequest,
     ) -> Result<FarEnd, RpcError> {
         let Target::Port { container_id, port } = target else {
             let pair = UnixStream::pair().and_then(|(ours, theirs)| Ok((ours, theirs.into_std()?)));

@@ -70,6 +70,7 @@ pub(super) fn failure_bytes(
         stderr: true,
         data: format!("error from node {node_id}: {}\n", err.message).into_bytes(),
         attributes: Labels::new(),
+        removed_from: None,
     };
     line_bytes(format, attributes, &line)
 }

@@ -67,6 +67,7 @@ async fn logs(
         until: options.until,
         tail: options.tail.map(|lines| lines as u64),
         container_id: origin.map(|origin| origin.container_id),
+        ..LogsRequest::default()
     };
     if request.follow && request.until.is_some() {
         let reason = "it can't be combined with follow: leave out one of them";

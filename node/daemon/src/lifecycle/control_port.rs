@@ -43,6 +43,7 @@ impl RpcHandler for ControlHandler {
             | Method::ControlWatch
             | Method::ControlForward
             | Method::TaskLogs
+            | Method::Events
             | Method::NetCheck
             | Method::Usage
             | Method::Images

@@ -259,6 +259,7 @@ fn whole_lines(
             stderr,
             data: Vec::new(),
             attributes: entry.attributes,
+            removed_from: None,
         };
         slot.get_or_insert(empty).data.extend_from_slice(&entry.line);
         let complete =

@@ -1,0 +1,8 @@
+//! What a node remembers of the last day, in bounded files below [`DIRECTORY`].
+//!
+//! Nothing here may stop or slow a container or the daemon: a file that can't be written or read is a gap in the history.
+
+#![forbid(unsafe_code)]
+
+/// The directory of all histories, below the data root.
+pub const DIRECTORY: &str = "history";
