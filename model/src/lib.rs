@@ -31,6 +31,7 @@ pub mod network;
 pub mod node;
 pub mod object;
 mod opaque;
+pub mod placement;
 pub mod platform;
 pub mod probe;
 pub mod reach;

@@ -141,6 +141,7 @@ pub struct Service {
     pub ports: Vec<PortConfig>,
     /// Being removed: tasks are stopped first, then the object goes.
     pub pending_delete: bool,
+    pub rebalance: crate::placement::Rebalance,
     /// When a job was last run again.
     pub rerun_at: Option<Timestamp>,
     /// Left out in lists of services.

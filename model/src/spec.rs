@@ -35,6 +35,12 @@ pub struct ServiceSpec {
     pub on_partition: Option<OnPartition>,
     /// Silence of a node after which this service's tasks are replaced, in milliseconds; `None`: the cluster's.
     pub down_limit_ms: Option<u64>,
+    /// The services that its tasks run near or apart from, those of `near` first.
+    pub affinities: Vec<crate::placement::Affinity>,
+    /// Whether the leader levels its tasks without being asked.
+    pub auto_rebalance: bool,
+    /// How long a node must be stable before tasks are moved to it. `None`: the default.
+    pub rebalance_after_ms: Option<u64>,
     /// Credentials for the registry of the image, as clients send them (`X-Registry-Auth`). They travel to the nodes of
     /// the service's tasks, are kept on no disk but encrypted in Raft's, and are never shown.
     pub registry_auth: Option<Redacted<String>>,

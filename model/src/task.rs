@@ -190,6 +190,8 @@ pub enum RefusalKind {
     Address,
     /// The node is nearly out of disk.
     Disk,
+    /// A rule of `--near` or `--apart`.
+    Affinity,
 }
 
 impl From<RefusalKind> for &str {
@@ -205,6 +207,7 @@ impl From<RefusalKind> for &str {
             RefusalKind::MaxReplicas => "max-replicas",
             RefusalKind::Address => "address",
             RefusalKind::Disk => "disk",
+            RefusalKind::Affinity => "affinity",
         }
     }
 }
@@ -224,6 +227,7 @@ impl TryFrom<String> for RefusalKind {
             Self::MaxReplicas,
             Self::Address,
             Self::Disk,
+            Self::Affinity,
         ];
         let found = all.into_iter().find(|&kind| <&str>::from(kind) == name);
         found.ok_or_else(|| format!("`{name}` is not a placement rule"))

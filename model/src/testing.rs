@@ -71,6 +71,7 @@ pub fn service(id: ServiceId, spec: ServiceSpec) -> Service {
         vips: Vec::new(),
         ports: Vec::new(),
         pending_delete: false,
+        rebalance: crate::placement::Rebalance::default(),
         rerun_at: None,
         history: History::default(),
         runs: Runs::default(),

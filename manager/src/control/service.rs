@@ -13,6 +13,7 @@ use shoal_model::control::request::{
     CreateService, GetService, ListServices, RemoveService, UpdateService,
 };
 use shoal_model::history::History;
+use shoal_model::placement::Rebalance;
 use shoal_model::reference::Reference;
 use shoal_model::rpc::ErrorCode;
 use shoal_model::schedule::Runs;
@@ -241,6 +242,7 @@ pub(crate) fn creation(
         spec_version: 1,
         update_status: None,
         pending_delete: false,
+        rebalance: Rebalance::default(),
         rerun_at: None,
         history: History::default(),
         runs: Runs { handled_until, log: Vec::new() },

@@ -55,3 +55,35 @@ pub enum TaskStep {
     /// The new task finds no node.
     Wait,
 }
+
+/// What the death of a node would cost.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct NodeLoss {
+    /// The managers that have a vote.
+    pub voters: u64,
+    /// How many of them would still answer.
+    pub voters_left: u64,
+    /// The services that would lose tasks.
+    pub services: Vec<ServicePlan>,
+    /// The volumes whose data is on the node.
+    pub volumes: Vec<LostVolume>,
+}
+
+impl NodeLoss {
+    /// Whether the cluster would still have a leader. Without one, no task is replaced.
+    pub const fn keeps_quorum(&self) -> bool {
+        self.voters_left > self.voters / 2
+    }
+}
+
+/// What would be left of a volume without its holder.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LostVolume {
+    pub name: String,
+    /// The node and the time of the youngest whole copy, among the nodes that answer.
+    pub copy: Option<(String, Timestamp)>,
+    /// The node to which the leader would fail over by itself.
+    pub failover_to: Option<String>,
+    /// When the last backup was finished.
+    pub backup_at: Option<Timestamp>,
+}

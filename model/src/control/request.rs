@@ -1,6 +1,6 @@
 //! The requests of the control API, each with the type of its response.
 
-use super::plan::ServicePlan;
+use super::plan::{NodeLoss, ServicePlan};
 use super::progress::{Deployed, ServiceProgress, StackView};
 use super::response::Response;
 use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, RouteView, ServiceView};
@@ -329,6 +329,18 @@ requests! {
         id: OperationId,
         outcome: Result<MadeBackup, String>,
     } -> ();
+    /// Has the leader level these services. Without any, it levels all whose tasks can be moved.
+    RebalanceServices(Vec<ServiceId>) -> ();
+    /// Predicts the effect of [`RebalanceServices`] on each service whose tasks would move.
+    PlanRebalance(Vec<ServiceId>) -> Vec<ServicePlan>;
+    /// Predicts the effect of draining these nodes on each service that it touches.
+    PlanDrain {
+        nodes: Vec<NodeId>,
+        /// Whether their volumes are moved away first.
+        move_volumes: bool,
+    } -> Vec<ServicePlan>;
+    /// Predicts what the death of this node would cost.
+    PlanNodeLoss(NodeId) -> NodeLoss;
 }
 
 /// The action of a [`SteerService`].

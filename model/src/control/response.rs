@@ -1,6 +1,6 @@
 //! The responses of the control API, and the frames that carry them.
 
-use super::plan::ServicePlan;
+use super::plan::{NodeLoss, ServicePlan};
 use super::progress::{Deployed, ServiceProgress, StackView};
 use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, RouteView, ServiceView};
 use crate::certificate::{Certificate, Issuers};
@@ -63,6 +63,7 @@ pub enum ControlResponse {
     /// Part of a list of routes.
     Routes(Vec<RouteView>),
     BackupCredentials(Box<Credentials>),
+    NodeLoss(Box<NodeLoss>),
 }
 
 /// A value that answers a request.
@@ -176,6 +177,7 @@ response!(Attached(Box<Attachment>));
 response!(NetworkCheck(Vec<NodeNetworkView>));
 response!(Secrets(Vec<Secret>));
 response!(Plans(Vec<ServicePlan>));
+response!(NodeLoss(Box<NodeLoss>));
 response!(Progress(Box<ServiceProgress>));
 response!(Stack(Box<StackView>));
 response!(StackItems(Vec<Item>));

@@ -51,7 +51,7 @@ pub struct Form<T> {
     /// Completes "expected …" in an error.
     pub expected: &'static str,
     pub parse: fn(&str) -> Option<T>,
-    show: fn(&T) -> String,
+    pub(crate) show: fn(&T) -> String,
 }
 
 impl<T: FromStr + ToString> Form<T> {

@@ -1,5 +1,6 @@
 //! Docker's Engine API.
 
+pub mod affinity;
 pub mod container;
 pub mod exec;
 pub mod health;

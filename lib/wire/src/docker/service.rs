@@ -143,6 +143,19 @@ objects! {
         revisions: BTreeMap<String, u64>,
         /// Only with `status=true`.
         crash_looping_tasks: u64,
+        rebalance: RebalanceStatus,
+    }
+
+    /// How far the leader is in moving a service's tasks.
+    pub struct RebalanceStatus {} omitempty {
+        /// A user has asked to level the service, and that has not ended.
+        requested: bool,
+        /// A task is being moved.
+        moving: bool,
+        /// The tasks that were moved since the last request.
+        moved_tasks: u64,
+        /// Why the last move was given up.
+        failure: String,
     }
 
     /// The answer to the creation of a service. `Warnings` is null if there are none.

@@ -2,6 +2,7 @@
 //!
 //! Each setting also has a label, by which Docker's client reaches it: see [`super::labels`].
 
+use super::affinity::{AFFINITIES, Affinity};
 use super::labels::{
     BLOCKS, BLOCKS_OR_NONE, BYTES, COUNT, Direction, Form, LIST, LabelError, MILLISECONDS,
     MILLISECONDS_OR_ZERO, SECONDS, TEXT, Transfer,
@@ -22,6 +23,8 @@ pub const CANARY: &str = "shoalCanary";
 words! {
     /// What a node does with a service's tasks while it has no contact to the managers.
     pub enum OnPartition { Keep = "keep", Stop = "stop" }
+    /// Whether the leader levels a service's tasks without being asked.
+    pub enum Rebalance { Off = "off", Auto = "auto" }
     /// What happens when a run of a job is due before the last one has ended.
     pub enum Overlap { Skip = "skip", Queue = "queue", Replace = "replace" }
 }
@@ -32,6 +35,13 @@ objects! {
         on_partition: Option<OnPartition>,
         /// How long a node may be silent before the service's tasks are replaced. It can only extend the cluster's.
         down_limit_ms: Option<u64>,
+        /// The services that each task runs near.
+        near: Vec<Affinity>,
+        /// The services that the tasks never share a place with. This binds those services too.
+        apart: Vec<Affinity>,
+        rebalance: Rebalance,
+        /// How long a node must be stable before tasks are moved to it.
+        rebalance_after_ms: Option<u64>,
         /// An update that makes no progress for this long has failed; zero: no deadline.
         update_deadline_ms: Option<u64>,
         /// Connections of one client go to one task until the client has been idle for this long.
@@ -118,6 +128,10 @@ impl ServiceSettings {
     pub(crate) fn transfer(&mut self, to: &mut Transfer<'_>) -> Moved {
         to.optional("shoal.on-partition", &mut self.on_partition, Form::plain("stop or keep"))?;
         to.optional("shoal.down-limit", &mut self.down_limit_ms, MILLISECONDS)?;
+        to.plain("shoal.near", &mut self.near, AFFINITIES)?;
+        to.plain("shoal.apart", &mut self.apart, AFFINITIES)?;
+        to.plain("shoal.rebalance", &mut self.rebalance, Form::plain("auto or off"))?;
+        to.optional("shoal.rebalance-after", &mut self.rebalance_after_ms, MILLISECONDS)?;
         to.optional("shoal.update-deadline", &mut self.update_deadline_ms, MILLISECONDS_OR_ZERO)?;
         to.optional("shoal.sticky", &mut self.sticky_seconds, SECONDS)?;
         to.optional("shoal.schedule", &mut self.schedule, TEXT)?;

@@ -16,6 +16,7 @@ pub mod event;
 pub mod image;
 pub mod log;
 pub mod mesh;
+pub mod placement;
 pub mod plan;
 pub mod progress;
 pub mod route;

@@ -6,6 +6,7 @@ use crate::time::rfc3339;
 use shoal_model::ServiceSpec;
 use shoal_model::control::ServiceView;
 use shoal_model::network::ServiceVip;
+use shoal_model::placement::Rebalance;
 use shoal_model::service::UpdateStatus;
 use shoal_model::spec::{FailureAction, UpdateConfig};
 use shoal_wire::docker::labels::HasSettings as _;
@@ -71,6 +72,7 @@ pub(crate) fn write(view: &ServiceView, detail: ServiceDetail) -> wire::Service 
         shoal: wire::ServiceDetails {
             revisions: secrets.map(|used| (used.id.to_string(), used.revision)).collect(),
             crash_looping_tasks: if detail.status { view.crash_looping_tasks } else { 0 },
+            rebalance: rebalance_status(&service.rebalance),
         },
     }
 }
@@ -95,6 +97,15 @@ fn virtual_ips(vip: &ServiceVip) -> impl Iterator<Item = wire::VirtualIp> {
     both.into_iter()
         .flatten()
         .map(|addr| wire::VirtualIp { network_id: vip.network_id.to_string(), addr })
+}
+
+fn rebalance_status(rebalance: &Rebalance) -> wire::RebalanceStatus {
+    wire::RebalanceStatus {
+        requested: rebalance.requested_at.is_some(),
+        moving: rebalance.current.is_some(),
+        moved_tasks: rebalance.moved,
+        failure: rebalance.failure.as_ref().map(|it| it.reason.clone()).unwrap_or_default(),
+    }
 }
 
 fn update_status(status: &UpdateStatus) -> wire::UpdateStatus {

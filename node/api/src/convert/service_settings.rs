@@ -5,10 +5,12 @@ use super::{route, volume};
 use crate::body::Place;
 use crate::error::ApiResult;
 use shoal_model::ServiceSpec;
+use shoal_model::placement::{Affinity, AffinityKind};
 use shoal_model::probe::{Probe, ProbeKind};
 use shoal_model::schedule::Schedule;
 use shoal_model::zone::Zone;
-use shoal_wire::docker::settings::{self as wire, ServiceSettings};
+use shoal_wire::docker::affinity::Affinity as WireAffinity;
+use shoal_wire::docker::settings::{self as wire, Rebalance, ServiceSettings};
 use shoal_wire::go::is_default;
 
 /// Puts the settings into `spec`. A time zone has no rules yet, because they are in a file.
@@ -21,6 +23,10 @@ pub(super) fn read(settings: ServiceSettings, spec: &mut ServiceSpec, at: &Place
     }
     spec.on_partition = settings.on_partition.map(|it| it.mirror());
     spec.down_limit_ms = settings.down_limit_ms;
+    let near = read_affinities(settings.near, AffinityKind::Near);
+    spec.affinities = near.chain(read_affinities(settings.apart, AffinityKind::Apart)).collect();
+    spec.auto_rebalance = settings.rebalance == Rebalance::Auto;
+    spec.rebalance_after_ms = settings.rebalance_after_ms;
     spec.update_deadline_ms = settings.update_deadline_ms;
     spec.endpoint.sticky_s = settings.sticky_seconds;
     spec.task.readiness =
@@ -41,6 +47,10 @@ pub(super) fn write(spec: &ServiceSpec) -> ServiceSettings {
         overlap: schedule.map(|it| it.overlap.mirror()),
         on_partition: spec.on_partition.map(|it| it.mirror()),
         down_limit_ms: spec.down_limit_ms,
+        near: write_affinities(spec, AffinityKind::Near),
+        apart: write_affinities(spec, AffinityKind::Apart),
+        rebalance: if spec.auto_rebalance { Rebalance::Auto } else { Rebalance::Off },
+        rebalance_after_ms: spec.rebalance_after_ms,
         update_deadline_ms: spec.update_deadline_ms,
         sticky_seconds: spec.endpoint.sticky_s,
         readiness: spec.task.readiness.clone().map(write_probe).unwrap_or_default(),
@@ -56,6 +66,21 @@ pub(super) fn write(spec: &ServiceSpec) -> ServiceSettings {
             .map(|(name, it)| (name.clone(), volume::write_policy(it)))
             .collect(),
     }
+}
+
+fn read_affinities(all: Vec<WireAffinity>, kind: AffinityKind) -> impl Iterator<Item = Affinity> {
+    all.into_iter().map(move |WireAffinity { service, by, prefer }| Affinity {
+        kind,
+        service,
+        label: by,
+        is_preference: prefer,
+    })
+}
+
+pub(super) fn write_affinities(spec: &ServiceSpec, kind: AffinityKind) -> Vec<WireAffinity> {
+    let own = spec.affinities.iter().filter(|it| it.kind == kind).cloned();
+    own.map(|it| WireAffinity { service: it.service, by: it.label, prefer: it.is_preference })
+        .collect()
 }
 
 fn read_schedule(settings: &ServiceSettings, at: &Place) -> ApiResult<Option<Schedule>> {

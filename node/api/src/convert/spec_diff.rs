@@ -3,6 +3,7 @@
 use super::service_spec;
 use serde_json::Value;
 use shoal_model::network::NetworkSpec;
+use shoal_model::placement::AffinityKind;
 use shoal_model::{NetworkId, ServiceSpec};
 use shoal_wire::v1::plan::Change;
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,6 +52,13 @@ fn leaves(spec: &ServiceSpec, networks: &[(NetworkId, NetworkSpec)]) -> Leaves {
     for declared in &spec.routes {
         let text = super::route::write(declared).to_string();
         all.insert(format!("Shoal.Routes.{}", declared.key), text.into());
+    }
+    for (field, kind) in [("Shoal.Near", AffinityKind::Near), ("Shoal.Apart", AffinityKind::Apart)]
+    {
+        if let Some(value) = all.get_mut(field) {
+            let own = super::service_settings::write_affinities(spec, kind);
+            *value = Vec::from_iter(own.iter().map(ToString::to_string)).join("; ").into();
+        }
     }
     for variable in &spec.task.container.env {
         let (name, value) = variable.split_once('=').unwrap_or((variable, ""));

@@ -9,6 +9,7 @@ use shoal_engine::info::{Health, VolumeInfo};
 use shoal_engine::{ContainerConfig, ContainerInfo, Event, EventType, HostConfig, LogConfig};
 use shoal_model::cluster::{JoinSecret, Redacted, RootCa};
 use shoal_model::control::{ControlResponse, RouteView, ServiceView, WatchEvent};
+use shoal_model::placement::{FailedMove, Rebalance};
 use shoal_model::probe::ProbeKind;
 use shoal_model::route::{ForwardAuth, RouteOptions, RouteSpec};
 use shoal_model::secret::Revision;
@@ -151,10 +152,18 @@ impl Redact for Service {
             vips: self.vips,
             ports: self.ports,
             pending_delete: self.pending_delete,
+            rebalance: self.rebalance.redacted(),
             rerun_at: self.rerun_at,
             history: Default::default(),
             runs: self.runs,
         }
+    }
+}
+
+impl Redact for Rebalance {
+    fn redacted(self) -> Self {
+        let failure = self.failure.map(|it| FailedMove { reason: hidden(&it.reason), ..it });
+        Self { requested_at: self.requested_at, current: self.current, moved: self.moved, failure }
     }
 }
 
@@ -174,6 +183,9 @@ impl Redact for ServiceSpec {
             has_rollback: self.has_rollback,
             endpoint: self.endpoint,
             on_partition: self.on_partition,
+            affinities: self.affinities,
+            auto_rebalance: self.auto_rebalance,
+            rebalance_after_ms: self.rebalance_after_ms,
             job: self.job,
             schedule: self.schedule,
             routes: self.routes.redacted(),

@@ -21,6 +21,7 @@ mod logs;
 mod networks;
 mod nodes;
 mod observe;
+mod placement;
 mod reach;
 mod recovery;
 mod rollouts;
@@ -63,6 +64,7 @@ pub(crate) fn table() -> Vec<Route> {
         networks::routes,
         nodes::routes,
         observe::routes,
+        placement::routes,
         reach::routes,
         recovery::routes,
         rollouts::routes,

@@ -1,0 +1,71 @@
+//! Levelling services, and what the drain or the death of a node would do to them.
+
+use super::endpoint::{Endpoint, Method};
+use super::plan::{Plan, ServicePlan};
+use crate::define::objects;
+
+pub const REBALANCE: Endpoint<(), (), RebalanceRequest> = Endpoint::new(
+    Method::Post,
+    "/rebalance",
+    "Starts to level services over the nodes. `Shoal.Rebalance` of each service tells how far that is.",
+);
+pub const PLAN_REBALANCE: Endpoint<Plan, (), RebalanceRequest> = Endpoint::new(
+    Method::Post,
+    "/plan/rebalance",
+    "Predicts which tasks a rebalance would move. Nothing is changed.",
+);
+pub const PLAN_DRAIN: Endpoint<Plan, (), DrainRequest> = Endpoint::new(
+    Method::Post,
+    "/plan/drain",
+    "Predicts where the tasks of drained nodes would go. Nothing is changed.",
+);
+pub const WHAT_IF: Endpoint<NodeLoss> = Endpoint::new(
+    Method::Get,
+    "/nodes/{name}/what-if",
+    "Predicts what the death of a node would cost.",
+);
+
+objects! {
+    /// The services to level.
+    pub struct RebalanceRequest {
+        /// Names or ids. Empty: all services whose tasks can be moved.
+        services: Vec<String>,
+    }
+
+    /// The nodes to drain.
+    pub struct DrainRequest {
+        /// Names or ids.
+        nodes: Vec<String>,
+        /// Their volumes are moved to other nodes first.
+        move_volumes: bool,
+    }
+
+    /// What the death of a node would cost.
+    pub struct NodeLoss {
+        node: String,
+        /// The managers that have a vote.
+        managers: u64,
+        /// How many of them would still answer.
+        managers_left: u64,
+        /// Without a quorum no task is replaced, and nothing can be changed.
+        keeps_quorum: bool,
+        /// The services that would lose tasks, sorted by name. One whose `ServingMin` is 0 loses all replicas. One with
+        /// an `Obstacle` does not get them all back.
+        services: Vec<ServicePlan>,
+        /// The volumes whose data is on the node. One with neither a copy nor a backup would be lost.
+        volumes: Vec<LostVolume>,
+    }
+
+    /// What would be left of a volume.
+    pub struct LostVolume {
+        name: String,
+        /// The node with the youngest standby copy.
+        copy_node: Option<String>,
+        /// That copy has everything that was written before this time.
+        copy_as_of: Option<String>,
+        /// The node to which the volume would fail over automatically.
+        failover_node: Option<String>,
+        /// When the last backup was finished.
+        backup_at: Option<String>,
+    }
+}

@@ -1,0 +1,95 @@
+//! Which services run near or apart from each other, and the moves of tasks that level a service.
+//!
+//! None of this is part of a task's spec, so a change of it replaces no task. See docs/reference/placement.md.
+
+use crate::spec::{MountKind, NodeNetwork, OnPartition, PublishMode, RestartCondition};
+use crate::{NodeId, ServiceMode, ServiceSpec, TaskId, Timestamp};
+use serde::{Deserialize, Serialize};
+
+/// Maximum length of [`ServiceSpec::affinities`].
+pub const AFFINITIES_MAX: usize = 16;
+
+/// A demand on where a service's tasks run, given where those of another service do.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Affinity {
+    pub kind: AffinityKind,
+    /// The other service's name. It need not exist. With [`AffinityKind::Apart`] it may be the service itself.
+    pub service: String,
+    /// The node label whose values are the places. `None`: each node is a place.
+    pub label: Option<String>,
+    /// Whether it only ranks the nodes. Otherwise it is a rule, and a task waits rather than break it.
+    pub is_preference: bool,
+}
+
+/// The direction of an [`Affinity`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AffinityKind {
+    /// Each task is in a place that has a task of the other service.
+    Near,
+    /// No place has tasks of both. This binds the other service too.
+    Apart,
+}
+
+/// Written as its flag, such as `--apart db,by=zone,prefer`.
+impl std::fmt::Display for Affinity {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let flag = if self.kind == AffinityKind::Near { "near" } else { "apart" };
+        write!(f, "--{flag} {}", self.service)?;
+        self.label.iter().try_for_each(|label| write!(f, ",by={label}"))?;
+        f.write_str(if self.is_preference { ",prefer" } else { "" })
+    }
+}
+
+/// How far the leader is in moving a service's tasks.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Rebalance {
+    /// When the user asked to level the service. `None` once that has ended.
+    pub requested_at: Option<Timestamp>,
+    /// The move that is under way. It ends when the old task has stopped.
+    pub current: Option<Move>,
+    /// Tasks that were moved since the last request.
+    pub moved: u64,
+    /// The last move, if it was given up.
+    pub failure: Option<FailedMove>,
+}
+
+/// The replacement of a task by one on another node. The old one serves until the new one has proved itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Move {
+    pub old: TaskId,
+    pub new: TaskId,
+    /// The node for the new task.
+    pub to: NodeId,
+}
+
+/// A move whose new task did not come to serve. The old task was not touched.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailedMove {
+    pub at: Timestamp,
+    /// It may quote the error of a task.
+    pub reason: String,
+}
+
+impl ServiceSpec {
+    /// Why its tasks are never moved while they run, as the end of a sentence. `None`: they may be.
+    pub fn why_immovable(&self) -> Option<&'static str> {
+        let task = &self.task;
+        let has_data = task.writes_data()
+            || task.container.mounts.iter().any(|it| matches!(it.kind, MountKind::Volume { .. }));
+        let is_local = task.node_network == Some(NodeNetwork::Host)
+            || !task.local_networks.is_empty()
+            || self.endpoint.ports.iter().any(|port| port.mode == PublishMode::Host);
+        let reasons = [
+            (self.job.is_some(), "it is a job"),
+            (self.mode == ServiceMode::Global, "it is a global service"),
+            (has_data, "its tasks have volumes, or write to their nodes"),
+            (is_local, "its tasks are reached through their own nodes"),
+            (
+                self.effective_on_partition() == OnPartition::Stop,
+                "with `--on-partition stop` a slot never runs twice",
+            ),
+            (task.restart.condition == RestartCondition::None, "its tasks are never restarted"),
+        ];
+        reasons.into_iter().find_map(|(applies, why)| applies.then_some(why))
+    }
+}

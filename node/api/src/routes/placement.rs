@@ -1,0 +1,93 @@
+//! Levelling services, and the plans for the drain and the death of a node.
+
+use super::rollouts::write_plan;
+use crate::cluster::{self, ask};
+use crate::edge::caller::Permission::{ReadSensitive, Write};
+use crate::edge::table::Route;
+use crate::edge::v1::{V1, v1};
+use crate::error::{ApiError, ApiResult};
+use crate::state::Api;
+use crate::time::rfc3339;
+use shoal_model::ServiceId;
+use shoal_model::control::request::{PlanDrain, PlanNodeLoss, PlanRebalance, RebalanceServices};
+use shoal_model::control::{LostVolume, ServicePlan};
+use shoal_wire::v1::placement::{self as wire, DrainRequest, RebalanceRequest};
+use shoal_wire::v1::plan::{self, Plan};
+
+/// Maximum number of names in a request. Each costs a call to the leader.
+const NAMES_MAX: usize = 1_000;
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        v1(&wire::REBALANCE, Write, rebalance),
+        v1(&wire::PLAN_REBALANCE, ReadSensitive, plan_rebalance),
+        v1(&wire::PLAN_DRAIN, ReadSensitive, plan_drain),
+        v1(&wire::WHAT_IF, ReadSensitive, what_if),
+    ]
+}
+
+async fn rebalance(api: Api, call: V1<(), RebalanceRequest>) -> ApiResult<()> {
+    let services = service_ids(&api, &call.body).await?;
+    ask(&api, RebalanceServices(services)).await
+}
+
+async fn plan_rebalance(api: Api, call: V1<(), RebalanceRequest>) -> ApiResult<Plan> {
+    let services = service_ids(&api, &call.body).await?;
+    let plans = ask(&api, PlanRebalance(services)).await?;
+    Ok(Plan { services: write_plans(plans), warnings: Vec::new() })
+}
+
+async fn plan_drain(api: Api, call: V1<(), DrainRequest>) -> ApiResult<Plan> {
+    let mut nodes = Vec::new();
+    for name in bounded("Nodes", &call.body.nodes)? {
+        nodes.push(cluster::node(&api, name).await?.node.id);
+    }
+    if nodes.is_empty() {
+        return Err(ApiError::field("Nodes", "name at least one node"));
+    }
+    let plans = ask(&api, PlanDrain { nodes, move_volumes: call.body.move_volumes }).await?;
+    Ok(Plan { services: write_plans(plans), warnings: Vec::new() })
+}
+
+async fn what_if(api: Api, call: V1) -> ApiResult<wire::NodeLoss> {
+    let node = cluster::node(&api, &call.name).await?.node;
+    let loss = ask(&api, PlanNodeLoss(node.id)).await?;
+    let volume = |volume: LostVolume| {
+        let (copy_node, as_of) = volume.copy.unzip();
+        wire::LostVolume {
+            name: volume.name,
+            copy_node,
+            copy_as_of: as_of.map(rfc3339),
+            failover_node: volume.failover_to,
+            backup_at: volume.backup_at.map(rfc3339),
+        }
+    };
+    Ok(wire::NodeLoss {
+        node: node.display_name(),
+        managers: loss.voters,
+        managers_left: loss.voters_left,
+        keeps_quorum: loss.keeps_quorum(),
+        services: write_plans(loss.services),
+        volumes: loss.volumes.into_iter().map(volume).collect(),
+    })
+}
+
+async fn service_ids(api: &Api, request: &RebalanceRequest) -> ApiResult<Vec<ServiceId>> {
+    let mut ids = Vec::new();
+    for name in bounded("Services", &request.services)? {
+        ids.push(cluster::service(api, name).await?.service.id);
+    }
+    Ok(ids)
+}
+
+fn bounded<'a>(field: &str, names: &'a [String]) -> ApiResult<&'a [String]> {
+    let refusal = || ApiError::field(field, format!("name at most {NAMES_MAX}"));
+    (names.len() <= NAMES_MAX).then_some(names).ok_or_else(refusal)
+}
+
+/// No spec changes in these plans, so they need no names of networks.
+fn write_plans(plans: Vec<ServicePlan>) -> Vec<plan::ServicePlan> {
+    let mut all: Vec<_> = plans.into_iter().map(|plan| write_plan(plan, &[])).collect();
+    all.sort_by(|one, other| one.name.cmp(&other.name));
+    all
+}
