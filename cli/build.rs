@@ -1,12 +1,38 @@
-//! Makes optimised builds smaller. A profile can't hold linker flags.
+//! Embeds the dashboard, and makes optimised builds smaller. A profile can't hold linker flags.
 
-fn main() {
+use std::path::{Path, PathBuf};
+use std::{env, fs, io};
+
+fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed=build.rs");
-    let is = |name, value| std::env::var(name).is_ok_and(|found| found == value);
+    let is = |name, value| env::var(name).is_ok_and(|found| found == value);
     // Only this target links with lld by default, and GNU ld lacks the option.
     if is("PROFILE", "release") && is("TARGET", "x86_64-unknown-linux-gnu") {
         println!("cargo::rustc-link-arg-bins=-Wl,--icf=all");
         // A static program registers its unwind tables itself, so backtraces work without their index.
         println!("cargo::rustc-link-arg-bins=-Wl,--no-eh-frame-hdr");
     }
+    let out = PathBuf::from(env::var_os("OUT_DIR").unwrap_or_default());
+    fs::write(out.join("page_files.rs"), format!("&[{}]", page_files()?.concat()))
+}
+
+/// A pair of name and content, in Rust, for each file that `cargo xtask web` has built. There may be none. They are
+/// embedded in this crate because no other depends on it, so a new page costs little more than linking.
+fn page_files() -> io::Result<Vec<String>> {
+    let dist = Path::new("../web/dist");
+    if !dist.is_dir() {
+        // Cargo takes a missing path for one that has changed, and would build this crate each time.
+        println!("cargo::rerun-if-changed=../web");
+        return Ok(Vec::new());
+    }
+    println!("cargo::rerun-if-changed=../web/dist");
+    let mut files = Vec::new();
+    for entry in fs::read_dir(dist.canonicalize()?)? {
+        let entry = entry?;
+        if let Some(name) = entry.file_name().to_str().and_then(|it| it.strip_suffix(".gz")) {
+            files.push(format!("({name:?}, include_bytes!({:?})),", entry.path()));
+        }
+    }
+    files.sort();
+    Ok(files)
 }

@@ -5,11 +5,13 @@ mod daemon;
 #[cfg(test)]
 mod reference;
 
-use shoal_client::Server;
+use shoal_client::{PageFiles, Server};
 use shoal_daemon::Program;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
+
+static PAGE: PageFiles = include!(concat!(env!("OUT_DIR"), "/page_files.rs"));
 
 fn main() -> ExitCode {
     match shim_bundle(std::env::args_os()) {
@@ -19,6 +21,7 @@ fn main() -> ExitCode {
                 |command| daemon::with_flags(command, Program::Shoal),
                 serve,
                 daemon::setup,
+                PAGE,
             )
         }),
     }

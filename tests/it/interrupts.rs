@@ -144,7 +144,7 @@ impl Drop for Kept<'_> {
 }
 
 #[test]
-fn root_kept_demo_ends_with_three_commands_that_work() {
+fn root_kept_demo_ends_with_commands_that_work() {
     use std::process::Command;
     with_hosts(1, 0, &[], async |test| {
         let dir = test.dir().join("kept demo");
@@ -157,7 +157,17 @@ fn root_kept_demo_ends_with_three_commands_that_work() {
         let shown = output_of(
             Command::new(shoal_program()).args(["playground", "demo", "--keep", "--dir"]).arg(&dir),
         );
-        let commands = shown.split_once("Try next:").unwrap().1.trim().lines();
+        let (_, commands) = shown.split_once("Try next:").unwrap();
+        let (commands, ui) = commands.split_once("Watch it in your browser:").unwrap();
+        let mut server = Command::new("sh");
+        server.args(["-c", &format!("exec {}", ui.trim())]).stdout(std::process::Stdio::piped());
+        let (mut server, mut link) = (server.spawn().unwrap(), String::new());
+        let mut printed = std::io::BufReader::new(server.stdout.take().unwrap());
+        std::io::BufRead::read_line(&mut printed, &mut link).unwrap();
+        server.kill().unwrap();
+        server.wait().unwrap();
+        assert!(link.starts_with("http://127.0.0.1:"), "{ui}: {link}");
+        let commands = commands.trim().lines();
         let outputs: Vec<_> =
             commands.map(|line| output_of(Command::new("sh").args(["-c", line]))).collect();
         let [nodes, _, page] = &outputs[..] else { panic!("{shown}") };

@@ -88,6 +88,7 @@ mod terminals;
 mod trouble;
 mod tunnels;
 mod tutorial;
+mod ui_server;
 mod update_faults;
 mod updates;
 mod upgrade;

@@ -16,6 +16,7 @@ const KEY_SUFFIX: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
 const FINAL: u8 = 0x80;
 const MASKED: u8 = 0x80;
+const TEXT: u8 = 1;
 const BINARY: u8 = 2;
 const CLOSE: u8 = 8;
 const PING: u8 = 9;
@@ -57,6 +58,13 @@ impl WebSocket {
     pub fn send(&mut self, data: &[u8]) {
         if !self.closed {
             self.queue(BINARY, data);
+        }
+    }
+
+    /// Queues a message that the client can tell from the data.
+    pub fn send_text(&mut self, text: &str) {
+        if !self.closed {
+            self.queue(TEXT, text.as_bytes());
         }
     }
 

@@ -2,6 +2,7 @@
 
 use crate::args::GlobalFlags;
 use crate::connection::dial::Dialer;
+use crate::connection::pool::{self, Pool};
 use crate::connection::{self, config};
 use crate::error::{CliError, Result};
 use base64::Engine as _;
@@ -20,6 +21,7 @@ use serde_json::Value;
 use shoal_model::error::{chain, printable};
 pub(crate) use shoal_wire::docker::system::AuthConfig;
 use shoal_wire::docker::value::ErrorResponse;
+use shoal_wire::v1::limit::Limit;
 use shoal_wire::v1::{self, ERROR_CODE_HEADER, Endpoint, ErrorCode};
 use std::io;
 use std::marker::PhantomData;
@@ -37,7 +39,7 @@ const TASK_MESSAGE_CHARS_MAX: usize = 2_000;
 /// A body in pieces, as they arrive.
 pub(crate) type Chunks = BoxStream<'static, io::Result<Bytes>>;
 
-/// The address of one daemon. Each request has a connection of its own.
+/// The address of one daemon. Each request has a connection of its own, unless the client is limited.
 #[derive(Clone)]
 pub(crate) struct Client {
     pub(crate) dialer: Arc<Dialer>,
@@ -47,6 +49,7 @@ pub(crate) struct Client {
     is_trusted: bool,
     /// Requests go on to the node of this task.
     task: Option<String>,
+    pool: Option<Arc<Pool>>,
 }
 
 impl Client {
@@ -60,6 +63,7 @@ impl Client {
             debug: flags.debug || flags.log_level.as_deref() == Some("debug"),
             is_trusted: true,
             task: None,
+            pool: None,
         })
     }
 
@@ -72,7 +76,13 @@ impl Client {
             debug: false,
             is_trusted: false,
             task: None,
+            pool: None,
         }
+    }
+
+    /// A client that asks on behalf of a web page: the daemon enforces `limit`, and connections are reused.
+    pub(crate) fn limited(self, limit: Limit) -> Self {
+        Self { pool: Some(Arc::new(Pool::new(Arc::clone(&self.dialer), limit))), ..self }
     }
 
     /// A client for the execs and files of a task, through this client's manager.
@@ -138,7 +148,8 @@ impl Client {
         self.call(method, format!("/v{}/{}", self.api_version, path.join("/")))
     }
 
-    fn call(&self, method: Method, path: String) -> Call {
+    /// A request for `path` as it is, which may have a query.
+    pub(crate) fn call(&self, method: Method, path: String) -> Call {
         Call {
             client: self.clone(),
             head: Request::builder().method(method).header(header::HOST, "shoal"),
@@ -226,6 +237,10 @@ impl Call {
         Self { head: self.head.header(header::CONTENT_TYPE, "application/json"), body, ..self }
     }
 
+    pub(crate) fn raw_body(self, body: pool::Body) -> Self {
+        Self { body: Ok(body), ..self }
+    }
+
     pub(crate) fn archive(self, chunks: Chunks) -> Self {
         let body = Ok(StreamBody::new(chunks.map_ok(Frame::data)).boxed_unsync());
         Self { head: self.head.header(header::CONTENT_TYPE, "application/x-tar"), body, ..self }
@@ -300,37 +315,38 @@ impl Call {
     /// The response, unless it is an error. "Not modified" is not an error: the object was already in the wanted state.
     fn response(self) -> BoxFuture<'static, Result<Response<Incoming>>> {
         Box::pin(async move {
+            let client = self.client.clone();
+            let response = self.exchange().await?;
+            if response.status() >= StatusCode::BAD_REQUEST {
+                return Err(refused(&client, response).await);
+            }
+            Ok(response)
+        })
+    }
+
+    /// The response, whatever its status.
+    pub(crate) fn exchange(self) -> BoxFuture<'static, Result<Response<Incoming>>> {
+        Box::pin(async move {
             let request = self.head.uri(self.target?).body(self.body?).map_err(unencodable)?;
             if self.client.debug {
                 eprintln!("{} {} at {}", request.method(), request.uri(), self.client.dialer.host);
             }
-            let stream = match &self.client.task {
-                Some(task) => {
+            let stream = match (&self.client.task, &self.client.pool) {
+                (Some(task), _) => {
                     connection::tunnel::through(Box::new(self.client.tunnel(task, None).await?))
                 }
-                None => self.client.dialer.connect().await?,
+                (None, Some(pool)) => return pool.send(request).await,
+                (None, None) => self.client.dialer.connect().await?,
             };
-            let (mut sender, connection) =
-                hyper::client::conn::http1::handshake(TokioIo::new(stream))
-                    .await
-                    .map_err(protocol)?;
-            // Ends with the response or with the peer; its error reaches the request that is under way.
-            shoal_spawn::spawn(connection.with_upgrades());
+            let mut sender = pool::handshake(stream).await.map_err(protocol)?;
             // No deadline: `stop -t -1` or a large `cp` is answered when it is done.
-            let response =
-                sender.send_request(request).await.map_err(
-                    |err| match std::error::Error::source(&err) {
-                        // Our own files could not be read.
-                        Some(cause) if err.is_user() => CliError::Refused(chain(cause)),
-                        _ => protocol(err),
-                    },
-                )?;
-            match response.status() {
-                status if status >= StatusCode::BAD_REQUEST => {
-                    Err(refused(&self.client, response).await)
+            sender.send_request(request).await.map_err(|err| {
+                match std::error::Error::source(&err) {
+                    // Our own files could not be read.
+                    Some(cause) if err.is_user() => CliError::Refused(chain(cause)),
+                    _ => protocol(err),
                 }
-                _ => Ok(response),
-            }
+            })
         })
     }
 }

@@ -4,7 +4,7 @@ use clap::Command;
 
 /// Headings, and the commands below each. A command that is not named here is listed under [`OTHERS`].
 const GROUPS: [(&str, &str); 5] = [
-    ("Applications in a cluster", "stack service route cert secret config"),
+    ("Applications in a cluster", "stack service route cert secret config ui"),
     (
         "The cluster and its machines",
         "machine install uninstall init join join-token leave node swarm net doctor daemon playground",

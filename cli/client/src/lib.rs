@@ -24,9 +24,11 @@ mod render;
 mod repository;
 mod spec;
 mod terminal;
+mod ui;
 
 pub use doctor::{DaemonSetup, ReadSetup};
 pub use error::usage;
+pub use ui::PageFiles;
 
 use args::daemon::{NetdArgs, ShimArgs};
 use args::playground::PlaygroundCommand;
@@ -63,13 +65,14 @@ pub fn grammar(daemon_flags: fn(clap::Command) -> clap::Command) -> clap::Comman
 }
 
 /// Parses this process's command line and runs it. `daemon_flags` completes the command `daemon`, and `serve` is
-/// called before any thread exists. `read_setup` is for `doctor` and `uninstall`.
+/// called before any thread exists. `read_setup` is for `doctor` and `uninstall`, and `page` for `ui`.
 // Not inlined, so that its stack is not part of every shim.
 #[inline(never)]
 pub fn main(
     daemon_flags: fn(clap::Command) -> clap::Command,
     serve: fn(Server) -> ExitCode,
     read_setup: ReadSetup,
+    page: PageFiles,
 ) -> ExitCode {
     let grammar = || grammar(daemon_flags);
     let cli = match invocation::parse(&grammar) {
@@ -101,12 +104,12 @@ pub fn main(
         }
         Command::Install(args) => install::install(&args, grammar())
             .map_or_else(|err| err.report(), |()| ExitCode::SUCCESS),
-        _ => client_main(cli, read_setup),
+        _ => client_main(cli, read_setup, page),
     }
 }
 
 /// One thread is enough to wait for one answer, and starts quicker than many.
-fn client_main(cli: Cli, read_setup: ReadSetup) -> ExitCode {
+fn client_main(cli: Cli, read_setup: ReadSetup, page: PageFiles) -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(err) => {
@@ -121,6 +124,7 @@ fn client_main(cli: Cli, read_setup: ReadSetup) -> ExitCode {
         }
         Command::Doctor(args) => runtime.block_on(doctor::run(&cli.flags, args, read_setup)),
         Command::Uninstall(args) => runtime.block_on(install::uninstall(&args, &read_setup(None))),
+        Command::Ui(args) => runtime.block_on(ui::run(&cli.flags, args, page)),
         _ => runtime.block_on(commands::dispatch(cli)),
     };
     // An abandoned read of standard input must not keep the process alive.

@@ -167,6 +167,10 @@ impl Context<'_> {
         let pull = fields.with("pull_policy", |node| pull(node, build.is_some()));
         let pull = if named.is_none() { Some(Pull::Build) } else { pull };
         let files = self.with_data.then_some(files);
+        if let Some(build) = build.filter(|it| it.is_standalone()) {
+            build.disregard("nothing is built here");
+        }
+        let build = build.filter(|it| !it.is_standalone());
         let build =
             build.and_then(|it| it.reported(build::build(it, &image, &self.secrets, files)));
         let dependencies = fields.entries("depends_on").into_iter();
@@ -276,7 +280,7 @@ impl Context<'_> {
             if !used.contains(key) && (others.contains(key) || spec.is_none()) {
                 continue;
             }
-            if let Some(spec) = spec.as_mut().filter(|_| self.with_data) {
+            if let Some(spec) = spec.as_mut().filter(|_| self.with_data && !declared.keeps_data()) {
                 let data = self.data(kind, declared);
                 if data.is_err() && !used.contains(key) && !self.project.files.is_spent() {
                     node.disregard(

@@ -26,6 +26,7 @@ mod report;
 mod routes;
 mod short;
 mod stack;
+mod standalone;
 #[cfg(test)]
 mod tests;
 mod variables;
@@ -39,6 +40,7 @@ pub use node::FILE_BYTES_MAX;
 pub use stack::{
     Build, Condition, Dependency, LABEL_IMAGE, LABEL_STACK, Network, Pull, Secret, Service, Stack,
 };
+pub use standalone::standalone;
 
 use std::path::Path;
 

@@ -217,12 +217,24 @@ impl<'a> Declared<'a> {
         fields.done();
         spec.labels_to_settings().map_err(|err| node.error(err))?;
         sources.iter().flatten().try_for_each(|source| source.text().map(drop))?;
-        if sources.iter().flatten().count() != 1 {
+        // The file that is kept with a version has lost the `content` of its secrets.
+        let count = sources.iter().flatten().count();
+        if count > 1 || (count == 0 && !node.is_standalone()) {
             return Err(
                 node.error("expected one of `file`, `environment`, `content` and `external`")
             );
         }
         Ok(Self { name, node, spec: Some(spec) })
+    }
+
+    /// Whether the data is out of reach, so that the cluster has to keep what it has. Warns of a source that is not read.
+    pub(crate) fn keeps_data(&self) -> bool {
+        let keeps = self.node.is_standalone() && self.node.get("content").is_none();
+        let source = self.node.get("file").or(self.node.get("environment"));
+        if let Some(source) = source.filter(|_| keeps) {
+            source.warn(format!("it is not read here, so `{}` keeps its data", self.name));
+        }
+        keeps
     }
 
     pub(crate) fn data(&self, files: &Files<'_>) -> Result<Vec<u8>> {

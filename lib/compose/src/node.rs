@@ -26,7 +26,7 @@ pub(crate) type Entries = BTreeMap<String, Node>;
 pub(crate) struct Source {
     /// The file's name, as messages show it.
     pub(crate) name: String,
-    /// The absolute directory that relative paths start from.
+    /// The absolute directory that relative paths start from. Empty for a text that belongs to no folder.
     pub(crate) dir: PathBuf,
     pub(crate) variables: Rc<Variables>,
     /// Whether the variables in the file have been replaced by their values.
@@ -241,6 +241,11 @@ impl Node {
         own + self.children().into_iter().map(Self::bytes).sum::<usize>()
     }
 
+    /// Whether its text belongs to no folder, so that no other file can be read.
+    pub(crate) fn is_standalone(&self) -> bool {
+        self.source.dir.as_os_str().is_empty()
+    }
+
     /// The absolute path that `text` means in this node's file.
     pub(crate) fn path_of(&self, text: &str) -> Result<PathBuf> {
         let path = match text.strip_prefix("~/").or((text == "~").then_some("")) {
@@ -251,6 +256,9 @@ impl Node {
                 joined(home.as_ref(), rest.as_ref())
             }
         };
+        if path.is_relative() && self.is_standalone() {
+            return Err(self.error(format!("`{text}` is relative: write the whole path")));
+        }
         if path.as_os_str().len() > PATH_BYTES_MAX {
             return Err(self.error("the path is too long"));
         }

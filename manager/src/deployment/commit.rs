@@ -300,7 +300,7 @@ fn try_secret(
     let (kind, name) = (secret.spec.kind, secret.spec.name.clone());
     let revision = |state: &State| state.secret_by_name(kind, &name).map(|it| it.newest.number);
     let (before, actions) = (revision(&copy.state), steps.secret(&copy.state, secret)?);
-    if secret.data == SecretData::Unknown {
+    if secret.data == SecretData::Unknown && steps.is_rollback {
         outcome.warnings.push(format!(
             "{kind} `{name}` can't be restored, because the cluster no longer has that data: it keeps its present data"
         ));

@@ -69,6 +69,11 @@ impl<'a> Steps<'a> {
                 let (id, spec) = (SecretId::from_bits(self.ids.bits()), Box::new(spec.clone()));
                 return secret::creation(state, &CreateSecret { id, spec, data: data.clone() });
             }
+            (None, SecretData::Unknown) if !self.is_rollback => {
+                return Err(Failure::precondition(format!(
+                    "{kind} `{name}` does not exist, so it has no data to keep: give it `content`, or use `shoal stack deploy`"
+                )));
+            }
             (None, SecretData::Written { .. } | SecretData::Unknown) => {
                 return Err(Failure::precondition(format!(
                     "{kind} `{name}` was removed, and its data can't be restored: deploy the files instead"

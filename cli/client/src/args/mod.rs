@@ -24,6 +24,7 @@ pub(crate) mod secret;
 pub(crate) mod service;
 pub(crate) mod stack;
 pub(crate) mod system;
+pub(crate) mod ui;
 pub(crate) mod volume;
 
 pub(crate) use output::{FormatArgs, ListArgs, PruneArgs};
@@ -136,6 +137,8 @@ pub(crate) enum Command {
     Info(FormatArgs),
     /// Check this machine and its cluster, and say how to fix each problem
     Doctor(system::DoctorArgs),
+    /// Open the dashboard in the browser
+    Ui(ui::UiArgs),
     /// Print a completion script for a shell
     Completion {
         /// Shell to generate the script for

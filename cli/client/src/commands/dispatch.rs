@@ -86,6 +86,7 @@ async fn on_daemon(client: &Client, command: Command) -> Result<()> {
         | Command::Machine(_)
         | Command::Install(_)
         | Command::Uninstall(_)
+        | Command::Ui(_)
         | Command::Daemon(_)
         | Command::Playground(_)
         | Command::Shim(_)

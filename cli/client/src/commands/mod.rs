@@ -36,7 +36,7 @@ pub(crate) mod run;
 mod secret;
 pub(crate) mod service;
 mod spread;
-mod stack;
+pub(crate) mod stack;
 mod stats;
 pub(crate) mod swarm;
 pub(crate) mod system;

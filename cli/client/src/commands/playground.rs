@@ -33,7 +33,7 @@ pub(crate) async fn dispatch(command: PlaygroundCommand) -> Result<()> {
                 error => failed(&error),
             })?;
             print("\nEvery step passed. ")?;
-            print(&next_steps(&place.dir, keep))
+            print(&next_steps(&place.dir, keep)?)
         }
         PlaygroundCommand::Up { place, managers, workers, no_cluster } => {
             check_machine().map_err(|error| failed(&error))?;
@@ -44,7 +44,7 @@ pub(crate) async fn dispatch(command: PlaygroundCommand) -> Result<()> {
                 let line = |host: &Host| format!("{} {}\n", host.name, host.address);
                 return print(&state.hosts.iter().map(line).collect::<String>());
             }
-            print(&next_steps(&place.dir, true))
+            print(&next_steps(&place.dir, true)?)
         }
         PlaygroundCommand::Exec { place, name, command } => exec(&place.dir, &name, &command).await,
         PlaygroundCommand::Kill { place, name } => {
@@ -115,8 +115,8 @@ async fn up(
     Ok(())
 }
 
-/// Three commands to try. They name this program as it was called: after `cargo run` it is not on the `PATH`.
-fn next_steps(dir: &Path, is_up: bool) -> String {
+/// Commands to try. They name this program as it was called: after `cargo run` it is not on the `PATH`.
+fn next_steps(dir: &Path, is_up: bool) -> Result<String> {
     let quoted = |word: &str| shlex::try_quote(word).unwrap_or_default().into_owned();
     let program = quoted(&std::env::args_os().next().unwrap_or_default().to_string_lossy());
     let place = match dir == Path::new(DIR_DEFAULT) {
@@ -129,11 +129,18 @@ fn next_steps(dir: &Path, is_up: bool) -> String {
         true => ("The cluster is running", format!("{exec} manager1 shoal node ls")),
         false => ("The hosts are gone (--keep keeps them); `up` starts new ones", command("up")),
     };
-    format!(
+    let mut text = format!(
         "{state}.\n`{down}` removes everything. Try next:\n\n  {first}\n  \
          {exec} manager1 shoal svc create --name web --replicas 6 --publish 8080:8080 {DEMO_IMAGE}\n  \
          {exec} manager1 curl -s http://127.0.0.1:8080/\n"
-    )
+    );
+    if is_up {
+        let state = State::load(dir).map_err(|error| failed(&error))?;
+        let socket = state.host("manager1").map_err(|error| failed(&error))?.socket();
+        let host = quoted(&format!("unix://{}", socket.display()));
+        text += &format!("\nWatch it in your browser:\n\n  {program} --host {host} ui\n");
+    }
+    Ok(text)
 }
 
 /// Runs a command on a host; `shoal` there is this program, talking to that host's daemon.

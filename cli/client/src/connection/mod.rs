@@ -4,6 +4,7 @@ pub(crate) mod config;
 pub(crate) mod context;
 pub(crate) mod destination;
 pub(crate) mod dial;
+pub(crate) mod pool;
 pub(crate) mod tls;
 pub(crate) mod tunnel;
 

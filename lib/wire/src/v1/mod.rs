@@ -14,6 +14,7 @@ mod endpoint;
 mod error;
 pub mod event;
 pub mod image;
+pub mod limit;
 pub mod log;
 pub mod mesh;
 pub mod placement;

@@ -121,7 +121,7 @@ objects! {
     pub struct StackSecret {
         name: String,
         place: String,
-        /// Null for an external one.
+        /// Null for an external one. Without `Data`, it must exist, and keeps the data that it has.
         #[schemars(with = "Option<DockerObject>")]
         spec: Option<SecretSpec>,
     }

@@ -1,8 +1,9 @@
 //! Who is on the other end of a connection, and what that party may do.
 
 use crate::error::{ApiError, ApiResult};
-use http::StatusCode;
+use http::{HeaderValue, StatusCode};
 use shoal_model::TaskId;
+use shoal_wire::v1::limit::{LIMIT_HEADER, Limit};
 use std::sync::Arc;
 
 /// What a route needs, and what a caller has. Each permission includes those before it.
@@ -35,11 +36,25 @@ pub(crate) struct Caller {
     pub(crate) permission: Permission,
     /// Set for a manager's tunnel, which may reach only the execs and files of this task.
     pub(crate) task: Option<TaskId>,
+    /// What the caller has given up for the present request.
+    pub(crate) limit: Option<Limit>,
 }
 
 impl Caller {
     pub(crate) fn new(name: &str, permission: Permission) -> Self {
-        Self { name: name.into(), permission, task: None }
+        Self { name: name.into(), permission, task: None, limit: None }
+    }
+
+    /// Applies the value of [`LIMIT_HEADER`]. It can only take rights away.
+    pub(crate) fn give_up(&mut self, word: &HeaderValue) -> ApiResult<()> {
+        let limit = String::from_utf8_lossy(word.as_bytes()).parse();
+        let limit: Limit = limit.map_err(|err| ApiError::field(LIMIT_HEADER, err))?;
+        let most = match limit {
+            Limit::NoSecrets => Permission::Write,
+            Limit::ReadOnly => Permission::ReadSensitive,
+        };
+        (self.permission, self.limit) = (self.permission.min(most), Some(limit));
+        Ok(())
     }
 
     /// Whether answers to this caller must be redacted.
@@ -52,11 +67,24 @@ impl Caller {
         if self.permission >= needed {
             return Ok(());
         }
-        let message = format!(
-            "permission denied: `{what}` needs the permission `{}`, and this is the read-only \
-             socket: use the daemon's main socket",
-            needed.as_str()
-        );
+        let why = if self.is_reader() {
+            "this is the read-only socket: use the daemon's main socket"
+        } else {
+            "this session is read-only: start it without `--read-only`"
+        };
+        let needed = needed.as_str();
+        let message =
+            format!("permission denied: `{what}` needs the permission `{needed}`, and {why}");
+        Err(ApiError::new(StatusCode::FORBIDDEN, message))
+    }
+
+    /// Refuses the route `what`, which hands out secrets, if the caller has given those up.
+    pub(crate) fn require_secrets(&self, what: &str) -> ApiResult<()> {
+        if self.limit.is_none() {
+            return Ok(());
+        }
+        let message =
+            format!("permission denied: `{what}` hands out secrets: use the command line");
         Err(ApiError::new(StatusCode::FORBIDDEN, message))
     }
 }

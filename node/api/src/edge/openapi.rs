@@ -42,7 +42,8 @@ pub(crate) fn permissions(routes: &[Route]) -> String {
     routes.sort_by_key(|route| &route.path);
     let row = |route: &&Route| {
         let method = route.method.as_ref().map_or("*", |method| method.as_str());
-        format!("| `{method} {}` | {} |\n", route.path, route.permission.as_str())
+        let mark = if route.is_secret { " (secret)" } else { "" };
+        format!("| `{method} {}` | {}{mark} |\n", route.path, route.permission.as_str())
     };
     routes.iter().map(row).collect()
 }

@@ -15,6 +15,7 @@ use http::Method;
 use schemars::{Schema, SchemaGenerator};
 use shoal_buildkit::grpc::Connection;
 use shoal_wire::v1::Operation;
+use shoal_wire::v1::limit::LIMIT_HEADER;
 use std::sync::Arc;
 
 type Answer = dyn Fn(Request, Api) -> BoxFuture<'static, Response> + Send + Sync;
@@ -28,9 +29,17 @@ pub(crate) struct Route {
     /// Without the version prefix, in axum's syntax.
     pub(super) path: String,
     pub(super) permission: Permission,
+    pub(super) is_secret: bool,
     /// Set for the routes of `/shoal/v1`.
     pub(super) description: Option<Description>,
     target: Target,
+}
+
+impl Route {
+    /// Marks a route whose answer can hold a token, a key or a mounted secret. A caller with a limit is refused it.
+    pub(crate) fn secret(self) -> Self {
+        Self { is_secret: true, ..self }
+    }
 }
 
 #[derive(Clone)]
@@ -58,7 +67,7 @@ pub(crate) fn on<T>(
     let answer: Arc<Answer> =
         Arc::new(move |request, api| Box::pin(handler.clone().call(request, api)));
     let target = Target::Http(answer);
-    Route { method, path: path.to_owned(), permission, description: None, target }
+    Route { method, path: path.to_owned(), permission, is_secret: false, description: None, target }
 }
 
 /// Also answers `HEAD`, unless that has a row of its own.
@@ -81,7 +90,7 @@ pub(crate) fn delete<T>(
 /// The row for all gRPC calls on a connection that speaks HTTP/2 from its first byte.
 pub(crate) fn grpc(permission: Permission, serve: ServeGrpc) -> Route {
     let (path, target) = ("gRPC".to_owned(), Target::Grpc(serve));
-    Route { method: None, path, permission, description: None, target }
+    Route { method: None, path, permission, is_secret: false, description: None, target }
 }
 
 /// All routes, ready to serve.
@@ -94,7 +103,7 @@ pub(crate) struct Table {
 impl Table {
     pub(crate) fn new(routes: Vec<Route>) -> Self {
         let (mut router, mut grpc) = (Router::new(), None);
-        for Route { method, path, permission, target, .. } in routes {
+        for Route { method, path, permission, is_secret, target, .. } in routes {
             let answer = match target {
                 Target::Http(answer) => answer,
                 Target::Grpc(serve) => {
@@ -102,7 +111,8 @@ impl Table {
                     continue;
                 }
             };
-            let checked = move |request: Request| check(permission, Arc::clone(&answer), request);
+            let checked =
+                move |request: Request| check(permission, is_secret, Arc::clone(&answer), request);
             let methods = match method.and_then(|method| MethodFilter::try_from(method).ok()) {
                 Some(filter) => routing::on(filter, checked),
                 None => routing::any(checked),
@@ -113,11 +123,22 @@ impl Table {
     }
 
     /// Answers a request of the caller in `api`.
-    pub(crate) fn answer(&self, api: Api, mut request: Request) -> BoxFuture<'static, Response> {
+    pub(crate) fn answer(
+        &self,
+        mut api: Api,
+        mut request: Request,
+    ) -> BoxFuture<'static, Response> {
+        let limit = request.headers().get(LIMIT_HEADER).cloned();
+        if let Some(Err(err)) = limit.as_ref().map(|word| api.caller.give_up(word)) {
+            return Box::pin(std::future::ready(err.into_response()));
+        }
         request.extensions_mut().insert(api);
         let answering = tower_service::Service::call(&mut self.router.clone(), request);
         Box::pin(async move {
-            let Ok(response) = answering.await;
+            let Ok(mut response) = answering.await;
+            if let Some(word) = limit {
+                response.headers_mut().insert(LIMIT_HEADER, word);
+            }
             response
         })
     }
@@ -134,10 +155,19 @@ impl Table {
     }
 }
 
-async fn check(needed: Permission, answer: Arc<Answer>, mut request: Request) -> ApiResult {
+async fn check(
+    needed: Permission,
+    is_secret: bool,
+    answer: Arc<Answer>,
+    mut request: Request,
+) -> ApiResult {
     let api = request.extensions_mut().remove::<Api>();
     let api = api.ok_or_else(|| ApiError::internal("the request has no caller"))?;
-    api.caller.require(needed, &format!("{} {}", request.method(), request.uri().path()))?;
+    let what = format!("{} {}", request.method(), request.uri().path());
+    api.caller.require(needed, &what)?;
+    if is_secret {
+        api.caller.require_secrets(&what)?;
+    }
     Ok(answer(request, api).await)
 }
 

@@ -22,10 +22,10 @@ const PATH_STAT: HeaderName = HeaderName::from_static("x-docker-container-path-s
 pub(super) fn routes() -> Vec<Route> {
     vec![
         on(Some(http::Method::HEAD), "/containers/{id}/archive", ReadSensitive, archive_stat),
-        get("/containers/{id}/archive", ReadSensitive, archive_get),
+        get("/containers/{id}/archive", ReadSensitive, archive_get).secret(),
         on(Some(http::Method::PUT), "/containers/{id}/archive", Write, archive_put),
         get("/containers/{id}/changes", ReadSensitive, changes),
-        get("/containers/{id}/export", ReadSensitive, export),
+        get("/containers/{id}/export", ReadSensitive, export).secret(),
     ]
 }
 

@@ -24,7 +24,7 @@ pub(super) fn routes() -> Vec<Route> {
         v1(&wire::LIST, Read, list),
         v1(&wire::RENEW, Write, renew),
         // The URL of a hook or a directory may be all that protects it.
-        v1(&wire::SETTINGS, ReadSensitive, settings),
+        v1(&wire::SETTINGS, ReadSensitive, settings).secret(),
         v1(&wire::SET_SETTINGS, Write, set_settings),
         v1(&wire::LOCAL_ROOT, Read, local_root),
     ]

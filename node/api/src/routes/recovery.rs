@@ -35,10 +35,10 @@ const ATTEMPTS_MAX: u32 = 5;
 pub(super) fn routes() -> Vec<Route> {
     vec![
         // Reading a new key puts it in force.
-        get("/swarm/unlockkey", Write, unlock_key),
+        get("/swarm/unlockkey", Write, unlock_key).secret(),
         post("/swarm/unlock", Write, unlock),
         v1(&SURVIVOR, ReadSensitive, preview),
-        v1_raw(&BACKUP, ReadSensitive, backup),
+        v1_raw(&BACKUP, ReadSensitive, backup).secret(),
         v1_raw(&RESTORE, Write, restore),
     ]
 }

@@ -215,8 +215,9 @@ impl Reader<'_> {
 fn read_secret(kind: SecretKind, secret: wire::StackSecret) -> ApiResult<Content> {
     let (spec, data) = match secret.spec {
         Some(spec) => {
+            let has_data = spec.data.is_some();
             let (spec, data) = secret::read(kind, spec, &Place::root(Dialect::Shoal))?;
-            (*spec, SecretData::New(data))
+            (*spec, if has_data { SecretData::New(data) } else { SecretData::Unknown })
         }
         None => {
             let (name, labels, on_change) = (secret.name, Labels::new(), OnChange::Restart);

@@ -29,7 +29,7 @@ const READY_PERIOD: Duration = Duration::from_millis(5);
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        get("/swarm", ReadSensitive, inspect),
+        get("/swarm", ReadSensitive, inspect).secret(),
         post("/swarm/init", Write, init),
         post("/swarm/join", Write, join),
         post("/swarm/leave", Write, leave),

@@ -12,6 +12,7 @@ mod stacks;
 mod suite;
 mod tools;
 mod upgrade;
+mod web;
 
 use anyhow::{Context, Result, bail};
 use std::path::{Path, PathBuf};
@@ -35,6 +36,7 @@ usage: cargo xtask COMMAND
                    (docs/reference/compatibility.md)
   fast [FILTER…]   the tests that need neither root nor packages
   check            format, lints, documentation, the book, unused dependencies, the workflow for GitHub (installs its tools)
+  web              build the dashboard into web/dist, for the next build of `shoal` to embed (needs Node.js and npm)
   book             render docs/ into target/book (installs mdbook if it is missing)
   deny             licences, bans, sources, and advisories if they can be fetched (installs cargo-deny if it is missing)
   package [BINARY] make archives, Debian packages and checksums in target/package, for this machine and, if Rust's target
@@ -101,6 +103,8 @@ const PACKAGES: &[(&str, &str)] = &[
     ("procps", "sysctl"),
     ("mmdebstrap", "mmdebstrap"),
     ("binutils", "strip"),
+    ("chromium", "chromium"),
+    ("python3", "python3"),
     ("tzdata", "/usr/share/zoneinfo/Asia/Kolkata"),
 ];
 /// What the machine of `guest` is made with.
@@ -110,7 +114,6 @@ const GUEST_PACKAGES: &[(&str, &str)] =
 const LONG_PACKAGES: &[(&str, &str)] = &[
     ("docker-compose", "docker-compose"),
     ("php-cli", "php"),
-    ("python3", "python3"),
     ("php-pgsql", "/usr/share/doc/php-pgsql"),
     ("prometheus", "prometheus"),
     ("prometheus-node-exporter", "prometheus-node-exporter"),
@@ -162,6 +165,7 @@ fn main() -> ExitCode {
         ["upgrade", commit] => upgrade(Some(commit)),
         ["stacks", shoal, dir] => stacks::measure(shoal, dir),
         ["check"] => check(),
+        ["web"] => web::build(),
         ["book"] => book(),
         ["deny"] => deny::deny(),
         ["fuzz", "repeat", target, input] => fuzz::repeat(target, input),

@@ -2,7 +2,7 @@
 //!
 //! `shoal install --root` writes the package's files, so a package and an installation by hand can't differ.
 
-use crate::{cargo, install, output, root, run, target_dir};
+use crate::{cargo, install, output, root, run, target_dir, web};
 use anyhow::{Context, Result};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -29,6 +29,9 @@ pub(crate) struct Release {
 
 /// Packs `binary`, or else builds for this machine and, if Rust's target for it is installed, for ARM.
 pub(crate) fn package(binary: Option<&str>) -> Result<()> {
+    if binary.is_none() {
+        web::build()?;
+    }
     let own_target = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
     let native = binary.map_or_else(|| build(&own_target), |given| Ok(given.into()))?;
     let release = Release::new(&target_dir()?.join("package"), &native)?;

@@ -3,7 +3,7 @@
 //! The multi-host tests mostly wait for timeouts and elections, so most other programs run beside them.
 
 use crate::clients::Variables;
-use crate::{cargo_for_tests, run};
+use crate::{cargo_for_tests, run, web};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use std::io::Read;
@@ -43,6 +43,7 @@ impl Suite {
     /// Also builds `shoal` and the other programs that tests start. Always the whole workspace: another selection of
     /// packages has other features, and would compile the dependencies again.
     pub(crate) fn build() -> Result<Self> {
+        web::build_if_stale()?;
         let output = cargo_for_tests(&["build", "--workspace", "--bins", "--tests"])
             .args(["--example", "shim", "--example", "netd", "--example", "serve"])
             .arg("--message-format=json-render-diagnostics")

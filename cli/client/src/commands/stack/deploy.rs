@@ -11,8 +11,8 @@ use shoal_compose::{Condition, Service, Stack};
 use shoal_model::secret::SecretKind;
 use shoal_wire::docker::service as docker;
 use shoal_wire::v1::stack::{
-    DEPLOY, Dependency, DependencyCondition, DeployRequest, Deployed, StackNetwork, StackSecret,
-    StackService,
+    DEPLOY, Dependency, DependencyCondition, DeployOptions, DeployRequest, Deployed, StackNetwork,
+    StackSecret, StackService,
 };
 
 pub(super) async fn deploy(client: &Client, args: &DeployArgs) -> Result<()> {
@@ -22,31 +22,44 @@ pub(super) async fn deploy(client: &Client, args: &DeployArgs) -> Result<()> {
     if options.plan {
         print(&rights::of_stack(&stack, &foreign_files))?;
     }
-    if options.prune && stack.services.is_empty() && stack.disabled.is_empty() {
-        return Err(CliError::Refused(format!(
-            "the files have no services, so --prune would remove all: if you mean that, use `shoal stack rm {}`",
-            stack.name
-        )));
-    }
+    check_prune(&stack, &options)?;
     // Read first, so that a deployment that overtakes this one during its builds is not overwritten.
     let follows = match watch::status(client, &args.stack).await {
         Err(CliError::Daemon { status: 404, .. }) => None,
         status => status?.versions.pop().map(|version| version.deployment_id),
     };
     let present: Vec<docker::Service> = client.get(&["services"]).json().await?;
-    volumes::warn_of_changes(client, &stack.services, &present).await;
+    volumes::warnings(client, &stack.services, &present).await.iter().for_each(objects::warn);
     let built = images::build_all(client, args, &stack.services).await?;
-    images::pin_all(client, args.resolve_image, &mut stack.services, &present, &built).await?;
+    // The user's credentials may always be sent to the daemon that this client talks to.
+    let credentials = |image: &str| registry::credentials(image).unwrap_or_default();
+    images::pin_all(client, args.resolve_image, &mut stack.services, &present, &built, credentials)
+        .await?;
     let told = std::mem::take(&mut stack.warnings);
     let objects = request(stack, args.with_registry_auth)?;
     let request = DeployRequest { follows: follows.unwrap_or_default(), file, options, ..objects };
     let answer = client.v1(&DEPLOY, &[&args.stack]).body(&request).send().await;
     let mut deployed: Deployed = answer.map_err(refusal)?;
-    deployed.warnings.retain(|warning| {
+    drop_repeated(&mut deployed.warnings, &told);
+    watch::report(client, &args.stack, deployed, &args.wait).await
+}
+
+pub(super) fn check_prune(stack: &Stack, options: &DeployOptions) -> Result<()> {
+    if options.prune && stack.services.is_empty() && stack.disabled.is_empty() {
+        return Err(CliError::Refused(format!(
+            "the files have no services, so --prune would remove all: if you mean that, use `shoal stack rm {}`",
+            stack.name
+        )));
+    }
+    Ok(())
+}
+
+/// Removes the warnings of the daemon that the conversion of the files has `told` already.
+pub(super) fn drop_repeated(warnings: &mut Vec<String>, told: &[String]) {
+    warnings.retain(|warning| {
         let text = warning.split_once(": ").map_or(warning.as_str(), |(_place, text)| text);
         !told.iter().any(|it| it.ends_with(text))
     });
-    watch::report(client, &args.stack, deployed, &args.wait).await
 }
 
 fn refusal(error: CliError) -> CliError {
@@ -58,7 +71,7 @@ fn refusal(error: CliError) -> CliError {
     }
 }
 
-fn request(stack: Stack, with_registry_auth: bool) -> Result<DeployRequest> {
+pub(super) fn request(stack: Stack, with_registry_auth: bool) -> Result<DeployRequest> {
     let mut request = DeployRequest { disabled: stack.disabled, ..DeployRequest::default() };
     for it in stack.networks {
         request.networks.push(StackNetwork { name: it.name, place: it.place, spec: it.spec });

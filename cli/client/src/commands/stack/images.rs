@@ -2,7 +2,7 @@
 
 use crate::args::build::BuildArgs;
 use crate::args::stack::{DeployArgs, Resolve};
-use crate::client::Client;
+use crate::client::{AuthConfig, Client};
 use crate::commands::build::build;
 use crate::commands::pin::Pin;
 use crate::commands::{print, registry};
@@ -99,6 +99,7 @@ pub(super) async fn pin_all(
     services: &mut [Service],
     present: &[docker::Service],
     built: &BTreeSet<String>,
+    credentials: fn(&str) -> Option<AuthConfig>,
 ) -> Result<()> {
     let same_name = |service: &Service| {
         let task = &present.iter().find(|it| it.spec.name == service.name)?.spec.task_template;
@@ -114,9 +115,7 @@ pub(super) async fn pin_all(
     let names: BTreeSet<_> =
         services.iter().filter(|it| asks(it)).map(|it| it.image().to_owned()).collect();
     let asked = names.into_iter().map(async |image| {
-        // The user's credentials may always be sent to the daemon that this client talks to.
-        let pin =
-            Pin::ask(client, &image, registry::credentials(&image).unwrap_or_default()).await?;
+        let pin = Pin::ask(client, &image, credentials(&image)).await?;
         Ok::<_, CliError>((image, pin))
     });
     let pins: BTreeMap<_, _> = future::try_join_all(asked).await?.into_iter().collect();

@@ -3,6 +3,7 @@
 
 mod board;
 mod deploy;
+mod edit;
 mod files;
 mod images;
 mod objects;
@@ -12,6 +13,7 @@ mod versions;
 mod volumes;
 mod watch;
 
+pub(crate) use edit::deploy_edit;
 pub(super) use files::config;
 
 use crate::args::container::LogFlags;

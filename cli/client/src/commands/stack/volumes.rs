@@ -8,14 +8,14 @@ use shoal_wire::docker::volume::VolumeList;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The volumes of other nodes are known only by the `deployed` services that mount them.
-pub(super) async fn warn_of_changes(
+pub(super) async fn warnings(
     client: &Client,
     services: &[Service],
     deployed: &[docker::Service],
-) {
+) -> Vec<String> {
     let wanted: BTreeMap<_, _> = services.iter().flat_map(|it| declared(&it.spec)).collect();
     if wanted.is_empty() {
-        return;
+        return Vec::new();
     }
     // This only feeds a warning, so errors are ignored.
     let local = client.get(&["volumes"]).json::<VolumeList>().await.unwrap_or_default();
@@ -27,12 +27,13 @@ pub(super) async fn warn_of_changes(
         .filter(|(name, old)| wanted.get(name).is_some_and(|new| new != old))
         .map(|(name, _)| name)
         .collect();
-    for name in changed {
-        eprintln!(
-            "WARNING: volume `{name}` keeps its old `driver_opts` on the nodes that have it: give it another name, \
+    let warning = |name| {
+        format!(
+            "volume `{name}` keeps its old `driver_opts` on the nodes that have it: give it another name, \
              or remove the stack, and then the volume and its data with `shoal volume rm {name}` on each of them"
-        );
-    }
+        )
+    };
+    changed.into_iter().map(warning).collect()
 }
 
 /// The name and the driver's options of each volume that a service mounts and that is not external.

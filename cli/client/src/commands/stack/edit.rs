@@ -1,0 +1,62 @@
+//! Deploys a text that was edited in the dashboard. The page gets no use of this machine's files, variables or logins.
+
+use super::{deploy, images, objects, volumes};
+use crate::args::stack::Resolve;
+use crate::client::{Client, protocol};
+use crate::error::Result;
+use serde::Deserialize;
+use shoal_compose::Stack;
+use shoal_wire::docker::service as docker;
+use shoal_wire::v1::stack::{DEPLOY, DeployOptions, DeployRequest, Deployed};
+use std::collections::BTreeSet;
+
+/// A new version of a stack, as the page sends it.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase", deny_unknown_fields)]
+pub(crate) struct Edit {
+    file: String,
+    /// The stack's newest deployment when the editing began, or empty for a new stack.
+    follows: String,
+    #[serde(default)]
+    options: DeployOptions,
+}
+
+/// Commits the version, or only plans it.
+pub(crate) async fn deploy_edit(client: &Client, name: &str, edit: Edit) -> Result<Deployed> {
+    objects::check_name(name)?;
+    let (Edit { file, follows, options }, own_name) = (edit, name.to_owned());
+    // A large file takes seconds, and this thread also carries the page's streams.
+    let converted =
+        shoal_spawn::spawn_blocking(move || shoal_compose::standalone(&file, &own_name));
+    let (mut stack, file) = converted.await.map_err(protocol)??;
+    deploy::check_prune(&stack, &options)?;
+    leave_out_unwritten(client, &mut stack).await?;
+    let present: Vec<docker::Service> = client.get(&["services"]).json().await?;
+    let mut warnings = std::mem::take(&mut stack.warnings);
+    warnings.extend(volumes::warnings(client, &stack.services, &present).await);
+    // Whoever changes one line does not expect a newer image in every other service.
+    let (services, built) = (&mut stack.services, BTreeSet::new());
+    images::pin_all(client, Resolve::Changed, services, &present, &built, |_| None).await?;
+    let request = DeployRequest { follows, file, options, ..deploy::request(stack, false)? };
+    let mut deployed: Deployed = client.v1(&DEPLOY, &[name]).body(&request).send().await?;
+    deploy::drop_repeated(&mut deployed.warnings, &warnings);
+    deployed.warnings.splice(..0, warnings);
+    Ok(deployed)
+}
+
+/// `stack deploy` leaves out a secret that no service uses and whose file is missing, so the cluster has no data to keep.
+async fn leave_out_unwritten(client: &Client, stack: &mut Stack) -> Result<()> {
+    let mut wanted = BTreeSet::new();
+    for kind in ["secrets", "configs"] {
+        let stored = objects::of_stack(client, kind, &stack.name).await?;
+        wanted.extend(stored.iter().map(|it| it.name().to_owned()));
+    }
+    for service in &stack.services {
+        let container = &service.spec.task_template.container_spec;
+        wanted.extend(container.secrets.iter().chain(&container.configs).map(|it| it.name.clone()));
+    }
+    stack.secrets.retain(|it| {
+        wanted.contains(&it.name) || it.spec.as_ref().is_none_or(|spec| spec.data.is_some())
+    });
+    Ok(())
+}

@@ -1,0 +1,48 @@
+//! The files of the page, which the binary holds.
+
+use super::answer::{self, Answer};
+use crate::error::{CliError, Result};
+use hyper::header::{CONTENT_ENCODING, HeaderValue};
+
+const INDEX: &str = "index.html";
+
+/// The dashboard's files by name, each compressed with gzip. Empty in a build without them.
+pub type PageFiles = &'static [(&'static str, &'static [u8])];
+
+pub(super) fn require_page(files: PageFiles) -> Result<()> {
+    if files.iter().any(|(name, _)| *name == INDEX) {
+        return Ok(());
+    }
+    Err(CliError::refused(
+        "this program was built without the dashboard: run `cargo xtask web`, which needs Node.js, and build it again",
+    ))
+}
+
+/// The file at `path`, if there is one. Every browser accepts gzip.
+pub(super) fn find(files: PageFiles, path: &str) -> Option<Answer> {
+    let wanted = if path == "/" { INDEX } else { path.strip_prefix('/')? };
+    let (name, bytes) = files.iter().find(|(name, _)| *name == wanted)?;
+    let content_type = match name.rsplit('.').next() {
+        Some("html") => "text/html; charset=utf-8",
+        Some("js") => "text/javascript; charset=utf-8",
+        Some("css") => "text/css; charset=utf-8",
+        Some("txt") => "text/plain; charset=utf-8",
+        Some("svg") => "image/svg+xml",
+        Some("png") => "image/png",
+        Some("woff2") => "font/woff2",
+        _ => "application/octet-stream",
+    };
+    let mut answer = answer::whole(content_type, *bytes);
+    answer.headers_mut().insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+    Some(answer)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_build_without_the_page_names_the_command() {
+        assert!(require_page(&[]).unwrap_err().to_string().contains("`cargo xtask web`"));
+    }
+}

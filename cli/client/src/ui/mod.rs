@@ -1,0 +1,94 @@
+//! `shoal ui`: serves the dashboard on loopback, and passes its requests on to the daemon.
+//!
+//! *Absent:* state, and decisions about rights. `access` decides who may talk to this server; what that party may then
+//! do is up to the daemon. docs/reference/dashboard.md has the protocol.
+
+mod access;
+mod answer;
+mod browser;
+mod files;
+mod routes;
+mod socket;
+mod terminal;
+
+pub use files::PageFiles;
+
+use crate::args::GlobalFlags;
+use crate::args::ui::UiArgs;
+use crate::client::Client;
+use crate::commands::{print, until_interrupted};
+use crate::connection::config;
+use crate::error::{CliError, Result};
+use access::Access;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use routes::Server;
+use shoal_wire::v1::limit::Limit;
+use std::convert::Infallible;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::time::Duration;
+use tokio::net::{TcpListener, TcpStream};
+
+/// Further ones wait in the kernel's queue. Web sockets have a limit of their own.
+const CONNECTIONS_MAX: usize = 128;
+/// The longest wait for the head of a request, also between two requests.
+const HEAD_TIME_MAX: Duration = Duration::from_secs(60);
+/// Wait after a failure to accept a connection, for example without descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// Serves until the user interrupts it.
+pub(crate) async fn run(flags: &GlobalFlags, args: UiArgs, files: PageFiles) -> Result<()> {
+    files::require_page(files)?;
+    config::choose_dir(flags.config.as_deref());
+    let limit = if args.read_only { Limit::ReadOnly } else { Limit::NoSecrets };
+    let client = Client::new(flags)?.limited(limit);
+    // A wrong context is an error here, and not an empty page.
+    client.get(&["_ping"]).send().await?;
+    let place = SocketAddr::from((Ipv4Addr::LOCALHOST, args.port.unwrap_or(0)));
+    let failed = || CliError::io(format!("listen on {place}"));
+    let listener = TcpListener::bind(place).await.map_err(failed())?;
+    let access = Access::new(listener.local_addr().map_err(failed())?);
+    let link = access.link();
+    eprintln!(
+        "The dashboard of {} runs until you press Ctrl-C. Each link logs one browser in:",
+        client.dialer.host
+    );
+    print(&format!("{link}\n"))?;
+    let server = Server::new(client, limit, access, files);
+    let opening = async {
+        if !args.no_open {
+            browser::open(&link).await;
+        }
+    };
+    until_interrupted(async {
+        tokio::join!(opening, accept(&listener, &server));
+        Ok(())
+    })
+    .await
+}
+
+/// Never returns.
+async fn accept(listener: &TcpListener, server: &Server) {
+    let mut open = FuturesUnordered::new();
+    loop {
+        tokio::select! {
+            accepted = listener.accept(), if open.len() < CONNECTIONS_MAX => match accepted {
+                Ok((stream, _)) => open.push(serve(stream, server)),
+                Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
+            },
+            Some(()) = open.next() => {}
+        }
+    }
+}
+
+/// Errors are dropped: a browser abandons connections all the time, and it alone is concerned.
+async fn serve(stream: TcpStream, server: &Server) {
+    drop(stream.set_nodelay(true));
+    let service =
+        service_fn(|request| async move { Ok::<_, Infallible>(server.answer(request).await) });
+    let mut http = http1::Builder::new();
+    http.timer(TokioTimer::new()).header_read_timeout(HEAD_TIME_MAX);
+    drop(http.serve_connection(TokioIo::new(stream), service).with_upgrades().await);
+}

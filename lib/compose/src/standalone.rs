@@ -1,0 +1,73 @@
+//! A stack from one text, which belongs to no folder and no machine.
+
+use crate::convert::convert;
+use crate::error::Result;
+use crate::load::{Input, PROJECT_NAME, load};
+use crate::stack::Stack;
+use std::io;
+use std::path::{Path, PathBuf};
+
+const FILE_NAME: &str = "compose.yaml";
+
+/// The stack `name`, and its resolved file without the data of secrets. No other file and no variable is known.
+///
+/// A secret or config without `content` has no data in its spec.
+///
+/// # Errors
+/// As [`convert`]. A relative path is one, and so is any other file that the result would depend on.
+pub fn standalone(text: &str, name: &str) -> Result<(Stack, String)> {
+    let read = |path: &Path| match path.to_str() {
+        Some(FILE_NAME) => Ok(text.as_bytes().to_vec()),
+        Some(".env") => Err(io::ErrorKind::NotFound.into()),
+        _ => Err(io::Error::other("no other file is read here: use `shoal stack deploy`")),
+    };
+    let project = load(&Input {
+        dir: PathBuf::new(),
+        files: &[FILE_NAME.into()],
+        env_files: &[],
+        profiles: &[],
+        variables: [(PROJECT_NAME.to_owned(), name.to_owned())].into(),
+        interpolate: true,
+        read: &read,
+        check_link: &|_, _| Ok(()),
+    })?;
+    Ok((convert(&project, name, true)?, project.to_yaml_without_secrets()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_depends_on_a_folder_or_on_another_file_is_an_error() {
+        for (service, problem) in [
+            ("volumes: ['./data:/data']", "`./data` is relative"),
+            ("volumes: ['../../data:/data']", "is relative"),
+            ("volumes: ['~/data:/data']", "needs the variable HOME"),
+            ("env_file: /etc/passwd", "no other file is read here"),
+            ("env_file: [{path: /etc/passwd, required: false}]", "no other file is read here"),
+            ("extends: {file: /etc/passwd, service: b}", "no other file is read here"),
+            ("security_opt: ['seccomp=/etc/passwd']", "no other file is read here"),
+        ] {
+            let text = format!("services: {{a: {{image: x, {service}}}}}");
+            let said = standalone(&text, "s").unwrap_err().to_string();
+            assert!(said.starts_with("compose.yaml:1") && said.contains(problem), "{said}");
+        }
+    }
+
+    #[test]
+    fn only_content_gives_data_and_the_resolved_file_converts_again() {
+        let text = "services: {a: {build: {target: t}, secrets: [f, e, c], configs: [c]}}\n\
+                    secrets: {f: {file: /etc/passwd}, e: {environment: PATH}, c: {content: hush}}\n\
+                    configs: {c: {content: a$$b}}";
+        let data = |stack: Stack| -> Vec<_> {
+            let specs = stack.secrets.into_iter().map(|it| it.spec.unwrap());
+            specs.map(|it| it.data.map(|data| String::from_utf8(data.0).unwrap())).collect()
+        };
+        let (stack, file) = standalone(text, "s").unwrap();
+        assert_eq!(data(stack), [Some("hush".into()), None, None, Some("a$b".into())]);
+        let (stack, again) = standalone(&file, "s").unwrap();
+        assert_eq!(data(stack), [None, None, None, Some("a$b".into())]);
+        assert_eq!(again, file);
+    }
+}
