@@ -1,0 +1,93 @@
+//! `shoal alert …`
+
+use clap::{Args, Subcommand};
+use shoal_wire::v1::alert::ReceiverType;
+use shoal_wire::v1::status::Severity;
+
+#[derive(Debug, Subcommand)]
+#[command(defer = true)]
+pub(crate) enum AlertCommand {
+    /// Send alerts to a URL: a webhook, Slack, Discord, ntfy, Alertmanager or a heartbeat
+    Add(AddArgs),
+    /// List the receivers, and whether they take their alerts
+    #[command(visible_alias = "list")]
+    Ls(TableArgs),
+    /// Remove receivers
+    #[command(visible_alias = "remove")]
+    Rm {
+        #[arg(required = true, value_name = "RECEIVER")]
+        names: Vec<String>,
+    },
+    /// Send a test message from the leader; without names, to all receivers
+    Test {
+        #[arg(value_name = "RECEIVER")]
+        names: Vec<String>,
+    },
+    /// Send no alerts about some conditions for a while
+    Silence(SilenceArgs),
+    /// List the silences
+    Silences(TableArgs),
+    /// End silences early
+    Unsilence {
+        #[arg(required = true, value_name = "SILENCE")]
+        ids: Vec<String>,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct AddArgs {
+    /// Where to send them; `-` reads the URL from standard input
+    pub(crate) url: String,
+    /// The receiver's name (default: its type)
+    #[arg(long)]
+    pub(crate) name: Option<String>,
+    /// webhook, slack, discord, ntfy, alertmanager or heartbeat (default: by the URL, or else webhook)
+    #[arg(long = "type", value_name = "TYPE")]
+    pub(crate) kind: Option<ReceiverType>,
+    /// What messages call this cluster (default: the beginning of its id)
+    #[arg(long, value_name = "NAME")]
+    pub(crate) cluster: Option<String>,
+    /// The least severity that is sent: notice, warning (default) or critical
+    #[arg(long)]
+    pub(crate) severity: Option<Severity>,
+    /// How long a condition must last, or be gone, before that is sent (default 30s)
+    #[arg(long, value_name = "DURATION", value_parser = seconds)]
+    pub(crate) wait: Option<u64>,
+    /// The time between two heartbeats (default 1m)
+    #[arg(long, value_name = "DURATION", value_parser = seconds)]
+    pub(crate) interval: Option<u64>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct SilenceArgs {
+    /// The name of a node, service, stack, volume or host; a `*` at its end stands for any text
+    #[arg(required_unless_present_any = ["kind", "all"])]
+    pub(crate) subject: Option<String>,
+    /// Only this kind of condition, such as node_down
+    #[arg(long)]
+    pub(crate) kind: Option<String>,
+    /// Every condition
+    #[arg(long, conflicts_with_all = ["subject", "kind"])]
+    pub(crate) all: bool,
+    /// How long it lasts
+    #[arg(long = "for", value_name = "DURATION", value_parser = seconds, default_value = "2h")]
+    pub(crate) seconds: u64,
+    /// Why, for your colleagues
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) comment: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct TableArgs {
+    /// Format output using a Go template, `table TEMPLATE` or `json`
+    #[arg(long)]
+    pub(crate) format: Option<String>,
+    /// Only display names or IDs
+    #[arg(short, long)]
+    pub(crate) quiet: bool,
+}
+
+fn seconds(text: &str) -> Result<u64, &'static str> {
+    let duration = shoal_model::time::parse_go_duration(text).filter(|it| it.subsec_nanos() == 0);
+    duration.map(|it| it.as_secs()).ok_or("expected whole seconds, such as 90s or 2h")
+}

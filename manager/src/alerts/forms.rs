@@ -1,0 +1,287 @@
+//! A message as each kind of receiver expects it. Pure.
+//!
+//! Names, reasons and commands are hostile. They reach no header, and a chat gets them only inside one block of code
+//! that they can't close.
+
+use http::header::{CONTENT_TYPE, HeaderName};
+use serde::Serialize;
+use shoal_model::Timestamp;
+use shoal_model::alert::{Alert, Form, Message, Transition};
+use shoal_model::condition::{Condition, Severity};
+use shoal_model::error::printable;
+use std::time::Duration;
+
+/// The alerts in a text for people take at most so many bytes. Discord refuses more than 2,000 characters in all.
+const TEXT_BYTES_MAX: usize = 1_500;
+/// The most bytes of one line of such a text.
+const LINE_BYTES_MAX: usize = 500;
+/// The most kinds of conditions in each half of a title.
+const TITLE_KINDS_MAX: usize = 3;
+/// Alertmanager ends an alert that is not repeated within this time.
+const ALERTMANAGER_LIFE: Duration = Duration::from_secs(3600);
+/// Alertmanager shows a test for this long, which outlasts its usual wait for a group.
+const ALERTMANAGER_TEST_LIFE: Duration = Duration::from_secs(120);
+/// Discord's flag against previews of links.
+const DISCORD_SUPPRESS_EMBEDS: u32 = 1 << 2;
+const TEST_TEXT: &str = "This is a test. Alerts of this cluster arrive here.";
+
+/// The parts of a request that depend on the kind of receiver.
+#[derive(Debug, Default)]
+pub(super) struct Content {
+    pub(super) headers: Vec<(HeaderName, String)>,
+    pub(super) body: Vec<u8>,
+}
+
+/// The request for `message`, which is sent `now`. `cluster` is a valid name.
+pub(super) fn content(form: Form, cluster: &str, message: &Message, now: Timestamp) -> Content {
+    let (alerts, title) = (&message.alerts, title(cluster, &message.alerts));
+    let chat = |escape| format!("{title}\n```\n{}```", text(alerts, escape));
+    match form {
+        Form::Webhook => json(&Webhook {
+            r#type: if alerts.is_empty() { "test" } else { "alerts" },
+            timestamp: message.at.rfc3339(),
+            data: WebhookData { cluster, title: &title, alerts: alerts.iter().map(item).collect() },
+        }),
+        Form::Slack => json(&Slack { text: chat(for_slack), parse: "none", unfurl_links: false }),
+        Form::Discord => json(&Discord {
+            content: chat(for_code_block),
+            allowed_mentions: AllowedMentions { parse: [] },
+            flags: DISCORD_SUPPRESS_EMBEDS,
+        }),
+        Form::Ntfy => ntfy(title, alerts),
+        Form::Alertmanager => json(&alertmanager(cluster, alerts, now)),
+        Form::Heartbeat => Content::default(),
+    }
+}
+
+fn json(value: &impl Serialize) -> Content {
+    let body = serde_json::to_vec(value).expect("structs of texts and numbers are always JSON");
+    Content { headers: vec![(CONTENT_TYPE, "application/json".to_owned())], body }
+}
+
+const fn ended_at(alert: &Alert) -> Option<Timestamp> {
+    if let Transition::Ended { at } = alert.transition { Some(at) } else { None }
+}
+
+/// The severity of the gravest condition that lasts.
+fn gravest(alerts: &[Alert]) -> Option<Severity> {
+    alerts.iter().filter(|it| ended_at(it).is_none()).map(|it| it.condition.severity).max()
+}
+
+/// One line of our own words, which is what a phone shows: `[shop] critical: node down; resolved: crash loop`.
+fn title(cluster: &str, alerts: &[Alert]) -> String {
+    let half = |word: &str, is_end: bool| {
+        let mut kinds = Vec::new();
+        for alert in alerts.iter().filter(|it| ended_at(it).is_some() == is_end) {
+            let kind = alert.condition.kind.as_str().replace('_', " ");
+            if !kinds.contains(&kind) {
+                kinds.push(kind);
+            }
+        }
+        let more = if kinds.len() > TITLE_KINDS_MAX { " and more" } else { "" };
+        kinds.truncate(TITLE_KINDS_MAX);
+        (!kinds.is_empty()).then(|| format!("{word}: {}{more}", kinds.join(", ")))
+    };
+    let lasting = gravest(alerts).and_then(|severity| half(severity.as_str(), false));
+    let halves: Vec<_> = lasting.into_iter().chain(half("resolved", true)).collect();
+    format!("[{cluster}] {}", if halves.is_empty() { "test".to_owned() } else { halves.join("; ") })
+}
+
+/// The alerts for people, as many as fit. Each line ends with a line feed.
+fn text(alerts: &[Alert], escape: fn(&str) -> String) -> String {
+    let line = |hostile: &str| {
+        let line = escape(&printable(hostile, LINE_BYTES_MAX));
+        line[..line.floor_char_boundary(LINE_BYTES_MAX)].to_owned()
+    };
+    let mut text = if alerts.is_empty() { format!("{TEST_TEXT}\n") } else { String::new() };
+    for (shown, alert) in alerts.iter().enumerate() {
+        let Condition { severity, reason, command, since, .. } = &alert.condition;
+        let entry = match ended_at(alert) {
+            Some(at) => {
+                let lasted = shoal_model::time::human_duration(at.since(*since)).to_lowercase();
+                format!("RESOLVED after {lasted}: {}\n", line(reason))
+            }
+            None => {
+                let (word, since) = (severity.as_str().to_uppercase(), since.format("%F %R UTC"));
+                format!("{word} since {since}: {}\n    {}\n", line(reason), line(command))
+            }
+        };
+        if text.len() + entry.len() > TEXT_BYTES_MAX {
+            return text + &format!("and {} more: see shoal status\n", alerts.len() - shown);
+        }
+        text += &entry;
+    }
+    text
+}
+
+fn for_code_block(text: &str) -> String {
+    text.replace('`', "'")
+}
+
+/// Slack reads `<!channel>` and `<URL|words>` in a block of code too.
+fn for_slack(text: &str) -> String {
+    for_code_block(text).replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
+}
+
+#[derive(Serialize)]
+struct Slack {
+    text: String,
+    parse: &'static str,
+    unfurl_links: bool,
+}
+
+#[derive(Serialize)]
+struct Discord {
+    content: String,
+    allowed_mentions: AllowedMentions,
+    flags: u32,
+}
+
+#[derive(Serialize)]
+struct AllowedMentions {
+    parse: [&'static str; 0],
+}
+
+fn ntfy(title: String, alerts: &[Alert]) -> Content {
+    let (priority, tag) = match gravest(alerts) {
+        Some(Severity::Critical) => ("urgent", "rotating_light"),
+        Some(Severity::Warning) => ("default", "warning"),
+        Some(Severity::Notice) => ("low", "information_source"),
+        None => ("default", "white_check_mark"),
+    };
+    let headers = vec![
+        (CONTENT_TYPE, "text/plain; charset=utf-8".to_owned()),
+        (HeaderName::from_static("x-title"), title),
+        (HeaderName::from_static("x-priority"), priority.to_owned()),
+        (HeaderName::from_static("x-tags"), tag.to_owned()),
+    ];
+    Content { headers, body: text(alerts, str::to_owned).into_bytes() }
+}
+
+/// The envelope that Standard Webhooks recommends.
+#[derive(Serialize)]
+struct Webhook<'a> {
+    r#type: &'static str,
+    timestamp: String,
+    data: WebhookData<'a>,
+}
+
+#[derive(Serialize)]
+struct WebhookData<'a> {
+    cluster: &'a str,
+    title: &'a str,
+    alerts: Vec<WebhookAlert<'a>>,
+}
+
+#[derive(Serialize)]
+struct WebhookAlert<'a> {
+    change: &'static str,
+    key: String,
+    kind: &'static str,
+    severity: &'static str,
+    subject: WebhookSubject<'a>,
+    since: String,
+    until: Option<String>,
+    reason: &'a str,
+    command: &'a str,
+}
+
+#[derive(Serialize)]
+struct WebhookSubject<'a> {
+    kind: &'static str,
+    id: String,
+    name: &'a str,
+    stack: Option<&'a str>,
+}
+
+fn item(alert: &Alert) -> WebhookAlert<'_> {
+    let condition = &alert.condition;
+    WebhookAlert {
+        change: match alert.transition {
+            Transition::Began => "began",
+            Transition::Worsened { .. } => "worsened",
+            Transition::Ended { .. } => "ended",
+        },
+        key: condition.key(),
+        kind: condition.kind.as_str(),
+        severity: condition.severity.as_str(),
+        subject: WebhookSubject {
+            kind: condition.subject.kind(),
+            id: condition.subject.to_string(),
+            name: &condition.name,
+            stack: condition.stack.as_deref(),
+        },
+        since: condition.since.rfc3339(),
+        until: ended_at(alert).map(Timestamp::rfc3339),
+        reason: &condition.reason,
+        command: &condition.command,
+    }
+}
+
+/// An alert of `POST /api/v2/alerts`. Its labels are its identity.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct PostableAlert<'a> {
+    labels: Labels<'a>,
+    annotations: Annotations<'a>,
+    starts_at: String,
+    ends_at: String,
+}
+
+/// Alertmanager drops those that are empty.
+#[derive(Default, Serialize)]
+struct Labels<'a> {
+    alertname: &'static str,
+    cluster: &'a str,
+    severity: &'static str,
+    subject: &'static str,
+    id: String,
+    name: &'a str,
+    stack: &'a str,
+}
+
+#[derive(Serialize)]
+struct Annotations<'a> {
+    summary: &'a str,
+    command: &'a str,
+}
+
+fn alertmanager<'a>(
+    cluster: &'a str,
+    alerts: &'a [Alert],
+    now: Timestamp,
+) -> Vec<PostableAlert<'a>> {
+    let postable = |it: &'a Condition, severity: Severity, end: Timestamp| PostableAlert {
+        labels: Labels {
+            alertname: it.kind.as_str(),
+            cluster,
+            severity: severity.as_str(),
+            subject: it.subject.kind(),
+            id: it.subject.to_string(),
+            name: &it.name,
+            stack: it.stack.as_deref().unwrap_or_default(),
+        },
+        annotations: Annotations { summary: &it.reason, command: &it.command },
+        // It refuses an alert that ends before it starts, which another leader's clock could cause.
+        starts_at: it.since.min(end).rfc3339(),
+        ends_at: end.rfc3339(),
+    };
+    let mut all = Vec::new();
+    for alert in alerts {
+        if let Transition::Worsened { from } = alert.transition {
+            all.push(postable(&alert.condition, from, now));
+        }
+        let end = ended_at(alert).unwrap_or(now.plus(ALERTMANAGER_LIFE));
+        all.push(postable(&alert.condition, alert.condition.severity, end));
+    }
+    if alerts.is_empty() {
+        let severity = Severity::Warning.as_str();
+        all.push(PostableAlert {
+            labels: Labels { alertname: "test", cluster, severity, ..Labels::default() },
+            annotations: Annotations { summary: TEST_TEXT, command: "" },
+            starts_at: now.rfc3339(),
+            ends_at: now.plus(ALERTMANAGER_TEST_LIFE).rfc3339(),
+        });
+    }
+    all
+}

@@ -1,0 +1,109 @@
+//! One signed request to a receiver.
+
+use super::forms::{Content, content};
+use crate::store::State;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use futures_util::future::BoxFuture;
+use http::header::{HeaderName, RETRY_AFTER};
+use http::{Method, StatusCode};
+use ring::hmac;
+use shoal_http::{Client, Payload, Proxies, Request, RequestError, Trust};
+use shoal_model::Timestamp;
+use shoal_model::alert::{Form, Message, ReceiverSpec};
+use shoal_model::error::{chain, printable};
+use std::error::Error as _;
+use std::time::Duration;
+
+/// Covers the whole request. It is well below the time for which a forwarded `alert test` waits.
+const TIMEOUT: Duration = Duration::from_secs(15);
+/// So much of the cluster's id stands for it, as in lists.
+const CLUSTER_ID_CHARS: usize = 12;
+const CAUSE_CHARS_MAX: usize = 200;
+
+/// Why a receiver did not take a request. It holds neither the URL's path nor the answer's body, which may repeat it.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum SendError {
+    #[error("it answers `{status}`")]
+    Status { status: StatusCode, retry_after: Option<Duration> },
+    #[error("it did not answer within {} s", TIMEOUT.as_secs())]
+    Timeout,
+    #[error("it can't be reached: {cause}")]
+    Connection { cause: String },
+}
+
+impl SendError {
+    /// Whether the receiver may take another message although it refuses this one.
+    pub(super) fn is_about_content(&self) -> bool {
+        matches!(self, Self::Status { status, .. } if matches!(status.as_u16(), 400 | 413 | 422))
+    }
+
+    /// The wait that the receiver has asked for, without a bound.
+    pub(super) fn retry_after(&self) -> Option<Duration> {
+        if let Self::Status { retry_after, .. } = self { *retry_after } else { None }
+    }
+}
+
+impl From<RequestError> for SendError {
+    fn from(err: RequestError) -> Self {
+        // The outermost error of a connection names the path.
+        let cause = err.source().map_or_else(|| "its URL is not valid".to_owned(), chain);
+        Self::Connection { cause: printable(&cause, CAUSE_CHARS_MAX) }
+    }
+}
+
+/// Sends `message` once, and follows no redirect. A heartbeat gets a `GET` without it.
+pub(crate) fn send(
+    state: &State,
+    spec: &ReceiverSpec,
+    message: &Message,
+    now: Timestamp,
+) -> BoxFuture<'static, Result<(), SendError>> {
+    let cluster = spec.cluster.clone().unwrap_or_else(|| {
+        let id = state.cluster().map(|it| it.id.to_string()).unwrap_or_default();
+        id.chars().take(CLUSTER_ID_CHARS).collect()
+    });
+    let mut content = content(spec.form, &cluster, message, now);
+    let (id, seconds) = (format!("msg_{}", message.id), now.seconds().to_string());
+    let signature = signature(&spec.key.0, &id, &seconds, &content.body);
+    content.headers.extend([
+        (HeaderName::from_static("webhook-id"), id),
+        (HeaderName::from_static("webhook-timestamp"), seconds),
+        (HeaderName::from_static("webhook-signature"), signature),
+    ]);
+    let method = if spec.form == Form::Heartbeat { Method::GET } else { Method::POST };
+    let url = spec.url.0.clone();
+    Box::pin(async move {
+        let answer = tokio::time::timeout(TIMEOUT, request(&url, method, content)).await;
+        answer.unwrap_or(Err(SendError::Timeout))
+    })
+}
+
+/// The signature of Standard Webhooks, version 1.
+pub(super) fn signature(key: &[u8], id: &str, seconds: &str, body: &[u8]) -> String {
+    let signed = [id.as_bytes(), seconds.as_bytes(), body].join(&b'.');
+    format!("v1,{}", STANDARD.encode(hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), &signed)))
+}
+
+async fn request(url: &str, method: Method, content: Content) -> Result<(), SendError> {
+    let url = shoal_http::parse_url(url)?;
+    let proxies = (!shoal_http::is_loopback(&url)).then(Proxies::default);
+    // A new client reads the machine's authorities from disk, so one that was installed since counts at once.
+    let client = shoal_spawn::spawn_blocking(move || {
+        Client::new(Trust::Authorities(Vec::new()), None, proxies.as_ref())
+    });
+    let client = client.await.map_err(|err| SendError::Connection { cause: err.to_string() })?;
+    let Content { headers, body } = content;
+    let headers: Vec<_> = headers.iter().map(|(name, it)| (name.clone(), it.as_str())).collect();
+    let (payload, login) = (Payload::Bytes(body.into()), shoal_http::login(&url));
+    let request = Request { method: &method, headers: &headers, payload: &payload };
+    let response = client.once(&url, request, login.as_deref()).await?;
+    if response.status().is_success() {
+        return Ok(());
+    }
+    let seconds = response.headers().get(RETRY_AFTER).and_then(|it| it.to_str().ok()?.parse().ok());
+    Err(SendError::Status {
+        status: response.status(),
+        retry_after: seconds.map(Duration::from_secs),
+    })
+}

@@ -1,0 +1,80 @@
+//! How long each condition has been there, or gone. A new leader starts afresh, which can only delay an end.
+
+use shoal_model::Timestamp;
+use shoal_model::condition::{Condition, ConditionKind, Severity, Subject};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A condition that has been gone for this long is forgotten. No wait for an end is longer.
+const MEMORY: Duration = Duration::from_secs(3600);
+/// A condition flaps once it has returned this often without being forgotten.
+const FLAPPING_RETURNS_MIN: u32 = 2;
+/// The end of a condition that flaps waits this many times as long as another.
+const FLAPPING_FACTOR: u32 = 20;
+
+/// Identifies a condition.
+pub(super) type Key = (ConditionKind, Subject);
+
+pub(super) const fn key(condition: &Condition) -> Key {
+    (condition.kind, condition.subject)
+}
+
+/// The conditions of the last look, with their recent past. All times here are by a clock that never jumps.
+#[derive(Debug, Default)]
+pub(super) struct Sightings {
+    first_at: Option<Timestamp>,
+    now: Timestamp,
+    all: BTreeMap<Key, Sighting>,
+}
+
+#[derive(Debug, Default)]
+struct Sighting {
+    /// Since when it has had at least each severity. Empty while it is gone.
+    reached_at: BTreeMap<Severity, Timestamp>,
+    gone_at: Option<Timestamp>,
+    returns: u32,
+}
+
+impl Sightings {
+    /// Records that exactly these conditions are there `now`.
+    pub(super) fn observe(&mut self, present: &BTreeMap<Key, &Condition>, now: Timestamp) {
+        let is_first = self.first_at.is_none();
+        self.first_at.get_or_insert(now);
+        self.now = now;
+        self.all.retain(|key, sighting| {
+            if !present.contains_key(key) {
+                sighting.reached_at.clear();
+                sighting.gone_at.get_or_insert(now);
+            }
+            sighting.gone_at.is_none_or(|at| now.since(at) < MEMORY)
+        });
+        for (key, condition) in present {
+            let sighting = self.all.entry(*key).or_default();
+            let has_returned = sighting.gone_at.take().is_some();
+            sighting.returns = sighting.returns.saturating_add(has_returned.into());
+            // The time under the last leader counts, or leaders that change quickly would never send anything.
+            let at = if is_first { condition.since.min(now) } else { now };
+            for severity in [Severity::Notice, Severity::Warning, Severity::Critical] {
+                if severity <= condition.severity {
+                    sighting.reached_at.entry(severity).or_insert(at);
+                } else {
+                    sighting.reached_at.remove(&severity);
+                }
+            }
+        }
+    }
+
+    /// How long the condition has had at least this severity. `None` if it does not have it.
+    pub(super) fn lasted(&self, key: Key, severity: Severity) -> Option<Duration> {
+        Some(self.now.since(*self.all.get(&key)?.reached_at.get(&severity)?))
+    }
+
+    /// How long a condition has been gone, and how long it must be until a receiver with this `wait` is told.
+    pub(super) fn absence(&self, key: Key, wait: Duration) -> (Duration, Duration) {
+        let sighting = self.all.get(&key);
+        let gone_at = sighting.and_then(|it| it.gone_at).or(self.first_at).unwrap_or(self.now);
+        let flaps = sighting.is_some_and(|it| it.returns >= FLAPPING_RETURNS_MIN);
+        let factor = if flaps { FLAPPING_FACTOR } else { 1 };
+        (self.now.since(gone_at), wait.saturating_mul(factor).min(MEMORY))
+    }
+}
