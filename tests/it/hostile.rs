@@ -122,6 +122,7 @@ fn harmful(method: Method, own: &Identity, victim: NodeId) -> Vec<Vec<u8>> {
         Method::TaskLogs => vec![frames!(LogsRequest::default())],
         Method::Events => vec![frames!("{}")],
         Method::RaftMembers | Method::NetCheck | Method::Usage => vec![frames!(())],
+        Method::Resources => vec![frames!(r#"{"Prune":{"AllImages":true}}"#)],
         Method::Pieces => vec![frames!(PeerRequest::Documents(image))],
         Method::TakeImage => vec![frames!(TakeImage { name, image })],
         Method::VolumeFeed => vec![frames!(vec![false_report()])],

@@ -93,4 +93,5 @@ mod update_faults;
 mod updates;
 mod upgrade;
 mod usage;
+mod usage_history;
 mod volumes;

@@ -48,6 +48,7 @@ pub use metrics::{MetricsBindError, MetricsServer};
 pub use ops::{
     ClusterOps, ControlFrames, InitOptions, JoinOptions, LocalNode, LocalState, StateRepository,
 };
+pub use routes::ResourceCalls;
 pub use server::{ApiOptions, ApiServer, BuildCache};
 pub use settings::DaemonSettings;
 pub use socket_file::SocketFile;

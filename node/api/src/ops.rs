@@ -19,6 +19,7 @@ use shoal_overlay_net::NodeNetCheck;
 use shoal_transport::RpcStream;
 use shoal_wire::v1::cluster::StateSummary;
 use shoal_wire::v1::usage::Reading;
+use shoal_wire::v1::usage_history::UsageHistory;
 use std::net::{IpAddr, SocketAddr};
 use tokio::sync::mpsc;
 
@@ -195,6 +196,16 @@ pub trait ClusterOps: Send + Sync + 'static {
 
     /// Queries the node at `addr` (its bulk port) for its counters and those of its containers.
     async fn usage(&self, node_id: NodeId, addr: SocketAddr) -> Result<Reading, RpcError>;
+
+    /// The nodes in this manager's own copy of the store, which needs no quorum. On other nodes there are none.
+    fn known_nodes(&self) -> Vec<shoal_model::Node>;
+
+    /// Begins a call of `Method::Resources` to the node at `addr` (its bulk port).
+    async fn resources(&self, node_id: NodeId, addr: SocketAddr) -> Result<RpcStream, RpcError>;
+
+    /// This node's share of the answer to a query about the history of usage.
+    async fn own_usage(&self, query: shoal_history::usage::Query)
+    -> Result<UsageHistory, RpcError>;
 
     /// Has the node at `addr` (its bulk port) read the list of backups in a repository.
     async fn list_backups(

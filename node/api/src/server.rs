@@ -137,6 +137,14 @@ impl ApiServer {
         Self { tunnels: Some(tunnels), ..self }
     }
 
+    /// Also answers the managers' calls about this node's usage and disk, on the current runtime, for as long as the
+    /// returned value is kept.
+    pub fn answer(&self, calls: &routes::ResourceCalls) -> impl Send + use<> {
+        let api = Arc::new(self.api.clone());
+        calls.answer_with(&api);
+        api
+    }
+
     /// Serves until `stop` is cancelled; then returns the streams that can carry on.
     pub fn serve(self, stop: CancellationToken) -> BoxFuture<'static, OpenStreams> {
         Box::pin(self.run(stop))

@@ -12,6 +12,7 @@ use shoal_api::{
     TaskTunnels,
 };
 use shoal_engine::EngineHandle;
+use shoal_history::usage::{Query, Recorder};
 use shoal_image::share::{Step, StepLookup};
 use shoal_image::{Digest, Distribution, Layer, Reference, RegistryAuth};
 use shoal_model::cluster::UnlockKey;
@@ -25,6 +26,7 @@ use shoal_overlay_net::NodeNetCheck;
 use shoal_transport::{CallError, Connector, Expect, RpcStream, call};
 use shoal_wire::v1::cluster::StateSummary;
 use shoal_wire::v1::usage::Reading;
+use shoal_wire::v1::usage_history::UsageHistory;
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -39,6 +41,8 @@ pub(crate) struct Daemon {
     pub(crate) engine: EngineHandle,
     pub(crate) spread: Spread,
     pub(crate) tunnels: TaskTunnels,
+    pub(crate) resource_calls: shoal_api::ResourceCalls,
+    pub(crate) usage: Recorder,
     pub(crate) disk: DiskWatch,
     pub(crate) proxy: shoal_ingress::ProxyHandle,
     pub(crate) settings: tokio::sync::watch::Sender<std::sync::Arc<DaemonSettings>>,
@@ -167,6 +171,21 @@ impl ClusterOps for Daemon {
             return usage::read(&self.engine).await;
         }
         answers::usage(&self.ask::<String>(node_id, addr, Method::Usage, &(), REPORT_MAX).await?)
+    }
+
+    fn known_nodes(&self) -> Vec<shoal_model::Node> {
+        let Ok((manager, _)) = self.lifecycle.state().require_manager() else { return Vec::new() };
+        manager.store().view().nodes().map(|node| (**node).clone()).collect()
+    }
+
+    async fn resources(&self, node_id: NodeId, addr: SocketAddr) -> Result<RpcStream, RpcError> {
+        let member = self.lifecycle.state().require_member()?;
+        self.open(member.ports.calls(), node_id, addr, Method::Resources).await
+    }
+
+    async fn own_usage(&self, query: Query) -> Result<UsageHistory, RpcError> {
+        let stopping = || RpcError::new(ErrorCode::Unavailable, "the daemon is stopping");
+        self.usage.query(query).await.ok_or_else(stopping)
     }
 
     async fn list_backups(

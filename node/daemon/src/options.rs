@@ -89,6 +89,8 @@ pub(crate) struct DaemonOptions {
     pub(crate) spread: SpreadOptions,
     /// Below this share of free space or inodes the node takes no new tasks. Zero: never.
     pub(crate) min_free_disk_percent: u8,
+    /// The time between two samples for the history of usage.
+    pub(crate) usage_period: std::time::Duration,
     pub(crate) pidfile: Option<PathBuf>,
     pub(crate) hosts: Vec<Host>,
     pub(crate) group: Option<String>,
@@ -137,6 +139,7 @@ impl DaemonOptions {
             registries: RegistrySettings::default(),
             spread: SpreadOptions::default(),
             min_free_disk_percent: 5,
+            usage_period: std::time::Duration::from_secs(10),
             pidfile: is_dockerd.then(|| "/var/run/docker.pid".into()),
             hosts: Vec::new(),
             group: Some(program.group().into()),

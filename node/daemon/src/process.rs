@@ -14,10 +14,12 @@ use crate::service::{self, PidFile};
 use crate::systemd;
 use shoal_agent::images::Spread;
 use shoal_api::{
-    ApiOptions, ApiServer, DaemonSettings, MetricsServer, SocketFile, TaskTunnels, TunnelClients,
+    ApiOptions, ApiServer, DaemonSettings, MetricsServer, ResourceCalls, SocketFile, TaskTunnels,
+    TunnelClients,
 };
 use shoal_engine::info::MountPoint;
 use shoal_engine::{ContainerDefaults, EngineHandle, EngineOptions, Event, EventType, ListFilter};
+use shoal_history::usage::Recorder;
 use shoal_model::error::chain;
 use shoal_spawn::AbortOnDropHandle;
 use std::os::fd::{OwnedFd, RawFd};
@@ -197,6 +199,7 @@ async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), 
     let (tunnels, tunnel_clients) = TaskTunnels::new(engine.clone());
     let disk = DiskWatch::new(data_root, options.min_free_disk_percent).await;
     let proxy = proxy_handle(&options.engine, &engine);
+    let (resource_calls, usage) = (ResourceCalls::default(), Recorder::new(data_root));
     let machine = LinuxMachine {
         proxy: proxy.clone(),
         disk: disk.clone(),
@@ -204,12 +207,23 @@ async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), 
         spread: spread.clone(),
         keeper: shoal_volumes::Keeper::new(engine.clone()),
         tunnels: tunnels.clone(),
+        resource_calls: resource_calls.clone(),
         overlay,
     };
     let lifecycle = Lifecycle::open(node_options(options)?, Arc::new(machine));
     let settings = tokio::sync::watch::Sender::new(shown(options, roots::engine_id(data_root)));
     Ok((
-        Arc::new(Daemon { lifecycle, engine, spread, tunnels, disk, proxy, settings }),
+        Arc::new(Daemon {
+            lifecycle,
+            engine,
+            spread,
+            tunnels,
+            resource_calls,
+            usage,
+            disk,
+            proxy,
+            settings,
+        }),
         tunnel_clients,
     ))
 }
@@ -237,8 +251,7 @@ async fn run(
         version: env!("CARGO_PKG_VERSION").to_owned(),
         git_commit: option_env!("SHOAL_GIT_COMMIT").unwrap_or("unknown").to_owned(),
     });
-    let watching = daemon.disk.clone().run(server.build_cache());
-    let _watching = AbortOnDropHandle::new(shoal_spawn::spawn(watching));
+    let _watching = watch_resources(&daemon, &server, options);
     let backing_up = back_up_cluster(daemon.clone());
     let mut measuring = None;
     if let Some(addr) = options.metrics_addr {
@@ -289,6 +302,17 @@ async fn run(
     }
     engine.shutdown().await;
     Ok(())
+}
+
+/// Watches the disk, records the usage, and answers the managers about both, until the result is dropped.
+fn watch_resources(
+    daemon: &Daemon,
+    server: &ApiServer,
+    options: &DaemonOptions,
+) -> impl Sized + use<> {
+    let disk = shoal_spawn::spawn(daemon.disk.clone().run(server.build_cache()));
+    let usage = shoal_spawn::spawn(daemon.usage.run(daemon.engine.clone(), options.usage_period));
+    ([disk, usage].map(AbortOnDropHandle::new), server.answer(&daemon.resource_calls))
 }
 
 fn back_up_cluster(daemon: Arc<Daemon>) -> shoal_spawn::JoinHandle<()> {

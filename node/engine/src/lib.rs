@@ -37,6 +37,7 @@ pub use config::{
     NetworkMode, PortBinding, ResourceLimits, RestartPolicy, TerminalSize,
 };
 pub use container::kept_exec::{KeptExec, KeptExecs};
+pub use container::meter::Meter;
 pub use container::stdio::{AttachStreams, Input, Log, Output};
 pub use error::{EngineError, ErrorKind};
 pub use event::{Event, EventType};
@@ -44,6 +45,7 @@ pub use handle::EngineHandle;
 pub use handle::commit::{Commit, TarStream};
 pub use handle::freeze::FreezeError;
 pub use handle::list::{LIST_FILTER_KEYS, NamePatterns};
+pub use host::interfaces;
 pub use host::processes::Process;
 pub use host::tree_size::tree_bytes;
 pub use images::new_tag;
@@ -60,7 +62,7 @@ pub use requests::{
     ListFilter, LogEntry, LogOptions, OutputChunk, PathStat, Pruned, RemoveOptions,
     STOP_TIMEOUT_DEFAULT, StdStream, VolumeCreate, WaitCondition, WaitResult,
 };
-pub use shoal_runtime::{EndWatch, fd_message};
+pub use shoal_runtime::{Counters, EndWatch, fd_message};
 pub use volume::btrfs;
 pub use volume::gates::{Gate, VolumeRun};
 pub use volume::marks::Stamp;

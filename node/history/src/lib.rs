@@ -4,5 +4,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod usage;
+
 /// The directory of all histories, below the data root.
 pub const DIRECTORY: &str = "history";

@@ -27,6 +27,7 @@ pub mod stats;
 mod stream_fd;
 
 pub use bundle::{Bundle, BundleError, Exit, LogConfig, Rootfs, ShimSpec, StdioSpec};
+pub use cgroup::{Counters, read_counters};
 pub use client::{
     AttachInput, AttachOptions, AttachOutput, AttachStreams, EndWatch, ExecExit, ExecHandle,
     ExecSpec, ExecStdio, Existing, Frozen, IdleShim, ShimError, ShimHandle, SpawnOptions,

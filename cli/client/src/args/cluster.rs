@@ -31,6 +31,10 @@ pub(crate) enum NodeCommand {
         /// Names or IDs (default: the current node)
         nodes: Vec<String>,
     },
+    /// Show what fills the disks of nodes
+    Df(super::usage::DfArgs),
+    /// Remove unused images and the build cache from nodes; what services need stays
+    Prune(super::usage::NodePruneArgs),
     /// Start moving all tasks off nodes, and give them no new ones
     Drain {
         /// First move the volumes of services to other nodes, while their tasks run

@@ -25,6 +25,7 @@ pub(crate) mod service;
 pub(crate) mod stack;
 pub(crate) mod system;
 pub(crate) mod ui;
+pub(crate) mod usage;
 pub(crate) mod volume;
 
 pub(crate) use output::{FormatArgs, ListArgs, PruneArgs};
@@ -131,6 +132,8 @@ pub(crate) enum Command {
     Search(image::SearchArgs),
     /// Follow the daemon's events
     Events(system::EventsArgs),
+    /// Show the use of processors, memory, network and disks in the last day
+    Usage(usage::UsageArgs),
     /// Show the client and daemon versions
     Version(FormatArgs),
     /// Display system-wide information

@@ -78,6 +78,7 @@ async fn on_daemon(client: &Client, command: Command) -> Result<()> {
         Command::Version(args) => system::version(client, args).await,
         Command::Info(args) => system::dispatch(client, SystemCommand::Info(args)).await,
         Command::Events(args) => system::dispatch(client, SystemCommand::Events(args)).await,
+        Command::Usage(args) => super::usage::usage(client, args).await,
         Command::System(command) => system::dispatch(client, command).await,
         Command::Completion { .. }
         | Command::Context(_)

@@ -21,6 +21,7 @@ mod logs;
 pub(crate) mod net;
 pub(crate) mod network;
 pub(crate) mod node;
+mod node_disk;
 mod pin;
 mod plan;
 pub(crate) mod playground;
@@ -41,6 +42,7 @@ mod stats;
 pub(crate) mod swarm;
 pub(crate) mod system;
 pub(crate) mod tasks;
+mod usage;
 pub(crate) mod volume;
 
 pub(crate) use crate::render::human::short_id;

@@ -59,6 +59,8 @@ pub(crate) async fn dispatch(client: &Client, command: NodeCommand) -> Result<()
             });
             drain::interruptible(all).await
         }
+        NodeCommand::Df(args) => super::node_disk::df(client, args).await,
+        NodeCommand::Prune(args) => super::node_disk::prune(client, args).await,
         NodeCommand::Activate { nodes } => {
             for_each(&nodes, async |name| {
                 set_availability(client, name, Availability::Active).await

@@ -113,6 +113,11 @@ fn confirmed(kinds: &[Unused], filters: &[String]) -> Result<bool> {
     if !filters.is_empty() {
         eprintln!("  Items to be pruned will be filtered with:\n  - {}\n", filters.join("\n  - "));
     }
+    confirm()
+}
+
+/// Asks whether to go on after a warning.
+pub(crate) fn confirm() -> Result<bool> {
     eprint!("Are you sure you want to continue? [y/N] ");
     let mut answer = String::new();
     std::io::stdin().read_line(&mut answer).map_err(CliError::io("read from standard input"))?;

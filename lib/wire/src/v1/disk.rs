@@ -32,7 +32,7 @@ pub enum DiskKind {
     /// The logs of containers.
     Logs,
     Volumes,
-    /// Standby copies, local copies for backups, and data that is staged or was set aside.
+    /// Standby copies, local copies for backups, and data that is staged for a move or a restore.
     VolumeCopies,
     BuildCache,
     /// The cluster's state, and the history of events and usage.

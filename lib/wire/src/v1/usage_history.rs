@@ -21,11 +21,11 @@ pub struct UsageQuery {
     /// Asks only this node: a name, an id, or `self`, which also works on a worker and outside of a cluster.
     pub node: Option<String>,
     pub stack: Option<String>,
-    /// A name or an id. A service that was removed is found by its name.
+    /// A name, or at least 12 characters of an id. A service that was removed is found by its name.
     pub service: Option<String>,
-    /// An id, or its beginning.
+    /// At least 12 characters of an id.
     pub task: Option<String>,
-    /// A name, an id, or its beginning. Without `node`, the container is one of this node.
+    /// A name, or at least 12 characters of an id. Without `node`, the container is one of this node.
     pub container: Option<String>,
     /// The length of the time span: 1 to 86,400, and 3,600 by default.
     pub seconds: Option<u32>,
@@ -78,7 +78,6 @@ pub struct UsageSeries {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct UsageGap {
-    /// Empty if the list of nodes could not be read, so that all other nodes are missing.
     #[serde(rename = "ID")]
     pub id: String,
     pub name: String,

@@ -390,7 +390,7 @@ pub(super) async fn prune_cache(api: &Api, params: &Params) -> ApiResult<Vec<Cac
     Ok(removed)
 }
 
-fn own_bytes(entries: &[CacheUsage]) -> u64 {
+pub(super) fn own_bytes(entries: &[CacheUsage]) -> u64 {
     entries.iter().map(CacheUsage::own_bytes).fold(0, u64::saturating_add)
 }
 

@@ -212,11 +212,17 @@ async fn remove(api: &Api, name: &str, params: &Params) -> ApiResult {
     Ok(Json(image_out::removed(&api.engine.image_remove(name, how).await?)).into_response())
 }
 
-/// Removes unused images: those without a tag, or, with `dangling=false`, all. An image in use keeps the names that its
-/// containers were created with, and at least one. An image that a service needs keeps all of its names.
 async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
     let filters = params.filters(&["dangling", "label", "label!", "until"])?;
-    let (until, all) = (until(&filters)?, switch(&filters, "dangling")? == Some(false));
+    let (steps, reclaimed) = prune_images(&api, &filters).await?;
+    let deleted = Pruned::Images(non_empty(image_out::removed(&steps)));
+    Ok(Json(PruneReport { deleted, space_reclaimed: Some(reclaimed) }).into_response())
+}
+
+/// Removes unused images: those without a tag, or, with `dangling=false`, all. An image in use keeps the names that its
+/// containers were created with, and at least one. An image that a service needs keeps all of its names. Also returns the freed bytes.
+pub(super) async fn prune_images(api: &Api, filters: &Filters) -> ApiResult<(Vec<Removed>, u64)> {
+    let (until, all) = (until(filters)?, switch(filters, "dangling")? == Some(false));
     let containers = api.engine.list(ListFilter { all: true, ..ListFilter::default() }).await?;
     let used: Vec<_> = containers
         .iter()
@@ -230,7 +236,7 @@ async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
         (all || image.repo_tags.is_empty())
             && !needed.contains(&image.id)
             && until.is_none_or(|until| image.created < until)
-            && labels_allow_pruning(&image_out::labels(image), &filters)
+            && labels_allow_pruning(&image_out::labels(image), filters)
     }) {
         let id = image.id.to_string();
         let in_use = containers.iter().any(|info| info.image_id == id);
@@ -259,8 +265,7 @@ async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
     });
     let reclaimed: u64 = freed.sum();
     api.engine.emit_prune_event(shoal_engine::EventType::Image, reclaimed).await;
-    let deleted = Pruned::Images(non_empty(image_out::removed(&steps)));
-    Ok(Json(PruneReport { deleted, space_reclaimed: Some(reclaimed) }).into_response())
+    Ok((steps, reclaimed))
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ mod cluster_volumes;
 mod container_io;
 mod container_list;
 mod containers;
+mod disk_use;
 mod follow;
 mod image_commit;
 mod image_push;
@@ -24,6 +25,7 @@ mod observe;
 mod placement;
 mod reach;
 mod recovery;
+mod resources;
 mod rollouts;
 mod secrets;
 mod services;
@@ -35,6 +37,8 @@ mod tasks;
 mod usage;
 mod volumes;
 mod watch;
+
+pub use resources::ResourceCalls;
 
 use crate::edge::caller::Permission::Read;
 use crate::edge::openapi;
@@ -67,6 +71,7 @@ pub(crate) fn table() -> Vec<Route> {
         placement::routes,
         reach::routes,
         recovery::routes,
+        resources::routes,
         rollouts::routes,
         secrets::routes,
         services::routes,

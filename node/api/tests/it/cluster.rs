@@ -416,6 +416,25 @@ impl ClusterOps for FakeCluster {
         Err(error(ErrorCode::Unavailable, "not reachable"))
     }
 
+    fn known_nodes(&self) -> Vec<shoal_model::Node> {
+        Vec::new()
+    }
+
+    async fn resources(
+        &self,
+        id: NodeId,
+        addr: SocketAddr,
+    ) -> Result<shoal_transport::RpcStream, RpcError> {
+        self.reach(id, addr).await
+    }
+
+    async fn own_usage(
+        &self,
+        _: shoal_history::usage::Query,
+    ) -> Result<shoal_wire::v1::usage_history::UsageHistory, RpcError> {
+        Err(error(ErrorCode::Unavailable, "not recorded"))
+    }
+
     async fn list_backups(
         &self,
         _: NodeId,

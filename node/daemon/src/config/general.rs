@@ -113,6 +113,10 @@ pub(super) const TABLE: &[Setting] = &[
         "Percent of free space or inodes below which the node takes no new tasks; 0 turns that off [default: 5]",
         min_free_disk,
     ),
+    one("usage-period").does(
+        "Seconds between two samples for `shoal usage`, from 1 to 60 [default: 10]",
+        usage_period,
+    ),
     one("listen").does("UDP address of the cluster's control port", |o, v| set(&mut o.listen, v)),
     one("bulk-port")
         .does("UDP port for logs and images [default: the next after the control port]", |o, v| {
@@ -152,6 +156,13 @@ fn disk_marks(options: &mut DaemonOptions, text: &str) -> Outcome {
 fn min_free_disk(options: &mut DaemonOptions, text: &str) -> Outcome {
     let percent = text.trim_end_matches('%').parse().ok().filter(|percent| *percent <= 40);
     options.min_free_disk_percent = percent.ok_or("expected a percentage from 0 to 40")?;
+    Ok(())
+}
+
+fn usage_period(options: &mut DaemonOptions, text: &str) -> Outcome {
+    let period = text.parse().ok().map(Duration::from_secs);
+    let period = period.filter(|it| !it.is_zero() && *it <= shoal_history::usage::PERIOD_MAX);
+    options.usage_period = period.ok_or("expected a number of seconds from 1 to 60")?;
     Ok(())
 }
 

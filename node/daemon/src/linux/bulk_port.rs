@@ -30,6 +30,7 @@ pub(super) struct BulkHandler {
     pub(super) spread: Spread,
     pub(super) keeper: shoal_volumes::Keeper,
     pub(super) tunnels: TaskTunnels,
+    pub(super) resource_calls: shoal_api::ResourceCalls,
 }
 
 impl BulkHandler {
@@ -99,6 +100,7 @@ impl RpcHandler for BulkHandler {
                 let json = |reading| serde_json::to_string(&reading).unwrap_or_default();
                 stream.reply(&super::usage::read(&self.engine).await.map(json)).await
             }
+            Method::Resources => self.resource_calls.serve(stream).await,
             Method::NetCheck => stream.reply(&net_check(&self.engine).await).await,
             Method::Reach => self.tunnels.serve(stream).await,
             Method::Pieces | Method::TakeImage => {

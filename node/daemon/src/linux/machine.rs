@@ -28,6 +28,7 @@ pub(crate) struct LinuxMachine {
     pub(crate) spread: Spread,
     pub(crate) keeper: Keeper,
     pub(crate) tunnels: TaskTunnels,
+    pub(crate) resource_calls: shoal_api::ResourceCalls,
     pub(crate) disk: DiskWatch,
     pub(crate) proxy: shoal_ingress::ProxyHandle,
     pub(crate) overlay: OverlaySettings,
@@ -43,6 +44,7 @@ impl Machine for LinuxMachine {
             spread: self.spread.clone(),
             keeper: self.keeper.clone(),
             tunnels: self.tunnels.clone(),
+            resource_calls: self.resource_calls.clone(),
         };
         Ok(Arc::new(QuicPorts::open(options, Arc::new(bulk), Some(self.spread.clone()))?))
     }

@@ -18,34 +18,9 @@ pub(crate) async fn read(engine: &EngineHandle) -> Result<Reading, RpcError> {
     let running = engine.list(ListFilter::default()).await.map_err(|err| failed(&err))?;
     let reads = stream::iter(running).map(|info| container(engine, info));
     let containers: Vec<_> = reads.buffered(READS_AT_ONCE_MAX).collect().await;
-    let file = |path| std::fs::read_to_string(path).map_err(|err| failed(&err));
-    let mut node = machine(&file("/proc/stat")?, &file("/proc/meminfo")?);
+    let mut node = shoal_history::usage::machine_reading().map_err(|err| failed(&err))?;
     node.containers = containers.into_iter().flatten().collect();
     Ok(node)
-}
-
-fn machine(stat: &str, meminfo: &str) -> Reading {
-    // The guest times, which follow these fields, are already included in the user times.
-    let ticks @ [_user, _nice, _system, idle, iowait, _irq, _softirq, _steal] =
-        numbers(stat, "cpu ");
-    let ticks: u64 = ticks.iter().sum();
-    let ([total_kib], [free_kib]) =
-        (numbers(meminfo, "MemTotal:"), numbers(meminfo, "MemAvailable:"));
-    Reading {
-        cpus: stat.lines().skip(1).filter(|line| line.starts_with("cpu")).count() as u64,
-        cpu_busy_ticks: ticks - idle - iowait,
-        cpu_total_ticks: ticks,
-        memory_bytes: total_kib.saturating_sub(free_kib) << 10,
-        memory_total_bytes: total_kib << 10,
-        containers: Vec::new(),
-    }
-}
-
-/// The first numbers of the line that begins with `key`.
-fn numbers<const N: usize>(text: &str, key: &str) -> [u64; N] {
-    let line = text.lines().find_map(|line| line.strip_prefix(key));
-    let mut words = line.unwrap_or_default().split_whitespace();
-    std::array::from_fn(|_| words.next().and_then(|word| word.parse().ok()).unwrap_or(0))
 }
 
 /// Reads one container's usage. Returns `None` if the container has exited in the meantime.

@@ -14,6 +14,7 @@ pub(crate) mod health;
 pub(crate) mod kept_exec;
 pub(crate) mod lifecycle;
 pub(crate) mod logs;
+pub(crate) mod meter;
 pub(crate) mod names;
 pub(crate) mod networks;
 mod quarantine;

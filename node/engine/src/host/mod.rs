@@ -84,7 +84,7 @@ pub(crate) fn cpu_time() -> (u64, u32) {
 }
 
 /// Counters of the interfaces that a process sees, without the loopback.
-pub(crate) fn interfaces(pid: u32) -> Vec<(String, InterfaceStats)> {
+pub fn interfaces(pid: u32) -> Vec<(String, InterfaceStats)> {
     read(&format!("/proc/{pid}/net/dev"))
         .lines()
         .filter_map(|line| {

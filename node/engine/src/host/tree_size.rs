@@ -8,12 +8,15 @@ use std::path::PathBuf;
 /// A file whose size exceeds its blocks by this much counts with its blocks. Smaller differences depend on the file system.
 const HOLE_BYTES_MIN: u64 = 64 << 20;
 
-/// Bytes of all files below a directory, without large holes. A file with several names counts once, and one that vanishes not at all.
+/// Bytes of all files below a directory, or of one file, without large holes. A file with several names counts once, and one that vanishes not at all.
 ///
 /// # Errors
 /// When the daemon stops meanwhile.
 pub async fn tree_bytes(root: PathBuf) -> Result<u64> {
     crate::disk::blocking("disk usage", move || {
+        if let Some(file) = root.symlink_metadata().ok().filter(|it| it.is_file()) {
+            return Ok(file.len());
+        }
         let (mut total, mut linked, mut directories) = (0_u64, BTreeSet::new(), vec![root]);
         while let Some(directory) = directories.pop() {
             for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {

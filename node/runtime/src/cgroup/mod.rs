@@ -5,10 +5,12 @@
 
 mod devices;
 mod files;
+mod meter;
 mod v1;
 mod v2;
 
 pub(crate) use files::{CGROUP_ROOT, CgroupError};
+pub use meter::{Counters, read_counters};
 
 use crate::Stats;
 use files::{make_dir, open_dir, write};

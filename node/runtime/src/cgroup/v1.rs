@@ -12,7 +12,7 @@ pub(super) const CONTROLLERS: [&str; 8] =
     ["freezer", "memory", "cpu", "cpuacct", "cpuset", "devices", "pids", "blkio"];
 
 /// The kernel's "no limit" of memory, rounded down to whole pages.
-const MEMORY_UNLIMITED_MIN: u64 = 1 << 62;
+pub(super) const MEMORY_UNLIMITED_MIN: u64 = 1 << 62;
 
 /// Nanoseconds per tick of `cpuacct.stat`: USER_HZ is 100 on every architecture we run on.
 const TICK_NS: u64 = 10_000_000;
@@ -216,7 +216,7 @@ pub(super) fn stats(dir: impl Fn(&str) -> Option<PathBuf>) -> Stats {
 }
 
 /// Lines `major:minor Operation count`.
-fn block_io(bytes: &str, operations: &str) -> Vec<BlockIoStats> {
+pub(super) fn block_io(bytes: &str, operations: &str) -> Vec<BlockIoStats> {
     let mut devices: Vec<BlockIoStats> = Vec::new();
     for (text, is_bytes) in [(bytes, true), (operations, false)] {
         for line in text.lines() {

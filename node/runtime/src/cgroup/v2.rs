@@ -206,7 +206,7 @@ pub(super) fn stats(dir: &Path) -> Stats {
 }
 
 /// A line `major:minor rbytes=… wbytes=… rios=… wios=…`.
-fn block_io(line: &str) -> Option<BlockIoStats> {
+pub(super) fn block_io(line: &str) -> Option<BlockIoStats> {
     let mut words = line.split_whitespace();
     let (major, minor) = words.next()?.split_once(':')?;
     let mut device = BlockIoStats {

@@ -59,6 +59,14 @@ pub fn layout(home: &Path) -> Layout {
     if home.join(IMAGE).exists() || is_own() { Layout::Btrfs } else { Layout::Directory }
 }
 
+/// The file or directory whose size stands for a home: its image, its data, or one snapshot, since the others share most
+/// of their blocks with that.
+pub fn bulk_of(home: &Path) -> PathBuf {
+    let snapshots = fs::read_dir(home.join(SNAPSHOTS)).into_iter().flatten().flatten();
+    let own = [IMAGE, DATA].map(|name| home.join(name)).into_iter().find(|path| path.exists());
+    own.or_else(|| snapshots.map(|entry| entry.path()).max()).unwrap_or_else(|| home.to_owned())
+}
+
 /// Makes the empty `_data` of a new home. On btrfs it is a subvolume whatever the layout.
 pub(crate) fn create_data(home: &Path, layout: Layout, size_bytes: Option<u64>) -> Result<()> {
     if layout == Layout::Directory && !subvolume::is_on_btrfs(home) {

@@ -1,0 +1,39 @@
+//! The history of usage, and the disks of nodes. The script is `stories/usage.sh`.
+
+use crate::harness::with_hosts;
+use crate::stories::tell;
+
+#[test]
+fn root_a_manager_shows_the_usage_of_any_node_and_prunes_its_disk() {
+    story(1, 1, "usage cluster");
+}
+
+#[test]
+#[ignore = "long: waits for a lost quorum"]
+fn root_usage_and_prune_need_no_quorum() {
+    story(2, 1, "usage no_quorum");
+}
+
+#[test]
+#[ignore = "long: waits for a file's last block to fill"]
+fn root_a_full_disk_is_only_a_gap_in_the_usage() {
+    story(1, 0, "usage full_disk");
+}
+
+#[test]
+#[ignore = "long: measures for 30 s"]
+fn root_the_usage_of_100_containers_costs_half_a_percent_of_a_core() {
+    story(1, 0, "usage cost");
+}
+
+/// A single machine forms no cluster.
+fn story(managers: u8, workers: u8, line: &str) {
+    with_hosts(managers, workers, &["--usage-period", "1"], async |test| {
+        if workers == 0 {
+            return crate::stories::play(test, line, &[]).await;
+        }
+        test.cluster().join_all().await.unwrap();
+        test.wait_ready(usize::from(managers + workers)).await;
+        tell(test, line, &[]).await;
+    });
+}
