@@ -157,7 +157,7 @@ def secrets_stay_away(page):
     for path in ["/secrets", "/secrets/shop_inline", "/services", "/info", "/shoal/v1/stacks/shop/content?version=1"]:
         said = json.dumps(page.json("GET", "/api" + path))
         # The second is the first in base64.
-        assert not any(secret in said for secret in ["sesame", "c2VzYW1l", "SWMTKN"]), said
+        assert not any(secret in said for secret in ["sesame", "c2VzYW1l", "SHTKN"]), said
 
 
 def streams_flow_and_end(page):
@@ -181,12 +181,13 @@ def terminals_work(page):
         terminal.send({"Input": "stty size; exit 7\r"})
         terminal.wait_for(b"40 120")
         equal(terminal.notice(), {"Type": "end", "ExitCode": 7})
-    terminal = Socket(page, "/ui/terminal?container=plain&rows=24&columns=80&command=ash")
-    terminal.wait_for(b"# ")
-    assert " ash\n" in shoal("top", "plain")
+    terminal = Socket(page, "/ui/terminal?task=shop_web&rows=24&columns=80&command=ash")
+    terminal.send({"Input": "half a line"})
+    terminal.wait_for(b"# half a line")
+    assert " ash\n" in shoal("svc", "exec", "shop_web", "ps")
     terminal.close()
     deadline = time.monotonic() + 30
-    while " ash\n" in shoal("top", "plain"):
+    while " ash\n" in shoal("svc", "exec", "shop_web", "ps"):
         assert time.monotonic() < deadline, "the shell of a closed terminal still runs"
 
 

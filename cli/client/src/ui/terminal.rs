@@ -16,6 +16,9 @@ use tokio_util::codec::{FramedRead, LinesCodec};
 use tokio_util::io::{ReaderStream, StreamReader};
 
 const SHELL: [&str; 3] = ["sh", "-c", "command -v bash >/dev/null && exec bash; exec sh"];
+/// Ctrl-U and Ctrl-D. An exec outlives its client, so each closed tab would leave a shell behind. These keys end an idle
+/// one, and do not interrupt a command that is at work.
+const LEAVE: &[u8] = b"\x15\x04";
 const LINE_BYTES_MAX: usize = 1 << 20;
 /// Messages of the page that wait for the program.
 const INPUT_CAPACITY: usize = 256;
@@ -71,29 +74,29 @@ pub(super) async fn open(client: Client, query: String) -> Result<Source, Failur
     let start = client.post(&["exec", &exec, "start"]).body(&start);
     let (output, keyboard) = tokio::io::split(start.upgrade().await?);
     let (input, lines) = mpsc::channel(INPUT_CAPACITY);
-    let typing = type_in(client.clone(), exec.clone(), lines, keyboard).boxed();
-    // Typing goes on while the output is read, and ends the terminal only if the page sends nonsense.
-    let typing = typing.into_stream().filter_map(|typed| std::future::ready(typed.err().map(Err)));
-    let output = ReaderStream::new(output).map(Some).chain(stream::iter([None]));
-    let output = stream::select(output, typing.map(Some));
-    let output = output.scan((), |(), chunk| std::future::ready(chunk)).boxed();
+    let typing = shoal_spawn::spawn(type_in(client.clone(), exec.clone(), lines, keyboard));
+    // While the page is there, typing ends only at a line that makes no sense.
+    let output = ReaderStream::new(output).take_until(typing).boxed();
     let inspect = client.get(&["exec", &exec, "json"]).json::<ExecInspect>();
     let exit_code = inspect.map(|info| info.map(|info| info.exit_code)).boxed();
     Ok(Source { output, input: Some(input), exit_code })
 }
 
+/// Passes the lines of the page on, until it has gone.
 async fn type_in(
     client: Client,
     exec: String,
     mut input: mpsc::Receiver<Bytes>,
     mut keyboard: impl AsyncWrite + Unpin,
-) -> io::Result<()> {
+) {
     let bytes = stream::poll_fn(move |context| input.poll_recv(context)).map(io::Result::Ok);
     let codec = LinesCodec::new_with_max_length(LINE_BYTES_MAX);
     let mut lines = FramedRead::new(StreamReader::new(bytes), codec);
-    // Both requests fail if the program has just ended. The end of its output tells the page of that.
-    while let Some(line) = lines.next().await {
-        match serde_json::from_str(&line.map_err(io::Error::other)?)? {
+    // Everything here fails if the program has just ended. The end of its output tells the page of that.
+    while let Some(Ok(line)) = lines.next().await
+        && let Ok(line) = serde_json::from_str(&line)
+    {
+        match line {
             Line::Input(text) => drop(keyboard.write_all(text.as_bytes()).await),
             Line::Resize { rows, columns } => {
                 let resize = client.post(&["exec", &exec, "resize"]);
@@ -101,5 +104,5 @@ async fn type_in(
             }
         }
     }
-    Ok(())
+    drop(keyboard.write_all(LEAVE).await);
 }
