@@ -1,6 +1,7 @@
 //! The manager role: Raft, the replicated store, control loops, dispatcher, certificate authority.
 #![forbid(unsafe_code)]
 
+mod alerts;
 pub mod allocator;
 pub mod ca_server;
 mod certificates;

@@ -20,6 +20,7 @@ pub use place::RaftJoinError;
 pub use recovery::{Recovery, RecoveryError, read_backup, renew_backup, write_backup};
 pub use system::{RandomIds, SystemClock};
 
+use crate::alerts::{self, Books};
 use crate::ca_server::CaServer;
 use crate::consensus::{Consensus, IdSource, Leadership, ProposeError, WallClock};
 use crate::context::Context;
@@ -181,6 +182,7 @@ impl Manager {
                 identity: options.connector.own_identity(),
                 ..Context::new(store, Arc::new(raft.clone()), options.clock, options.ids)
             };
+            let books = Books::of_manager(&context, raft.clone(), options.disk, &options.data_dir);
             let handle = ManagerHandle::new(
                 raft,
                 raft_id,
@@ -188,7 +190,7 @@ impl Manager {
                 options.connector,
                 (options.node_id, options.advertise),
             );
-            handle.spawn_loops(ticks);
+            handle.spawn_loops(ticks, books);
             Ok(handle)
         })
     }
@@ -381,8 +383,9 @@ impl ManagerHandle {
         })
     }
 
-    fn spawn_loops(&self, ticks: TicksFile) {
+    fn spawn_loops(&self, ticks: TicksFile, books: Books) {
         let parts = &self.parts;
+        parts.tasks.spawn(alerts::run(parts.context.clone(), books));
         parts.tasks.spawn(loops::run_while_leading(parts.context.clone()).boxed());
         let dispatcher = parts.dispatcher.clone();
         parts.tasks.spawn(async move { dispatcher.run().await }.boxed());

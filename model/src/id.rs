@@ -152,6 +152,12 @@ mod serde_bytes_16 {
 
 object_id!(ClusterId);
 object_id!(CertificateId);
+object_id!(ReceiverId);
+object_id!(SilenceId);
+object_id!(
+    /// A message to a receiver of alerts.
+    MessageId
+);
 object_id!(
     /// A machine in the cluster. Derived from nothing: made by the CA when the node joins.
     NodeId

@@ -5,6 +5,7 @@
 //! (which state follows which, which role may call which method).
 #![forbid(unsafe_code)]
 
+pub mod alert;
 mod author;
 pub mod certificate;
 pub mod cluster;

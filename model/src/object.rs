@@ -27,6 +27,8 @@ macro_rules! with_object_kinds {
             Certificate(id: $crate::CertificateId) = $crate::certificate::Certificate, certificate, certificates;
             Issuers = $crate::certificate::Issuers, issuers, all_issuers;
             Condition(kind: $crate::condition::ConditionKind, subject: $crate::condition::Subject) = $crate::condition::Condition, condition, conditions;
+            Receiver(id: $crate::id::ReceiverId) = $crate::alert::Receiver, receiver, receivers;
+            Silence(id: $crate::id::SilenceId) = $crate::alert::Silence, silence, silences;
         }
     };
 }
@@ -38,6 +40,8 @@ impl ObjectKey {
             Self::Cluster { .. }
             | Self::Certificate(..)
             | Self::Issuers
+            | Self::Receiver(..)
+            | Self::Silence(..)
             | Self::Node(..)
             | Self::Condition(..)
             | Self::Service(..)

@@ -43,7 +43,7 @@ pub async fn download(
 }
 
 /// The `Authorization` header for the user and password in a URL.
-fn login(url: &Url) -> Option<String> {
+pub fn login(url: &Url) -> Option<String> {
     let pair = format!("{}:{}", url.username(), url.password().unwrap_or_default());
     let pair: Vec<u8> = percent_decode_str(&pair).collect();
     (pair != b":")

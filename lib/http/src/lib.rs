@@ -17,7 +17,7 @@ pub use address::{is_loopback, mask_credentials, parse_url, resolve};
 pub use certificates::Certificates;
 pub use client::{Client, Request, next_chunk, read_body, successful};
 pub use connector::Trust;
-pub use download::{Download, download};
+pub use download::{Download, download, login};
 pub use error::RequestError;
 pub use payload::{OnSent, Payload};
 pub use proxies::Proxies;

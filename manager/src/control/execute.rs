@@ -9,6 +9,7 @@ use shoal_model::NodeId;
 use shoal_model::control::{ControlRequest, Response as _};
 
 impl Context {
+    #[expect(clippy::too_many_lines, reason = "one flat table with an arm per request")]
     pub(super) async fn execute(
         &self,
         state: &State,
@@ -29,6 +30,13 @@ impl Context {
             ControlRequest::GetIssuers(it) => it.handle(call).await?.into_frames(),
             ControlRequest::SetAcmeSettings(it) => it.handle(call).await?.into_frames(),
             ControlRequest::RenewCertificate(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::ListReceivers(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::AddReceiver(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::RemoveReceiver(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::TestReceiver(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::ListSilences(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::AddSilence(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::RemoveSilence(it) => it.handle(call).await?.into_frames(),
             ControlRequest::ListRoutes(it) => it.handle(call).await?.into_frames(),
             ControlRequest::GetCluster(it) => it.handle(call).await?.into_frames(),
             ControlRequest::UpdateCluster(it) => it.handle(call).await?.into_frames(),

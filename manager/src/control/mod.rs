@@ -4,6 +4,7 @@
 //! once, and waits out a change of leaders for at most [`forward::LEADER_WAIT_MAX`]. A request's changes are computed
 //! from a consistent view, and the store rejects them if that view is outdated. Nothing is locked.
 
+mod alert;
 mod answer;
 pub(crate) mod canary;
 mod certificate;

@@ -31,6 +31,7 @@ mod volumes;
 
 pub use runner::{Moment, Pass};
 
+use crate::alerts;
 use crate::context::Context;
 use futures_util::FutureExt as _;
 use tokio::task::JoinSet;
@@ -44,6 +45,7 @@ pub async fn run_all(context: Context) {
     loops.spawn(runner::run(context.clone(), reaper::Reaper::default()).boxed());
     loops.spawn(runner::run(context.clone(), deployer::Deployer::default()).boxed());
     loops.spawn(crate::certificates::run(context.clone()));
+    loops.spawn(alerts::run(context.clone(), alerts::Books::of_cluster(&context)));
     loops.spawn(crate::volumes::stream::run(context.clone()).boxed());
     let volumes = volumes::VolumeLoop::new(context.volume_feeds.clone());
     loops.spawn(runner::run(context.clone(), volumes).boxed());

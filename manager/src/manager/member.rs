@@ -76,6 +76,7 @@ pub(super) fn log_dir_name(raft_id: RaftNodeId) -> String {
 pub fn forget(disk: &dyn Disk, data_dir: &Path) -> Result<(), RecordError> {
     remove(disk, &data_dir.join(RECORD_NAME))?;
     remove(disk, &data_dir.join(super::ticks::FILE_NAME))?;
+    remove(disk, &data_dir.join(crate::alerts::FILE_NAME))?;
     remove_logs(disk, data_dir, "")
 }
 

@@ -4,8 +4,10 @@ use super::plan::{NodeLoss, ServicePlan};
 use super::progress::{Deployed, ServiceProgress, StackView};
 use super::response::Response;
 use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, RouteView, ServiceView};
+use crate::alert::{Receiver, ReceiverSpec, Silence, SilenceSpec};
 use crate::certificate::{AcmeSettings, Certificate, Issuers};
 use crate::cluster::Redacted;
+use crate::id::{ReceiverId, SilenceId};
 use crate::network::{Attachment, AttachmentRequest, NetworkSpec};
 use crate::node::NodeSpec;
 use crate::secret::{SecretKind, SecretSpec};
@@ -341,6 +343,27 @@ requests! {
     } -> Vec<ServicePlan>;
     /// Predicts what the death of this node would cost.
     PlanNodeLoss(NodeId) -> NodeLoss;
+    /// The receivers of alerts, without their keys, and with only the server of each URL.
+    ListReceivers -> Vec<Receiver>;
+    AddReceiver {
+        /// The caller chooses the id, so that a repeated request adds only one receiver.
+        id: ReceiverId,
+        spec: Box<ReceiverSpec>,
+    } -> ();
+    /// Removes the receiver with this name.
+    RemoveReceiver(String) -> ();
+    /// Sends one test message to the receiver with this name, and fails unless it is taken.
+    TestReceiver(String) -> ();
+    /// The silences that have not ended.
+    ListSilences -> Vec<Silence>;
+    AddSilence {
+        /// The caller chooses the id, so that a repeated request adds only one silence.
+        id: SilenceId,
+        spec: SilenceSpec,
+        duration: std::time::Duration,
+    } -> ();
+    /// Removes the silence whose id begins with this text.
+    RemoveSilence(String) -> ();
 }
 
 /// The action of a [`SteerService`].

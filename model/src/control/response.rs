@@ -3,6 +3,7 @@
 use super::plan::{NodeLoss, ServicePlan};
 use super::progress::{Deployed, ServiceProgress, StackView};
 use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, RouteView, ServiceView};
+use crate::alert::{Receiver, Silence};
 use crate::certificate::{Certificate, Issuers};
 use crate::cluster::RootRotation;
 use crate::codec;
@@ -64,6 +65,10 @@ pub enum ControlResponse {
     Routes(Vec<RouteView>),
     BackupCredentials(Box<Credentials>),
     NodeLoss(Box<NodeLoss>),
+    /// Part of a list of receivers.
+    Receivers(Vec<Receiver>),
+    /// Part of a list of silences.
+    Silences(Vec<Silence>),
 }
 
 /// A value that answers a request.
@@ -156,6 +161,8 @@ impl Response for Cluster {
 }
 
 response!(BackupCredentials(Box<Credentials>));
+response!(Receivers(Vec<Receiver>));
+response!(Silences(Vec<Silence>));
 response!(Routes(Vec<RouteView>));
 response!(Certificates(Vec<Certificate>));
 response!(Issuers(Box<Issuers>));

@@ -7,6 +7,7 @@
     reason = "doc comments are the help that users see, and brackets mean that a word may be left out"
 )]
 
+pub(crate) mod alert;
 pub(crate) mod build;
 pub(crate) mod certificate;
 pub(crate) mod cluster;
@@ -68,6 +69,9 @@ pub(crate) enum Command {
     /// Manage configs
     #[command(subcommand)]
     Config(secret::SecretCommand),
+    /// Send alerts when something goes wrong, and silence them
+    #[command(subcommand)]
+    Alert(alert::AlertCommand),
     /// Manage nodes
     #[command(subcommand)]
     Node(cluster::NodeCommand),

@@ -112,7 +112,7 @@ async fn ls(client: &Client, args: &TableArgs) -> Result<()> {
             "Severity": one.severity.map_or("", |it| it.as_str()),
             "State": if one.problem.is_some() { "failing" } else { "ok" },
             "Queued": one.queued,
-            "LastAlert": delivered_at.map(|at| human::since(at, now)).unwrap_or_default(),
+            "LastAlert": delivered_at.map(|at| human::since(at, now) + " ago").unwrap_or_default(),
             "Problem": one.problem.as_deref().unwrap_or_default(),
         })
     }));
@@ -126,11 +126,12 @@ async fn ls(client: &Client, args: &TableArgs) -> Result<()> {
 async fn silences(client: &Client, args: &TableArgs) -> Result<()> {
     let all = client.v1(&SILENCES, &[]).send().await?;
     let rows = list::rows(all.iter().map(|one| {
+        let until = human::parse(&one.until).map(|at| Timestamp::from_seconds(at.seconds()));
         json!({
             "ID": short_id(&one.id),
             "Subject": one.subject.as_deref().unwrap_or("*"),
             "Kind": one.kind.as_deref().unwrap_or("*"),
-            "Until": human::parse(&one.until).map(crate::local_time::absolute).unwrap_or_default(),
+            "Until": until.map(crate::local_time::absolute).unwrap_or_default(),
             "Author": one.author.as_deref().unwrap_or_default(),
             "Comment": one.comment,
         })

@@ -11,9 +11,9 @@ use crate::client::Client;
 use crate::commands::build::build;
 use crate::commands::prune::{Unused, prune};
 use crate::commands::{
-    certificate, container, context, copy, image, inspect, logs, net, network, node, playground,
-    registry, remote, route, run, secret, service, stack, stats, swarm, system, until_interrupted,
-    volume,
+    alert, certificate, container, context, copy, image, inspect, logs, net, network, node,
+    playground, registry, remote, route, run, secret, service, stack, stats, swarm, system,
+    until_interrupted, volume,
 };
 use crate::connection::config;
 use crate::error::{CliError, Result};
@@ -37,6 +37,7 @@ async fn on_daemon(client: &Client, command: Command) -> Result<()> {
     match command {
         Command::Service(command) => service::dispatch(client, command).await,
         Command::Stack(command) => stack::dispatch(client, command).await,
+        Command::Alert(command) => alert::dispatch(client, command).await,
         Command::Cert(command) => certificate::dispatch(client, command).await,
         Command::Secret(command) => secret::dispatch(client, SecretKind::Secret, command).await,
         Command::Config(command) => secret::dispatch(client, SecretKind::Config, command).await,

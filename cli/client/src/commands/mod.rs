@@ -1,5 +1,6 @@
 //! The client commands: parse, one request, render.
 
+mod alert;
 pub(crate) mod authority;
 mod backup;
 mod build;

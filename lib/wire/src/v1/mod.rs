@@ -6,6 +6,7 @@
 //! As in Docker's API, fields are in `PascalCase` with `ID` in capitals, query parameters are in `camelCase`, and times
 //! are RFC 3339 texts. The words of an enum are in `snake_case`. An unknown field or parameter in a request is an error.
 
+pub mod alert;
 pub mod certificate;
 pub mod cluster;
 pub mod cluster_backup;

@@ -1,5 +1,6 @@
 //! Validation of user requests. Every refusal names the field as Docker's API does, the value, and the way out.
 
+mod alert;
 mod cluster;
 mod container;
 mod mounts;
@@ -14,6 +15,7 @@ mod service;
 mod tests;
 mod volume;
 
+pub(crate) use alert::{receiver, silence};
 pub use cluster::cluster;
 pub use names::{image_reference, network_name, service_name, volume_name};
 pub use network::{NETWORKS_PER_CONTAINER_MAX, attachment, network};

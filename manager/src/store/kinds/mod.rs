@@ -1,5 +1,6 @@
 //! One file per kind of object: its index entries, its rules, and the actions that change a part of it.
 
+mod alert;
 mod attachment;
 mod certificate;
 mod cluster;

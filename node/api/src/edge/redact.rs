@@ -78,6 +78,7 @@ pub(crate) fn frame(frame: ControlResponse) -> Option<ControlResponse> {
         | Frame::Networks(_)
         | Frame::Certificates(_)
         | Frame::Issuers(_)
+        | Frame::Silences(_)
         | Frame::NetworkCheck(_) => frame,
         _ => return None,
     })

@@ -31,7 +31,7 @@ pub(super) fn routes() -> Vec<Route> {
     vec![
         // The host name of a receiver may be all that protects it.
         v1(&wire::RECEIVERS, ReadSensitive, receivers),
-        v1(&wire::ADD_RECEIVER, Write, add_receiver),
+        v1(&wire::ADD_RECEIVER, Write, add_receiver).secret(),
         v1(&wire::REMOVE_RECEIVER, Write, remove_receiver),
         v1(&wire::TEST_RECEIVER, Write, test_receiver),
         v1(&wire::SILENCES, Read, silences),

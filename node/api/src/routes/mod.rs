@@ -1,6 +1,7 @@
 //! The endpoints, one module per kind of object.
 
 mod absent;
+mod alerts;
 mod archive;
 mod build;
 mod buildkit;
@@ -50,6 +51,7 @@ use shoal_wire::v1::cluster::OPENAPI;
 pub(crate) fn table() -> Vec<Route> {
     let modules = [
         absent::routes,
+        alerts::routes,
         archive::routes,
         build::routes,
         buildkit::routes,
