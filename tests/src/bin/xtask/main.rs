@@ -116,6 +116,7 @@ const LONG_PACKAGES: &[(&str, &str)] = &[
     ("php-cli", "php"),
     ("php-pgsql", "/usr/share/doc/php-pgsql"),
     ("prometheus", "prometheus"),
+    ("prometheus-alertmanager", "prometheus-alertmanager"),
     ("prometheus-node-exporter", "prometheus-node-exporter"),
     ("haproxy", "haproxy"),
     ("mosquitto", "mosquitto"),

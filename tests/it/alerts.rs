@@ -1,0 +1,59 @@
+//! Alerts reach a real server when conditions begin and end. The script is `stories/alerts.sh`.
+
+use crate::harness::with_cluster;
+use crate::stories::tell;
+use shoal_model::condition::ConditionKind;
+
+#[test]
+fn root_alerts_are_signed_retried_and_silenced_and_keep_their_id_when_the_leader_dies() {
+    story(3, "worker1 leaders");
+}
+
+#[test]
+#[ignore = "long: loses the quorum twice"]
+fn root_a_manager_without_a_leader_alerts_by_itself_and_the_heartbeat_stops() {
+    story(3, "worker1 quorum");
+}
+
+#[test]
+#[ignore = "long: waits for the down limit and for a late copy"]
+fn root_alerts_tell_of_a_lost_node_and_a_broken_mesh() {
+    story(1, "manager1 nodes");
+}
+
+#[test]
+#[ignore = "long: waits for a node's readings"]
+fn root_alerts_tell_of_a_node_that_is_short_of_memory_or_disk() {
+    story(1, "manager1 shortages");
+}
+
+#[test]
+#[ignore = "long: a job hangs only after a minute"]
+fn root_alerts_tell_of_services_jobs_certificates_backups_and_other_receivers() {
+    story(1, "manager1 services");
+}
+
+#[test]
+#[ignore = "long: needs Alertmanager"]
+fn root_alertmanager_has_exactly_the_lasting_alerts_even_after_its_restart() {
+    story(1, "manager1 alertmanager");
+}
+
+#[test]
+fn the_alerts_of_every_kind_of_condition_are_awaited_by_a_story() {
+    let script = include_str!("stories/alerts.sh");
+    // No manager has these, so no receiver gets them.
+    let local = [ConditionKind::Disconnected, ConditionKind::Unhealthy];
+    for kind in ConditionKind::ALL.iter().filter(|it| !local.contains(it)) {
+        for change in ["began", "ended"] {
+            assert!(
+                script.contains(&format!("  {change} {kind} ")),
+                "`{change} {kind}` is missing"
+            );
+        }
+    }
+}
+
+fn story(managers: u8, parts: &str) {
+    with_cluster(managers, 1, async |test| tell(test, &format!("alerts {parts}"), &[]).await);
+}

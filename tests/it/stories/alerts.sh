@@ -1,0 +1,216 @@
+# Conditions are provoked and mended, and a real server receives both ends. The first argument names the host of that
+# server, and the others the parts to play.
+. "${0%/*}/prelude.sh"
+
+started=()
+trap 'failed=$?; trap - ERR; set +e; [ $failed = 0 ] || { shoal status; shoal alert ls; tail -n 40 *.alerts server.err; } >&2
+    kill ${started[*]} 2>/dev/null; exit $failed' EXIT
+beside=$NETNS/$1
+background() { nsenter --net=$beside "$@" >>server.err 2>&1 8>&- 9<&- & started+=($!); }
+ask() { nsenter --net=$beside curl -fsS --noproxy '*' -m 10 "$@"; }
+address=$(docker node inspect -f '{{.Status.Addr}}' $1)
+server=$address:9000
+background python3 "${0%/*}/alert_receiver.py"
+
+# Some conditions need more than a minute.
+patiently() { soon "$@" 2>/dev/null || soon "$@" 2>/dev/null || soon "$@"; }
+count() { grep -c "$1" $2 || test $? = 1; }
+last_change() { grep " $1 $2 " team.alerts | tail -n 1; }
+began() { patiently grep -q "^began $1 $2 " team.alerts; }
+ended() { patiently has "ended $1 $2 " last_change $1 $2; }
+receiver() { shoal alert ls --format "{{if eq .Name \"$1\"}}$2{{end}}"; }
+failing_job() { create $1 --mode replicated-job --restart-condition none --constraint node.role==worker busybox false; }
+mkdir out
+out="--mount type=bind,src=$PWD/out,dst=/out"
+
+touch team.alerts
+shoal alert add - --name team --wait 0s --severity notice <<<http://me:hush@$server/team/hush >team.key
+soon shoal alert test team
+
+# What a receiver is told outlives its leader, which dies before it learns the answer.
+leaders() {
+    has 'Basic bWU6aHVzaA==' cat team.log
+    shoal alert add http://$server/chat/hush --type slack --cluster shop --wait 0s
+    shoal alert add http://$server/pulse/hush --type heartbeat --interval 1s
+    refused 'exists already' shoal alert add http://$server/chat --type slack
+    refused 'only a heartbeat' shoal alert add http://$server/chat --interval 1s
+    refused 'expected one of' shoal alert silence --kind typo
+    echo 503 >chat.status
+    refused 'it answers `503 Service Unavailable`' on manager2 shoal alert test slack
+    silence=$(shoal alert silence 'qui*' --comment moving)
+    has 'qui* moving' shoal alert silences --format '{{.Subject}} {{.Comment}}'
+
+    touch team.hold
+    failing_job quiet
+    failing_job loud
+    soon has 'job `quiet` has failed' eval 'shoal status || true'
+    began job_failed loud
+    soon is failing receiver slack '{{.State}}'
+    local old=$(leader)
+    host kill $old
+    use $(printf '%s\n' manager{1,2} | grep -v $old | head -n 1)
+    soon is 2 count '^began job_failed loud' team.alerts
+    rm team.hold chat.status
+    docker service rm loud
+    ended job_failed loud
+    is 1 lines eval "grep '^began job_failed loud' team.alerts | uniq"
+    is 2 count '^began job_failed loud' team.alerts
+    no_match quiet team.alerts
+    shoal alert unsilence ${silence:0:12}
+    began job_failed quiet
+
+    soon grep -q ' 200 .*\[shop\] warning: job failed' chat.log
+    soon is ok receiver slack '{{.State}}'
+    : >pulse.log
+    soon grep -q '^GET ' pulse.log
+    shoal alert ls --format json >shown
+    no_match hush shown $HOSTS/*/daemon.log
+    shoal alert rm slack heartbeat
+    is team shoal alert ls -q
+}
+
+quorum() {
+    shoal alert add http://$server/pulse --type heartbeat --interval 1s
+    create tick --mode replicated-job -l 'shoal.schedule=@every 5s' --constraint node.role==worker busybox true
+    host kill manager3
+    began quorum_fragile cluster
+    host kill manager2
+    began quorum_lost cluster
+    : >pulse.log
+    # The survivor remembers through a restart what it has told, and tells it only once.
+    host crash manager1
+    soon has 'has no leader' eval 'shoal status || true'
+    no_match . pulse.log
+    is 1 count quorum_lost team.alerts
+    host reboot manager2
+    ended quorum_lost cluster
+    soon grep -q '^GET ' pulse.log
+    began job_missed tick
+    ended job_missed tick
+    host reboot manager3
+    ended quorum_fragile cluster
+    is 2 count quorum_lost team.alerts
+
+    # The end comes after a recovery too.
+    host kill manager2
+    host kill manager3
+    soon is 2 count '^began quorum_lost' team.alerts
+    shoal init --force-new-cluster
+    ended quorum_lost cluster
+}
+
+nodes() {
+    create db --constraint node.role==manager --mount src=data,dst=/data busybox sleep 9999
+    create web --constraint node.role==worker busybox sleep 9999
+    soon is true shoal volume inspect --cluster -f '{{.Materialized}}' data
+    shoal volume update data --copies 1 --copy-every 1s --size 128m
+    host unplug worker1
+    began node_down worker1
+    began replicas_missing web
+    began copy_late data
+    host plug worker1
+    ended node_down worker1
+    ended replicas_missing web
+    ended copy_late data
+
+    nsenter --net=$NETNS/worker1 nft 'add table inet outer; add chain inet outer in { type filter hook input priority -500; }
+        add rule inet outer in udp dport 4789 drop'
+    began mesh_path_broken cluster
+    nsenter --net=$NETNS/worker1 nft delete table inet outer
+    ended mesh_path_broken cluster
+}
+
+shortages() {
+    sed 's/^MemAvailable:.*/MemAvailable:       1024 kB/' /proc/meminfo >meminfo
+    inside worker1 mount --bind $PWD/meminfo /proc/meminfo
+    began memory_low worker1
+    inside worker1 umount -l /proc/meminfo
+    ended memory_low worker1
+
+    host shrink worker1
+    host fill worker1
+    began disk_low worker1
+    host clear worker1
+    ended disk_low worker1
+}
+
+services() {
+    echo 500 >broken.status
+    shoal alert add http://$server/broken --name broken --wait 0s
+    create slow --mode replicated-job -l 'shoal.schedule=@every 2s' $out busybox sh -c 'until test -e /out/go; do sleep 1; done'
+    create bad --mode replicated-job -l 'shoal.schedule=@every 5s' --restart-condition none $out busybox test -e /out/go
+    create crasher --restart-delay 100ms $out busybox sh -c 'test -e /out/go && exec sleep 9999'
+    create greedy --limit-memory 16m busybox sh -c 'test -n "$CALM" && exec sleep 9999; tail /dev/zero'
+    for action in pause rollback; do
+        create $action --update-failure-action $action --update-monitor 5s busybox sh -c 'test -z "$BAD" && exec sleep 9999'
+        soon is 1/1 replicas $action
+        update --env-add BAD=1 $action
+    done
+    shoal cert config --directory https://127.0.0.1:1/directory --skip-check
+    shoal svc create -d --name shop --route shop.example.com:8080 --no-resolve-image --stop-signal KILL \
+        --mount src=data,dst=/data busybox sleep 9999
+    echo RESTIC_PASSWORD=word | shoal secret create backup -
+    soon is true shoal volume inspect --cluster -f '{{.Materialized}}' data
+    refused '' shoal volume backup data --to $PWD/repository --before false
+
+    began job_failed bad
+    began job_missed slow
+    began job_hanging slow
+    began crash_loop crasher
+    began out_of_memory greedy
+    began update_stuck pause
+    began update_rolled_back rollback
+    began certificate_not_renewed shop.example.com
+    began backup_late data
+    began alerts_undelivered cluster
+
+    touch out/go
+    rm broken.status
+    update --env-add CALM=1 greedy
+    update --env-rm BAD pause
+    update --env-add GOOD=1 rollback
+    openssl req -x509 -nodes -subj /CN=shop -days 30 -newkey ec -pkeyopt ec_paramgen_curve:P-256 \
+        -addext subjectAltName=DNS:shop.example.com -keyout shop.key -out shop.crt 2>/dev/null
+    cat shop.crt shop.key | shoal secret create --label shoal.certificate=true tls -
+    shoal volume backup data --before true
+
+    ended job_failed bad
+    ended job_missed slow
+    ended job_hanging slow
+    ended crash_loop crasher
+    ended out_of_memory greedy
+    ended update_stuck pause
+    ended update_rolled_back rollback
+    ended certificate_not_renewed shop.example.com
+    ended backup_late data
+    ended alerts_undelivered cluster
+    # The receiver that was broken is told what it has missed.
+    soon grep -q '^began crash_loop crasher' broken.alerts
+}
+
+alertmanager() {
+    echo '{route: {receiver: none}, receivers: [{name: none}]}' >alertmanager.yml
+    start() {
+        background prometheus-alertmanager --config.file=alertmanager.yml --storage.path=state --cluster.listen-address=
+        soon ask $address:9093/-/ready
+    }
+    firing() { ask "$address:9093/api/v2/alerts?filter=alertname%3D$1" | python3 -c 'import json, sys
+for it in json.load(sys.stdin): print(*(it["labels"].get(name, "-") for name in ("cluster", "name", "severity")))'; }
+    start
+    shoal alert add http://$address:9093 --type alertmanager --cluster shop --wait 0s
+    shoal alert test alertmanager
+    is 'shop - warning' firing test
+
+    create web --replicas 2 --replicas-max-per-node 1 --constraint node.role==worker busybox sleep 9999
+    soon is 'shop web warning' firing replicas_missing
+    docker node update --availability drain worker1
+    soon is 'shop web critical' firing replicas_missing
+    kill ${started[-1]}
+    wait ${started[-1]} || true
+    start
+    patiently is 'shop web critical' firing replicas_missing
+    docker service rm web
+    soon is '' firing replicas_missing
+}
+
+for part in "${@:2}"; do $part; done
