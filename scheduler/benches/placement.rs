@@ -77,6 +77,7 @@ fn batch(from: usize, per_service: usize, spec: &Arc<TaskSpec>) -> Vec<TaskReque
             networked: false,
             node_id: None,
             last_node: None,
+            relations: Vec::new(),
         })
         .collect()
 }

@@ -207,7 +207,8 @@ impl Cluster {
             .filter(|(_, node)| node.node().is_some())
     }
 
-    pub(crate) fn ready_nodes(&self) -> usize {
+    /// How many nodes take tasks.
+    pub fn ready_nodes(&self) -> usize {
         self.ready
     }
 

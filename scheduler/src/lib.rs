@@ -11,7 +11,9 @@ mod cluster;
 pub mod constraint;
 mod eligibility;
 mod filter;
+mod level;
 mod node;
+mod relation;
 mod request;
 mod schedule;
 mod spread;
@@ -20,5 +22,7 @@ mod volumes;
 
 pub use cluster::{Cluster, FAILURE_WINDOW, FAILURES_MAX};
 pub use filter::{platform_matches, way_out};
+pub use level::{Gain, Levelling, Relief, best_move, unmet};
+pub use relation::{Place, Relation};
 pub use request::{Plan, TaskRequest};
 pub use schedule::{eligible, explain, fits, schedule};

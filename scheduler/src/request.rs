@@ -1,5 +1,6 @@
 //! The scheduler's requests and responses.
 
+use crate::relation::Relation;
 use shoal_model::spec::{Protocol, PublishMode};
 use shoal_model::task::Refusal;
 use shoal_model::volume::SlotKey;
@@ -23,10 +24,12 @@ pub struct TaskRequest {
     pub host_ports: Vec<(Protocol, u16)>,
     /// Whether the task needs an address in a network across hosts.
     pub networked: bool,
-    /// The node that an orchestrator has chosen already (global services).
+    /// The node that was chosen already: that of a global service's task, or the target of a move.
     pub node_id: Option<NodeId>,
     /// The node of its predecessor. That node takes it even while short of disk, if no other node does.
     pub last_node: Option<NodeId>,
+    /// The affinities that bind its service. They are the same for all requests of the service.
+    pub relations: Vec<Relation>,
 }
 
 impl TaskRequest {
@@ -36,10 +39,20 @@ impl TaskRequest {
     }
 
     /// The order in which requests are served: by service, version, slot, id. It makes the plan independent of the
-    /// order of the input and puts the tasks of one group side by side.
+    /// order of the input and puts the tasks of one group side by side. Services that declare affinities
+    /// come last, when those that they name have their nodes.
     pub(crate) fn serving_order(&self, other: &Self) -> Ordering {
-        let key = |r: &Self| (r.service_id, r.spec_version, r.slot, r.task_id);
+        let key = |r: &Self| (r.names_others(), r.service_id, r.spec_version, r.slot, r.task_id);
         key(self).cmp(&key(other))
+    }
+
+    fn names_others(&self) -> bool {
+        self.relations.iter().any(|it| it.declared_by.is_none() && !self.is_own(it))
+    }
+
+    /// Whether the relation is between the tasks of the service itself.
+    pub(crate) fn is_own(&self, relation: &Relation) -> bool {
+        relation.other == Some(self.service_id)
     }
 
     /// Any node that takes `self` takes `other` for the same reasons.
@@ -67,6 +80,7 @@ impl From<&Task> for TaskRequest {
             networked: task.needs_network(),
             node_id: task.node_id,
             last_node: None,
+            relations: Vec::new(),
         }
     }
 }

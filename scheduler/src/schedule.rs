@@ -27,11 +27,23 @@ pub fn schedule(cluster: &mut Cluster, requests: &[TaskRequest], now: Timestamp)
     waiting.dedup_by_key(|request| request.task_id);
     let mut plan = Plan::default();
     let mut left: Vec<&[&TaskRequest]> = Vec::new();
-    let mut freed = Vec::new();
+    let mut freed: Vec<&TaskRequest> = Vec::new();
     for group in waiting.chunk_by(|a, b| a.same_group(b)) {
         place_group(cluster, group, now, &mut plan.placements);
         if group.iter().any(|request| !cluster.is_placed(request)) {
             left.push(group);
+        }
+    }
+    // A task that must be near another service may have come before that service's tasks.
+    let mut placed = 0;
+    while placed < plan.placements.len() {
+        placed = plan.placements.len();
+        for group in &left {
+            if group[0].relations.iter().any(|it| it.is_near() && it.is_rule()) {
+                freed.clear();
+                freed.extend(group.iter().filter(|r| !cluster.is_placed(r)));
+                place_group(cluster, &freed, now, &mut plan.placements);
+            }
         }
     }
     // The reasons are those that hold when everything else has its place.
@@ -117,7 +129,15 @@ fn place_group(
         failing: cluster.failing_nodes(first.service_id, now),
     };
     let walked = walk(cluster, &free, &scope, placements);
-    rank(cluster, &free[walked..], &scope, placements);
+    // Each task of a service that is apart from itself changes what the filters say about the next.
+    let at_once = if first.relations.iter().any(|it| first.is_own(it)) { 1 } else { free.len() };
+    for part in free[walked..].chunks(at_once) {
+        let before = placements.len();
+        rank(cluster, part, &scope, placements);
+        if placements.len() == before {
+            break;
+        }
+    }
     // Ranking passes over the nodes that are short of disk. They are the last resort for the tasks that they had.
     for request in free {
         if let Some(node_id) = request.last_node.filter(|_| !cluster.is_placed(request)) {
@@ -144,6 +164,7 @@ fn place_pinned(
         let (index, node) = cluster.node_by_id(node_id)?;
         let candidate = cluster.candidate(request.service_id, index);
         filters.admits(candidate).then_some((
+            filters.affinity.rank(candidate),
             candidate.service_tasks,
             node.wanted_tasks,
             node_id,
@@ -208,7 +229,7 @@ fn walk(
         return 0;
     };
     let small = group.len() * NODES_PER_WALKED_TASK <= cluster.ready_nodes();
-    if !small || !first.spec.placement.spread.is_empty() {
+    if !small || !first.spec.placement.spread.is_empty() || !first.relations.is_empty() {
         return 0;
     }
     let filters = Filters::new(cluster, first);
@@ -250,7 +271,7 @@ fn rank(
         cluster.place(request, best.index);
         let candidate = cluster.candidate(first.service_id, best.index);
         let fits = filters.room(candidate);
-        ranking.took(fits.then(|| scope.rank(candidate, best.index)));
+        ranking.took(fits.then(|| scope.rank(&filters, candidate, best.index)));
     }
 }
 
@@ -266,7 +287,7 @@ fn ranked(
     let rank_if_fits = |index: u32| {
         let candidate = cluster.candidate_with(service_use, index);
         (candidate.node.takes_tasks() && filters.room(candidate))
-            .then(|| scope.rank(candidate, index))
+            .then(|| scope.rank(filters, candidate, index))
     };
     if ranking.is_flat() {
         for index in scope.eligible.ones() {
@@ -289,9 +310,10 @@ fn ranked(
 }
 
 impl Scope {
-    fn rank(&self, candidate: Candidate<'_>, index: u32) -> Rank {
+    fn rank(&self, filters: &Filters<'_>, candidate: Candidate<'_>, index: u32) -> Rank {
         Rank {
             failing: self.failing.contains(&candidate.node.id),
+            missed: filters.affinity.rank(candidate),
             service_tasks: candidate.service_tasks,
             tasks: candidate.node.wanted_tasks,
             node_id: candidate.node.id,

@@ -1,7 +1,8 @@
 //! Which of the nodes that fit comes first.
 //!
-//! Without placement preferences: nodes that do not keep failing the service, then fewest tasks of the service, then
-//! fewest tasks, then the lowest id. With preferences the nodes form a tree, one level per preference, one branch per
+//! Without placement preferences: nodes that do not keep failing the service, then fewest missed affinities, then
+//! fewest tasks of the service, then fewest tasks, then the lowest id.
+//! With preferences the nodes form a tree, one level per preference, one branch per
 //! value, and the branch with the fewest tasks of the service comes first on each level.
 
 use crate::constraint::Key;
@@ -14,6 +15,8 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 pub(crate) struct Rank {
     /// Whether the service's tasks have failed too often on the node lately.
     pub(crate) failing: bool,
+    /// How badly the node misses the preferences of `--near` and `--apart`.
+    pub(crate) missed: u16,
     pub(crate) service_tasks: u32,
     pub(crate) tasks: u32,
     pub(crate) node_id: NodeId,
@@ -135,6 +138,7 @@ mod tests {
     fn ranks_order_by_failing_then_service_then_load_then_id() {
         let rank = |failing, service_tasks, tasks, id| Rank {
             failing,
+            missed: 0,
             service_tasks,
             tasks,
             node_id: NodeId::from_bits(id),

@@ -75,6 +75,14 @@ impl Volumes {
         Some((named.get(&node_id)?, named.len() > 1))
     }
 
+    /// Whether the request's data is on one node, and nowhere else.
+    pub(crate) fn has_one_home(&self, request: &TaskRequest) -> bool {
+        self.homes(request).iter().any(|home| match home.nodes[..] {
+            [node_id] => self.find(home.volume, node_id).is_some_and(|(it, _)| !it.is_shared()),
+            _ => false,
+        })
+    }
+
     /// The request's volumes that restrict it to some nodes.
     pub(crate) fn homes<'a>(&self, request: &'a TaskRequest) -> Vec<Home<'a>> {
         let slot = request.slot_key();

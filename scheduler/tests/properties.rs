@@ -3,13 +3,17 @@
 #![expect(clippy::unwrap_used, reason = "a test may fail")]
 
 use proptest::prelude::*;
+use shoal_model::placement::{Affinity, AffinityKind};
 use shoal_model::spec::{PortConfig, Protocol, PublishMode, TaskSpec};
 use shoal_model::volume::SlotKey;
 use shoal_model::{
     Availability, Labels, Node, NodeDescription, NodeId, NodeSpec, NodeState, NodeStatus,
     Resources, ServiceId, Task, TaskId, TaskState, Timestamp, Volume, VolumeId, testing,
 };
-use shoal_scheduler::{Cluster, FAILURES_MAX, TaskRequest, constraint, explain, fits, schedule};
+use shoal_scheduler::{
+    Cluster, FAILURES_MAX, Gain, Levelling, Relation, TaskRequest, best_move, constraint, explain,
+    fits, schedule,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -19,6 +23,8 @@ const NOW: Timestamp = Timestamp(1_000_000_000_000);
 struct World {
     nodes: Vec<Node>,
     tasks: Vec<Task>,
+    /// Each with the service that declares it, and the one that it names.
+    affinities: Vec<(ServiceId, ServiceId, Affinity)>,
 }
 
 fn node(id: u128, zone: u8, memory: i64, availability: Availability, state: NodeState) -> Node {
@@ -122,7 +128,7 @@ fn worlds() -> impl Strategy<Value = World> {
                     task.status.state = TaskState::Running;
                 }
             }
-            World { nodes, tasks }
+            World { nodes, tasks, affinities: Vec::new() }
         },
     )
 }
@@ -134,8 +140,98 @@ fn view(world: &World) -> Cluster {
     cluster
 }
 
+/// Half of the worlds have affinities. As in a cluster, the rules of near form no circle.
+fn related_worlds() -> impl Strategy<Value = World> {
+    let one = (1..5u128, 1..5u128, any::<[bool; 3]>());
+    let some = prop_oneof![Just(Vec::new()), proptest::collection::vec(one, 1..5)];
+    (worlds(), some, any::<bool>()).prop_map(|(mut world, all, upwards)| {
+        for (from, to, [is_near, by_zone, is_preference]) in all {
+            let is_near = is_near && from != to && (is_preference || (from < to) == upwards);
+            let affinity = Affinity {
+                kind: if is_near { AffinityKind::Near } else { AffinityKind::Apart },
+                service: format!("s{to}"),
+                label: by_zone.then(|| "zone".to_owned()),
+                is_preference,
+            };
+            world.affinities.push((ServiceId::from_bits(from), ServiceId::from_bits(to), affinity));
+        }
+        world
+    })
+}
+
+/// The affinities of one kind by which other services name this one.
+fn relations_to(world: &World, service: ServiceId, kind: AffinityKind) -> Vec<Relation> {
+    let named = world.affinities.iter().filter(|it| it.0 != service && it.1 == service);
+    let relations = named.filter(|it| it.2.kind == kind).map(|(from, _, affinity)| Relation {
+        affinity: affinity.clone(),
+        declared_by: Some(format!("s{}", from.bits())),
+        other: Some(*from),
+    });
+    relations.collect()
+}
+
+fn request(world: &World, task: &Task) -> TaskRequest {
+    let own = world.affinities.iter().filter(|it| it.0 == task.service_id);
+    let own = own.map(|(_, to, affinity)| Relation {
+        affinity: affinity.clone(),
+        declared_by: None,
+        other: Some(*to),
+    });
+    let relations = own.chain(relations_to(world, task.service_id, AffinityKind::Apart)).collect();
+    TaskRequest { relations, node_id: None, ..TaskRequest::from(task) }
+}
+
 fn waiting(world: &World) -> Vec<TaskRequest> {
-    world.tasks.iter().filter(|task| task.node_id.is_none()).map(TaskRequest::from).collect()
+    world.tasks.iter().filter(|task| task.node_id.is_none()).map(|it| request(world, it)).collect()
+}
+
+/// Whether the task would break a rule on the node, counted from the objects.
+fn breaks_rule(world: &World, task: &Task, node: &Node) -> bool {
+    let has = |service: ServiceId, affinity: &Affinity| {
+        let others = world.tasks.iter().filter(|it| it.service_id == service && it.id != task.id);
+        let mut nodes =
+            others.filter_map(|it| world.nodes.iter().find(|n| Some(n.id) == it.node_id));
+        nodes.any(|other| {
+            let is_same_zone = affinity.label.is_some() && other.spec.labels == node.spec.labels;
+            !other.is_down() && (other.id == node.id || is_same_zone)
+        })
+    };
+    let mut rules = world.affinities.iter().filter(|it| !it.2.is_preference);
+    rules.any(|(from, to, affinity)| match affinity.kind {
+        AffinityKind::Near => *from == task.service_id && !has(*to, affinity),
+        AffinityKind::Apart => {
+            (*from == task.service_id && has(*to, affinity))
+                || (*to == task.service_id && has(*from, affinity))
+        }
+    })
+}
+
+/// Puts the task at `position` on a node, and checks that the node allows it.
+fn put(world: &mut World, position: usize, node_id: NodeId) {
+    let node = world.nodes.iter().find(|node| node.id == node_id).unwrap();
+    let task = &world.tasks[position];
+    assert!(allowed(node, task, &used(node, &world.tasks)), "{task:?}");
+    assert!(!breaks_rule(world, task, node), "{task:?}");
+    world.tasks[position].node_id = Some(node_id);
+    world.tasks[position].status.state = TaskState::Running;
+}
+
+/// The first move of any service: the position of its task, its node, and its gain.
+fn next_move(world: &World) -> Option<(usize, NodeId, Gain)> {
+    let cluster = view(world);
+    world.tasks.chunk_by(|a, b| a.service_id == b.service_id).find_map(|tasks| {
+        let is_up = |id: &NodeId| world.nodes.iter().any(|it| it.id == *id && !it.is_down());
+        let service_id = tasks[0].service_id;
+        let levelling = Levelling {
+            request: &request(world, &tasks[0]),
+            sources: &tasks.iter().filter_map(|task| task.node_id).filter(is_up).collect(),
+            followers: &relations_to(world, service_id, AffinityKind::Near),
+            for_rules_only: false,
+        };
+        let relief = best_move(&cluster, levelling, NOW, |_| true)?;
+        let is_moved = |it: &Task| it.service_id == service_id && it.node_id == Some(relief.from);
+        Some((world.tasks.iter().position(is_moved)?, relief.to, relief.gain))
+    })
 }
 
 /// A node's remaining capacity, counted from the objects and not from the view.
@@ -208,7 +304,7 @@ proptest! {
     }
 
     #[test]
-    fn placing_twice_changes_nothing(world in worlds()) {
+    fn placing_twice_changes_nothing(world in related_worlds()) {
         let mut cluster = view(&world);
         let requests = waiting(&world);
         let first = schedule(&mut cluster, &requests, NOW);
@@ -218,7 +314,7 @@ proptest! {
     }
 
     #[test]
-    fn order_of_the_input_does_not_matter(world in worlds(), seed in any::<u64>()) {
+    fn order_of_the_input_does_not_matter(world in related_worlds(), seed in any::<u64>()) {
         let mut shuffled = world.clone();
         let key = |id: u128| (id as u64 ^ seed).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         shuffled.nodes.sort_by_key(|node| key(node.id.bits()));
@@ -229,7 +325,7 @@ proptest! {
     }
 
     #[test]
-    fn an_incremental_view_is_the_full_one(world in worlds()) {
+    fn an_incremental_view_is_the_full_one(world in related_worlds()) {
         // Everything comes late, twice, and partly goes: the view must end where a fresh one starts.
         let mut cluster = Cluster::new();
         world.tasks.iter().for_each(|task| cluster.upsert_task(task));
@@ -251,7 +347,7 @@ proptest! {
     }
 
     #[test]
-    fn every_unplaced_task_is_refused_everywhere_with_words(world in worlds()) {
+    fn every_unplaced_task_is_refused_everywhere_with_words(world in related_worlds()) {
         let mut cluster = view(&world);
         let requests = waiting(&world);
         let plan = schedule(&mut cluster, &requests, NOW);
@@ -266,6 +362,58 @@ proptest! {
                 prop_assert!(fits(&cluster, node.id, request).is_err());
             }
         }
+    }
+
+    #[test]
+    fn no_placement_breaks_a_rule_and_no_task_waits_that_need_not(mut world in related_worlds()) {
+        for (task_id, node_id) in schedule(&mut view(&world), &waiting(&world), NOW).placements {
+            let position = world.tasks.iter().position(|task| task.id == task_id).unwrap();
+            put(&mut world, position, node_id);
+        }
+        for task in world.tasks.iter().filter(|task| task.node_id.is_none()) {
+            for node in &world.nodes {
+                let has_room = allowed(node, task, &used(node, &world.tasks));
+                prop_assert!(!has_room || breaks_rule(&world, task, node));
+            }
+        }
+    }
+
+    #[test]
+    fn moves_keep_all_rules_and_come_to_an_end(mut world in related_worlds(), by_zone in any::<bool>()) {
+        // All tasks begin on two nodes, whether they may or not.
+        for (position, task) in world.tasks.iter_mut().enumerate() {
+            task.node_id = Some(world.nodes[position % 2 % world.nodes.len()].id);
+            task.status.state = TaskState::Running;
+            Arc::make_mut(&mut task.spec).placement.spread.extend(by_zone.then(|| "node.labels.zone".to_owned()));
+        }
+        let mut moves = 0;
+        while let Some((position, to, _)) = next_move(&world) {
+            put(&mut world, position, to);
+            moves += 1;
+            prop_assert!(moves <= 6 * world.tasks.len());
+        }
+    }
+
+    #[test]
+    fn moves_level_a_service_with_no_move_too_many(before in proptest::collection::vec(0..9usize, 1..8)) {
+        let (spec, nodes) = (Arc::new(TaskSpec::default()), Vec::from_iter((1..=before.len() as u128).map(ready)));
+        let places = nodes.iter().zip(&before).flat_map(|(node, &count)| vec![node.id; count]);
+        let tasks = places.zip(1..).map(|(node_id, slot): (_, u64)| {
+            let mut task = Task { node_id: Some(node_id), ..task(slot.into(), 1, slot, &spec) };
+            task.status.state = TaskState::Running;
+            task
+        });
+        let mut world = World { tasks: tasks.collect(), nodes, affinities: Vec::new() };
+        let mut moves = 0;
+        while let Some((position, to, gain)) = next_move(&world) {
+            prop_assert_eq!(gain, Gain::Spread);
+            put(&mut world, position, to);
+            moves += 1;
+        }
+        let after: Vec<_> = world.nodes.iter().map(|it| used(it, &world.tasks).tasks as usize).collect();
+        prop_assert!(after.iter().max().unwrap() - after.iter().min().unwrap() <= 1, "{:?}", after);
+        let left: usize = before.iter().zip(&after).map(|(old, new)| old.saturating_sub(*new)).sum();
+        prop_assert_eq!(moves, left);
     }
 
     #[test]

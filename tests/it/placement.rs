@@ -16,6 +16,20 @@ async fn runs_on(test: &TestCluster, service: &str, nodes: &[&str]) {
 }
 
 #[test]
+fn root_rules_and_rebalancing_move_tasks_as_their_plans_say() {
+    with_cluster(1, 1, async |test| crate::stories::tell(test, "placement commands", &[]).await);
+}
+
+#[test]
+#[ignore = "long: waits for a dead worker, and for its return to be stable"]
+fn root_a_worker_that_returns_gets_its_share_and_no_request_fails() {
+    with_cluster(1, 2, async |test| {
+        crate::flow::import(test).await;
+        crate::stories::play(test, "placement returns", &[]).await;
+    });
+}
+
+#[test]
 fn root_placement_preference_spreads_over_values_of_a_label_first() {
     with_cluster(1, 3, async |test| {
         // Three hosts, two racks: by node it would be 2, 2, 2.

@@ -11,7 +11,7 @@ use crate::report::suggestion;
 use crate::stack::{
     Condition, Dependency, LABEL_IMAGE, Namespace, Network, Pull, Secret, Service, Stack,
 };
-use crate::{build, container, deploy, networks, read, routes};
+use crate::{build, container, deploy, networks, placement, read, routes};
 use shoal_model::reference::check_name_or_id;
 use shoal_model::secret::SecretKind;
 use shoal_model::volume::policy::SECRET_DEFAULT;
@@ -163,6 +163,7 @@ impl Context<'_> {
         }
         self.add_routes(&mut spec.shoal.routes, &mut fields);
         self.add_volume_policies(&mut spec);
+        placement::add(&mut spec.shoal, &mut fields, self.stack, |key| self.has_service(key));
         files.spend_on(&spec, node)?;
         let pull = fields.with("pull_policy", |node| pull(node, build.is_some()));
         let pull = if named.is_none() { Some(Pull::Build) } else { pull };
@@ -215,6 +216,12 @@ impl Context<'_> {
                 node.warn("no service mounts it, so `x-backup` and `x-copies` have no effect");
             }
         }
+    }
+
+    /// Whether the files have a service with this key, enabled or not.
+    fn has_service(&self, key: &str) -> bool {
+        self.project.disabled.contains_key(key)
+            || self.project.root.get("services").is_some_and(|all| all.get(key).is_some())
     }
 
     /// The name in the cluster of the secret with this key.
@@ -385,8 +392,10 @@ fn in_order(mut left: Vec<(&Node, Service)>) -> Vec<Service> {
                 .warn("it is part of a cycle, so this service waits for none of the others");
             service.dependencies.retain(|on| !waiting.contains_key(&on.service));
         }
-        let ready: Vec<_>;
+        let mut ready: Vec<_>;
         (ready, left) = left.into_iter().partition(|(_, it)| awaited(it).is_none());
+        // A service that is apart from another would otherwise take all nodes before that one has any.
+        ready.sort_by_key(|(_, it)| it.spec.shoal.near.len() + it.spec.shoal.apart.len() > 0);
         ordered.extend(ready.into_iter().map(|(_, service)| service));
     }
     ordered

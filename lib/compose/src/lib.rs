@@ -21,6 +21,7 @@ mod merge;
 mod mounts;
 mod networks;
 mod node;
+mod placement;
 mod read;
 mod report;
 mod routes;

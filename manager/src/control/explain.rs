@@ -28,7 +28,9 @@ impl Handler for ExplainService {
         let Call { context, state, .. } = call;
         let service = state.service(id).ok_or_else(|| Failure::not_found("service", id))?;
         let mut explanation = explain(state, service, context.clock.now());
-        for line in super::route::explain(state, service, &context.netfeeds.traffic()) {
+        let placement = super::rebalance::explain(state, service, context.clock.now());
+        let routes = super::route::explain(state, service, &context.netfeeds.traffic());
+        for line in placement.into_iter().chain(routes) {
             explanation.summary = format!("{}\n{line}", explanation.summary);
         }
         Ok(explanation)
@@ -214,6 +216,7 @@ fn explain_absence(state: &State, service: &Service) -> Option<TaskExplanation> 
         networked: false,
         node_id: None,
         last_node: None,
+        relations: Vec::new(),
     };
     let nodes = shoal_scheduler::explain(&cluster_of(state), &request);
     let refusal = nodes.iter().find_map(|node| node.refusals.first())?;

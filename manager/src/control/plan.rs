@@ -7,6 +7,7 @@ use super::{network, secret, service, steer};
 use crate::consensus::ProposeError;
 use crate::expansion::{OWN_SPECS_BYTES_MAX, own_bytes, task_count};
 use crate::loops::forecast::Forecast;
+use crate::netfeed::is_lost;
 use crate::store::State;
 use shoal_model::command::{Rejection, StoreAction};
 use shoal_model::control::request::{CreateService, PlanChanges, UpdateSecret};
@@ -28,27 +29,29 @@ const TASKS_LISTED_MAX: usize = 1_000;
 
 impl Handler for PlanChanges {
     async fn handle(self, call: Call<'_>) -> Result<Vec<ServicePlan>, Failure> {
-        let (context, before, caller) = (call.context.clone(), call.state.clone(), call.caller);
-        let cancel = context.cancel.child_token();
-        let _cancel_on_drop = cancel.clone().drop_guard();
-        // The threads of this runtime also answer heartbeats.
-        let planned = shoal_spawn::spawn_blocking(move || {
-            plan(self, Call { context: &context, state: &before, caller, repeated: false }, &cancel)
-        });
-        planned.await.map_err(|err| Failure::from(rpc_error(ErrorCode::Internal, &err)))?
+        with_forecast(call, move |call, mut forecast, goes_on| {
+            make_changes(self, call, &mut forecast, goes_on)?;
+            outcome(call.state, forecast, goes_on)
+        })
+        .await
     }
 }
 
-fn plan(
-    request: PlanChanges,
+/// Gives `work` a copy of the store, and a function that tells whether it may go on.
+pub(super) async fn with_forecast<T: Send + 'static>(
     call: Call<'_>,
-    cancel: &CancellationToken,
-) -> Result<Vec<ServicePlan>, Failure> {
-    let ids = Arc::clone(&call.context.ids);
-    let mut forecast = Forecast::new(call.state.clone(), call.context.clock.now(), ids);
-    let goes_on = time_limit(cancel);
-    make_changes(request, call, &mut forecast, &goes_on)?;
-    outcome(call.state, forecast, &goes_on)
+    work: impl FnOnce(Call<'_>, Forecast, &dyn Fn() -> bool) -> Result<T, Failure> + Send + 'static,
+) -> Result<T, Failure> {
+    let (context, before, caller) = (call.context.clone(), call.state.clone(), call.caller);
+    let cancel = context.cancel.child_token();
+    let _cancel_on_drop = cancel.clone().drop_guard();
+    // The threads of this runtime also answer heartbeats.
+    let planned = shoal_spawn::spawn_blocking(move || {
+        let forecast = Forecast::new(before.clone(), context.clock.now(), Arc::clone(&context.ids));
+        let call = Call { context: &context, state: &before, caller, repeated: false };
+        work(call, forecast, &time_limit(&cancel))
+    });
+    planned.await.map_err(|err| Failure::from(rpc_error(ErrorCode::Internal, &err)))?
 }
 
 /// Tells whether a plan that begins now may go on.
@@ -92,6 +95,18 @@ pub(super) fn outcome(
         plan
     });
     Ok(plans.collect())
+}
+
+/// Keeps what happens to the tasks that run now. A task that was waiting before is not the fault of a drain or a move.
+pub(super) fn moves_only(mut plans: Vec<ServicePlan>) -> Vec<ServicePlan> {
+    for plan in &mut plans {
+        plan.tasks.retain(|task| task.step != TaskStep::Wait || task.from.is_some());
+        if plan.unlisted == 0 && plan.tasks.iter().all(|task| task.step != TaskStep::Wait) {
+            plan.obstacle = None;
+        }
+    }
+    plans.retain(|plan| plan.unfinished || !plan.tasks.is_empty());
+    plans
 }
 
 /// Whether the tasks of all changed services together are within the bounds of a single one.
@@ -168,7 +183,7 @@ fn starts_run(before: Option<&Arc<Service>>, after: &Service) -> bool {
     }
 }
 
-fn refusal(rejection: Rejection) -> Failure {
+pub(super) fn refusal(rejection: Rejection) -> Failure {
     ProposeError::Rejected(rejection).into()
 }
 
@@ -177,6 +192,7 @@ fn compare_tasks(before: &State, after: &State, id: ServiceId, plan: &mut Servic
     let is_wanted = |task: &Task| task.desired <= TaskState::Running;
     let is_placed = |task: &Task| task.status.state >= TaskState::Assigned;
     let place = |task: &Task| (task.slot, task.node_id.filter(|_| task.slot == 0));
+    let dies = |node_id| is_lost(after, node_id) && !is_lost(before, node_id);
     // The task that is there now, and the one that starts or waits.
     let mut places: BTreeMap<_, (Option<&Task>, Option<&Task>)> = BTreeMap::new();
     for task in before.tasks_by_service(id).filter(|it| is_wanted(it) && it.occupies_node()) {
@@ -193,7 +209,8 @@ fn compare_tasks(before: &State, after: &State, id: ServiceId, plan: &mut Servic
         }
     }
     for (old, new) in places.into_values() {
-        let stays = old.and_then(|old| after.task(old.id)).is_some_and(|old| is_wanted(old));
+        let stays = old.and_then(|old| after.task(old.id)).is_some_and(|old| is_wanted(old))
+            && !old.and_then(|old| old.node_id).is_some_and(dies);
         plan.kept += u64::from(stays);
         let (step, task) = match (old, new) {
             (_, Some(new)) if !is_placed(new) => (TaskStep::Wait, new),

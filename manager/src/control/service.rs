@@ -182,6 +182,7 @@ pub(crate) fn try_out(
 fn check_update(state: &State, stored: &Service, spec: &ServiceSpec) -> Result<(), Failure> {
     validate::service(spec, down_limit_min(state))?;
     check_change(&stored.spec, spec)?;
+    validate::near_rules(state, spec)?;
     check_networks(state, spec)?;
     validate::declared_repositories(state, spec)?;
     check_size(state, spec)?;
@@ -226,6 +227,7 @@ pub(crate) fn creation(
     }
     validate::service(spec, down_limit_min(state))?;
     refuse_taken_name(state, id, &spec.name)?;
+    validate::near_rules(state, spec)?;
     check_networks(state, spec)?;
     validate::declared_repositories(state, spec)?;
     check_size(state, spec)?;

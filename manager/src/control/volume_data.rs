@@ -8,7 +8,9 @@ use crate::consensus::IdSource;
 use crate::context::Context;
 use crate::store::State;
 use crate::volumes::changes::{end_operation, operation, operation_name, update};
-use crate::volumes::placement::{check_storage, check_tasks, companions, company, rank, summary};
+use crate::volumes::placement::{
+    check_apart, check_storage, check_tasks, companions, company, rank, summary,
+};
 use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::control::request::{CancelVolumeOperation, ReplaceVolumeData, RestoreNewVolume};
 use shoal_model::rpc::ErrorCode;
@@ -171,7 +173,8 @@ fn choose_target(
             Source::Holder if node.id != volume.node_id => {
                 let along = companions.iter().copied().filter(|it| it.node_id == volume.node_id);
                 along.chain([volume]).try_for_each(|it| {
-                    check_storage(state, it, node).and(check_tasks(state, it, node))
+                    check_storage(state, it, node)?;
+                    check_tasks(state, it, node).and(check_apart(state, it, node))
                 })
             }
             Source::Holder

@@ -2,6 +2,7 @@
 //!
 //! Nothing is proposed. Waits take no time: the copy's clock jumps to their end.
 
+use super::enforcer::Enforcer;
 use super::orchestrator::Orchestrator;
 use super::reaper::Reaper;
 use super::runner::{Moment, Pass, Reconciler as _};
@@ -9,7 +10,9 @@ use super::scheduler::SchedulerLoop;
 use crate::consensus::IdSource;
 use crate::store::{Entity, State, holds_node};
 use shoal_model::command::{Command, Outcome, Rejection, StoreAction};
-use shoal_model::{NodeState, ServiceId, Task, TaskId, TaskState, TaskStatus, Timestamp};
+use shoal_model::{
+    NodeId, NodeState, ServiceId, Task, TaskId, TaskState, TaskStatus, Timestamp, Volume,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,6 +29,9 @@ pub(crate) struct Forecast {
     orchestrator: Orchestrator,
     scheduler: SchedulerLoop,
     reaper: Reaper,
+    enforcer: Enforcer,
+    /// Without a leader no loop runs.
+    pub(crate) has_leader: bool,
     /// Tasks that their nodes have not looked at since they changed.
     unseen: BTreeSet<TaskId>,
 }
@@ -42,6 +48,8 @@ impl Forecast {
             orchestrator: Orchestrator::without_deadlines(),
             scheduler,
             reaper: Reaper::default(),
+            enforcer: Enforcer::default(),
+            has_leader: true,
             unseen: BTreeSet::new(),
         }
     }
@@ -66,6 +74,10 @@ impl Forecast {
                     self.unseen.extend(self.state.tasks_by_service(service.id).map(|it| it.id));
                     Some(service)
                 }
+                Some(Entity::Node(_)) => {
+                    self.enforcer.note(change, &self.state);
+                    None
+                }
                 _ => None,
             };
             // A schedule has no end.
@@ -78,15 +90,28 @@ impl Forecast {
         Ok(())
     }
 
+    /// Has the plan report on the service, even if nothing writes it.
+    pub(crate) fn watch(&mut self, id: ServiceId) {
+        self.serving_min.entry(id).or_insert(u64::MAX);
+    }
+
+    /// Skips the steps of a move or a failover: the volume is on the node at once.
+    pub(crate) fn assume_holder(&mut self, volume: &Volume, node_id: NodeId) {
+        self.state.assume_holder(volume, node_id);
+        self.scheduler.reset(&self.state);
+    }
+
     /// Gives every loop and node one turn. False: nothing more will happen.
     pub(crate) fn step(&mut self) -> Result<bool, Rejection> {
         let before = self.state.version();
         let mut waits = Pass::default();
-        for turn in 0..3 {
+        let loops = if self.has_leader { 4 } else { 0 };
+        for turn in 0..loops {
             let (state, ids) = (&self.state, &*self.ids);
             let pass = match turn {
                 0 => self.orchestrator.plan(state, self.now, ids),
                 1 => self.scheduler.plan(state, self.now, ids),
+                2 => self.enforcer.plan(state, self.now, ids),
                 _ => self.reaper.plan(state, self.now, ids),
             };
             pass.wake_after.into_iter().for_each(|wait| waits.wake_after(wait));

@@ -6,6 +6,7 @@
 //!
 //! * [`orchestrator`] makes tasks from services: slots, one task per node, restarts, updates.
 //! * [`scheduler`] gives pending tasks their nodes, or the reasons why they have none.
+//! * `rebalancer`, a part of the scheduler's loop, moves running tasks to better nodes.
 //! * [`enforcer`] takes tasks off nodes that are drained or no longer satisfy the constraints.
 //! * [`allocator`] assigns mesh addresses and reclaims unused addresses.
 //! * [`deployer`] gives the objects of a stack their new specs, in the order of `depends_on`.
@@ -20,6 +21,7 @@ pub mod enforcer;
 pub(crate) mod forecast;
 pub mod orchestrator;
 pub mod reaper;
+pub(crate) mod rebalancer;
 mod runner;
 pub mod scheduler;
 mod shutdown;
@@ -30,6 +32,7 @@ mod volume_waits;
 mod volumes;
 
 pub use runner::{Moment, Pass};
+pub(crate) use volumes::failover_target;
 
 use crate::alerts;
 use crate::context::Context;

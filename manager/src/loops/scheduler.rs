@@ -1,18 +1,21 @@
 //! Gives pending tasks their nodes, or the reasons why they have none.
 
+use super::rebalancer::Rebalancer;
 use super::runner::{Moment, Pass, Reconciler};
 use super::shutdown::is_on_down_node;
 use super::silence::Silence;
 use super::volume_waits::{self, RemovedWriters};
 use crate::allocator::{Addresses, AllocationError};
 use crate::consensus::IdSource;
-use crate::store::{Change, Entity, State, holds_node, last_node, predecessor};
+use crate::store::{Change, Entity, State, check_affinities, holds_node, last_node, predecessor};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::network::Endpoint;
+use shoal_model::placement::AffinityKind;
 use shoal_model::task::{Refusal, RefusalKind};
-use shoal_model::{NodeId, Task, TaskId, TaskState, TaskStatus, Timestamp, VolumeId};
+use shoal_model::{NodeId, Service, Task, TaskId, TaskState, TaskStatus, Timestamp, VolumeId};
 use shoal_scheduler::{Cluster, Plan, TaskRequest, schedule};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The status message of a task without a node.
@@ -29,11 +32,13 @@ pub struct SchedulerLoop {
     recheck_at: Option<Duration>,
     /// No node would answer, so no volume is prepared before its first task.
     is_forecast: bool,
+    /// It lives here because it needs the same view.
+    rebalancer: Rebalancer,
 }
 
 impl SchedulerLoop {
     pub(crate) fn for_forecast() -> Self {
-        Self { is_forecast: true, ..Self::default() }
+        Self { is_forecast: true, rebalancer: Rebalancer::for_forecast(), ..Self::default() }
     }
 }
 
@@ -48,7 +53,13 @@ pub fn cluster_of(state: &State) -> Cluster {
 
 /// What the scheduler needs to know of a task that waits for a node.
 pub(crate) fn request_of(state: &State, task: &Task) -> TaskRequest {
-    TaskRequest { last_node: last_node(state, task), ..TaskRequest::from(task) }
+    let mut request = TaskRequest { last_node: last_node(state, task), ..TaskRequest::from(task) };
+    if let Some(service) = state.service(task.service_id) {
+        request.relations = state.relations(service);
+        let own_move = state.move_on_trial(service).filter(|it| it.new == task.id);
+        request.node_id = request.node_id.or(own_move.map(|it| it.to));
+    }
+    request
 }
 
 /// The placement decisions.
@@ -98,6 +109,12 @@ fn plan(own: &mut SchedulerLoop, state: &State, moment: Moment, ids: &dyn IdSour
         if let Some(refusal) = volume_waits::on_node(state, &prepared, task, node_id) {
             cluster.upsert_task(task);
             unplaced.push((task_id, vec![refusal]));
+            continue;
+        }
+        if state.node(node_id).is_some_and(|it| check_affinities(state, task, it, None).is_err()) {
+            // It is near a task of this very pass, whose placement may be taken back. That task's assignment brings the
+            // next pass.
+            cluster.upsert_task(task);
             continue;
         }
         match endpoints(state, &mut addresses, task, node_id) {
@@ -284,15 +301,37 @@ fn task_matters(before: Option<&Task>, after: Option<&Task>) -> bool {
     freed || new
 }
 
+/// Whether the change lifts a rule from a waiting task, or gives it a task to be near.
+fn affinity_matters(change: &Change, state: &State) -> bool {
+    match (&change.before, &change.after) {
+        (Some(Entity::Service(old)), Some(Entity::Service(new))) => {
+            old.spec.affinities != new.spec.affinities
+                || (new.pending_delete && !new.spec.affinities.is_empty())
+        }
+        (Some(Entity::Task(old)), Some(Entity::Task(new))) => {
+            let is_followed =
+                |it: &Arc<Service>| !state.relations_to(it, AffinityKind::Near).is_empty();
+            state.has_affinities()
+                && holds_node(new)
+                && !holds_node(old)
+                && state.service(new.service_id).is_some_and(is_followed)
+        }
+        _ => false,
+    }
+}
+
 impl Reconciler for SchedulerLoop {
     const NAME: &'static str = "scheduler";
 
     fn reset(&mut self, state: &State) {
         self.cluster = cluster_of(state);
         self.relevant = true;
+        self.rebalancer.reset();
     }
 
-    fn note(&mut self, change: &Change, _: &State) {
+    fn note(&mut self, change: &Change, state: &State) {
+        self.rebalancer.note(change);
+        self.relevant |= affinity_matters(change, state);
         match (&change.before, &change.after) {
             (_, Some(Entity::Node(node))) => {
                 self.cluster.upsert_node(node);
@@ -353,6 +392,10 @@ impl Reconciler for SchedulerLoop {
         }
         if let Some(at) = self.recheck_at {
             pass.wake_after(at.saturating_sub(now.elapsed));
+        }
+        // Otherwise the view is ahead of the store, and the changes of this pass bring another one.
+        if pass.actions.is_empty() {
+            self.rebalancer.plan(&self.cluster, state, now, ids, &mut pass);
         }
         pass
     }

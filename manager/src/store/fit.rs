@@ -5,8 +5,9 @@ use super::state::State;
 use super::tasks::{holds_node, host_ports, slot_of};
 use shoal_model::resources::{GenericResource, generic_need};
 use shoal_model::spec::PublishMode;
+use shoal_model::volume::claimed;
 use shoal_model::{Node, NodeId, Task, TaskState};
-use shoal_scheduler::{constraint, platform_matches};
+use shoal_scheduler::{Place, Relation, constraint, platform_matches};
 use std::collections::BTreeSet;
 
 /// The task that will stop before `task` starts. It does not count against the limit per node for `task`.
@@ -50,7 +51,59 @@ pub(crate) fn check_fit(
     }
     check_disk(state, task, node)?;
     check_room(state, task, node, without)?;
+    check_affinities(state, task, node, without)?;
     check_homes(state, task, node_id)
+}
+
+/// Checks the rules of `--near` and `--apart`. They never keep a task from the one node on which it can run.
+pub(crate) fn check_affinities(
+    state: &State,
+    task: &Task,
+    node: &Node,
+    without: Option<&Task>,
+) -> Result<(), String> {
+    if !state.has_affinities() || task.slot == 0 {
+        return Ok(());
+    }
+    let slot = slot_of(task);
+    let mut volumes = task.spec.named_volumes().filter_map(|it| state.volume_by_name(node.id, it));
+    if volumes.any(|it| {
+        it.bound_slots.contains(&slot)
+            || claimed([&**it].into_iter(), slot, &task.service_name).is_some()
+    }) {
+        return Ok(());
+    }
+    let without = without.or_else(|| predecessor(state, task));
+    let relations = state.service(task.service_id).map(|it| state.relations(it));
+    let mut rules = relations.iter().flatten().filter(|it| it.is_rule());
+    rules.try_for_each(|rule| check_relation(state, rule, node, without))
+}
+
+/// Checks that one more task on the node meets the relation, once `without` has stopped.
+pub(crate) fn check_relation(
+    state: &State,
+    relation: &Relation,
+    node: &Node,
+    without: Option<&Task>,
+) -> Result<(), String> {
+    let counts = |other: &Task| {
+        Some(other.service_id) == relation.other
+            && stays(other)
+            && without.is_none_or(|gone| gone.id != other.id)
+    };
+    let is_present = match relation.place_of(node) {
+        Place::Node(id) => state.tasks_by_node(id).any(|other| counts(other)),
+        place @ Place::Label(_) => {
+            let tasks = relation.other.into_iter().flat_map(|id| state.tasks_by_service(id));
+            let mut nodes = tasks.filter(|it| counts(it)).filter_map(|it| state.node(it.node_id?));
+            nodes.any(|node| Relation::counts(node) && relation.place_of(node) == place)
+        }
+    };
+    if is_present == relation.is_near() {
+        Ok(())
+    } else {
+        Err(format!("it would break {relation}"))
+    }
 }
 
 /// The part of [`check_fit`] that does not depend on where the task and its data are now.

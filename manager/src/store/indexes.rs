@@ -69,6 +69,10 @@ pub(super) struct Indexes {
     pub(super) tasks_by_volume: OrdSet<(VolumeId, TaskId)>,
     /// Services that name a network or have a virtual address in it.
     pub(super) services_by_network: OrdSet<(NetworkId, ServiceId)>,
+    /// The name that an affinity names, and the service that declares it.
+    pub(super) affinities: OrdSet<(String, ServiceId)>,
+    pub(super) services_levelled: OrdSet<ServiceId>,
+    pub(super) services_moving: OrdSet<ServiceId>,
     /// Ports that services publish, on every node or on those of their tasks.
     pub(super) published: OrdSet<(Protocol, u16, ServiceId)>,
     /// Addresses of tasks and containers that may still run.

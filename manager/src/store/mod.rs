@@ -17,6 +17,7 @@ pub mod invariants;
 mod kinds;
 mod networks;
 mod nodes;
+mod placement;
 mod removals;
 mod repositories;
 mod routes;
@@ -32,7 +33,9 @@ mod transaction;
 mod volumes;
 
 pub use change::{Change, ChangeKind, Entity};
-pub(crate) use fit::{check_fit, check_room, last_node, predecessor};
+pub(crate) use fit::{
+    check_affinities, check_fit, check_relation, check_room, last_node, predecessor,
+};
 pub use handle::{Batch, ChangeBatch, Store, WatchItem, Watcher};
 pub use indexes::NodeUsage;
 pub use invariants::{Violation, check_invariants};

@@ -1,9 +1,10 @@
 //! What the store knows about volumes and their tasks.
 
+use super::change::Entity;
 use super::state::State;
 use shoal_model::secret::SecretKind;
 use shoal_model::spec::OnPartition;
-use shoal_model::volume::{Repository, Source, VolumePolicy};
+use shoal_model::volume::{Repository, Source, VolumePolicy, VolumeStatus};
 use shoal_model::{Node, NodeId, NodeState, Secret, Service, Task, TaskId, Volume, VolumeId};
 use std::sync::Arc;
 
@@ -87,6 +88,13 @@ impl State {
     pub(crate) fn unsettled_node(&self, volume: &Volume) -> Option<NodeId> {
         let unsettled = volume.status.former.iter().filter(|it| it.aside_as.is_none());
         unsettled.map(|it| it.node_id).find(|id| self.node(*id).is_some())
+    }
+
+    /// Gives the volume another holder, past every rule. This is only for a forecast's copy of the store, where no node
+    /// would take the steps of an operation.
+    pub(crate) fn assume_holder(&mut self, volume: &Volume, node_id: NodeId) {
+        let moved = Volume { node_id, status: VolumeStatus::default(), ..volume.clone() };
+        self.put(Entity::Volume(Arc::new(moved)));
     }
 
     /// Why the managers can't forget the volume now.

@@ -1,6 +1,6 @@
 //! Which nodes can have a volume's data, and run its tasks. Each refusal names the node and says what would help.
 
-use crate::store::{State, check_room, slot_of};
+use crate::store::{State, check_relation, check_room, slot_of};
 use shoal_model::volume::BtrfsSupport;
 use shoal_model::{Node, NodeId, Volume};
 use std::collections::BTreeSet;
@@ -64,6 +64,18 @@ pub(crate) fn check_tasks(state: &State, volume: &Volume, node: &Node) -> Result
         };
         room.map_err(|why| format!("`{}` could not run on node `{place}`: {why}", task.name()))
     })
+}
+
+/// Checks that the volume's tasks would break no rule of `--apart` on the node. Once their data is there, no rule stops them.
+pub(crate) fn check_apart(state: &State, volume: &Volume, node: &Node) -> Result<(), String> {
+    for (service, task) in state.volume_claimants(volume) {
+        for rule in state.relations(service).iter().filter(|it| it.is_rule() && !it.is_near()) {
+            check_relation(state, rule, node, Some(task)).map_err(|why| {
+                format!("`{}` could not run on node `{}`: {why}", task.name(), node.display_name())
+            })?;
+        }
+    }
+    Ok(())
 }
 
 /// The other volumes that must be on the same node as this one, because tasks mount them together.

@@ -1,6 +1,7 @@
 //! Filters: each decides whether a node can take the task, and gives a reason and a remedy for the nodes that it
 //! rejects.
 
+mod affinity;
 mod constraints;
 mod disk;
 mod network;
@@ -13,6 +14,7 @@ mod resources;
 mod rule;
 mod volume;
 
+pub(crate) use affinity::{AffinityFilter, Presence};
 pub(crate) use rule::Filter;
 
 use crate::cluster::Cluster;
@@ -44,6 +46,7 @@ pub(crate) struct Filters<'a> {
     resources: ResourceFilter,
     ports: PortFilter<'a>,
     replicas: ReplicasFilter,
+    pub(crate) affinity: AffinityFilter<'a>,
 }
 
 impl<'a> Filters<'a> {
@@ -60,6 +63,7 @@ impl<'a> Filters<'a> {
             resources: ResourceFilter::new(&request.spec),
             ports: PortFilter::new(&request.host_ports),
             replicas: ReplicasFilter::new(placement.max_replicas_per_node),
+            affinity: AffinityFilter::new(cluster, request),
         }
     }
 
@@ -73,9 +77,10 @@ impl<'a> Filters<'a> {
             && self.resources.admits(candidate)
             && self.ports.admits(candidate)
             && self.replicas.admits(candidate)
+            && self.affinity.admits(candidate)
     }
 
-    fn all(&self) -> [&dyn Filter; 10] {
+    fn all(&self) -> [&dyn Filter; 11] {
         [
             &self.ready,
             &self.platform,
@@ -83,6 +88,7 @@ impl<'a> Filters<'a> {
             &self.volume,
             &self.plugin,
             &self.network,
+            &self.affinity,
             &self.disk,
             &self.resources,
             &self.ports,

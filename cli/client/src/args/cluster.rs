@@ -43,9 +43,20 @@ pub(crate) enum NodeCommand {
         /// Drain although tasks have their volumes there; they stop until the node is activated
         #[arg(short, long, conflicts_with = "move_volumes")]
         force: bool,
+        /// Show where the tasks would go and whether they all fit, and change nothing
+        #[arg(long)]
+        plan: bool,
         /// Names or IDs (`self` for the current node)
         #[arg(required = true, value_name = "NODE")]
         nodes: Vec<String>,
+    },
+    /// Show what the death of a node would cost: the quorum, services and data
+    WhatIf {
+        /// Name or ID (`self` for the current node)
+        node: String,
+        /// Print the result as JSON
+        #[arg(long)]
+        json: bool,
     },
     /// Let drained or paused nodes take tasks again
     Activate {

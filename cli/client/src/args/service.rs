@@ -23,6 +23,8 @@ pub(crate) enum ServiceCommand {
     Update(Box<UpdateArgs>),
     /// Replace all tasks of a service in a rolling update, without changing its settings
     Restart(WaitArgs),
+    /// Move tasks until services are level over the nodes, one at a time and without downtime
+    Rebalance(RebalanceArgs),
     /// Revert a service to its previous spec, or to an earlier version
     Rollback(RollbackArgs),
     /// Pause, resume, promote or abort the update of a service
@@ -93,6 +95,19 @@ pub(crate) enum RolloutCommand {
 fn percent(text: &str) -> Result<u8, &'static str> {
     let number = text.strip_suffix('%').and_then(|number| number.parse().ok());
     number.filter(|it| (1..=100).contains(it)).ok_or("expected a whole number from 1% to 100%")
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct RebalanceArgs {
+    /// Show which tasks would move, and change nothing
+    #[arg(long)]
+    pub(crate) plan: bool,
+    /// Exit immediately instead of waiting for the moves
+    #[arg(short, long, conflicts_with = "plan")]
+    pub(crate) detach: bool,
+    /// Names or IDs (default: all services whose tasks can be moved)
+    #[arg(value_name = "SERVICE")]
+    pub(crate) services: Vec<String>,
 }
 
 #[derive(Debug, Args)]
@@ -303,6 +318,12 @@ pub(crate) struct CreateArgs {
     /// Placement preference (e.g. spread=node.labels.zone)
     #[arg(long = "placement-pref")]
     pub(crate) placement_prefs: Vec<String>,
+    /// Run each task beside one of another service: SERVICE[,by=NODE_LABEL][,prefer]
+    #[arg(long)]
+    pub(crate) near: Vec<String>,
+    /// Keep the tasks away from those of a service: SERVICE[,by=NODE_LABEL][,prefer]
+    #[arg(long)]
+    pub(crate) apart: Vec<String>,
     /// Attach a file system mount: type=volume,source=NAME,target=PATH
     #[arg(long = "mount")]
     pub(crate) mounts: Vec<String>,
@@ -415,6 +436,18 @@ pub(crate) struct UpdateArgs {
     /// Remove a placement preference
     #[arg(long)]
     pub(crate) placement_pref_rm: Vec<String>,
+    /// Add or update a service to run near: SERVICE[,by=NODE_LABEL][,prefer]
+    #[arg(long)]
+    pub(crate) near_add: Vec<String>,
+    /// Remove a service to run near
+    #[arg(long)]
+    pub(crate) near_rm: Vec<String>,
+    /// Add or update a service to stay apart from: SERVICE[,by=NODE_LABEL][,prefer]
+    #[arg(long)]
+    pub(crate) apart_add: Vec<String>,
+    /// Remove a service to stay apart from
+    #[arg(long)]
+    pub(crate) apart_rm: Vec<String>,
     /// Add or update a mount
     #[arg(long)]
     pub(crate) mount_add: Vec<String>,

@@ -24,6 +24,7 @@ pub(crate) mod network;
 pub(crate) mod node;
 mod node_disk;
 mod pin;
+mod placement;
 mod plan;
 pub(crate) mod playground;
 mod progress;

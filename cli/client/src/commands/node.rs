@@ -5,7 +5,7 @@ use crate::args::cluster::{Availability, NodeCommand, NodeUpdateArgs, Role};
 use crate::client::Client;
 use crate::commands::change::{Attempt, until_current};
 use crate::commands::volume::drain;
-use crate::commands::{describe_each, filtered, for_each, print, style, tasks};
+use crate::commands::{describe_each, filtered, for_each, placement, print, style, tasks};
 use crate::error::{CliError, Result};
 use crate::render;
 use crate::render::human::capitalised;
@@ -47,7 +47,11 @@ pub(crate) async fn dispatch(client: &Client, command: NodeCommand) -> Result<()
             }
             tasks::print_tasks(client, "node", &ids, &list, !no_resolve).await
         }
-        NodeCommand::Drain { nodes, move_volumes, force } => {
+        NodeCommand::WhatIf { node, json } => placement::what_if(client, &node, json).await,
+        NodeCommand::Drain { nodes, move_volumes, plan: true, .. } => {
+            placement::plan_drain(client, nodes, move_volumes).await
+        }
+        NodeCommand::Drain { nodes, move_volumes, force, plan: false } => {
             let all = for_each(&nodes, async |name| {
                 let id = resolved(client, name).await?;
                 match (move_volumes, force) {
@@ -74,20 +78,7 @@ pub(crate) async fn dispatch(client: &Client, command: NodeCommand) -> Result<()
             set_role(client, &nodes, NodeRole::Worker, "demoted").await
         }
         NodeCommand::Rm { force, nodes } => {
-            for_each(&nodes, async |name| {
-                let (options, notes) = ([("force", force)], drain::left_on(client, name).await);
-                let body = client.delete(&["nodes", name]).query(&options).bytes().await?;
-                // The answer has a body only for a former manager.
-                let answer: Updated = serde_json::from_slice(&body).unwrap_or_default();
-                answer
-                    .warnings
-                    .iter()
-                    .flatten()
-                    .chain(&notes)
-                    .for_each(|text| eprintln!("WARNING: {text}"));
-                print(&format!("{name}\n"))
-            })
-            .await
+            for_each(&nodes, async |name| remove(client, name, force).await).await
         }
         NodeCommand::Update(args) => {
             if args.availability == Some(Availability::Drain) {
@@ -96,6 +87,15 @@ pub(crate) async fn dispatch(client: &Client, command: NodeCommand) -> Result<()
             update(client, args).await
         }
     }
+}
+
+async fn remove(client: &Client, name: &str, force: bool) -> Result<()> {
+    let (options, notes) = ([("force", force)], drain::left_on(client, name).await);
+    let body = client.delete(&["nodes", name]).query(&options).bytes().await?;
+    // The answer has a body only for a former manager.
+    let answer: Updated = serde_json::from_slice(&body).unwrap_or_default();
+    answer.warnings.iter().flatten().chain(&notes).for_each(|text| eprintln!("WARNING: {text}"));
+    print(&format!("{name}\n"))
 }
 
 async fn set_availability(client: &Client, name: &str, to: Availability) -> Result<()> {

@@ -50,6 +50,7 @@ pub(crate) async fn dispatch(client: &Client, command: ServiceCommand) -> Result
         ServiceCommand::Scale(args) => scale(client, args).await,
         ServiceCommand::Update(args) => update(client, *args).await,
         ServiceCommand::Restart(args) => restart(client, args).await,
+        ServiceCommand::Rebalance(args) => super::placement::rebalance(client, args).await,
         ServiceCommand::Rollback(args) => rollback(client, args).await,
         ServiceCommand::Rollout(command) => rollout::dispatch(client, command).await,
         ServiceCommand::History(args) => rollout::history(client, &args).await,

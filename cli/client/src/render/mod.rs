@@ -6,6 +6,7 @@ pub(crate) mod disk_usage;
 pub(crate) mod human;
 pub(crate) mod images;
 pub(crate) mod list;
+pub(crate) mod node_loss;
 pub(crate) mod plan;
 pub(crate) mod pretty;
 pub(crate) mod template;

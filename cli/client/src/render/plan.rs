@@ -13,8 +13,11 @@ const DURATIONS: [&str; 6] = ["Delay", "Monitor", "Window", "Period", "Interval"
 
 /// One service of an answer of `/shoal/v1/plan`.
 pub(crate) fn service(plan: &ServicePlan) -> String {
-    let action =
-        if plan.action == Action::None { "no change".to_owned() } else { word(&plan.action) };
+    let action = match plan.action {
+        Action::None if plan.tasks.is_empty() => "no change".to_owned(),
+        Action::None => "same spec".to_owned(),
+        action => word(&action),
+    };
     let mut lines: Vec<String> = plan.changes.iter().map(change).collect();
     let tasks = &plan.tasks;
     let table = list::aligned(tasks.iter().map(task).collect(), 0);

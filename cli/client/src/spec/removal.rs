@@ -6,6 +6,7 @@ use super::{network, parse, route};
 use crate::args::service::UpdateArgs;
 use crate::error::{CliError, Result};
 use shoal_model::device::Device;
+use shoal_wire::docker::affinity::Affinity;
 use shoal_wire::docker::labels::HasSettings;
 use shoal_wire::docker::service::{PortConfig, ServiceSpec};
 use shoal_wire::docker::task_spec::{ContainerSpec, TaskSpec};
@@ -17,6 +18,9 @@ type Names = Vec<String>;
 /// Removes what the `-rm` flags of an update name. `ids` has every network that they name.
 pub(super) fn apply(spec: &mut ServiceSpec, args: &UpdateArgs, ids: &NetworkIds) -> Result<()> {
     Flag("--device-rm", &args.device_rm).remove(&mut spec.shoal.devices, |it| device_names(it))?;
+    let names = |it: &Affinity| vec![it.to_string(), it.service.clone()];
+    Flag("--near-rm", &args.near_rm).remove(&mut spec.shoal.near, names)?;
+    Flag("--apart-rm", &args.apart_rm).remove(&mut spec.shoal.apart, names)?;
     Flag("--label-rm", &args.label_rm).remove_labels(spec, |spec| &mut spec.labels)?;
     ports(spec, &args.publish_rm)?;
     let key_of = |text: &str| Ok(route::read("--route-rm", text)?.key());

@@ -2,7 +2,7 @@
 
 use super::endpoint::{self, NetworkIds};
 use super::parse::{self, given};
-use super::settings::set;
+use super::settings::{add_affinities, set};
 use super::{mode, mount, removal};
 use crate::args::container::HealthFlags;
 use crate::args::service::{CreateArgs, EndpointMode, SpecFlags, UpdateArgs};
@@ -38,6 +38,8 @@ pub(crate) fn create(args: &CreateArgs) -> Result<ServiceSpec> {
     };
     endpoint::create(&mut spec, args)?;
     add_devices(&mut spec.shoal.devices, &args.devices);
+    add_affinities(&mut spec.shoal.near, "--near", &args.near)?;
+    add_affinities(&mut spec.shoal.apart, "--apart", &args.apart)?;
     super::route::add(&mut spec.shoal.routes, "--route", &args.routes)?;
     add_generic_resources(&mut spec.task_template, &args.generic_resources)?;
     apply_flags(&mut spec, &args.flags)?;
@@ -110,6 +112,8 @@ pub(crate) fn update(spec: &mut ServiceSpec, args: &UpdateArgs, ids: &NetworkIds
     container.mounts.extend(added);
     endpoint::update(spec, args, ids)?;
     add_devices(&mut spec.shoal.devices, &args.device_add);
+    add_affinities(&mut spec.shoal.near, "--near-add", &args.near_add)?;
+    add_affinities(&mut spec.shoal.apart, "--apart-add", &args.apart_add)?;
     super::route::add(&mut spec.shoal.routes, "--route-add", &args.route_add)?;
     apply_flags(spec, &args.flags)
 }

@@ -4,8 +4,9 @@ use super::parse;
 use crate::error::Result;
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser as _};
+use shoal_wire::docker::affinity::{AFFINITY, Affinity};
 use shoal_wire::docker::labels::{BYTES, COUNT, Form, MILLISECONDS, MILLISECONDS_OR_ZERO, SECONDS};
-use shoal_wire::docker::settings::{OnPartition, Overlap, Probe, ServiceSettings};
+use shoal_wire::docker::settings::{OnPartition, Overlap, Probe, Rebalance, ServiceSettings};
 
 #[derive(Debug, Default, Args)]
 pub(crate) struct SettingFlags {
@@ -38,6 +39,13 @@ pub(crate) struct SettingFlags {
     /// setting, 3s)
     #[arg(long)]
     down_limit: Option<String>,
+    /// Move tasks by themselves when the nodes are not level: auto, or off (default)
+    #[arg(long, value_name = "MODE")]
+    rebalance: Option<Rebalance>,
+    /// Time a node must be stable before tasks are moved to it (default 5m for --rebalance auto,
+    /// otherwise 10s)
+    #[arg(long, value_name = "DURATION")]
+    rebalance_after: Option<String>,
     /// Route each client to the same task until the client has been idle for this long (e.g. 10m; 0
     /// to disable)
     #[arg(long, value_name = "DURATION")]
@@ -83,6 +91,9 @@ impl SettingFlags {
         set(&mut to.shm_size_bytes, read("--shm-size", &self.shm_size, BYTES)?);
         set(&mut to.cpu_shares, self.cpu_shares);
         set(&mut to.down_limit_ms, read("--down-limit", &self.down_limit, MILLISECONDS)?);
+        set(&mut to.rebalance, self.rebalance);
+        let after = read("--rebalance-after", &self.rebalance_after, MILLISECONDS)?;
+        set(&mut to.rebalance_after_ms, after);
         let deadline = read("--update-deadline", &self.update_deadline, MILLISECONDS_OR_ZERO)?;
         set(&mut to.update_deadline_ms, deadline);
         match read("--sticky", &self.sticky, MILLISECONDS_OR_ZERO)? {
@@ -116,6 +127,18 @@ fn probe(to: &mut Probe, flag: &str, given: [&Option<String>; 4]) -> Result<()> 
     set(&mut to.interval_ms, read(&format!("{flag}-interval"), interval, MILLISECONDS)?);
     set(&mut to.timeout_ms, read(&format!("{flag}-timeout"), timeout, MILLISECONDS)?);
     set(&mut to.retries, read(&format!("{flag}-retries"), retries, COUNT)?);
+    Ok(())
+}
+
+/// Each affinity replaces one with the same service and label.
+pub(super) fn add_affinities(all: &mut Vec<Affinity>, flag: &str, texts: &[String]) -> Result<()> {
+    for text in texts {
+        let new = read(flag, &Some(text.clone()), AFFINITY)?.unwrap_or_default();
+        match all.iter_mut().find(|old| (&old.service, &old.by) == (&new.service, &new.by)) {
+            Some(old) => *old = new,
+            None => all.push(new),
+        }
+    }
     Ok(())
 }
 

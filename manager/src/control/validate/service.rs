@@ -56,6 +56,7 @@ pub fn service(spec: &ServiceSpec, down_limit_ms_min: u64) -> Result<(), Invalid
     job(spec)?;
     schedule(spec)?;
     deadline(spec)?;
+    super::placement::settings(spec)?;
     ports::endpoint(&spec.endpoint)?;
     if let Some(limit) = spec.down_limit_ms {
         let range = down_limit_ms_min..=DOWN_LIMIT_MS_MAX;

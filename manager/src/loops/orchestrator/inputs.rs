@@ -25,10 +25,13 @@ pub(crate) struct Inputs<'a> {
 }
 
 impl<'a> Inputs<'a> {
-    /// The tasks that the decision is about.
+    /// The tasks that the decision is about. The new task of a move is the rebalancer's while it is on trial.
     pub(crate) fn tasks(&self) -> impl Iterator<Item = &'a Arc<Task>> {
         let all = self.state.tasks_by_service(self.service.id);
-        all.filter(|task| self.versions.contains(&task.spec_version))
+        let on_trial = self.state.move_on_trial(self.service).map(|it| it.new);
+        all.filter(move |task| {
+            self.versions.contains(&task.spec_version) && on_trial != Some(task.id)
+        })
     }
 }
 

@@ -23,10 +23,11 @@ use super::silence::Silence;
 use crate::consensus::IdSource;
 use crate::expansion;
 use crate::store::{Change, Entity, State};
-use inputs::Inputs;
 pub(crate) use inputs::{DownNodes, NodePresence};
+use inputs::{Inputs, Place};
+pub(crate) use places::{is_current, probation_left};
 pub(crate) use progress::{ATTEMPTS_PER_PLACE, Obstacle, obstacle};
-use shoal_model::{Node, NodeId, Service, ServiceId, ServiceMode};
+use shoal_model::{Node, NodeId, Service, ServiceId, ServiceMode, Task, TaskState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -96,6 +97,21 @@ pub fn plan_service(
         updater::plan(&inputs, &mut pass);
     }
     pass
+}
+
+/// A new task for a slot. `None`: its placeholders make its spec too large.
+pub(super) fn task_for_slot(
+    state: &State,
+    service: &Service,
+    slot: u64,
+    now: Moment,
+    ids: &dyn IdSource,
+) -> Option<Task> {
+    let down_for = BTreeMap::new();
+    let down_nodes = DownNodes::new(state, service, now.wall, &down_for);
+    let inputs =
+        Inputs { state, service, now, steady_for: None, ids, down_nodes, versions: 0..=u64::MAX };
+    new_task::TaskFactory::new(&inputs).filled(Place::Slot(slot), TaskState::Running, None)
 }
 
 impl Orchestrator {

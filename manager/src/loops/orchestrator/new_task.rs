@@ -56,11 +56,21 @@ impl<'a> TaskFactory<'a> {
         desired: TaskState,
         not_before: Option<Timestamp>,
     ) -> Option<StoreAction> {
+        let task = self.filled(place, desired, not_before)?;
+        Some(StoreAction::Create(Object::Task(Box::new(task))))
+    }
+
+    pub(super) fn filled(
+        &self,
+        place: Place,
+        desired: TaskState,
+        not_before: Option<Timestamp>,
+    ) -> Option<Task> {
         let mut task = self.unfilled(place, desired, not_before);
         if let Some(container) = container_of(self.inputs.state, self.inputs.service, &task).ok()? {
             task.spec = Arc::new(TaskSpec { container, ..TaskSpec::clone(&task.spec) });
         }
-        Some(StoreAction::Create(Object::Task(Box::new(task))))
+        Some(task)
     }
 
     /// A pending task whose placeholders are not filled in.

@@ -10,6 +10,7 @@ mod keepers;
 mod networks;
 mod outages;
 mod oversized;
+mod placement;
 mod running;
 mod scripts;
 mod stacks;

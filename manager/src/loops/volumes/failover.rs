@@ -4,11 +4,12 @@
 use super::scene::Scene;
 use crate::loops::orchestrator::{DownNodes, NodePresence};
 use crate::loops::runner::Pass;
+use crate::store::State;
 use crate::volumes::changes::operation;
 use crate::volumes::placement::{check_storage, check_tasks, companions};
 use shoal_model::spec::OnPartition;
 use shoal_model::volume::{Operation, Source};
-use shoal_model::{Node, Task, TaskState, Timestamp, Volume};
+use shoal_model::{Node, NodeId, Task, TaskState, Timestamp, Volume};
 use std::time::Duration;
 
 /// The wait after a failover that was given up.
@@ -53,33 +54,38 @@ pub(super) fn begin(scene: &Scene<'_>, volume: &mut Volume, pass: &mut Pass) {
     if !is_due(scene, volume, pass) {
         return;
     }
-    let mut all = companions(scene.state, volume);
+    if let Some(target) = target(scene.state, volume, scene.now) {
+        let begun = operation(scene.new_id(), Source::Copy, target, scene.now);
+        volume.status.operation = Some(Operation { is_holder_off: true, ..begun });
+    }
+}
+
+/// The node to which the volume fails over once its holder is lost, if there is one.
+pub(crate) fn target(state: &State, volume: &Volume, now: Timestamp) -> Option<NodeId> {
+    let mut all = companions(state, volume);
     all.push(volume);
     let is_bound_for = |it: &Volume, node: &Node| {
         it.node_id == node.id || it.status.operation.as_ref().is_some_and(|it| it.target == node.id)
     };
     // All of these volumes come to the same choice, as it depends only on the whole group.
     let choices = volume.whole_copies().filter_map(|(node_id, _)| {
-        let node = scene.state.ready_node(node_id)?;
+        let node = state.ready_node(node_id)?;
         let mut waiting = all.iter().filter(|it| !is_bound_for(it, node));
         let oldest = waiting.try_fold(Timestamp(i64::MAX), |oldest, it| {
-            Some(oldest.min(usable_copy(scene, it, node)?))
+            Some(oldest.min(usable_copy(state, it, node, now)?))
         });
         Some((oldest?, node_id))
     });
-    if let Some((_, target)) = choices.max() {
-        let begun = operation(scene.new_id(), Source::Copy, target, scene.now);
-        volume.status.operation = Some(Operation { is_holder_off: true, ..begun });
-    }
+    choices.max().map(|(_, target)| target)
 }
 
 /// The time of the volume's copy on the node, if the leader may fail over to it.
-fn usable_copy(scene: &Scene<'_>, volume: &Volume, node: &Node) -> Option<Timestamp> {
+fn usable_copy(state: &State, volume: &Volume, node: &Node, now: Timestamp) -> Option<Timestamp> {
     let (_, as_of) = volume.whole_copies().find(|(id, _)| *id == node.id)?;
     let is_usable = volume.status.is_failover_armed
-        && scene.now.since(as_of) <= volume.failover_within()?
-        && check_storage(scene.state, volume, node).is_ok()
-        && check_tasks(scene.state, volume, node).is_ok();
+        && now.since(as_of) <= volume.failover_within()?
+        && check_storage(state, volume, node).is_ok()
+        && check_tasks(state, volume, node).is_ok();
     is_usable.then_some(as_of)
 }
 

@@ -10,6 +10,8 @@ mod operation;
 mod scene;
 mod status;
 
+pub(crate) use failover::target as failover_target;
+
 use super::runner::{Moment, Pass, Reconciler};
 use super::silence::Silence;
 use crate::claims::NodeReports;

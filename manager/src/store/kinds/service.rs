@@ -4,11 +4,11 @@
 use crate::store::bounds::{self, SERVICE_SPEC_BYTES_MAX};
 use crate::store::indexes::Indexes;
 use crate::store::networks::{clash, is_reserved};
-use crate::store::routes;
 use crate::store::rules::{Rules, invalid, within};
 use crate::store::state::State;
 use crate::store::table::{Indexed, Name};
 use crate::store::transaction::Transaction;
+use crate::store::{placement, routes};
 use shoal_model::command::{ObjectKey, Rejection};
 use shoal_model::network::ServiceVip;
 use shoal_model::volume::SlotKey;
@@ -32,6 +32,7 @@ impl Indexed for Service {
             return;
         }
         routes::add(self, indexes);
+        placement::add(self, indexes);
         for port in self.ports.iter().filter(|port| port.published != 0) {
             indexes.published.insert((port.protocol, port.published, self.id));
         }
@@ -48,6 +49,7 @@ impl Indexed for Service {
             return;
         }
         routes::remove(self.id, indexes);
+        placement::remove(self, indexes);
         for port in &self.ports {
             indexes.published.remove(&(port.protocol, port.published, self.id));
         }
@@ -62,6 +64,7 @@ impl Indexed for Service {
             && self.spec.task.container.labels == before.spec.task.container.labels
             && self.vips == before.vips
             && self.ports == before.ports
+            && placement::is_indexed_alike(self, before)
     }
 }
 

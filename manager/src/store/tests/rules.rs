@@ -334,6 +334,30 @@ fn a_volume_that_was_planned_with_and_is_gone_refuses_the_plan() {
 }
 
 #[test]
+fn a_stale_plan_breaks_no_rule_of_near_or_apart_whichever_service_declares_it() {
+    use shoal_model::placement::{Affinity, AffinityKind};
+    let mut log = Log::with_nodes();
+    for (id, name, kind) in [(2, "apart", AffinityKind::Apart), (3, "near", AffinityKind::Near)] {
+        let mut other = service(id, name);
+        let service = "web".to_owned();
+        other.spec.affinities = vec![Affinity { kind, service, label: None, is_preference: false }];
+        let task = Task { service_id: other.id, ..task(id, 1) };
+        log.ok(vec![create(Object::Service(Box::new(other))), create_task(task)]);
+    }
+    log.ok(vec![create_task(task(1, 1))]);
+    for (plan, rule) in [
+        (vec![log.assign(1, 1), log.assign(2, 1)], "`--apart web`"),
+        (vec![log.assign(2, 1), log.assign(1, 1)], "`--apart web` of `apart`"),
+        (vec![log.assign(1, 1), log.assign(3, 2)], "`--near web`"),
+    ] {
+        let refused = log.refused(plan).to_string();
+        assert!(refused.ends_with(&format!("it would break {rule}")), "{refused}");
+    }
+    log.ok(vec![log.assign(1, 1), log.assign(2, 2), log.assign(3, 1)]);
+    assert_eq!(check_invariants(&log.state), []);
+}
+
+#[test]
 fn a_running_task_is_not_deleted_until_its_node_has_left() {
     let mut log = Log::with_nodes();
     log.ok(vec![create_task(task(1, 1))]);

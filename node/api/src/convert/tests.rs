@@ -171,6 +171,17 @@ fn full_service() -> ServiceSpec {
     let mut spec = service_spec(body);
     spec.on_partition = Some(OnPartition::Stop);
     spec.down_limit_ms = Some(4_500);
+    let affinity = |kind, label: Option<&str>| shoal_model::placement::Affinity {
+        kind,
+        service: "db".to_owned(),
+        label: label.map(str::to_owned),
+        is_preference: label.is_some(),
+    };
+    spec.affinities = vec![
+        affinity(shoal_model::placement::AffinityKind::Near, Some("zone")),
+        affinity(shoal_model::placement::AffinityKind::Apart, None),
+    ];
+    (spec.auto_rebalance, spec.rebalance_after_ms) = (true, Some(90_000));
     spec.has_rollback = true;
     spec.update_deadline_ms = Some(0);
     let probe =

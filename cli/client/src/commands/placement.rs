@@ -1,0 +1,99 @@
+//! `svc rebalance`, `node drain --plan` and `node what-if`.
+
+use super::converge::{Changes, LOOK_AGAIN, patiently, until_interrupted};
+use super::{plan, print};
+use crate::args::service::RebalanceArgs;
+use crate::client::Client;
+use crate::error::{CliError, Result};
+use crate::render;
+use crate::render::plan::printable;
+use shoal_wire::docker::service::Service;
+use shoal_wire::v1::placement::{
+    DrainRequest, PLAN_DRAIN, PLAN_REBALANCE, REBALANCE, RebalanceRequest, WHAT_IF,
+};
+use std::collections::BTreeMap;
+
+const LEVEL: &str = "No task would be better off on another node.\n";
+
+pub(super) async fn rebalance(client: &Client, args: RebalanceArgs) -> Result<()> {
+    let request = RebalanceRequest { services: args.services };
+    if args.plan {
+        let planned = client.v1(&PLAN_REBALANCE, &[]).body(&request).send().await?;
+        return if planned.services.is_empty() { print(LEVEL) } else { plan::report(&planned) };
+    }
+    let before = chosen(client, &request.services).await?;
+    client.v1(&REBALANCE, &[]).body(&request).send().await?;
+    if args.detach {
+        return Ok(());
+    }
+    until_interrupted(follow(client, &request.services, &before), "svc explain SERVICE").await
+}
+
+/// The named services, or all.
+async fn chosen(client: &Client, names: &[String]) -> Result<Vec<Service>> {
+    if names.is_empty() {
+        return patiently(|| client.get(&["services"]).json()).await;
+    }
+    let mut services = Vec::new();
+    for name in names {
+        services.push(patiently(|| client.get(&["services", name]).json()).await?);
+    }
+    Ok(services)
+}
+
+/// Reports the moves until the leader has ended all requests.
+async fn follow(client: &Client, names: &[String], before: &[Service]) -> Result<()> {
+    let versions: BTreeMap<_, _> = before.iter().map(|it| (&it.id, it.version.index)).collect();
+    let mut changes = Changes::of(client, "service", "").await;
+    let mut told = BTreeMap::new();
+    let services = loop {
+        let mut services = chosen(client, names).await?;
+        // The status of a service that the request has passed over is that of an earlier one.
+        services.retain(|it| {
+            it.shoal.rebalance.requested || versions.get(&it.id) != Some(&it.version.index)
+        });
+        for service in &services {
+            let (name, moved) = (&service.spec.name, service.shoal.rebalance.moved_tasks);
+            if moved > 0 && told.insert(name.clone(), moved) != Some(moved) {
+                eprintln!("{name}: {moved} moved so far");
+            }
+        }
+        if !services.iter().any(|it| it.shoal.rebalance.requested) {
+            break services;
+        }
+        changes.after_a_pause(LOOK_AGAIN * 4).await;
+    };
+    for (name, moved) in &told {
+        print(&format!("{name}: moved {moved} {}\n", if *moved == 1 { "task" } else { "tasks" }))?;
+    }
+    let failures = services.iter().map(|it| printable(&it.shoal.rebalance.failure));
+    let failures: Vec<_> = failures.filter(|reason| !reason.is_empty()).collect();
+    match (failures.is_empty(), told.is_empty()) {
+        (false, _) => Err(CliError::NotConverged(failures.join("\n"))),
+        (true, true) => print(LEVEL),
+        (true, false) => Ok(()),
+    }
+}
+
+/// Fails if a task would find no node.
+pub(super) async fn plan_drain(
+    client: &Client,
+    nodes: Vec<String>,
+    move_volumes: bool,
+) -> Result<()> {
+    let request = DrainRequest { nodes, move_volumes };
+    let planned = client.v1(&PLAN_DRAIN, &[]).body(&request).send().await?;
+    if planned.services.is_empty() {
+        print("No task runs there.\n")?;
+    }
+    plan::report(&planned)
+}
+
+pub(super) async fn what_if(client: &Client, node: &str, json: bool) -> Result<()> {
+    let loss = client.v1(&WHAT_IF, &[node]).send().await?;
+    if json {
+        let text = serde_json::to_string_pretty(&loss);
+        return print(&(text.map_err(|err| CliError::Protocol(err.to_string()))? + "\n"));
+    }
+    print(&render::node_loss::text(&loss, std::time::SystemTime::now().into()))
+}

@@ -1,0 +1,81 @@
+//! The text of `node what-if`.
+
+use super::human;
+use super::plan::{self, printable};
+use shoal_model::Timestamp;
+use shoal_wire::v1::placement::{LostVolume, NodeLoss};
+use shoal_wire::v1::plan::{ServicePlan, TaskStep};
+
+/// The verdicts first, and then the plan of each service.
+pub(crate) fn text(loss: &NodeLoss, now: Timestamp) -> String {
+    let (left, all) = (loss.managers_left, loss.managers);
+    let quorum = match loss.keeps_quorum {
+        true => format!("the quorum holds, with {left} of {all} managers"),
+        false => format!(
+            "the QUORUM IS LOST, with {left} of {all} managers: other tasks go on running, but none \
+             is replaced"
+        ),
+    };
+    let services = loss.services.iter().filter_map(service);
+    let volumes = loss.volumes.iter().map(|it| volume(it, now));
+    let mut lines: Vec<_> = [quorum].into_iter().chain(services).chain(volumes).collect();
+    if lines.len() == 1 {
+        lines.push("no service loses all replicas, and no volume has its data there".to_owned());
+    }
+    let lines: String = lines.iter().map(|line| format!("  {}\n", printable(line))).collect();
+    let plans = loss.services.iter().map(|it| format!("\n{}", plan::service(it)));
+    format!("If node {} dies:\n{lines}{}", printable(&loss.node), plans.collect::<String>())
+}
+
+fn service(plan: &ServicePlan) -> Option<String> {
+    let has = |step| plan.tasks.iter().any(|task| task.step == step);
+    let fate = match (plan.serving_min == Some(0), has(TaskStep::Move), has(TaskStep::Wait)) {
+        (true, false, _) => "loses all replicas, and STAYS DOWN",
+        (true, true, true) => "loses all replicas, and only some start again",
+        (true, true, false) => "loses all replicas until they have started elsewhere",
+        (false, _, true) => "stays short of replicas",
+        (false, _, false) => return None,
+    };
+    Some(format!("service {} {fate}", plan.name))
+}
+
+fn volume(volume: &LostVolume, now: Timestamp) -> String {
+    let age =
+        |at: &Option<String>| Some(human::since(human::parse(at.as_deref()?)?, now).to_lowercase());
+    let copy = volume.copy_node.as_ref().zip(age(&volume.copy_as_of));
+    let left = [
+        volume.failover_node.as_ref().map(|node| format!("fails over to {node}")),
+        copy.map(|(node, age)| format!("has a copy on {node} that is {age} old")),
+        age(&volume.backup_at).map(|age| format!("has a backup that is {age} old")),
+    ];
+    match Vec::from_iter(left.into_iter().flatten()).join(", and ").as_str() {
+        "" => format!("volume {} IS LOST: it has no copy and no backup", volume.name),
+        left => format!("volume {} {left}", volume.name),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_volume_is_lost_only_without_a_copy_and_a_backup() {
+        let at = |seconds| Some(Timestamp::from_seconds(seconds).rfc3339());
+        let bare = LostVolume { name: "data".to_owned(), ..LostVolume::default() };
+        let copied =
+            LostVolume { copy_node: Some("b".to_owned()), copy_as_of: at(588), ..bare.clone() };
+        for (lost, expected) in [
+            (bare.clone(), "volume data IS LOST: it has no copy and no backup"),
+            (
+                LostVolume { backup_at: at(0), ..bare },
+                "volume data has a backup that is 10 minutes old",
+            ),
+            (
+                LostVolume { failover_node: Some("b".to_owned()), ..copied },
+                "volume data fails over to b, and has a copy on b that is 12 seconds old",
+            ),
+        ] {
+            assert_eq!(volume(&lost, Timestamp::from_seconds(600)), expected);
+        }
+    }
+}

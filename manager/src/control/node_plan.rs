@@ -1,0 +1,144 @@
+//! `node drain --plan` and `node what-if`: drains a node, or lets it die, on a copy of the store.
+
+use super::error::Failure;
+use super::handler::{Call, Handler};
+use super::plan::{moves_only, outcome, refusal, with_forecast};
+use super::volume_data::replacement;
+use crate::loops::failover_target;
+use crate::loops::forecast::Forecast;
+use crate::store::{State, holds_node};
+use shoal_model::command::{Object, StoreAction};
+use shoal_model::control::request::{PlanDrain, PlanNodeLoss, ReplaceVolumeData};
+use shoal_model::control::{LostVolume, NodeLoss, ServicePlan};
+use shoal_model::spec::OnPartition;
+use shoal_model::volume::Source;
+use shoal_model::{
+    Availability, Node, NodeId, NodeState, NodeStatus, OperationId, Task, TaskState, Volume,
+};
+use std::sync::Arc;
+
+impl Handler for PlanDrain {
+    async fn handle(self, call: Call<'_>) -> Result<Vec<ServicePlan>, Failure> {
+        with_forecast(call, move |call, mut copy, goes_on| {
+            for &id in &self.nodes {
+                running(call.state.tasks_by_node(id)).for_each(|task| copy.watch(task.service_id));
+            }
+            // The command takes the nodes one by one, so the volumes of one may go to a later one.
+            for &id in &self.nodes {
+                if self.move_volumes {
+                    move_volumes(call, &mut copy, id, goes_on)?;
+                }
+                let stored = copy.state.node(id).ok_or_else(|| Failure::not_found("node", id))?;
+                let mut node = Node::clone(stored);
+                node.spec.availability = Availability::Drain;
+                copy.apply(vec![StoreAction::Update(Object::Node(Box::new(node)))])
+                    .map_err(refusal)?;
+            }
+            outcome(call.state, copy, goes_on).map(moves_only)
+        })
+        .await
+    }
+}
+
+impl Handler for PlanNodeLoss {
+    async fn handle(self, call: Call<'_>) -> Result<NodeLoss, Failure> {
+        let Self(id) = self;
+        let node = call.state.node(id).ok_or_else(|| Failure::not_found("node", id))?;
+        if node.is_down() {
+            let name = node.display_name();
+            return Err(Failure::precondition(format!(
+                "node `{name}` is down already: `shoal status` shows what that has cost"
+            )));
+        }
+        let status = NodeStatus { state: NodeState::Down, ..node.status.clone() };
+        let members = call.context.consensus.members();
+        let voters = || members.iter().filter(|it| it.voter);
+        let mut loss = NodeLoss {
+            voters: voters().count() as u64,
+            voters_left: voters().filter(|it| it.reachable && it.node_id != id).count() as u64,
+            ..NodeLoss::default()
+        };
+        with_forecast(call, move |call, mut copy, goes_on| {
+            let (state, now) = (call.state, call.context.clock.now());
+            running(state.tasks_by_node(id)).for_each(|task| copy.watch(task.service_id));
+            let death = StoreAction::SetNodeStatus { node_id: id, status, description: None };
+            copy.apply(vec![death]).map_err(refusal)?;
+            copy.has_leader = loss.keeps_quorum();
+            if !copy.has_leader {
+                // No lease is renewed, so the fenced tasks of all nodes stop.
+                let fenced =
+                    running(state.tasks()).filter(|it| it.on_partition == OnPartition::Stop);
+                stop(&mut copy, fenced)?;
+            }
+            for volume in state.volumes_by_node(id).filter(|it| it.has_local_data()) {
+                let target = failover_target(&copy.state, volume, now).filter(|_| copy.has_leader);
+                target.into_iter().for_each(|node_id| copy.assume_holder(volume, node_id));
+                loss.volumes.push(what_is_left(state, volume, target));
+            }
+            loss.services = moves_only(outcome(state, copy, goes_on)?);
+            Ok(loss)
+        })
+        .await
+    }
+}
+
+fn running<'a>(tasks: impl Iterator<Item = &'a Arc<Task>>) -> impl Iterator<Item = &'a Arc<Task>> {
+    tasks.filter(|task| holds_node(task) && task.desired <= TaskState::Running)
+}
+
+fn stop<'a>(
+    copy: &mut Forecast,
+    tasks: impl Iterator<Item = &'a Arc<Task>>,
+) -> Result<(), Failure> {
+    for task in tasks {
+        copy.watch(task.service_id);
+        let end = StoreAction::SetDesired { task_id: task.id, desired: TaskState::Shutdown };
+        copy.apply(vec![end]).map_err(refusal)?;
+    }
+    Ok(())
+}
+
+/// Moves the volumes of the node's replicas as `--move-volumes` does: one by one, each to the node that the leader
+/// would choose, and with its tasks before the next.
+fn move_volumes(
+    call: Call<'_>,
+    copy: &mut Forecast,
+    node_id: NodeId,
+    goes_on: &dyn Fn() -> bool,
+) -> Result<(), Failure> {
+    let is_held = |it: &&Arc<Volume>| !it.bound_slots.is_empty() && !it.used_by.is_empty();
+    while goes_on() {
+        let state = copy.state.clone();
+        let Some(volume) = state.volumes_by_node(node_id).filter(is_held).last() else { break };
+        let request = ReplaceVolumeData {
+            volume_id: volume.id,
+            id: OperationId::from_bits(call.context.ids.bits()),
+            source: Source::Holder,
+            target: None,
+            holder_is_off: false,
+        };
+        let now = call.context.clock.now();
+        for begun in replacement(&state, &request, false, now, &*call.context.ids)? {
+            if let StoreAction::Update(Object::Volume(moving)) = begun
+                && let Some(operation) = &moving.status.operation
+            {
+                stop(copy, running(state.volume_tasks(moving.id)))?;
+                copy.assume_holder(&moving, operation.target);
+            }
+        }
+        while goes_on() && copy.step().map_err(refusal)? {}
+    }
+    Ok(())
+}
+
+fn what_is_left(state: &State, volume: &Volume, failover_to: Option<NodeId>) -> LostVolume {
+    let copies = volume.whole_copies().filter(|(id, _)| state.ready_node(*id).is_some());
+    LostVolume {
+        name: volume.name.clone(),
+        copy: copies
+            .max_by_key(|(_, as_of)| *as_of)
+            .map(|(id, as_of)| (state.node_name(id), as_of)),
+        failover_to: failover_to.map(|id| state.node_name(id)),
+        backup_at: volume.status.backups.last_success.as_ref().map(|backup| backup.at),
+    }
+}

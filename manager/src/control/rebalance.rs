@@ -1,0 +1,106 @@
+//! `svc rebalance`: asks the leader's loop to level services, and tells what their affinities and moves do.
+
+use super::error::Failure;
+use super::handler::{Call, Handler};
+use super::plan::{moves_only, outcome, refusal, with_forecast};
+use super::service::{live_service, written};
+use crate::loops::rebalancer::{is_updating, recent_failure};
+use crate::loops::scheduler::{cluster_of, request_of};
+use crate::store::State;
+use shoal_model::command::StoreAction;
+use shoal_model::control::ServicePlan;
+use shoal_model::control::request::{PlanRebalance, RebalanceServices};
+use shoal_model::placement::Rebalance;
+use shoal_model::{Service, ServiceId, Timestamp};
+use shoal_scheduler::{TaskRequest, unmet};
+use std::collections::BTreeSet;
+
+/// Each write carries a whole service with its history, and an entry is bounded.
+const SERVICES_PER_ENTRY_MAX: usize = 8;
+
+impl Handler for RebalanceServices {
+    async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+        let now = call.context.clock.now();
+        for part in chosen(call.state, &self.0)?.chunks(SERVICES_PER_ENTRY_MAX) {
+            let decide = |state: &State| Ok((requests(state, part, now), ()));
+            call.context.propose_decided(call.state, decide).await?;
+        }
+        Ok(())
+    }
+}
+
+impl Handler for PlanRebalance {
+    async fn handle(self, call: Call<'_>) -> Result<Vec<ServicePlan>, Failure> {
+        with_forecast(call, move |call, mut copy, goes_on| {
+            for id in chosen(call.state, &self.0)? {
+                copy.apply(requests(call.state, &[id], call.context.clock.now()))
+                    .map_err(refusal)?;
+            }
+            outcome(call.state, copy, goes_on).map(moves_only)
+        })
+        .await
+    }
+}
+
+/// The named services, or without any, all that can be levelled.
+fn chosen(state: &State, named: &[ServiceId]) -> Result<Vec<ServiceId>, Failure> {
+    let obstacle = |service: &Service| {
+        let updating = is_updating(service).then_some("its update has not finished");
+        service.spec.why_immovable().or(updating)
+    };
+    if named.is_empty() {
+        let able = state.services().filter(|it| !it.pending_delete && obstacle(it).is_none());
+        return Ok(able.map(|service| service.id).collect());
+    }
+    let checked = BTreeSet::from_iter(named).into_iter().map(|&id| {
+        let service = live_service(state, id)?;
+        let Some(why) = obstacle(service) else { return Ok(id) };
+        let name = &service.spec.name;
+        Err(Failure::precondition(format!("the tasks of service `{name}` are not moved: {why}")))
+    });
+    checked.collect()
+}
+
+/// A service that is being levelled already keeps its request, so that a repeated one changes nothing.
+fn requests(state: &State, ids: &[ServiceId], now: Timestamp) -> Vec<StoreAction> {
+    let services = ids.iter().filter_map(|id| live_service(state, *id).ok());
+    let requested = services.filter(|it| it.rebalance.requested_at.is_none()).map(|service| {
+        let current = service.rebalance.current;
+        let rebalance = Rebalance { requested_at: Some(now), current, ..Rebalance::default() };
+        written(Service { rebalance, ..Service::clone(service) })
+    });
+    requested.collect()
+}
+
+/// The lines of `svc explain` about the service's affinities and moves.
+pub(super) fn explain(state: &State, service: &Service, now: Timestamp) -> Vec<String> {
+    let relations = state.relations(service);
+    let task = state.tasks_by_service(service.id).next().filter(|_| !relations.is_empty());
+    let request: Option<TaskRequest> = task.map(|task| request_of(state, task));
+    let counts = request.map(|it| unmet(&cluster_of(state), &it)).unwrap_or_default();
+    let fixed = service.spec.why_immovable();
+    let mut lines = Vec::new();
+    for (position, relation) in relations.iter().enumerate() {
+        let verdict = match (counts.get(position).copied().unwrap_or(0), fixed) {
+            _ if relation.other.is_none() => {
+                format!("there is no service `{}`", relation.other_name())
+            }
+            (0, _) => "met by all tasks that have a node".to_owned(),
+            (count, Some(why)) => format!("not met by {count} of the tasks, which stay: {why}"),
+            (count, None) if relation.is_rule() => {
+                format!("not met by {count} of the tasks, which move once a node can take them")
+            }
+            (count, None) => format!("not met by {count} of the tasks"),
+        };
+        lines.push(format!("{relation}: {verdict}"));
+    }
+    let name = &service.spec.name;
+    let moving = service.rebalance.current.and_then(|it| Some((state.task(it.new)?, it.to)));
+    lines.extend(moving.map(|(task, to)| {
+        format!("`{}` is being moved to node `{}`", task.name(), state.node_name(to))
+    }));
+    lines.extend(recent_failure(service, now).map(|failure| {
+        format!("{}\n  way out: mend that, and run `shoal svc rebalance {name}`", failure.reason)
+    }));
+    lines
+}

@@ -1,0 +1,112 @@
+//! The steps of one move: start the new task, wait until it has proved itself, stop the old one.
+
+use super::search::{is_updating, movable};
+use crate::consensus::IdSource;
+use crate::loops::orchestrator::{is_current, probation_left, task_for_slot};
+use crate::loops::runner::{Moment, Pass};
+use crate::loops::shutdown::is_on_down_node;
+use crate::store::{State, holds_node};
+use shoal_model::command::{Object, StoreAction};
+use shoal_model::placement::{FailedMove, Move, Rebalance};
+use shoal_model::{Service, Task, TaskState, Timestamp};
+use shoal_scheduler::{Relation, Relief};
+use std::time::Duration;
+
+/// A new task that comes no closer to serving for this long is given up, unless `--update-deadline` is longer.
+const STALL_MAX: Duration = Duration::from_secs(600);
+
+/// The service with another status. It comes first in its entry, so that a stale decision is refused as a whole.
+pub(super) fn recorded(service: &Service, rebalance: Rebalance) -> StoreAction {
+    StoreAction::Update(Object::Service(Box::new(Service { rebalance, ..service.clone() })))
+}
+
+/// Moves the youngest task of the node, which has the least to lose.
+pub(super) fn begin(
+    state: &State,
+    service: &Service,
+    relief: Relief,
+    now: Moment,
+    ids: &dyn IdSource,
+) -> Vec<StoreAction> {
+    let here = movable(state, service).filter(|task| task.node_id == Some(relief.from));
+    let Some(old) = here.max_by_key(|task| (task.meta.created_at, task.slot)) else {
+        return Vec::new();
+    };
+    let Some(new) = task_for_slot(state, service, old.slot, now, ids) else {
+        return vec![failed(service, "the spec of the new task is too large".to_owned(), now.wall)];
+    };
+    // A watched task is not repaired by its node, and takes connections only once its program listens.
+    let new = Task { monitor_ns: Some(service.window_ns()), ..new };
+    let current = Some(Move { old: old.id, new: new.id, to: relief.to });
+    vec![
+        recorded(service, Rebalance { current, failure: None, ..service.rebalance.clone() }),
+        StoreAction::Create(Object::Task(Box::new(new))),
+    ]
+}
+
+/// Takes the next step of the service's move.
+pub(super) fn advance(state: &State, service: &Service, now: Moment, pass: &mut Pass) {
+    let Some(current) = service.rebalance.current else { return };
+    let (old, new) = (state.task(current.old), state.task(current.new));
+    let new = new.filter(|it| it.desired == TaskState::Running);
+    let stop = |task_id| StoreAction::SetDesired { task_id, desired: TaskState::Shutdown };
+    let ended = |moved| {
+        let moved = service.rebalance.moved.saturating_add(moved);
+        recorded(service, Rebalance { current: None, moved, ..service.rebalance.clone() })
+    };
+    if state.move_on_trial(service).is_none() {
+        // The old task was stopped, by this move or by anything else. The orchestrator has the slot again.
+        if !old.is_some_and(|it| holds_node(it) && !is_on_down_node(state, it)) {
+            pass.actions.push(ended(new.is_some().into()));
+        }
+        return;
+    }
+    let Some(new) = new.filter(|it| !is_updating(service) && is_current(state, service, it)) else {
+        return pass.actions.extend([ended(0), stop(current.new)]);
+    };
+    match proof_left(state, service, new, now.wall) {
+        Ok(Duration::ZERO) => pass.actions.push(stop(current.old)),
+        Ok(left) => pass.wake_after(left),
+        Err(why) => {
+            let (task, node) = (new.name(), state.node_name(current.to));
+            let reason = format!("the move of `{task}` to node `{node}` was given up: {why}");
+            pass.actions.extend([failed(service, reason, now.wall), stop(new.id)]);
+        }
+    }
+}
+
+/// The time after which the new task has proved itself, or must be looked at again. An error says why it has failed.
+fn proof_left(
+    state: &State,
+    service: &Service,
+    new: &Task,
+    now: Timestamp,
+) -> Result<Duration, String> {
+    let status = &new.status;
+    let with_error = |what: &str| match status.err.as_str() {
+        "" => what.to_owned(),
+        err => format!("{what}: {err}"),
+    };
+    if status.state.is_terminal() || !status.refusals.is_empty() || !status.has_had_no_fault() {
+        return Err(with_error("the new task has failed"));
+    }
+    let node = new.node_id.and_then(|id| state.node(id));
+    if holds_node(new) && !node.is_some_and(|node| Relation::counts(node)) {
+        return Err("the node is lost".to_owned());
+    }
+    if let Some(left) = probation_left(state, service, new, now) {
+        return Ok(left);
+    }
+    let limit = STALL_MAX.max(Duration::from_millis(service.spec.update_deadline_ms.unwrap_or(0)));
+    let left = limit.saturating_sub(now.since(new.advanced_at.unwrap_or(new.meta.created_at)));
+    match left.is_zero() {
+        true => Err(with_error(&format!("the new task has made no progress for {limit:?}"))),
+        false => Ok(left),
+    }
+}
+
+/// A failure also ends the service's request, so that its user learns of it.
+fn failed(service: &Service, reason: String, at: Timestamp) -> StoreAction {
+    let failure = Some(FailedMove { at, reason });
+    recorded(service, Rebalance { moved: service.rebalance.moved, failure, ..Rebalance::default() })
+}

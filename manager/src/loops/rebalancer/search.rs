@@ -1,0 +1,108 @@
+//! Whether a task of a service should move, and whether it may do so yet.
+
+use crate::loops::orchestrator::is_current;
+use crate::netfeed::in_rotation;
+use crate::store::State;
+use shoal_model::placement::{AffinityKind, FailedMove};
+use shoal_model::{Node, Service, Task, TaskState, Timestamp};
+use shoal_scheduler::{Cluster, Levelling, Relation, Relief, TaskRequest, best_move};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// How long a node must be stable, and an imbalance must last, before `--rebalance auto` acts.
+const AUTO_AFTER: Duration = Duration::from_secs(300);
+
+/// The same for a request and for a broken rule.
+const SOON_AFTER: Duration = Duration::from_secs(10);
+
+/// After a move has failed, only a request moves the service's tasks for this long.
+const RETRY_AFTER: Duration = Duration::from_secs(900);
+
+/// What entitles the leader to move a task.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mandate {
+    Request,
+    Auto,
+    /// The task breaks a rule.
+    Rules,
+}
+
+impl Mandate {
+    pub(super) fn patience(self, service: &Service) -> Duration {
+        let default = if self == Self::Auto { AUTO_AFTER } else { SOON_AFTER };
+        service.spec.rebalance_after_ms.map_or(default, Duration::from_millis)
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Finding {
+    /// No task would be better off elsewhere, or none may move.
+    Level,
+    /// There will be a move after this time, if nothing changes.
+    Later(Duration),
+    Now(Relief),
+}
+
+pub(super) fn find(
+    cluster: &Cluster,
+    state: &State,
+    service: &Service,
+    mandate: Mandate,
+    now: Timestamp,
+) -> Finding {
+    let relations = state.relations(service);
+    if (mandate == Mandate::Rules && !relations.iter().any(Relation::is_rule))
+        || service.pending_delete
+        || service.spec.why_immovable().is_some()
+        || is_updating(service)
+        || recent_failure(service, now).is_some()
+    {
+        return Finding::Level;
+    }
+    let mut tasks = movable(state, service).peekable();
+    let Some(&first) = tasks.peek() else { return Finding::Level };
+    let request = TaskRequest { node_id: None, relations, ..TaskRequest::from(first) };
+    let sources: BTreeSet<_> = tasks.filter_map(|task| task.node_id).collect();
+    let levelling = Levelling {
+        request: &request,
+        sources: &sources,
+        followers: &state.relations_to(service, AffinityKind::Near),
+        for_rules_only: mandate == Mandate::Rules,
+    };
+    // The record of a node changes when it returns, is activated or gets other labels, and never by a heartbeat.
+    let patience = mandate.patience(service);
+    let left = |node: &Node| patience.saturating_sub(now.since(node.meta.updated_at));
+    let Some(best) = best_move(cluster, levelling, now, |_| true) else { return Finding::Level };
+    let wait = state.node(best.to).map(|node| left(node)).unwrap_or_default();
+    if wait.is_zero() {
+        return Finding::Now(best);
+    }
+    // A node that keeps changing holds up neither the other moves nor the end of a request.
+    let is_overdue = service.rebalance.requested_at.is_some_and(|at| now.since(at) > patience * 2);
+    match best_move(cluster, levelling, now, |node| left(node).is_zero()) {
+        Some(other) => Finding::Now(other),
+        None if is_overdue => Finding::Level,
+        None => Finding::Later(wait),
+    }
+}
+
+/// The tasks that serve, run the current spec, and are alone in their slots.
+pub(super) fn movable<'a>(
+    state: &'a State,
+    service: &'a Service,
+) -> impl Iterator<Item = &'a Task> {
+    let is_alone =
+        move |task: &Task| state.tasks_beside(task).all(|other| other.desired > TaskState::Running);
+    let tasks = state.tasks_by_service(service.id).map(|task| &**task);
+    tasks.filter(move |it| in_rotation(state, it) && is_current(state, service, it) && is_alone(it))
+}
+
+/// Whether an update or a canary has the service's tasks in its hands.
+pub(crate) fn is_updating(service: &Service) -> bool {
+    service.update_status.as_ref().is_some_and(|it| it.state.is_moving() || it.state.is_paused())
+}
+
+/// The failed move that holds back the next one. A request forgets it.
+pub(crate) fn recent_failure(service: &Service, now: Timestamp) -> Option<&FailedMove> {
+    service.rebalance.failure.as_ref().filter(|it| now.since(it.at) < RETRY_AFTER)
+}

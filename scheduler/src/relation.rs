@@ -1,0 +1,60 @@
+//! The affinities that bind a service, and what they take for one place.
+
+use shoal_model::placement::{Affinity, AffinityKind};
+use shoal_model::{Node, NodeId, ServiceId};
+
+/// An affinity as it concerns one service: its own, or one by which another service names it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Relation {
+    pub affinity: Affinity,
+    /// The name of the other service, if the affinity is that service's.
+    pub declared_by: Option<String>,
+    /// The other service, if it exists.
+    pub other: Option<ServiceId>,
+}
+
+/// The nodes that count as one for an affinity.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Place {
+    Node(NodeId),
+    /// All nodes with this value of the label.
+    Label(String),
+}
+
+impl Relation {
+    pub fn other_name(&self) -> &str {
+        self.declared_by.as_ref().unwrap_or(&self.affinity.service)
+    }
+
+    pub fn is_near(&self) -> bool {
+        self.affinity.kind == AffinityKind::Near
+    }
+
+    /// Whether a task waits rather than break it.
+    pub const fn is_rule(&self) -> bool {
+        !self.affinity.is_preference
+    }
+
+    /// Nobody knows where the nodes without the label are. So they are neither near nor apart from each other.
+    pub fn place_of(&self, node: &Node) -> Place {
+        let Some(label) = &self.affinity.label else { return Place::Node(node.id) };
+        match node.spec.labels.get(label) {
+            None if self.is_near() => Place::Node(node.id),
+            value => Place::Label(value.cloned().unwrap_or_default()),
+        }
+    }
+
+    /// Whether the tasks on this node count. Those of a lost node would attract tasks to nothing, and would keep their
+    /// own replacements out of their place.
+    pub fn counts(node: &Node) -> bool {
+        !node.is_down() && !node.is_shutting_down()
+    }
+}
+
+/// `` `--apart db` ``, or `` `--apart db` of `web` ``.
+impl std::fmt::Display for Relation {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "`{}`", self.affinity)?;
+        self.declared_by.iter().try_for_each(|name| write!(f, " of `{name}`"))
+    }
+}
