@@ -32,6 +32,7 @@ mod flows;
 mod full_disk;
 mod handover;
 mod harness;
+mod history;
 mod host_ports;
 mod host_script;
 mod hostile;

@@ -21,7 +21,7 @@ fn root_crashes_are_failed_tasks_for_docker_and_keep_their_last_words() {
         shoal svc create -d --name web -l com.docker.stack.namespace=shop --restart-delay 10ms $gate busybox sh -c "$program"
         soon eval 'shoal svc logs web | grep -q "bye 7"'
         soon eval 'shoal svc ls | grep -q "1/1 (1 in a crash loop)"'
-        shoal svc logs --raw web | xargs >out
+        docker service logs --raw web | xargs >out
         has '^run 2 bye 2 run 3 bye 3 run 4 bye 4 run 5 bye 5 run 6 bye 6 run 7 bye 7$' out
 
         for list in 'docker service ps web' 'docker stack ps shop' 'docker node ps' 'shoal svc ps web'; do

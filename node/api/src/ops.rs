@@ -188,6 +188,13 @@ pub trait ClusterOps: Send + Sync + 'static {
         further: mpsc::Receiver<Vec<TaskId>>,
     ) -> Result<BoxStream<'static, Result<LogLine, RpcError>>, RpcError>;
 
+    /// Reads the journal of the node with this id and bulk port, or else this daemon's own.
+    async fn events(
+        &self,
+        node: Option<(NodeId, SocketAddr)>,
+        query: shoal_history::events::Query,
+    ) -> Result<shoal_history::events::Frames, RpcError>;
+
     /// Begins a call of `Method::Reach` to the node at `addr` (its bulk port).
     async fn reach(&self, node_id: NodeId, addr: SocketAddr) -> Result<RpcStream, RpcError>;
 

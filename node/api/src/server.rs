@@ -197,6 +197,7 @@ impl Serving {
     fn start(&self, (stream, caller): Client) {
         let pool = if caller.is_reader() { &self.reader_connections } else { &self.connections };
         let (admitted, api) = (pool.admit(), Api { caller, ..self.api.clone() });
+        let api = Api { engine: api.engine.on_behalf_of(&api.author()), ..api };
         let (table, parking) = (self.table.clone(), Arc::clone(&self.parking));
         let serve = async move {
             match is_http2(&stream, &admitted, &api.stopping).await {

@@ -8,6 +8,8 @@ use shoal_wire::docker::system::{Info, Registry, RegistryConfig};
 pub struct DaemonSettings {
     /// Stays the same for as long as the data root exists.
     pub id: String,
+    /// The name of this node in the authors of events.
+    pub hostname: String,
     pub debug: bool,
     pub experimental: bool,
     /// Advertise the classic builder to clients.

@@ -23,3 +23,13 @@ pub(crate) struct Api {
     /// Ends streams that would otherwise outlive the server.
     pub(crate) stopping: CancellationToken,
 }
+
+impl Api {
+    /// The caller as events name them: `USER@NODE`.
+    pub(crate) fn author(&self) -> String {
+        match self.caller.task {
+            Some(_) => self.caller.name.to_string(),
+            None => format!("{}@{}", self.caller.name, self.cluster.settings().hostname),
+        }
+    }
+}

@@ -31,6 +31,7 @@ pub(crate) const JSON: &str = "application/json";
 const JSON_STREAMS: [&str; 3] = ["application/jsonl", "application/x-ndjson", JSON_SEQUENCE];
 /// RFC 7464: each value follows a record separator.
 const JSON_SEQUENCE: &str = "application/json-seq";
+const CHUNK_LINES_MAX: usize = 32;
 /// Bytes of a frame's head: stream, three zeros, length.
 const FRAME_HEAD_LEN: usize = 8;
 
@@ -74,6 +75,15 @@ pub(crate) fn json_records(
     let start = if media_type == JSON_SEQUENCE { "\x1e" } else { "" };
     let values = items.map(item_json);
     streaming(api, media_type, values.map(move |value| format!("{start}{value}\n").into()))
+}
+
+/// The answer of a route of `/shoal/v1` that has one JSON value on each line. Lines that are ready share a chunk.
+pub(crate) fn v1_lines(
+    api: &Api,
+    lines: BoxStream<'static, impl Serialize + Send + 'static>,
+) -> Response {
+    let texts = lines.map(|line| to_json(&line) + "\n").ready_chunks(CHUNK_LINES_MAX);
+    streaming(api, JSON_STREAMS[0], texts.map(|texts| texts.concat().into()))
 }
 
 /// Puts parts of one chunk into one frame, or, for a terminal, just together.

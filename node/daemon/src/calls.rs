@@ -63,7 +63,7 @@ async fn next_line(
     }
 }
 
-fn broken(err: &StreamError) -> RpcError {
+pub(crate) fn broken(err: &StreamError) -> RpcError {
     RpcError::new(ErrorCode::Unavailable, format!("the response was cut off: {}", chain(err)))
 }
 

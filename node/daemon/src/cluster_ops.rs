@@ -43,6 +43,7 @@ pub(crate) struct Daemon {
     pub(crate) tunnels: TaskTunnels,
     pub(crate) resource_calls: shoal_api::ResourceCalls,
     pub(crate) usage: Recorder,
+    pub(crate) journal: shoal_history::events::Journal,
     pub(crate) disk: DiskWatch,
     pub(crate) proxy: shoal_ingress::ProxyHandle,
     pub(crate) settings: tokio::sync::watch::Sender<std::sync::Arc<DaemonSettings>>,
@@ -145,6 +146,17 @@ impl ClusterOps for Daemon {
         let mut stream = self.open(member.ports.calls(), node_id, addr, Method::TaskLogs).await?;
         stream.send(&request).await.map_err(|err| unreachable(node_id, &err))?;
         Ok(calls::task_lines(stream, further))
+    }
+
+    async fn events(
+        &self,
+        node: Option<(NodeId, SocketAddr)>,
+        query: shoal_history::events::Query,
+    ) -> Result<shoal_history::events::Frames, RpcError> {
+        let Some((node_id, addr)) = node else { return self.journal.read(query).await };
+        let calls = self.lifecycle.state().require_member()?.ports.calls();
+        let stream = self.open(calls, node_id, addr, Method::Events).await?;
+        crate::linux::journal::ask(stream, &query).await
     }
 
     async fn reach(&self, node_id: NodeId, addr: SocketAddr) -> Result<RpcStream, RpcError> {

@@ -190,6 +190,9 @@ async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), 
         tracing::error!(%err, "failed to prepare the control group of `shoal-containers.service`");
     }
     let engine = start_engine(options, false).await?;
+    let (node, id) = (node_options(options)?, roots::engine_id(data_root));
+    let journal = crate::linux::journal::start(&engine, &id, &node.hostname).await;
+    let journal = journal.map_err(|err| format!("failed to start the journal's thread: {err}"))?;
     if !options.live_restore {
         let stopped = engine.stop_leftovers(boot).await;
         stopped.map_err(|err| format!("failed to start the engine: {}", chain(&err)))?;
@@ -203,6 +206,7 @@ async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), 
     let machine = LinuxMachine {
         proxy: proxy.clone(),
         disk: disk.clone(),
+        journal: journal.clone(),
         engine: engine.clone(),
         spread: spread.clone(),
         keeper: shoal_volumes::Keeper::new(engine.clone()),
@@ -210,8 +214,8 @@ async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), 
         resource_calls: resource_calls.clone(),
         overlay,
     };
-    let lifecycle = Lifecycle::open(node_options(options)?, Arc::new(machine));
-    let settings = tokio::sync::watch::Sender::new(shown(options, roots::engine_id(data_root)));
+    let settings = tokio::sync::watch::Sender::new(shown(options, id, node.hostname.clone()));
+    let lifecycle = Lifecycle::open(node, Arc::new(machine));
     Ok((
         Arc::new(Daemon {
             lifecycle,
@@ -220,6 +224,7 @@ async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), 
             tunnels,
             resource_calls,
             usage,
+            journal,
             disk,
             proxy,
             settings,
@@ -301,10 +306,12 @@ async fn run(
         tracing::warn!("the metrics server exited with an error");
     }
     engine.shutdown().await;
+    daemon.journal.flush().await;
     Ok(())
 }
 
-/// Watches the disk, records the usage, and answers the managers about both, until the result is dropped.
+/// Watches the disk, records the usage, answers the managers about both, and keeps the logs of removed tasks,
+/// until the result is dropped.
 fn watch_resources(
     daemon: &Daemon,
     server: &ApiServer,
@@ -312,7 +319,10 @@ fn watch_resources(
 ) -> impl Sized + use<> {
     let disk = shoal_spawn::spawn(daemon.disk.clone().run(server.build_cache()));
     let usage = shoal_spawn::spawn(daemon.usage.run(daemon.engine.clone(), options.usage_period));
-    ([disk, usage].map(AbortOnDropHandle::new), server.answer(&daemon.resource_calls))
+    let logs = shoal_history::logs::KeptLogs::new(&options.engine.data_root);
+    let pruning = shoal_spawn::spawn(logs.clone().run(daemon.disk.shortage()));
+    daemon.engine.offer_removed_logs(Box::new(move |log| logs.keep(log)));
+    ([disk, usage, pruning].map(AbortOnDropHandle::new), server.answer(&daemon.resource_calls))
 }
 
 fn back_up_cluster(daemon: Arc<Daemon>) -> shoal_spawn::JoinHandle<()> {
@@ -401,7 +411,7 @@ async fn reload(
     levels.reload(filter).map_err(|err| err.to_string())?;
     first.options.engine.registries.send_replace(options.registries.clone());
     let id = daemon.settings.borrow().id.clone();
-    daemon.settings.send_replace(shown(options, id.clone()));
+    daemon.settings.send_replace(shown(options, id.clone(), name.clone()));
     config.report();
     for setting in config.awaiting_restart(first) {
         tracing::warn!(setting, "a changed setting takes effect at the next start");
@@ -413,9 +423,10 @@ async fn reload(
     Ok(config)
 }
 
-fn shown(options: &DaemonOptions, id: String) -> Arc<DaemonSettings> {
+fn shown(options: &DaemonOptions, id: String, hostname: String) -> Arc<DaemonSettings> {
     Arc::new(DaemonSettings {
         id,
+        hostname,
         debug: options.debug,
         experimental: options.experimental,
         classic_builder: options.features.get("buildkit") == Some(&false),

@@ -12,6 +12,7 @@ use crate::network::Networks;
 use crate::network::overlay::Overlay;
 use crate::oci::user::{Accounts, Identity};
 use crate::options::EngineOptions;
+use crate::requests::LogKeeper;
 use crate::volume::gates::Gates;
 use crate::volume::sources::Sources;
 use crate::volume::{VolumeActor, VolumeDir};
@@ -40,6 +41,7 @@ pub(crate) struct Env {
     pub(crate) events: Addr<EventBus>,
     /// Set as soon as the supervisor runs, which itself needs this `Env`.
     pub(crate) directory: OnceLock<Directory>,
+    pub(crate) log_keeper: OnceLock<LogKeeper>,
     pub(crate) sources: Sources,
     pub(crate) policy: tokio::sync::watch::Sender<Arc<Policy>>,
     pub(crate) containers_dir: PathBuf,

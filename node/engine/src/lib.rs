@@ -40,7 +40,7 @@ pub use container::kept_exec::{KeptExec, KeptExecs};
 pub use container::meter::Meter;
 pub use container::stdio::{AttachStreams, Input, Log, Output};
 pub use error::{EngineError, ErrorKind};
-pub use event::{Event, EventType};
+pub use event::{Event, EventType, Scope};
 pub use handle::EngineHandle;
 pub use handle::commit::{Commit, TarStream};
 pub use handle::freeze::FreezeError;
@@ -59,7 +59,7 @@ pub use network::{
 pub use options::EngineOptions;
 pub use requests::{
     ArchivePutOptions, AttachOptions, ContainerUpdate, Created, EventFilter, ExecConfig,
-    ListFilter, LogEntry, LogOptions, OutputChunk, PathStat, Pruned, RemoveOptions,
+    ListFilter, LogEntry, LogOptions, OutputChunk, PathStat, Pruned, RemoveOptions, RemovedLog,
     STOP_TIMEOUT_DEFAULT, StdStream, VolumeCreate, WaitCondition, WaitResult,
 };
 pub use shoal_runtime::{Counters, EndWatch, fd_message};

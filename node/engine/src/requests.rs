@@ -86,6 +86,18 @@ impl Default for LogOptions {
     }
 }
 
+/// The log of a container that was removed. Its files may be moved away.
+#[derive(Debug, Clone, Copy)]
+pub struct RemovedLog<'a> {
+    pub id: shoal_model::ContainerId,
+    pub created: Timestamp,
+    pub config: &'a crate::config::ContainerConfig,
+    /// The newest file. It does not exist if the container never ran, has no log, or logs to a collector.
+    pub path: &'a std::path::Path,
+}
+
+pub(crate) type LogKeeper = Box<dyn Fn(RemovedLog<'_>) + Send + Sync>;
+
 /// One line of a log, with its line end.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogEntry {

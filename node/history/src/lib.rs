@@ -4,6 +4,10 @@
 
 #![forbid(unsafe_code)]
 
+pub mod events;
+pub mod grep;
+pub mod logs;
+pub mod merge;
 pub mod usage;
 
 /// The directory of all histories, below the data root.

@@ -8,7 +8,7 @@ said() {
 }
 same() {
     said docker "$@" >expected
-    said shoal "$@" | diff -a expected - >&2 || { echo "^ $* $(cat ./*.err)" >&2; differences=1; }
+    said shoal "$@" ${own-} | diff -a expected - >&2 || { echo "^ $* $(cat ./*.err)" >&2; differences=1; }
 }
 both() { same "$@"; prints 'exit code 0' tail -n 1 expected; }
 export TZ=Asia/Kolkata
@@ -51,8 +51,9 @@ both logs --until 2020-01-01T10:00 ended
 both update --cpu-shares 200 --restart on-failure:2 web
 both stats --no-stream --format 'table {{.Container}}\t{{.ID}}\t{{.Name}}\t{{.PIDs}}' web
 both system df --format 'table {{.Type}}\t{{.TotalCount}}\t{{.Active}}\t{{.Size}}'
-both events --since 2020-01-01 --until 0s -f container=ended
-both events --since 1h --until 0s -f type=volume --format '{{.Action}} {{.Actor.ID}} {{.Time}}'
+# Without `--local`, `shoal events` shows the whole cluster, with authors and nodes.
+own=--local both events --since 2020-01-01 --until 0s -f container=ended
+own=--local both events --since 1h --until 0s -f type=volume --format '{{.Action}} {{.Actor.ID}} {{.Time}}'
 prints "$(docker diff ended | sort)" sort <(shoal diff ended)
 for wrong in 'port web 9' 'attach ended' 'pause ended' 'rename web ended' 'update web' 'inspect absent' 'cp a b' \
     'volume inspect absent' 'rm -f absent' 'rmi -f absent' 'stats --no-stream absent' 'ps --nothing' nothing; do

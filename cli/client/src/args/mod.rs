@@ -134,7 +134,7 @@ pub(crate) enum Command {
     OnImage(groups::ImageAction),
     /// Search a registry for images
     Search(image::SearchArgs),
-    /// Follow the daemon's events
+    /// Show and follow events: on a manager, those of the whole cluster
     Events(system::EventsArgs),
     /// Show the use of processors, memory, network and disks in the last day
     Usage(usage::UsageArgs),

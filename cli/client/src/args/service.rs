@@ -610,6 +610,9 @@ pub(crate) struct WaitArgs {
 pub(crate) struct LogsArgs {
     #[command(flatten)]
     pub(crate) logs: super::container::LogFlags,
+    /// Only lines that match this regular expression, searched on the nodes; (?i) ignores case
+    #[arg(long, value_name = "PATTERN", allow_hyphen_values = true)]
+    pub(crate) grep: Option<String>,
     /// Show the labels and variables that the log driver adds
     #[arg(long)]
     pub(crate) details: bool,

@@ -47,6 +47,9 @@ pub(crate) enum StackCommand {
     Logs {
         #[command(flatten)]
         logs: super::container::LogFlags,
+        /// Only lines that match this regular expression, searched on the nodes; (?i) ignores case
+        #[arg(long, value_name = "PATTERN", allow_hyphen_values = true)]
+        grep: Option<String>,
         /// Name of the stack
         stack: String,
     },

@@ -61,7 +61,7 @@ pub(crate) enum SystemCommand {
         #[command(flatten)]
         args: PruneArgs,
     },
-    /// Follow the daemon's events
+    /// Show and follow events: on a manager, those of the whole cluster
     Events(EventsArgs),
     /// Display system-wide information
     Info(FormatArgs),
@@ -83,6 +83,18 @@ pub(crate) struct EventsArgs {
     /// Stop at a time or relative time
     #[arg(long)]
     pub(crate) until: Option<String>,
+    /// Only events of this service, with its tasks and containers
+    #[arg(long, value_name = "NAME")]
+    pub(crate) service: Option<String>,
+    /// Only events of this stack, with its services, tasks and containers
+    #[arg(long, value_name = "NAME")]
+    pub(crate) stack: Option<String>,
+    /// Only events on or about this node
+    #[arg(long)]
+    pub(crate) node: Option<String>,
+    /// Only this daemon's events, as Docker's client shows them
+    #[arg(long, conflicts_with_all = ["service", "stack", "node"])]
+    pub(crate) local: bool,
 }
 
 #[derive(Debug, Subcommand)]

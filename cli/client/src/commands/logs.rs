@@ -1,4 +1,4 @@
-//! The output of containers and services, on its way to our own streams.
+//! The output of containers, on its way to our own streams.
 
 use crate::args::container::{LogFlags, LogsArgs};
 use crate::client::{Chunks, Client, protocol};
@@ -8,11 +8,10 @@ use crate::spec::parse;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use hyper::body::Bytes;
-use std::collections::BTreeMap;
 use std::io::Write;
 
 /// The query of a request for logs, with times to the nanosecond.
-pub(crate) fn log_query(
+fn log_query(
     flags: &LogFlags,
     until: Option<&str>,
     details: bool,
@@ -43,10 +42,6 @@ pub(crate) async fn logs(client: &Client, args: LogsArgs) -> Result<()> {
 /// A frame is one read or one line. A task's node could announce 4 GiB.
 const FRAME_BYTES_MAX: usize = 64 << 20;
 
-/// The details by which a line of a service names its task.
-const ORIGIN_DETAILS: [&str; 3] =
-    ["com.docker.swarm.node.id", "com.docker.swarm.service.id", "com.docker.swarm.task.id"];
-
 /// A piece of a container's output.
 pub(crate) struct Output {
     pub(super) bytes: Bytes,
@@ -72,7 +67,7 @@ pub(crate) async fn print_all(chunks: Chunks, tty: bool) -> Result<()> {
     Ok(())
 }
 
-fn write_out(bytes: &[u8], stderr: bool) -> Result<()> {
+pub(super) fn write_out(bytes: &[u8], stderr: bool) -> Result<()> {
     let written = if stderr {
         let mut err = std::io::stderr().lock();
         err.write_all(bytes).and_then(|()| err.flush())
@@ -87,7 +82,7 @@ fn write_out(bytes: &[u8], stderr: bool) -> Result<()> {
 }
 
 /// Log frames as docker multiplexes them: stream number, three zeros, length, payload.
-pub(crate) fn demultiplexed(chunks: Chunks) -> BoxStream<'static, Result<Output>> {
+fn demultiplexed(chunks: Chunks) -> BoxStream<'static, Result<Output>> {
     let frames =
         futures_util::stream::unfold((chunks, Vec::new()), |(mut chunks, mut buffer)| async {
             loop {
@@ -114,49 +109,4 @@ fn take_frame(buffer: &mut Vec<u8>) -> Option<Output> {
     let bytes = buffer.get(HEADER_BYTES..HEADER_BYTES + length)?.to_vec().into();
     buffer.drain(..HEADER_BYTES + length);
     Some(Output { bytes, stderr: header[0] == 2 })
-}
-
-/// Prints a line of a service: `name | line`. The task's id travels in the line's details.
-pub(crate) fn print_service_line(
-    output: &Output,
-    labels: &BTreeMap<String, String>,
-    with_details: bool,
-) -> Result<()> {
-    let text = String::from_utf8_lossy(&output.bytes);
-    // With timestamps the time comes first, then the details.
-    let mut words = text.splitn(3, ' ');
-    let (first, second) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
-    let (time, details, message) = if first.contains("com.docker.swarm.") {
-        (None, first, text.get(first.len() + 1..).unwrap_or_default())
-    } else {
-        (Some(first), second, words.next().unwrap_or_default())
-    };
-    let task = task_in(details);
-    let width = labels.values().map(|label| label.chars().count()).max().unwrap_or(0);
-    let label = labels.get(task).map_or(task, String::as_str);
-    let time = time.map(|time| format!("{time} ")).unwrap_or_default();
-    let details = if with_details { own_details(details) + " " } else { String::new() };
-    write_out(format!("{time}{label:width$}    | {details}{message}").as_bytes(), output.stderr)
-}
-
-/// The details that the user has asked the log driver for, without their escapes.
-fn own_details(details: &str) -> String {
-    let pairs = details.split(',').flat_map(|pair| form_urlencoded::parse(pair.as_bytes()));
-    let own = pairs.filter(|(key, _)| !ORIGIN_DETAILS.contains(&&**key));
-    own.map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(",")
-}
-
-/// The id of the task that wrote a line, from the line's details.
-pub(crate) fn task_of(output: &Output) -> Option<String> {
-    let text = String::from_utf8_lossy(&output.bytes);
-    let mut words = text.splitn(3, ' ').take(2);
-    let task = words.find(|word| word.contains("com.docker.swarm."));
-    task.map(|details| task_in(details).to_owned())
-}
-
-fn task_in(details: &str) -> &str {
-    details
-        .split(',')
-        .find_map(|detail| detail.strip_prefix("com.docker.swarm.task.id="))
-        .unwrap_or_default()
 }

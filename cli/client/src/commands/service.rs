@@ -2,29 +2,26 @@
 
 use crate::args::ListArgs;
 use crate::args::service::{
-    CreateArgs, InspectArgs, LogsArgs, PsArgs, RollbackArgs, ScaleArgs, ServiceCommand, UpdateArgs,
-    WaitArgs,
+    CreateArgs, InspectArgs, PsArgs, RollbackArgs, ScaleArgs, ServiceCommand, UpdateArgs, WaitArgs,
 };
 use crate::client::Client;
 use crate::commands::change::{Attempt, until_current};
 use crate::commands::converge::Goal;
 use crate::commands::pin::Pin;
 use crate::commands::{
-    canary, converge, describe_each, explain, for_each, logs, plan, print, registry, rollout,
-    secret, short_id, style, tasks, until_interrupted,
+    canary, converge, describe_each, explain, for_each, plan, print, registry, rollout, secret,
+    short_id, style, tasks, until_interrupted,
 };
 use crate::error::{CliError, Result};
 use crate::render::list::{self, Column, Row};
 use crate::render::pretty;
 use crate::spec;
 use crate::spec::endpoint::NetworkIds;
-use futures_util::StreamExt;
 use serde_json::{Value, json};
 use shoal_model::secret::SecretKind;
 use shoal_wire::docker::network::Network;
 use shoal_wire::docker::service::{Service, ServiceCreated, ServiceSpec, UpdateState};
 use shoal_wire::docker::settings::{AS_FIELDS, CANARY};
-use shoal_wire::docker::task::Task;
 use shoal_wire::docker::value::Updated;
 use shoal_wire::v1::plan::PlanRequest;
 use shoal_wire::v1::service::SteerAction;
@@ -68,7 +65,9 @@ pub(crate) async fn dispatch(client: &Client, command: ServiceCommand) -> Result
             })
             .await
         }
-        ServiceCommand::Logs(args) => until_interrupted(logs(client, args)).await,
+        ServiceCommand::Logs(args) => {
+            until_interrupted(super::service_logs::of_service(client, args)).await
+        }
         ServiceCommand::Exec(task) => super::reach::exec(client, task.args).await,
         ServiceCommand::Cp(task) => super::reach::cp(client, task.args).await,
         ServiceCommand::PortForward(args) => {
@@ -381,40 +380,4 @@ async fn rollback(client: &Client, args: RollbackArgs) -> Result<()> {
         return Ok(());
     }
     converge::wait(client, &args.service, Goal::Rollback, args.quiet).await
-}
-
-pub(super) async fn logs(client: &Client, args: LogsArgs) -> Result<()> {
-    let (service, object, spec) = match inspect_one(client, &args.service).await {
-        Ok(found) => (args.service.clone(), "services", found.spec.task_template),
-        Err(CliError::Daemon { status: 404, .. }) => {
-            let task = client.get(&["tasks", &args.service]).json::<Task>().await?;
-            (task.service_id, "tasks", task.spec)
-        }
-        Err(error) => return Err(error),
-    };
-    let tty = spec.container_spec.tty;
-    if tty && !args.raw {
-        return Err(CliError::refused("tty service logs only supported with --raw"));
-    }
-    // The task that wrote a line travels in the line's details.
-    let query = logs::log_query(&args.logs, None, args.details || !args.raw)?;
-    let call = client.get(&[object, &args.service, "logs"]).query(&query);
-    if args.raw {
-        return logs::print_all(call.chunks().await?, tty).await;
-    }
-    let names = || tasks::task_labels(client, &service, &args);
-    let mut labels = names().await?;
-    let mut lines = logs::demultiplexed(call.chunks().await?);
-    while let Some(line) = lines.next().await {
-        let line = line?;
-        if let Some(task) = logs::task_of(&line)
-            && !labels.contains_key(&task)
-        {
-            // The task is newer than the list of names. If its service is gone by now, the bare id is shown.
-            labels.extend(names().await.unwrap_or_default());
-            labels.entry(task.clone()).or_insert(task);
-        }
-        logs::print_service_line(&line, &labels, args.details)?;
-    }
-    Ok(())
 }

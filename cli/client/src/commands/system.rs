@@ -1,21 +1,17 @@
 //! `version`, and `shoal system …`
 
 use crate::args::FormatArgs;
-use crate::args::system::{EventsArgs, SystemCommand};
+use crate::args::system::SystemCommand;
 use crate::client::{Client, protocol};
 use crate::commands::prune::{Unused, prune};
-use crate::commands::{filters, print, until_interrupted};
+use crate::commands::{print, until_interrupted};
 use crate::error::{CliError, Result};
-use crate::local_time;
 use crate::render::template::Format;
 use crate::render::{disk_usage, human};
-use crate::spec::parse;
-use futures_util::StreamExt;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use shoal_model::Timestamp;
 use shoal_model::spec::Platform;
-use shoal_wire::docker::system::{Event, Info, Version};
+use shoal_wire::docker::system::{Info, Version};
 use shoal_wire::docker::usage::DiskUsage;
 use std::time::SystemTime;
 use tokio::io::AsyncWriteExt;
@@ -23,7 +19,7 @@ use tokio::io::AsyncWriteExt;
 pub(crate) async fn dispatch(client: &Client, command: SystemCommand) -> Result<()> {
     match command {
         SystemCommand::Info(args) => info(client, args).await,
-        SystemCommand::Events(args) => until_interrupted(events(client, args)).await,
+        SystemCommand::Events(args) => until_interrupted(super::events::events(client, args)).await,
         SystemCommand::DialStdio => dial_stdio(client).await,
         SystemCommand::Df { format, verbose } => {
             let usage: DiskUsage =
@@ -43,37 +39,9 @@ pub(crate) async fn dispatch(client: &Client, command: SystemCommand) -> Result<
     }
 }
 
-async fn events(client: &Client, args: EventsArgs) -> Result<()> {
-    let format = args.format.as_deref().map(Format::parse).transpose()?;
-    let query = (
-        ("since", parse::time("--since", args.since.as_deref())?),
-        ("until", parse::time("--until", args.until.as_deref())?),
-        ("filters", filters(&args.filters)?),
-    );
-    let mut events = client.get(&["events"]).query(&query).json_lines::<Value>().await?;
-    while let Some(event) = events.next().await.transpose()? {
-        let line = match &format {
-            Some(format) => format.render_lenient(&event)?,
-            None => event_line(&typed(&event)?),
-        };
-        print(&(line + "\n"))?;
-    }
-    Ok(())
-}
-
 /// Templates see an answer as the daemon sent it, with fields that this client does not know. Our own texts use its type.
 fn typed<T: DeserializeOwned>(answer: &Value) -> Result<T> {
     Ok(shoal_wire::go::decode(answer.clone()).map_err(protocol)?.value)
-}
-
-fn event_line(event: &Event) -> String {
-    let time = local_time::rfc3339(Timestamp(event.time_nano), true);
-    let what = format!("{} {} {}", event.kind, event.action, event.actor.id);
-    let pairs = event.actor.attributes.iter().map(|(key, value)| format!("{key}={value}"));
-    match Vec::from_iter(pairs).join(", ").as_str() {
-        "" => format!("{time} {what}"),
-        attributes => format!("{time} {what} ({attributes})"),
-    }
 }
 
 /// Lasts until the daemon closes: the end of the input is only passed on.

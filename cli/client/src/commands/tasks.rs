@@ -1,7 +1,6 @@
 //! Tasks as rows, for `service ps` and `node ps`.
 
 use crate::args::ListArgs;
-use crate::args::service::LogsArgs;
 use crate::client::Client;
 use crate::commands::{filters, print, short_id};
 use crate::error::{CliError, Result};
@@ -161,31 +160,4 @@ fn ports(task: &Task) -> String {
 /// Tables show a pinned image without its digest.
 pub(crate) fn without_digest(image: &str) -> String {
     image.split('@').next().unwrap_or(image).to_owned()
-}
-
-/// Names of tasks by id, which `service logs` puts before each line.
-pub(crate) async fn task_labels(
-    client: &Client,
-    service: &str,
-    args: &LogsArgs,
-) -> Result<BTreeMap<String, String>> {
-    let filter = HashMap::from([("service".to_owned(), vec![service.to_owned()])]);
-    let tasks = fetch(client, &filter).await?;
-    let nodes = if args.no_resolve { BTreeMap::new() } else { node_names(client).await? };
-    tasks
-        .into_iter()
-        .map(|mut task| {
-            if args.no_resolve {
-                name_by_id(&mut task);
-            }
-            let id = task.id;
-            let node = nodes.get(&task.node_id).unwrap_or(&task.node_id);
-            let shown = match (args.no_task_ids, args.no_trunc) {
-                (true, _) => String::new(),
-                (false, true) => format!(".{id}"),
-                (false, false) => format!(".{}", short_id(&id)),
-            };
-            Ok((id, format!("{}{shown}@{node}", task.name)))
-        })
-        .collect()
 }

@@ -12,7 +12,7 @@ pub const EVENTS: Endpoint<Lines<EventLine>, EventsQuery> = Endpoint::new(
 );
 
 /// The largest [`EventsQuery::tail`].
-pub const TAIL_EVENTS_MAX: usize = 10_000;
+pub const TAIL_EVENTS_MAX: usize = 2_000;
 
 /// The parameters of [`EVENTS`]. A time is in RFC 3339, in seconds since 1970, or a span before now such as `24h`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -22,7 +22,7 @@ pub struct EventsQuery {
     pub since: Option<String>,
     /// Leave out events after this time. It also ends `follow`.
     pub until: Option<String>,
-    /// Of the past events, only the newest so many, at most 10000. The default is all.
+    /// Of the past events, only the newest so many, at most 2000. The default is all.
     pub tail: Option<usize>,
     /// Go on with new events.
     #[serde(default)]
@@ -55,10 +55,11 @@ pub struct Event {
     /// By the clock of the node, or for the scope `swarm` by that of the leader.
     pub time: String,
     /// The kind of object: `container`, `image`, `volume`, `network`, `builder`, `daemon`, `service`, `task`, `stack`,
-    /// `node`, `secret` or `config`.
+    /// `condition`, `node`, `secret` or `config`.
     #[serde(rename = "Type")]
     pub kind: String,
-    /// Docker's word, such as `start`, `die`, `update` or `exec_start: sh`. For a task, its new state.
+    /// Docker's word, such as `start`, `die`, `update` or `exec_start: sh`. A task has `assigned`, `crashed`,
+    /// `stopping` and its states; a condition has `begin` and `end`.
     pub action: String,
     /// The object's id.
     #[serde(rename = "ID")]

@@ -30,7 +30,8 @@ pub struct LogsQuery {
     pub since: Option<String>,
     /// Leave out lines after this time. Not with `follow`.
     pub until: Option<String>,
-    /// Only the last so many lines of each container. With `grep`, the last that match. The default is all.
+    /// Only the last so many lines of each container, and of each slot's removed containers together.
+    /// With `grep`, the last that match. The default is all.
     pub tail: Option<u64>,
     /// Go on with new lines and new tasks. Lines then come as the nodes send them, and otherwise ordered by time.
     #[serde(default)]

@@ -44,7 +44,7 @@ pub(crate) fn event(event: &Event, version: ApiVersion) -> Option<wire::Event> {
         kind: event.kind.as_str().into(),
         action: event.action.clone(),
         actor: wire::Actor { id: event.actor_id.clone(), attributes: event.attributes.clone() },
-        scope: event.scope.into(),
+        scope: event.scope.as_str().into(),
         time: crate::time::unix_seconds(event.time),
         time_nano: event.time.0,
     })

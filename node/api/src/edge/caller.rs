@@ -31,7 +31,7 @@ impl Permission {
 /// The client of one connection, as its listener has authenticated it.
 #[derive(Debug, Clone)]
 pub(crate) struct Caller {
-    /// The user of a unix socket, or the common name of a client certificate. Empty for a manager's tunnel.
+    /// The user of a unix socket, or the common name of a client certificate. For a manager's tunnel, `USER@NODE`.
     pub(crate) name: Arc<str>,
     pub(crate) permission: Permission,
     /// Set for a manager's tunnel, which may reach only the execs and files of this task.

@@ -6,6 +6,7 @@ use crate::error::{ApiError, ApiResult, chain};
 use futures_util::future::BoxFuture;
 use http::StatusCode;
 use shoal_engine::EngineHandle;
+use shoal_model::error::printable;
 use shoal_model::reach::{ReachRequest, Target};
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::{ContainerId, TaskId};
@@ -18,18 +19,19 @@ use tokio::sync::{Semaphore, mpsc};
 
 /// Tunnels at a time. That leaves half of a manager's streams to logs and images.
 const TUNNELS_MAX: usize = 128;
+const AUTHOR_CHARS_MAX: usize = 256;
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Opens tunnels into the tasks of this node. The daemon decides who may ask.
 #[derive(Clone)]
 pub struct TaskTunnels {
     engine: EngineHandle,
-    clients: mpsc::Sender<(TaskId, std::os::unix::net::UnixStream)>,
+    clients: mpsc::Sender<(Caller, std::os::unix::net::UnixStream)>,
     permits: Arc<Semaphore>,
 }
 
 /// The connections to the API that come through [`TaskTunnels`].
-pub struct TunnelClients(mpsc::Receiver<(TaskId, std::os::unix::net::UnixStream)>);
+pub struct TunnelClients(mpsc::Receiver<(Caller, std::os::unix::net::UnixStream)>);
 
 enum FarEnd {
     Api(UnixStream),
@@ -81,13 +83,15 @@ impl TaskTunnels {
 
     async fn open(
         &self,
-        ReachRequest { task_id, target, .. }: ReachRequest,
+        ReachRequest { task_id, target, author }: ReachRequest,
     ) -> Result<FarEnd, RpcError> {
+        let author = printable(&author, AUTHOR_CHARS_MAX);
         let Target::Port { container_id, port } = target else {
             let pair = UnixStream::pair().and_then(|(ours, theirs)| Ok((ours, theirs.into_std()?)));
             let (ours, theirs) = pair.map_err(refusal)?;
+            let caller = Caller { task: Some(task_id), ..Caller::new(&author, Permission::Write) };
             self.clients
-                .send((task_id, theirs))
+                .send((caller, theirs))
                 .await
                 .map_err(|_| refusal("its daemon is stopping"))?;
             return Ok(FarEnd::Api(ours));
@@ -99,7 +103,11 @@ impl TaskTunnels {
         let answer = tokio::time::timeout(CONNECT_TIME_MAX, connecting).await;
         let answer = answer.unwrap_or_else(|late| Ok(Err(late.into())));
         match answer.map_err(|err| refusal(chain(&err)))? {
-            Ok(stream) => Ok(FarEnd::Port(PortEnd { stream, is_whole: false })),
+            Ok(stream) => {
+                let end = PortEnd { stream, is_whole: false };
+                self.engine.on_behalf_of(&author).note_port_forward(&container, port).await;
+                Ok(FarEnd::Port(end))
+            }
             Err(err) => Err(refusal(format!("port {port}: {}", err.kind()))),
         }
     }
@@ -121,8 +129,7 @@ impl Drop for PortEnd {
 impl TunnelClients {
     /// Passes the connections on to the server, on the server's runtime.
     pub(crate) async fn admit(&mut self, clients: &mpsc::Sender<Client>) {
-        while let Some((task_id, socket)) = self.0.recv().await {
-            let caller = Caller { task: Some(task_id), ..Caller::new("", Permission::Write) };
+        while let Some((caller, socket)) = self.0.recv().await {
             match UnixStream::from_std(socket) {
                 // Sending fails only while the server stops, and the manager then sees the tunnel close.
                 Ok(socket) => drop(clients.send((socket, caller)).await),

@@ -3,11 +3,10 @@
 //! Every node that has a task of the service has one open call, which receives new tasks. If the managers are
 //! unavailable, the lines already streaming are not affected.
 
-use super::log_lines::{LineFormat, Subject, attributes, failure_bytes, line_bytes, node_addrs};
+use super::log_lines::{Said, Subject, node_addrs};
 use crate::cluster;
 use crate::error::{ApiError, ApiResult};
 use crate::state::Api;
-use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, SelectAll};
 use futures_util::{Stream, StreamExt, future};
@@ -53,6 +52,7 @@ struct Look {
 
 struct Followed {
     node_id: NodeId,
+    slot: u64,
     over: bool,
     /// Whether this task was already sent to its node's log call.
     told: bool,
@@ -67,7 +67,6 @@ struct Follower {
     subject: Subject,
     service_id: ServiceId,
     request: LogsRequest,
-    format: LineFormat,
     tasks: BTreeMap<TaskId, Followed>,
     addrs: BTreeMap<NodeId, SocketAddr>,
     /// For each call, the channel that sends it new tasks.
@@ -87,10 +86,9 @@ pub(super) fn lines(
     api: &Api,
     subject: Subject,
     request: LogsRequest,
-    format: LineFormat,
     tasks: Vec<Task>,
     addrs: BTreeMap<NodeId, SocketAddr>,
-) -> impl Stream<Item = Bytes> + Send + use<> {
+) -> impl Stream<Item = Said> + Send + use<> {
     let service_id = match (subject, tasks.first()) {
         (Subject::Service(id), _) => id,
         (Subject::Task(_), task) => task.map(|task| task.service_id).unwrap_or_default(),
@@ -100,7 +98,6 @@ pub(super) fn lines(
         subject,
         service_id,
         request,
-        format,
         tasks: BTreeMap::new(),
         addrs: BTreeMap::new(),
         calls: BTreeMap::new(),
@@ -120,13 +117,13 @@ pub(super) fn lines(
         follower.request.since = follower.request.since.max(Some(now));
     }
     stream::unfold(follower, async |mut follower| {
-        let bytes = follower.next().await?;
-        Some((bytes, follower))
+        let said = follower.next().await?;
+        Some((said, follower))
     })
 }
 
 impl Follower {
-    async fn next(&mut self) -> Option<Bytes> {
+    async fn next(&mut self) -> Option<Said> {
         loop {
             if self.over && self.heard.is_empty() {
                 return None;
@@ -149,9 +146,9 @@ impl Follower {
             tokio::select! {
                 heard = self.heard.next(), if !self.heard.is_empty() => {
                     if let Some((node_id, heard)) = heard
-                        && let Some(bytes) = self.hear(node_id, heard)
+                        && let Some(said) = self.hear(node_id, heard)
                     {
-                        return Some(bytes);
+                        return Some(said);
                     }
                 }
                 look = look => {
@@ -223,6 +220,7 @@ impl Follower {
             let over = task.status.state.is_terminal();
             let followed = self.tasks.entry(task.id).or_insert(Followed {
                 node_id,
+                slot: task.slot,
                 over,
                 told: false,
                 shown: None,
@@ -285,7 +283,7 @@ impl Follower {
         self.calls.insert(node_id, sender);
     }
 
-    fn hear(&mut self, node_id: NodeId, heard: Heard) -> Option<Bytes> {
+    fn hear(&mut self, node_id: NodeId, heard: Heard) -> Option<Said> {
         match heard {
             Heard::Line(line) => {
                 self.broken.remove(&node_id);
@@ -295,8 +293,7 @@ impl Follower {
                     }
                     task.shown = task.shown.max(Some(line.at));
                 }
-                let about = attributes(node_id, self.service_id, line.task_id);
-                Some(line_bytes(self.format, &about, &line))
+                Some(self.said(node_id, line.task_id, Ok(line)))
             }
             Heard::End(None) => {
                 if self.calls.remove(&node_id).is_some() {
@@ -311,12 +308,14 @@ impl Follower {
                 }
                 let first = self.tasks.iter().find(|(_, task)| task.node_id == node_id);
                 let first = first.map(|(id, _)| *id).unwrap_or_default();
-                let about = attributes(node_id, self.service_id, first);
-                self.broken
-                    .insert(node_id)
-                    .then(|| failure_bytes(self.format, &about, node_id, &err))
+                self.broken.insert(node_id).then(|| self.said(node_id, first, Err(err)))
             }
         }
+    }
+
+    fn said(&self, node_id: NodeId, task_id: TaskId, line: Result<LogLine, RpcError>) -> Said {
+        let slot = self.tasks.get(&task_id).map_or(0, |task| task.slot);
+        Said { node_id, service_id: self.service_id, slot, task_id, line }
     }
 
     /// The node has lost its call: its tasks are resent after a delay.

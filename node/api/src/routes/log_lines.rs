@@ -19,6 +19,26 @@ pub(super) enum Subject {
     Task(TaskId),
 }
 
+/// A line of a task, or the error that has ended its node's answer.
+pub(super) struct Said {
+    pub(super) node_id: NodeId,
+    pub(super) service_id: ServiceId,
+    pub(super) slot: u64,
+    pub(super) task_id: TaskId,
+    pub(super) line: Result<LogLine, RpcError>,
+}
+
+impl Said {
+    /// As Docker's API has it.
+    pub(super) fn bytes(&self, format: LineFormat) -> Bytes {
+        let about = attributes(self.node_id, self.service_id, self.task_id);
+        match &self.line {
+            Ok(line) => line_bytes(format, &about, line),
+            Err(err) => failure_bytes(format, &about, self.node_id, err),
+        }
+    }
+}
+
 /// How lines are shown.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LineFormat {

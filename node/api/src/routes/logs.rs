@@ -75,7 +75,8 @@ async fn logs(
     }
     let nodes = node_addrs(api).await?;
     if request.follow {
-        let lines = follow::lines(api, subject, request, format, tasks, nodes);
+        let lines =
+            follow::lines(api, subject, request, tasks, nodes).map(move |said| said.bytes(format));
         return Ok(streaming(api, output_type(format.tty), lines));
     }
     let mut by_node: BTreeMap<NodeId, Vec<Task>> = BTreeMap::new();

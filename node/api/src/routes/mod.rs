@@ -12,7 +12,9 @@ mod container_io;
 mod container_list;
 mod containers;
 mod disk_use;
+mod events;
 mod follow;
+mod gather;
 mod image_commit;
 mod image_push;
 mod image_transfer;
@@ -20,9 +22,11 @@ mod images;
 mod ingress;
 mod log_lines;
 mod logs;
+mod merged_logs;
 mod networks;
 mod nodes;
 mod observe;
+mod peers;
 mod placement;
 mod reach;
 mod recovery;
@@ -61,12 +65,14 @@ pub(crate) fn table() -> Vec<Route> {
         container_io::routes,
         container_list::routes,
         containers::routes,
+        events::routes,
         image_commit::routes,
         image_push::routes,
         image_transfer::routes,
         images::routes,
         ingress::routes,
         logs::routes,
+        merged_logs::routes,
         networks::routes,
         nodes::routes,
         observe::routes,

@@ -56,11 +56,8 @@ async fn tunnel(
     let (task, container_id) = find(&api, &name).await?;
     let target = port.map_or(Target::Api, |port| Target::Port { container_id, port: port.get() });
     let node = ask(&api, GetNode(task.node_id.unwrap_or_default())).await?.node;
-    let opening = open(
-        &api,
-        &node,
-        ReachRequest { task_id: task.id, target, author: api.caller.name.to_string() },
-    );
+    let opening =
+        open(&api, &node, ReachRequest { task_id: task.id, target, author: api.author() });
     let opened = timeout(ANSWER_TIME_MAX, opening).await;
     let halves =
         opened.unwrap_or_else(|_| Err("it does not answer".to_owned())).map_err(|why| {

@@ -1,4 +1,4 @@
-//! The daemon itself: ping, version, information, events.
+//! The daemon itself: ping, version, information.
 
 use crate::body::Typed;
 use crate::cluster;
@@ -7,17 +7,11 @@ use crate::edge::caller::Permission::{Read, Write};
 use crate::edge::table::{Route, get, post};
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
-use crate::request::Params;
 use crate::state::Api;
-use crate::stream::{json_records, json_stream_type};
 use crate::version::{API_VERSION, API_VERSION_MIN, ApiVersion};
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
-use futures_util::stream::BoxStream;
-use futures_util::{StreamExt, TryStreamExt as _};
 use http::{StatusCode, header};
-use shoal_engine::event::EVENT_FILTER_KEYS;
-use shoal_engine::{EngineError, Event, EventFilter};
 use shoal_image::RegistryAuth;
 use shoal_model::cluster::FormerManager;
 use shoal_model::control::NodeView;
@@ -33,7 +27,6 @@ pub(super) fn routes() -> Vec<Route> {
         get("/_ping", Read, ping),
         get("/version", Read, version),
         get("/info", Read, info),
-        get("/events", Read, events),
         get("/metrics", Read, metrics),
         post("/auth", Write, login),
     ]
@@ -186,37 +179,6 @@ fn add_nodes(info: &mut wire::Info, views: &[NodeView], cluster: &shoal_model::C
     for warning in all.into_iter().flatten().chain(corrected).chain(removed) {
         info.warnings.get_or_insert_default().push(format!("WARNING: {warning}"));
     }
-}
-
-async fn events(State(api): State<Api>, params: Params, headers: http::HeaderMap) -> ApiResult {
-    let filter = EventFilter {
-        since: params.time("since")?,
-        until: params.time("until")?,
-        filters: params.known_filters(&EVENT_FILTER_KEYS)?,
-    };
-    if filter.until.is_some() && filter.since > filter.until {
-        let (since, until) = (params.text("since"), params.text("until"));
-        let text = format!("`since` time ({since}) cannot be after `until` time ({until})");
-        return Err(ApiError::bad_request(text));
-    }
-    let events = visible_events(&api, filter).await?;
-    let version = params.version;
-    let lines = events.filter_map(move |event| {
-        let line = event.map(|event| local_out::event(&event, version)).map_err(ApiError::from);
-        std::future::ready(line.transpose())
-    });
-    let media_type = json_stream_type(&headers, version);
-    Ok(json_records(&api, media_type, lines.boxed()))
-}
-
-/// A reader's filters are applied again after the redaction. Otherwise they would confirm a guess of a hidden text.
-async fn visible_events(
-    api: &Api,
-    filter: EventFilter,
-) -> ApiResult<BoxStream<'static, Result<Event, EngineError>>> {
-    let (filters, caller) = (filter.filters.clone(), api.caller.clone());
-    let events = api.engine.events(filter).await?.map_ok(move |event| caller.visible(event));
-    Ok(events.try_filter(move |event| std::future::ready(event.matches(&filters))).boxed())
 }
 
 /// Asks the registry that the body names whether it takes the body's credentials.

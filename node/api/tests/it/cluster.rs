@@ -396,6 +396,14 @@ impl ClusterOps for FakeCluster {
         Err(error(ErrorCode::Unavailable, "not reachable"))
     }
 
+    async fn events(
+        &self,
+        _: Option<(NodeId, SocketAddr)>,
+        _: shoal_history::events::Query,
+    ) -> Result<shoal_history::events::Frames, RpcError> {
+        Err(error(ErrorCode::Unavailable, "there is no journal"))
+    }
+
     async fn reach(
         &self,
         _: NodeId,

@@ -1,7 +1,7 @@
 //! Serves the bulk port: managers read the logs of this node's tasks, its load, and its paths to its peers, and
 //! reach into its tasks. Nodes get images, and send the data of volumes.
 
-use super::task_logs::{Lines, read};
+use super::task_logs::read;
 use crate::lifecycle::refuse;
 use crate::machine::KnownManagers;
 use async_trait::async_trait;
@@ -10,6 +10,7 @@ use futures_util::future::BoxFuture;
 use shoal_agent::images::Spread;
 use shoal_api::TaskTunnels;
 use shoal_engine::EngineHandle;
+use shoal_history::grep::Lines;
 use shoal_model::TaskId;
 use shoal_model::control::{LogLine, LogsRequest};
 use shoal_model::error::chain;
@@ -30,6 +31,7 @@ pub(super) struct BulkHandler {
     pub(super) spread: Spread,
     pub(super) keeper: shoal_volumes::Keeper,
     pub(super) tunnels: TaskTunnels,
+    pub(super) journal: shoal_history::events::Journal,
     pub(super) resource_calls: shoal_api::ResourceCalls,
 }
 
@@ -96,6 +98,7 @@ impl RpcHandler for BulkHandler {
     async fn handle(&self, peer: Peer, method: Method, mut stream: RpcStream) {
         let served = match method {
             Method::TaskLogs => self.serve(stream).await,
+            Method::Events => super::journal::serve(&self.journal, stream).await,
             Method::Usage => {
                 let json = |reading| serde_json::to_string(&reading).unwrap_or_default();
                 stream.reply(&super::usage::read(&self.engine).await.map(json)).await

@@ -1,6 +1,7 @@
 //! Turns the changes of a manager's store, and of its fellow managers, into Docker's events of scope `swarm`.
 
-use shoal_engine::{EngineHandle, Event, EventType};
+use shoal_engine::{EngineHandle, Event, EventType, Scope};
+use shoal_history::events::Journal;
 use shoal_manager::consensus::{Consensus, Leadership, Member};
 use shoal_manager::store::{Change, ChangeKind, Entity, Store, WatchItem, Watcher};
 use shoal_model::secret::SecretKind;
@@ -38,6 +39,7 @@ pub(super) async fn announce(engine: EngineHandle, mut changes: Watcher, since: 
 /// Announces changes in leadership and reachability, which are not in the store. Ends with the manager.
 pub(super) async fn announce_managers(
     engine: EngineHandle,
+    journal: Journal,
     store: Store,
     consensus: Weak<dyn Consensus>,
 ) {
@@ -45,8 +47,12 @@ pub(super) async fn announce_managers(
     while let Some(seen) = look(&consensus) {
         if last.as_ref() == Some(&seen) {
             for (id, event) in manager_events(&mut told, seen.0, &seen.1) {
-                let name = store.view().node_name(id);
-                engine.announce(event.with("name", name)).await;
+                let event = event.with("name", store.view().node_name(id));
+                // Each manager sees these at its own time, and the history needs them once.
+                if seen.0 {
+                    journal.write(&event, None);
+                }
+                engine.announce(event).await;
             }
         }
         last = Some(seen);
@@ -73,8 +79,7 @@ fn manager_events(told: &mut Told, leads: bool, members: &[Member]) -> Vec<(Node
         let answers = member.reachable || (answered && !leads);
         told.insert(id, (member.leader, answers));
         let now = SystemTime::now().into();
-        let mut event =
-            Event { scope: "swarm", ..Event::new(EventType::Node, "update", id.to_string(), now) };
+        let mut event = swarm_event(EventType::Node, "update", id, now);
         if led != member.leader {
             event = event.with("leader.old", led.to_string());
             event = event.with("leader.new", member.leader.to_string());
@@ -90,7 +95,17 @@ fn manager_events(told: &mut Told, leads: bool, members: &[Member]) -> Vec<(Node
     events
 }
 
-fn event(change: &Change, time: Timestamp) -> Option<Event> {
+pub(super) fn swarm_event(
+    kind: EventType,
+    action: &str,
+    id: impl ToString,
+    time: Timestamp,
+) -> Event {
+    Event { scope: Scope::Swarm, ..Event::new(kind, action, id.to_string(), time) }
+}
+
+/// Docker's event for a change, if it has one.
+pub(super) fn event(change: &Change, time: Timestamp) -> Option<Event> {
     let (kind, id, name) = match change.newest()? {
         Entity::Service(it) => (EventType::Service, it.id.to_string(), it.spec.name.clone()),
         Entity::Node(it) => (EventType::Node, it.id.to_string(), it.display_name()),
@@ -106,8 +121,7 @@ fn event(change: &Change, time: Timestamp) -> Option<Event> {
         ChangeKind::Updated => "update",
         ChangeKind::Removed => "remove",
     };
-    let mut event =
-        Event { scope: "swarm", ..Event::new(kind, action, id, time) }.with("name", name);
+    let mut event = swarm_event(kind, action, id, time).with("name", name);
     if let Some(author) = &change.author {
         event = event.with("author", author.to_string());
     }

@@ -29,6 +29,7 @@ pub(crate) struct LinuxMachine {
     pub(crate) keeper: Keeper,
     pub(crate) tunnels: TaskTunnels,
     pub(crate) resource_calls: shoal_api::ResourceCalls,
+    pub(crate) journal: shoal_history::events::Journal,
     pub(crate) disk: DiskWatch,
     pub(crate) proxy: shoal_ingress::ProxyHandle,
     pub(crate) overlay: OverlaySettings,
@@ -44,6 +45,7 @@ impl Machine for LinuxMachine {
             spread: self.spread.clone(),
             keeper: self.keeper.clone(),
             tunnels: self.tunnels.clone(),
+            journal: self.journal.clone(),
             resource_calls: self.resource_calls.clone(),
         };
         Ok(Arc::new(QuicPorts::open(options, Arc::new(bulk), Some(self.spread.clone()))?))
@@ -115,7 +117,9 @@ impl Machine for LinuxMachine {
         let (store, consensus) = (manager.store().clone(), Arc::downgrade(manager.consensus()));
         let since = std::time::SystemTime::now().into();
         shoal_spawn::spawn(super::events::announce(self.engine.clone(), store.watch(), since));
-        shoal_spawn::spawn(super::events::announce_managers(self.engine.clone(), store, consensus));
+        let (engine, journal) = (self.engine.clone(), self.journal.clone());
+        shoal_spawn::spawn(super::journal::record_changes(journal.clone(), store.watch(), since));
+        shoal_spawn::spawn(super::events::announce_managers(engine, journal, store, consensus));
     }
 
     async fn resources(&self) -> Resources {

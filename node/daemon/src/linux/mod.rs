@@ -4,6 +4,8 @@ pub(crate) mod bulk_port;
 mod disk;
 mod events;
 mod ingress;
+pub(crate) mod journal;
+mod log_reader;
 mod machine;
 mod neighbours;
 mod overlay;

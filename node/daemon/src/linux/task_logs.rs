@@ -1,25 +1,21 @@
 //! Reads the logs of this node's tasks, across all of their containers.
 
+use super::log_reader::{LogReader, failed};
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream, SelectAll};
 use shoal_engine::{
-    ContainerInfo, ContainerStatus, EngineError, EngineHandle, ErrorKind, Event, EventFilter,
-    ListFilter, LogEntry, LogOptions, StdStream,
+    ContainerInfo, ContainerStatus, EngineError, EngineHandle, Event, EventFilter, ListFilter,
 };
-use shoal_model::TaskId;
+use shoal_history::grep::Lines;
+use shoal_history::merge::by_time;
 use shoal_model::control::{LogLine, LogsRequest};
-use shoal_model::error::chain;
-use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_model::rpc::RpcError;
+use shoal_model::{TaskId, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::mpsc;
 
-/// A longer line is sent in parts: 1 MiB.
-const LINE_BYTES_MAX: usize = 1 << 20;
-
-/// Lines of one log.
-pub(crate) type Lines = BoxStream<'static, Result<LogLine, RpcError>>;
-
-/// The lines of the tasks' containers. Those of one task come in order, container after container.
+/// The lines of the tasks' containers. Those of one task come in order, container after container. Without
+/// `follow`, all are ordered by time.
 ///
 /// With `follow` the stream also includes later containers of these tasks, and the tasks received on `further`. Once
 /// that channel is closed, the stream ends when the running containers do.
@@ -28,24 +24,23 @@ pub(crate) async fn read(
     request: LogsRequest,
     further: mpsc::Receiver<Vec<TaskId>>,
 ) -> Result<Lines, RpcError> {
+    let reader = LogReader::new(engine.clone(), &request)?;
     if request.follow {
-        let follower = Follower::new(engine.clone(), request, further).await?;
+        let follower = Follower::new(reader, request.task_ids, further).await?;
         let lines = stream::unfold(follower, async |mut follower| {
             let line = follower.next().await?;
             Some((line, follower))
         });
         return Ok(lines.boxed());
     }
-    let mut logs: Vec<Lines> = Vec::new();
+    let mut logs = reader.of_removed(&request.removed_of).await;
     for task_id in &request.task_ids {
         let all = containers(engine, *task_id).await?.into_iter();
         let asked = all.filter(|it| request.container_id.is_none_or(|id| id == it.id));
-        logs.push(
-            in_turn(engine, asked.map(|it| it.id.to_string()).collect(), *task_id, &request)
-                .await?,
-        );
+        logs.push(reader.in_turn(asked.map(|it| it.id.to_string()).collect(), *task_id));
     }
-    Ok(stream::select_all(logs).boxed())
+    // An error ends the answer, so it comes after the lines of all other logs.
+    Ok(by_time(logs, |line| line.as_ref().map_or(Timestamp(i64::MAX), |line| line.at)))
 }
 
 /// The containers of a task, also those that have ended, oldest first.
@@ -60,29 +55,9 @@ async fn containers(
     Ok(all)
 }
 
-/// The logs of a task's containers, one after the other. Only the last container can still be running.
-async fn in_turn(
-    engine: &EngineHandle,
-    containers: Vec<String>,
-    task_id: TaskId,
-    request: &LogsRequest,
-) -> Result<Lines, RpcError> {
-    let mut logs = Vec::new();
-    for container in containers {
-        match one(engine, &container, task_id, request).await {
-            Ok(lines) => logs.push(lines),
-            // In a crash loop, the oldest container may be removed at any time.
-            Err(err) if err.kind() == ErrorKind::NotFound => {}
-            Err(err) => return Err(failed(err)),
-        }
-    }
-    Ok(stream::iter(logs).flatten().boxed())
-}
-
 /// Reads the logs of tasks as their containers come and go.
 struct Follower {
-    engine: EngineHandle,
-    request: LogsRequest,
+    reader: LogReader,
     tasks: BTreeSet<TaskId>,
     /// Containers whose log is being read or was read.
     begun: BTreeSet<String>,
@@ -94,16 +69,14 @@ struct Follower {
 
 impl Follower {
     async fn new(
-        engine: EngineHandle,
-        mut request: LogsRequest,
+        reader: LogReader,
+        first: Vec<TaskId>,
         further: mpsc::Receiver<Vec<TaskId>>,
     ) -> Result<Self, RpcError> {
-        let first = std::mem::take(&mut request.task_ids);
         // Subscribe before listing the containers, so that no start in between is missed.
-        let starts = Some(listen(&engine).await?);
+        let starts = Some(listen(&reader.engine).await?);
         let mut follower = Self {
-            engine,
-            request,
+            reader,
             tasks: BTreeSet::new(),
             begun: BTreeSet::new(),
             lines: SelectAll::new(),
@@ -112,7 +85,7 @@ impl Follower {
         };
         follower.add(first).await?;
         // A container that comes later has all of its lines shown.
-        follower.request.tail = None;
+        follower.reader.options.tail = None;
         Ok(follower)
     }
 
@@ -157,36 +130,30 @@ impl Follower {
     /// Begins reading a task's started containers. One that is only created has no log yet, and emits an event when it
     /// starts.
     async fn look_at(&mut self, task_id: TaskId) -> Result<(), RpcError> {
-        let all = containers(&self.engine, task_id).await?.into_iter();
+        let all = containers(&self.reader.engine, task_id).await?.into_iter();
         let started = all.filter(|container| container.state.status != ContainerStatus::Created);
-        self.begin(started.map(|container| container.id.to_string()).collect(), task_id).await
+        self.begin(started.map(|container| container.id.to_string()).collect(), task_id);
+        Ok(())
     }
 
-    async fn begin(
-        &mut self,
-        mut containers: Vec<String>,
-        task_id: TaskId,
-    ) -> Result<(), RpcError> {
-        containers.retain(|container| !self.begun.contains(container));
-        self.lines.push(in_turn(&self.engine, containers.clone(), task_id, &self.request).await?);
-        self.begun.extend(containers);
-        Ok(())
+    fn begin(&mut self, mut containers: Vec<String>, task_id: TaskId) {
+        containers.retain(|container| self.begun.insert(container.clone()));
+        self.lines.push(self.reader.in_turn(containers, task_id));
     }
 
     async fn started(&mut self, event: Option<Result<Event, EngineError>>) -> Result<(), RpcError> {
         match event {
             Some(Ok(event)) => {
-                let container = self.engine.inspect(&event.actor_id).await;
-                match container.ok().and_then(|it| it.config.owner.task()) {
-                    Some(task_id) if self.tasks.contains(&task_id) => {
-                        self.begin(vec![event.actor_id], task_id).await
-                    }
-                    _ => Ok(()),
+                let container = self.reader.engine.inspect(&event.actor_id).await;
+                let task_id = container.ok().and_then(|it| it.config.owner.task());
+                if let Some(task_id) = task_id.filter(|id| self.tasks.contains(id)) {
+                    self.begin(vec![event.actor_id], task_id);
                 }
+                Ok(())
             }
             // This listener fell behind. A rescan finds the missed starts.
             Some(Err(_)) | None => {
-                self.starts = Some(listen(&self.engine).await?);
+                self.starts = Some(listen(&self.reader.engine).await?);
                 self.look_at_all().await
             }
         }
@@ -218,57 +185,4 @@ async fn listen(
         ..EventFilter::default()
     };
     engine.events(filter).await.map_err(failed)
-}
-
-async fn one(
-    engine: &EngineHandle,
-    container: &str,
-    task_id: TaskId,
-    request: &LogsRequest,
-) -> Result<Lines, EngineError> {
-    let options = LogOptions {
-        follow: request.follow,
-        stdout: request.stdout,
-        stderr: request.stderr,
-        since: request.since,
-        until: request.until,
-        tail: request.tail.map(|lines| usize::try_from(lines).unwrap_or(usize::MAX)),
-    };
-    let lines = engine.logs(container, options).await?;
-    Ok(whole_lines(lines, task_id))
-}
-
-/// Joins the pieces of long lines. Clients prefix every message with its task, and mix the messages of all tasks.
-fn whole_lines(
-    entries: BoxStream<'static, Result<LogEntry, EngineError>>,
-    task_id: TaskId,
-) -> Lines {
-    let mut unfinished: [Option<LogLine>; 2] = [None, None];
-    let join = move |entry: Option<Result<LogEntry, EngineError>>| {
-        let entry = match entry {
-            Some(Ok(entry)) => entry,
-            Some(Err(err)) => return vec![Err(failed(err))],
-            None => return unfinished.iter_mut().filter_map(Option::take).map(Ok).collect(),
-        };
-        let stderr = entry.stream == StdStream::Stderr;
-        let slot = &mut unfinished[usize::from(stderr)];
-        let abandoned = slot.take_if(|_| !entry.continued);
-        let empty = LogLine {
-            task_id,
-            at: entry.time,
-            stderr,
-            data: Vec::new(),
-            attributes: entry.attributes,
-            removed_from: None,
-        };
-        slot.get_or_insert(empty).data.extend_from_slice(&entry.line);
-        let complete =
-            slot.take_if(|line| line.data.ends_with(b"\n") || line.data.len() >= LINE_BYTES_MAX);
-        abandoned.into_iter().chain(complete).map(Ok).collect()
-    };
-    entries.map(Some).chain(stream::iter([None])).map(join).flat_map(stream::iter).boxed()
-}
-
-fn failed(err: EngineError) -> RpcError {
-    RpcError::new(ErrorCode::Internal, chain(&err))
 }

@@ -15,7 +15,7 @@ use crate::config::RestartPolicy;
 use crate::disk::{Durability, blocking};
 use crate::env::Env;
 use crate::error::{EngineError, Result, chain};
-use crate::event::Event;
+use crate::event::{Author, Event};
 use crate::info::{ContainerInfo, ContainerState, Health, HealthStatus};
 use actix::{
     Actor, ActorContext as _, ActorFutureExt as _, AsyncContext as _, Context, Handler,
@@ -199,7 +199,12 @@ impl ContainerActor {
     }
 
     /// Takes over a run that has begun: watches for its end, probes its health, and announces it.
-    pub(crate) fn started_run(&mut self, started: Started, ctx: &mut Context<Self>) {
+    pub(crate) fn started_run(
+        &mut self,
+        started: Started,
+        author: Author,
+        ctx: &mut Context<Self>,
+    ) {
         self.runs += 1;
         self.stored = started.state;
         self.state = State::Running(Run::new(started.shim, self.runs, false));
@@ -207,7 +212,7 @@ impl ContainerActor {
         self.ended.send_replace(false);
         self.follow_run(ctx);
         self.publish();
-        self.emit(self.event("start"), ctx);
+        self.emit(self.event("start").by(author), ctx);
     }
 
     fn follow_run(&mut self, ctx: &mut Context<Self>) {
@@ -361,7 +366,7 @@ impl ContainerActor {
     }
 
     pub(crate) fn remove_self(&mut self, ctx: &mut Context<Self>) {
-        let removal = self.begin_removal(true);
+        let removal = self.begin_removal(true, None);
         ctx.wait(removal.into_actor(self).map(|removed, actor, ctx| actor.removed(removed, ctx)));
     }
 
@@ -369,12 +374,14 @@ impl ContainerActor {
     pub(super) fn begin_removal(
         &mut self,
         volumes: bool,
+        author: Author,
     ) -> impl Future<Output = Result<()>> + use<> {
         self.state = State::Removing;
         self.publish();
         self.attachers.clear();
         let (env, record) = (Arc::clone(&self.env), Arc::clone(&self.record));
-        let work = removal::remove(env, record, self.dir.clone(), self.lease.take(), volumes);
+        let work =
+            removal::remove(env, record, self.dir.clone(), self.lease.take(), volumes, author);
         let work = shoal_spawn::spawn_on(&self.env.runtime, work);
         async move { work.await.map_err(|_| EngineError::WorkLost { what: "container removal" })? }
     }
@@ -406,7 +413,7 @@ impl ContainerActor {
         let work = self.begin_start();
         ctx.wait(work.into_actor(self).map(|started, actor, ctx| {
             let code = match started {
-                Ok(started) => return actor.started_run(started, ctx),
+                Ok(started) => return actor.started_run(started, None, ctx),
                 Err(err) => actor.failed_start(&err),
             };
             actor.exits += 1;

@@ -57,7 +57,7 @@ impl EngineHandle {
                     || !is_virtual(node)?)
             })
         });
-        self.engine.env.publish(info.event("archive-path")).await;
+        self.announce(info.event("archive-path")).await;
         Ok((stat, into_stream(tar)))
     }
 
@@ -87,7 +87,7 @@ impl EngineHandle {
             as_container_root(&place, || unpack(&place, &info, tar, options))
         })
         .await?;
-        self.engine.env.publish(entry.info().event("extract-to-dir")).await;
+        self.announce(entry.info().event("extract-to-dir")).await;
         Ok(())
     }
 

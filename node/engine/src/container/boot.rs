@@ -68,7 +68,7 @@ impl ContainerActor {
         let work = self.begin_start();
         ctx.wait(work.into_actor(self).map(|started, actor, ctx| {
             let err = match started {
-                Ok(started) => return actor.started_run(started, ctx),
+                Ok(started) => return actor.started_run(started, None, ctx),
                 Err(err) => err,
             };
             actor.failed_start(&err);

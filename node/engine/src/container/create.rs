@@ -9,6 +9,7 @@ use crate::config::{ContainerConfig, HostConfig, NamespaceMode, NetworkMode, Res
 use crate::disk::{self, Durability, blocking};
 use crate::env::Env;
 use crate::error::{EngineError, ErrorKind, Result, chain};
+use crate::event::By;
 use crate::images::rootfs::Layers;
 use crate::info::{MountPoint, MountPointKind};
 use crate::network::NetworkRequest;
@@ -114,7 +115,7 @@ async fn undo(env: &Env, id: ContainerId, made_volumes: Vec<String>) {
         env.volumes.send(UnuseVolumes(id)).await?;
         for name in made_volumes {
             // Only the record goes: a plugin's volume may have had data before.
-            match env.volumes.send(RemoveVolume(name)).await? {
+            match env.volumes.send(By(RemoveVolume(name), None)).await? {
                 // Another container has started using the new named volume in the meantime.
                 Ok(()) | Err(EngineError::Conflict { .. }) => {}
                 Err(err) => return Err(err),
@@ -374,8 +375,10 @@ async fn mount_points(
                 }
                 let (name, anonymous) = (point.name.clone(), point.anonymous);
                 let before = crate::clock::now();
-                let info =
-                    env.drivers.ensure(EnsureVolume { name, anonymous, request: volume }).await?;
+                let info = env
+                    .drivers
+                    .ensure(By(EnsureVolume { name, anonymous, request: volume }, None))
+                    .await?;
                 point.source = info.mountpoint.to_string_lossy().into_owned();
                 point.has_device = info.is_elsewhere();
                 point.plugin = Some(info.driver).filter(|driver| driver != "local");

@@ -10,6 +10,7 @@ use crate::container::kept_exec::{EXIT_KILLED, ExecDir, KeptExec};
 use crate::container::stdio::{AttachStreams, ExecOutput, Input, Output};
 use crate::env::Env;
 use crate::error::{EngineError, Result, chain};
+use crate::event::By;
 use crate::info::{ContainerStatus, ExecId, ExecInfo};
 use crate::requests::ExecConfig;
 use actix::{
@@ -29,10 +30,14 @@ fn command_line(config: &ExecConfig) -> String {
 pub(crate) struct CreateExec(pub(crate) ExecConfig);
 message!(CreateExec => Result<ExecId>);
 
-impl Handler<CreateExec> for ContainerActor {
+impl Handler<By<CreateExec>> for ContainerActor {
     type Result = ResponseActFuture<Self, Result<ExecId>>;
 
-    fn handle(&mut self, message: CreateExec, _: &mut Self::Context) -> Self::Result {
+    fn handle(
+        &mut self,
+        By(message, author): By<CreateExec>,
+        _: &mut Self::Context,
+    ) -> Self::Result {
         let (config, shim) = (message.0, self.shim_for_exec());
         let (env, record, dir) =
             (Arc::clone(&self.env), Arc::clone(&self.record), self.dir.clone());
@@ -51,7 +56,7 @@ impl Handler<CreateExec> for ContainerActor {
             let event = actor.event(&format!("exec_create: {}", command_line(&config)));
             let id = actor.execs.insert(config)?;
             actor.publish();
-            actor.emit(event.with("execID", &id), ctx);
+            actor.emit(event.with("execID", &id).by(author), ctx);
             Ok(id)
         }))
     }
@@ -64,10 +69,14 @@ pub(crate) struct StartExec {
 }
 message!(StartExec => Result<AttachStreams>);
 
-impl Handler<StartExec> for ContainerActor {
+impl Handler<By<StartExec>> for ContainerActor {
     type Result = ResponseFuture<Result<AttachStreams>>;
 
-    fn handle(&mut self, message: StartExec, ctx: &mut Self::Context) -> Self::Result {
+    fn handle(
+        &mut self,
+        By(message, author): By<StartExec>,
+        ctx: &mut Self::Context,
+    ) -> Self::Result {
         let StartExec { id, detach } = message;
         let shim = self.shim_for_exec();
         let (config, shim) = match (self.execs.get(&id), shim) {
@@ -87,7 +96,9 @@ impl Handler<StartExec> for ContainerActor {
             },
         };
         self.emit(
-            self.event(&format!("exec_start: {}", command_line(&config))).with("execID", &id),
+            self.event(&format!("exec_start: {}", command_line(&config)))
+                .with("execID", &id)
+                .by(author),
             ctx,
         );
         self.publish();

@@ -9,6 +9,7 @@ use crate::config::{Fencing, RestartPolicy};
 use crate::container::stdio::AttachStreams;
 use crate::disk::{self, Durability, blocking};
 use crate::error::{EngineError, Result, chain};
+use crate::event::By;
 use crate::info::ContainerStatus;
 use crate::limits;
 use crate::requests::{AttachOptions, ContainerUpdate};
@@ -70,10 +71,10 @@ impl Handler<SyncState> for ContainerActor {
 pub(crate) struct Start;
 message!(Start => Result<()>);
 
-impl Handler<Start> for ContainerActor {
+impl Handler<By<Start>> for ContainerActor {
     type Result = Atomic<Result<()>>;
 
-    fn handle(&mut self, _: Start, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, By(_, author): By<Start>, _: &mut Self::Context) -> Self::Result {
         let name = self.record.name.clone();
         let refused = match self.state.status() {
             ContainerStatus::Running | ContainerStatus::Restarting => {
@@ -97,7 +98,7 @@ impl Handler<Start> for ContainerActor {
         AtomicResponse::new(Box::pin(work.into_actor(self).then(|started, actor, ctx| {
             let (answer, saving) = match started {
                 Ok(started) => {
-                    actor.started_run(started, ctx);
+                    actor.started_run(started, author, ctx);
                     (Ok(()), None)
                 }
                 Err(err) => {
@@ -143,10 +144,10 @@ pub(crate) struct Signal {
 }
 message!(Signal => Result<()>);
 
-impl Handler<Signal> for ContainerActor {
+impl Handler<By<Signal>> for ContainerActor {
     type Result = ResponseFuture<Result<()>>;
 
-    fn handle(&mut self, message: Signal, ctx: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, By(message, author): By<Signal>, ctx: &mut Self::Context) -> Self::Result {
         let Signal { number, purpose } = message;
         if number != libc::SIGKILL
             && let Some(reason) = fault(&self.record, &self.state)
@@ -182,7 +183,7 @@ impl Handler<Signal> for ContainerActor {
         // This is saved before the signal, so an engine that finds the container stopped knows that the user wanted it.
         let noted = (is_stopping && self.record.restart_policy() != RestartPolicy::No)
             .then(|| self.save_first(ctx));
-        self.emit(self.event("kill").with("signal", number.to_string()), ctx);
+        self.emit(self.event("kill").with("signal", number.to_string()).by(author), ctx);
         let work = shoal_spawn::spawn_on(&self.env.runtime, async move {
             // A failure is only logged, because a full disk must not keep a container from being stopped.
             if let Some(noted) = noted
@@ -218,10 +219,10 @@ pub(crate) enum Freeze {
 }
 message!(Freeze => Result<()>);
 
-impl Handler<Freeze> for ContainerActor {
+impl Handler<By<Freeze>> for ContainerActor {
     type Result = Atomic<Result<()>>;
 
-    fn handle(&mut self, message: Freeze, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, By(message, author): By<Freeze>, _: &mut Self::Context) -> Self::Result {
         let freeze = message != Freeze::Off;
         let name = &self.record.name;
         let shim = match (&self.state, freeze) {
@@ -251,7 +252,7 @@ impl Handler<Freeze> for ContainerActor {
                     actor.state = State::running(run, freeze);
                 }
                 actor.publish();
-                actor.emit(actor.event(if freeze { "pause" } else { "unpause" }), ctx);
+                actor.emit(actor.event(if freeze { "pause" } else { "unpause" }).by(author), ctx);
                 (message != Freeze::Briefly).then(|| actor.save(Durability::Cached))
             });
             async move {
@@ -270,15 +271,15 @@ impl Handler<Freeze> for ContainerActor {
 pub(crate) struct Rename(pub(crate) String);
 message!(Rename => Result<()>);
 
-impl Handler<Rename> for ContainerActor {
+impl Handler<By<Rename>> for ContainerActor {
     type Result = Atomic<Result<()>>;
 
-    fn handle(&mut self, message: Rename, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, By(message, author): By<Rename>, _: &mut Self::Context) -> Self::Result {
         let old = self.record.name.clone();
         let mut record = (*self.record).clone();
         record.name = message.0;
         change_record(self, record, move |actor, ctx| {
-            actor.emit(actor.event("rename").with("oldName", format!("/{old}")), ctx);
+            actor.emit(actor.event("rename").with("oldName", format!("/{old}")).by(author), ctx);
         })
     }
 }
@@ -308,10 +309,10 @@ fn change_record(
 pub(crate) struct Update(pub(crate) ContainerUpdate);
 message!(Update => Result<Vec<String>>);
 
-impl Handler<Update> for ContainerActor {
+impl Handler<By<Update>> for ContainerActor {
     type Result = Atomic<Result<Vec<String>>>;
 
-    fn handle(&mut self, message: Update, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, By(message, author): By<Update>, _: &mut Self::Context) -> Self::Result {
         let ContainerUpdate { resources, restart_policy } = message.0;
         let mut record = (*self.record).clone();
         let old = Arc::clone(&record.config);
@@ -347,7 +348,7 @@ impl Handler<Update> for ContainerActor {
                 written.map_err(|_| EngineError::WorkLost { what: "update" })??;
             actor.record = Arc::new(record);
             actor.publish();
-            actor.emit(actor.event("update"), ctx);
+            actor.emit(actor.event("update").by(author), ctx);
             Ok(warnings)
         })))
     }
@@ -388,10 +389,10 @@ message!(Attach => Result<AttachStreams>);
 /// Clients that may wait for one start.
 const ATTACHERS_MAX: usize = 64;
 
-impl Handler<Attach> for ContainerActor {
+impl Handler<By<Attach>> for ContainerActor {
     type Result = ResponseFuture<Result<AttachStreams>>;
 
-    fn handle(&mut self, message: Attach, ctx: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, By(message, author): By<Attach>, ctx: &mut Self::Context) -> Self::Result {
         let options = message.0;
         let tty = self.record.config.tty;
         let obstacle = match self.state.status() {
@@ -403,7 +404,7 @@ impl Handler<Attach> for ContainerActor {
             let err = EngineError::conflict(format!("container {} is {obstacle}", self.record.id));
             return Box::pin(std::future::ready(Err(err)));
         }
-        self.emit(self.event("attach"), ctx);
+        self.emit(self.event("attach").by(author), ctx);
         self.attachers.retain(streams::PendingAttach::is_awaited);
         match self.state.run() {
             Some(run) => {
@@ -502,10 +503,10 @@ pub(crate) struct Remove {
 }
 message!(Remove => Result<()>);
 
-impl Handler<Remove> for ContainerActor {
+impl Handler<By<Remove>> for ContainerActor {
     type Result = Atomic<Result<()>>;
 
-    fn handle(&mut self, message: Remove, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, By(message, author): By<Remove>, _: &mut Self::Context) -> Self::Result {
         let (name, status) = (&self.record.name, self.state.status());
         let is_active = |advice| {
             format!(
@@ -524,7 +525,7 @@ impl Handler<Remove> for ContainerActor {
         }
         // A container with `--rm` that has run was about to remove itself, with its anonymous volumes.
         let due = self.record.config.host.auto_remove && self.stored.started_at.is_some();
-        let work = self.begin_removal(message.volumes || due);
+        let work = self.begin_removal(message.volumes || due, author);
         AtomicResponse::new(Box::pin(work.into_actor(self).map(|removed, actor, ctx| {
             let answer = match &removed {
                 Ok(()) => Ok(()),

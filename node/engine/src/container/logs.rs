@@ -8,9 +8,10 @@ use crate::logging::queue::Queue;
 use crate::logging::subject::Subject;
 use crate::options::EngineOptions;
 use crate::requests::LogOptions;
+use shoal_model::ContainerId;
 use shoal_runtime::LogConfig;
 use shoal_runtime::logs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// The newest file of the container's log, if it has one.
 pub(crate) fn path(
@@ -77,6 +78,25 @@ pub(crate) fn read(
             "configured logging driver does not support reading",
         ));
     };
+    open(info.id, path, options, ended)
+}
+
+impl Log {
+    /// Opens the files of a [`crate::RemovedLog`], wherever they are now.
+    ///
+    /// # Errors
+    /// No stream was chosen.
+    pub fn of_removed(id: ContainerId, path: &Path, options: &LogOptions) -> Result<Self> {
+        open(id, path, options, tokio::sync::watch::channel(true).1)
+    }
+}
+
+fn open(
+    container: ContainerId,
+    path: &Path,
+    options: &LogOptions,
+    ended: tokio::sync::watch::Receiver<bool>,
+) -> Result<Log> {
     if !options.stdout && !options.stderr {
         return Err(EngineError::invalid("logs", "you must choose at least one stream"));
     }
@@ -89,5 +109,5 @@ pub(crate) fn read(
         follow: options.follow,
     };
     let reader = logs::read_logs(path, wanted, ended).map_err(|err| unreadable_log(&err))?;
-    Ok(Log { container: info.id, reader, end: None })
+    Ok(Log { container, reader, end: None })
 }

@@ -200,7 +200,7 @@ async fn clear_half_made(env: &Env, name: &str, path: &Path) -> Result<()> {
 
 async fn remove_volumes(env: &Env, container: &str, names: Vec<String>) -> Result<()> {
     for name in names {
-        match env.volumes.send(crate::volume::RemoveVolume(name)).await? {
+        match env.volumes.send(crate::event::By(crate::volume::RemoveVolume(name), None)).await? {
             Ok(()) | Err(EngineError::Conflict { .. } | EngineError::NoSuch { .. }) => {}
             Err(err) => tracing::warn!(
                 container_id = container,

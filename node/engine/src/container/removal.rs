@@ -4,6 +4,8 @@ use super::record::{ContainerDir, ContainerRecord};
 use crate::disk::{self, blocking};
 use crate::env::Env;
 use crate::error::{EngineError, Result, chain};
+use crate::event::Author;
+use crate::requests::RemovedLog;
 use crate::volume::UnuseVolumes;
 use shoal_image::ImageLease;
 use std::sync::Arc;
@@ -18,8 +20,9 @@ pub(super) async fn remove(
     dir: ContainerDir,
     lease: Option<ImageLease>,
     volumes: bool,
+    author: Author,
 ) -> Result<()> {
-    let destroyed = record.event("destroy");
+    let destroyed = record.event("destroy").by(author);
     // The name records, for an engine that finds it later, whether to remove the anonymous volumes too.
     let prefix = if volumes { REMOVING_WITH_VOLUMES } else { ".removing-" };
     let hidden = env.containers_dir.join(format!("{prefix}{}", record.id));
@@ -35,7 +38,7 @@ pub(super) async fn remove(
     env.volumes.send(UnuseVolumes(record.id)).await?;
     if volumes {
         for name in record.anonymous_volumes() {
-            match env.drivers.remove(&name, false).await {
+            match env.drivers.remove(&name, false, None).await {
                 // Another container may have it by --volumes-from.
                 Ok(()) | Err(EngineError::Conflict { .. } | EngineError::NoSuch { .. }) => {}
                 Err(err) => {
@@ -46,11 +49,18 @@ pub(super) async fn remove(
     }
     env.forget_container(record.id).await?;
     env.publish(destroyed).await;
-    shoal_spawn::spawn_on(&env.runtime, async move {
-        if let Err(err) = blocking("container removal", move || disk::remove_dir_all(&hidden)).await
-        {
+    let (runtime, id) = (env.runtime.clone(), record.id);
+    let delete = move || {
+        if let Some((keeper, name)) = env.log_keeper.get().zip(dir.log(&id).file_name()) {
+            let (config, path) = (&record.config, &hidden.join(name));
+            keeper(RemovedLog { id, created: record.created, config, path });
+        }
+        disk::remove_dir_all(&hidden)
+    };
+    shoal_spawn::spawn_on(&runtime, async move {
+        if let Err(err) = blocking("container removal", delete).await {
             // The next start of the engine tries again.
-            tracing::warn!(container_id = %record.id, err = chain(&err), "failed to delete a removed container's files");
+            tracing::warn!(container_id = %id, err = chain(&err), "failed to delete a removed container's files");
         }
     });
     Ok(())

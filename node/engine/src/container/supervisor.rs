@@ -8,6 +8,7 @@ use crate::container::directory::{FindPeer, Forget, Peer, Snapshot};
 use crate::container::names;
 use crate::env::Env;
 use crate::error::{EngineError, Result};
+use crate::event::By;
 use crate::info::{ContainerInfo, ExecId};
 use crate::requests::Created;
 use actix::{
@@ -186,10 +187,10 @@ pub(crate) struct Create {
 }
 message!(Create => Result<Created>);
 
-impl Handler<Create> for Supervisor {
+impl Handler<By<Create>> for Supervisor {
     type Result = ResponseActFuture<Self, Result<Created>>;
 
-    fn handle(&mut self, message: Create, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, By(message, author): By<Create>, _: &mut Self::Context) -> Self::Result {
         let id = crate::clock::container_id();
         let name = match self.reserve(message.name.as_deref(), id) {
             Ok(name) => name,
@@ -204,7 +205,7 @@ impl Handler<Create> for Supervisor {
             match made {
                 Ok(Made { parts, warnings }) => {
                     // The event follows the registration, because a listener may ask for the container at once.
-                    let event = actor.register(parts).info().event("create");
+                    let event = actor.register(parts).info().event("create").by(author);
                     ctx.spawn(
                         crate::event::bus::publish(&actor.env.events, event).into_actor(actor),
                     );

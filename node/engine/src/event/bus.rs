@@ -7,6 +7,7 @@ use crate::requests::EventFilter;
 use actix::{Actor, Addr, Context, Handler};
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
+use shoal_model::Timestamp;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use tokio::sync::broadcast;
@@ -19,11 +20,11 @@ const REPLAY_BYTES_MAX: usize = 16 << 20;
 const LISTENER_EVENTS_MAX: usize = 1024;
 
 /// Remembers and forwards events.
-#[derive(Debug)]
 pub(crate) struct EventBus {
     past: VecDeque<Arc<Event>>,
     past_bytes: usize,
     sender: broadcast::Sender<Arc<Event>>,
+    tap: Option<Tap>,
     _guard: AbortOnPanic,
 }
 
@@ -33,6 +34,7 @@ impl EventBus {
             past: VecDeque::with_capacity(REPLAY_EVENTS_MAX),
             past_bytes: 0,
             sender: broadcast::Sender::new(LISTENER_EVENTS_MAX),
+            tap: None,
             _guard: AbortOnPanic::default(),
         }
     }
@@ -55,6 +57,9 @@ impl Handler<Publish> for EventBus {
 
     fn handle(&mut self, message: Publish, _: &mut Self::Context) {
         let event = Arc::new(message.0);
+        if let Some(Tap(tap)) = &self.tap {
+            tap(&event);
+        }
         self.past_bytes += event.text_bytes();
         while (self.past.len() == REPLAY_EVENTS_MAX || self.past_bytes > REPLAY_BYTES_MAX)
             && let Some(oldest) = self.past.pop_front()
@@ -64,6 +69,19 @@ impl Handler<Publish> for EventBus {
         self.past.push_back(Arc::clone(&event));
         // With no listeners, the event can be dropped.
         drop(self.sender.send(event));
+    }
+}
+
+/// Is shown every event before any listener, beginning with the past ones. It must not block.
+pub(crate) struct Tap(pub(crate) Box<dyn Fn(&Event) + Send>);
+message!(Tap => ());
+
+impl Handler<Tap> for EventBus {
+    type Result = ();
+
+    fn handle(&mut self, tap: Tap, _: &mut Self::Context) {
+        self.past.iter().for_each(|event| tap.0(event));
+        self.tap = Some(tap);
     }
 }
 
@@ -107,17 +125,18 @@ pub(crate) fn publish(bus: &Addr<EventBus>, event: Event) -> impl Future<Output 
     }
 }
 
-/// A stream of events.
+/// The time before which the bus remembers nothing, and a stream of events.
 pub(crate) async fn listen(
     bus: &Addr<EventBus>,
     filter: EventFilter,
-) -> Result<BoxStream<'static, Result<Event>>> {
+) -> Result<(Timestamp, BoxStream<'static, Result<Event>>)> {
     if let Some(key) = filter.filters.keys().find(|key| !EVENT_FILTER_KEYS.contains(&key.as_str()))
     {
         return Err(EngineError::invalid("filter", format!("'{key}'")));
     }
     let replay = filter.since.is_some() || filter.until.is_some();
     let (past, receiver) = bus.send(Listen { replay }).await?;
+    let oldest = past.iter().map(|event| event.time).min().unwrap_or_else(crate::clock::now);
     let EventFilter { since, until, filters } = filter;
     let left = until.map(|until| until.since(crate::clock::now()));
     let live = stream::unfold(Some(receiver), |receiver| async move {
@@ -148,5 +167,5 @@ pub(crate) async fn listen(
         };
         std::future::ready(event)
     });
-    Ok(all.boxed())
+    Ok((oldest, all.boxed()))
 }

@@ -3,12 +3,18 @@
 pub(crate) mod bus;
 
 use crate::config::ContainerConfig;
+use serde::{Deserialize, Serialize};
 use shoal_model::reference::split_tag;
 use shoal_model::{ContainerId, Timestamp};
 use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The user who has asked for something, as `USER@NODE`. `None` if Shoal or a program has caused it.
+pub type Author = Option<Arc<str>>;
 
 /// Kind of object that an event is about.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum EventType {
     Container,
     Image,
@@ -20,6 +26,10 @@ pub enum EventType {
     Node,
     Secret,
     Config,
+    /// Docker has no events of this kind and the next ones, so they are only in the history.
+    Task,
+    Stack,
+    Condition,
 }
 
 impl EventType {
@@ -36,12 +46,33 @@ impl EventType {
             Self::Node => "node",
             Self::Secret => "secret",
             Self::Config => "config",
+            Self::Task => "task",
+            Self::Stack => "stack",
+            Self::Condition => "condition",
         }
     }
 }
 
-/// One event.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// Whether an event is about an object of one engine, or of the cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Scope {
+    Local,
+    Swarm,
+}
+
+impl Scope {
+    /// The word in Docker's API.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Local => "local",
+            Self::Swarm => "swarm",
+        }
+    }
+}
+
+/// One event. The history keeps it as JSON, so a field that is added needs a default.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
     /// Kind of object.
     pub kind: EventType,
@@ -52,8 +83,8 @@ pub struct Event {
     /// Name, image, labels, exit code…
     pub attributes: BTreeMap<String, String>,
     pub time: Timestamp,
-    /// `local`, or `swarm` for an object of the cluster.
-    pub scope: &'static str,
+    pub scope: Scope,
+    pub author: Author,
 }
 
 impl Event {
@@ -70,7 +101,8 @@ impl Event {
             actor_id: actor_id.into(),
             attributes: BTreeMap::new(),
             time,
-            scope: "local",
+            scope: Scope::Local,
+            author: None,
         }
     }
 
@@ -100,6 +132,12 @@ impl Event {
         self
     }
 
+    /// Names the author.
+    #[must_use]
+    pub fn by(self, author: Author) -> Self {
+        Self { author, ..self }
+    }
+
     /// Whether Docker's filters let this event through: any value within a key, all keys.
     pub fn matches(&self, filters: &BTreeMap<String, Vec<String>>) -> bool {
         filters.iter().all(|(key, values)| values.is_empty() || self.matches_one(key, values))
@@ -126,10 +164,17 @@ impl Event {
                 Some((name, wanted)) => self.attributes.get(name).is_some_and(|v| v == wanted),
                 None => self.attributes.contains_key(value),
             }),
-            "scope" => values.iter().any(|value| value == self.scope),
+            "scope" => values.iter().any(|value| value == self.scope.as_str()),
             _ => false,
         }
     }
+}
+
+/// A request to an actor, with the author of the event that it causes.
+pub(crate) struct By<M>(pub(crate) M, pub(crate) Author);
+
+impl<M: actix::Message> actix::Message for By<M> {
+    type Result = M::Result;
 }
 
 /// Filter keys that [`Event::matches`] understands.

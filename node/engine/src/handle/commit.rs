@@ -63,7 +63,7 @@ impl EngineHandle {
         let env = &self.engine.env;
         let lower = env.root_layers(env.lower(&env.image(&info.image_id)?).await?);
         let changes = compare(lower, info.upper_dir.clone(), Vec::new()).await?;
-        self.engine.env.publish(info.event("export")).await;
+        self.announce(info.event("export")).await;
         Ok(into_stream(tar_stream(move |sink| changes.pack_whole(sink))))
     }
 
@@ -80,7 +80,7 @@ impl EngineHandle {
         let is_running = || entry.info().state.status == ContainerStatus::Running;
         let frozen = commit.pause
             && is_running()
-            && match entry.ask(Freeze::Briefly).await {
+            && match entry.ask(self.by(Freeze::Briefly)).await {
                 // A failure to pause is ignored if the container has just exited by itself.
                 Err(err)
                     if Path::new(&format!("/proc/{}/root", info.state.pid)).exists()
@@ -119,12 +119,10 @@ impl EngineHandle {
             .event("commit")
             .with("comment", commit.comment)
             .with("imageID", image.id.to_string());
-        self.engine
-            .env
-            .publish(
-                event.with("imageRef", commit.name.map(|name| name.familiar()).unwrap_or_default()),
-            )
-            .await;
+        self.announce(
+            event.with("imageRef", commit.name.map(|name| name.familiar()).unwrap_or_default()),
+        )
+        .await;
         Ok(image)
     }
 

@@ -27,7 +27,7 @@ use crate::container::supervisor::{
 };
 use crate::engine::Engine;
 use crate::error::{EngineError, Result, chain};
-use crate::event::EventType;
+use crate::event::{Author, By, EventType};
 use crate::info::{ContainerInfo, ContainerStatus, ExecInfo};
 use crate::options::EngineOptions;
 use crate::requests::{
@@ -49,6 +49,7 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(20);
 #[derive(Clone)]
 pub struct EngineHandle {
     pub(crate) engine: Opaque<Engine>,
+    pub(crate) author: Author,
 }
 
 impl std::fmt::Debug for EngineHandle {
@@ -67,8 +68,18 @@ impl EngineHandle {
     pub fn start(options: EngineOptions) -> BoxFuture<'static, Result<Self>> {
         Box::pin(async move {
             let engine = Engine::start(options).await?;
-            Ok(Self { engine: Opaque::new(engine) })
+            Ok(Self { engine: Opaque::new(engine), author: None })
         })
+    }
+
+    /// A handle whose requests name `author` in their events. What follows from them, such as an exit, has no author.
+    #[must_use]
+    pub fn on_behalf_of(&self, author: &str) -> Self {
+        Self { engine: self.engine.clone(), author: Some(author.into()) }
+    }
+
+    pub(crate) fn by<M>(&self, message: M) -> By<M> {
+        By(message, self.author.clone())
     }
 
     pub(crate) async fn entry(&self, name: &str) -> Result<Entry> {
@@ -99,7 +110,7 @@ impl EngineHandle {
         {
             hasten_removal(&holder).await;
         }
-        self.engine.supervisor.send(Create { name, config }).await?
+        self.engine.supervisor.send(self.by(Create { name, config })).await?
     }
 
     /// Starts a container.
@@ -107,7 +118,7 @@ impl EngineHandle {
     /// # Errors
     /// [`EngineError::Start`] carries the exit code that `docker run` ends with; nothing of the attempt is left.
     pub async fn start_container(&self, name: &str) -> Result<()> {
-        self.controllable(name, "start").await?.ask(Start).await
+        self.controllable(name, "start").await?.ask(self.by(Start)).await
     }
 
     /// Asks a container to stop and kills it after the grace. `None`: the container's own grace and signal.
@@ -149,11 +160,11 @@ impl EngineHandle {
             (None, None) => Some(self.engine.env.options.stop_timeout),
             (None, Some(seconds)) => u64::try_from(seconds).ok().map(Duration::from_secs),
         };
-        signal_or_gone(entry, Signal { number, purpose }).await?;
+        signal_or_gone(entry, self.by(Signal { number, purpose })).await?;
         if tokio::time::timeout(grace.unwrap_or(Duration::MAX), end_of_run(entry)).await.is_err() {
-            kill_and_wait(entry).await?;
+            kill_and_wait(entry, self.author.clone()).await?;
         }
-        self.engine.env.publish(info.event("stop")).await;
+        self.announce(info.event("stop")).await;
         Ok(())
     }
 
@@ -164,7 +175,13 @@ impl EngineHandle {
             Some(id) => entry.info().event("exec_detach").with("execID", id),
             None => entry.info().event("detach"),
         };
-        self.engine.env.publish(event).await;
+        self.announce(event).await;
+    }
+
+    /// Reports that a client has been connected to a port inside a container.
+    pub async fn note_port_forward(&self, name: &str, port: u16) {
+        let Ok(entry) = self.entry(name).await else { return };
+        self.announce(entry.info().event("port-forward").with("port", port.to_string())).await;
     }
 
     /// Sends a signal (`KILL`, `SIGTERM`, `9`).
@@ -175,7 +192,7 @@ impl EngineHandle {
         let number = if signal.is_empty() { libc::SIGKILL } else { signal::parse(signal)? };
         let message = Signal { number, purpose: Purpose::Kill };
         let entry = self.entry(name).await?;
-        entry.ask(message).await?;
+        entry.ask(self.by(message)).await?;
         // As in Docker, the container has ended when the answer comes.
         if number == libc::SIGKILL
             && tokio::time::timeout(KILL_TIMEOUT, end_of_run(&entry)).await.is_err()
@@ -199,12 +216,12 @@ impl EngineHandle {
         if entry.info().state.status.is_active() {
             self.stop_entry(&entry, grace, signal, Purpose::Restart).await?;
         }
-        match entry.ask(Start).await {
+        match entry.ask(self.by(Start)).await {
             // Another client may have started it meanwhile.
             Ok(()) | Err(EngineError::NotModified { .. }) => {}
             Err(err) => return Err(err),
         }
-        self.engine.env.publish(entry.info().event("restart")).await;
+        self.announce(entry.info().event("restart")).await;
         Ok(())
     }
 
@@ -213,7 +230,7 @@ impl EngineHandle {
     /// # Errors
     /// When it does not run or is frozen.
     pub async fn pause(&self, name: &str) -> Result<()> {
-        self.controllable(name, "pause").await?.ask(Freeze::On).await
+        self.controllable(name, "pause").await?.ask(self.by(Freeze::On)).await
     }
 
     /// Thaws a paused container.
@@ -221,7 +238,7 @@ impl EngineHandle {
     /// # Errors
     /// When the container is not paused.
     pub async fn unpause(&self, name: &str) -> Result<()> {
-        self.controllable(name, "unpause").await?.ask(Freeze::Off).await
+        self.controllable(name, "unpause").await?.ask(self.by(Freeze::Off)).await
     }
 
     /// Renames a container.
@@ -233,7 +250,7 @@ impl EngineHandle {
         let old = entry.info().name.clone();
         let reserve = ReserveName { id: entry.id, name: new_name.to_owned() };
         let reserved = self.engine.supervisor.send(reserve).await??;
-        let renamed = entry.address.send(Rename(reserved.clone())).await?;
+        let renamed = entry.address.send(self.by(Rename(reserved.clone()))).await?;
         let free = if renamed.is_ok() { old } else { reserved };
         self.engine.supervisor.send(FreeName(free)).await?;
         if renamed.is_ok() && !entry.info().config.network_requests().is_empty() {
@@ -289,10 +306,10 @@ impl EngineHandle {
     pub async fn remove(&self, name: &str, options: RemoveOptions) -> Result<()> {
         let entry = self.entry(name).await?;
         if options.force && entry.info().state.status.is_active() {
-            kill_and_wait(&entry).await?;
+            kill_and_wait(&entry, self.author.clone()).await?;
         }
         let volumes = options.volumes;
-        match entry.address.send(Remove { volumes }).await {
+        match entry.address.send(self.by(Remove { volumes })).await {
             Ok(removed) => removed,
             // With `--rm`, the container was already removed when it exited.
             Err(_) if entry.snapshots.borrow().gone => Ok(()),
@@ -380,7 +397,7 @@ impl EngineHandle {
         let tty = entry.info().config.tty;
         let mut live = if options.stream {
             let reported = entry.next_exit();
-            let mut live = entry.ask(Attach(options)).await?;
+            let mut live = entry.ask(self.by(Attach(options))).await?;
             live.output.reported = Some(reported);
             live
         } else {
@@ -404,7 +421,7 @@ impl EngineHandle {
                 .map_err(|err| EngineError::conflict(format!("cannot resize: {}", chain(&err))))?;
         }
         let event = info.event("resize").with("height", size.height.to_string());
-        self.engine.env.publish(event.with("width", size.width.to_string())).await;
+        self.announce(event.with("width", size.width.to_string())).await;
         Ok(())
     }
 
@@ -414,7 +431,7 @@ impl EngineHandle {
     /// When the container does not run.
     pub async fn exec_create(&self, name: &str, config: ExecConfig) -> Result<String> {
         let entry = self.controllable(name, "exec in").await?;
-        let id = entry.ask(CreateExec(config)).await?;
+        let id = entry.ask(self.by(CreateExec(config))).await?;
         let note = NoteExec { exec: id.clone(), container: entry.id };
         self.engine.supervisor.send(note).await?;
         Ok(id)
@@ -430,7 +447,7 @@ impl EngineHandle {
     /// [`EngineError::Start`] when the program can't be run.
     pub async fn exec_start(&self, exec_id: &str, detach: bool) -> Result<AttachStreams> {
         let id = exec_id.to_owned();
-        self.exec_entry(exec_id).await?.ask(StartExec { id, detach }).await
+        self.exec_entry(exec_id).await?.ask(self.by(StartExec { id, detach })).await
     }
 
     /// The state of an exec.
@@ -457,7 +474,7 @@ impl EngineHandle {
     /// A limit that is out of bounds, or that the kernel refuses.
     pub async fn update(&self, name: &str, update: ContainerUpdate) -> Result<Vec<String>> {
         let entry = self.controllable(name, "update").await?;
-        let warnings = entry.address.send(Update(update)).await??;
+        let warnings = entry.address.send(self.by(Update(update))).await??;
         entry.address.send(lifecycle::SyncState).await??;
         Ok(warnings)
     }
@@ -525,15 +542,16 @@ impl EngineHandle {
 }
 
 /// Sends a stop signal; a container that has just ended is fine.
-async fn signal_or_gone(entry: &Entry, signal: Signal) -> Result<()> {
+async fn signal_or_gone(entry: &Entry, signal: By<Signal>) -> Result<()> {
     match entry.ask(signal).await {
         Err(EngineError::Conflict { .. } | EngineError::NoSuch { .. }) => Ok(()),
         answer => answer,
     }
 }
 
-async fn kill_and_wait(entry: &Entry) -> Result<()> {
-    signal_or_gone(entry, Signal { number: libc::SIGKILL, purpose: Purpose::Stop }).await?;
+async fn kill_and_wait(entry: &Entry, author: Author) -> Result<()> {
+    signal_or_gone(entry, By(Signal { number: libc::SIGKILL, purpose: Purpose::Stop }, author))
+        .await?;
     tokio::time::timeout(KILL_TIMEOUT, end_of_run(entry)).await.map_err(|_| did_not_end(entry))
 }
 

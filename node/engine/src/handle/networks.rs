@@ -55,11 +55,11 @@ impl EngineHandle {
     /// # Errors
     /// A name, a subnet or a link that is taken; a bad option.
     pub async fn network_create(&self, request: NetworkCreate) -> Result<(String, String)> {
-        let env = Arc::clone(&self.engine.env);
+        let (env, author) = (Arc::clone(&self.engine.env), self.author.clone());
         // A client that goes away does not stop it half-way.
         let work = shoal_spawn::spawn_on(&self.engine.env.runtime, async move {
             let (network, warning) = env.networks.create(request).await?;
-            env.publish(event("create", &network)).await;
+            env.publish(event("create", &network).by(author)).await;
             Ok((network.id.clone(), warning))
         });
         work.await.map_err(|_| EngineError::WorkLost { what: "network creation" })?
@@ -71,9 +71,10 @@ impl EngineHandle {
     /// The network is predefined, or a container runs in it.
     pub async fn network_remove(&self, name: &str) -> Result<()> {
         let (env, name) = (Arc::clone(&self.engine.env), name.to_owned());
+        let author = self.author.clone();
         let work = shoal_spawn::spawn_on(&self.engine.env.runtime, async move {
             let network = env.networks.remove(&name).await?;
-            env.publish(event("destroy", &network)).await;
+            env.publish(event("destroy", &network).by(author)).await;
             Ok(())
         });
         work.await.map_err(|_| EngineError::WorkLost { what: "network removal" })?
@@ -81,13 +82,10 @@ impl EngineHandle {
 
     /// Tells the listeners that unused networks were removed.
     pub async fn networks_pruned(&self) {
-        self.engine
-            .env
-            .publish(
-                Event::new(EventType::Network, "prune", "", crate::clock::now())
-                    .with("reclaimed", "0"),
-            )
-            .await;
+        self.announce(
+            Event::new(EventType::Network, "prune", "", crate::clock::now()).with("reclaimed", "0"),
+        )
+        .await;
     }
 
     /// The local networks, by name.

@@ -10,7 +10,7 @@ use crate::handle::list::{NamePatterns, labels_match};
 use crate::host;
 use crate::images::{self, Pull, PullRequest, image_error, image_event};
 use crate::info::{EngineInfo, VolumeInfo};
-use crate::requests::{EventFilter, Pruned, VolumeCreate};
+use crate::requests::{EventFilter, LogKeeper, Pruned, VolumeCreate};
 use crate::volume::mounts::VolumeRequest;
 use crate::volume::{EnsureVolume, GetVolume, ListVolumes};
 use futures_util::stream::BoxStream;
@@ -66,7 +66,7 @@ impl EngineHandle {
         progress: mpsc::Sender<Progress>,
     ) -> Result<Image> {
         let request = PullRequest { reference: reference(name)?, platform, auth };
-        let answer = self.engine.images.send(Pull(request, progress)).await??;
+        let answer = self.engine.images.send(self.by(Pull(request, progress))).await??;
         answer.map_err(|(kind, message)| EngineError::Image { kind, message })
     }
 
@@ -96,7 +96,7 @@ impl EngineHandle {
             target.familiar(),
             crate::clock::now(),
         );
-        self.engine.env.publish(event.with("name", target.familiar_name())).await;
+        self.announce(event.with("name", target.familiar_name())).await;
         Ok(pushed)
     }
 
@@ -249,12 +249,12 @@ impl EngineHandle {
     /// Publishes the event of a prune.
     pub async fn emit_prune_event(&self, kind: crate::event::EventType, reclaimed_bytes: u64) {
         let event = Event::new(kind, "prune", "", crate::clock::now());
-        self.engine.env.publish(event.with("reclaimed", reclaimed_bytes.to_string())).await;
+        self.announce(event.with("reclaimed", reclaimed_bytes.to_string())).await;
     }
 
     /// Publishes an event about an image.
     pub async fn emit_image_event(&self, image: &Image, action: &str, name: Option<&Reference>) {
-        self.engine.env.publish(image_event(image, action, name)).await;
+        self.announce(image_event(image, action, name)).await;
     }
 
     /// Every image.
@@ -284,7 +284,11 @@ impl EngineHandle {
     pub async fn volume_create(&self, request: VolumeCreate) -> Result<VolumeInfo> {
         let VolumeCreate { name, driver, options, labels } = request;
         let request = VolumeRequest { driver, options, labels };
-        self.engine.env.drivers.ensure(EnsureVolume { name, anonymous: false, request }).await
+        self.engine
+            .env
+            .drivers
+            .ensure(self.by(EnsureVolume { name, anonymous: false, request }))
+            .await
     }
 
     /// A volume by name.
@@ -331,7 +335,7 @@ impl EngineHandle {
     /// # Errors
     /// When a container uses it.
     pub async fn volume_remove(&self, name: &str, force: bool) -> Result<()> {
-        match self.engine.env.drivers.remove(name, force).await {
+        match self.engine.env.drivers.remove(name, force, self.author.clone()).await {
             Err(EngineError::NoSuch { .. }) if force => Ok(()),
             other => other.map_err(no_such_volume),
         }
@@ -371,7 +375,7 @@ impl EngineHandle {
             }
         }
         let event = Event::new(crate::event::EventType::Volume, "prune", "", crate::clock::now());
-        self.engine.env.publish(event.with("reclaimed", pruned.reclaimed_bytes.to_string())).await;
+        self.announce(event.with("reclaimed", pruned.reclaimed_bytes.to_string())).await;
         Ok(pruned)
     }
 }
@@ -409,7 +413,29 @@ impl EngineHandle {
     /// # Errors
     /// A bad filter.
     pub async fn events(&self, filter: EventFilter) -> Result<BoxStream<'static, Result<Event>>> {
+        Ok(self.events_from_memory(filter).await?.1)
+    }
+
+    /// Like [`Self::events`], and with `since` also tells the time before which no event is buffered.
+    ///
+    /// # Errors
+    /// A bad filter.
+    pub async fn events_from_memory(
+        &self,
+        filter: EventFilter,
+    ) -> Result<(shoal_model::Timestamp, BoxStream<'static, Result<Event>>)> {
         bus::listen(&self.engine.env.events, filter).await
+    }
+
+    /// Shows `tap` the buffered events, and then each new one. Containers wait for it, so it must never block.
+    pub async fn tap_events(&self, tap: Box<dyn Fn(&Event) + Send>) {
+        // An engine that has stopped has no events.
+        drop(self.engine.env.events.send(bus::Tap(tap)).await);
+    }
+
+    /// Offers `keeper` the log of each removed container, just before its files are deleted. It may block.
+    pub fn offer_removed_logs(&self, keeper: LogKeeper) {
+        self.engine.env.log_keeper.get_or_init(|| keeper);
     }
 
     /// Counts and facts of the machine.
@@ -455,9 +481,9 @@ impl EngineHandle {
         log.with_defaults(&self.engine.env.options).check()
     }
 
-    /// Publishes an event of the daemon.
+    /// Publishes an event in the name of this handle's author.
     pub async fn announce(&self, event: Event) {
-        self.engine.env.publish(event).await;
+        self.engine.env.publish(event.by(self.author.clone())).await;
     }
 
     /// Ends the actors. The containers live on.

@@ -21,7 +21,7 @@ impl EngineHandle {
         let shim = entry.ask(GetShim("cannot list processes")).await?;
         let list = move || Ok(cgroups(&shim)?.first().map(|dir| processes::list(dir, threads)));
         let processes = blocking("process list", list).await?;
-        self.engine.env.publish(entry.info().event("top")).await;
+        self.announce(entry.info().event("top")).await;
         Ok(processes.unwrap_or_default())
     }
 

@@ -7,7 +7,7 @@ pub(crate) mod rootfs;
 use crate::actors::{AbortOnPanic, MAILBOX_CAPACITY, message};
 use crate::error::{EngineError, ErrorKind, Result, chain};
 use crate::event::bus::{self, EventBus};
-use crate::event::{Event, EventType};
+use crate::event::{Author, By, Event, EventType};
 use actix::{
     Actor, ActorContext as _, ActorFutureExt as _, Addr, AsyncContext as _, Context, Handler,
     ResponseFuture, WrapFuture as _,
@@ -61,17 +61,26 @@ impl Actor for ImageActor {
 pub(crate) struct Pull(pub(crate) PullRequest, pub(crate) ProgressSinkSlot);
 message!(Pull => Result<PullAnswer, actix::MailboxError>);
 
-impl Handler<Pull> for ImageActor {
+impl Handler<By<Pull>> for ImageActor {
     type Result = ResponseFuture<Result<PullAnswer, actix::MailboxError>>;
 
-    fn handle(&mut self, Pull(request, progress): Pull, ctx: &mut Self::Context) -> Self::Result {
+    fn handle(
+        &mut self,
+        By(Pull(request, progress), author): By<Pull>,
+        ctx: &mut Self::Context,
+    ) -> Self::Result {
         // Queued at once: a pull stops only after this actor has answered its `PullEnded`.
-        Box::pin(self.find_pull(request, ctx).send(JoinPull(progress)))
+        Box::pin(self.find_pull(request, author, ctx).send(JoinPull(progress)))
     }
 }
 
 impl ImageActor {
-    fn find_pull(&mut self, request: PullRequest, ctx: &mut Context<Self>) -> Addr<PullActor> {
+    fn find_pull(
+        &mut self,
+        request: PullRequest,
+        author: Author,
+        ctx: &mut Context<Self>,
+    ) -> Addr<PullActor> {
         let platform = &request.platform;
         let key =
             format!("{} {}/{}", request.reference.familiar(), platform.os, platform.architecture);
@@ -85,6 +94,7 @@ impl ImageActor {
             runtime: self.runtime.clone(),
             events: self.events.clone(),
             request,
+            author,
             listeners: broadcast::Sender::new(PROGRESS_EVENTS_MAX),
             waiting: Vec::new(),
             answer: None,
@@ -118,6 +128,8 @@ pub(crate) struct PullActor {
     runtime: tokio::runtime::Handle,
     events: Addr<EventBus>,
     request: PullRequest,
+    /// Who has asked first.
+    author: Author,
     listeners: broadcast::Sender<Progress>,
     waiting: Vec<oneshot::Sender<PullAnswer>>,
     /// The result of the pull, for clients that join just after it has ended.
@@ -134,7 +146,7 @@ impl Actor for PullActor {
         ctx.set_mailbox_capacity(MAILBOX_CAPACITY);
         let (store, request, listeners) =
             (self.store.clone(), self.request.clone(), self.listeners.clone());
-        let events = self.events.clone();
+        let (events, author) = (self.events.clone(), self.author.clone());
         let work = shoal_spawn::spawn_on(&self.runtime, async move {
             let sink = ProgressSink::new(move |event| {
                 // With no listeners, the event can be dropped.
@@ -147,7 +159,7 @@ impl Actor for PullActor {
                     let name = reference.familiar();
                     let event = Event::new(EventType::Image, "pull", &name, crate::clock::now())
                         .with("name", &name);
-                    bus::publish(&events, event).await;
+                    bus::publish(&events, event.by(author)).await;
                     Ok(image)
                 }
                 Err(err) => {

@@ -5,7 +5,7 @@ use crate::actors::{AbortOnPanic, MAILBOX_CAPACITY, message};
 use crate::disk::blocking;
 use crate::error::{EngineError, Result};
 use crate::event::bus::{self, EventBus};
-use crate::event::{Event, EventType};
+use crate::event::{By, Event, EventType};
 use crate::info::VolumeInfo;
 use crate::volume::mounts::{VolumeRequest, check_volume_name};
 use actix::{Actor, ActorFutureExt as _, Addr, AtomicResponse, Context, Handler, WrapFuture as _};
@@ -65,10 +65,14 @@ pub(crate) struct EnsureVolume {
 }
 message!(EnsureVolume => Result<VolumeInfo>);
 
-impl Handler<EnsureVolume> for VolumeActor {
+impl Handler<By<EnsureVolume>> for VolumeActor {
     type Result = AtomicResponse<Self, Result<VolumeInfo>>;
 
-    fn handle(&mut self, message: EnsureVolume, _: &mut Self::Context) -> Self::Result {
+    fn handle(
+        &mut self,
+        By(message, author): By<EnsureVolume>,
+        _: &mut Self::Context,
+    ) -> Self::Result {
         let EnsureVolume { name, anonymous, mut request } = message;
         let known = match self.volumes.get(&name) {
             Some(record) => Some(Ok(self.info(record))),
@@ -94,7 +98,7 @@ impl Handler<EnsureVolume> for VolumeActor {
             let made = record.clone();
             blocking("volume creation", move || dir.create(&made)).await?;
             let event = Event::new(EventType::Volume, "create", &record.name, record.created);
-            bus::publish(&events, event.with("driver", record.driver())).await;
+            bus::publish(&events, event.with("driver", record.driver()).by(author)).await;
             Ok(record)
         };
         AtomicResponse::new(Box::pin(work.into_actor(self).map(|made: Result<_>, actor, _| {
@@ -178,10 +182,14 @@ impl Handler<UnuseVolumes> for VolumeActor {
 pub(crate) struct RemoveVolume(pub(crate) String);
 message!(RemoveVolume => Result<()>);
 
-impl Handler<RemoveVolume> for VolumeActor {
+impl Handler<By<RemoveVolume>> for VolumeActor {
     type Result = AtomicResponse<Self, Result<()>>;
 
-    fn handle(&mut self, message: RemoveVolume, _: &mut Self::Context) -> Self::Result {
+    fn handle(
+        &mut self,
+        By(message, author): By<RemoveVolume>,
+        _: &mut Self::Context,
+    ) -> Self::Result {
         let name = message.0;
         let users: Vec<String> =
             self.users.get(&name).into_iter().flatten().map(ToString::to_string).collect();
@@ -202,7 +210,7 @@ impl Handler<RemoveVolume> for VolumeActor {
             let gone = name.clone();
             blocking("volume removal", move || dir.remove(&gone)).await?;
             let event = Event::new(EventType::Volume, "destroy", &name, crate::clock::now());
-            bus::publish(&events, event.with("driver", driver)).await;
+            bus::publish(&events, event.with("driver", driver).by(author)).await;
             Ok(name)
         };
         AtomicResponse::new(Box::pin(work.into_actor(self).map(

@@ -7,6 +7,7 @@ use super::plugins::Plugins;
 use super::{EnsureVolume, GetVolume, RemoveVolume, VolumeActor};
 use crate::disk::blocking;
 use crate::error::{EngineError, Result};
+use crate::event::{Author, By};
 use crate::info::VolumeInfo;
 use actix::Addr;
 use nix::mount::{MsFlags, mount};
@@ -25,7 +26,10 @@ pub(crate) struct Drivers {
 
 impl Drivers {
     /// Makes a volume unless it exists. A name without a driver means a plugin's volume, if one has it.
-    pub(crate) async fn ensure(&self, mut wanted: EnsureVolume) -> Result<VolumeInfo> {
+    pub(crate) async fn ensure(
+        &self,
+        By(mut wanted, author): By<EnsureVolume>,
+    ) -> Result<VolumeInfo> {
         let is_named = !wanted.anonymous && !wanted.name.is_empty();
         if is_named && let Ok(known) = self.volumes.send(GetVolume(wanted.name.clone())).await? {
             let (name, has, asked) = (&known.name, &known.driver, &wanted.request.driver);
@@ -46,7 +50,7 @@ impl Drivers {
         } else if is_named && driver.is_empty() && options.is_empty() {
             *driver = self.plugins.owner(&wanted.name).await.unwrap_or_default();
         }
-        self.volumes.send(wanted).await?
+        self.volumes.send(By(wanted, author)).await?
     }
 
     /// A volume that has a record here, or that a plugin has.
@@ -70,7 +74,7 @@ impl Drivers {
     }
 
     /// Removes an unused volume. With `force`, the record of a plugin that fails or is gone is removed all the same.
-    pub(crate) async fn remove(&self, name: &str, force: bool) -> Result<()> {
+    pub(crate) async fn remove(&self, name: &str, force: bool, author: Author) -> Result<()> {
         let volume = self.find(name).await?;
         let is_plugins = !is_local_driver(&volume.driver);
         // The actor refuses a volume that is in use. If one is taken into use meanwhile, its plugin refuses.
@@ -78,7 +82,7 @@ impl Drivers {
             let removal = async { self.plugins.find(&volume.driver).await?.remove(name).await };
             removal.await.or_else(|err| if force { Ok(()) } else { Err(err) })?;
         }
-        match self.volumes.send(RemoveVolume(name.to_owned())).await? {
+        match self.volumes.send(By(RemoveVolume(name.to_owned()), author)).await? {
             Err(EngineError::NoSuch { .. }) if is_plugins => Ok(()),
             removed => removed,
         }

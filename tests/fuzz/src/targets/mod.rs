@@ -6,6 +6,7 @@ mod codec;
 mod compose;
 mod dns;
 mod dockerfile;
+mod events;
 mod grpc;
 mod headers;
 mod mirror;
@@ -17,7 +18,7 @@ mod websocket;
 
 pub(crate) use target::Target;
 
-pub(crate) const TARGETS: [Target; 13] = [
+pub(crate) const TARGETS: [Target; 14] = [
     codec::TARGET,
     apply::TARGET,
     tar::TARGET,
@@ -25,6 +26,7 @@ pub(crate) const TARGETS: [Target; 13] = [
     grpc::TARGET,
     websocket::TARGET,
     dns::TARGET,
+    events::TARGET,
     certificates::TARGET,
     dockerfile::TARGET,
     templates::TARGET,

@@ -16,8 +16,6 @@ mod watch;
 pub(crate) use edit::deploy_edit;
 pub(super) use files::config;
 
-use crate::args::container::LogFlags;
-use crate::args::service::LogsArgs;
 use crate::args::stack::StackCommand;
 use crate::client::Client;
 use crate::commands::{filtered, for_each, print, service, tasks};
@@ -48,8 +46,10 @@ pub(super) async fn dispatch(client: &Client, command: StackCommand) -> Result<(
             list.filters.push(format!("label={}", objects::label(&stack)));
             service::ls(client, list).await
         }
-        StackCommand::Logs { logs: flags, stack } => {
-            super::until_interrupted(logs(client, &stack, &flags)).await
+        StackCommand::Logs { logs: flags, grep, stack } => {
+            objects::check_name(&stack)?;
+            super::until_interrupted(super::service_logs::of_stack(client, &stack, &flags, grep))
+                .await
         }
         StackCommand::History { show: Some(version), stack, .. } => {
             print(&versions::text(client, &stack, version).await?)
@@ -67,29 +67,6 @@ pub(super) async fn dispatch(client: &Client, command: StackCommand) -> Result<(
             for_each(&stacks, async |stack| remove::remove(client, stack, detach).await).await
         }
     }
-}
-
-async fn logs(client: &Client, stack: &str, flags: &LogFlags) -> Result<()> {
-    objects::check_name(stack)?;
-    let mut services: Vec<Service> = client.get(&["services"]).json().await?;
-    services.retain(|it| it.spec.labels.get(LABEL_STACK).is_some_and(|name| name == stack));
-    if services.is_empty() {
-        return Err(CliError::Refused(format!("nothing found in stack: {stack}")));
-    }
-    let streams = services.into_iter().map(|service| {
-        let args = LogsArgs {
-            logs: flags.clone(),
-            details: false,
-            no_task_ids: true,
-            // The output of a terminal can't be split into the lines of tasks.
-            raw: service.spec.task_template.container_spec.tty,
-            no_trunc: false,
-            no_resolve: false,
-            service: service.id,
-        };
-        service::logs(client, args)
-    });
-    futures_util::future::try_join_all(streams).await.map(drop)
 }
 
 async fn ls(client: &Client, format: Option<&str>) -> Result<()> {

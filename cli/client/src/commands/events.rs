@@ -1,0 +1,93 @@
+//! `shoal events`: the history of the cluster, or the events of one daemon as Docker has them.
+
+use crate::args::system::EventsArgs;
+use crate::client::{Client, protocol};
+use crate::commands::{filters, print};
+use crate::error::{CliError, Result};
+use crate::local_time;
+use crate::program::program_name;
+use crate::render::template::Format;
+use crate::spec::parse;
+use futures_util::StreamExt as _;
+use serde_json::{Value, json};
+use shoal_model::Timestamp;
+use shoal_wire::docker::system::{Actor, Event};
+use shoal_wire::v1::event::{self as v1, EVENTS, EventLine, EventsQuery};
+
+pub(super) async fn events(client: &Client, args: EventsArgs) -> Result<()> {
+    let format = args.format.as_deref().map(Format::parse).transpose()?;
+    let EventsArgs { service, stack, node, .. } = args;
+    let query = EventsQuery {
+        tail: (args.since.is_none() && args.until.is_none()).then_some(0),
+        since: parse::time("--since", args.since.as_deref())?,
+        until: parse::time("--until", args.until.as_deref())?,
+        follow: true,
+        filters: filters(&args.filters)?.map(|it| json!(it).to_string()),
+        service,
+        stack,
+        node,
+    };
+    let is_plain = query.service.is_none() && query.stack.is_none() && query.node.is_none();
+    if args.local || (is_plain && program_name() == "docker") {
+        return local(client, query, format.as_ref()).await;
+    }
+    let mut lines = client.v1(&EVENTS, &[]).query(&query).raw().json_lines().await?;
+    let mut is_whole = false;
+    while let Some(line) = lines.next().await.transpose()? {
+        match line {
+            EventLine::Event(event) => {
+                let event = serde_json::to_value(as_dockers(*event)).map_err(protocol)?;
+                show(event, format.as_ref())?;
+            }
+            EventLine::Silent(it) => {
+                eprintln!("WARNING: the events of node `{}` are missing: {}", it.node, it.error);
+            }
+            EventLine::Synced => is_whole = true,
+        }
+    }
+    is_whole.then_some(()).ok_or_else(|| CliError::Protocol("the events were cut off".to_owned()))
+}
+
+async fn local(client: &Client, query: EventsQuery, format: Option<&Format>) -> Result<()> {
+    let query = (("since", query.since), ("until", query.until), ("filters", query.filters));
+    let mut events = client.get(&["events"]).query(&query).json_lines().await?;
+    while let Some(event) = events.next().await.transpose()? {
+        show(event, format)?;
+    }
+    Ok(())
+}
+
+/// Templates that were written for Docker's events work on this form. Author and node become attributes.
+fn as_dockers(event: v1::Event) -> Event {
+    let (time, mut attributes) = (Timestamp::from_rfc3339(&event.time), event.attributes);
+    attributes.extend(event.author.map(|author| ("author".to_owned(), author)));
+    attributes.extend(event.node.map(|node| ("node".to_owned(), node)));
+    Event {
+        kind: event.kind,
+        action: event.action,
+        actor: Actor { id: event.id, attributes },
+        scope: event.scope,
+        time: time.unwrap_or_default().seconds(),
+        time_nano: time.unwrap_or_default().0,
+        ..Event::default()
+    }
+}
+
+/// A template sees the event as the daemon sent it, with fields that this client does not know.
+fn show(event: Value, format: Option<&Format>) -> Result<()> {
+    let line = match format {
+        Some(format) => format.render_lenient(&event)?,
+        None => event_line(&shoal_wire::go::decode(event).map_err(protocol)?.value),
+    };
+    print(&(line + "\n"))
+}
+
+fn event_line(event: &Event) -> String {
+    let time = local_time::rfc3339(Timestamp(event.time_nano), true);
+    let what = format!("{} {} {}", event.kind, event.action, event.actor.id);
+    let pairs = event.actor.attributes.iter().map(|(key, value)| format!("{key}={value}"));
+    match Vec::from_iter(pairs).join(", ").as_str() {
+        "" => format!("{time} {what}"),
+        attributes => format!("{time} {what} ({attributes})"),
+    }
+}

@@ -1,0 +1,121 @@
+//! `shoal service logs` and `shoal stack logs`.
+
+use crate::args::container::LogFlags;
+use crate::args::service::LogsArgs;
+use crate::client::{Call, Client};
+use crate::commands::logs::write_out;
+use crate::commands::short_id;
+use crate::error::{CliError, Result};
+use crate::spec::parse;
+use futures_util::StreamExt as _;
+use shoal_wire::docker::service::Service;
+use shoal_wire::docker::task::Task;
+use shoal_wire::v1::log::{
+    LogLine, LogStream, LogsLine, LogsQuery, SERVICE_LOGS, STACK_LOGS, TASK_LOGS,
+};
+
+pub(super) async fn of_service(client: &Client, args: LogsArgs) -> Result<()> {
+    let name = args.service.as_str();
+    let (endpoint, service_id, spec) = match client.get(&["services", name]).json::<Service>().await
+    {
+        Ok(service) => (&SERVICE_LOGS, service.id, service.spec.task_template),
+        Err(CliError::Daemon { status: 404, .. }) => {
+            let task = client.get(&["tasks", name]).json::<Task>().await?;
+            (&TASK_LOGS, task.service_id, task.spec)
+        }
+        Err(error) => return Err(error),
+    };
+    if spec.container_spec.tty && !args.raw {
+        return Err(CliError::refused("tty service logs only supported with --raw"));
+    }
+    let call = client.v1(endpoint, &[name]).query(&query(&args.logs, args.grep.clone())?);
+    let mut column = Column::default();
+    print_lines(call.raw(), &args.logs, |line| {
+        let details =
+            if args.details { details(line, args.raw, &service_id) } else { String::new() };
+        if args.raw {
+            return details;
+        }
+        let id = match (args.no_task_ids, args.no_trunc) {
+            (true, _) => String::new(),
+            (false, true) => format!(".{}", line.task_id),
+            (false, false) => format!(".{}", short_id(&line.task_id)),
+        };
+        let (service, node) = match args.no_resolve {
+            true => (&service_id, &line.node_id),
+            false => (&line.service, &line.node),
+        };
+        column.pad(format!("{service}.{}{id}@{node}", place(line))) + &details
+    })
+    .await
+}
+
+pub(super) async fn of_stack(
+    client: &Client,
+    stack: &str,
+    flags: &LogFlags,
+    grep: Option<String>,
+) -> Result<()> {
+    let call = client.v1(&STACK_LOGS, &[stack]).query(&query(flags, grep)?);
+    let mut column = Column::default();
+    let head =
+        |line: &LogLine| column.pad(format!("{}.{}@{}", line.service, place(line), line.node));
+    print_lines(call.raw(), flags, head).await
+}
+
+fn query(flags: &LogFlags, grep: Option<String>) -> Result<LogsQuery> {
+    let since = parse::time("--since", flags.since.as_deref())?;
+    // As in Docker, anything but a count means all lines.
+    Ok(LogsQuery { since, until: None, tail: flags.tail.parse().ok(), follow: flags.follow, grep })
+}
+
+/// `head` makes what stands between a line's time and its text.
+async fn print_lines(
+    call: Call,
+    flags: &LogFlags,
+    mut head: impl FnMut(&LogLine) -> String,
+) -> Result<()> {
+    let mut lines = call.json_lines().await?;
+    while let Some(line) = lines.next().await.transpose()? {
+        match line {
+            LogsLine::Line(line) => {
+                let time = if flags.timestamps { format!("{} ", line.time) } else { String::new() };
+                let text = format!("{time}{}{}", head(&line), line.text);
+                write_out(text.as_bytes(), line.stream == LogStream::Stderr)?;
+            }
+            LogsLine::Silent(it) => eprintln!("error from node {}: {}", it.node, it.error),
+        }
+    }
+    Ok(())
+}
+
+/// The names of tasks, as wide as the widest so far.
+#[derive(Default)]
+struct Column(usize);
+
+impl Column {
+    fn pad(&mut self, name: String) -> String {
+        self.0 = self.0.max(name.chars().count());
+        format!("{name:width$}    | ", width = self.0)
+    }
+}
+
+/// The slot, or in a global service the node's id.
+fn place(line: &LogLine) -> String {
+    if line.slot == 0 { line.node_id.clone() } else { line.slot.to_string() }
+}
+
+/// What the log options have asked for. As in Docker, a raw line has its origin before that, and all is escaped.
+fn details(line: &LogLine, is_raw: bool, service_id: &str) -> String {
+    let own = line.attributes.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+    if !is_raw {
+        return Vec::from_iter(own.map(|(key, value)| format!("{key}={value}"))).join(",") + " ";
+    }
+    let origin = [
+        ("com.docker.swarm.node.id", line.node_id.as_str()),
+        ("com.docker.swarm.service.id", service_id),
+        ("com.docker.swarm.task.id", line.task_id.as_str()),
+    ];
+    let mut escaped = form_urlencoded::Serializer::new(String::new());
+    escaped.extend_pairs(origin).extend_pairs(own).finish().replace('&', ",") + " "
+}

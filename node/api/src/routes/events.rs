@@ -1,0 +1,123 @@
+//! Events: Docker's of this daemon, and those of the whole cluster from the journals of its nodes.
+
+use super::gather::Gathering;
+use super::peers;
+use crate::convert::local_out;
+use crate::edge::caller::Permission::Read;
+use crate::edge::table::{Route, get};
+use crate::edge::v1::{query, v1_raw};
+use crate::error::{ApiError, ApiResult};
+use crate::request::Params;
+use crate::state::Api;
+use crate::stream::{json_records, json_stream_type, v1_lines};
+use crate::time::{now, parse_time};
+use axum::extract::State;
+use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt as _, TryStreamExt as _, future};
+use http::Uri;
+use shoal_engine::event::EVENT_FILTER_KEYS;
+use shoal_engine::{EngineError, Event, EventFilter, EventType, Scope};
+use shoal_history::events::{Frame, Query};
+use shoal_model::{NodeId, Timestamp};
+use shoal_wire::v1::event::{EVENTS, EventsQuery, TAIL_EVENTS_MAX};
+
+/// The query goes to every node, and is compared with every event there.
+const QUERY_BYTES_MAX: usize = 8 << 10;
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![get("/events", Read, own_events), v1_raw(&EVENTS, Read, cluster_events)]
+}
+
+async fn own_events(State(api): State<Api>, params: Params, headers: http::HeaderMap) -> ApiResult {
+    let filter = EventFilter {
+        since: params.time("since")?,
+        until: params.time("until")?,
+        filters: params.known_filters(&EVENT_FILTER_KEYS)?,
+    };
+    if filter.until.is_some() && filter.since > filter.until {
+        let (since, until) = (params.text("since"), params.text("until"));
+        let text = format!("`since` time ({since}) cannot be after `until` time ({until})");
+        return Err(ApiError::bad_request(text));
+    }
+    let (horizon, recent) = api.engine.events_from_memory(filter.clone()).await?;
+    let events = from_files(&api, &filter, horizon).await.chain(recent);
+    // A reader's filters are applied again after the redaction. Otherwise they would confirm a guess of a hidden text.
+    let (caller, version) = (api.caller.clone(), params.version);
+    let visible = events.map_ok(move |event| caller.visible(event));
+    let lines = visible.try_filter_map(move |event| {
+        let line = event.matches(&filter.filters).then(|| local_out::event(&event, version));
+        future::ready(Ok(line.flatten()))
+    });
+    let media_type = json_stream_type(&headers, version);
+    Ok(json_records(&api, media_type, lines.map_err(ApiError::from).boxed()))
+}
+
+/// Docker's events from before `horizon`, which the engine has forgotten. Docker has none of them at all, so a journal
+/// that can't be read does not fail the request.
+async fn from_files(
+    api: &Api,
+    filter: &EventFilter,
+    horizon: Timestamp,
+) -> BoxStream<'static, Result<Event, EngineError>> {
+    if filter.since.is_none_or(|since| since >= horizon) {
+        return stream::empty().boxed();
+    }
+    let EventFilter { since, until, filters } = filter.clone();
+    let query = Query { since, until, filters, ..Query::default() };
+    let frames = stream::iter(api.cluster.events(None, query).await).flatten();
+    let old = frames.filter_map(move |frame| {
+        future::ready(match frame {
+            Ok(Frame::Record(it)) if it.event.time < horizon => as_dockers(it.event).map(Ok),
+            Ok(_) | Err(_) => None,
+        })
+    });
+    old.boxed()
+}
+
+/// `None` for what only the journal records.
+fn as_dockers(event: Event) -> Option<Event> {
+    match (event.kind, event.scope, event.author.clone()) {
+        (EventType::Task | EventType::Stack | EventType::Condition, ..)
+        | (EventType::Volume, Scope::Swarm, _) => None,
+        (EventType::Daemon, ..) => (event.action == "reload").then_some(event),
+        (_, Scope::Swarm, Some(author)) => Some(event.with("author", &*author)),
+        _ => Some(event),
+    }
+}
+
+async fn cluster_events(State(api): State<Api>, uri: Uri) -> ApiResult {
+    if uri.query().is_some_and(|query| query.len() > QUERY_BYTES_MAX) {
+        let text = format!("the query has more than {QUERY_BYTES_MAX} bytes: use fewer filters");
+        return Err(ApiError::bad_request(text));
+    }
+    let EventsQuery { since, until, tail, follow, service, stack, node, filters } = query(&uri)?;
+    if tail > Some(TAIL_EVENTS_MAX) {
+        let reason = format!("it is above {TAIL_EVENTS_MAX}: leave it out to get all events");
+        return Err(ApiError::field("tail", reason));
+    }
+    let filters = Params::of(vec![("filters", filters.unwrap_or_default())]);
+    let query = Query {
+        since: parse_time("since", &since.unwrap_or_default(), now())?,
+        until: parse_time("until", &until.unwrap_or_default(), now())?,
+        filters: filters.filters(&EVENT_FILTER_KEYS)?,
+        node_id: node.map(|text| find_node(&api, &text)).transpose()?.flatten(),
+        tail,
+        follow,
+        service,
+        stack,
+        ..Query::default()
+    };
+    if query.until.is_some() && query.since > query.until {
+        return Err(ApiError::field("since", "it is after `until`"));
+    }
+    Ok(v1_lines(&api, Gathering::start(api.clone(), query)))
+}
+
+/// The id of a node, also of one that was removed. `None` for this daemon outside of a cluster.
+fn find_node(api: &Api, text: &str) -> ApiResult<Option<NodeId>> {
+    let peers = peers::all(api);
+    let named = peers.iter().find(|peer| peer.name == text || (peer.is_own && text == "self"));
+    named.map(|peer| peer.id).or_else(|| text.parse().ok().map(Some)).ok_or_else(|| {
+        ApiError::not_found(format!("node `{text}` not found: give its name or its whole id"))
+    })
+}

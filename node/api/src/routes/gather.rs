@@ -1,0 +1,226 @@
+//! Merges the journals of all nodes into one stream of events, and follows them.
+//!
+//! A node speaks only for itself: its name is added here, and only managers are believed about the cluster's objects.
+
+use super::peers::{self, Answer, Peer};
+use crate::cluster::no_answer;
+use crate::state::Api;
+use crate::time::{now, rfc3339};
+use futures_util::stream::{self, BoxStream, SelectAll, StreamExt as _};
+use shoal_engine::{Event, Scope};
+use shoal_history::events::{Frame, Query, Record, node_of};
+use shoal_history::merge::by_time;
+use shoal_model::rpc::RpcError;
+use shoal_model::{NodeId, Timestamp};
+use shoal_spawn::AbortOnDropHandle;
+use shoal_wire::v1::event::{self as wire, EventLine};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+
+/// How long a node's past events are waited for, and what each of them adds to that.
+const PAST_WAIT_MAX: Duration = Duration::from_secs(20);
+const PAST_WAIT_PER_EVENT: Duration = Duration::from_millis(1);
+/// More than a node's files can hold.
+const PAST_FRAMES_MAX: usize = 400_000;
+/// How often a follower calls the nodes that are new or have lost their call.
+const CALL_PERIOD: Duration = Duration::from_secs(2);
+/// The newest events of Raft entries that are remembered, because every manager tells them.
+const SEEN_EVENTS_MAX: usize = 16_384;
+const WAITING_LINES_MAX: usize = 64;
+
+/// A frame of a node, or the error that ends its answer.
+type Heard = (Arc<Peer>, Result<Frame, RpcError>);
+/// The same while following, where `None` is the end of a call.
+type Followed = (Arc<Peer>, Option<Result<Frame, RpcError>>);
+
+/// One query.
+pub(super) struct Gathering {
+    api: Api,
+    query: Query,
+    out: mpsc::Sender<EventLine>,
+    peers: Vec<Arc<Peer>>,
+    calls: BTreeMap<Option<NodeId>, Call>,
+    seen: BTreeSet<(Timestamp, (u64, usize))>,
+    is_following: bool,
+}
+
+#[derive(Default)]
+struct Call {
+    /// The serial up to which the node's events have come.
+    after: Option<Timestamp>,
+    is_open: bool,
+    /// Its silence was reported, and is not reported again until it has answered.
+    is_silent: bool,
+}
+
+impl Gathering {
+    /// The lines of the answer. Dropping them ends all calls.
+    pub(super) fn start(api: Api, query: Query) -> BoxStream<'static, EventLine> {
+        let ((out, lines), peers) = (mpsc::channel(WAITING_LINES_MAX), peers::all(&api));
+        let (calls, seen) = Default::default();
+        let gathering = Self { api, query, out, peers, calls, seen, is_following: false };
+        let task = AbortOnDropHandle::new(shoal_spawn::spawn(gathering.run()));
+        let next = |(mut lines, task): (mpsc::Receiver<_>, _)| async move {
+            Some((lines.recv().await?, (lines, task)))
+        };
+        stream::unfold((lines, task), next).boxed()
+    }
+
+    /// `None` if the client is gone.
+    async fn run(mut self) -> Option<()> {
+        let begun = now();
+        self.past().await?;
+        self.out.send(EventLine::Synced).await.ok()?;
+        if !self.query.follow || self.query.until.is_some_and(|until| until <= begun) {
+            return Some(());
+        }
+        let left = self.query.until.map_or(Duration::MAX, |until| until.since(now()));
+        tokio::time::timeout(left, self.follow(begun)).await.unwrap_or(Some(()))
+    }
+
+    async fn past(&mut self) -> Option<()> {
+        let query = Query { follow: false, ..self.query.clone() };
+        let answers = self.peers.iter().filter_map(|peer| {
+            let answer = self.ask(peer, query.clone())?.take(PAST_FRAMES_MAX).boxed();
+            let (answer, peer) =
+                (peers::within(answer, PAST_WAIT_MAX, PAST_WAIT_PER_EVENT), Arc::clone(peer));
+            Some(answer.map(move |frame| (Arc::clone(&peer), frame)).boxed())
+        });
+        let mut past = by_time(answers.collect(), |(_, frame): &Heard| match frame {
+            Ok(Frame::Record(record)) => record.event.time,
+            Ok(Frame::Begin(_)) | Err(_) => Timestamp(i64::MIN),
+        });
+        let mut newest = VecDeque::new();
+        while let Some(heard) = past.next().await {
+            match (self.hear(heard), query.tail) {
+                (Some(line @ EventLine::Event(_)), Some(tail)) => {
+                    newest.push_back(line);
+                    newest.drain(..newest.len().saturating_sub(tail));
+                }
+                (Some(line), _) => self.out.send(line).await.ok()?,
+                (None, _) => {}
+            }
+        }
+        for line in newest {
+            self.out.send(line).await.ok()?;
+        }
+        Some(())
+    }
+
+    /// A node that has not answered before is asked for what has happened since `begun`.
+    async fn follow(&mut self, begun: Timestamp) -> Option<()> {
+        self.is_following = true;
+        let (mut answers, mut period) = (SelectAll::new(), tokio::time::interval(CALL_PERIOD));
+        period.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            let heard = tokio::select! {
+                Some(heard) = answers.next() => heard,
+                _ = period.tick() => {
+                    answers.extend(self.call_again(begun));
+                    continue;
+                }
+            };
+            match heard {
+                (peer, Some(frame)) => {
+                    if let Some(line) = self.hear((peer, frame)) {
+                        self.out.send(line).await.ok()?;
+                    }
+                }
+                (peer, None) => self.calls.entry(peer.id).or_default().is_open = false,
+            }
+        }
+    }
+
+    /// Calls each node that has no open call.
+    fn call_again(&mut self, begun: Timestamp) -> Vec<BoxStream<'static, Followed>> {
+        self.peers = peers::all(&self.api);
+        let mut answers = Vec::new();
+        for peer in self.peers.clone() {
+            let call = self.calls.entry(peer.id).or_default();
+            if std::mem::replace(&mut call.is_open, true) {
+                continue;
+            }
+            let query =
+                Query { after: call.after.or(Some(begun)), tail: None, ..self.query.clone() };
+            let frames = stream::iter(self.ask(&peer, query)).flatten().map(Some);
+            let ending = frames.chain(stream::iter([None]));
+            answers.push(ending.map(move |frame| (Arc::clone(&peer), frame)).boxed());
+        }
+        answers
+    }
+
+    /// `None` for a node that has nothing to say to this query.
+    fn ask(&self, peer: &Peer, query: Query) -> Option<Answer<Frame>> {
+        let swarm_only = query.node_id.is_some_and(|id| Some(id) != peer.id);
+        if swarm_only && !peer.is_manager {
+            return None;
+        }
+        let place = match (peer.is_own, peer.is_down) {
+            (true, _) => Ok(None),
+            (false, true) => Err(no_answer("it is down")),
+            (false, false) => peer.place().map(Some),
+        };
+        let (cluster, query) = (Arc::clone(&self.api.cluster), Query { swarm_only, ..query });
+        Some(peers::call(async move { cluster.events(place?, query).await }))
+    }
+
+    fn hear(&mut self, (peer, frame): Heard) -> Option<EventLine> {
+        let call = self.calls.entry(peer.id).or_default();
+        match frame {
+            Err(err) => (!std::mem::replace(&mut call.is_silent, true))
+                .then(|| EventLine::Silent(peers::silent(peer.id, peer.name.clone(), &err))),
+            Ok(Frame::Begin(serial)) => {
+                call.is_silent = false;
+                call.after = if self.is_following { call.after } else { Some(serial) };
+                None
+            }
+            Ok(Frame::Record(record)) => {
+                call.after = call.after.max(Some(record.serial));
+                let event = self.accept(&peer, *record)?;
+                Some(EventLine::Event(Box::new(self.write(&peer, event))))
+            }
+        }
+    }
+
+    /// The event as the caller may see it, unless it is a duplicate or the node has no say in it.
+    fn accept(&mut self, peer: &Peer, Record { entry, event, .. }: Record) -> Option<Event> {
+        if event.scope == Scope::Swarm {
+            // A manager that catches up tells old entries as new, so only this one's are followed.
+            let is_late = self.is_following && entry.is_some();
+            if !peer.is_own && (!peer.is_manager || is_late) {
+                return None;
+            }
+            if entry.is_some_and(|entry| !self.seen.insert((event.time, entry))) {
+                return None;
+            }
+            if self.seen.len() > SEEN_EVENTS_MAX {
+                self.seen.pop_first();
+            }
+        }
+        // Without this second look, a reader's filter would confirm a guess of a hidden text.
+        Some(self.api.caller.visible(event)).filter(|event| event.matches(&self.query.filters))
+    }
+
+    fn write(&self, peer: &Peer, event: Event) -> wire::Event {
+        let (node_id, node) = match event.scope {
+            Scope::Local => (peer.id, Some(peer.name.clone())),
+            Scope::Swarm => {
+                let id = node_of(&event);
+                (id, id.map(|id| peers::name(&self.peers, id)))
+            }
+        };
+        wire::Event {
+            time: rfc3339(event.time),
+            kind: event.kind.as_str().to_owned(),
+            action: event.action,
+            id: event.actor_id,
+            attributes: event.attributes,
+            scope: event.scope.as_str().to_owned(),
+            author: event.author.as_deref().map(str::to_owned),
+            node_id: node_id.map(|id| id.to_string()),
+            node,
+        }
+    }
+}

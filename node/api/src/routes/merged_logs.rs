@@ -1,0 +1,196 @@
+//! The logs of a stack, a service or a task as typed lines, with those of containers that were removed.
+
+use super::follow;
+use super::log_lines::{Said, Subject, node_addrs};
+use super::peers::{self, Peer};
+use crate::cluster::{self, no_answer};
+use crate::edge::caller::Permission::ReadSensitive;
+use crate::edge::table::Route;
+use crate::edge::v1::{query, v1_raw};
+use crate::error::{ApiError, ApiResult};
+use crate::state::Api;
+use crate::stream::v1_lines;
+use crate::task_list::{Origin, Row};
+use crate::time::{now, parse_time, rfc3339};
+use axum::extract::{Path, State};
+use futures_util::future;
+use futures_util::stream::{self, BoxStream, StreamExt as _};
+use http::Uri;
+use shoal_history::grep::Grep;
+use shoal_history::merge::by_time;
+use shoal_model::control::LogsRequest;
+use shoal_model::netstate::STACK_LABEL;
+use shoal_model::{ServiceId, Task, TaskId, Timestamp};
+use shoal_wire::v1::log::{
+    LogLine, LogStream, LogsLine, LogsQuery, SERVICE_LOGS, STACK_LOGS, TASK_LOGS,
+};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+
+/// How long a node's next line is waited for. A search may read much before it finds one.
+const LINE_WAIT_MAX: Duration = Duration::from_secs(120);
+/// The same for the logs of removed containers, while the live lines wait behind them.
+const REMOVED_LINE_WAIT_MAX: Duration = Duration::from_secs(10);
+/// What each line adds to these times again.
+const WAIT_PER_LINE: Duration = Duration::from_millis(100);
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        v1_raw(&SERVICE_LOGS, ReadSensitive, service_logs),
+        v1_raw(&STACK_LOGS, ReadSensitive, stack_logs),
+        v1_raw(&TASK_LOGS, ReadSensitive, task_logs),
+    ]
+}
+
+/// Whose lines are wanted.
+struct Sources {
+    /// The services' names.
+    services: BTreeMap<ServiceId, String>,
+    /// The services, or the one task, each with its present tasks.
+    subjects: Vec<(Subject, Vec<Task>)>,
+    /// Set if the only task is the row of a replaced container.
+    origin: Option<Origin>,
+}
+
+async fn service_logs(State(api): State<Api>, Path(name): Path<String>, uri: Uri) -> ApiResult {
+    let service = cluster::service(&api, &name).await?.service;
+    of_services(&api, [(service.id, service.spec.name.clone())].into(), &uri).await
+}
+
+async fn stack_logs(State(api): State<Api>, Path(name): Path<String>, uri: Uri) -> ApiResult {
+    let all = cluster::services(&api).await?.into_iter().map(|view| view.service);
+    let own = all.filter(|service| service.spec.labels.get(STACK_LABEL) == Some(&name));
+    let services: BTreeMap<_, _> = own.map(|it| (it.id, it.spec.name.clone())).collect();
+    if services.is_empty() {
+        return Err(ApiError::not_found(format!("nothing found in stack: {name}")));
+    }
+    of_services(&api, services, &uri).await
+}
+
+async fn of_services(api: &Api, services: BTreeMap<ServiceId, String>, uri: &Uri) -> ApiResult {
+    let request = LogsRequest { removed_of: services.keys().copied().collect(), ..request(uri)? };
+    let mut subjects = Vec::new();
+    for &id in &request.removed_of {
+        subjects.push((Subject::Service(id), cluster::tasks(api, Some(id), None).await?));
+    }
+    answer(api, Sources { services, subjects, origin: None }, request).await
+}
+
+async fn task_logs(State(api): State<Api>, Path(name): Path<String>, uri: Uri) -> ApiResult {
+    let (mut request, Row { task, origin }) =
+        (request(&uri)?, cluster::task_row(&api, &name).await?);
+    if task.node_id.is_none() {
+        let text = format!("task {} has no node yet, so it has no log", task.name());
+        return Err(ApiError::bad_request(text));
+    }
+    request.follow &= origin.is_none();
+    request.container_id = origin.map(|origin| origin.container_id);
+    let services = [(task.service_id, task.service_name.clone())].into();
+    let subjects = vec![(Subject::Task(task.id), vec![task])];
+    answer(&api, Sources { services, subjects, origin }, request).await
+}
+
+fn request(uri: &Uri) -> ApiResult<LogsRequest> {
+    let LogsQuery { since, until, tail, follow, grep } = query(uri)?;
+    let since = parse_time("since", &since.unwrap_or_default(), now())?;
+    let until = parse_time("until", &until.unwrap_or_default(), now())?;
+    if follow && until.is_some() {
+        let reason = "it can't be combined with follow: leave out one of them";
+        return Err(ApiError::field("until", reason));
+    }
+    let grep = grep.filter(|pattern| !pattern.is_empty());
+    grep.as_deref().map(Grep::new).transpose()?;
+    let (stdout, stderr) = (true, true);
+    Ok(LogsRequest { follow, stdout, stderr, since, until, tail, grep, ..LogsRequest::default() })
+}
+
+async fn answer(api: &Api, sources: Sources, request: LogsRequest) -> ApiResult {
+    let mut peers = peers::all(api);
+    let answers = peers.iter().filter_map(|peer| past(api, peer, &sources, &request));
+    let time = |said: &Said| said.line.as_ref().map_or(Timestamp(i64::MIN), |line| line.at);
+    let past = by_time(answers.collect(), time);
+    let (Sources { services, subjects, .. }, mut followed) = (sources, Vec::new());
+    if request.follow {
+        let addrs = node_addrs(api).await?;
+        let request = LogsRequest { removed_of: Vec::new(), ..request };
+        for (subject, tasks) in subjects {
+            followed
+                .push(follow::lines(api, subject, request.clone(), tasks, addrs.clone()).boxed());
+        }
+    }
+    let (own, mut known) = (api.clone(), BTreeMap::new());
+    let lines = past.chain(stream::select_all(followed)).map(move |said| {
+        let node = known.entry(said.node_id).or_insert_with(|| {
+            if !peers.iter().any(|peer| peer.id == Some(said.node_id)) {
+                peers = peers::all(&own);
+            }
+            peers::name(&peers, said.node_id)
+        });
+        let service = services.get(&said.service_id).cloned().unwrap_or_default();
+        write(said, service, node.clone())
+    });
+    Ok(v1_lines(api, lines.boxed()))
+}
+
+/// What a node has now, oldest first. The logs of tasks that will be followed are left to their follower.
+fn past(
+    api: &Api,
+    peer: &Peer,
+    sources: &Sources,
+    request: &LogsRequest,
+) -> Option<BoxStream<'static, Said>> {
+    let node_id = peer.id?;
+    let tasks = sources.subjects.iter().flat_map(|(_, tasks)| tasks);
+    let here = tasks.filter(|task| task.node_id == Some(node_id) && !request.follow);
+    // From the id that the node knows to what the client knows.
+    let shown: BTreeMap<TaskId, _> = here
+        .map(|it| {
+            (sources.origin.map_or(it.id, |row| row.task_id), (it.service_id, it.slot, it.id))
+        })
+        .collect();
+    if shown.is_empty() && (request.removed_of.is_empty() || request.tail == Some(0)) {
+        return None;
+    }
+    // A node that only the leader can't reach may still have the last words of its tasks.
+    let is_skipped = peer.is_down && shown.is_empty();
+    let place = if is_skipped { Err(no_answer("it is down")) } else { peer.place() };
+    let wait_max = if request.follow { REMOVED_LINE_WAIT_MAX } else { LINE_WAIT_MAX };
+    let task_ids = shown.keys().copied().collect();
+    let asked = LogsRequest { task_ids, follow: false, ..request.clone() };
+    let (cluster, removed_of) = (Arc::clone(&api.cluster), request.removed_of.clone());
+    let lines = peers::call(async move {
+        // Nothing is followed, so no further task comes.
+        cluster.task_logs(node_id, place?.1, asked, mpsc::channel(1).1).await
+    });
+    let said = peers::within(lines, wait_max, WAIT_PER_LINE).filter_map(move |line| {
+        let source = match &line {
+            Ok(line) => match line.removed_from {
+                Some((id, slot)) => removed_of.contains(&id).then_some((id, slot, line.task_id)),
+                None => shown.get(&line.task_id).copied(),
+            },
+            Err(_) => Some(Default::default()),
+        };
+        let said = |(service_id, slot, task_id)| Said { node_id, service_id, slot, task_id, line };
+        future::ready(source.map(said))
+    });
+    Some(said.boxed())
+}
+
+fn write(said: Said, service: String, node: String) -> LogsLine {
+    match said.line {
+        Err(err) => LogsLine::Silent(peers::silent(Some(said.node_id), node, &err)),
+        Ok(line) => LogsLine::Line(LogLine {
+            time: rfc3339(line.at),
+            service,
+            task_id: said.task_id.to_string(),
+            slot: said.slot,
+            node_id: said.node_id.to_string(),
+            node,
+            stream: if line.stderr { LogStream::Stderr } else { LogStream::Stdout },
+            text: String::from_utf8_lossy(&line.data).into_owned(),
+            attributes: line.attributes,
+        }),
+    }
+}

@@ -1,0 +1,169 @@
+//! Reads the wanted lines of containers' logs, and of the logs that were kept from removed ones.
+
+use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt as _, future};
+use shoal_engine::{EngineError, EngineHandle, ErrorKind, Log, LogEntry, LogOptions, StdStream};
+use shoal_history::grep::{Grep, Lines};
+use shoal_history::logs::{KeptLog, KeptLogs};
+use shoal_model::control::{LogLine, LogsRequest};
+use shoal_model::error::chain;
+use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_model::{ServiceId, TaskId, Timestamp};
+use std::collections::{BTreeMap, VecDeque};
+
+/// A longer line is sent in parts: 1 MiB.
+const LINE_BYTES_MAX: usize = 1 << 20;
+
+/// Opens each log only when its turn has come.
+#[derive(Clone)]
+pub(super) struct LogReader {
+    pub(super) engine: EngineHandle,
+    pub(super) options: LogOptions,
+    grep: Option<Grep>,
+}
+
+enum Source {
+    Container(String, TaskId),
+    Removed(KeptLog),
+}
+
+impl LogReader {
+    pub(super) fn new(engine: EngineHandle, request: &LogsRequest) -> Result<Self, RpcError> {
+        let options = LogOptions {
+            follow: request.follow,
+            stdout: request.stdout,
+            stderr: request.stderr,
+            since: request.since,
+            until: request.until,
+            tail: request.tail.map(|lines| usize::try_from(lines).unwrap_or(usize::MAX)),
+        };
+        Ok(Self { engine, options, grep: request.grep.as_deref().map(Grep::new).transpose()? })
+    }
+
+    /// The logs of a task's containers, one after the other. Only the last container can still be running.
+    pub(super) fn in_turn(&self, containers: Vec<String>, task_id: TaskId) -> Lines {
+        let reader = self.clone();
+        let read = move |id| reader.clone().read(Source::Container(id, task_id));
+        stream::iter(containers).then(read).flatten().boxed()
+    }
+
+    /// For each slot of these services, the logs of its removed containers as one. A tail counts them together.
+    pub(super) async fn of_removed(&self, services: &[ServiceId]) -> Vec<Lines> {
+        if services.is_empty() {
+            return Vec::new();
+        }
+        let kept = KeptLogs::new(&self.engine.options().data_root);
+        let listed = shoal_spawn::spawn_blocking(move || kept.list()).await;
+        let listed = listed.unwrap_or_else(|err| Err(std::io::Error::other(err)));
+        // A history that is broken must not hide the logs of the present containers.
+        let listed = listed.inspect_err(|err| tracing::warn!(%err, "failed to list the kept logs"));
+        let mut slots = BTreeMap::<_, Vec<_>>::new();
+        for log in listed.unwrap_or_default() {
+            if services.contains(&log.service_id) && Some(log.removed) >= self.options.since {
+                slots.entry((log.service_id, log.slot)).or_default().push(Source::Removed(log));
+            }
+        }
+        let read = |sources| stream::once(self.clone().together(sources)).flatten().boxed();
+        slots.into_values().map(read).collect()
+    }
+
+    async fn read(self, source: Source) -> Lines {
+        match self.options.tail {
+            Some(count @ 1..) if self.grep.is_some() => self.last(&source, count).await.1,
+            _ => self.open(&source, self.options.clone()).await,
+        }
+    }
+
+    async fn together(self, mut sources: Vec<Source>) -> Lines {
+        let Some(mut missing) = self.options.tail else {
+            return stream::iter(sources).then(move |it| self.clone().read(it)).flatten().boxed();
+        };
+        let mut parts = VecDeque::new();
+        while missing > 0
+            && let Some(source) = sources.pop()
+        {
+            let (found, lines) = self.last(&source, missing).await;
+            missing -= found;
+            parts.push_front(lines);
+        }
+        stream::iter(parts).flatten().boxed()
+    }
+
+    /// The last `count` lines that match, and how many there are. The log is read twice, so that no line is held.
+    async fn last(&self, source: &Source, count: usize) -> (usize, Lines) {
+        // The log's own tail counts lines before the search.
+        let tail = self.grep.is_none().then_some(count);
+        let options = LogOptions { tail, ..self.options.clone() };
+        let mut lines = self.open(source, LogOptions { follow: false, ..options.clone() }).await;
+        // The time of each line, and how many lines before it have the same.
+        let mut places = VecDeque::<(Timestamp, usize)>::new();
+        while let Some(Ok(line)) = lines.next().await {
+            let twin = places.back().filter(|(at, _)| *at == line.at);
+            places.push_back((line.at, twin.map_or(0, |(_, earlier)| earlier + 1)));
+            places.drain(..places.len().saturating_sub(count));
+        }
+        let (since, skipped) = places.front().map_or((options.since, 0), |it| (Some(it.0), it.1));
+        let lines = self.open(source, LogOptions { since, ..options }).await;
+        (places.len(), lines.skip(skipped).boxed())
+    }
+
+    async fn open(&self, source: &Source, options: LogOptions) -> Lines {
+        let (log, task_id, removed_from) = match source {
+            Source::Container(id, task_id) => {
+                (self.engine.open_log(id, options).await, *task_id, None)
+            }
+            Source::Removed(kept) => {
+                let log = Log::of_removed(kept.container_id, &kept.path(), &options);
+                (log, kept.task_id, Some((kept.service_id, kept.slot)))
+            }
+        };
+        let log = match log {
+            Ok(log) => Box::new(log),
+            // In a crash loop, the oldest container may be removed at any time.
+            Err(err) if err.kind() == ErrorKind::NotFound => return stream::empty().boxed(),
+            Err(err) => return stream::once(future::ready(Err(failed(err)))).boxed(),
+        };
+        let entries = stream::unfold(log, |mut log| async { Some((log.next().await?, log)) });
+        let lines = whole_lines(entries.boxed(), task_id, removed_from);
+        match &self.grep {
+            Some(grep) => grep.filter(lines),
+            None => lines,
+        }
+    }
+}
+
+/// Joins the pieces of long lines. Clients prefix every message with its task, and mix the messages of all tasks.
+fn whole_lines(
+    entries: BoxStream<'static, Result<LogEntry, EngineError>>,
+    task_id: TaskId,
+    removed_from: Option<(ServiceId, u64)>,
+) -> Lines {
+    let mut unfinished: [Option<LogLine>; 2] = [None, None];
+    let join = move |entry: Option<Result<LogEntry, EngineError>>| {
+        let entry = match entry {
+            Some(Ok(entry)) => entry,
+            Some(Err(err)) => return vec![Err(failed(err))],
+            None => return unfinished.iter_mut().filter_map(Option::take).map(Ok).collect(),
+        };
+        let stderr = entry.stream == StdStream::Stderr;
+        let slot = &mut unfinished[usize::from(stderr)];
+        let abandoned = slot.take_if(|_| !entry.continued);
+        let empty = LogLine {
+            task_id,
+            at: entry.time,
+            stderr,
+            data: Vec::new(),
+            attributes: entry.attributes,
+            removed_from,
+        };
+        slot.get_or_insert(empty).data.extend_from_slice(&entry.line);
+        let complete =
+            slot.take_if(|line| line.data.ends_with(b"\n") || line.data.len() >= LINE_BYTES_MAX);
+        abandoned.into_iter().chain(complete).map(Ok).collect()
+    };
+    entries.map(Some).chain(stream::iter([None])).map(join).flat_map(stream::iter).boxed()
+}
+
+pub(super) fn failed(err: EngineError) -> RpcError {
+    RpcError::new(ErrorCode::Internal, chain(&err))
+}

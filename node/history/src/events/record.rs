@@ -1,0 +1,131 @@
+//! An event as it is kept: without secrets, and of a bounded size.
+
+use serde::{Deserialize, Serialize};
+use shoal_engine::{Event, EventType};
+use shoal_model::Timestamp;
+use shoal_model::error::printable;
+use std::collections::BTreeMap;
+
+/// Names the service of a container's or a task's event.
+pub const SERVICE_NAME_LABEL: &str = "com.docker.swarm.service.name";
+/// Names the node of a task's or a volume's event.
+pub const NODE_ID_LABEL: &str = "com.docker.swarm.node.id";
+
+const TEXT_CHARS_MAX: usize = 256;
+const ATTRIBUTES_BYTES_MAX: usize = 2 << 10;
+/// What JSON adds to each attribute. It also bounds their number.
+const ATTRIBUTE_OVERHEAD_BYTES: usize = 6;
+/// The attributes that labels must not crowd out.
+const FIRST_ATTRIBUTES: [&str; 6] = ["name", "image", "exitCode", "signal", "execID", "port"];
+/// A label whose key holds one of these words is left out.
+const SECRET_WORDS: [&str; 6] =
+    ["password", "secret", "token", "credential", "basicauth", "digestauth"];
+
+/// One line of the journal. Nodes also send it to each other as JSON, so a field that is added needs a default.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Record {
+    /// When the journal got it. It grows with each record, so a reader can resume after it.
+    pub serial: Timestamp,
+    /// The index of the Raft entry that has caused it, and its number in that entry. All managers agree on these.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub entry: Option<(u64, usize)>,
+    pub event: Event,
+}
+
+impl Record {
+    /// Takes from `event` what may be kept. Doing so twice changes nothing more.
+    pub fn new(event: &Event, entry: Option<(u64, usize)>) -> Self {
+        let event = Event {
+            kind: event.kind,
+            action: action(&event.action),
+            actor_id: text(&event.actor_id),
+            attributes: attributes(event),
+            time: event.time,
+            scope: event.scope,
+            author: event.author.as_deref().map(|author| text(author).into()),
+        };
+        Self { serial: Timestamp::default(), entry, event }
+    }
+}
+
+fn text(text: &str) -> String {
+    printable(text, TEXT_CHARS_MAX).trim().to_owned()
+}
+
+/// The action of an exec ends with its command line, of which only the program stays.
+fn action(action: &str) -> String {
+    let Some((head, rest)) = action.split_once(':') else { return text(action) };
+    let is_plain = |word: &&str| {
+        word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-./".contains(&byte))
+    };
+    match rest.split_whitespace().next().filter(is_plain) {
+        Some(word) => text(&format!("{head}: {word}")),
+        None => text(head),
+    }
+}
+
+fn attributes(event: &Event) -> BTreeMap<String, String> {
+    let mut ranked: Vec<_> = event.attributes.iter().collect();
+    ranked.sort_by_key(|(key, _)| {
+        (!FIRST_ATTRIBUTES.contains(&key.as_str()), !key.starts_with("com.docker."))
+    });
+    let (mut kept, mut bytes_left) = (BTreeMap::new(), ATTRIBUTES_BYTES_MAX);
+    for (key, value) in ranked {
+        let (key, value) = (text(key), text(value));
+        let lowercase = key.to_ascii_lowercase();
+        // A reload lists the daemon's settings. The author has a field, which no label can forge.
+        let is_hidden = (event.kind == EventType::Daemon && key != "name" && key != "count")
+            || key == "author"
+            || SECRET_WORDS.iter().any(|word| lowercase.contains(word));
+        if !is_hidden {
+            let bytes = key.len() + value.len() + ATTRIBUTE_OVERHEAD_BYTES;
+            let Some(left) = bytes_left.checked_sub(bytes) else { break };
+            bytes_left = left;
+            kept.insert(key, value);
+        }
+    }
+    kept
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn of_a_command_line_only_the_program_is_kept() {
+        for (given, kept) in [
+            ("die", "die"),
+            ("health_status: unhealthy", "health_status: unhealthy"),
+            ("exec_start: /bin/sh ", "exec_start: /bin/sh"),
+            ("exec_create: mysql -phunter2", "exec_create: mysql"),
+            ("exec_create: PGPASSWORD=hunter2 psql", "exec_create"),
+            ("exec_create: postgres://me:hunter2@db", "exec_create"),
+        ] {
+            assert_eq!(action(given), kept);
+        }
+    }
+
+    #[test]
+    fn labels_neither_crowd_out_the_name_nor_bring_secrets_or_an_author() {
+        let mut event = Event::new(EventType::Container, "die", "id", Timestamp(1));
+        for number in 0..1_000 {
+            event = event.with(format!("b{number}"), "\x1b".repeat(10) + &"x".repeat(1_000));
+        }
+        for key in ["a.BasicAuth.users", "a.db_password", "author"] {
+            event = event.with(key, "hunter2");
+        }
+        let record = Record::new(&event.with("name", "web").with(SERVICE_NAME_LABEL, "shop"), None);
+        let line = serde_json::to_string(&record).unwrap();
+        assert!(
+            line.len() < 2_400 && !line.contains("hunter2") && !line.contains("u001b"),
+            "{line}"
+        );
+        assert_eq!(record.event.attributes["name"], "web");
+        assert_eq!(record.event.attributes[SERVICE_NAME_LABEL], "shop");
+        assert_eq!(Record::new(&record.event, None), record);
+
+        let reload = Event::new(EventType::Daemon, "reload", "id", Timestamp(1));
+        let reload = Record::new(&reload.with("registry-mirrors", "https://me:hunter2@x"), None);
+        assert_eq!(reload.event.attributes, BTreeMap::new());
+    }
+}

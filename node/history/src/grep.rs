@@ -1,0 +1,76 @@
+//! Searches log lines.
+
+use futures_util::stream::{self, BoxStream, StreamExt as _};
+use regex::bytes::{Regex, RegexBuilder};
+use shoal_model::control::LogLine;
+use shoal_model::rpc::{ErrorCode, RpcError};
+use std::sync::Arc;
+
+const PATTERN_BYTES_MAX: usize = 1_024;
+/// The size of the compiled pattern. A search takes time in proportion to it and to the text, whatever both are.
+const PROGRAM_BYTES_MAX: usize = 1 << 20;
+const BATCH_LINES_MAX: usize = 256;
+
+/// The lines of a log.
+pub type Lines = BoxStream<'static, Result<LogLine, RpcError>>;
+
+/// A regular expression.
+#[derive(Debug, Clone)]
+pub struct Grep(Arc<Regex>);
+
+impl Grep {
+    /// Compiles a pattern.
+    ///
+    /// # Errors
+    /// It is not valid, or too large.
+    pub fn new(pattern: &str) -> Result<Self, RpcError> {
+        let invalid = |why: &str| {
+            RpcError::new(ErrorCode::InvalidArgument, format!("invalid pattern for `grep`: {why}"))
+        };
+        if pattern.len() > PATTERN_BYTES_MAX {
+            return Err(invalid(&format!("it has more than {PATTERN_BYTES_MAX} bytes")));
+        }
+        let regex = RegexBuilder::new(pattern).size_limit(PROGRAM_BYTES_MAX).build();
+        regex.map(|regex| Self(Arc::new(regex))).map_err(|err| invalid(&err.to_string()))
+    }
+
+    /// The lines that match, and all errors. The search runs on a blocking thread, so that it delays no heartbeat.
+    pub fn filter(&self, lines: Lines) -> Lines {
+        let grep = self.clone();
+        let search = move |mut batch: Vec<Result<LogLine, RpcError>>| {
+            let grep = grep.clone();
+            shoal_spawn::spawn_blocking(move || {
+                batch.retain(|line| line.as_ref().map_or(true, |line| grep.matches(&line.data)));
+                batch
+            })
+        };
+        let found = lines.ready_chunks(BATCH_LINES_MAX).then(search);
+        // The work is only lost while the daemon stops.
+        found.flat_map(|batch| stream::iter(batch.unwrap_or_default())).boxed()
+    }
+
+    /// `$` stands before the line's end, also before that of a terminal.
+    fn matches(&self, line: &[u8]) -> bool {
+        let line = line.strip_suffix(b"\n").unwrap_or(line);
+        self.0.is_match(line.strip_suffix(b"\r").unwrap_or(line))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn patterns_are_regular_expressions_of_a_bounded_size() {
+        for (pattern, line, expected) in [
+            (r"^GET .* 5\d\d$", &b"GET / 503\r\n"[..], true),
+            ("error", b"ERROR\n", false),
+            ("(?i)error|warn", b"\xff ERROR\n", true),
+        ] {
+            assert_eq!(Grep::new(pattern).unwrap().matches(line), expected, "{pattern}");
+        }
+        for pattern in ["(", "(a{1000}){1000}", &"a".repeat(PATTERN_BYTES_MAX + 1)] {
+            assert_eq!(Grep::new(pattern).unwrap_err().code, ErrorCode::InvalidArgument);
+        }
+    }
+}

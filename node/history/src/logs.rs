@@ -1,0 +1,218 @@
+//! The logs of tasks' containers that were removed, for a day and within a limit of bytes.
+//!
+//! Each log is a directory whose name says all about it, so there is no index that could be wrong.
+
+use shoal_engine::RemovedLog;
+use shoal_model::node::DiskShortage;
+use shoal_model::{ContainerId, ServiceId, TaskId, Timestamp};
+use std::collections::{BTreeMap, VecDeque};
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+use tokio::sync::{Notify, watch};
+
+/// How long a log stays after its container was removed.
+const KEPT_AGE_MAX: Duration = Duration::from_secs(24 * 3600);
+const KEPT_BYTES_MAX: u64 = 256 << 20;
+/// The limit while the disk is nearly full.
+const KEPT_BYTES_SHORT_MAX: u64 = 16 << 20;
+/// A smaller log counts as this much, which bounds their number.
+const LOG_BYTES_MIN: u64 = 64 << 10;
+/// A larger file is not kept.
+const FILE_BYTES_MAX: u64 = KEPT_BYTES_MAX / 2;
+/// The newest file of a log, and the one before it, plain or compressed.
+const SUFFIXES: [&str; 3] = ["", "1", "1.gz"];
+/// Removals within this time share one look at the limits.
+const PRUNE_SPACING: Duration = Duration::from_secs(2);
+
+/// The kept logs of one node. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct KeptLogs {
+    directory: Arc<Path>,
+    grown: Arc<Notify>,
+}
+
+/// The log of one container.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KeptLog {
+    pub service_id: ServiceId,
+    /// 0 in a global service.
+    pub slot: u64,
+    pub task_id: TaskId,
+    pub container_id: ContainerId,
+    /// When the container was made.
+    created: Timestamp,
+    pub removed: Timestamp,
+    directory: PathBuf,
+}
+
+impl KeptLog {
+    /// The newest file.
+    pub fn path(&self) -> PathBuf {
+        self.directory.join("log")
+    }
+
+    fn parse(directory: PathBuf) -> Option<Self> {
+        let mut parts = directory.file_name()?.to_str()?.split('.');
+        Some(Self {
+            service_id: parts.next()?.parse().ok()?,
+            slot: parts.next()?.parse().ok()?,
+            task_id: parts.next()?.parse().ok()?,
+            container_id: parts.next()?.parse().ok()?,
+            created: Timestamp(parts.next()?.parse().ok()?),
+            removed: Timestamp(parts.next()?.parse().ok()?),
+            directory,
+        })
+    }
+
+    fn bytes(&self) -> u64 {
+        let files = SUFFIXES.map(|suffix| fs::metadata(self.path().with_added_extension(suffix)));
+        files.iter().flatten().map(fs::Metadata::len).sum::<u64>().max(LOG_BYTES_MIN)
+    }
+}
+
+impl KeptLogs {
+    /// The logs below `data_root`. Nothing is read or made yet.
+    pub fn new(data_root: &Path) -> Self {
+        let directory = data_root.join(crate::DIRECTORY).join("logs").into();
+        Self { directory, grown: Arc::default() }
+    }
+
+    /// Takes the files of a log, if it is a task's and has lines. Blocks.
+    pub fn keep(&self, log: RemovedLog<'_>) {
+        let Some(name) = name(&log) else { return };
+        let directory = self.directory.join(name);
+        for suffix in SUFFIXES {
+            let from = log.path.with_added_extension(suffix);
+            if !fs::metadata(&from).is_ok_and(|it| (1..=FILE_BYTES_MAX).contains(&it.len())) {
+                continue;
+            }
+            let to = directory.join("log").with_added_extension(suffix);
+            let made = DirBuilder::new().recursive(true).mode(0o700).create(&directory);
+            // Containers may be on another file system, or have a quota of their own.
+            let moved = made
+                .and_then(|()| fs::rename(&from, &to).or_else(|_| fs::copy(&from, &to).map(drop)));
+            if let Err(err) = moved {
+                tracing::warn!(container_id = %log.id, %err, "failed to keep a removed container's log");
+            }
+            self.grown.notify_one();
+        }
+    }
+
+    /// All logs, in the order in which their containers were made. Blocks.
+    ///
+    /// # Errors
+    /// The directory can't be read.
+    pub fn list(&self) -> io::Result<Vec<KeptLog>> {
+        let entries = match fs::read_dir(&self.directory) {
+            Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            entries => entries?,
+        };
+        let mut logs: Vec<_> =
+            entries.flatten().filter_map(|it| KeptLog::parse(it.path())).collect();
+        logs.sort_by_key(|log| log.created);
+        Ok(logs)
+    }
+
+    /// Keeps the logs within their limits, until it is dropped. It sleeps while nothing is due.
+    pub async fn run(self, mut shortage: watch::Receiver<Option<DiskShortage>>) {
+        loop {
+            let is_short = shortage.borrow_and_update().is_some();
+            let bytes_max = if is_short { KEPT_BYTES_SHORT_MAX } else { KEPT_BYTES_MAX };
+            let (logs, now) = (self.clone(), SystemTime::now().into());
+            let pruned = shoal_spawn::spawn_blocking(move || logs.prune(bytes_max, now)).await;
+            let pause = pruned.unwrap_or(Ok(KEPT_AGE_MAX)).unwrap_or_else(|err| {
+                tracing::warn!(%err, "failed to remove old logs of tasks");
+                KEPT_AGE_MAX
+            });
+            tokio::select! {
+                () = tokio::time::sleep(pause) => {}
+                () = self.grown.notified() => {}
+                Ok(()) = shortage.changed() => {}
+            }
+            tokio::time::sleep(PRUNE_SPACING).await;
+        }
+    }
+
+    /// Removes what is too old or too much, and returns the time until the next log is too old. The service that takes
+    /// the most loses its oldest log first, so that a crash loop does not displace the logs of others.
+    fn prune(&self, bytes_max: u64, now: Timestamp) -> io::Result<Duration> {
+        let mut services = BTreeMap::<_, (u64, VecDeque<_>)>::new();
+        let (mut surplus, mut pause) = (Vec::new(), KEPT_AGE_MAX);
+        for log in self.list()? {
+            let left = log.removed.plus(KEPT_AGE_MAX).since(now);
+            if left.is_zero() {
+                surplus.push(log);
+                continue;
+            }
+            pause = pause.min(left);
+            let ((total, logs), bytes) = (services.entry(log.service_id).or_default(), log.bytes());
+            *total += bytes;
+            logs.push_back((bytes, log));
+        }
+        while services.values().map(|(total, _)| total).sum::<u64>() > bytes_max
+            && let Some((total, logs)) = services.values_mut().max_by_key(|(total, _)| *total)
+            && let Some((bytes, log)) = logs.pop_front()
+        {
+            *total -= bytes;
+            surplus.push(log);
+        }
+        let failures = surplus.iter().filter_map(|log| fs::remove_dir_all(&log.directory).err());
+        Vec::from_iter(failures).pop().map_or(Ok(pause), Err)
+    }
+}
+
+/// The name of the directory for a task's log. The agent sets these labels, whatever the image or the service say.
+fn name(log: &RemovedLog<'_>) -> Option<String> {
+    let (task_id, labels) = (log.config.owner.task()?, &log.config.labels);
+    let service_id: ServiceId = labels.get("com.docker.swarm.service.id")?.parse().ok()?;
+    // A global service has the node's id in the place of the slot.
+    let place = labels.get("com.docker.swarm.task.name")?.rsplit('.').nth(1)?;
+    let (slot, now) = (place.parse::<u64>().unwrap_or(0), Timestamp::from(SystemTime::now()));
+    Some(format!("{service_id}.{slot}.{task_id}.{}.{}.{}", log.id, log.created.0, now.0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_engine::{ContainerConfig, Owner};
+
+    /// Offers the log of a container of service number `service`, made at the time `created`.
+    fn offer(logs: &KeptLogs, root: &Path, service: u128, created: i64, text: &str) {
+        let labels = [
+            ("com.docker.swarm.service.id", ServiceId::from_bits(service).to_string()),
+            ("com.docker.swarm.task.name", "web.3.id".to_owned()),
+        ];
+        let config = &ContainerConfig {
+            owner: Owner::Task(TaskId::from_bits(1)),
+            labels: labels.map(|(key, value)| (key.to_owned(), value)).into(),
+            ..ContainerConfig::default()
+        };
+        let (path, id) = (&root.join("id-json.log"), "a".repeat(64).parse().unwrap());
+        fs::write(path, text).unwrap();
+        logs.keep(RemovedLog { id, created: Timestamp(created), config, path });
+    }
+
+    #[test]
+    fn a_crash_loop_displaces_only_its_own_logs_and_all_end_after_a_day() {
+        let root = tempfile::tempdir().unwrap();
+        let logs = KeptLogs::new(root.path());
+        offer(&logs, root.path(), 1, 1, "last words");
+        offer(&logs, root.path(), 1, 2, "");
+        (10..20).for_each(|created| offer(&logs, root.path(), 2, created, "crash"));
+        let now = Timestamp::from(SystemTime::now());
+        let pause = logs.prune(3 * LOG_BYTES_MIN, now).unwrap();
+        let kept = logs.list().unwrap();
+        assert_eq!(Vec::from_iter(kept.iter().map(|it| it.created.0)), [1, 18, 19]);
+        assert_eq!(
+            (kept[0].slot, &*fs::read_to_string(kept[0].path()).unwrap()),
+            (3, "last words")
+        );
+        assert_eq!(now.plus(pause), kept[0].removed.plus(KEPT_AGE_MAX));
+        logs.prune(KEPT_BYTES_MAX, now.plus(KEPT_AGE_MAX)).unwrap();
+        assert_eq!(logs.list().unwrap(), []);
+    }
+}
