@@ -275,6 +275,29 @@ fn a_slot_stays_where_its_volume_is() {
 }
 
 #[test]
+fn only_a_mount_that_describes_a_shared_volume_may_make_it_again() {
+    let described = |mut task: Task| {
+        let mount = &mut Arc::make_mut(&mut task.spec).container.mounts[0];
+        let shoal_model::spec::MountKind::Volume { options, .. } = &mut mount.kind else {
+            panic!()
+        };
+        options.insert("type".to_owned(), "nfs".to_owned());
+        task
+    };
+    let mut log = Log::with_nodes();
+    log.ok(vec![
+        create_task(described(with_volume(task(1, 1), "data"))),
+        create_task(with_volume(task(2, 2), "data")),
+        create_task(described(with_volume(task(3, 3), "data"))),
+    ]);
+    for (id, must_exist) in [(1, false), (2, true), (3, false)] {
+        log.ok(vec![log.assign(id, 1)]);
+        assert_eq!(log.task(id).volumes[0].must_exist, must_exist, "task {id}");
+        log.ok(vec![report(id, TaskState::Failed)]);
+    }
+}
+
+#[test]
 fn a_volume_changes_its_holder_only_by_a_switch_after_its_tasks_have_ended() {
     use shoal_model::volume::status::FormerData;
     use shoal_model::volume::{Fate, Source, Step};

@@ -4,7 +4,7 @@ use crate::shared::{Test, block_on};
 use crate::site::{Site, task};
 use shoal_agent::runtime::{ContainerChange, ContainerPhase, Exit, Health};
 use shoal_agent::{EngineRuntime, RuntimeError, TaskRuntime as _};
-use shoal_model::spec::{Healthcheck, PortConfig, PublishMode};
+use shoal_model::spec::{Healthcheck, Mount, MountKind, PortConfig, PublishMode};
 use shoal_model::task::VolumeAttachment;
 use shoal_model::{ContainerId, Task, VolumeId};
 use std::time::{Duration, Instant};
@@ -14,6 +14,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("health_is_told_when_it_changes", health),
     ("a_lease_is_renewed_and_its_end_kills", fencing),
     ("what_can_not_run_here_is_rejected_with_the_reason", rejected),
+    ("a_task_waits_for_a_plugin_that_starts_late", late_plugin),
     ("ports_are_told_as_chosen", ports),
     ("exits_are_told_with_their_reasons", exits),
     ("the_next_engine_knows_that_a_task_was_halted", halted_earlier),
@@ -139,6 +140,31 @@ async fn refusal(runtime: &EngineRuntime, task: &Task) -> String {
         RuntimeError::Rejected { reason } => reason,
         other => panic!("{other:?}"),
     }
+}
+
+fn late_plugin() {
+    block_on(async {
+        let (_site, engine, runtime) = Site::new(8).await;
+        let kind = MountKind::Volume {
+            name: "data".to_owned(),
+            driver: "late".to_owned(),
+            options: Default::default(),
+            labels: Default::default(),
+            no_copy: false,
+        };
+        let (target, options) = ("/data".to_owned(), Default::default());
+        let mount = Mount { kind, target, read_only: false, options };
+        let waiting = task(&["sleep", "1"], |spec| spec.container.mounts.push(mount));
+        let made = async {
+            runtime.prepare(&waiting, None).await?;
+            runtime.create(&waiting, 0, None).await
+        };
+        match made.await.unwrap_err() {
+            RuntimeError::Withheld { reason } => assert!(reason.contains("`late`"), "{reason}"),
+            other => panic!("{other:?}"),
+        }
+        engine.shutdown().await;
+    });
 }
 
 fn rejected() {
