@@ -22,6 +22,12 @@ fn root_copies_are_quiet_when_idle_keep_their_bandwidth_and_leave_the_task_its_r
 }
 
 #[test]
+#[ignore = "long: run by `cargo xtask long`"]
+fn root_a_last_copy_is_never_cleaned_up_and_copies_that_are_off_hold_up_no_reboot() {
+    story(1, 2, "unasked_copy machine_rm copies_off");
+}
+
+#[test]
 #[ignore = "long: many restarts"]
 fn root_copies_and_failovers_outlast_crashes_power_cuts_and_leaders() {
     story(3, 3, "faults");

@@ -38,6 +38,12 @@ fn root_a_move_fails_cleanly_at_a_full_target_and_leaves_a_full_holder() {
 }
 
 #[test]
+#[ignore = "long: waits for the down limit"]
+fn root_the_data_of_a_switch_that_a_reset_has_replaced_is_set_aside() {
+    moves(1, "replaced");
+}
+
+#[test]
 #[ignore = "long: waits for twice the fence timeout"]
 fn root_a_volume_with_copies_is_fenced_in_place_and_waits_for_managers_after_a_reboot() {
     with_cluster(1, 2, async |test| {

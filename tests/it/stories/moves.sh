@@ -151,6 +151,19 @@ disks() {
     arrived
 }
 
+# A switch that is stuck gives way to a reset. What it has brought may be the only data, so that is kept.
+replaced() {
+    start
+    make_files 1M
+    reach activating
+    host kill $to
+    soon is_down $to
+    shoal volume reset data --node $from --node-is-off
+    rm -r $(volumes $to)/data
+    host reboot $to
+    soon is "$(echo $files)" describe $to data.aside-2
+}
+
 # What keeps a second writer from a volume with copies.
 guards() {
     start

@@ -97,6 +97,45 @@ by_hand() {
     copied $old
 }
 
+# A cluster that was restored from an older state may take a standby for the holder.
+unasked_copy() {
+    start
+    local holder=$(holder)
+    local copy=$(data_root $holder)/copies/$(volume '{{.ID}}')
+    mkdir -p $copy
+    host crash $holder
+    soon grep -q 'does not know this standby copy' $HOSTS/$holder/daemon.log
+    rmdir $copy
+}
+
+# Goes on from `unasked_copy`.
+machine_rm() {
+    shoal volume update data --copies 1 --copy-every 200ms --size 128m
+    local standby=$(echo $(standbys))
+    copied
+    power_off $(holder)
+    soon is_down $(holder)
+    refused 'may be all that is left' shoal machine rm $standby
+    local old=$(holder)
+    shoal volume failover data --node-is-off
+    host reboot $old
+    soon has data.aside-2 volume '{{range .Former}}{{.Name}}{{end}}'
+    refused 'earlier data set aside' shoal machine rm --purge $old
+}
+
+# Goes on from `machine_rm`. Without copies there is no failover, so a reboot needs no manager.
+copies_off() {
+    local holder=$(holder)
+    local mark=$(data_root $holder)/volumes/data/mark.copied
+    soon test -e $mark
+    shoal volume update data --copies 0
+    soon test ! -e $mark
+    power_off manager1
+    power_off $holder; host reboot $holder
+    on $holder docker run --rm --network none -v data:/data:ro busybox test -s /data/rows
+    host reboot manager1
+}
+
 cut_cable() {
     start
     shoal volume update data --copies 2 --copy-every 500ms --size 128m --failover-within 2m
