@@ -2,11 +2,10 @@
 //!
 //! None of this is part of a task's spec, so a change of it replaces no task. See docs/reference/placement.md.
 
-use crate::spec::{MountKind, NodeNetwork, OnPartition, PublishMode, RestartCondition};
-use crate::{NodeId, ServiceMode, ServiceSpec, TaskId, Timestamp};
+use crate::{NodeId, TaskId, Timestamp};
 use serde::{Deserialize, Serialize};
 
-/// Maximum length of [`ServiceSpec::affinities`].
+/// Maximum length of [`crate::ServiceSpec::affinities`].
 pub const AFFINITIES_MAX: usize = 16;
 
 /// A demand on where a service's tasks run, given where those of another service do.
@@ -68,28 +67,4 @@ pub struct FailedMove {
     pub at: Timestamp,
     /// It may quote the error of a task.
     pub reason: String,
-}
-
-impl ServiceSpec {
-    /// Why its tasks are never moved while they run, as the end of a sentence. `None`: they may be.
-    pub fn why_immovable(&self) -> Option<&'static str> {
-        let task = &self.task;
-        let has_data = task.writes_data()
-            || task.container.mounts.iter().any(|it| matches!(it.kind, MountKind::Volume { .. }));
-        let is_local = task.node_network == Some(NodeNetwork::Host)
-            || !task.local_networks.is_empty()
-            || self.endpoint.ports.iter().any(|port| port.mode == PublishMode::Host);
-        let reasons = [
-            (self.job.is_some(), "it is a job"),
-            (self.mode == ServiceMode::Global, "it is a global service"),
-            (has_data, "its tasks have volumes, or write to their nodes"),
-            (is_local, "its tasks are reached through their own nodes"),
-            (
-                self.effective_on_partition() == OnPartition::Stop,
-                "with `--on-partition stop` a slot never runs twice",
-            ),
-            (task.restart.condition == RestartCondition::None, "its tasks are never restarted"),
-        ];
-        reasons.into_iter().find_map(|(applies, why)| applies.then_some(why))
-    }
 }

@@ -602,6 +602,28 @@ impl ServiceSpec {
             || (!self.routes.is_empty() && self.task.networks.is_empty())
     }
 
+    /// Why its tasks are never moved while they run, as the end of a sentence. `None`: they may be.
+    pub fn why_immovable(&self) -> Option<&'static str> {
+        let task = &self.task;
+        let has_data = task.writes_data()
+            || task.container.mounts.iter().any(|it| matches!(it.kind, MountKind::Volume { .. }));
+        let is_local = task.node_network == Some(NodeNetwork::Host)
+            || !task.local_networks.is_empty()
+            || self.endpoint.ports.iter().any(|port| port.mode == PublishMode::Host);
+        let reasons = [
+            (self.job.is_some(), "it is a job"),
+            (self.mode == ServiceMode::Global, "it is a global service"),
+            (has_data, "its tasks have volumes, or write to their nodes"),
+            (is_local, "its tasks are reached through their own nodes"),
+            (
+                self.effective_on_partition() == OnPartition::Stop,
+                "with `--on-partition stop` a slot never runs twice",
+            ),
+            (task.restart.condition == RestartCondition::None, "its tasks are never restarted"),
+        ];
+        reasons.into_iter().find_map(|(applies, why)| applies.then_some(why))
+    }
+
     /// The host ports that each task occupies on its node.
     pub fn host_ports(&self) -> impl Iterator<Item = (Protocol, u16)> {
         self.endpoint

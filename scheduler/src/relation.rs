@@ -22,10 +22,12 @@ pub enum Place {
 }
 
 impl Relation {
+    /// The name of the other service, whichever of the two has declared the affinity.
     pub fn other_name(&self) -> &str {
         self.declared_by.as_ref().unwrap_or(&self.affinity.service)
     }
 
+    /// Otherwise it is apart.
     pub fn is_near(&self) -> bool {
         self.affinity.kind == AffinityKind::Near
     }

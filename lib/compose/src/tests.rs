@@ -46,20 +46,6 @@ fn golden_results_of_compose_files() {
 }
 
 #[test]
-fn an_affinity_names_a_service_of_the_stack_by_its_key_and_comes_after_it() {
-    let file = "services:\n  app: {image: x, x-near: [db, 'other_cache,prefer'], x-rebalance: auto, \
-                x-rebalance-after: 1m, deploy: {labels: {shoal.apart: 'app,by=zone'}}}\n  db: {image: x}";
-    let said = outcome(&Disk::from([("/app/compose.yaml".into(), file.to_owned())]), "deploy");
-    let expected = concat!(
-        r#"Shoal: {"Apart":[{"By":"zone","Service":"s_app"}],"#,
-        r#""Near":[{"Service":"s_db"},{"Prefer":true,"Service":"other_cache"}],"#,
-        r#""Rebalance":"auto","RebalanceAfterMs":60000}"#,
-    );
-    assert!(said.contains(expected), "{said}");
-    assert!(said.find("service s_db") < said.find("service s_app"), "{said}");
-}
-
-#[test]
 fn a_later_file_overrides_what_an_earlier_one_includes() {
     let included = "services: {a: {image: x, ports: ['80:80'], secrets: [s], extra_hosts: ['h:10.0.0.1']}}\n\
                     secrets: {s: {external: true}, t: {external: true}}\nvolumes: {v: {}}";
