@@ -186,6 +186,11 @@ pub trait Consensus: Send + Sync + 'static {
     /// Watches the leadership. The first value is available at once.
     fn leadership(&self) -> watch::Receiver<Leadership>;
 
+    /// How long ago this manager last took a heartbeat or entries from a leader. `None` if it never has.
+    fn leader_silence(&self) -> Option<std::time::Duration> {
+        None
+    }
+
     /// Makes a node a member: first it catches up without a vote, then it votes. A member that is known with another
     /// address or key gets the new one.
     ///

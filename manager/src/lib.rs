@@ -6,6 +6,7 @@ pub mod allocator;
 pub mod ca_server;
 mod certificates;
 pub mod claims;
+pub mod conditions;
 pub mod consensus;
 pub mod context;
 pub mod control;

@@ -9,6 +9,7 @@ mod handler;
 mod member;
 mod place;
 mod recovery;
+mod status;
 mod system;
 #[cfg(test)]
 mod tests;
@@ -22,6 +23,7 @@ pub use system::{RandomIds, SystemClock};
 
 use crate::alerts::{self, Books};
 use crate::ca_server::CaServer;
+use crate::conditions::lost_quorum;
 use crate::consensus::{Consensus, IdSource, Leadership, ProposeError, WallClock};
 use crate::context::Context;
 use crate::control::ControlApi;
@@ -387,6 +389,8 @@ impl ManagerHandle {
         let parts = &self.parts;
         parts.tasks.spawn(alerts::run(parts.context.clone(), books));
         parts.tasks.spawn(loops::run_while_leading(parts.context.clone()).boxed());
+        let (context, connector) = (parts.context.clone(), Arc::clone(&parts.connector));
+        parts.tasks.spawn(lost_quorum::run(context, connector, parts.node_id).boxed());
         let dispatcher = parts.dispatcher.clone();
         parts.tasks.spawn(async move { dispatcher.run().await }.boxed());
         let roles = parts.roles.clone();

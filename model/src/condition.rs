@@ -28,7 +28,8 @@ pub struct Condition {
     pub severity: Severity,
     /// When it began. It never changes, so with [`Self::key`] it identifies one occurrence.
     pub since: Timestamp,
-    /// One line that names the subject. It quotes nodes and programs, and so is hostile text.
+    /// One line that names the subject. It quotes nodes and programs, and so is hostile text. Such quotes
+    /// come after its first `: `, and readers don't get them.
     pub reason: String,
     /// The command that helps. It only looks, or repeats something that has failed; it never destroys.
     pub command: String,

@@ -155,6 +155,11 @@ pub struct NodeStatus {
     pub addr: String,
 }
 
+impl NodeStatus {
+    /// The message of a node that has left for good. Managers read it: it is frozen.
+    pub const LEFT: &str = "left the cluster";
+}
+
 /// The Raft membership of a node that is a manager.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ManagerStatus {

@@ -78,6 +78,11 @@ impl OverlayHandle {
         )
     }
 
+    /// The peers that do not answer this node's probes. [`Self::rounds`] yields when they change.
+    pub fn suspects(&self) -> crate::probe::Suspects {
+        self.0.doubts().0
+    }
+
     /// Yields whenever [`Self::ingress`] may give another result for the same state.
     pub fn rounds(&self) -> BoxStream<'static, ()> {
         Box::pin(self.0.rounds())

@@ -83,6 +83,7 @@ mod spaces;
 mod spreading;
 mod stacks;
 mod standbys;
+mod status;
 mod stories;
 mod stubborn;
 mod systemd;

@@ -7,7 +7,7 @@ const GROUPS: [(&str, &str); 5] = [
     ("Applications in a cluster", "stack service route cert secret config ui"),
     (
         "The cluster and its machines",
-        "machine install uninstall init join join-token leave node swarm net usage doctor daemon playground",
+        "status machine install uninstall init join join-token leave node swarm net usage doctor daemon playground",
     ),
     (
         "Containers on one machine",

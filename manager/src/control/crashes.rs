@@ -1,4 +1,4 @@
-//! The crashes of a service's tasks, for `svc ls` and `svc explain`.
+//! The crashes of a service's tasks, for `svc ls`, `svc explain` and conditions.
 
 use crate::store::State;
 use shoal_model::task::{EXITS_KEPT_MAX, ExitCause};
@@ -18,7 +18,7 @@ const CRASH_AGE_MAX: Duration = Duration::from_secs(24 * 3_600);
 
 /// The crashes of one service. Those in one place and of one version count together, whether the node has repaired the
 /// task or the managers have replaced it.
-pub(super) struct Crashes<'a> {
+pub(crate) struct Crashes<'a> {
     by_place: BTreeMap<Key, Series<'a>>,
     now: Timestamp,
 }
@@ -51,7 +51,7 @@ pub(super) struct Account {
 }
 
 impl<'a> Crashes<'a> {
-    pub(super) fn of(state: &'a State, service: &Service, now: Timestamp) -> Self {
+    pub(crate) fn of(state: &'a State, service: &Service, now: Timestamp) -> Self {
         Self::among(state.tasks_by_service(service.id).map(|task| &**task), now)
     }
 
@@ -69,7 +69,7 @@ impl<'a> Crashes<'a> {
     }
 
     /// Whether the task is started again and again, and crashes each time.
-    pub(super) fn is_looping(&self, task: &Task) -> bool {
+    pub(crate) fn is_looping(&self, task: &Task) -> bool {
         let series = self.by_place.get(&key(task));
         let Some([first, .., last]) = series.and_then(|it| it.crashes.last_chunk::<LOOP_CRASHES>())
         else {
@@ -82,17 +82,23 @@ impl<'a> Crashes<'a> {
             && self.now.since(last.at) < (span * 2).max(LOOP_QUIET_MIN)
     }
 
-    /// `None`: it has not crashed lately, nor has a task that it replaces.
-    pub(super) fn account(&self, task: &Task) -> Option<Account> {
-        let series = self.by_place.get(&key(task))?;
-        let (last, is_loop) = (series.crashes.last()?, self.is_looping(task));
-        let how = match last.cause {
+    /// How the task, or one that it replaces, has last crashed.
+    pub(crate) fn last_cause(&self, task: &Task) -> Option<String> {
+        let last = self.by_place.get(&key(task))?.crashes.last()?;
+        Some(match last.cause {
             ExitCause::Program => format!("it exited with code {}", last.exit_code),
             ExitCause::OutOfMemory => "it ran out of memory and was killed".to_owned(),
             ExitCause::Unknown | ExitCause::Faulty | ExitCause::Interrupted => {
                 last.reason.to_owned()
             }
-        };
+        })
+    }
+
+    /// `None`: it has not crashed lately, nor has a task that it replaces.
+    pub(super) fn account(&self, task: &Task) -> Option<Account> {
+        let series = self.by_place.get(&key(task))?;
+        let (last, is_loop) = (series.crashes.last()?, self.is_looping(task));
+        let how = self.last_cause(task)?;
         let at_least = if series.is_cut { "at least " } else { "" };
         let mark = if is_loop { "crash loop: " } else { "" };
         let reason = match series.crashes.len() {

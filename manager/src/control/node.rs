@@ -226,7 +226,7 @@ impl Context {
             node_id: id,
             status: NodeStatus {
                 state: NodeState::Down,
-                message: "left the cluster".to_owned(),
+                message: NodeStatus::LEFT.to_owned(),
                 ..node.status.clone()
             },
             description: None,

@@ -13,7 +13,7 @@ const PROBE_WAIT_MAX: Duration = Duration::from_millis(1_500);
 
 /// The voters among `members`, with [`Member::reachable`] as seen from the node `own` now. Raft can't tell: without
 /// a leader, no member keeps track of the others.
-pub(super) async fn probe(
+pub(crate) async fn probe(
     connector: &dyn Connector,
     members: Vec<Member>,
     own: NodeId,

@@ -169,7 +169,11 @@ impl Watch {
         let is_led = |now: &Leadership| {
             matches!(now, Leadership::Leader { .. } | Leadership::Follower { leader: Some(_) })
         };
-        if !matches!(timeout(LEADER_WAIT_MAX, leadership.wait_for(is_led)).await, Ok(Ok(_))) {
+        // Raft lets a follower that is cut off keep its leader.
+        let is_cut_off = self.context.lost_quorum.borrow().is_some();
+        if is_cut_off
+            || !matches!(timeout(LEADER_WAIT_MAX, leadership.wait_for(is_led)).await, Ok(Ok(_)))
+        {
             return Err(unavailable("this manager knows no leader: resume on another one"));
         }
         self.heartbeat_at = Instant::now() + HEARTBEAT_PERIOD;

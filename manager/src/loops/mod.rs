@@ -11,11 +11,13 @@
 //! * [`allocator`] assigns mesh addresses and reclaims unused addresses.
 //! * [`deployer`] gives the objects of a stack their new specs, in the order of `depends_on`.
 //! * `volumes` takes the steps of operations on volumes, and sees to their copies, backups and failover.
+//! * `conditions` stores what is wrong.
 //! * [`reaper`] deletes objects that are no longer needed.
 //!
 //! `forecast` runs them on a copy of the store, for plans.
 
 pub mod allocator;
+mod conditions;
 pub mod deployer;
 pub mod enforcer;
 pub(crate) mod forecast;
@@ -35,6 +37,7 @@ pub use runner::{Moment, Pass};
 pub(crate) use volumes::failover_target;
 
 use crate::alerts;
+use crate::conditions::Memory;
 use crate::context::Context;
 use futures_util::FutureExt as _;
 use tokio::task::JoinSet;
@@ -55,6 +58,9 @@ pub async fn run_all(context: Context) {
     let netfeeds = context.netfeeds.clone();
     let allocator = allocator::AllocatorLoop::new(move || netfeeds.confirmed());
     loops.spawn(runner::run(context.clone(), allocator).boxed());
+    let (consensus, netfeeds) = (context.consensus.clone(), context.netfeeds.clone());
+    let memory = move || Memory { members: consensus.members(), suspects: netfeeds.suspects() };
+    loops.spawn(runner::run(context.clone(), conditions::ConditionLoop::new(memory)).boxed());
     while let Some(ended) = loops.join_next().await {
         // A loop that panicked must not leave a leader that looks alive and does half of its work.
         if let Err(err) = ended

@@ -13,7 +13,11 @@ const LOST_AFTER: Duration = Duration::from_secs(1);
 
 /// The members that have not answered since they were last called.
 #[derive(Clone, Default)]
-pub(crate) struct Contacts(Arc<Mutex<BTreeMap<RaftNodeId, Silence>>>);
+pub(crate) struct Contacts {
+    silent: Arc<Mutex<BTreeMap<RaftNodeId, Silence>>>,
+    /// When a leader's message was last accepted.
+    followed_at: Arc<Mutex<Option<Instant>>>,
+}
 
 struct Silence {
     peer: ManagerPeer,
@@ -56,9 +60,14 @@ impl Contacts {
     pub(crate) fn follow(&self, leader: RaftNodeId) {
         self.answered(leader);
         self.lock().clear();
+        *self.followed_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+    }
+
+    pub(crate) fn leader_silence(&self) -> Option<Duration> {
+        self.followed_at.lock().unwrap_or_else(PoisonError::into_inner).map(|at| at.elapsed())
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<RaftNodeId, Silence>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.silent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

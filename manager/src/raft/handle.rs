@@ -111,7 +111,7 @@ pub(crate) struct Inner {
     log: Arc<std::sync::Mutex<LogImage>>,
     clock: Arc<dyn WallClock>,
     executor: Executor,
-    server: Server,
+    pub(super) server: Server,
     syncs: SlowSyncs,
     stop: StopCause,
     leadership: watch::Receiver<Leadership>,

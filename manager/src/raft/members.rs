@@ -41,6 +41,10 @@ impl Consensus for RaftHandle {
         self.leadership_watch()
     }
 
+    fn leader_silence(&self) -> Option<Duration> {
+        self.inner.server.contacts.leader_silence()
+    }
+
     async fn add_member(&self, raft_id: RaftNodeId, peer: ManagerPeer) -> Result<(), ProposeError> {
         let _one_at_a_time = self.inner.changing_members.lock().await;
         let metrics = self.metrics();

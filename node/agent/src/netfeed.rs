@@ -15,6 +15,7 @@ use shoal_model::ingress::{ProxyReport, REPORT_PERIOD};
 use shoal_model::netstate::{NetFeedMessage, NetFeedRequest, NetState, NetUpdate};
 use shoal_model::rpc::Method;
 use shoal_transport::{Connector, Expect, RpcSender, StreamError, TransportError};
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -202,6 +203,8 @@ impl FeedLoop {
         };
         feed.send(&NetFeedRequest::Hello).await?;
         let mut report = Box::pin(next_report(feed.sink, None));
+        let sink = feed.sink;
+        let mut suspects = sink.suspects(BTreeSet::new());
         loop {
             feed.begin();
             feed.drain();
@@ -210,6 +213,10 @@ impl FeedLoop {
                 next = &mut report, if has_proxy => {
                     feed.send(&NetFeedRequest::Proxy(next.clone())).await?;
                     report.set(next_report(feed.sink, Some(next)));
+                }
+                peers = &mut suspects => {
+                    feed.send(&NetFeedRequest::Suspects(peers.clone())).await?;
+                    suspects = sink.suspects(peers);
                 }
                 message = receiver.recv::<NetFeedMessage>() => {
                     let message = message?.ok_or(FeedError::Ended)?;

@@ -2,10 +2,11 @@
 
 use crate::disk::{AgentDisk, DiskError};
 use async_trait::async_trait;
-use shoal_model::Version;
 use shoal_model::codec;
 use shoal_model::ingress::ProxyReport;
 use shoal_model::netstate::NetState;
+use shoal_model::{NodeId, Version};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Why the overlay could not do something; it may work later.
@@ -34,6 +35,11 @@ pub trait NetworkSink: Send + Sync + 'static {
     /// The state of the node's proxy; `None` if it runs none.
     async fn proxy_report(&self) -> Option<ProxyReport> {
         None
+    }
+
+    /// Waits until other peers than `known` do not answer this node's probes, and returns them.
+    async fn suspects(&self, _known: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        std::future::pending().await
     }
 
     /// Notes that every node with a live lease has applied this version.

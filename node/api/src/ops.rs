@@ -251,6 +251,14 @@ pub trait ClusterOps: Send + Sync + 'static {
     /// The text of a join token: digest of the cluster's root certificate and the role's secret.
     fn join_token(&self, cluster: &Cluster, role: NodeRole) -> String;
 
+    /// What is wrong: in the cluster if this node runs a manager, and else on this machine.
+    async fn status(&self) -> Result<shoal_wire::v1::status::Status, RpcError>;
+
+    /// Ends once [`Self::status`] may have other conditions or another leader than at this call.
+    fn status_changed(&self) -> futures_util::future::BoxFuture<'static, ()> {
+        Box::pin(std::future::pending())
+    }
+
     /// The daemon's numbers for monitoring, in the Prometheus text format.
     async fn metrics(&self) -> String;
 }

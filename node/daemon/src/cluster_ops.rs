@@ -45,6 +45,7 @@ pub(crate) struct Daemon {
     pub(crate) usage: Recorder,
     pub(crate) journal: shoal_history::events::Journal,
     pub(crate) disk: DiskWatch,
+    pub(crate) status: crate::status::Reporter,
     pub(crate) proxy: shoal_ingress::ProxyHandle,
     pub(crate) settings: tokio::sync::watch::Sender<std::sync::Arc<DaemonSettings>>,
 }
@@ -260,8 +261,16 @@ impl ClusterOps for Daemon {
         join_token(cluster, role)
     }
 
+    async fn status(&self) -> Result<shoal_wire::v1::status::Status, RpcError> {
+        self.status.status().await
+    }
+
+    fn status_changed(&self) -> futures_util::future::BoxFuture<'static, ()> {
+        self.status.changed()
+    }
+
     async fn metrics(&self) -> String {
-        metrics::render(&self.engine, &self.lifecycle, &self.disk, &self.proxy).await
+        metrics::render(&self.engine, &self.lifecycle, &self.disk, &self.proxy, &self.status).await
     }
 }
 

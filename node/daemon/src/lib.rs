@@ -23,6 +23,7 @@ mod preflight;
 mod process;
 mod roots;
 mod service;
+mod status;
 mod systemd;
 #[cfg(test)]
 mod tests;

@@ -91,6 +91,8 @@ pub(crate) struct DaemonOptions {
     pub(crate) min_free_disk_percent: u8,
     /// The time between two samples for the history of usage.
     pub(crate) usage_period: std::time::Duration,
+    /// Below this share of available memory the node has the condition `memory_low`. Zero: never.
+    pub(crate) min_free_memory_percent: u8,
     pub(crate) pidfile: Option<PathBuf>,
     pub(crate) hosts: Vec<Host>,
     pub(crate) group: Option<String>,
@@ -139,6 +141,7 @@ impl DaemonOptions {
             registries: RegistrySettings::default(),
             spread: SpreadOptions::default(),
             min_free_disk_percent: 5,
+            min_free_memory_percent: 5,
             usage_period: std::time::Duration::from_secs(10),
             pidfile: is_dockerd.then(|| "/var/run/docker.pid".into()),
             hosts: Vec::new(),

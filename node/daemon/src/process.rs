@@ -6,11 +6,12 @@
 use crate::cluster_ops::Daemon;
 use crate::config::{Config, Invocation};
 use crate::lifecycle::{Lifecycle, NodeRecord, agent_folder};
-use crate::linux::{DiskWatch, LinuxMachine, OverlaySettings, proxy_handle};
+use crate::linux::{DiskWatch, LinuxMachine, MemoryWatch, OverlaySettings, proxy_handle};
 use crate::logging::{self, Levels};
 use crate::options::{DaemonOptions, NodeOptions};
 use crate::roots;
 use crate::service::{self, PidFile};
+use crate::status::Reporter;
 use crate::systemd;
 use shoal_agent::images::Spread;
 use shoal_api::{
@@ -215,7 +216,10 @@ async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), 
         overlay,
     };
     let settings = tokio::sync::watch::Sender::new(shown(options, id, node.hostname.clone()));
+    let name = node.hostname.clone();
     let lifecycle = Lifecycle::open(node, Arc::new(machine));
+    let watches = (disk.clone(), MemoryWatch::new(options.min_free_memory_percent));
+    let status = Reporter::new(lifecycle.clone(), engine.clone(), watches, &name);
     Ok((
         Arc::new(Daemon {
             lifecycle,
@@ -226,6 +230,7 @@ async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), 
             usage,
             journal,
             disk,
+            status,
             proxy,
             settings,
         }),
@@ -322,7 +327,8 @@ fn watch_resources(
     let logs = shoal_history::logs::KeptLogs::new(&options.engine.data_root);
     let pruning = shoal_spawn::spawn(logs.clone().run(daemon.disk.shortage()));
     daemon.engine.offer_removed_logs(Box::new(move |log| logs.keep(log)));
-    ([disk, usage, pruning].map(AbortOnDropHandle::new), server.answer(&daemon.resource_calls))
+    let status = shoal_spawn::spawn(daemon.status.clone().run());
+    ([disk, usage, pruning, status].map(AbortOnDropHandle::new), server.answer(&daemon.resource_calls))
 }
 
 fn back_up_cluster(daemon: Arc<Daemon>) -> shoal_spawn::JoinHandle<()> {

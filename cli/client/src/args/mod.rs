@@ -142,6 +142,14 @@ pub(crate) enum Command {
     Version(FormatArgs),
     /// Display system-wide information
     Info(FormatArgs),
+    /// Show what is wrong; exit with 1 for a warning, 2 if it is critical, and 3 if unknown
+    Status {
+        /// Show all conditions, not only the ten gravest
+        #[arg(short, long)]
+        all: bool,
+        #[command(flatten)]
+        format: FormatArgs,
+    },
     /// Check this machine and its cluster, and say how to fix each problem
     Doctor(system::DoctorArgs),
     /// Open the dashboard in the browser

@@ -12,7 +12,7 @@ use crate::commands::build::build;
 use crate::commands::prune::{Unused, prune};
 use crate::commands::{
     alert, certificate, container, context, copy, image, inspect, logs, net, network, node,
-    playground, registry, remote, route, run, secret, service, stack, stats, swarm, system,
+    playground, registry, remote, route, run, secret, service, stack, stats, status, swarm, system,
     until_interrupted, volume,
 };
 use crate::connection::config;
@@ -80,6 +80,7 @@ async fn on_daemon(client: &Client, command: Command) -> Result<()> {
         Command::Info(args) => system::dispatch(client, SystemCommand::Info(args)).await,
         Command::Events(args) => system::dispatch(client, SystemCommand::Events(args)).await,
         Command::Usage(args) => super::usage::usage(client, args).await,
+        Command::Status { all, format } => status::status(client, all, format).await,
         Command::System(command) => system::dispatch(client, command).await,
         Command::Completion { .. }
         | Command::Context(_)

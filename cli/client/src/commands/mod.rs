@@ -43,6 +43,7 @@ mod service_logs;
 mod spread;
 pub(crate) mod stack;
 mod stats;
+mod status;
 pub(crate) mod swarm;
 pub(crate) mod system;
 pub(crate) mod tasks;

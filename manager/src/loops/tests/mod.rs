@@ -1,6 +1,7 @@
 //! The loops against a small world: a state, real reconcilers, and agents that follow their assignments.
 
 mod canary;
+mod conditions;
 mod convergence;
 mod cron;
 mod deadlines;

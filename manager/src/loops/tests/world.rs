@@ -5,6 +5,7 @@ use crate::allocator;
 use crate::allocator::Addresses;
 use crate::consensus::IdSource;
 use crate::loops::allocator::AllocatorLoop;
+use crate::loops::conditions::ConditionLoop;
 use crate::loops::deployer::Deployer;
 use crate::loops::enforcer::Enforcer;
 use crate::loops::orchestrator::Orchestrator;
@@ -65,6 +66,9 @@ pub(super) struct World {
     deployer: Deployer,
     allocator: AllocatorLoop,
     pub(super) volumes: VolumeLoop,
+    /// Only the tests of conditions have this loop.
+    pub(super) conditions: Option<ConditionLoop>,
+    pub(super) conditions_begun: usize,
     pub(super) keepers: Keepers,
     /// The version of the networks that is in force everywhere.
     pub(super) confirmed: Arc<AtomicU64>,
@@ -99,6 +103,8 @@ impl World {
             reaper: Reaper::default(),
             deployer: Deployer::default(),
             volumes: VolumeLoop::default(),
+            conditions: None,
+            conditions_begun: 0,
             keepers: Keepers::default(),
             fenced: BTreeSet::new(),
             hosts: BTreeMap::new(),
@@ -134,6 +140,9 @@ impl World {
             self.deployer.note(change, &self.state);
             self.allocator.note(change, &self.state);
             self.volumes.note(change, &self.state);
+            self.conditions.iter_mut().for_each(|it| it.note(change, &self.state));
+            let is_condition = matches!(change.key, ObjectKey::Condition(..));
+            self.conditions_begun += usize::from(is_condition && change.before.is_none());
         }
         assert_eq!(check_invariants(&self.state), []);
         self.check_reality();
@@ -174,6 +183,8 @@ impl World {
             self.propose(plan.actions);
             let plan = self.volumes.plan(&self.state, moment, &self.ids);
             self.propose(plan.actions);
+            let plan = self.conditions.as_mut().map(|it| it.plan(&self.state, moment, &self.ids));
+            self.propose(plan.unwrap_or_default().actions);
             let reports = self.agents();
             self.propose(reports);
             if self.state.version() == before {

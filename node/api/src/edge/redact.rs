@@ -22,6 +22,7 @@ use shoal_model::volume::{BackupPolicy, Repository, VolumePolicy, VolumeStatus};
 use shoal_model::{
     Cluster, ClusterSpec, Labels, Secret, Service, ServiceSpec, Task, TaskSpec, TaskStatus, Volume,
 };
+use shoal_wire::v1::status::{Condition, Status};
 use std::sync::Arc;
 
 /// Stands for a text that is not empty, so that a reader can still tell that there was an error.
@@ -360,6 +361,16 @@ impl Redact for Backups {
         let warnings = self.last_success.iter_mut().filter_map(|it| it.made.warning.as_mut());
         let reasons = self.last_failure.iter_mut().map(|it| &mut it.reason);
         warnings.chain(reasons).for_each(|text| *text = hidden(text));
+        self
+    }
+}
+
+impl Redact for Status {
+    fn redacted(mut self) -> Self {
+        // A reason quotes tasks, authorities and restic only after its first colon.
+        for Condition { reason, .. } in &mut self.conditions {
+            reason.truncate(reason.find(": ").unwrap_or(reason.len()));
+        }
         self
     }
 }

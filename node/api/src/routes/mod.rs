@@ -36,6 +36,7 @@ mod secrets;
 mod services;
 mod shoal;
 mod stacks;
+mod status;
 mod swarm;
 mod system;
 mod tasks;
@@ -85,6 +86,7 @@ pub(crate) fn table() -> Vec<Route> {
         services::routes,
         shoal::routes,
         stacks::routes,
+        status::routes,
         swarm::routes,
         system::routes,
         tasks::routes,

@@ -496,6 +496,10 @@ impl ClusterOps for FakeCluster {
         }
     }
 
+    async fn status(&self) -> Result<shoal_wire::v1::status::Status, RpcError> {
+        Ok(Default::default())
+    }
+
     async fn metrics(&self) -> String {
         "shoal_test 1\n".to_owned()
     }

@@ -117,6 +117,10 @@ pub(super) const TABLE: &[Setting] = &[
         "Seconds between two samples for `shoal usage`, from 1 to 60 [default: 10]",
         usage_period,
     ),
+    one("min-free-memory").does(
+        "Percent of available memory below which `shoal status` warns; 0 turns that off [default: 5]",
+        min_free_memory,
+    ),
     one("listen").does("UDP address of the cluster's control port", |o, v| set(&mut o.listen, v)),
     one("bulk-port")
         .does("UDP port for logs and images [default: the next after the control port]", |o, v| {
@@ -163,6 +167,12 @@ fn usage_period(options: &mut DaemonOptions, text: &str) -> Outcome {
     let period = text.parse().ok().map(Duration::from_secs);
     let period = period.filter(|it| !it.is_zero() && *it <= shoal_history::usage::PERIOD_MAX);
     options.usage_period = period.ok_or("expected a number of seconds from 1 to 60")?;
+    Ok(())
+}
+
+fn min_free_memory(options: &mut DaemonOptions, text: &str) -> Outcome {
+    let percent = text.trim_end_matches('%').parse().ok().filter(|percent| *percent < 100);
+    options.min_free_memory_percent = percent.ok_or("expected a percentage from 0 to 99")?;
     Ok(())
 }
 

@@ -7,6 +7,7 @@ mod ingress;
 pub(crate) mod journal;
 mod log_reader;
 mod machine;
+mod memory;
 mod neighbours;
 mod overlay;
 pub(crate) mod ports;
@@ -17,5 +18,6 @@ pub(crate) mod usage;
 
 pub(crate) use disk::{DiskWatch, disk_shortage};
 pub(crate) use machine::LinuxMachine;
+pub(crate) use memory::MemoryWatch;
 pub(crate) use overlay::{OverlaySettings, default_mesh_port, docker_is_in_swarm};
 pub(crate) use proxy::proxy_handle;

@@ -7,6 +7,7 @@ use super::ingress::Ingress;
 use crate::machine::{KnownManagers, MeshPlace, Overlay};
 use crate::options::DaemonOptions;
 use async_trait::async_trait;
+use futures_util::StreamExt as _;
 use shoal_agent::{AgentHandle, NetworkSink, SinkError};
 use shoal_engine::{Attacher, EngineHandle};
 use shoal_ingress::ProxyHandle;
@@ -19,13 +20,14 @@ use shoal_model::netstate::NetState;
 use shoal_model::network::{Attachment, AttachmentRequest};
 use shoal_model::node::NodeDescription;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
-use shoal_model::{ContainerId, Version};
+use shoal_model::{ContainerId, NodeId, Version};
 use shoal_overlay_net::plan::MEMBERS_MAX;
 use shoal_overlay_net::{
     InstanceTag, LocalNet, LocalNetError, OverlayError, OverlayHandle, OverlayOptions,
     WireGuardChoice,
 };
 use shoal_transport::{CallError, Connector, Expect, call};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -245,6 +247,16 @@ impl NetworkSink for Sink {
 
     async fn proxy_report(&self) -> Option<ProxyReport> {
         Some(self.1.report().await)
+    }
+
+    async fn suspects(&self, known: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        let mut rounds = self.0.rounds();
+        while *self.0.suspects() == known {
+            if rounds.next().await.is_none() {
+                std::future::pending::<()>().await;
+            }
+        }
+        BTreeSet::clone(&self.0.suspects())
     }
 
     async fn confirmed(&self, version: Version) {

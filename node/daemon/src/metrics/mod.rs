@@ -1,11 +1,13 @@
 //! The daemon's numbers for monitoring. docs/reference/metrics.md lists them.
 
+mod cluster;
 mod network;
 mod proxy;
 mod scrape;
 
 use crate::lifecycle::Lifecycle;
 use crate::linux::DiskWatch;
+use crate::status::Reporter;
 use prometheus_client::metrics::MetricType;
 use scrape::Scrape;
 use shoal_agent::AgentHandle;
@@ -13,6 +15,7 @@ use shoal_agent::agent::SessionState;
 use shoal_engine::EngineHandle;
 use shoal_manager::ManagerHandle;
 use shoal_manager::consensus::Leadership;
+use shoal_model::condition::Condition;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -25,6 +28,7 @@ pub(crate) async fn render(
     lifecycle: &Lifecycle,
     disk: &DiskWatch,
     proxy: &shoal_ingress::ProxyHandle,
+    status: &Reporter,
 ) -> String {
     let mut out = Scrape::default();
     write_build(&mut out);
@@ -55,7 +59,29 @@ pub(crate) async fn render(
         "1 if this node has routes that its proxy does not serve.",
         u64::from(proxy.problem().is_some()),
     );
-    out.finish()
+    let Some(manager) = lifecycle.manager() else {
+        if let Ok(Ok((conditions, _))) = tokio::time::timeout(PART_MAX, status.local()).await {
+            cluster::write_conditions(&conditions, &mut out);
+        }
+        return out.finish();
+    };
+    // Thousands of tasks take a while, which must not delay the node's heartbeats.
+    let finished = shoal_spawn::spawn_blocking(move || {
+        write_cluster(&mut out, &manager);
+        out.finish()
+    });
+    finished.await.unwrap_or_default()
+}
+
+/// A manager that does not lead reports only its own lost quorum.
+fn write_cluster(out: &mut Scrape, manager: &ManagerHandle) {
+    let state = manager.store().view();
+    let mut conditions = Vec::from_iter(manager.lost_quorum());
+    if manager.consensus().leadership().borrow().is_leader() {
+        conditions.extend(state.conditions().map(|it| Condition::clone(it)));
+        cluster::write(&state, out);
+    }
+    cluster::write_conditions(&conditions, out);
 }
 
 fn write_build(out: &mut Scrape) {

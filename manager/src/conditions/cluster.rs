@@ -1,0 +1,129 @@
+//! The rules for the cluster as a whole, its nodes and its certificates.
+
+use super::scene::{About, Finding, MINUTE, PATIENCE, Scene, listed};
+use super::volumes::late_backup;
+use shoal_model::certificate::Certificate;
+use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
+use shoal_model::{Availability, Cluster, Node, NodeId, NodeState, NodeStatus};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// A machine that has announced a reboot or a restart may be away for this long.
+const PLANNED_ABSENCE_MAX: Duration = Duration::from_secs(600);
+
+/// A manager may miss Raft's heartbeats for this long.
+const MANAGER_PATIENCE: Duration = Duration::from_secs(5);
+
+/// An order of a certificate may go on for this long without a result.
+const ORDER_PATIENCE: Duration = Duration::from_secs(600);
+
+pub(super) fn of_cluster(scene: &Scene<'_>, cluster: &Cluster) -> Vec<Option<Finding>> {
+    let about = scene.about(Subject::Cluster, "cluster", None);
+    let backup = cluster.backup_policy.as_ref().and_then(|policy| {
+        let what = "the cluster's state";
+        let reason = late_backup(what, &cluster.backups, policy.schedule.as_ref(), scene.now)?;
+        Some(about.warning(Kind::BackupLate, &reason, "shoal swarm backup"))
+    });
+    vec![fragile_quorum(scene, &about), broken_paths(scene, &about, cluster), backup]
+}
+
+/// One manager is a choice, and so is never reported.
+fn fragile_quorum(scene: &Scene<'_>, about: &About) -> Option<Finding> {
+    let voters = || scene.memory.members.iter().filter(|it| it.voter);
+    let missing: Vec<_> = voters().filter(|it| !it.reachable).map(|it| it.node_id).collect();
+    let all = voters().count();
+    if missing.is_empty() {
+        let reason = "the cluster has two managers, and loses its quorum if either fails; promote a third node";
+        let finding = about.warning(Kind::QuorumFragile, reason, "shoal node ls");
+        return Some(finding.graded(Severity::Notice, true).after(MINUTE)).filter(|_| all == 2);
+    }
+    if all - missing.len() > all / 2 + 1 {
+        return None;
+    }
+    let is_planned = |id: &NodeId| scene.state.node(*id).is_some_and(|it| is_restarting(scene, it));
+    let reason = format!(
+        "{} of {all} managers answer, so one more failure loses the quorum; missing is {}",
+        all - missing.len(),
+        listed(missing.iter().map(|id| format!("`{}`", scene.state.node_name(*id))))
+    );
+    let finding = about.warning(Kind::QuorumFragile, &reason, "shoal node ls");
+    Some(finding.graded(Severity::Notice, missing.iter().all(is_planned)).after(MANAGER_PATIENCE))
+}
+
+/// All paths make one condition, since one closed port breaks a path to every other node.
+fn broken_paths(scene: &Scene<'_>, about: &About, cluster: &Cluster) -> Option<Finding> {
+    let is_up =
+        |id: &NodeId| scene.state.ready_node(*id).is_some_and(|node| !is_restarting(scene, node));
+    let reports = scene.memory.suspects.iter().filter(|(id, _)| is_up(id));
+    let pairs = reports.flat_map(|(id, peers)| {
+        peers.iter().filter(|peer| is_up(peer)).map(move |peer| (id.min(peer), id.max(peer)))
+    });
+    let pairs: BTreeSet<_> = pairs.collect();
+    if pairs.is_empty() {
+        return None;
+    }
+    let name = |id: &NodeId| scene.state.node_name(*id);
+    let pairs = pairs.into_iter().map(|(a, b)| format!("`{}` to `{}`", name(a), name(b)));
+    let reason = format!("containers have no path through the mesh from {}", listed(pairs));
+    // A node that has died is suspected long before it is declared down.
+    let patience =
+        PATIENCE.max(Duration::from_millis(cluster.spec.down_limit_ms).saturating_mul(2));
+    Some(about.warning(Kind::MeshPathBroken, &reason, "shoal net check").after(patience))
+}
+
+/// Whether the node has announced its absence, and not too long ago.
+fn is_restarting(scene: &Scene<'_>, node: &Node) -> bool {
+    let is_held = node.hold_until.is_some() && !node.is_down();
+    (is_held || node.is_shutting_down())
+        && scene.now.since(node.meta.updated_at) < PLANNED_ABSENCE_MAX
+}
+
+pub(super) fn of_node(scene: &Scene<'_>, node: &Node) -> Vec<Option<Finding>> {
+    let about = scene.about(Subject::Node(node.id), &node.display_name(), None);
+    let (name, argument) = (&about.name, about.argument());
+    let down = |how: &str, command: &str| {
+        let command = format!("shoal node {command} {argument}");
+        about.warning(Kind::NodeDown, &format!("node `{name}` {how}"), &command)
+    };
+    let meant = match node.status.state {
+        NodeState::Ready | NodeState::Unknown => None,
+        _ if node.status.message == NodeStatus::LEFT => {
+            Some(down("has left the cluster, and is still listed", "inspect --pretty"))
+        }
+        _ if node.spec.availability == Availability::Drain => {
+            Some(down("is drained and down", "ps"))
+        }
+        _ if is_restarting(scene, node) => Some(down("has shut down, and is not back yet", "ps")),
+        NodeState::Down | NodeState::Disconnected => None,
+    };
+    if let Some(finding) = meant {
+        return vec![Some(finding.graded(Severity::Notice, true))];
+    }
+    let is_short_of_memory = node.description.as_ref().is_some_and(|it| it.is_short_of_memory);
+    vec![
+        node.is_down().then(|| down("is down; start it, or drain it if it is to stay off", "ps")),
+        node.disk_shortage().map(|shortage| {
+            let reason = format!("node `{name}` is {shortage}, and takes no new tasks");
+            about.warning(Kind::DiskLow, &reason, &format!("shoal node df {argument}"))
+        }),
+        is_short_of_memory.then(|| {
+            let reason = format!("node `{name}` is nearly out of memory");
+            about.warning(Kind::MemoryLow, &reason, &format!("shoal usage --node {argument}"))
+        }),
+    ]
+}
+
+pub(super) fn of_certificate(scene: &Scene<'_>, certificate: &Certificate) -> Option<Finding> {
+    let reason = certificate.problem(scene.now)?;
+    let about = scene.about(Subject::Certificate(certificate.id), &certificate.name, None);
+    // A host is a valid DNS name, perhaps with a star.
+    let command = format!("shoal cert inspect '{}'", certificate.name);
+    let is_ending = certificate
+        .issued
+        .as_ref()
+        .is_some_and(|it| it.not_after.since(scene.now) <= it.not_after.since(it.not_before) / 20);
+    let is_first_order = certificate.issued.is_none() && certificate.trouble.is_none();
+    let finding = about.warning(Kind::CertificateNotRenewed, &reason, &command);
+    let patience = if is_first_order { ORDER_PATIENCE } else { PATIENCE };
+    Some(finding.graded(Severity::Critical, is_ending).after(patience))
+}

@@ -1,0 +1,117 @@
+//! The rules for jobs.
+
+use super::replicas::Place;
+use super::scene::{About, DAY, Finding, HOUR, MINUTE, Scene, with_cause};
+use shoal_model::condition::{ConditionKind as Kind, Severity};
+use shoal_model::schedule::{Run, RunState, Runs, Schedule};
+use shoal_model::{Service, TaskState};
+use std::time::Duration;
+
+/// A failed task is wanted for a moment before it gets its successor.
+const RETRY_PATIENCE: Duration = Duration::from_secs(2);
+
+/// A run hangs once it has taken this many times as long as the longest one that has completed.
+const SLOWNESS_MAX: u32 = 3;
+
+/// A run may begin this long after its time.
+const DELAY_MAX: Duration = Duration::from_secs(300);
+
+pub(super) fn of(
+    scene: &Scene<'_>,
+    about: &About,
+    service: &Service,
+    places: &[Place<'_>],
+) -> Vec<Option<Finding>> {
+    let blocked = blocked(scene, about, places);
+    let Some(schedule) = &service.spec.schedule else {
+        return vec![failed_tasks(scene, about, places), blocked];
+    };
+    let runs = &service.runs;
+    vec![
+        failed_run(scene, about, runs, schedule),
+        blocked.or_else(|| slow_run(scene, about, runs, schedule)),
+        missed_run(scene, about, runs, schedule),
+    ]
+}
+
+fn warning(about: &About, kind: Kind, what: &str, command: &str) -> Finding {
+    let command = format!("shoal svc {command} {}", about.argument());
+    about.warning(kind, &format!("job `{}` {what}", about.name), &command)
+}
+
+fn failed_tasks(scene: &Scene<'_>, about: &About, places: &[Place<'_>]) -> Option<Finding> {
+    let task = places.iter().flat_map(Place::wanted).find(|task| {
+        matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
+            && scene.now.since(task.meta.updated_at) < DAY
+    })?;
+    let what = with_cause("has failed".to_owned(), Some(&task.status.err));
+    Some(warning(about, Kind::JobFailed, &what, "logs --tail 50").after(RETRY_PATIENCE))
+}
+
+fn failed_run(
+    scene: &Scene<'_>,
+    about: &About,
+    runs: &Runs,
+    schedule: &Schedule,
+) -> Option<Finding> {
+    let has_result = |run: &&Run| matches!(run.state, RunState::Completed | RunState::Failed);
+    let run = runs.log.iter().rfind(has_result).filter(|run| run.state == RunState::Failed)?;
+    // No later run would ever end the condition of a job that is suspended.
+    let is_current =
+        scene.now.since(run.ended_at?) < DAY || schedule.next_after(scene.now).is_some();
+    is_current
+        .then(|| warning(about, Kind::JobFailed, "has failed in its last run", "logs --tail 50"))
+}
+
+/// No task of the job gets anywhere. Some that wait while others run are only queueing for room.
+fn blocked(scene: &Scene<'_>, about: &About, places: &[Place<'_>]) -> Option<Finding> {
+    let live = |place: &&Place<'_>| place.wanted().any(|task| !task.status.state.is_terminal());
+    let moves = |place: &Place<'_>| {
+        place.is_under_way(scene.now)
+            || place.wanted().any(|it| it.status.state == TaskState::Running)
+    };
+    let first = places.iter().find(live).filter(|_| !places.iter().filter(live).any(moves))?;
+    let what = with_cause("can't start".to_owned(), first.cause().as_deref());
+    Some(warning(about, Kind::JobHanging, &what, "explain").after(MINUTE))
+}
+
+fn slow_run(scene: &Scene<'_>, about: &About, runs: &Runs, schedule: &Schedule) -> Option<Finding> {
+    let run = runs.find(RunState::Running)?;
+    let completed = runs.log.iter().filter(|it| it.state == RunState::Completed);
+    let longest = completed.filter_map(|it| Some(it.ended_at?.since(it.started_at?))).max();
+    // A run by hand may begin just before a scheduled time, so the period is measured after that.
+    let next = schedule.next_after(run.due);
+    let period = next.and_then(|next| Some(schedule.next_after(next)?.since(next)));
+    let limit = match longest {
+        Some(longest) => longest.saturating_mul(SLOWNESS_MAX).max(period.unwrap_or(HOUR).min(HOUR)),
+        None => period?,
+    };
+    let started_at = run.started_at.filter(|at| scene.now.since(*at) > limit.max(MINUTE))?;
+    let what = format!("has not ended its run of {}", started_at.format("%F %R UTC"));
+    Some(warning(about, Kind::JobHanging, &what, "runs"))
+}
+
+/// It lasts until a later run begins on time.
+fn missed_run(
+    scene: &Scene<'_>,
+    about: &About,
+    runs: &Runs,
+    schedule: &Schedule,
+) -> Option<Finding> {
+    let mut newest_first = runs.log.iter().rev().filter(|it| it.state != RunState::Waiting);
+    let run = newest_first.next()?;
+    let due = run.due.format("%F %R UTC");
+    if run.state == RunState::Skipped {
+        // That is the job's own policy. If the run before takes too long, it hangs.
+        let what = "was skipped, because its run before had not ended";
+        let finding = warning(about, Kind::JobMissed, what, "runs").graded(Severity::Notice, true);
+        return Some(finding).filter(|_| scene.now.since(run.due) < DAY);
+    }
+    let started_at = run.started_at.filter(|at| scene.now.since(*at) < DAY)?;
+    let was_queued = newest_first.any(|before| before.ended_at.is_some_and(|at| at > run.due));
+    let is_late = started_at.since(run.due) > DELAY_MAX
+        || schedule.next_after(run.due).is_some_and(|next| next <= started_at);
+    let what = format!("did not run at {due}, but only when the cluster had a leader again");
+    (is_late && !was_queued && run.request.is_none())
+        .then(|| warning(about, Kind::JobMissed, &what, "runs"))
+}

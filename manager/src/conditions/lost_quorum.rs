@@ -1,0 +1,82 @@
+//! The condition that each manager finds by itself, since it means that nobody can write.
+
+use super::scene::listed;
+use crate::consensus::{Leadership, Member};
+use crate::context::Context;
+use crate::control::quorum::probe;
+use shoal_model::NodeId;
+use shoal_model::condition::{Condition, ConditionKind, Severity, Subject};
+use shoal_transport::Connector;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// How often a manager looks whether it has a leader.
+const PERIOD: Duration = Duration::from_secs(1);
+/// A leader sends a heartbeat at least every 200 ms.
+const SILENCE_MAX: Duration = Duration::from_secs(2);
+/// The time without a leader before the other managers are asked, and between two such probes.
+const PROBE_PERIOD: Duration = Duration::from_secs(3);
+/// The patience while a majority answers. An election may be slow, or this manager may be taking a snapshot in.
+const ELECTION_MAX: Duration = Duration::from_secs(60);
+
+/// The node that leads, if this manager has heard it lately.
+pub(crate) fn leader(context: &Context, own: NodeId) -> Option<NodeId> {
+    // A follower that is cut off wins no pre-vote, so Raft lets it keep the leader that it had.
+    let is_heard = context.consensus.leader_silence().is_some_and(|it| it < SILENCE_MAX);
+    let leadership = context.consensus.leadership().borrow().clone();
+    match leadership {
+        Leadership::Leader { .. } => Some(own),
+        Leadership::Follower { leader } => leader.map(|it| it.node_id).filter(|_| is_heard),
+        Leadership::Stopped { .. } => None,
+    }
+}
+
+/// Keeps [`Context::lost_quorum`] up to date until the manager stops.
+pub(crate) async fn run(context: Context, connector: Arc<dyn Connector>, own: NodeId) {
+    let work = async {
+        loop {
+            sleep(PERIOD).await;
+            follow_outage(&context, &*connector, own).await;
+            context.lost_quorum.send_if_modified(|it| it.take().is_some());
+        }
+    };
+    context.cancel.run_until_cancelled(work).await;
+}
+
+/// Returns as soon as this manager has a leader.
+async fn follow_outage(context: &Context, connector: &dyn Connector, own: NodeId) {
+    let (began, since) = (Instant::now(), context.clock.now());
+    let mut probe_at = began + PROBE_PERIOD;
+    while leader(context, own).is_none() {
+        if Instant::now() < probe_at {
+            sleep(PERIOD / 4).await;
+            continue;
+        }
+        let voters = probe(connector, context.consensus.members(), own).await;
+        probe_at = Instant::now() + PROBE_PERIOD;
+        let state = context.store.view();
+        let why = why(&voters, began.elapsed(), |id| state.node_name(id));
+        if let Some(why) = why.filter(|_| leader(context, own).is_none()) {
+            let reason = format!("manager `{}` has no leader, {why}", state.node_name(own));
+            let (kind, subject) = (ConditionKind::QuorumLost, (Subject::Cluster, "cluster"));
+            let found =
+                Condition::new(kind, subject, Severity::Critical, since, &reason, "shoal doctor");
+            context.lost_quorum.send_if_modified(|it| it.replace(found.clone()) != Some(found));
+        }
+    }
+}
+
+fn why(voters: &[Member], lasted: Duration, name: impl Fn(NodeId) -> String) -> Option<String> {
+    let (all, reachable) = (voters.len(), voters.iter().filter(|it| it.reachable).count());
+    if all == 0 || reachable > all / 2 {
+        let text = "although no majority of the managers is missing; see its daemon's log";
+        return (lasted >= ELECTION_MAX).then(|| text.to_owned());
+    }
+    let missing =
+        voters.iter().filter(|it| !it.reachable).map(|it| format!("`{}`", name(it.node_id)));
+    Some(format!(
+        "as it reaches only {reachable} of {all} managers; start or unlock {}, or repair the network",
+        listed(missing)
+    ))
+}

@@ -1,0 +1,47 @@
+//! What is wrong: one pure function of the store, of the leader's memory and of the time.
+//!
+//! docs/reference/conditions.md has the rules. `loops::conditions` keeps the store in line with them, and `lost_quorum`
+//! adds the one condition that no leader can write. Nothing is ever decided by a condition.
+//!
+//! A reason holds no age and no counter that keeps growing, because each new text is a write. What it quotes from a node
+//! or a program comes after its first colon, where the read-only socket cuts it off.
+
+mod cluster;
+mod jobs;
+pub(crate) mod lost_quorum;
+mod replicas;
+mod scene;
+mod services;
+mod volumes;
+
+pub use replicas::{Replicas, replicas};
+pub(crate) use scene::{Finding, Memory, Scene};
+
+use crate::store::State;
+use shoal_model::condition::Subject;
+
+/// What is wrong with one subject now. An object that is gone has no findings.
+pub(crate) fn derive(scene: &Scene<'_>, subject: Subject) -> Vec<Finding> {
+    let state = scene.state;
+    let found = match subject {
+        Subject::Cluster => state.cluster().map(|it| cluster::of_cluster(scene, it)),
+        Subject::Node(id) => state.node(id).map(|it| cluster::of_node(scene, it)),
+        Subject::Service(id) => state.service(id).map(|it| services::of(scene, it)),
+        Subject::Volume(id) => state.volume(id).map(|it| volumes::of(scene, it)),
+        Subject::Certificate(id) => {
+            state.certificate(id).map(|it| vec![cluster::of_certificate(scene, it)])
+        }
+        Subject::Engine | Subject::Container(_) => None,
+    };
+    found.into_iter().flatten().flatten().collect()
+}
+
+/// Everything that has a condition, or could have one.
+pub(crate) fn subjects(state: &State) -> impl Iterator<Item = Subject> {
+    (state.conditions().map(|it| it.subject))
+        .chain([Subject::Cluster])
+        .chain(state.nodes().map(|it| Subject::Node(it.id)))
+        .chain(state.services().map(|it| Subject::Service(it.id)))
+        .chain(state.volumes().map(|it| Subject::Volume(it.id)))
+        .chain(state.certificates().map(|it| Subject::Certificate(it.id)))
+}

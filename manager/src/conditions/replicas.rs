@@ -1,0 +1,157 @@
+//! How each place of a service stands: a slot, or a node of a global service.
+
+use super::scene::PATIENCE;
+use crate::store::{State, holds_node};
+use shoal_model::task::ExitRecord;
+use shoal_model::{NodeId, Service, ServiceMode, Task, TaskState, Timestamp};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A task that makes no progress for this long, beyond what its spec grants, no longer starts or stops normally.
+const STEP_MAX: Duration = Duration::from_secs(600);
+
+/// The replicas of a service, without a canary.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Replicas {
+    /// Those that serve. Two tasks of one slot count once.
+    pub ready: u64,
+    /// Those that should. One that has completed and is not to be restarted is left out.
+    pub desired: u64,
+}
+
+/// The tasks of one place, oldest first. At least one is wanted or still has a container.
+pub(super) struct Place<'a> {
+    state: &'a State,
+    tasks: Vec<&'a Task>,
+}
+
+/// Counts the replicas of a service. `None` for a job, and for a service that is being removed.
+pub fn replicas(state: &State, service: &Service) -> Option<Replicas> {
+    let is_counted = service.spec.job.is_none() && !service.pending_delete;
+    is_counted.then(|| count(service, &places(state, service)))
+}
+
+pub(super) fn count(service: &Service, places: &[Place<'_>]) -> Replicas {
+    let count = |is: &dyn Fn(&Place<'_>) -> bool| places.iter().filter(|it| is(it)).count() as u64;
+    let all = match service.spec.mode {
+        ServiceMode::Replicated { replicas } => replicas,
+        ServiceMode::Global => places.len() as u64,
+    };
+    Replicas {
+        ready: count(&|it| it.serves()),
+        desired: all.saturating_sub(count(&|it| it.is_done())),
+    }
+}
+
+pub(super) fn places<'a>(state: &'a State, service: &Service) -> Vec<Place<'a>> {
+    // A global service is not missed on a node that can't have it now.
+    let is_eligible = |id: NodeId| state.node(id).is_some_and(|node| node.takes_tasks());
+    let mut places: BTreeMap<_, Vec<&Task>> = BTreeMap::new();
+    for task in state.tasks_by_service(service.id) {
+        let is_earlier_run = task.of_job && task.spec_version < service.spec_version;
+        if task.desired != TaskState::Remove && !service.is_canary(task) && !is_earlier_run {
+            let place = (task.slot, task.node_id.filter(|_| task.slot == 0));
+            places.entry(place).or_default().push(task);
+        }
+    }
+    let open = places.into_iter().filter_map(|((_, node_id), mut tasks)| {
+        tasks.sort_by_key(|task| (task.meta.created_at, task.id));
+        let place = Place { state, tasks };
+        let is_wanted = place.wanted().next().is_some();
+        let is_open = match node_id {
+            Some(id) => is_wanted && (is_eligible(id) || place.serves()),
+            None => is_wanted || place.tasks.iter().any(|task| holds_node(task)),
+        };
+        is_open.then_some(place)
+    });
+    open.collect()
+}
+
+impl<'a> Place<'a> {
+    pub(super) fn wanted(&self) -> impl DoubleEndedIterator<Item = &'a Task> {
+        self.tasks.iter().copied().filter(|task| task.desired <= TaskState::Running)
+    }
+
+    pub(super) fn serves(&self) -> bool {
+        self.wanted().any(|task| {
+            task.status.state == TaskState::Running && task.status.ready && self.is_heard(task)
+        })
+    }
+
+    /// Its task has completed, and its restart policy leaves it at that.
+    pub(super) fn is_done(&self) -> bool {
+        self.wanted().next_back().is_some_and(|task| task.status.state == TaskState::Complete)
+            && !self.serves()
+    }
+
+    /// Whether it is on its ordinary way to serving, as in a deployment, a drain or a failover.
+    pub(super) fn is_under_way(&self, now: Timestamp) -> bool {
+        let is_stopping = |task: &Task| {
+            let grace_ns = task.spec.container.stop_grace_period_ns.unwrap_or(0);
+            let limit = STEP_MAX.saturating_add(Duration::from_nanos(grace_ns));
+            task.desired > TaskState::Running
+                && holds_node(task)
+                && self.is_heard(task)
+                && now.since(task.meta.updated_at) < limit
+        };
+        self.tasks.iter().any(|task| is_stopping(task))
+            || self.wanted().any(|task| self.is_starting(task, now) || self.is_resting(task))
+    }
+
+    /// What keeps it from serving, in the words of the scheduler or of a node.
+    pub(super) fn cause(&self) -> Option<String> {
+        let newest = self.wanted().next_back().or(self.tasks.last().copied())?;
+        let refusals = newest.status.refusals.iter();
+        if let Some(refusal) = refusals.max_by_key(|it| it.nodes) {
+            return Some(refusal.reason.clone());
+        }
+        if let Some(node_id) = newest.node_id.filter(|_| !self.is_heard(newest)) {
+            return Some(format!("node `{}` is down", self.state.node_name(node_id)));
+        }
+        let mut tried = [newest].into_iter().chain(self.last_end(newest));
+        let error = tried.find(|task| !task.status.err.is_empty()).map(|it| it.status.err.clone());
+        error.or_else(|| Some(format!("`{}` is not ready", newest.name())))
+    }
+
+    fn is_heard(&self, task: &Task) -> bool {
+        task.node_id.is_none_or(|id| self.state.node(id).is_some_and(|node| !node.is_down()))
+    }
+
+    /// The last task before `task` that had the same spec and has ended.
+    fn last_end(&self, task: &Task) -> Option<&'a Task> {
+        self.tasks.iter().copied().rfind(|other| {
+            other.id != task.id
+                && other.spec_version == task.spec_version
+                && other.status.state.is_terminal()
+        })
+    }
+
+    fn is_starting(&self, task: &Task, now: Timestamp) -> bool {
+        let status = &task.status;
+        let health_ns = task.spec.container.healthcheck.as_ref().map(|it| it.start_period_ns);
+        let liveness_ms = task.spec.liveness.as_ref().map(|it| it.start_period_ms);
+        let granted =
+            health_ns.map(Duration::from_nanos).max(liveness_ms.map(Duration::from_millis));
+        let limit = STEP_MAX.saturating_add(granted.unwrap_or_default());
+        let has_failed =
+            |it: &Task| matches!(it.status.state, TaskState::Failed | TaskState::Rejected);
+        let is_retry = task.not_before.is_some() || self.last_end(task).is_some_and(has_failed);
+        !status.state.is_terminal()
+            && status.refusals.is_empty()
+            && status.has_had_no_fault()
+            && !status.exits.iter().any(ExitRecord::is_success)
+            && !is_retry
+            && self.is_heard(task)
+            && now.since(task.advanced_at.unwrap_or(task.meta.created_at)) < limit
+    }
+
+    /// A program that does its work, exits, and is started again after a long `--restart-delay` is a common timer.
+    fn is_resting(&self, task: &Task) -> bool {
+        let delay = Duration::from_nanos(task.spec.restart.delay_ns.unwrap_or(0));
+        let went_well = match task.status.exits.last() {
+            Some(exit) => exit.is_success(),
+            None => self.last_end(task).is_some_and(|it| it.status.state == TaskState::Complete),
+        };
+        went_well && delay > PATIENCE / 2 && task.status.refusals.is_empty() && self.is_heard(task)
+    }
+}

@@ -1,0 +1,106 @@
+//! What the rules are given, and what they return.
+
+use crate::consensus::Member;
+use crate::store::State;
+use shoal_model::condition::{Condition, ConditionKind, NAME_CHARS_MAX, Severity, Subject};
+use shoal_model::error::printable;
+use shoal_model::netstate::STACK_LABEL;
+use shoal_model::{Labels, NodeId, Timestamp};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Trouble that the cluster mends by itself is usually over within this time.
+pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const MINUTE: Duration = Duration::from_secs(60);
+pub(super) const HOUR: Duration = Duration::from_secs(3_600);
+/// A single failure that nothing will ever mend is shown for this long.
+pub(super) const DAY: Duration = Duration::from_secs(24 * 3_600);
+
+/// The inputs of the rules.
+pub(crate) struct Scene<'a> {
+    pub(crate) state: &'a State,
+    pub(crate) memory: &'a Memory,
+    pub(crate) now: Timestamp,
+}
+
+/// What only the leader knows.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Memory {
+    pub(crate) members: Vec<Member>,
+    /// For each connected node, the peers that do not answer its probes.
+    pub(crate) suspects: BTreeMap<NodeId, BTreeSet<NodeId>>,
+}
+
+/// A symptom. It becomes a condition once it has lasted for `patience`.
+#[derive(Debug, Clone)]
+pub(crate) struct Finding {
+    pub(crate) condition: Condition,
+    pub(crate) patience: Duration,
+}
+
+/// Makes the findings of one subject.
+pub(super) struct About {
+    subject: Subject,
+    pub(super) name: String,
+    stack: Option<String>,
+    now: Timestamp,
+}
+
+impl Scene<'_> {
+    pub(super) fn about(&self, subject: Subject, name: &str, labels: Option<&Labels>) -> About {
+        let stack = labels.and_then(|it| it.get(STACK_LABEL));
+        let stack = stack.map(|it| printable(it, NAME_CHARS_MAX));
+        About { subject, name: name.to_owned(), stack, now: self.now }
+    }
+}
+
+impl About {
+    /// A warning without patience.
+    pub(super) fn warning(&self, kind: ConditionKind, reason: &str, command: &str) -> Finding {
+        let subject = (self.subject, self.name.as_str());
+        let condition = Condition::new(kind, subject, Severity::Warning, self.now, reason, command);
+        let condition = Condition { stack: self.stack.clone(), ..condition };
+        Finding { condition, patience: Duration::ZERO }
+    }
+
+    /// The subject as an argument of a command. People paste these into a shell, and a node chooses its own name.
+    pub(super) fn argument(&self) -> String {
+        let is_plain = self.name.starts_with(|it: char| it.is_ascii_alphanumeric())
+            && self.name.chars().all(|it| it.is_ascii_alphanumeric() || "._-".contains(it));
+        if is_plain { self.name.clone() } else { self.subject.to_string() }
+    }
+}
+
+impl Finding {
+    pub(super) const fn after(mut self, patience: Duration) -> Self {
+        self.patience = patience;
+        self
+    }
+
+    /// Gives it another severity if `holds`.
+    pub(super) const fn graded(mut self, severity: Severity, holds: bool) -> Self {
+        if holds {
+            self.condition.severity = severity;
+        }
+        self
+    }
+}
+
+/// `text`, followed by the `cause` if there is one.
+pub(super) fn with_cause(text: String, cause: Option<&str>) -> String {
+    match cause.filter(|it| !it.is_empty()) {
+        Some(cause) => format!("{text}: {cause}"),
+        None => text,
+    }
+}
+
+/// The first few items with commas between them, and the number of the others.
+pub(super) fn listed(items: impl IntoIterator<Item = String>) -> String {
+    const SHOWN_MAX: usize = 4;
+    let mut items = items.into_iter();
+    let shown = Vec::from_iter(items.by_ref().take(SHOWN_MAX)).join(", ");
+    match items.count() {
+        0 => shown,
+        more => format!("{shown} and {more} more"),
+    }
+}

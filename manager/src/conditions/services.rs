@@ -1,0 +1,127 @@
+//! The rules for services: replicas, crashes and updates.
+
+use super::jobs;
+use super::replicas::{Place, Replicas, count, places};
+use super::scene::{About, DAY, Finding, HOUR, PATIENCE, Scene, with_cause};
+use crate::control::crashes::Crashes;
+use crate::loops::orchestrator::{Obstacle, obstacle};
+use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
+use shoal_model::history::Rollout;
+use shoal_model::task::ExitCause;
+use shoal_model::{Service, Task, TaskState};
+
+pub(super) fn of(scene: &Scene<'_>, service: &Service) -> Vec<Option<Finding>> {
+    if service.pending_delete {
+        return Vec::new();
+    }
+    let spec = &service.spec;
+    let about = scene.about(Subject::Service(service.id), &spec.name, Some(&spec.labels));
+    let (places, crashes) =
+        (places(scene.state, service), Crashes::of(scene.state, service, scene.now));
+    let mut found = vec![
+        crash_loop(scene, &about, service, &places, &crashes),
+        out_of_memory(scene, &about, service),
+        stuck_update(scene, &about, service),
+        rollback(scene, &about, service),
+    ];
+    match spec.job {
+        Some(_) => found.extend(jobs::of(scene, &about, service, &places)),
+        None => found.push(missing_replicas(scene, &about, service, &places, &crashes)),
+    }
+    found
+}
+
+fn explain(about: &About) -> String {
+    format!("shoal svc explain {}", about.argument())
+}
+
+fn missing_replicas(
+    scene: &Scene<'_>,
+    about: &About,
+    service: &Service,
+    places: &[Place<'_>],
+    crashes: &Crashes<'_>,
+) -> Option<Finding> {
+    let Replicas { ready, desired } = count(service, places);
+    // Another attempt is no recovery: once the condition has begun, only a replica that serves ends it.
+    let has_begun =
+        scene.state.condition(Kind::ReplicasMissing, Subject::Service(service.id)).is_some();
+    let is_excused = |place: &&Place<'_>| {
+        place.wanted().any(|task| crashes.is_looping(task))
+            || (!has_begun && place.is_under_way(scene.now))
+    };
+    let (excused, missing): (Vec<_>, Vec<_>) =
+        places.iter().filter(|it| !it.serves() && !it.is_done()).partition(is_excused);
+    if ready + excused.len() as u64 >= desired {
+        return None;
+    }
+    let cause = missing.first().and_then(|place| place.cause());
+    let reason = format!("service `{}` has {ready} of {desired} replicas", about.name);
+    let reason = with_cause(reason, cause.as_deref());
+    let finding = about.warning(Kind::ReplicasMissing, &reason, &explain(about));
+    Some(finding.graded(Severity::Critical, ready == 0).after(PATIENCE))
+}
+
+fn crash_loop(
+    scene: &Scene<'_>,
+    about: &About,
+    service: &Service,
+    places: &[Place<'_>],
+    crashes: &Crashes<'_>,
+) -> Option<Finding> {
+    let task = scene.state.tasks_by_service(service.id).find(|task| crashes.is_looping(task))?;
+    let reason = format!("service `{}` keeps crashing", about.name);
+    let reason = with_cause(reason, crashes.last_cause(task).as_deref());
+    let command = format!("shoal svc logs --tail 50 {}", about.argument());
+    let is_out = service.spec.job.is_none()
+        && places.iter().all(|place| place.wanted().any(|task| crashes.is_looping(task)));
+    Some(about.warning(Kind::CrashLoop, &reason, &command).graded(Severity::Critical, is_out))
+}
+
+/// A change of the tasks' spec, such as a higher limit, ends it at once.
+fn out_of_memory(scene: &Scene<'_>, about: &About, service: &Service) -> Option<Finding> {
+    let was_killed = |task: &Task| {
+        let mut kills = task.status.exits.iter().filter(|it| it.cause == ExitCause::OutOfMemory);
+        // The node's clock may be ahead.
+        kills.any(|exit| scene.now.since(exit.at.min(task.meta.updated_at)) < HOUR)
+    };
+    let tasks = scene.state.tasks_by_service(service.id);
+    let task = tasks
+        .filter(|it| it.spec_version == service.spec_version && it.desired != TaskState::Remove)
+        .find(|it| was_killed(it))?;
+    let why = match task.spec.resources.limits.memory_bytes >> 20 {
+        0 => "because its node ran out of memory".to_owned(),
+        limit => format!("for lack of memory; its limit is {limit} MiB"),
+    };
+    let reason = format!("a task of service `{}` was killed {why}", about.name);
+    Some(about.warning(Kind::OutOfMemory, &reason, &explain(about)))
+}
+
+fn stuck_update(scene: &Scene<'_>, about: &About, service: &Service) -> Option<Finding> {
+    let status = service.update_status.as_ref().filter(|it| it.canary.is_none())?;
+    let stuck = |how: &str, cause: Option<&str>| {
+        let reason = with_cause(format!("the update of service `{}` {how}", about.name), cause);
+        about.warning(Kind::UpdateStuck, &reason, &explain(about))
+    };
+    if status.state.is_paused() {
+        let cause = status.message.trim_start_matches("update paused: ");
+        return Some(stuck("has paused", Some(cause)).graded(Severity::Notice, status.held));
+    }
+    let found = status.state.is_moving().then(|| obstacle(scene.state, service, scene.now));
+    let Obstacle::Stuck(task) = found.flatten()? else { return None };
+    let refusal = task.status.refusals.iter().max_by_key(|it| it.nodes);
+    Some(stuck("is stuck", Some(refusal.map_or(&task.status.err, |it| &it.reason))).after(PATIENCE))
+}
+
+/// Only a rollback that the cluster chose counts. The next change of the service forgets it.
+fn rollback(scene: &Scene<'_>, about: &About, service: &Service) -> Option<Finding> {
+    let status = service.update_status.as_ref().filter(|it| it.state.is_rollback())?;
+    let failed = service.history.earlier.last().filter(|it| it.rollout == Rollout::Failed)?;
+    (scene.now.since(status.started_at) < DAY).then(|| {
+        let reason =
+            format!("version {} of service `{}` was rolled back", failed.number, about.name);
+        let cause = status.message.trim_start_matches("update rolled back: ");
+        let command = format!("shoal svc ps --no-trunc {}", about.argument());
+        about.warning(Kind::UpdateRolledBack, &with_cause(reason, Some(cause)), &command)
+    })
+}

@@ -1,0 +1,80 @@
+//! The rules for backups and standby copies.
+
+use super::scene::{About, DAY, Finding, PATIENCE, Scene, with_cause};
+use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
+use shoal_model::schedule::Schedule;
+use shoal_model::volume::status::Backups;
+use shoal_model::{Timestamp, Volume};
+use std::time::Duration;
+
+/// A backup may begin this long after its time.
+const BACKUP_DELAY_MAX: Duration = Duration::from_secs(600);
+
+/// A copy is late once it is this many periods old, and at least [`COPY_AGE_MIN`].
+const COPY_PERIODS_MAX: u32 = 5;
+const COPY_AGE_MIN: Duration = Duration::from_secs(30);
+
+pub(super) fn of(scene: &Scene<'_>, volume: &Volume) -> Vec<Option<Finding>> {
+    let has_policy = volume.policy.backup.is_some() || volume.policy.copies.is_some();
+    // A volume that no task has made yet has nothing to lose.
+    if !has_policy || !volume.materialized {
+        return Vec::new();
+    }
+    let about = scene.about(Subject::Volume(volume.id), &volume.name, Some(&volume.labels));
+    // A name is unique only on its node.
+    let mut namesakes =
+        scene.state.nodes().filter_map(|node| scene.state.volume_by_name(node.id, &volume.name));
+    let is_unique = namesakes.all(|it| it.id == volume.id);
+    let argument = if is_unique { about.argument() } else { volume.id.to_string() };
+    let what = format!("volume `{}` on `{}`", volume.name, scene.state.node_name(volume.node_id));
+    let backup = volume.policy.backup.as_ref().and_then(|policy| {
+        let reason =
+            late_backup(&what, &volume.status.backups, policy.schedule.as_ref(), scene.now)?;
+        Some(about.warning(Kind::BackupLate, &reason, &format!("shoal volume backup {argument}")))
+    });
+    let command = format!("shoal volume inspect --cluster {argument}");
+    vec![backup, late_copies(scene, &about, volume, (&what, &command))]
+}
+
+/// Why `what` lacks a backup that it should have.
+pub(super) fn late_backup(
+    what: &str,
+    backups: &Backups,
+    schedule: Option<&Schedule>,
+    now: Timestamp,
+) -> Option<String> {
+    let due = schedule.and_then(|it| it.next_after(backups.handled_until));
+    // Without a schedule no later backup would ever end the condition.
+    let failure =
+        backups.last_failure.as_ref().filter(|it| due.is_some() || now.since(it.at) < DAY);
+    if let Some(failure) = failure {
+        return Some(format!("the last backup of {what} has failed: {}", failure.reason));
+    }
+    let due = due.filter(|due| now.since(*due) > BACKUP_DELAY_MAX)?.format("%F %R UTC");
+    let busy = if backups.wanted.is_some() { ", as the one before still runs" } else { "" };
+    Some(format!("the backup of {what} that was due at {due} has not begun{busy}"))
+}
+
+fn late_copies(
+    scene: &Scene<'_>,
+    about: &About,
+    volume: &Volume,
+    (what, command): (&str, &str),
+) -> Option<Finding> {
+    let (policy, status) = (volume.policy.copies.as_ref()?, &volume.status);
+    let age_max = policy.every.saturating_mul(COPY_PERIODS_MAX).max(COPY_AGE_MIN);
+    let recent = volume.whole_copies().filter(|(_, at)| scene.now.since(*at) <= age_max).count();
+    if recent >= usize::from(policy.count) {
+        return None;
+    }
+    let cause = status.problem.as_deref();
+    let cause = cause.or_else(|| status.copies.iter().find_map(|it| it.problem.as_deref()));
+    // The first transfer takes as long as the data needs.
+    let is_first = cause.is_none()
+        && volume.whole_copies().count() == recent
+        && scene.state.node(volume.node_id).is_some_and(|it| !it.is_down());
+    let state = if is_first { "; the others are being made" } else { "" };
+    let reason = format!("{what} has {recent} of {} recent standby copies{state}", policy.count);
+    let finding = about.warning(Kind::CopyLate, &with_cause(reason, cause), command);
+    Some(finding.graded(Severity::Notice, is_first).after(PATIENCE))
+}

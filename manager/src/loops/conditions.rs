@@ -1,0 +1,149 @@
+//! Keeps the conditions in the store in line with what the rules of [`crate::conditions`] find.
+//!
+//! Only a finding that has outlasted its patience is written. A new leader begins that wait again, but keeps every
+//! stored condition that it finds too, and so its start.
+
+use super::runner::{Moment, Pass, Reconciler};
+use crate::conditions::{Finding, Memory, Scene, derive, subjects};
+use crate::consensus::IdSource;
+use crate::store::{Change, Entity, State};
+use shoal_model::command::{Object, ObjectKey, StoreAction};
+use shoal_model::condition::{Condition, ConditionKind, Subject};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// The least time between two passes. A large deployment changes the store much more often.
+const SPACING: Duration = Duration::from_millis(250);
+/// How often the leader's memory is read, which signals no changes.
+const MEMORY_PERIOD: Duration = Duration::from_secs(1);
+/// How often a subject with a finding is looked at, because time alone may end it. The full pass finds those that time
+/// alone begins.
+const FINDING_PERIOD: Duration = Duration::from_secs(5);
+/// The least time between two writes that change only the words of a condition.
+const REWORDING_PERIOD: Duration = Duration::from_secs(10);
+/// A broken path counts as mended after this long. Nodes must first report to a new leader, or in a new feed.
+const PATH_LINGER: Duration = Duration::from_secs(5);
+
+/// The leader's loop that begins, rewords and ends conditions.
+pub(crate) struct ConditionLoop {
+    memory: Box<dyn Fn() -> Memory + Send>,
+    dirty: BTreeSet<Subject>,
+    /// When subjects must be looked at again.
+    alarms: BTreeMap<Subject, Duration>,
+    /// Since when the findings differ from the store.
+    differences: BTreeMap<(Subject, ConditionKind), Moment>,
+    next_pass: Duration,
+}
+
+impl ConditionLoop {
+    pub(crate) fn new(memory: impl Fn() -> Memory + Send + 'static) -> Self {
+        Self {
+            memory: Box::new(memory),
+            dirty: BTreeSet::new(),
+            alarms: BTreeMap::new(),
+            differences: BTreeMap::new(),
+            next_pass: Duration::ZERO,
+        }
+    }
+
+    fn look(&mut self, scene: &Scene<'_>, subject: Subject, now: Moment, pass: &mut Pass) {
+        let mut findings = derive(scene, subject);
+        let has_peers = subject == Subject::Cluster && scene.state.nodes().nth(1).is_some();
+        let mut waits = Vec::from_iter(has_peers.then_some(MEMORY_PERIOD));
+        waits.extend(findings.first().map(|_| FINDING_PERIOD));
+        for &kind in ConditionKind::ALL {
+            let at = findings.iter().position(|it| it.condition.kind == kind);
+            let found = at.map(|at| findings.swap_remove(at));
+            let stored = scene.state.condition(kind, subject).map(|it| &**it);
+            let since = self.differences.remove(&(subject, kind)).unwrap_or(now);
+            let (action, patience) = match (stored, found) {
+                (None, None) => continue,
+                (Some(stored), Some(found)) => {
+                    pass.actions.extend(rewording(stored, found.condition, now));
+                    continue;
+                }
+                (None, Some(Finding { condition, patience })) => {
+                    let condition = Box::new(Condition { since: since.wall, ..condition });
+                    (StoreAction::Create(Object::Condition(condition)), patience)
+                }
+                (Some(_), None) => {
+                    let is_path = kind == ConditionKind::MeshPathBroken;
+                    let end = StoreAction::Remove {
+                        key: ObjectKey::Condition(kind, subject),
+                        version: None,
+                    };
+                    (end, if is_path { PATH_LINGER } else { Duration::ZERO })
+                }
+            };
+            match patience.saturating_sub(now.elapsed.saturating_sub(since.elapsed)) {
+                Duration::ZERO => pass.actions.push(action),
+                left => {
+                    self.differences.insert((subject, kind), since);
+                    waits.push(left);
+                }
+            }
+        }
+        match waits.into_iter().min() {
+            Some(wait) => self.alarms.insert(subject, now.elapsed + wait),
+            None => self.alarms.remove(&subject),
+        };
+    }
+}
+
+fn rewording(stored: &Condition, found: Condition, now: Moment) -> Option<StoreAction> {
+    let found = Condition { meta: stored.meta, since: stored.since, ..found };
+    // A time ahead is from a clock that was wrong.
+    let written_at = stored.meta.updated_at;
+    let is_rested = now.wall.since(written_at).max(written_at.since(now.wall)) >= REWORDING_PERIOD;
+    (found.severity != stored.severity || (is_rested && found != *stored))
+        .then(|| StoreAction::Update(Object::Condition(Box::new(found))))
+}
+
+impl Reconciler for ConditionLoop {
+    const NAME: &'static str = "conditions";
+
+    fn reset(&mut self, state: &State) {
+        self.dirty.extend(subjects(state));
+    }
+
+    fn note(&mut self, change: &Change, state: &State) {
+        self.dirty.insert(match (change.key, change.newest()) {
+            (_, Some(Entity::Task(task))) => Subject::Service(task.service_id),
+            (ObjectKey::Service(id), _) => Subject::Service(id),
+            (ObjectKey::Volume(id), _) => Subject::Volume(id),
+            (ObjectKey::Certificate(id), _) => Subject::Certificate(id),
+            (ObjectKey::Condition(..), _) => return,
+            _ => Subject::Cluster,
+        });
+        if let ObjectKey::Node(id) = change.key {
+            self.dirty.insert(Subject::Node(id));
+            let standing = |it: &Option<Entity>| {
+                it.as_ref()?.as_node().map(|node| (node.is_down(), node.takes_tasks()))
+            };
+            if standing(&change.before) != standing(&change.after) {
+                self.dirty
+                    .extend(state.tasks_by_node(id).map(|it| Subject::Service(it.service_id)));
+            }
+        }
+    }
+
+    fn plan(&mut self, state: &State, now: Moment, _: &dyn IdSource) -> Pass {
+        let mut pass = Pass::default();
+        if now.elapsed < self.next_pass {
+            pass.wake_after(self.next_pass - now.elapsed);
+            return pass;
+        }
+        let mut due = std::mem::take(&mut self.dirty);
+        due.extend(self.alarms.iter().filter(|(_, at)| **at <= now.elapsed).map(|(it, _)| *it));
+        if !due.is_empty() {
+            self.next_pass = now.elapsed + SPACING;
+        }
+        // Only the rules of the cluster as a whole read the memory.
+        let memory =
+            if due.contains(&Subject::Cluster) { (self.memory)() } else { Memory::default() };
+        let scene = Scene { state, memory: &memory, now: now.wall };
+        due.into_iter().for_each(|subject| self.look(&scene, subject, now, &mut pass));
+        pass.wake_after = self.alarms.values().min().map(|at| at.saturating_sub(now.elapsed));
+        pass
+    }
+}

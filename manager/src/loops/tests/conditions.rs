@@ -1,0 +1,335 @@
+//! What counts as wrong, and above all what does not.
+
+use super::scripts::step;
+use super::world::World;
+use crate::conditions::Memory;
+use crate::consensus::Member;
+use crate::loops::conditions::ConditionLoop;
+use crate::loops::runner::Reconciler as _;
+use shoal_model::certificate::{Certificate, Source, Trouble};
+use shoal_model::command::{Object, StoreAction};
+use shoal_model::condition::Condition;
+use shoal_model::task::{ExitCause, ExitRecord};
+use shoal_model::{CertificateId, Meta, RaftNodeId, TaskStatus};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// Runs a script with the steps of [`step`] on the nodes `a`, `b` and `c`, and these: `! KIND:NAME:SEVERITY…` compares all
+/// conditions, and `says TEXT` the first one's reason and command. `never` checks that none was ever stored. `skip SECONDS`
+/// jumps, `managers NODE…` names the voters (with `-` before one that is silent), `suspects NODE PEER…`, `oom SERVICE`,
+/// `hostname NODE NAME`, `starved NODE`, and `refusing HOST` for an authority that gives no certificate.
+fn check(script: &str) -> World {
+    let (mut world, memory) = (World::new(), Arc::new(Mutex::new(Memory::default())));
+    let new_loop = |world: &mut World| {
+        let memory = Arc::clone(&memory);
+        let new = ConditionLoop::new(move || memory.lock().unwrap().clone());
+        world.conditions.insert(new).reset(&world.state);
+    };
+    new_loop(&mut world);
+    let lines = ["node a", "node b", "node c"].into_iter().chain(script.lines().map(str::trim));
+    for line in lines {
+        match line.split_whitespace().collect::<Vec<_>>()[..] {
+            ["!", ref expected @ ..] => {
+                let show =
+                    |it: Condition| format!("{}:{}:{}", it.kind, it.name, it.severity.as_str());
+                let shown: Vec<_> = conditions(&world).into_iter().map(show).collect();
+                assert_eq!(shown, expected, "{:#?} in {script}", conditions(&world));
+            }
+            ["says", ..] => {
+                let Condition { reason, command, .. } = &conditions(&world)[0];
+                assert!(format!("{reason} {command}").contains(&line[5..]), "{reason} {command}");
+            }
+            ["never"] => assert_eq!(world.conditions_begun, 0, "{script}"),
+            ["leader"] => new_loop(&mut world),
+            ["skip", seconds] => {
+                // The full pass finds what time alone begins.
+                world.conditions.as_mut().unwrap().reset(&world.state);
+                world.skip(Duration::from_secs(seconds.parse().unwrap()));
+            }
+            ref words if own_step(&mut world, &mut memory.lock().unwrap(), words) => {}
+            _ => step(&mut world, line),
+        }
+        world.wait(Duration::from_millis(500));
+    }
+    world
+}
+
+fn conditions(world: &World) -> Vec<Condition> {
+    let mut all: Vec<_> = world.state.conditions().map(|it| Condition::clone(it)).collect();
+    Condition::sort(&mut all);
+    all
+}
+
+fn own_step(world: &mut World, memory: &mut Memory, words: &[&str]) -> bool {
+    match *words {
+        ["managers", ref names @ ..] => {
+            let member = |name: &&str| Member {
+                raft_id: RaftNodeId(1),
+                node_id: world.node(name.trim_start_matches('-')),
+                addr: ([127, 0, 0, 1], 2377).into(),
+                key: None,
+                voter: true,
+                leader: false,
+                reachable: !name.starts_with('-'),
+            };
+            memory.members = names.iter().map(member).collect();
+        }
+        ["suspects", node, ref peers @ ..] => {
+            memory
+                .suspects
+                .insert(world.node(node), peers.iter().map(|it| world.node(it)).collect());
+        }
+        ["starved", name] => world.change_node(name, |node| {
+            node.description.as_mut().unwrap().is_short_of_memory = true;
+        }),
+        ["hostname", name, new] => {
+            world.change_node(name, |node| new.clone_into(&mut node.spec.name))
+        }
+        ["oom", name] => {
+            let task = world.state.tasks_by_service(world.service(name).id).next().unwrap();
+            let (at, cause, reason) = (world.wall(), ExitCause::OutOfMemory, String::new());
+            let exits = vec![ExitRecord { container_id: None, at, exit_code: 137, reason, cause }];
+            let status = Box::new(TaskStatus { exits, restarts: 1, ..task.status.clone() });
+            world.apply(vec![StoreAction::SetTaskStatus { task_id: task.id, status }]);
+        }
+        ["refusing", host] => {
+            let (now, message) = (world.wall(), "no such host".to_owned());
+            let certificate = Certificate {
+                id: CertificateId::from_bits(1),
+                meta: Meta::default(),
+                name: host.to_owned(),
+                source: Source::Local,
+                issued: None,
+                order: None,
+                orders: 1,
+                ordered_at: now,
+                trouble: Some(Trouble { message, since: now, last_at: now, retry_at: None }),
+                unused_since: None,
+            };
+            world.apply(vec![StoreAction::Create(Object::Certificate(Box::new(certificate)))]);
+        }
+        _ => return false,
+    }
+    true
+}
+
+#[test]
+fn ordinary_operation_is_never_a_condition() {
+    for script in [
+        "managers a\nskip 100\nwait 70",
+        "service web 3\nscale web 0\nwait 20",
+        "service web 3\nstarting web\nscale web 6\nwait 120\nhealthy web",
+        "service web 3 checked\nstarting web\nupdate web\nwait 120\nhealthy web\nwait 30\nstate web completed",
+        "service web 3 port=80\nstuck a\nstuck b\nstuck c\nupdate web\nwait 60",
+        "service web 3\nservice agent global\ndrain b\npause c\nwait 30",
+        "service web 3\nfail web.1\nwait 30",
+        "service web 3\nstuck a\ndelete web\nwait 30",
+        "service migration 1 restart=none\ncomplete migration.1\nwait 30",
+        "service timer 1 delay=3600\nstarting timer\ncomplete timer.1\nskip 1000\nwait 30",
+        "service batch 9 job=9 cpus=8\nskip 5000\nwait 70",
+        "service nightly 1 job=1 every=2000\nskip 1000\nwait 5\ncomplete nightly.1\nwait 30",
+    ] {
+        check(&format!("{script}\nnever"));
+    }
+}
+
+#[test]
+fn a_node_that_is_meant_to_be_off_is_only_a_notice() {
+    check(
+        "service web 3
+         service agent global
+         kill b
+         wait 20
+         ! node_down:b:warning
+         drain b
+         ! node_down:b:notice
+         forget b
+         !
+         shutdown c
+         bye c
+         wait 20
+         ! node_down:c:notice
+         skip 600
+         ! node_down:c:warning",
+    );
+}
+
+#[test]
+fn shortages_are_reported_and_a_hostile_name_stays_out_of_the_command() {
+    check(
+        "full a
+         starved a
+         ! disk_low:a:warning memory_low:a:warning
+         says shoal node df a
+         hostname a x;reboot
+         wait 15
+         says shoal node df 0000000000000000000000001
+         roomy x;reboot
+         ! memory_low:x;reboot:warning",
+    );
+}
+
+#[test]
+fn missing_replicas_keep_their_start_through_a_change_of_leader() {
+    let script = "service web 4 per-node=1\nwait 5\n!\nwait 6\n! replicas_missing:web:warning\nsays has 3 of 4 replicas: ";
+    let later = check(&format!("{script}\nleader\nwait 30\n! replicas_missing:web:warning"));
+    assert_eq!(conditions(&later), conditions(&check(script)));
+    check(&format!("{script}\nscale web 3\n!"));
+}
+
+#[test]
+fn retries_do_not_end_missing_replicas_and_a_start_is_not_awaited_for_ever() {
+    let world = check(
+        "service web 0
+         sick web rejected
+         scale web 1
+         wait 100
+         ! replicas_missing:web:critical
+         well web
+         wait 70
+         !",
+    );
+    assert_eq!(world.conditions_begun, 1);
+    check(
+        "service web 0\nstarting web\nscale web 1\nskip 601\nwait 11\n! replicas_missing:web:critical",
+    );
+    check(
+        "service db 1 volume=data\ndrain a\nwait 11\n! replicas_missing:db:critical\nactive a\n!",
+    );
+}
+
+#[test]
+fn crashes_and_kills_for_memory_end_with_time_or_with_an_update() {
+    let crashes = "service web 2\nfail web.1\nfail web.1\nfail web.1\n! crash_loop:web:warning";
+    check(&format!("{crashes}\nwait 70\n!"));
+    let killed = "service web 1\noom web\n! out_of_memory:web:warning";
+    check(&format!("{killed}\nskip 3600\n!"));
+    check(&format!("{killed}\nupdate web\n!"));
+}
+
+#[test]
+fn updates_that_stop_or_return_are_reported() {
+    check(
+        "service web 2
+         update web cpus=100
+         wait 12
+         ! update_stuck:web:warning
+         says is stuck: insufficient
+         skip 700
+         leader
+         ! update_stuck:web:warning
+         update web cpus=1
+         wait 20
+         !",
+    );
+    check(
+        "service web 2 rollback
+         update web run=crash
+         wait 30
+         state web rollback_completed
+         ! update_rolled_back:web:warning
+         skip 86400
+         !",
+    );
+}
+
+#[test]
+fn jobs_fail_hang_and_are_missed() {
+    check(
+        "service once 1 job=1 restart=none\nfail once.1\nwait 3\n! job_failed:once:warning\nskip 86400\n!",
+    );
+    check("service once 1 job=1 cpus=100\nwait 62\n! job_hanging:once:warning\ndelete once\n!");
+    check(
+        "service cron 1 job=1 every=20 restart=none
+         wait 20
+         fail cron.1
+         ! job_failed:cron:warning
+         wait 20
+         complete cron.1
+         !
+         skip 100
+         ! job_missed:cron:warning
+         wait 70
+         leader
+         ! job_hanging:cron:warning job_missed:cron:notice
+         complete cron.1
+         wait 20
+         !",
+    );
+}
+
+#[test]
+fn a_quorum_is_fragile_when_one_more_failure_loses_it() {
+    check(
+        "node d
+         node e
+         managers a b c d -e
+         wait 10
+         never
+         managers a b -c
+         wait 7
+         ! quorum_fragile:cluster:warning
+         says missing is `c`
+         managers a b
+         wait 1
+         ! quorum_fragile:cluster:notice
+         managers a b c
+         wait 1
+         !",
+    );
+}
+
+#[test]
+fn a_broken_path_needs_two_live_nodes_and_outlasts_the_silence_after_an_election() {
+    check("kill c\nsuspects a c\nwait 20\n! node_down:c:warning");
+    let world = check(
+        "suspects a b
+         suspects b a
+         wait 12
+         says from `a` to `b` shoal net check
+         suspects a
+         suspects b
+         leader
+         wait 2
+         suspects b a
+         wait 10
+         ! mesh_path_broken:cluster:warning
+         suspects b
+         wait 7
+         !",
+    );
+    assert_eq!(world.conditions_begun, 1);
+}
+
+#[test]
+fn certificates_backups_and_copies_are_late() {
+    check("refusing *.example.com\nwait 11\nsays no such host shoal cert inspect '*.example.com'");
+    check(
+        "secret
+         service db 1 volume=data
+         schedule data 20
+         wait 60
+         never
+         kill a
+         skip 700
+         wait 11
+         ! replicas_missing:db:critical node_down:a:warning backup_late:data:warning
+         heal a
+         wait 10
+         !",
+    );
+    check(
+        "btrfs a
+         btrfs b
+         service db 1 volume=data copies=1
+         wait 60
+         never
+         copies data 2
+         wait 12
+         ! copy_late:data:warning
+         says 1 of 2 recent standby copies: there are nodes for 1
+         btrfs c
+         wait 10
+         !",
+    );
+}

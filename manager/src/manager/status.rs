@@ -1,0 +1,44 @@
+//! What is wrong, as this manager knows it. It asks no other manager, so it also answers without a leader.
+
+use super::ManagerHandle;
+use crate::conditions::lost_quorum;
+use crate::store::WatchItem;
+use futures_util::future::BoxFuture;
+use shoal_model::NodeId;
+use shoal_model::command::ObjectKey;
+use shoal_model::condition::Condition;
+
+impl ManagerHandle {
+    /// The node that leads, if this manager has heard it lately.
+    pub fn leader(&self) -> Option<NodeId> {
+        lost_quorum::leader(&self.parts.context, self.parts.node_id)
+    }
+
+    /// The condition `quorum_lost`, while this manager has it. The others are in its store.
+    pub fn lost_quorum(&self) -> Option<Condition> {
+        self.parts.context.lost_quorum.borrow().clone()
+    }
+
+    /// Ends once a condition or the leader has changed after this call, or the manager has stopped.
+    pub fn conditions_changed(&self) -> BoxFuture<'static, ()> {
+        let context = &self.parts.context;
+        let (mut changes, mut lost) = (context.store.watch(), context.lost_quorum.subscribe());
+        let (mut leadership, cancel) = (context.consensus.leadership(), context.cancel.clone());
+        leadership.mark_unchanged();
+        Box::pin(async move {
+            let stored = async {
+                while let Some(WatchItem::Changes(batch)) = changes.next().await {
+                    if batch.changes.iter().any(|it| matches!(it.key, ObjectKey::Condition(..))) {
+                        return;
+                    }
+                }
+            };
+            tokio::select! {
+                () = stored => {}
+                _ = lost.changed() => {}
+                _ = leadership.changed() => {}
+                () = cancel.cancelled() => {}
+            }
+        })
+    }
+}

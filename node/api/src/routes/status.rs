@@ -1,0 +1,48 @@
+//! What is wrong: once, and as a stream.
+
+use crate::edge::caller::Permission::Read;
+use crate::edge::table::Route;
+use crate::edge::v1::{V1, query, v1, v1_raw};
+use crate::error::ApiResult;
+use crate::state::Api;
+use crate::stream::{streaming, to_json};
+use axum::extract::State;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::stream;
+use http::Uri;
+use shoal_wire::v1::status::{STATUS, Status, WATCH_STATUS};
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// The stream repeats the status at least this often, so that its counts follow and both ends notice a dead connection.
+const REPEAT_PERIOD: Duration = Duration::from_secs(10);
+/// The least time between two lines. Each costs a pass over all tasks.
+const SPACING: Duration = Duration::from_millis(200);
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![v1(&STATUS, Read, once), v1_raw(&WATCH_STATUS, Read, watch)]
+}
+
+async fn once(api: Api, _: V1) -> ApiResult<Status> {
+    status(&api).await
+}
+
+async fn status(api: &Api) -> ApiResult<Status> {
+    api.cluster.resumed().await;
+    Ok(api.caller.visible(api.cluster.status().await?))
+}
+
+async fn watch(State(api): State<Api>, uri: Uri) -> ApiResult {
+    query::<()>(&uri)?;
+    let next = |(api, changed): (Api, Option<BoxFuture<'static, ()>>)| async move {
+        if let Some(changed) = changed {
+            drop(tokio::join!(timeout(REPEAT_PERIOD, changed), sleep(SPACING)));
+        }
+        // Subscribing before the reading means that no change falls between the two.
+        let changed = api.cluster.status_changed();
+        let line = Bytes::from(to_json(&status(&api).await.ok()?) + "\n");
+        Some((line, (api, Some(changed))))
+    };
+    Ok(streaming(&api, "application/jsonl", stream::unfold((api.clone(), None), next)))
+}

@@ -1,0 +1,239 @@
+//! The status that this daemon reports: its manager's, or else that of its own machine.
+
+use crate::lifecycle::Lifecycle;
+use crate::linux::{DiskWatch, MemoryWatch};
+use futures_util::future::BoxFuture;
+use shoal_agent::agent::SessionState;
+use shoal_api::LocalState;
+use shoal_engine::info::HealthStatus;
+use shoal_engine::{ContainerInfo, ContainerStatus, EngineHandle, ListFilter, Owner};
+use shoal_manager::ManagerHandle;
+use shoal_manager::conditions::replicas;
+use shoal_model::condition::{Condition, ConditionKind as Kind, Severity, Subject};
+use shoal_model::error::chain;
+use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_model::{NodeId, Timestamp};
+use shoal_wire::v1::status::{self as wire, Count, Scope, Status};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+/// How often the machine is looked at.
+const PERIOD: Duration = Duration::from_secs(2);
+/// A node without a session is usually only looking for a new leader.
+const SEARCH_MAX: Duration = Duration::from_secs(3);
+/// A manager finds a leader or the lost quorum within this time, unless an election is stuck.
+const VERDICT_WAIT_MAX: Duration = Duration::from_secs(8);
+const VERDICT_PERIOD: Duration = Duration::from_millis(50);
+/// A kill for lack of memory is shown for this long.
+const KILL_AGE_MAX: Duration = Duration::from_secs(3_600);
+
+/// Makes the status. Clones share what they know of the machine.
+#[derive(Clone)]
+pub(crate) struct Reporter {
+    lifecycle: Lifecycle,
+    engine: EngineHandle,
+    disk: DiskWatch,
+    memory: MemoryWatch,
+    hostname: Arc<str>,
+    /// The conditions of the machine at the last look, for their starts.
+    known: watch::Sender<Vec<Condition>>,
+}
+
+impl Reporter {
+    pub(crate) fn new(
+        lifecycle: Lifecycle,
+        engine: EngineHandle,
+        (disk, memory): (DiskWatch, MemoryWatch),
+        hostname: &str,
+    ) -> Self {
+        let known = watch::Sender::default();
+        Self { lifecycle, engine, disk, memory, hostname: hostname.into(), known }
+    }
+
+    /// Measures the memory, tells the managers of a change, and notes when conditions begin. Runs until it is dropped.
+    pub(crate) async fn run(self) {
+        loop {
+            let is_short = self.memory.look();
+            self.lifecycle.agent().inspect(|agent| agent.describe_memory(is_short));
+            self.of_machine();
+            sleep(PERIOD).await;
+        }
+    }
+
+    /// Ends once the status may have other conditions than at this call.
+    pub(crate) fn changed(&self) -> BoxFuture<'static, ()> {
+        match self.lifecycle.manager() {
+            Some(manager) => manager.conditions_changed(),
+            None => Box::pin(sleep(PERIOD)),
+        }
+    }
+
+    pub(crate) async fn status(&self) -> Result<Status, RpcError> {
+        if let Ok((manager, node_id)) = self.lifecycle.state().require_manager() {
+            let deadline = Instant::now() + VERDICT_WAIT_MAX;
+            while manager.leader().is_none()
+                && manager.lost_quorum().is_none()
+                && Instant::now() < deadline
+            {
+                sleep(VERDICT_PERIOD).await;
+            }
+            return Ok(of_cluster(&manager, node_id));
+        }
+        let (conditions, containers) = self.local().await?;
+        let is_alone = self.lifecycle.local().state == LocalState::Inactive;
+        Ok(Status {
+            scope: if is_alone { Scope::Engine } else { Scope::Worker },
+            node: self.hostname.to_string(),
+            conditions: write(conditions),
+            containers,
+            ..Status::default()
+        })
+    }
+
+    /// The conditions of this machine and of its user's containers, and how many containers run.
+    pub(crate) async fn local(&self) -> Result<(Vec<Condition>, Count), RpcError> {
+        let all = self.engine.list_shared(ListFilter { all: true, ..ListFilter::default() }).await;
+        let all = all.map_err(|err| RpcError::new(ErrorCode::Unavailable, chain(&err)))?;
+        let now = SystemTime::now().into();
+        let own = all.iter().filter(|it| it.config.owner == Owner::User);
+        let mut conditions = self.of_machine();
+        conditions.extend(own.flat_map(|it| of_container(it, now)));
+        Ok((conditions, count(all.iter().map(|it| it.state.status == ContainerStatus::Running))))
+    }
+
+    fn of_machine(&self) -> Vec<Condition> {
+        let (now, name) = (Timestamp::from(SystemTime::now()), &*self.hostname);
+        let new = |kind, severity, what: &str, command| {
+            let reason = format!("`{name}` {what}");
+            Condition::new(kind, (Subject::Engine, name), severity, now, &reason, command)
+        };
+        let shortage = *self.disk.shortage().borrow();
+        let disk = shortage.map(|it| (Kind::DiskLow, format!("is {it}"), "shoal system df"));
+        let memory = (Kind::MemoryLow, "is nearly out of memory".to_owned(), "shoal stats");
+        let short = disk.into_iter().chain(self.memory.is_short().then_some(memory));
+        let mut found: Vec<_> = short
+            .map(|(kind, what, command)| new(kind, Severity::Warning, &what, command))
+            .collect();
+        let (absence, patience) = self.absence().unzip();
+        found
+            .extend(absence.map(|(what, command)| {
+                new(Kind::Disconnected, Severity::Critical, &what, command)
+            }));
+        self.known.send_modify(|known| {
+            for condition in &mut found {
+                let before = known.iter().find(|it| it.kind == condition.kind);
+                condition.since = before.map_or(now, |it| it.since);
+            }
+            known.clone_from(&found);
+        });
+        found.retain(|it| it.kind != Kind::Disconnected || Some(now.since(it.since)) >= patience);
+        found
+    }
+
+    /// Why this node does not play its part in its cluster, the command that helps, and how long that is normal.
+    fn absence(&self) -> Option<((String, &'static str), Duration)> {
+        let local = self.lifecycle.local();
+        let is_connected = self.lifecycle.agent().is_some_and(|agent| {
+            matches!(*agent.session_state().borrow(), SessionState::Open { .. })
+        });
+        let lasting = match (local.state, local.manager_fault) {
+            (LocalState::Inactive, _) => return None,
+            (LocalState::Locked, _) => ("is locked".to_owned(), "shoal swarm unlock"),
+            (LocalState::Error(why), _) => {
+                (format!("is not part of its cluster: {why}"), "shoal doctor")
+            }
+            (_, Some(why)) => (format!("does not run its manager: {why}"), "shoal doctor"),
+            _ if is_connected => return None,
+            (LocalState::Pending | LocalState::Active, None) => {
+                return Some((
+                    ("has no contact with a leader".to_owned(), "shoal doctor"),
+                    SEARCH_MAX,
+                ));
+            }
+        };
+        Some((lasting, Duration::ZERO))
+    }
+}
+
+fn of_container(container: &ContainerInfo, now: Timestamp) -> impl Iterator<Item = Condition> {
+    let (name, state) = (&container.name, &container.state);
+    let new = |kind, since: Option<Timestamp>, what: &str, command: &str| {
+        let (reason, command) =
+            (format!("container `{name}` {what}"), format!("shoal {command} {name}"));
+        let subject = (Subject::Container(container.id), name.as_str());
+        Condition::new(kind, subject, Severity::Warning, since.unwrap_or(now), &reason, &command)
+    };
+    let is_looping = state.status == ContainerStatus::Restarting
+        && container.restart_count >= 3
+        && state.exit_code != 0;
+    let was_killed =
+        state.oom_killed && state.finished_at.is_some_and(|at| now.since(at) < KILL_AGE_MAX);
+    let sick = state.health.as_ref().filter(|it| {
+        it.status == HealthStatus::Unhealthy && state.status == ContainerStatus::Running
+    });
+    let found = [
+        is_looping.then(|| {
+            let what = format!("keeps crashing, last with exit code {}", state.exit_code);
+            new(Kind::CrashLoop, state.finished_at, &what, "logs --tail 50")
+        }),
+        was_killed.then(|| {
+            new(Kind::OutOfMemory, state.finished_at, "was killed for lack of memory", "inspect")
+        }),
+        sick.map(|health| {
+            let since = health.log.iter().find(|it| it.exit_code != 0).map(|it| it.start);
+            new(Kind::Unhealthy, since, "fails its health check", "inspect")
+        }),
+    ];
+    found.into_iter().flatten()
+}
+
+fn of_cluster(manager: &ManagerHandle, node_id: NodeId) -> Status {
+    let (state, leader) = (manager.store().view(), manager.leader());
+    let stored = state.conditions().map(|it| Condition::clone(it));
+    let services: Vec<_> = state.services().filter_map(|it| replicas(&state, it)).collect();
+    let managers = state.nodes().filter(|it| it.manager.is_some());
+    Status {
+        scope: Scope::Cluster,
+        node: state.node_name(node_id),
+        leader: leader.map(|id| state.node_name(id)),
+        stale: leader.is_none(),
+        conditions: write(stored.chain(manager.lost_quorum()).collect()),
+        nodes: count(state.nodes().map(|it| !it.is_down())),
+        managers: count(managers.map(|it| !it.is_down())),
+        services: count(services.iter().map(|it| it.ready >= it.desired)),
+        replicas: services.iter().fold(Count::default(), |sum, it| Count {
+            ready: sum.ready + it.ready,
+            total: sum.total.saturating_add(it.desired),
+        }),
+        containers: Count::default(),
+    }
+}
+
+fn count(are_ready: impl Iterator<Item = bool>) -> Count {
+    are_ready.fold(Count::default(), |sum, is_ready| Count {
+        ready: sum.ready + u64::from(is_ready),
+        total: sum.total + 1,
+    })
+}
+
+fn write(mut conditions: Vec<Condition>) -> Vec<wire::Condition> {
+    Condition::sort(&mut conditions);
+    // Both sides have the same words, which a test checks.
+    let write = |it: Condition| wire::Condition {
+        key: it.key(),
+        kind: it.kind.as_str().to_owned(),
+        severity: it.severity.as_str().parse().unwrap_or_default(),
+        subject: wire::Subject {
+            kind: it.subject.kind().parse().unwrap_or_default(),
+            id: it.subject.to_string(),
+            name: it.name,
+            stack: it.stack,
+        },
+        since: it.since.rfc3339(),
+        reason: it.reason,
+        command: it.command,
+    };
+    conditions.into_iter().map(write).collect()
+}
