@@ -24,7 +24,22 @@ pub(super) fn of_cluster(scene: &Scene<'_>, cluster: &Cluster) -> Vec<Option<Fin
         let reason = late_backup(what, &cluster.backups, policy.schedule.as_ref(), scene.now)?;
         Some(about.warning(Kind::BackupLate, &reason, "shoal swarm backup"))
     });
-    vec![fragile_quorum(scene, &about), broken_paths(scene, &about, cluster), backup]
+    vec![
+        fragile_quorum(scene, &about),
+        broken_paths(scene, &about, cluster),
+        backup,
+        undelivered(scene, &about),
+    ]
+}
+
+fn undelivered(scene: &Scene<'_>, about: &About) -> Option<Finding> {
+    let failing = scene.state.receivers().filter_map(|it| {
+        Some(format!("`{}` ({})", it.spec.name, it.ledger.trouble.as_ref()?.message))
+    });
+    let failing = listed(failing);
+    let reason = format!("alerts are not delivered: {failing}");
+    (!failing.is_empty())
+        .then(|| about.warning(Kind::AlertsUndelivered, &reason, "shoal alert ls").after(MINUTE))
 }
 
 /// One manager is a choice, and so is never reported.

@@ -24,7 +24,7 @@ everyday() {
     soon is '2 crash_loop:crasher update_rolled_back:web' verdict
     refused 'exited with code 7' shoal status
     has hunter2 api shoal.sock /shoal/v1/status
-    api shoal-ro.sock /shoal/v1/status >reader
+    api read-only/shoal.sock /shoal/v1/status >reader
     has 'was rolled back' cat reader
     no_match hunter2 reader
     soon has '"Kind":"crash_loop"' cat stream
