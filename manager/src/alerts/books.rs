@@ -1,11 +1,12 @@
 //! Where a notifier finds its conditions and keeps its ledgers.
 
-use crate::consensus::{Leadership, ProposeError};
+use crate::conditions::lost_quorum::leader;
+use crate::consensus::ProposeError;
 use crate::context::Context;
 use crate::raft::{Disk, RaftHandle, read_all};
 use crate::store::{State, WatchItem, Watcher};
 use shoal_model::alert::{Form, Ledger, Receiver};
-use shoal_model::codec;
+use shoal_model::{NodeId, codec};
 use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::condition::Condition;
 use shoal_model::id::ReceiverId;
@@ -34,7 +35,7 @@ pub(crate) enum Books {
 pub(crate) struct OwnBooks {
     raft: RaftHandle,
     lost_quorum: watch::Receiver<Option<Condition>>,
-    leadership: watch::Receiver<Leadership>,
+    node_id: NodeId,
     disk: Arc<dyn Disk>,
     path: PathBuf,
     ledgers: BTreeMap<ReceiverId, Ledger>,
@@ -48,7 +49,7 @@ impl Books {
     /// A damaged file counts as none.
     pub(crate) fn of_manager(
         context: &Context,
-        raft: RaftHandle,
+        (node_id, raft): (NodeId, RaftHandle),
         disk: Arc<dyn Disk>,
         data_dir: &Path,
     ) -> Self {
@@ -57,7 +58,7 @@ impl Books {
         Self::Own(Box::new(OwnBooks {
             raft,
             lost_quorum: context.lost_quorum.subscribe(),
-            leadership: context.consensus.leadership(),
+            node_id,
             ledgers: bytes.ok().and_then(|it| codec::decode(&it).ok()).unwrap_or_default(),
             disk,
             path,
@@ -75,12 +76,11 @@ impl Books {
                     }
                 }
             }
-            Self::Own(own) => tokio::select! {
-                biased;
-                Ok(()) = own.lost_quorum.changed() => return,
-                Ok(()) = own.leadership.changed() => return,
-                else => {}
-            },
+            Self::Own(own) => {
+                if own.lost_quorum.changed().await.is_ok() {
+                    return;
+                }
+            }
         }
         std::future::pending().await
     }
@@ -95,11 +95,10 @@ impl Books {
         };
         let lost = own.lost_quorum.borrow().clone();
         let Some(lost) = lost else {
-            let has_leader = matches!(
-                *own.leadership.borrow(),
-                Leadership::Leader { .. } | Leadership::Follower { leader: Some(_) }
-            );
-            return has_leader.then_some((view, Vec::new()));
+            // A manager that has just started has not yet found out that the quorum is still lost.
+            let has_told = own.ledgers.values().any(|it| !it.told.is_empty());
+            let is_open = has_told && leader(context, own.node_id).is_none();
+            return (!is_open).then_some((view, Vec::new()));
         };
         // After a restart without a quorum, the store lacks the last entries of the log.
         Some((own.raft.newest_state().map_or(view, Arc::new), vec![Arc::new(lost)]))

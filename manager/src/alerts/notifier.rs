@@ -21,8 +21,8 @@ use tracing::{debug, info, warn};
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// Bounds the wait that a receiver may ask for, and a wait for a time of the wall clock, which may jump.
 const WAIT_MAX: Duration = Duration::from_secs(600);
-/// The wait after a ledger could not be stored.
-const WRITE_RETRY_PERIOD: Duration = Duration::from_millis(500);
+/// The wait for a leader, or after a ledger could not be stored.
+const RETRY_PERIOD: Duration = Duration::from_millis(500);
 /// Alertmanager forgets its alerts when it restarts, and expects its clients to repeat them.
 const ALERTMANAGER_PERIOD: Duration = Duration::from_secs(60);
 
@@ -100,7 +100,7 @@ impl Notifier {
 
     /// Does what is due, and returns the time until more is.
     async fn pass(&mut self, sightings: &mut Sightings) -> Option<Duration> {
-        let (state, conditions) = self.books.read(&self.context)?;
+        let Some((state, conditions)) = self.books.read(&self.context) else { return Some(RETRY_PERIOD) };
         self.lines.retain(|id, _| state.receiver(*id).is_some());
         if state.receivers().next().is_none() {
             *sightings = Sightings::default();
@@ -128,7 +128,7 @@ impl Notifier {
                     self.books.write(&self.context, &state, receiver, ledger.clone()).await
             {
                 debug!(receiver_id = %receiver.id, %err, "a ledger could not be stored");
-                waits.push(WRITE_RETRY_PERIOD);
+                waits.push(RETRY_PERIOD);
                 continue;
             }
             line.outcome = None;
@@ -172,7 +172,7 @@ impl Notifier {
             while let Some(consensus) = &consensus
                 && consensus.read_barrier().await.is_err()
             {
-                tokio::time::sleep(WRITE_RETRY_PERIOD).await;
+                tokio::time::sleep(RETRY_PERIOD).await;
             }
             (id, (sent, request.await))
         };
