@@ -253,7 +253,7 @@ impl TestCluster {
         .await;
     }
 
-    async fn set_labels(&self, labels: Value) {
+    pub(crate) async fn set_labels(&self, labels: Value) {
         let socket = self.cluster().host("manager1").unwrap().socket();
         let curl = async |args: &[&str]| {
             let mut curl = tokio::process::Command::new("curl");

@@ -20,6 +20,7 @@ mod cuts;
 mod cycles;
 mod daemon_config;
 mod damage;
+mod dashboard;
 mod deployments;
 mod docker;
 mod doctor;

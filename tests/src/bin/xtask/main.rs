@@ -49,6 +49,7 @@ usage: cargo xtask COMMAND
                    cluster [network], failover, busy, run, dockerfile, images, agents, overlay [traffic|rolling|requests|tables],
                    netstate [SERVICES], spread [shoal|swarm] [MB], updates [shoal|swarm] [REPLICAS], stack, lookups [SERVICES],
                    beside PATH [containers|services|failover|OVERLAY PART]… [PAIRS] (in turn with another build of shoal)
+  bench dashboard  the dashboard in Chromium, with 10,000 tasks and with 5,000 lines of log a second
   bench proxy [ROUNDS]
                    the HTTPS proxy beside Caddy, Traefik and HAProxy (installs them)
   bench build [COMMIT…]
@@ -172,6 +173,7 @@ fn main() -> ExitCode {
         ["fuzz", "repeat", target, input] => fuzz::repeat(target, input),
         ["fuzz", minutes, targets @ ..] => fuzz::fuzz(minutes, targets),
         ["bench", "build", commits @ ..] => build_times::measure(commits),
+        ["bench", "dashboard"] => web::bench(),
         ["bench", "proxy", rounds @ ..] => proxy::bench(rounds),
         ["bench", "report"] => report::measure_and_write(),
         ["bench", "redraw"] => report::write(),

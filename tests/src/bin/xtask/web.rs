@@ -1,6 +1,6 @@
 //! Builds the dashboard in `web/`. Cargo only embeds the result, so that the product builds without Node.js.
 
-use crate::{install, output, root, run};
+use crate::{cargo, example, install, output, require_root, root, run};
 use anyhow::Result;
 use std::process::Command;
 
@@ -24,6 +24,16 @@ pub(crate) fn build_if_stale() -> Result<()> {
     find.args(["(", "-name", "node_modules", "-o", "-name", "dist", ")", "-prune", "-o"]);
     find.args(["-type", "f", "-newer", BUILT, "-print", "-quit"]);
     if output(&mut find)?.is_empty() { Ok(()) } else { build() }
+}
+
+/// Runs `web/test/bench.ts` against the `dist` profile.
+pub(crate) fn bench() -> Result<()> {
+    require_root()?;
+    install(&[("chromium", "chromium"), ("busybox-static", "busybox")])?;
+    build_if_stale()?;
+    run(&mut cargo(&["build", "--profile", "dist", "--package", "shoal-cli", "--bin", "shoal"]))?;
+    let shoal = example("", "dist")?.with_file_name("shoal");
+    npm(&["run", "bench", "--", &shoal.to_string_lossy()])
 }
 
 fn npm(args: &[&str]) -> Result<()> {

@@ -1,0 +1,24 @@
+//! The dashboard in Chromium. `stories/dashboard.sh` gives it something to show, and `web/test` drives it.
+
+use crate::harness::with_hosts;
+use crate::stories::play;
+use serde_json::json;
+
+/// Charts need two samples.
+const QUICK_SAMPLES: &[&str] = &["--usage-period", "1"];
+
+#[test]
+fn root_the_dashboard_does_its_ten_jobs_and_outlives_a_worker_and_the_leader() {
+    with_hosts(3, 2, QUICK_SAMPLES, async |test| {
+        test.cluster().join_all().await.unwrap();
+        test.wait_ready(5).await;
+        // The browser keeps the machine busy, but the test has no time for the limits of `allow_slow_restarts`.
+        test.set_labels(json!({ "shoal.lease": "6s", "shoal.down-limit": "7s" })).await;
+        play(test, "dashboard cluster", &[]).await;
+    });
+}
+
+#[test]
+fn root_the_dashboard_serves_a_single_engine_and_a_reader() {
+    with_hosts(1, 0, QUICK_SAMPLES, async |test| play(test, "dashboard engine", &[]).await);
+}

@@ -1,0 +1,40 @@
+// Bundles the page into `dist`, compressed as `shoal ui` serves it, and enforces the budget for its size.
+
+import { build } from "esbuild";
+import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { basename } from "node:path";
+import { gzipSync } from "node:zlib";
+import manifest from "./package.json";
+
+/** The most that a browser loads before a terminal is opened, compressed. */
+const BUDGET_BYTES = 150_000;
+const ON_DEMAND = /^(xterm-|licenses)/;
+
+const { outputFiles } = await build({
+  entryPoints: ["src/main.tsx", "src/index.html", "src/icon.svg"],
+  loader: { ".html": "copy", ".svg": "copy", ".woff2": "file" },
+  outdir: "dist",
+  bundle: true,
+  splitting: true,
+  format: "esm",
+  target: "es2023",
+  minify: true,
+  write: false,
+});
+
+const licenses = Object.keys(manifest.dependencies).map((name) => {
+  const file = readdirSync(`node_modules/${name}`).find((it) => it.startsWith("LICENSE"));
+  return `${name}\n\n${readFileSync(`node_modules/${name}/${file}`, "utf8")}`;
+});
+const files = [...outputFiles, { path: "licenses.txt", contents: licenses.join("\n\n") }].map(
+  (file) => ({ name: basename(file.path), bytes: gzipSync(file.contents, { level: 9 }) }),
+);
+
+const size = files.reduce((sum, it) => sum + (ON_DEMAND.test(it.name) ? 0 : it.bytes.length), 0);
+if (size > BUDGET_BYTES) {
+  throw new Error(`the page has ${size} compressed bytes, and may have ${BUDGET_BYTES}`);
+}
+rmSync("dist", { recursive: true, force: true });
+mkdirSync("dist");
+for (const { name, bytes } of files) writeFileSync(`dist/${name}.gz`, bytes);
+console.log(`The page has ${size} of ${BUDGET_BYTES} compressed bytes, without the terminal.`);

@@ -1,0 +1,99 @@
+// What can be done to a node. The node `self` is the machine that the page talks to.
+
+import { v1 } from "../api/client";
+import type { Node, NodeSpec } from "../api/docker";
+import { bytes } from "../format";
+import { Preview } from "../parts/plan";
+import { nodeName } from "../state/objects";
+import type { Action } from "../ui/action";
+import { changeSpec } from "./change";
+
+const change = ({ ID }: Node, edit: (spec: NodeSpec) => void) => changeSpec(`/nodes/${ID}`, edit);
+
+/** Refuses, as `node drain` does, to stop tasks that can run nowhere else. */
+async function refuseIfHeld({ ID }: Node) {
+  const volumes = await v1("get", "/volumes");
+  // The task of a global service has the slot 0. It ends with the drain, and has nowhere else to go.
+  const held = volumes
+    .filter((it) => it.NodeID === ID && it.NodeState !== "down" && it.UsedBy.length)
+    .filter((it) => it.BoundSlots.some(({ Slot }) => Slot > 0));
+  if (!held.length) return;
+  const names = held.map((it) => `\`${it.Name}\``).join(", ");
+  throw new Error(
+    `Tasks have their data on this node: ${names}. Move it first with \`shoal node drain --move-volumes\`, or agree that these tasks stop.`,
+  );
+}
+
+export const drain = (node: Node): Action<"force"> => ({
+  verb: "Drain",
+  object: nodeName(node.ID),
+  text: "Its tasks move to other nodes, and it gets no new ones.",
+  danger: true,
+  fields: {
+    force: {
+      label: "Stop tasks that have their data here, until it is activated",
+      type: "checkbox",
+    },
+  },
+  command: ({ force }) => ["node", "drain", force && "--force", nodeName(node.ID)],
+  preview: () => <Preview load={() => v1("post", "/plan/drain", { body: { Nodes: [node.ID] } })} />,
+  async run({ force }) {
+    if (!force) await refuseIfHeld(node);
+    return change(node, (spec) => (spec.Availability = "drain"));
+  },
+});
+
+export const activate = (node: Node): Action => ({
+  verb: "Activate",
+  object: nodeName(node.ID),
+  text: "It gets new tasks again.",
+  command: () => ["node", "activate", nodeName(node.ID)],
+  run: () => change(node, (spec) => (spec.Availability = "active")),
+});
+
+export const addLabel = (node: Node): Action<"key" | "value"> => ({
+  verb: "Add label",
+  object: `to ${nodeName(node.ID)}`,
+  fields: { key: { label: "Key" }, value: { label: "Value", optional: true } },
+  command: ({ key, value }) => ["node", "update", `--label-add=${key}=${value}`, nodeName(node.ID)],
+  run: ({ key, value }) => change(node, (spec) => (spec.Labels = { ...spec.Labels, [key]: value })),
+});
+
+export const removeLabel = (node: Node, key: string): Action => ({
+  verb: "Remove",
+  object: `the label ${key}`,
+  text: "Tasks whose constraints need it leave this node.",
+  danger: true,
+  command: () => ["node", "update", `--label-rm=${key}`, nodeName(node.ID)],
+  run: () => change(node, (spec) => delete spec.Labels[key]),
+});
+
+async function pruned(name: string, body: object) {
+  const { Kinds } = await v1("post", "/nodes/{name}/prune", { name, body });
+  return `Freed ${bytes(Kinds.reduce((sum, it) => sum + it.FreedBytes, 0))}.`;
+}
+
+export const prune = (id: string): Action<"all" | "containers"> => ({
+  verb: "Prune",
+  object: nodeName(id),
+  text: "This removes the build cache, and unused images without a name. Volumes stay, and so does what a service needs.",
+  danger: true,
+  fields: {
+    all: { label: "Also unused images that have a name", type: "checkbox" },
+    containers: { label: "Also stopped containers, with their files and logs", type: "checkbox" },
+  },
+  command: ({ all, containers }) => [
+    ...["node", "prune", all && "--all", containers && "--containers"],
+    nodeName(id),
+  ],
+  run: ({ all, containers }) => pruned(id, { AllImages: !!all, Containers: !!containers }),
+});
+
+export const pruneVolume = (id: string, volume: string): Action => ({
+  verb: "Remove",
+  object: `the volume ${volume}`,
+  text: "Its data is deleted for good. The build cache and unused images without a name go too.",
+  danger: true,
+  command: () => ["node", "prune", `--volume=${volume}`, nodeName(id)],
+  run: () => pruned(id, { Volumes: [volume] }),
+});

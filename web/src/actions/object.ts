@@ -1,0 +1,81 @@
+// What can be done to containers, volumes, certificates and the other simple objects.
+
+import { docker, v1, type V1 } from "../api/client";
+import { sentence } from "../format";
+import type { Action } from "../ui/action";
+
+const LOSSES = {
+  container: "Its files and its log are deleted. Its named volumes stay.",
+  image: "An image that was built here and never pushed can't be pulled again.",
+  volume: "Its data is deleted for good.",
+  network: "A network that is in use is not removed.",
+  secret: "Its data can't be recovered. A secret that a service uses is not removed.",
+  config: "Its data can't be recovered. A config that a service uses is not removed.",
+};
+
+export const remove = (kind: keyof typeof LOSSES, name: string, id = name): Action => ({
+  verb: "Remove",
+  object: `the ${kind} ${name}`,
+  text: LOSSES[kind],
+  danger: true,
+  command: () => [kind, "rm", name],
+  async run() {
+    await docker("DELETE", `/${kind}s/${id.split("/").map(encodeURIComponent).join("/")}`);
+  },
+});
+
+export const control = (verb: "start" | "stop" | "restart", name: string, id: string): Action => ({
+  verb: sentence(verb),
+  object: name,
+  danger: verb !== "start",
+  command: () => [verb, name],
+  run: () => docker("POST", `/containers/${id}/${verb}`),
+});
+
+/** 25 digits of base 36 that begin with a decimal one. With it, a repeated request counts once. */
+const newId = () =>
+  Array.from(crypto.getRandomValues(new Uint8Array(25)), (byte, index) =>
+    (byte % (index ? 36 : 10)).toString(36),
+  ).join("");
+
+export const backUp = ({ ID, Name, Node }: V1["Volume"]): Action => ({
+  verb: "Back up",
+  object: Name,
+  command: () => ["volume", "backup", `${Name}@${Node}`],
+  run: () => v1("post", "/volumes/{name}/backups", { name: ID, body: { ID: newId() } }),
+});
+
+export const backUpCluster: Action = {
+  verb: "Back up",
+  object: "the cluster's state",
+  command: () => ["swarm", "backup"],
+  run: () => v1("post", "/swarm/backups", { body: { ID: newId() } }),
+};
+
+export const forgetVolume = ({ ID, Name, Node }: V1["Volume"]): Action => ({
+  verb: "Remove",
+  object: `the volume ${Name}`,
+  text: `Its backups end, and its standby copies are dropped. The data stays on ${Node}, whose Disk tab can delete it.`,
+  danger: true,
+  command: () => ["volume", "rm", "--cluster", `${Name}@${Node}`],
+  run: () => v1("delete", "/volumes/{name}", { name: ID }),
+});
+
+export const renew = (host: string): Action => ({
+  verb: "Renew",
+  object: `the certificate of ${host}`,
+  command: () => ["cert", "renew", host],
+  run: () => v1("post", "/certificates/{name}/renew", { name: host }),
+});
+
+export const silence = ({ Kind, Subject }: V1["Condition"]): Action<"hours"> => ({
+  verb: "Silence",
+  object: `${Kind} of ${Subject.Name}`,
+  text: "No alert is sent for it meanwhile. It stays on this page.",
+  fields: { hours: { label: "Hours", type: "number", initial: "2" } },
+  command: ({ hours }) => ["alert", "silence", `--kind=${Kind}`, `--for=${hours}h`, Subject.Name],
+  async run({ hours }) {
+    const body = { Kind, Subject: Subject.Name, Seconds: 3600 * Number(hours) };
+    await v1("post", "/silences", { body });
+  },
+});

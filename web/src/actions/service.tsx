@@ -1,0 +1,147 @@
+// What can be done to a service.
+
+import { ApiError, docker, v1 } from "../api/client";
+import type { Platform, Service, ServiceSpec } from "../api/docker";
+import { imageName } from "../format";
+import { Preview } from "../parts/plan";
+import { go } from "../state/route";
+import type { Action } from "../ui/action";
+import { changeSpec, readSpec } from "./change";
+
+type Edit = (spec: ServiceSpec) => void;
+
+const change = ({ ID }: Service, edit: Edit, query = {}) =>
+  changeSpec(`/services/${ID}`, edit, query);
+
+async function plan({ ID }: Service, edit: Edit) {
+  const { Spec } = await readSpec<ServiceSpec>(`/services/${ID}`);
+  edit(Spec);
+  return v1("post", "/plan", { body: { Services: [{ ...Spec }] } });
+}
+
+export function scale(service: Service): Action<"replicas"> {
+  const { Name, Mode } = service.Spec;
+  const to = (replicas: string) => (spec: ServiceSpec) => {
+    spec.Mode.Replicated = { Replicas: Number(replicas) };
+  };
+  const initial = `${Mode.Replicated?.Replicas ?? 1}`;
+  return {
+    verb: "Scale",
+    object: Name,
+    fields: { replicas: { label: "Replicas", type: "number", initial } },
+    command: ({ replicas }) => ["svc", "scale", `${Name}=${replicas}`],
+    preview: ({ replicas }) =>
+      replicas && <Preview of={replicas} load={() => plan(service, to(replicas))} />,
+    run: ({ replicas }) => change(service, to(replicas)),
+  };
+}
+
+export function restart(service: Service): Action {
+  const edit: Edit = ({ TaskTemplate: it }) => {
+    it.ForceUpdate = Number.isSafeInteger(it.ForceUpdate) ? it.ForceUpdate + 1 : 0;
+  };
+  return {
+    verb: "Restart",
+    object: service.Spec.Name,
+    text: "All tasks are replaced in a rolling update. The settings stay as they are.",
+    command: () => ["svc", "restart", service.Spec.Name],
+    preview: () => <Preview load={() => plan(service, edit)} />,
+    run: () => change(service, edit),
+  };
+}
+
+interface Distribution {
+  Descriptor: { digest: string };
+  Platforms: { architecture: string; os: string }[];
+}
+
+/** Finds what the name stands for now, so that all tasks run the same image, as `svc update` does. */
+async function pin(
+  name: string,
+): Promise<{ image: string; platforms?: Platform[]; note?: string }> {
+  if (name.includes("@")) return { image: name };
+  try {
+    const path = name.split("/").map(encodeURIComponent).join("/");
+    const found = await docker<Distribution>("GET", `/distribution/${path}/json`);
+    const platforms = found.Platforms.map((it) => ({ Architecture: it.architecture, OS: it.os }));
+    return { image: `${name}@${found.Descriptor.digest}`, platforms };
+  } catch (error) {
+    // With 409, the nodes have different images under this name.
+    if (!(error instanceof ApiError) || error.status === 409) throw error;
+    return { image: name, note: `Each node looks \`${name}\` up by itself: ${error.message}` };
+  }
+}
+
+export function setImage(service: Service): Action<"image" | "canary"> {
+  const { Name, TaskTemplate } = service.Spec;
+  return {
+    verb: "Set image",
+    object: `of ${Name}`,
+    fields: {
+      image: { label: "Image", initial: imageName(TaskTemplate.ContainerSpec.Image) },
+      canary: {
+        label: "Try it first on this percentage of a route's requests (optional)",
+        type: "number",
+        max: 100,
+        optional: true,
+      },
+    },
+    command: ({ image, canary }) => [
+      ...["svc", "update", `--image=${image.trim()}`],
+      canary && `--canary=${canary}%`,
+      Name,
+    ],
+    async run(values) {
+      const { image, platforms, note } = await pin(values.image.trim());
+      const edit: Edit = ({ TaskTemplate: it }) => {
+        it.ContainerSpec.Image = image;
+        if (platforms) it.Placement = { ...it.Placement, Platforms: platforms };
+      };
+      return (await change(service, edit, { shoalCanary: values.canary })) || note;
+    },
+  };
+}
+
+export const rollBack = ({ ID, Spec }: Service, to: number): Action => ({
+  verb: "Roll back",
+  object: `${Spec.Name} to version ${to}`,
+  command: () => ["svc", "rollback", `--to=${to}`, Spec.Name],
+  preview: () => (
+    <Preview
+      load={() => v1("post", "/plan", { body: { RollBack: [Spec.Name], RollBackTo: to } })}
+    />
+  ),
+  run: () =>
+    v1("post", "/services/{name}/rollout", { name: ID, query: { action: "rollback", to } }),
+});
+
+const STEERING = {
+  pause: ["Pause", "No further task is replaced until the update is resumed."],
+  resume: ["Resume", "The remaining tasks are replaced."],
+  promote: ["Promote", "The canary's version replaces all tasks, in a rolling update."],
+  abort: ["Abort", "The service returns to the last version that reached every task."],
+} as const;
+
+export const steer = ({ ID, Spec }: Service, action: keyof typeof STEERING): Action => ({
+  verb: STEERING[action][0],
+  object: `the update of ${Spec.Name}`,
+  text: STEERING[action][1],
+  command: () => ["svc", "rollout", action, Spec.Name],
+  run: () => v1("post", "/services/{name}/rollout", { name: ID, query: { action } }),
+});
+
+export const runNow = ({ ID, Spec }: Service): Action => ({
+  verb: "Run",
+  object: `${Spec.Name} now`,
+  command: () => ["svc", "run-now", Spec.Name],
+  run: async () => void (await v1("post", "/services/{name}/runs", { name: ID })),
+});
+
+export const removeService = ({ ID, Spec }: Service): Action => ({
+  verb: "Remove",
+  object: Spec.Name,
+  text: "Its tasks stop, and its versions are forgotten. Its volumes stay.",
+  danger: true,
+  command: () => ["svc", "rm", Spec.Name],
+  run: () => docker("DELETE", `/services/${ID}`).then(() => go("services")),
+});

@@ -1,0 +1,105 @@
+// Requests to `shoal ui`, and through it to the daemon. docs/reference/dashboard.md has the protocol.
+
+import { Observable } from "../state/observable";
+import type { components, paths } from "./schema";
+
+/** The types of `/shoal/v1`, by their names in the OpenAPI document. */
+export type V1 = components["schemas"];
+
+export interface Session {
+  Context: string;
+  Host: string;
+  ReadOnly: boolean;
+  /** How a command line for the same daemon begins. */
+  Command: string;
+}
+
+/** `refused` if this browser has no valid token. */
+export const session = new Observable<Session | "refused" | undefined>(undefined);
+
+export class ApiError extends Error {
+  constructor(
+    readonly status: number,
+    readonly code: string,
+    message: string,
+  ) {
+    super(message);
+  }
+}
+
+export const serverGone = () =>
+  new ApiError(0, "unavailable", "`shoal ui` does not answer. Is it still running?");
+
+export const token = () => localStorage.getItem("token") ?? "";
+
+/** Trades the code in the address for a token, if there is one, and reads the session. */
+export async function logIn() {
+  const code = /^#code=(.+)/.exec(location.hash)?.[1];
+  if (code) {
+    history.replaceState(null, "", "#/");
+    // A used code does no harm to a browser that has its token already.
+    const login = request<{ Token: string }>("POST", "/ui/login", { body: { Code: code } });
+    await login.then(({ Token }) => localStorage.setItem("token", Token)).catch(() => {});
+  }
+  session.set(await request<Session>("GET", "/ui/session").catch(() => "refused" as const));
+}
+
+type Query = Record<string, string | number | boolean | null | undefined>;
+
+interface Options {
+  query?: Query;
+  body?: unknown;
+  signal?: AbortSignal;
+  reviver?: Parameters<typeof JSON.parse>[1];
+}
+
+export function withQuery(path: string, query: Query = {}): string {
+  const given = Object.entries(query).filter(([, value]) => value != null && value !== "");
+  const text = new URLSearchParams(given.map(([key, value]) => [key, `${value}`])).toString();
+  return text ? `${path}?${text}` : path;
+}
+
+export async function request<T>(method: string, path: string, options: Options = {}): Promise<T> {
+  const response = await fetch(withQuery(path, options.query), {
+    method,
+    headers: { Authorization: `Bearer ${token()}`, "Content-Type": "application/json" },
+    body: JSON.stringify(options.body),
+    signal: options.signal,
+  }).catch(() => Promise.reject(serverGone()));
+  const text = await response.text();
+  const isJson = text && response.headers.get("Content-Type")?.includes("json");
+  const answer = isJson ? JSON.parse(text, options.reviver) : undefined;
+  // Docker answers 304 if a container is in the wanted state already.
+  if (response.ok || response.status === 304) return answer;
+  if (response.headers.has("WWW-Authenticate")) session.set("refused");
+  const code = answer?.code ?? response.headers.get("Shoal-Error-Code") ?? "unknown";
+  throw new ApiError(response.status, code, answer?.message ?? response.statusText);
+}
+
+/** Calls one of Docker's routes. */
+export const docker = <T = void>(method: string, path: string, options?: Options) =>
+  request<T>(method, `/api/v1.51${path}`, options);
+
+type Method = "get" | "post" | "delete";
+type Unprefixed<P> = P extends `/shoal/v1${infer Rest}` ? Rest : never;
+export type Route = Unprefixed<keyof paths>;
+type Operation<M extends Method, R extends Route> = paths[`/shoal/v1${R}`][M];
+type Content<T> = T extends { content: infer Types } ? Types[keyof Types] : void;
+
+export type Answer<M extends Method, R extends Route> =
+  Operation<M, R> extends { responses: infer All } ? Content<All[keyof All & number]> : never;
+
+export interface Call<M extends Method, R extends Route> {
+  /** Stands for `{name}` in the route. */
+  name?: string;
+  query?: Operation<M, R> extends { parameters: { query?: infer Q } } ? Q & Query : never;
+  body?: Operation<M, R> extends { requestBody: infer Body } ? Partial<Content<Body>> : never;
+  signal?: AbortSignal;
+}
+
+export const v1Path = (route: Route, name = "") =>
+  `/api/shoal/v1${route.replace("{name}", encodeURIComponent(name))}`;
+
+/** Calls a route of `/shoal/v1`. */
+export const v1 = <M extends Method, R extends Route>(method: M, route: R, call: Call<M, R> = {}) =>
+  request<Answer<M, R>>(method.toUpperCase(), v1Path(route, call.name), call);

@@ -1,0 +1,164 @@
+// The frame around every page: navigation, the state of the connection, and the login.
+
+import { useEffect, useErrorBoundary, useRef, useState } from "preact/hooks";
+import { session, type Session } from "./api/client";
+import { clock } from "./format";
+import { Finder } from "./parts/finder";
+import { sections } from "./sections";
+import { cluster, watchCluster } from "./state/cluster";
+import { href, route } from "./state/route";
+import { inCluster, outage, status, watchStatus } from "./state/status";
+import { dark, toggleTheme } from "./state/theme";
+import { Actions } from "./ui/action";
+import { Icon } from "./ui/icon";
+import { Card, Empty, Failure, Missing, Note, Skeleton } from "./ui/layout";
+import { Badge, Prose } from "./ui/text";
+
+export function App() {
+  const current = session.use();
+  if (current !== "refused") return current && <Frame session={current} />;
+  return (
+    <main class="gate">
+      <h1>Shoal</h1>
+      <Card>
+        <Empty
+          icon="secrets"
+          title="This page needs a new link"
+          text="Each link works once. Open the newest one that this command has printed, or run it again."
+          command="shoal ui"
+        />
+      </Card>
+    </main>
+  );
+}
+
+function Frame({ session }: { session: Session }) {
+  const [section = "", object = ""] = route.use();
+  const [menuOpen, setMenuOpen] = useState(false);
+  const [finding, setFinding] = useState(false);
+  const main = useRef<HTMLElement>(null);
+  status.use();
+  outage.use();
+  useEffect(watchStatus, []);
+  useEffect(() => (inCluster() ? watchCluster() : undefined), [inCluster()]);
+  useEffect(() => {
+    setMenuOpen(false);
+    scrollTo(0, 0);
+    main.current?.focus({ preventScroll: true });
+  }, [section, object]);
+  useEffect(() => {
+    const key = (event: KeyboardEvent) => {
+      if (event.key !== "/" || (event.target as Element).closest("input, textarea, dialog")) return;
+      event.preventDefault();
+      setFinding(true);
+    };
+    addEventListener("keydown", key);
+    return () => removeEventListener("keydown", key);
+  }, []);
+
+  const pages = Object.values(sections())
+    .flat()
+    .flatMap(({ path, link }) => (link ? { icon: link[0], name: link[1], to: href(path) } : []));
+  return (
+    <div class="frame">
+      <aside class={menuOpen ? "open" : ""}>
+        <div class="brand">
+          <img src="/icon.svg" alt="" />
+          <div>
+            <b>Shoal</b>
+            <span title={session.Host}>{session.Context}</span>
+          </div>
+          <button
+            class="quiet"
+            aria-label="Menu"
+            aria-expanded={menuOpen}
+            onClick={() => setMenuOpen(!menuOpen)}
+          >
+            <Icon name="menu" />
+          </button>
+        </div>
+        <button class="find" onClick={() => setFinding(true)}>
+          <Icon name="search" /> Go to <kbd>/</kbd>
+        </button>
+        {status.value && <Navigation current={section === "tasks" ? "services" : section} />}
+        <footer>
+          {outage.value ? <Badge tone="bad" label="Offline" /> : <Badge tone="ok" label="Live" />}
+          {session.ReadOnly && <span class="muted">Read-only</span>}
+          <button
+            class="quiet"
+            aria-label="Dark theme"
+            aria-pressed={dark.use()}
+            onClick={toggleTheme}
+          >
+            <Icon name="theme" />
+          </button>
+        </footer>
+      </aside>
+      <main ref={main} class="flow" tabIndex={-1}>
+        <Staleness />
+        <Content key={`${section}/${object}`} section={section} object={object} />
+      </main>
+      {finding && <Finder pages={pages} onClose={() => setFinding(false)} />}
+      <Actions />
+    </div>
+  );
+}
+
+function Navigation({ current }: { current: string }) {
+  const problems = status.value?.Conditions.filter((it) => it.Severity !== "notice") ?? [];
+  const tone = problems[0]?.Severity === "critical" ? "bad" : "warn";
+  return (
+    <nav aria-label="Sections">
+      {Object.entries(sections()).map(([heading, all]) => [
+        heading && <p>{heading}</p>,
+        all.map(
+          ({ path, link }) =>
+            link && (
+              <a href={href(path)} aria-current={path === current && "page"}>
+                <Icon name={link[0]} />
+                {link[1]}
+                {!path && problems.length > 0 && (
+                  <span class={`count ${tone}`}>{problems.length}</span>
+                )}
+              </a>
+            ),
+        ),
+      ])}
+    </nav>
+  );
+}
+
+/** Says why the page is not current, if it is not. */
+function Staleness() {
+  const { error } = cluster.use();
+  if (outage.value) {
+    return (
+      <Note tone="bad">
+        <b>No connection since {clock(outage.value.sinceMs)}.</b> This page shows what was known
+        then, and keeps trying. <Prose text={outage.value.error.message} />
+      </Note>
+    );
+  }
+  return (
+    inCluster() &&
+    (status.value?.Stale || error) && (
+      <Note tone="warn">
+        <b>This page may be out of date.</b> Containers keep running meanwhile.{" "}
+        <Prose text={error?.message ?? "The managers have no leader."} />
+      </Note>
+    )
+  );
+}
+
+function Content({ section, object }: { section: string; object: string }) {
+  const [crash] = useErrorBoundary();
+  const { loaded, error } = cluster.use();
+  const found = Object.values(sections())
+    .flat()
+    .find((it) => it.path === section);
+  if (crash) return <Failure error={new Error(`This page has a fault: ${crash}`)} />;
+  if (!status.value) return !outage.value && <Skeleton />;
+  if (found?.watches && !loaded.objects) return !error && <Skeleton />;
+  if (object && found?.one) return <found.one name={object} />;
+  return found?.list ? <found.list /> : <Missing kind="page" name={section} />;
+}

@@ -1,0 +1,55 @@
+// Numbers, times and names as people read them.
+
+const UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
+
+const digits = (value: number) => `${Number(value.toPrecision(value < 1000 ? 3 : 4))}`;
+
+export function bytes(count: number): string {
+  const power = Math.min(Math.floor(Math.log2(Math.max(count, 1)) / 10), UNITS.length - 1);
+  return `${digits(count / 1024 ** power)} ${UNITS[power]}`;
+}
+
+export const number = (count: number) => count.toLocaleString("en");
+
+export const counted = (count: number, noun: string) =>
+  `${number(count)} ${noun}${count === 1 ? "" : "s"}`;
+
+export function duration(ms: number): string {
+  const seconds = Math.round(Math.abs(ms) / 1000);
+  if (seconds < 60) return `${seconds} s`;
+  if (seconds < 3600) return `${Math.floor(seconds / 60)} min`;
+  if (seconds < 2 * 86400) return `${Math.floor(seconds / 3600)} h`;
+  return `${Math.floor(seconds / 86400)} days`;
+}
+
+const CLOCK = new Intl.DateTimeFormat(undefined, { timeStyle: "medium", hourCycle: "h23" });
+
+/** The time of day, in the browser's zone. */
+export const clock = (time: string | number) => CLOCK.format(new Date(time).getTime() || 0);
+
+export const sentence = (word: string) => word.charAt(0).toUpperCase() + word.slice(1);
+
+/** An image's name without the digest to which it is pinned. */
+export const imageName = (image: string) => image.replace(/@sha256:\w+$/, "");
+
+export const shortId = (id: string) => id.replace("sha256:", "").slice(0, 12);
+
+/** Sorts `web.2` before `web.10`. */
+export const naturally = new Intl.Collator("en", { numeric: true }).compare;
+
+export const sortedBy = <T>(items: Iterable<T>, keyOf: (item: T) => string): T[] =>
+  Array.from(items, (item) => ({ item, key: keyOf(item) }))
+    .sort((a, b) => naturally(a.key, b.key))
+    .map((it) => it.item);
+
+/** Drops a terminal's escape sequences, and defuses the characters that hide or reorder text. */
+export const printable = (text: string) =>
+  text
+    .replace(/\x1b(\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(\x07|\x1b\\))|[\r\n]+$/g, "")
+    .replace(/[\0-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]/g, "\ufffd");
+
+/** Quotes words for a shell. Names are hostile, and people paste these commands. */
+export const shellWords = (words: string[]) =>
+  words
+    .map((it) => (/^[\w@%+=:,./-]+$/.test(it) ? it : `'${printable(it).replaceAll("'", `'\\''`)}'`))
+    .join(" ");

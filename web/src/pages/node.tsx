@@ -1,0 +1,189 @@
+// The nodes, and one of them.
+
+import { activate, addLabel, drain, removeLabel } from "../actions/node";
+import { v1 } from "../api/client";
+import type { Node } from "../api/docker";
+import { bytes, sortedBy } from "../format";
+import { Conditions } from "../parts/conditions";
+import { Disk } from "../parts/disk";
+import { Events } from "../parts/events";
+import { nodeLink } from "../parts/links";
+import { code, resources } from "../parts/settings";
+import { TaskCard } from "../parts/tables";
+import { Usage } from "../parts/usage";
+import { cluster } from "../state/cluster";
+import { useLoad } from "../state/load";
+import { hasEnded, nodeName, nodeRole, nodeState, state, urgency } from "../state/objects";
+import { href } from "../state/route";
+import { status } from "../state/status";
+import { Do } from "../ui/action";
+import { Card, Facts, Loaded, Missing, Note, Page, Tabs } from "../ui/layout";
+import { Table } from "../ui/table";
+import { Badge, Prose, When } from "../ui/text";
+
+export function Nodes() {
+  const { node, tasksByNode } = cluster.use();
+  return (
+    <Page title="Nodes">
+      <Conditions about={(it) => it.Kind === "node" || it.Kind === "cluster"} />
+      <Card>
+        <Table
+          rows={sortedBy(node.values(), (it) => nodeName(it.ID))}
+          keyOf={(it) => it.ID}
+          filter="Filter nodes"
+          columns={[
+            { title: "Name", value: (it) => nodeName(it.ID), cell: (it) => nodeLink(it.ID) },
+            {
+              title: "State",
+              value: (it) => urgency(nodeState(it)) + nodeState(it).label,
+              cell: (it) => <Badge {...nodeState(it)} />,
+            },
+            { title: "Role", value: nodeRole },
+            { title: "Address", class: "wide", value: (it) => it.Status.Addr },
+            { title: "Size", class: "wide", value: (it) => resources(it.Description.Resources) },
+            {
+              title: "Version",
+              class: "wide",
+              value: (it) => it.Description.Engine?.EngineVersion,
+            },
+            {
+              title: "Tasks",
+              class: "number",
+              value: (it) => tasksByNode.get(it.ID)?.filter((task) => !hasEnded(task)).length,
+            },
+          ]}
+        />
+      </Card>
+    </Page>
+  );
+}
+
+/** Outside of a cluster, the only node is the machine itself. */
+export const Machine = () => (
+  <Page title="Disk" summary={`What takes space on ${status.value?.Node}.`}>
+    <Conditions about={(it) => it.Kind === "engine"} />
+    <Disk node="self" />
+  </Page>
+);
+
+export function NodePage({ name: id }: { name: string }) {
+  const { node: nodes, tasksByNode } = cluster.use();
+  if (id === "self") return <Machine />;
+  const node = nodes.get(id);
+  if (!node) return <Missing kind="node" name={id} />;
+  const { Spec, Status, Description } = node;
+  const overview = (
+    <>
+      <Conditions about={(it) => it.ID === id} />
+      <TaskCard tasks={tasksByNode.get(id) ?? []} onNode />
+      <Usage of={{ node: id }} />
+    </>
+  );
+  return (
+    <Page
+      title={nodeName(id)}
+      parents={{ Nodes: href("nodes") }}
+      state={nodeState(node)}
+      summary={[nodeRole(node), Status.Addr, resources(Description.Resources)].join(" · ")}
+      actions={
+        <>
+          {Spec.Availability !== "active" && <Do action={activate(node)} primary />}
+          {Spec.Availability !== "drain" && <Do action={drain(node)} />}
+        </>
+      }
+    >
+      <Tabs
+        tabs={{
+          overview,
+          disk: <Disk node={id} />,
+          mesh: <Mesh node={id} />,
+          events: <Events about={{ node: id }} />,
+          settings: <Settings node={node} />,
+        }}
+      />
+    </Page>
+  );
+}
+
+const Settings = ({ node }: { node: Node }) => (
+  <>
+    <Card>
+      <Facts
+        facts={{
+          ID: code(node.ID),
+          Availability: node.Spec.Availability,
+          Message: node.Status.Message && <Prose text={node.Status.Message} />,
+          Architecture: node.Description.Platform?.Architecture,
+          Version: node.Description.Engine?.EngineVersion,
+          Joined: <When time={node.CreatedAt} />,
+        }}
+      />
+    </Card>
+    <Card title="Labels" aside={<Do action={addLabel(node)} />}>
+      <Table
+        rows={Object.entries(node.Spec.Labels)}
+        keyOf={([key]) => key}
+        empty={{
+          icon: "nodes",
+          title: "No labels",
+          text: "Services choose their nodes by labels, such as a zone or a kind of disk.",
+        }}
+        columns={[
+          { title: "Key", cell: ([key]) => code(key) },
+          { title: "Value", cell: ([, value]) => code(value) },
+          { title: "", cell: ([key]) => <Do action={removeLabel(node, key)} /> },
+        ]}
+      />
+    </Card>
+  </>
+);
+
+function Mesh({ node }: { node: string }) {
+  const load = async () => (await v1("get", "/net/check")).Nodes.filter((it) => it.ID === node);
+  return (
+    <Card title="Paths to other nodes">
+      <Loaded from={useLoad(node, load, { everyMs: 10_000 })}>
+        {([check]) => (
+          <>
+            {[check?.Error, ...(check?.FirewallWarnings ?? [])].map(
+              (text) =>
+                text && (
+                  <Note tone="warn">
+                    <Prose text={text} />
+                  </Note>
+                ),
+            )}
+            <Table
+              rows={check?.Peers ?? []}
+              keyOf={(it) => it.ID}
+              empty={{
+                icon: "networks",
+                title: "No paths",
+                text: "Nodes connect once they share a network.",
+              }}
+              columns={[
+                { title: "Peer", value: (it) => it.Name, cell: (it) => nodeLink(it.ID) },
+                {
+                  title: "Path",
+                  cell: ({ Suspect, Path, RelayID }) => {
+                    if (Suspect) return <Badge {...state("bad", "no answer")} />;
+                    if (RelayID) return <Badge tone="warn" label={`Via ${nodeName(RelayID)}`} />;
+                    return <Badge {...state(Path === "direct" ? "ok" : "idle", Path)} />;
+                  },
+                },
+                {
+                  title: "Round trip",
+                  class: "number",
+                  cell: (it) => it.RoundTripUs && `${(it.RoundTripUs / 1000).toFixed(1)} ms`,
+                },
+                { title: "MTU", class: "wide number", value: (it) => it.MTU },
+                { title: "Received", class: "wide number", cell: (it) => bytes(it.ReceivedBytes) },
+                { title: "Sent", class: "wide number", cell: (it) => bytes(it.SentBytes) },
+              ]}
+            />
+          </>
+        )}
+      </Loaded>
+    </Card>
+  );
+}

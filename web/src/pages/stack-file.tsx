@@ -1,0 +1,90 @@
+// Editing the file of a stack, or writing a new one.
+
+import { useState } from "preact/hooks";
+import { deploy, type Draft } from "../actions/stack";
+import { v1, type V1 } from "../api/client";
+import { useLoad } from "../state/load";
+import { Observable } from "../state/observable";
+import { go, href } from "../state/route";
+import { canWrite, Do } from "../ui/action";
+import { Editor } from "../ui/code";
+import { Card, Loaded, Note, Page } from "../ui/layout";
+
+export const readFile = async (name: string, version: number) =>
+  (await v1("get", "/stacks/{name}/content", { name, query: { version } })).File;
+
+/** By stack. An edit survives a look at another page. The new stack has the empty name. */
+const drafts = new Observable(new Map<string, Draft>());
+addEventListener("beforeunload", (event) => drafts.value.size && event.preventDefault());
+
+function keep(stack: string, draft?: Draft) {
+  const all = new Map(drafts.value);
+  if (draft) all.set(stack, draft);
+  else all.delete(stack);
+  drafts.set(all);
+}
+
+export function File({ stack, version }: { stack: string; version: V1["StackVersion"] }) {
+  const file = useLoad(version.DeploymentID, () => readFile(stack, version.Version));
+  const edited = drafts.use().get(stack);
+  const done = () => {
+    keep(stack);
+    go("stacks", stack);
+  };
+  const editor = (draft: Draft) => (
+    <Card
+      title="compose.yaml"
+      aside={
+        <>
+          {edited && <button onClick={() => keep(stack)}>Discard</button>}
+          <Do action={deploy(stack, draft, done)} text="Review and deploy" primary={!!edited} />
+        </>
+      }
+    >
+      {draft.follows !== version.DeploymentID && (
+        <Note tone="warn">
+          The stack was deployed again while you were editing. Copy your changes, and discard this
+          draft.
+        </Note>
+      )}
+      <Editor
+        text={draft.text}
+        onInput={canWrite() ? (text) => keep(stack, { ...draft, text }) : undefined}
+      />
+    </Card>
+  );
+  return (
+    <Loaded from={file}>
+      {(text) => editor(edited ?? { text, before: text, follows: version.DeploymentID })}
+    </Loaded>
+  );
+}
+
+const EXAMPLE = `services:
+  web:
+    image: nginx
+    ports: ["8080:80"]
+    deploy:
+      replicas: 2
+`;
+
+export function NewStack() {
+  const [name, setName] = useState("");
+  const draft = drafts.use().get("") ?? { text: EXAMPLE, before: "", follows: "" };
+  const done = () => {
+    keep("");
+    go("stacks", name);
+  };
+  const review = name && <Do action={deploy(name, draft, done)} text="Review and deploy" primary />;
+  return (
+    <Page title="New stack" parents={{ Stacks: href("stacks") }}>
+      <label class="field">
+        Name
+        <input value={name} onInput={(event) => setName(event.currentTarget.value.trim())} />
+      </label>
+      <Card title="compose.yaml" aside={review || <span class="muted">It needs a name.</span>}>
+        <Editor text={draft.text} onInput={(text) => keep("", { ...draft, text })} />
+      </Card>
+    </Page>
+  );
+}

@@ -1,0 +1,106 @@
+// What runs where: each node with its tasks. Its size is bounded, however large the cluster is.
+
+import { useState } from "preact/hooks";
+import type { V1 } from "../api/client";
+import type { Node, Task } from "../api/docker";
+import { counted, number, sortedBy } from "../format";
+import { cluster } from "../state/cluster";
+import { hasEnded, nodeName, nodeRole, nodeState } from "../state/objects";
+import { taskName, taskState, urgency } from "../state/objects";
+import { href } from "../state/route";
+import { Badge, Meter } from "../ui/text";
+import { nodeLink } from "./links";
+import { latest, useUsage } from "./usage";
+
+const NODES_MAX = 24;
+/** With more tasks on any node, they become squares without a name. */
+const NAMED_TASKS_MAX = 14;
+const TASKS_MAX = 48;
+
+export function ClusterMap() {
+  const { node, tasksByNode } = cluster.use();
+  const usage = useUsage({ seconds: 60, points: 6 }).data;
+  const [pointed, setPointed] = useState<string>();
+  const live = (id: string) => tasksByNode.get(id)?.filter((it) => !hasEnded(it)) ?? [];
+
+  const all = sortedBy(node.values(), (it) => nodeName(it.ID));
+  const fits = all.length <= NODES_MAX;
+  if (!fits) all.sort((a, b) => urgency(nodeState(a)) - urgency(nodeState(b)));
+  const shown = all.slice(0, NODES_MAX).map((node) => ({ node, tasks: live(node.ID) }));
+  const named = shown.every((it) => it.tasks.length <= NAMED_TASKS_MAX);
+  const waiting = live("");
+  const point = ({ target }: Event) => setPointed((target as HTMLElement).dataset.service);
+  return (
+    <section class="map" aria-label="Nodes and their tasks" onPointerOver={point}>
+      {shown.map(({ node, tasks }) => (
+        <article key={node.ID} class={`card ${nodeState(node).tone}`}>
+          <header>
+            <h2>{nodeLink(node.ID)}</h2>
+            <Badge {...nodeState(node)} />
+          </header>
+          <p class="muted">
+            {nodeRole(node)} · {counted(tasks.length, "task")}
+          </p>
+          <Load node={node} series={usage?.Parts.find((it) => it.Name === nodeName(node.ID))} />
+          <Tasks tasks={tasks} named={named} pointed={pointed} />
+        </article>
+      ))}
+      {waiting.length > 0 && (
+        <article class="card waiting">
+          <h2>Waiting for a node</h2>
+          <Tasks tasks={waiting} named={waiting.length <= NAMED_TASKS_MAX} pointed={pointed} />
+        </article>
+      )}
+      {!fits && <a href={href("nodes")}>All {number(all.length)} nodes</a>}
+    </section>
+  );
+}
+
+function Load({ node, series }: { node: Node; series?: V1["UsageSeries"] }) {
+  const up = node.Status.State === "ready" ? series : undefined;
+  const share = (used = NaN, total = NaN) => used / total;
+  const shares = {
+    CPU: share(latest(up, "MilliCPUs"), (node.Description.Resources?.NanoCPUs ?? NaN) / 1e6),
+    Memory: share(latest(up, "MemoryBytes"), latest(up, "MemoryLimitBytes")),
+    Disk: share(latest(up, "DiskBytes"), latest(up, "DiskTotalBytes")),
+  };
+  return (
+    <dl class="load">
+      {Object.entries(shares).map(([name, share]) => (
+        <div>
+          <dt>{name}</dt>
+          <dd>
+            <Meter share={share} />
+            {Number.isFinite(share) ? `${Math.round(100 * share)}%` : "–"}
+          </dd>
+        </div>
+      ))}
+    </dl>
+  );
+}
+
+/** The replicas of the service `pointed` stand out. */
+export function Tasks(props: { tasks: Task[]; named?: boolean; pointed?: string }) {
+  const { tasks, named, pointed } = props;
+  const urgent = tasks.map((task) => ({ task, state: taskState(task) }));
+  if (tasks.length > TASKS_MAX) urgent.sort((a, b) => urgency(a.state) - urgency(b.state));
+  return (
+    <ul class={named ? "chips" : "chips squares"}>
+      {sortedBy(urgent.slice(0, TASKS_MAX), (it) => taskName(it.task)).map(({ task, state }) => (
+        <li key={task.ID}>
+          <a
+            class={`${state.tone} ${pointed === task.ServiceID ? "kin" : ""}`}
+            href={href("tasks", task.ID)}
+            title={`${taskName(task)}: ${state.label}`}
+            aria-label={`${taskName(task)}: ${state.label}`}
+            data-service={task.ServiceID}
+            tabIndex={named ? 0 : -1}
+          >
+            {named && taskName(task)}
+          </a>
+        </li>
+      ))}
+      {tasks.length > TASKS_MAX && <li class="muted">+{number(tasks.length - TASKS_MAX)}</li>}
+    </ul>
+  );
+}

@@ -1,0 +1,103 @@
+// What a change has done to a spec, or would do to the tasks.
+
+import type { V1 } from "../api/client";
+import { bytes, counted, duration, printable } from "../format";
+import { useLoad } from "../state/load";
+import { DiffLine } from "../ui/code";
+import { Loaded, Note } from "../ui/layout";
+import { Prose } from "../ui/text";
+
+const TASKS_MAX = 8;
+
+function changeLines({ Field, Old, New }: V1["Change"]): string[] {
+  const name = Field.replace(/^TaskTemplate\.(ContainerSpec\.)?/, "");
+  const text = (value: unknown) => {
+    if (typeof value === "string") return value.replace(/(@sha256:\w{12})\w+$/, "$1");
+    if (typeof value !== "number") return JSON.stringify(value);
+    if (name.endsWith("Bytes")) return bytes(value);
+    const isNanos = /(Delay|Monitor|Window|Period|Interval|Timeout)$/.test(name);
+    return isNanos ? `${value / 1e9} s` : value;
+  };
+  const line = (sign: string, value: unknown) =>
+    value == null ? [] : [printable(`${sign} ${name}: ${text(value)}`)];
+  return [...line("-", Old), ...line("+", New)];
+}
+
+export const Changes = ({ changes }: { changes: V1["Change"][] }) =>
+  changes.length > 0 && (
+    <div class="diff">
+      {changes.flatMap(changeLines).map((line) => (
+        <DiffLine line={line} />
+      ))}
+    </div>
+  );
+
+const step = ({ Step, From, To, Refusals }: V1["PlannedTask"]) =>
+  ({
+    start: `starts on ${To}`,
+    stop: `stops on ${From}`,
+    replace: `is replaced on ${To ?? From}`,
+    move: `moves from ${From} to ${To}`,
+    wait: `finds no node: ${Refusals.map((it) => it.Reason).join("; ")}`,
+  })[Step];
+
+function ServicePlan({ plan }: { plan: V1["ServicePlan"] }) {
+  const unlisted = plan.UnlistedTasks + Math.max(0, plan.Tasks.length - TASKS_MAX);
+  const facts = [
+    plan.Action !== "none" && plan.Action,
+    plan.ServingMin != null && `at least ${plan.ServingMin} serving throughout`,
+    plan.WaitSeconds && `waits ${duration(1000 * plan.WaitSeconds)}`,
+    plan.StartsRun && "runs now",
+  ];
+  return (
+    <div class="plan">
+      <div class="row">
+        <h3>{plan.Name}</h3>
+        <span class="muted">{facts.filter(Boolean).join(" · ")}</span>
+      </div>
+      {plan.Action === "update" && <Changes changes={plan.Changes} />}
+      <ul>
+        {plan.Tasks.slice(0, TASKS_MAX).map((task) => (
+          <li>
+            <code>{task.Name}</code> <Prose text={step(task)} />
+          </li>
+        ))}
+        {unlisted > 0 && <li class="muted">and {counted(unlisted, "more task")}</li>}
+      </ul>
+      {plan.Obstacle && (
+        <Note tone="warn">
+          <Prose text={plan.Obstacle} />
+        </Note>
+      )}
+    </div>
+  );
+}
+
+type Planned = V1["Plan"] & { Changes?: V1["ObjectChange"][] };
+
+export function Plan({ plan }: { plan: Planned }) {
+  const touched = plan.Services.filter((it) => it.Action !== "none" || it.Tasks.length);
+  return (
+    <>
+      {plan.Warnings.map((text) => (
+        <Note tone="warn">
+          <Prose text={text} />
+        </Note>
+      ))}
+      {plan.Changes?.map((it) => (
+        <p>
+          {it.Kind} <code>{it.Name}</code>: {it.Action.replace("_", " ")}
+        </p>
+      ))}
+      {touched.map((it) => (
+        <ServicePlan plan={it} />
+      ))}
+      {!touched.length && <p class="muted">No task changes.</p>}
+    </>
+  );
+}
+
+/** Asks the leader for a plan, and again when `of` changes. */
+export function Preview({ of = "", load }: { of?: string; load(): Promise<Planned> }) {
+  return <Loaded from={useLoad(of, load)}>{(plan) => <Plan plan={plan} />}</Loaded>;
+}

@@ -1,0 +1,158 @@
+// The tables that several pages have.
+
+import type { ContainerSummary, Service, Task } from "../api/docker";
+import { imageName, sortedBy } from "../format";
+import { cluster } from "../state/cluster";
+import { useEngine } from "../state/load";
+import { containerState, hasEnded, isJob, isLost, nodeName, serviceState } from "../state/objects";
+import { taskName, taskState, urgency } from "../state/objects";
+import { Card, Choice, Loaded } from "../ui/layout";
+import { Table } from "../ui/table";
+import { Badge, Meter, Prose, When } from "../ui/text";
+import { Link, nodeLink, serviceLink, taskLink } from "./links";
+import { useState } from "preact/hooks";
+
+export const ports = ({ Endpoint }: Service) =>
+  (Endpoint.Ports ?? []).map((it) => `${it.PublishedPort ?? ""}:${it.TargetPort}/${it.Protocol}`);
+
+export const imageOf = (service: Service) =>
+  imageName(service.Spec.TaskTemplate.ContainerSpec.Image);
+
+export function Replicas({ service }: { service: Service }) {
+  const { RunningTasks = 0, DesiredTasks = 0, CompletedTasks = 0 } = service.ServiceStatus ?? {};
+  if (isJob(service)) return <span class="muted">{CompletedTasks} completed</span>;
+  return (
+    <span class="gauge">
+      <Meter share={RunningTasks / DesiredTasks} tone={serviceState(service).tone} />
+      {RunningTasks}/{DesiredTasks}
+    </span>
+  );
+}
+
+export const ServiceTable = ({ services, filter }: { services: Service[]; filter?: string }) => (
+  <Table
+    rows={sortedBy(services, (it) => it.Spec.Name)}
+    keyOf={(it) => it.ID}
+    filter={filter}
+    empty={{
+      icon: "services",
+      title: "No services yet",
+      text: "A service keeps a number of containers running, on whichever nodes have room.",
+      command: "shoal svc create --name web --replicas 3 --publish 80:80 nginx",
+    }}
+    columns={[
+      { title: "Name", value: (it) => it.Spec.Name, cell: serviceLink },
+      {
+        title: "State",
+        value: (it) => urgency(serviceState(it)) + serviceState(it).label,
+        cell: (it) => <Badge {...serviceState(it)} />,
+      },
+      { title: "Replicas", cell: (it) => <Replicas service={it} /> },
+      { title: "Image", class: "wide", value: imageOf },
+      { title: "Ports", class: "wide", value: (it) => ports(it).join(", ") },
+      {
+        title: "Changed",
+        class: "wide",
+        value: (it) => Date.parse(it.UpdatedAt),
+        cell: (it) => <When time={it.UpdatedAt} />,
+      },
+    ]}
+  />
+);
+
+/** The tasks of a service, or those `onNode`. */
+export function TaskCard({ tasks, onNode }: { tasks: Task[]; onNode?: boolean }) {
+  const [which, setWhich] = useState<"Current" | "All">("Current");
+  const current = tasks.filter((it) => !hasEnded(it) && (onNode || !isLost(it)));
+  // A job, and a service that has given up, have only tasks that have ended.
+  const rows = which === "All" || !current.length ? tasks : current;
+  const newestFirst = rows.toSorted((a, b) => Date.parse(b.CreatedAt) - Date.parse(a.CreatedAt));
+  const aside = current.length > 0 && (
+    <Choice label="Tasks" options={["Current", "All"]} value={which} onChange={setWhich} />
+  );
+  return (
+    <Card title="Tasks" aside={aside}>
+      <Loaded from={{ data: cluster.use().loaded.tasks || undefined }}>
+        {() => (
+          <Table
+            rows={sortedBy(newestFirst, taskName)}
+            keyOf={(it) => it.ID}
+            empty={{ icon: "containers", title: "No tasks" }}
+            columns={[
+              { title: "Name", value: taskName, cell: taskLink },
+              {
+                title: "State",
+                value: (it) => urgency(taskState(it)),
+                cell: (it) => <Badge {...taskState(it)} />,
+              },
+              !onNode && {
+                title: "Node",
+                value: (it) => nodeName(it.NodeID),
+                cell: (it) => nodeLink(it.NodeID),
+              },
+              {
+                title: "Image",
+                class: "wide",
+                value: (it) => imageName(it.Spec.ContainerSpec.Image),
+              },
+              { title: "Restarts", class: "wide number", value: (it) => it.Shoal.Restarts },
+              { title: "Since", class: "wide", cell: (it) => <When time={it.Status.Timestamp} /> },
+              rows.some((it) => it.Status.Err) && {
+                title: "Error",
+                class: "wide",
+                cell: ({ Status }) => Status.Err && <Prose text={Status.Err} />,
+              },
+            ]}
+          />
+        )}
+      </Loaded>
+    </Card>
+  );
+}
+
+export const useContainers = () =>
+  useEngine<ContainerSummary[]>("/containers/json?all=true", "container");
+
+export const containerName = (it: ContainerSummary) => it.Names[0]?.slice(1) ?? it.Id;
+
+const published = ({ Ports }: ContainerSummary) => {
+  const open = Ports.filter((it) => it.PublicPort);
+  return [...new Set(open.map((it) => `${it.PublicPort}:${it.PrivatePort}/${it.Type}`))].join(", ");
+};
+
+export const ContainerTable = ({ filter }: { filter?: string }) => (
+  <Loaded from={useContainers()}>
+    {(containers) => (
+      <Table
+        rows={sortedBy(containers, containerName)}
+        keyOf={(it) => it.Id}
+        filter={filter}
+        empty={{
+          icon: "containers",
+          title: "No containers on this machine",
+          command: "shoal run -d --name web -p 8080:80 nginx",
+        }}
+        columns={[
+          {
+            title: "Name",
+            value: containerName,
+            cell: (it) => <Link to="containers" name={it.Id} text={containerName(it)} />,
+          },
+          {
+            title: "State",
+            value: (it) => it.State,
+            cell: (it) => <Badge {...containerState(it.Id, it.State)} />,
+          },
+          { title: "Image", class: "wide", value: (it) => imageName(it.Image) },
+          { title: "Ports", class: "wide", value: published },
+          {
+            title: "Created",
+            class: "wide",
+            value: (it) => it.Created,
+            cell: (it) => <When time={it.Created} />,
+          },
+        ]}
+      />
+    )}
+  </Loaded>
+);

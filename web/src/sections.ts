@@ -1,0 +1,74 @@
+// Which page each address shows. The order is that of the navigation.
+
+import type { ComponentType } from "preact";
+import { ContainerPage, Containers } from "./pages/container";
+import { Jobs } from "./pages/jobs";
+import { AllEvents, Images, Networks, Secrets } from "./pages/lists";
+import { Machine, NodePage, Nodes } from "./pages/node";
+import { Overview } from "./pages/overview";
+import { Routes } from "./pages/routes";
+import { ServicePage, Services } from "./pages/service";
+import { StackPage, Stacks } from "./pages/stack";
+import { NewStack } from "./pages/stack-file";
+import { TaskPage } from "./pages/task";
+import { LocalVolumes, Volumes } from "./pages/volumes";
+import { inCluster } from "./state/status";
+import type { IconName } from "./ui/icon";
+
+export interface Section {
+  /** The first part of the address. */
+  path: string;
+  /** The entry in the navigation, if it has one. */
+  link?: [IconName, string];
+  list?: ComponentType;
+  /** The page of the object that the second part of the address names. */
+  one?: ComponentType<{ name: string }>;
+  /** It has nothing to show until the watch has delivered the cluster. */
+  watches?: boolean;
+}
+
+const OVERVIEW: Section = { path: "", link: ["overview", "Overview"], list: Overview };
+const CONTAINERS: Section = {
+  path: "containers",
+  link: ["containers", "Containers"],
+  list: Containers,
+  one: ContainerPage,
+};
+const IMAGES: Section = { path: "images", link: ["images", "Images"], list: Images };
+const NETWORKS: Section = { path: "networks", link: ["networks", "Networks"], list: Networks };
+const EVENTS: Section = { path: "events", link: ["events", "Events"], list: AllEvents };
+
+const watching = (sections: Section[]) => sections.map((it) => ({ ...it, watches: true }));
+
+const CLUSTER: Record<string, Section[]> = {
+  "": [OVERVIEW, EVENTS],
+  Workloads: watching([
+    { path: "stacks", link: ["stacks", "Stacks"], list: Stacks, one: StackPage },
+    { path: "new-stack", list: NewStack },
+    { path: "services", link: ["services", "Services"], list: Services, one: ServicePage },
+    { path: "tasks", one: TaskPage },
+    { path: "jobs", link: ["jobs", "Jobs"], list: Jobs },
+    { path: "routes", link: ["routes", "Routes"], list: Routes },
+  ]),
+  Cluster: watching([
+    { path: "nodes", link: ["nodes", "Nodes"], list: Nodes, one: NodePage },
+    { path: "volumes", link: ["volumes", "Volumes"], list: Volumes },
+    NETWORKS,
+    { path: "secrets", link: ["secrets", "Secrets"], list: Secrets },
+  ]),
+  "This node": [CONTAINERS, IMAGES],
+};
+
+const ENGINE: Record<string, Section[]> = {
+  "": [OVERVIEW, EVENTS],
+  Engine: [
+    CONTAINERS,
+    IMAGES,
+    { path: "volumes", link: ["volumes", "Volumes"], list: LocalVolumes },
+    NETWORKS,
+    { path: "nodes", link: ["nodes", "Disk"], list: Machine, one: Machine },
+  ],
+};
+
+/** The sections, under their headings. */
+export const sections = () => (inCluster() ? CLUSTER : ENGINE);

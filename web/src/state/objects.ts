@@ -1,0 +1,118 @@
+// The names and states of objects, in the same words and colours on every page.
+
+import type { V1 } from "../api/client";
+import type { Node, Service, Task, TaskState } from "../api/docker";
+import { sentence, shortId } from "../format";
+import { cluster } from "./cluster";
+import { gravest } from "./status";
+
+/** What a colour means: well, under way, needs a look, broken, at rest. */
+export type Tone = "ok" | "busy" | "warn" | "bad" | "idle";
+
+export interface State {
+  tone: Tone;
+  label: string;
+}
+
+export const state = (tone: Tone, word: string): State => ({
+  tone,
+  label: sentence(word.replaceAll("_", " ")),
+});
+
+/** Sorts what needs attention first. */
+export const urgency = ({ tone }: State) => ["bad", "warn", "busy", "ok", "idle"].indexOf(tone);
+
+export const SEVERITY_TONES = {
+  critical: "bad",
+  warning: "warn",
+  notice: "busy",
+} satisfies Record<V1["Severity"], Tone>;
+
+/** The state that a condition gives to the object with this id. A notice gives none. */
+export function trouble(id: string): State | undefined {
+  const condition = gravest.get(id);
+  if (!condition || condition.Severity === "notice") return undefined;
+  return state(SEVERITY_TONES[condition.Severity], condition.Kind.replace(/^node_/, ""));
+}
+
+export const stackOf = (service: Service) => service.Spec.Labels["com.docker.stack.namespace"];
+
+export const isJob = ({ Spec: { Mode } }: Service) => !!(Mode.ReplicatedJob ?? Mode.GlobalJob);
+
+export const scheduleOf = (service: Service) => service.Spec.Labels["shoal.schedule"];
+
+export const tasksOf = (service: Service) => cluster.value.tasksByService.get(service.ID) ?? [];
+
+export function serviceState(service: Service): State {
+  const { RunningTasks = 0, DesiredTasks = 0, CompletedTasks = 0 } = service.ServiceStatus ?? {};
+  const update = service.UpdateStatus?.State;
+  const wrong = trouble(service.ID);
+  if (wrong) return wrong;
+  if (update === "updating") return state("busy", "updating");
+  if (update === "rollback_started") return state("busy", "rolling back");
+  if (update?.endsWith("paused")) return state("warn", "update paused");
+  if (isJob(service)) {
+    if (RunningTasks) return state("busy", "running");
+    if (scheduleOf(service)) return state("idle", "scheduled");
+    return state("idle", CompletedTasks ? "completed" : "waiting");
+  }
+  if (RunningTasks < DesiredTasks) return state("busy", "starting");
+  return DesiredTasks ? state("ok", "running") : state("idle", "stopped");
+}
+
+export function nodeName(id = ""): string {
+  return cluster.value.node.get(id)?.Description.Hostname ?? shortId(id);
+}
+
+export const nodeRole = (node: Node) =>
+  node.ManagerStatus?.Leader ? "Leader" : sentence(node.Spec.Role);
+
+export function nodeState({ ID, Status, Spec }: Node): State {
+  if (Status.State === "down") return state("bad", "down");
+  if (Status.State !== "ready") return state("warn", "silent");
+  if (Spec.Availability === "active") return trouble(ID) ?? state("ok", "ready");
+  return trouble(ID) ?? state("idle", Spec.Availability === "drain" ? "drained" : "paused");
+}
+
+export function taskName(task: Task): string {
+  const service = cluster.value.service.get(task.ServiceID)?.Spec.Name ?? shortId(task.ServiceID);
+  return `${service}.${task.Slot ?? (task.NodeID ? nodeName(task.NodeID) : shortId(task.ID))}`;
+}
+
+const ENDED = new Set<TaskState>([
+  "complete",
+  "shutdown",
+  "failed",
+  "rejected",
+  "remove",
+  "orphaned",
+]);
+
+export const hasEnded = (task: Task) => ENDED.has(task.Status.State);
+
+/** A task that was running when its node went down keeps that state, although nobody knows. */
+export const isLost = (task: Task) =>
+  !hasEnded(task) && cluster.value.node.get(task.NodeID ?? "")?.Status.State === "down";
+
+export function taskState(task: Task): State {
+  const word = task.Status.State;
+  if (word === "failed" || word === "rejected") return state("bad", word);
+  if (hasEnded(task)) return state("idle", word);
+  if (isLost(task)) return state("bad", "lost");
+  if (task.DesiredState === "shutdown" || task.DesiredState === "remove") {
+    return state("idle", "stopping");
+  }
+  if (word === "running") return state("ok", word);
+  if (task.Shoal.Restarts) return state("warn", "restarting");
+  return state(word === "pending" ? "warn" : "busy", word);
+}
+
+const CONTAINER_TONES: Record<string, Tone> = {
+  running: "ok",
+  restarting: "warn",
+  paused: "warn",
+  dead: "bad",
+};
+
+export const containerState = (id: string, word: string) =>
+  trouble(id) ?? state(CONTAINER_TONES[word] ?? "idle", word);

@@ -1,0 +1,41 @@
+// Values that outlive a component, and that components follow.
+
+import { useLayoutEffect, useState } from "preact/hooks";
+
+export class Observable<T> {
+  private readonly listeners = new Set<(value: T) => void>();
+
+  constructor(public value: T) {}
+
+  set(value: T) {
+    this.value = value;
+    for (const listener of this.listeners) listener(value);
+  }
+
+  /** A hook: the component renders again whenever the value is replaced. */
+  use(): T {
+    const [, setSeen] = useState(this.value);
+    useLayoutEffect(() => {
+      this.listeners.add(setSeen);
+      setSeen(this.value);
+      return () => void this.listeners.delete(setSeen);
+    }, [this]);
+    return this.value;
+  }
+}
+
+/** Wraps `work` so that it runs soon after each call, but at most once in `gapMs`. */
+export function throttled(gapMs: number, work: () => void): () => void {
+  let waiting = false;
+  let lastMs = -Infinity;
+  return () => {
+    if (waiting) return;
+    waiting = true;
+    const run = () => {
+      waiting = false;
+      lastMs = performance.now();
+      work();
+    };
+    setTimeout(run, Math.max(0, lastMs + gapMs - performance.now()));
+  };
+}

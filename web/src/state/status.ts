@@ -1,0 +1,31 @@
+// What is wrong, as the daemon tells it. The page derives no conditions of its own.
+
+import type { ApiError, V1 } from "../api/client";
+import { follow } from "../api/stream";
+import { SILENCE_MS_MAX } from "./cluster";
+import { Observable } from "./observable";
+
+export const status = new Observable<V1["Status"] | undefined>(undefined);
+/** Set while the daemon can't be reached. */
+export const outage = new Observable<{ sinceMs: number; error: ApiError } | undefined>(undefined);
+
+/** The gravest condition of each object, by the object's id. */
+export const gravest = new Map<string, V1["Condition"]>();
+
+export const inCluster = () => status.value?.Scope === "cluster";
+
+export const watchStatus = () =>
+  follow("/status/watch", () => ({}), {
+    line(next) {
+      gravest.clear();
+      for (const it of next.Conditions.toReversed()) gravest.set(it.Subject.ID, it);
+      outage.set(undefined);
+      status.set(next);
+    },
+    broken: (error) => outage.set({ sinceMs: outage.value?.sinceMs ?? Date.now(), error }),
+    silenceMsMax: SILENCE_MS_MAX,
+  });
+
+/** For a page that shows one engine's objects, although the cluster has more. */
+export const onlyHere = () =>
+  inCluster() && `Those of ${status.value?.Node}, the node that this page is connected to.`;

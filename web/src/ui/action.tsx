@@ -1,0 +1,163 @@
+// Every change goes through this dialog. It says what will happen, shows the command that does the
+// same, and asks.
+
+import type { ComponentChildren as Children } from "preact";
+import { useState } from "preact/hooks";
+import { session } from "../api/client";
+import { shellWords } from "../format";
+import { actionsDone, useSettled } from "../state/load";
+import { Observable } from "../state/observable";
+import { Failure, Note } from "./layout";
+import { Modal } from "./modal";
+import { Command, Prose } from "./text";
+
+const TOAST_MS = 6000;
+
+interface Field {
+  label: string;
+  type?: "number" | "checkbox";
+  initial?: string;
+  optional?: boolean;
+  max?: number;
+}
+
+/** `Key` names the fields. A checkbox has the value `on`, or the empty one. */
+export interface Action<Key extends string = never> {
+  /** The text of the button, such as `Scale`. */
+  verb: string;
+  /** What it applies to. The dialog's title is the verb and this. */
+  object: string;
+  text?: string;
+  /** It destroys something, or interrupts what runs. */
+  danger?: boolean;
+  fields?: Record<Key, Field>;
+  /** The arguments of `shoal`. Those that are empty are left out. */
+  command(values: Record<Key, string>): (string | false)[];
+  preview?(values: Record<Key, string>): Children;
+  /** May return what to tell the user. */
+  run(values: Record<Key, string>): Promise<string | void>;
+}
+
+const asked = new Observable<Action<string> | undefined>(undefined);
+const toast = new Observable<{ text: string } | undefined>(undefined);
+
+export const canWrite = () => typeof session.value === "object" && !session.value.ReadOnly;
+
+/** The button of an action. A read-only session has none. */
+export function Do<Key extends string>(props: {
+  action: Action<Key>;
+  text?: string;
+  primary?: boolean;
+}) {
+  const { action, text, primary } = props;
+  const ask = () => asked.set(action as Action<string>);
+  const label = text ?? `${action.verb} ${action.object}`;
+  return (
+    canWrite() && (
+      <button type="button" class={primary ? "primary" : ""} aria-label={label} onClick={ask}>
+        {text ?? action.verb}
+      </button>
+    )
+  );
+}
+
+export function Actions() {
+  const [action, told] = [asked.use(), toast.use()];
+  return (
+    <>
+      {action && <Dialog action={action} />}
+      <div class="toast" aria-live="polite">
+        {told && (
+          <Note tone="ok">
+            <Prose text={told.text} />
+          </Note>
+        )}
+      </div>
+    </>
+  );
+}
+
+function tell(text: string) {
+  const told = { text };
+  toast.set(told);
+  setTimeout(() => toast.value === told && toast.set(undefined), TOAST_MS + 30 * text.length);
+}
+
+function Dialog({ action }: { action: Action<string> }) {
+  const fields = Object.entries(action.fields ?? {});
+  const [values, setValues] = useState(
+    Object.fromEntries(fields.map(([key, field]) => [key, field.initial ?? ""])),
+  );
+  const settled = useSettled(values);
+  const [outcome, setOutcome] = useState<Error | "running">();
+  const title = `${action.verb} ${action.object}`;
+  const close = () => asked.value === action && asked.set(undefined);
+
+  const submit = async (event: Event) => {
+    event.preventDefault();
+    setOutcome("running");
+    try {
+      tell((await action.run(values)) || `${title}: accepted.`);
+      close();
+    } catch (error) {
+      setOutcome(error as Error);
+    }
+    actionsDone.set(actionsDone.value + 1);
+  };
+  const words = action.command(values).filter((it): it is string => !!it);
+  return (
+    <Modal label={title} onClose={close}>
+      <form class="flow" onSubmit={submit}>
+        <h2>{title}</h2>
+        {action.text && <p>{action.text}</p>}
+        {fields.map(([key, field]) => (
+          <Input
+            field={field}
+            value={values[key] ?? ""}
+            onInput={(value) => setValues({ ...values, [key]: value })}
+          />
+        ))}
+        {action.preview?.(settled)}
+        <Command line={`shoal ${shellWords(words)}`} />
+        {outcome instanceof Error && <Failure error={outcome} />}
+        <footer class="row">
+          <button type="button" autofocus={action.danger} onClick={close}>
+            Cancel
+          </button>
+          <button
+            class={action.danger ? "danger" : "primary"}
+            autofocus={!action.danger && !fields.length}
+            disabled={outcome === "running"}
+          >
+            {action.verb}
+          </button>
+        </footer>
+      </form>
+    </Modal>
+  );
+}
+
+function Input(props: { field: Field; value: string; onInput(value: string): void }) {
+  const { field, value, onInput } = props;
+  if (field.type === "checkbox") {
+    return (
+      <label class="row">
+        <input type="checkbox" checked={!!value} onChange={() => onInput(value ? "" : "on")} />
+        {field.label}
+      </label>
+    );
+  }
+  return (
+    <label class="field">
+      {field.label}
+      <input
+        {...(field.type === "number" && { type: "number", min: 0, max: field.max })}
+        value={value}
+        required={!field.optional}
+        spellcheck={false}
+        onFocus={(event) => event.currentTarget.select()}
+        onInput={(event) => onInput(event.currentTarget.value)}
+      />
+    </label>
+  );
+}

@@ -1,0 +1,60 @@
+// Small pieces that stand in a line of text.
+
+import { useState } from "preact/hooks";
+import { session } from "../api/client";
+import { duration, printable } from "../format";
+import type { State, Tone } from "../state/objects";
+import { Observable } from "../state/observable";
+import { Icon } from "./icon";
+
+export const Badge = ({ tone, label }: State) => <span class={`badge ${tone}`}>{label}</span>;
+
+export const None = () => <span class="muted">–</span>;
+
+/** A message of the daemon, which marks names and commands with backticks. */
+export const Prose = ({ text }: { text: string }) => (
+  <span class="prose">
+    {printable(text)
+      .split("`")
+      .map((part, index) => (index % 2 ? <code>{part}</code> : part))}
+  </span>
+);
+
+const tick = new Observable(0);
+setInterval(() => document.hidden || tick.set(tick.value + 1), 5000);
+
+/** A time as its distance from now. A number counts seconds since 1970. */
+export function When({ time }: { time: string | number | null | undefined }) {
+  tick.use();
+  if (!time) return <None />;
+  const date = new Date(typeof time === "number" ? time * 1000 : time);
+  const agoMs = Date.now() - date.getTime();
+  const distance = agoMs < 0 ? `in ${duration(agoMs)}` : `${duration(agoMs)} ago`;
+  return <time title={date.toString()}>{Math.abs(agoMs) < 5000 ? "just now" : distance}</time>;
+}
+
+/** A share from 0 to 1 as a bar. Without a tone, it gets a colour when it is nearly full. */
+export function Meter({ share, tone }: { share: number; tone?: Tone }) {
+  const colour = tone ?? (share > 0.95 ? "bad" : share > 0.85 ? "warn" : "");
+  return (
+    <span class={`meter ${colour}`} aria-hidden="true">
+      <span style={{ width: `${Math.min(100, 100 * share || 0)}%` }} />
+    </span>
+  );
+}
+
+/** A command to copy. Its `shoal` is replaced by the words that reach the same daemon. */
+export function Command({ line }: { line: string }) {
+  const [copied, setCopied] = useState("");
+  const start = typeof session.value === "object" ? session.value.Command : "shoal";
+  const text = printable(line).replace(/^shoal(?= )/, () => start);
+  const copy = () => navigator.clipboard.writeText(text).then(() => setCopied(text));
+  return (
+    <div class="command">
+      <code>{text}</code>
+      <button type="button" class="quiet" aria-label="Copy the command" onClick={copy}>
+        <Icon name={copied === text ? "check" : "copy"} />
+      </button>
+    </div>
+  );
+}
