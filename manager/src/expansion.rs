@@ -27,7 +27,7 @@ pub(crate) fn container_of(
 /// The most tasks that a service wants at a time.
 pub(crate) fn task_count(state: &State, spec: &ServiceSpec) -> u64 {
     match spec.mode {
-        ServiceMode::Replicated { replicas } => replicas,
+        ServiceMode::Replicated { replicas } => spec.autoscale.map_or(replicas, |it| it.max),
         ServiceMode::Global => state.nodes().count() as u64,
     }
 }

@@ -3,6 +3,7 @@
 
 mod alerts;
 pub mod allocator;
+pub mod automation;
 pub mod ca_server;
 mod certificates;
 pub mod claims;

@@ -311,6 +311,11 @@ impl ManagerHandle {
         &self.parts.context.consensus
     }
 
+    /// Scales services and follows tags whenever this manager leads. The future ends when the manager stops.
+    pub fn automate(&self, outside: Arc<dyn crate::automation::Outside>) -> BoxFuture<'static, ()> {
+        Box::pin(crate::automation::run(self.parts.context.clone(), outside))
+    }
+
     /// How the disk of its Raft log has behaved.
     pub fn sync_stats(&self) -> crate::raft::SyncStats {
         self.parts.raft.sync_stats()

@@ -7,6 +7,7 @@
 
 pub mod alert;
 mod author;
+pub mod automation;
 pub mod certificate;
 pub mod cluster;
 pub mod codec;

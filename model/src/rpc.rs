@@ -65,6 +65,8 @@ pub enum Method {
     Resources = 80,
     /// The events that a node has kept, and new ones, as JSON texts.
     Events = 70,
+    /// What the listed tasks use ([`crate::automation::TaskLoad`]).
+    TaskLoads = 90,
 }
 
 /// The rights that a method needs, or that a caller has. Each level includes those before it.
@@ -85,7 +87,7 @@ pub enum Access {
 
 impl Method {
     /// All methods.
-    pub const ALL: [Self; 30] = [
+    pub const ALL: [Self; 31] = [
         Self::Join,
         Self::Readmit,
         Self::RenewCertificate,
@@ -107,6 +109,7 @@ impl Method {
         Self::Events,
         Self::NetCheck,
         Self::Usage,
+        Self::TaskLoads,
         Self::Resources,
         Self::Images,
         Self::Pieces,
@@ -147,6 +150,7 @@ impl Method {
             | Self::Events
             | Self::NetCheck
             | Self::Usage
+            | Self::TaskLoads
             | Self::Resources
             | Self::TakeImage
             | Self::ListBackups

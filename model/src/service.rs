@@ -1,5 +1,6 @@
 //! Services as they are stored.
 
+use crate::automation::Automation;
 use crate::history::{self, History, Rollout, SpecVersion};
 use crate::network::ServiceVip;
 use crate::probe::ProbeKind;
@@ -144,6 +145,7 @@ pub struct Service {
     pub rebalance: crate::placement::Rebalance,
     /// When a job was last run again.
     pub rerun_at: Option<Timestamp>,
+    pub automation: Automation,
     /// Left out in lists of services.
     pub history: History,
     /// The runs of a scheduled job. Lists of services leave them out.
@@ -206,7 +208,16 @@ impl Service {
     }
 
     /// Replaces the spec and returns the old one. The history notes whether that has `failed`.
+    ///
+    /// A return to an earlier image counts as a rollback of the present one, whichever command has made it.
     pub fn set_spec(&mut self, spec: ServiceSpec, failed: bool, now: Timestamp) -> ServiceSpec {
+        let versions = self.history.earlier.iter().map(|version| &*version.spec);
+        let mut earlier = versions.chain(self.previous_spec.as_deref());
+        if earlier.any(|it| it.task.container.image == spec.task.container.image) {
+            self.automation.note_rollback(&self.spec, &spec);
+        }
+        self.automation.scaling.take_if(|_| spec.autoscaled_replicas().is_none());
+        self.automation.following.take_if(|_| spec.follow_image_s.is_none());
         if history::restored(&self.spec, &spec) != spec {
             let version = self.current_version();
             let rollout = if failed { Rollout::Failed } else { version.rollout };

@@ -73,6 +73,7 @@ pub fn service(id: ServiceId, spec: ServiceSpec) -> Service {
         pending_delete: false,
         rebalance: crate::placement::Rebalance::default(),
         rerun_at: None,
+        automation: Default::default(),
         history: History::default(),
         runs: Runs::default(),
     }

@@ -123,6 +123,7 @@ fn harmful(method: Method, own: &Identity, victim: NodeId) -> Vec<Vec<u8>> {
         Method::Events => vec![frames!("{}")],
         Method::RaftMembers | Method::NetCheck | Method::Usage => vec![frames!(())],
         Method::Resources => vec![frames!(r#"{"Prune":{"AllImages":true}}"#)],
+        Method::TaskLoads => vec![frames!(vec![TaskId::from_bits(1)])],
         Method::Pieces => vec![frames!(PeerRequest::Documents(image))],
         Method::TakeImage => vec![frames!(TakeImage { name, image })],
         Method::VolumeFeed => vec![frames!(vec![false_report()])],

@@ -7,6 +7,7 @@
 mod alerts;
 mod attachments;
 mod authority;
+mod automation;
 mod backups;
 mod bridges;
 mod builds;

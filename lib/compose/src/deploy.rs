@@ -4,7 +4,9 @@ use crate::error::Result;
 use crate::fields::{Fields, each, word};
 use crate::node::Node;
 use crate::report::suggestion;
-use crate::{container, read};
+use crate::{container, read, volume_policy};
+use shoal_wire::docker::autoscale::Autoscale;
+use shoal_wire::docker::labels::SECONDS;
 use shoal_wire::docker::service::{
     EndpointMode, EndpointSpec, FailureAction, Global, Replicated, ReplicatedJob, ServiceMode,
     ServiceSpec, UpdateConfig, UpdateOrder,
@@ -60,6 +62,13 @@ pub(crate) fn deployment(service: &mut Fields<'_>) -> ServiceSpec {
             shm_size_bytes: service.read("shm_size", read::bytes),
             cpu_shares: service.read("cpu_shares", cpu_shares),
             devices: hardware.devices,
+            autoscale: either(deploy.take("x-autoscale"), service.take("x-autoscale"), autoscale)
+                .unwrap_or_default(),
+            follow_image_seconds: either(
+                deploy.take("x-follow-image"),
+                service.take("x-follow-image"),
+                follow_image,
+            ),
             ..ServiceSettings::default()
         },
         ..ServiceSpec::default()
@@ -107,6 +116,14 @@ fn mode(deploy: &mut Fields<'_>, service: &mut Fields<'_>) -> ServiceMode {
         _ => mode.replicated = Some(Replicated { replicas }),
     }
     mode
+}
+
+fn autoscale(node: &Node) -> Result<Autoscale> {
+    volume_policy::settings(node, "replicas")
+}
+
+fn follow_image(node: &Node) -> Result<u32> {
+    (SECONDS.parse)(node.text()?).ok_or_else(|| node.expected(SECONDS.expected))
 }
 
 fn update_config(fields: &mut Fields<'_>) -> UpdateConfig {

@@ -23,7 +23,7 @@ pub(crate) fn policy(node: &Node, fields: &mut Fields<'_>) -> VolumePolicy {
 }
 
 /// Reads a mapping, or a single value that stands for its `main` key.
-fn settings<T: Settings>(node: &Node, main: &'static str) -> Result<T> {
+pub(crate) fn settings<T: Settings>(node: &Node, main: &'static str) -> Result<T> {
     let mut settings = T::default();
     let mut set = |key: &str, value: &Node| {
         settings.set(&key.replace('_', "-"), value.text()?).map_err(|why| value.error(why))

@@ -63,6 +63,9 @@ fn explain(state: &State, service: &Service, now: Timestamp) -> Explanation {
     if let Some(update) = explain_update(state, service, placement.as_ref(), &crashes, now) {
         summary = format!("{summary}\n{update}");
     }
+    for note in [&service.automation.scaling, &service.automation.following].into_iter().flatten() {
+        summary = format!("{summary}\n{} ({})", note.text, note.at.format("%Y-%m-%d %H:%M:%S UTC"));
+    }
     let hosts: BTreeSet<_> =
         state.routes_of(service.id).map(|it| it.spec.key.host.as_str()).collect();
     for problem in hosts.iter().filter_map(|host| state.certificate_by_name(host)?.problem(now)) {

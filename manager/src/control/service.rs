@@ -128,7 +128,7 @@ impl Handler for RemoveService {
     }
 }
 
-pub(super) fn written(service: Service) -> StoreAction {
+pub(crate) fn written(service: Service) -> StoreAction {
     StoreAction::Update(Object::Service(Box::new(service)))
 }
 
@@ -246,6 +246,7 @@ pub(crate) fn creation(
         pending_delete: false,
         rebalance: Rebalance::default(),
         rerun_at: None,
+        automation: Default::default(),
         history: History::default(),
         runs: Runs { handled_until, log: Vec::new() },
     };
@@ -255,7 +256,7 @@ pub(crate) fn creation(
 }
 
 /// The spec with a revision for each secret. Those of `before` stay, so that scaling does not undo a rollback.
-/// `--force` and a new run of a job take the newest.
+/// `--force` and a new run of a job take the newest. An autoscaled service keeps its replicas.
 pub(crate) fn pinned(
     state: &State,
     spec: &ServiceSpec,
@@ -263,6 +264,7 @@ pub(crate) fn pinned(
 ) -> ServiceSpec {
     let pin = |kept: Option<&ServiceSpec>| {
         let mut spec = spec.clone();
+        spec.keep_autoscaled_replicas(before);
         // Docker's client turns `nginx` into `nginx:latest` with every update. That must not replace the tasks.
         let image = |spec: &ServiceSpec| Reference::parse(&spec.task.container.image).ok();
         if let Some(old) = before.filter(|old| image(old).is_some() && image(old) == image(&spec)) {
@@ -463,7 +465,7 @@ fn down_limit_min(state: &State) -> u64 {
 
 /// The task runs and serves. A running task that is not ready yet is still starting; a task last seen on a node that is
 /// down is not known to be running.
-pub(super) fn serves(state: &State, task: &Task) -> bool {
+pub(crate) fn serves(state: &State, task: &Task) -> bool {
     let node = task.node_id.and_then(|id| state.node(id));
     task.status.state == TaskState::Running
         && task.status.ready

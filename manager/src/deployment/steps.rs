@@ -123,7 +123,12 @@ impl<'a> Steps<'a> {
         if spec == stored.spec && is_well {
             return Ok(Vec::new());
         }
-        service::update(state, stored, spec, false, self.now).map_err(named)
+        let mut stored = Service::clone(stored);
+        // A stack's versions may reach further back than those of its service.
+        if self.is_rollback {
+            stored.automation.note_rollback(&stored.spec, &spec);
+        }
+        service::update(state, &stored, spec, false, self.now).map_err(named)
     }
 
     fn successor(

@@ -99,7 +99,10 @@ impl ManagerHandle {
             }
             (Method::TaskLogs | Method::NetCheck | Method::Usage | Method::Reach, _)
             | (Method::Pieces | Method::TakeImage | Method::Resources | Method::ListBackups, _)
-            | (Method::VolumeFiles | Method::VolumeSnapshot | Method::Events, _) => {
+            | (
+                Method::TaskLoads | Method::VolumeFiles | Method::VolumeSnapshot | Method::Events,
+                _,
+            ) => {
                 let reason = "logs, reports, images and volumes are served at a node's bulk port";
                 stream.reply::<()>(&Err(RpcError::new(ErrorCode::InvalidArgument, reason))).await
             }

@@ -21,7 +21,10 @@ impl SpecVersions {
             }
             (Some(Entity::Service(old)), Some(Entity::Service(new))) => {
                 let same = old.spec == new.spec && old.previous_spec == new.previous_spec;
-                same.then_some(old.meta.version)
+                // The user's spec does not overwrite the autoscaler's count, so a change of that is no conflict.
+                let scaling = &new.automation.scaling;
+                let is_autoscaled = scaling.is_some() && *scaling != old.automation.scaling;
+                (same || is_autoscaled).then_some(old.meta.version)
             }
             _ => None,
         };

@@ -32,6 +32,7 @@ const MESSAGES: &[Message] = &[
     message::<netstate::NetState>("NetState"),
     message::<rpc::RpcError>("RpcError"),
     message::<reach::ReachRequest>("ReachRequest"),
+    message::<crate::automation::TaskLoad>("TaskLoad"),
     message::<images::ImageRequest>("ImageRequest"),
     message::<images::NameClaims>("NameClaims"),
     message::<images::DownloadPlan>("DownloadPlan"),

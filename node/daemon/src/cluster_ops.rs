@@ -308,7 +308,7 @@ impl Daemon {
     }
 
     /// Asks another node's bulk port for a report.
-    async fn ask<T: serde::de::DeserializeOwned + Send>(
+    pub(crate) async fn ask<T: serde::de::DeserializeOwned + Send>(
         &self,
         node_id: NodeId,
         addr: SocketAddr,

@@ -8,6 +8,7 @@
 //! their code is compiled here.
 
 mod answers;
+mod automation;
 mod calls;
 mod clock;
 mod cluster_backup;

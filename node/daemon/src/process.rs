@@ -205,6 +205,7 @@ async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), 
     let proxy = proxy_handle(&options.engine, &engine);
     let (resource_calls, usage) = (ResourceCalls::default(), Recorder::new(data_root));
     let machine = LinuxMachine {
+        usage: usage.clone(),
         proxy: proxy.clone(),
         disk: disk.clone(),
         journal: journal.clone(),
@@ -263,6 +264,7 @@ async fn run(
     });
     let _watching = watch_resources(&daemon, &server, options);
     let backing_up = back_up_cluster(daemon.clone());
+    let automating = shoal_spawn::spawn(crate::automation::run(daemon.clone()));
     let mut measuring = None;
     if let Some(addr) = options.metrics_addr {
         let server = MetricsServer::bind(addr, daemon.clone()).await.map_err(|err| chain(&err))?;
@@ -287,6 +289,7 @@ async fn run(
     let last = &reloaded.as_ref().unwrap_or(first).options;
     resuming.abort();
     backing_up.abort();
+    automating.abort();
     lifecycle.interrupt();
     let ending = ending(&signals, last).await;
     stop_containers(&daemon, last, ending).await;

@@ -28,6 +28,25 @@ impl ImageStore {
         Registry::reach(&self.inner.options, reference, None, false).await.is_ok()
     }
 
+    /// The digest that the tag of `reference` has in its registry. Docker Hub counts no pull for this question.
+    ///
+    /// # Errors
+    /// The registry can't be reached, or does not know the image.
+    pub async fn tag_digest(
+        &self,
+        reference: &Reference,
+        auth: Option<RegistryAuth>,
+    ) -> Result<Digest, PullError> {
+        let options = &self.inner.options;
+        if let Ok(registry) = Registry::reach(options, reference, auth.clone(), false).await
+            && let Some(digest) = registry.announced().await
+        {
+            return Ok(digest);
+        }
+        // The whole manifest may come from a mirror, and only its request tells why it fails.
+        Ok(Registry::connect(options, reference, auth).await?.1.digest)
+    }
+
     /// Resolves `reference` in its registry.
     ///
     /// # Errors

@@ -134,7 +134,7 @@ async fn create(client: &Client, args: CreateArgs) -> Result<()> {
 }
 
 pub(super) async fn ls(client: &Client, args: ListArgs) -> Result<()> {
-    let call = client.get(&["services"]).query(&[("status", true)]);
+    let call = client.get(&["services"]).query(&[("status", true), (AS_FIELDS, true)]);
     let mut services: Vec<Service> = super::filtered(call, &args.filters)?.json().await?;
     services.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
     let rows: Vec<Row> = services
@@ -181,6 +181,9 @@ fn row(service: &Service, no_trunc: bool) -> serde_json::Value {
     if max > 0 {
         replicas.push_str(&format!(" (max {max} per node)"));
     }
+    if let Some(range) = &spec.shoal.autoscale.replicas {
+        replicas.push_str(&format!(" (auto {}-{})", range.min, range.max));
+    }
     if own.crash_looping_tasks > 0 {
         replicas.push_str(&format!(" ({} in a crash loop)", own.crash_looping_tasks));
     }
@@ -217,7 +220,8 @@ async fn scale(client: &Client, args: ScaleArgs) -> Result<()> {
     let mut scaled = Vec::new();
     let all = for_each(&names, async |name| {
         let replicas = wanted[name];
-        change(client, name, Sending::default(), |spec| spec::mode::scale(spec, replicas)).await?;
+        change(client, name, Sending::default(), |spec| spec::mode::scale_by_hand(spec, replicas))
+            .await?;
         scaled.push(name.to_owned());
         print(&format!("{name} scaled to {replicas}\n"))
     });

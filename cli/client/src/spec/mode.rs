@@ -46,8 +46,20 @@ pub(crate) fn of(spec: &ServiceSpec) -> (&'static str, Option<u64>) {
     }
 }
 
+/// Like [`scale`], but refuses a number that the autoscaler would overrule. It does not overrule a stop or a start.
+pub(crate) fn scale_by_hand(spec: &mut ServiceSpec, replicas: u64) -> Result<()> {
+    if spec.shoal.autoscale.replicas.is_some() && replicas > 0 && of(spec).1 != Some(0) {
+        let name = &spec.name;
+        return Err(CliError::Refused(format!(
+            "service `{name}` is autoscaled: change its range with `shoal svc update --autoscale \
+             MIN-MAX {name}`, or use `--autoscale off --replicas {replicas}`"
+        )));
+    }
+    scale(spec, replicas)
+}
+
 /// Sets the number of replicas, or of a job's completions.
-pub(crate) fn scale(spec: &mut ServiceSpec, replicas: u64) -> Result<()> {
+fn scale(spec: &mut ServiceSpec, replicas: u64) -> Result<()> {
     if of(spec).1.is_none() {
         let text = "scale can only be used with replicated or replicated-job mode";
         return Err(CliError::Usage(text.to_owned()));

@@ -5,6 +5,7 @@ use crate::error::Result;
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser as _};
 use shoal_wire::docker::affinity::{AFFINITY, Affinity};
+use shoal_wire::docker::autoscale::{Autoscale, PERCENT, RANGE};
 use shoal_wire::docker::labels::{BYTES, COUNT, Form, MILLISECONDS, MILLISECONDS_OR_ZERO, SECONDS};
 use shoal_wire::docker::settings::{OnPartition, Overlap, Probe, Rebalance, ServiceSettings};
 
@@ -50,6 +51,26 @@ pub(crate) struct SettingFlags {
     /// to disable)
     #[arg(long, value_name = "DURATION")]
     sticky: Option<String>,
+    /// Let the load choose the number of replicas, within this range (e.g. 2-10; off to disable)
+    #[arg(long, value_name = "MIN-MAX")]
+    autoscale: Option<String>,
+    /// Mean CPU use to aim for, of a task's limit, reservation or one CPU (default 70%; off to
+    /// remove it)
+    #[arg(long, value_name = "PERCENT")]
+    autoscale_cpu: Option<String>,
+    /// Mean memory use to aim for, of a task's limit or reservation (e.g. 80%; off to remove it)
+    #[arg(long, value_name = "PERCENT")]
+    autoscale_memory: Option<String>,
+    /// How long fewer replicas must have been enough before any is removed (default 5m)
+    #[arg(long, value_name = "DURATION")]
+    autoscale_down_delay: Option<String>,
+    /// How long a task must have served before its use counts (default 30s)
+    #[arg(long, value_name = "DURATION")]
+    autoscale_warm_up: Option<String>,
+    /// Look at the image's tag in its registry this often, and update when it has moved (e.g. 5m;
+    /// off to disable)
+    #[arg(long, value_name = "DURATION")]
+    follow_image: Option<String>,
     /// Keep a task out of rotation while this fails: http:PORT[/PATH], tcp:PORT,
     /// grpc:PORT[/SERVICE], cmd:COMMAND or none
     #[arg(long, value_name = "CHECK")]
@@ -117,6 +138,20 @@ impl SettingFlags {
         let start_period =
             read("--liveness-start-period", &self.liveness_start_period, MILLISECONDS)?;
         set(&mut to.liveness.start_period_ms, start_period);
+        switch(&mut to.follow_image_seconds, "--follow-image", &self.follow_image, SECONDS)?;
+        self.apply_autoscale(&mut to.autoscale)
+    }
+
+    fn apply_autoscale(&self, to: &mut Autoscale) -> Result<()> {
+        if self.autoscale.as_deref() == Some("off") {
+            *to = Autoscale::default();
+        }
+        switch(&mut to.replicas, "--autoscale", &self.autoscale, RANGE)?;
+        switch(&mut to.cpu_percent, "--autoscale-cpu", &self.autoscale_cpu, PERCENT)?;
+        switch(&mut to.memory_percent, "--autoscale-memory", &self.autoscale_memory, PERCENT)?;
+        let wait = |flag, text| read(flag, text, MILLISECONDS_OR_ZERO);
+        set(&mut to.down_delay_ms, wait("--autoscale-down-delay", &self.autoscale_down_delay)?);
+        set(&mut to.warm_up_ms, wait("--autoscale-warm-up", &self.autoscale_warm_up)?);
         Ok(())
     }
 }
@@ -138,6 +173,19 @@ pub(super) fn add_affinities(all: &mut Vec<Affinity>, flag: &str, texts: &[Strin
             Some(old) => *old = new,
             None => all.push(new),
         }
+    }
+    Ok(())
+}
+
+/// Sets a field if its flag was given, or clears it if the flag is `off`.
+fn switch<T>(
+    field: &mut Option<T>,
+    flag: &str,
+    text: &Option<String>,
+    form: Form<T>,
+) -> Result<()> {
+    if text.is_some() {
+        *field = read(flag, &text.clone().filter(|text| text != "off"), form)?;
     }
     Ok(())
 }

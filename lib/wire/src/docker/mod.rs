@@ -1,6 +1,7 @@
 //! Docker's Engine API.
 
 pub mod affinity;
+pub mod autoscale;
 pub mod container;
 pub mod exec;
 pub mod health;

@@ -141,6 +141,12 @@ objects! {
     pub struct ServiceDetails {} omitempty {
         /// The revision that it uses of each secret and config, by id.
         revisions: BTreeMap<String, u64>,
+        /// The autoscaler's last word.
+        scaling: Option<AutomationNote>,
+        /// The last word about the tag that the service follows.
+        following: Option<AutomationNote>,
+        /// The digests that following a tag leaves out, because they were rolled back.
+        rolled_back_digests: Vec<String>,
         /// Only with `status=true`.
         crash_looping_tasks: u64,
         rebalance: RebalanceStatus,
@@ -157,6 +163,9 @@ objects! {
         /// Why the last move was given up.
         failure: String,
     }
+
+    /// A change that the leader has made by itself and its reason, or the reason why it can't make any.
+    pub struct AutomationNote { at: Time, text: String, is_problem: bool }
 
     /// The answer to the creation of a service. `Warnings` is null if there are none.
     pub struct ServiceCreated { #[serde(rename = "ID")] id: String, warnings: Option<Vec<String>> }

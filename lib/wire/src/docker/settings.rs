@@ -3,6 +3,7 @@
 //! Each setting also has a label, by which Docker's client reaches it: see [`super::labels`].
 
 use super::affinity::{AFFINITIES, Affinity};
+use super::autoscale::Autoscale;
 use super::labels::{
     BLOCKS, BLOCKS_OR_NONE, BYTES, COUNT, Direction, Form, LIST, LabelError, MILLISECONDS,
     MILLISECONDS_OR_ZERO, SECONDS, TEXT, Transfer,
@@ -59,6 +60,9 @@ objects! {
         shm_size_bytes: i64,
         /// A task's weight when containers compete for a node's CPUs; zero: 1024.
         cpu_shares: u16,
+        autoscale: Autoscale,
+        /// The time between two looks at the tag of the image. A new digest starts an update.
+        follow_image_seconds: Option<u32>,
         /// Keeps a task out of rotation while it fails.
         readiness: Probe,
         /// Restarts a task's container when it fails.
@@ -141,6 +145,8 @@ impl ServiceSettings {
         to.plain("shoal.devices", &mut self.devices, LIST)?;
         to.plain("shoal.shm-size", &mut self.shm_size_bytes, BYTES)?;
         to.plain("shoal.cpu-shares", &mut self.cpu_shares, Form::plain("a weight up to 65535"))?;
+        to.optional("shoal.follow-image", &mut self.follow_image_seconds, SECONDS)?;
+        self.autoscale.transfer(to)?;
         self.readiness.transfer("shoal.readiness", to)?;
         self.liveness.transfer("shoal.liveness", to)?;
         volume_policy::transfer(&mut self.volumes, to)?;

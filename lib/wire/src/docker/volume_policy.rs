@@ -66,7 +66,7 @@ objects! {
 
 type Moved = Result<(), LabelError>;
 
-/// A part of a [`VolumePolicy`], whose settings have keys.
+/// A group of settings that have keys, such as a part of a [`VolumePolicy`].
 pub trait Settings: Default {
     /// Sets one setting from its text.
     ///
@@ -87,7 +87,7 @@ impl Settings for CopyPolicy {
     }
 }
 
-fn set_one(
+pub(super) fn set_one(
     key: &str,
     text: &str,
     keys: &str,

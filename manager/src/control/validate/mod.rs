@@ -1,6 +1,7 @@
 //! Validation of user requests. Every refusal names the field as Docker's API does, the value, and the way out.
 
 mod alert;
+mod automation;
 mod cluster;
 mod container;
 mod mounts;

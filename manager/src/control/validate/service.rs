@@ -1,8 +1,8 @@
 //! Service specs.
 
 use super::{
-    Invalid, REPLICAS_MAX, container, duration, ensure, labels, list_bound, names, network, ports,
-    volume,
+    Invalid, REPLICAS_MAX, automation, container, duration, ensure, labels, list_bound, names,
+    network, ports, volume,
 };
 use crate::store::bounds::{SERVICE_SPEC_BYTES_MAX, service_spec_bytes};
 use shoal_model::probe::{Check, Probe, ProbeKind};
@@ -56,6 +56,8 @@ pub fn service(spec: &ServiceSpec, down_limit_ms_min: u64) -> Result<(), Invalid
     job(spec)?;
     schedule(spec)?;
     deadline(spec)?;
+    automation::autoscale(spec)?;
+    automation::follow_image(spec)?;
     super::placement::settings(spec)?;
     ports::endpoint(&spec.endpoint)?;
     if let Some(limit) = spec.down_limit_ms {

@@ -4,6 +4,7 @@ use super::mirror::Mirror as _;
 use super::{common, service_spec, task_spec};
 use crate::time::rfc3339;
 use shoal_model::ServiceSpec;
+use shoal_model::automation::Note;
 use shoal_model::control::ServiceView;
 use shoal_model::network::ServiceVip;
 use shoal_model::placement::Rebalance;
@@ -71,6 +72,14 @@ pub(crate) fn write(view: &ServiceView, detail: ServiceDetail) -> wire::Service 
         }),
         shoal: wire::ServiceDetails {
             revisions: secrets.map(|used| (used.id.to_string(), used.revision)).collect(),
+            scaling: service.automation.scaling.as_ref().map(note),
+            following: service.automation.following.as_ref().map(note),
+            rolled_back_digests: service
+                .automation
+                .rolled_back
+                .iter()
+                .map(ToString::to_string)
+                .collect(),
             crash_looping_tasks: if detail.status { view.crash_looping_tasks } else { 0 },
             rebalance: rebalance_status(&service.rebalance),
         },
@@ -105,6 +114,14 @@ fn rebalance_status(rebalance: &Rebalance) -> wire::RebalanceStatus {
         moving: rebalance.current.is_some(),
         moved_tasks: rebalance.moved,
         failure: rebalance.failure.as_ref().map(|it| it.reason.clone()).unwrap_or_default(),
+    }
+}
+
+fn note(note: &Note) -> wire::AutomationNote {
+    wire::AutomationNote {
+        at: rfc3339(note.at),
+        text: note.text.clone(),
+        is_problem: note.is_problem,
     }
 }
 

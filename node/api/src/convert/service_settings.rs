@@ -5,17 +5,21 @@ use super::{route, volume};
 use crate::body::Place;
 use crate::error::ApiResult;
 use shoal_model::ServiceSpec;
+use shoal_model::automation::Autoscale;
 use shoal_model::placement::{Affinity, AffinityKind};
 use shoal_model::probe::{Probe, ProbeKind};
 use shoal_model::schedule::Schedule;
 use shoal_model::zone::Zone;
 use shoal_wire::docker::affinity::Affinity as WireAffinity;
+use shoal_wire::docker::autoscale::{self, ReplicaRange};
 use shoal_wire::docker::settings::{self as wire, Rebalance, ServiceSettings};
 use shoal_wire::go::is_default;
 
 /// Puts the settings into `spec`. A time zone has no rules yet, because they are in a file.
 pub(super) fn read(settings: ServiceSettings, spec: &mut ServiceSpec, at: &Place) -> ApiResult<()> {
     spec.schedule = read_schedule(&settings, at)?;
+    spec.autoscale = read_autoscale(&settings.autoscale, &at.field("Autoscale"))?;
+    spec.follow_image_s = settings.follow_image_seconds;
     spec.routes = route::read_all(settings.routes, at)?;
     for (name, policy) in settings.volumes {
         let policy = volume::read_policy(policy, &at.field("Volumes").field(&name))?;
@@ -53,6 +57,8 @@ pub(super) fn write(spec: &ServiceSpec) -> ServiceSettings {
         rebalance_after_ms: spec.rebalance_after_ms,
         update_deadline_ms: spec.update_deadline_ms,
         sticky_seconds: spec.endpoint.sticky_s,
+        autoscale: spec.autoscale.map(write_autoscale).unwrap_or_default(),
+        follow_image_seconds: spec.follow_image_s,
         readiness: spec.task.readiness.clone().map(write_probe).unwrap_or_default(),
         liveness: spec.task.liveness.clone().map(write_probe).unwrap_or_default(),
         privileged: container.privileged,
@@ -92,6 +98,27 @@ fn read_schedule(settings: &ServiceSettings, at: &Place) -> ApiResult<Option<Sch
     };
     let zone = Zone::named(time_zone.as_deref().unwrap_or_default());
     Ok(Some(Schedule { times, zone, overlap: overlap.unwrap_or_default().mirror() }))
+}
+
+fn read_autoscale(given: &autoscale::Autoscale, at: &Place) -> ApiResult<Option<Autoscale>> {
+    let autoscale::Autoscale { replicas, cpu_percent, memory_percent, down_delay_ms, warm_up_ms } =
+        given.clone();
+    match replicas {
+        Some(ReplicaRange { min, max }) => {
+            Ok(Some(Autoscale { min, max, cpu_percent, memory_percent, down_delay_ms, warm_up_ms }))
+        }
+        None if is_default(given) => Ok(None),
+        None => Err(at.error(
+            "Replicas",
+            "there is no range: use `--autoscale`, or set `shoal.autoscale` too",
+        )),
+    }
+}
+
+fn write_autoscale(settings: Autoscale) -> autoscale::Autoscale {
+    let Autoscale { min, max, cpu_percent, memory_percent, down_delay_ms, warm_up_ms } = settings;
+    let replicas = Some(ReplicaRange { min, max });
+    autoscale::Autoscale { replicas, cpu_percent, memory_percent, down_delay_ms, warm_up_ms }
 }
 
 fn read_probe(probe: wire::Probe, kind: ProbeKind, at: &Place) -> ApiResult<Option<Probe>> {

@@ -156,6 +156,7 @@ impl Redact for Service {
             pending_delete: self.pending_delete,
             rebalance: self.rebalance.redacted(),
             rerun_at: self.rerun_at,
+            automation: self.automation,
             history: Default::default(),
             runs: self.runs,
         }
@@ -190,6 +191,8 @@ impl Redact for ServiceSpec {
             rebalance_after_ms: self.rebalance_after_ms,
             job: self.job,
             schedule: self.schedule,
+            autoscale: self.autoscale,
+            follow_image_s: self.follow_image_s,
             routes: self.routes.redacted(),
             ..Self::default()
         }

@@ -79,6 +79,7 @@ pub(super) async fn spec_warnings(
 ) -> ApiResult<Vec<String>> {
     let mut warnings = fencing_warnings(api, spec, before).await?;
     warnings.extend(traefik_warnings(api, spec, before).await?);
+    warnings.extend(replicas_warning(spec, before));
     let is_new = |port: &_| !before.is_some_and(|before| before.endpoint.ports.contains(port));
     let ports: Vec<_> = spec.endpoint.ports.iter().filter(|port| is_new(*port)).collect();
     let is_newly_routed = !spec.routes.is_empty() && before.is_none_or(|it| it.routes.is_empty());
@@ -89,6 +90,18 @@ pub(super) async fn spec_warnings(
         );
     }
     Ok(warnings)
+}
+
+/// Says that the replicas in `spec` have no effect. That is no error, because `docker stack deploy` always sends them.
+fn replicas_warning(spec: &ServiceSpec, before: Option<&ServiceSpec>) -> Option<String> {
+    let (asked, kept) = (spec.autoscaled_replicas()?, before?.autoscaled_replicas()?);
+    (asked != kept).then(|| {
+        format!(
+            "`{}` is autoscaled, so it does not get {asked} replicas: change the range of \
+             `--autoscale` or of the label `shoal.autoscale`",
+            spec.name
+        )
+    })
 }
 
 /// Names those of Traefik's labels that are not honoured, when the labels come to something new.

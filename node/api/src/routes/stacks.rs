@@ -190,7 +190,12 @@ impl Reader<'_> {
             spec.registry_auth = checked_registry_auth(auth)?;
         }
         let before = self.present.iter().map(|it| &it.service.spec).find(|it| it.name == spec.name);
-        at.warnings().extend(spec_warnings(self.api, &spec, before).await?);
+        let kept = before.filter(|_| keeps_replicas).map(|it| it.mode.clone());
+        let effective = shoal_model::ServiceSpec {
+            mode: kept.unwrap_or_else(|| spec.mode.clone()),
+            ..spec.clone()
+        };
+        at.warnings().extend(spec_warnings(self.api, &effective, before).await?);
         self.warn(&service.place, at.warnings().take());
         let dependencies = service.depends_on.into_iter().map(|it| Dependency {
             service: it.service,

@@ -46,6 +46,7 @@ impl RpcHandler for ControlHandler {
             | Method::Events
             | Method::NetCheck
             | Method::Usage
+            | Method::TaskLoads
             | Method::Resources
             | Method::Images
             | Method::Pieces

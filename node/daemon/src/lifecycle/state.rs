@@ -176,12 +176,17 @@ impl SharedState {
         }
     }
 
+    /// Ends once the state has changed after this call.
+    pub(super) fn changed(&self) -> BoxFuture<'static, ()> {
+        let mut states = self.0.subscribe();
+        Box::pin(async move { drop(states.changed().await) })
+    }
+
     /// Ends once the node's state, its manager's view of rights, or its list of managers has changed after this call.
     pub(super) fn rights_changed(&self) -> BoxFuture<'static, ()> {
-        let mut states = self.0.subscribe();
+        let own = self.changed();
         let of_manager = self.manager().map(|manager| manager.rights_changed());
         let of_agent = self.get().member().map(|member| member.agent.managers_changed());
-        let own: BoxFuture<'static, ()> = Box::pin(async move { drop(states.changed().await) });
         select_all([own].into_iter().chain(of_manager).chain(of_agent)).map(drop).boxed()
     }
 

@@ -32,10 +32,16 @@ pub(super) struct BulkHandler {
     pub(super) keeper: shoal_volumes::Keeper,
     pub(super) tunnels: TaskTunnels,
     pub(super) journal: shoal_history::events::Journal,
+    pub(super) usage: shoal_history::usage::Recorder,
     pub(super) resource_calls: shoal_api::ResourceCalls,
 }
 
 impl BulkHandler {
+    async fn serve_loads(&self, mut stream: RpcStream) -> Result<(), StreamError> {
+        let tasks = stream.recv::<Vec<TaskId>>().await?.unwrap_or_default();
+        stream.reply(&Ok(super::usage::task_loads(&self.usage, &tasks))).await
+    }
+
     async fn serve(&self, mut stream: RpcStream) -> Result<(), StreamError> {
         let Some(request) = stream.recv::<LogsRequest>().await? else {
             return Ok(());
@@ -104,6 +110,7 @@ impl RpcHandler for BulkHandler {
                 stream.reply(&super::usage::read(&self.engine).await.map(json)).await
             }
             Method::Resources => self.resource_calls.serve(stream).await,
+            Method::TaskLoads => self.serve_loads(stream).await,
             Method::NetCheck => stream.reply(&net_check(&self.engine).await).await,
             Method::Reach => self.tunnels.serve(stream).await,
             Method::Pieces | Method::TakeImage => {

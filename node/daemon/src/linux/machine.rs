@@ -28,6 +28,7 @@ pub(crate) struct LinuxMachine {
     pub(crate) spread: Spread,
     pub(crate) keeper: Keeper,
     pub(crate) tunnels: TaskTunnels,
+    pub(crate) usage: shoal_history::usage::Recorder,
     pub(crate) resource_calls: shoal_api::ResourceCalls,
     pub(crate) journal: shoal_history::events::Journal,
     pub(crate) disk: DiskWatch,
@@ -46,6 +47,7 @@ impl Machine for LinuxMachine {
             keeper: self.keeper.clone(),
             tunnels: self.tunnels.clone(),
             journal: self.journal.clone(),
+            usage: self.usage.clone(),
             resource_calls: self.resource_calls.clone(),
         };
         Ok(Arc::new(QuicPorts::open(options, Arc::new(bulk), Some(self.spread.clone()))?))

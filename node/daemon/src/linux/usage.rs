@@ -4,10 +4,14 @@
 
 use futures_util::{StreamExt, stream};
 use shoal_engine::{ContainerInfo, EngineHandle, ListFilter};
+use shoal_history::usage::{PERIOD_MAX, Recorder};
+use shoal_model::TaskId;
+use shoal_model::automation::TaskLoad;
 use shoal_model::error::chain;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_wire::v1::usage::{ContainerUsage, Reading};
-use std::time::Duration;
+use std::collections::BTreeSet;
+use std::time::{Duration, SystemTime};
 
 const READS_AT_ONCE_MAX: usize = 16;
 /// The timeout for one container's statistics, so that a hanging shim does not hide the whole node.
@@ -21,6 +25,19 @@ pub(crate) async fn read(engine: &EngineHandle) -> Result<Reading, RpcError> {
     let mut node = shoal_history::usage::machine_reading().map_err(|err| failed(&err))?;
     node.containers = containers.into_iter().flatten().collect();
     Ok(node)
+}
+
+/// What these tasks have used in the last sample, for the autoscaler. A sampler that hangs yields nothing.
+pub(crate) fn task_loads(recorder: &Recorder, tasks: &[TaskId]) -> Vec<(TaskId, TaskLoad)> {
+    let sample = recorder.latest().borrow().clone();
+    let now_s = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    let is_recent = now_s.abs_diff(sample.at_s) <= PERIOD_MAX.as_secs() + 10;
+    let wanted: BTreeSet<_> = tasks.iter().filter(|_| is_recent).collect();
+    let loads = sample.containers.iter().filter_map(|(subject, values)| {
+        let load = TaskLoad { milli_cpus: values.milli_cpus, memory_bytes: values.memory_bytes };
+        Some((subject.task.filter(|id| wanted.contains(id))?, load))
+    });
+    loads.collect()
 }
 
 /// Reads one container's usage. Returns `None` if the container has exited in the meantime.

@@ -295,6 +295,13 @@ impl Registry {
         Err(with_way_out(options, error, insecure).await)
     }
 
+    /// The digest that the registry gives for the tag in answer to a `HEAD`, if it does.
+    pub(crate) async fn announced(&self) -> Option<Digest> {
+        let (path, accept) = (format!("manifests/{}", self.reference.tag()?), accepted());
+        let headers = [(header::ACCEPT, accept.as_str())];
+        announced_digest(&self.request(Method::HEAD, &path, &headers, Bytes::new()).await.ok()?)
+    }
+
     /// Fetches a manifest or an index, by digest if there is one.
     pub(crate) async fn manifest(
         &self,

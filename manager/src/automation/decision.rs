@@ -1,0 +1,308 @@
+//! From the loads of a service's tasks to its number of replicas. Pure: the time is an argument.
+//!
+//! The rule is that of Kubernetes. The replicas that are needed are the total use divided by the target for one. A task
+//! without a measurement counts as idle for a rise, and as being at its target for a fall, so it causes neither.
+
+use shoal_model::automation::{Autoscale, TaskLoad};
+use shoal_model::resources::ResourceRequirements;
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// The count stays while the use is within this share of its target.
+const TOLERANCE_PERCENT: u128 = 10;
+
+/// A worker's task counts for at most this many times the target, unless a task on another node is as busy.
+const UNCONFIRMED_FACTOR_MAX: u64 = 2;
+
+/// The loads that one node has reported, of tasks that serve and have warmed up.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Report {
+    pub(super) is_manager: bool,
+    pub(super) loads: Vec<TaskLoad>,
+}
+
+/// What the leader knows of a service at one moment.
+pub(super) struct Round<'a> {
+    /// By a clock that never jumps.
+    pub(super) at: Duration,
+    pub(super) replicas: u64,
+    pub(super) resources: &'a ResourceRequirements,
+    pub(super) reports: &'a [Report],
+    /// An update is under way, and its load says little about the time after it.
+    pub(super) is_updating: bool,
+}
+
+/// A new number of replicas.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Scale {
+    pub(super) replicas: u64,
+    pub(super) reason: String,
+}
+
+/// Remembers what one service has lately needed.
+pub(super) struct Scaler {
+    settings: Autoscale,
+    /// The needs within the delay that no later one has reached, so the first is the highest. Empty before the first round.
+    needs: VecDeque<(Duration, u64)>,
+}
+
+/// The use of one resource, and what follows from it.
+struct Demand {
+    name: &'static str,
+    percent: u128,
+    target_percent: u8,
+    replicas: u64,
+}
+
+impl Scaler {
+    pub(super) const fn new(settings: Autoscale) -> Self {
+        Self { settings, needs: VecDeque::new() }
+    }
+
+    /// The change that this round asks for, if any.
+    pub(super) fn decide(&mut self, round: &Round<'_>) -> Option<Scale> {
+        let (present, Autoscale { min, max, .. }) = (round.replicas, self.settings);
+        let demand = demands(&self.settings, round).max_by_key(|demand| demand.replicas);
+        let mut need = demand.as_ref().map_or(present, |demand| demand.replicas);
+        // Nothing is known of the time before the first round, so a new leader also waits for the whole delay.
+        if round.is_updating || self.needs.is_empty() {
+            need = need.max(present);
+        }
+        let highest = self.remember(round.at, need);
+        let replicas = self.settings.nearest(need.max(highest.min(present)));
+        if replicas == present {
+            return None;
+        }
+        let why = match demand.filter(|_| (min..=max).contains(&present)) {
+            None => format!("the range is {min}-{max}"),
+            Some(Demand { name, percent, target_percent, .. }) => {
+                let rest = match self.settings.down_delay() {
+                    _ if need > max => {
+                        format!("; {need} would be needed, but the range is {min}-{max}")
+                    }
+                    _ if replicas > present => String::new(),
+                    delay => format!("; no more were needed for {} s", delay.as_secs()),
+                };
+                format!("{name} is at {percent}%, and the target is {target_percent}%{rest}")
+            }
+        };
+        Some(Scale { replicas, reason: format!("scaled from {present} to {replicas}: {why}") })
+    }
+
+    /// Adds a need, and returns the highest one within the delay.
+    fn remember(&mut self, at: Duration, need: u64) -> u64 {
+        let delay = self.settings.down_delay();
+        self.needs.retain(|&(then, earlier)| earlier > need && at.saturating_sub(then) < delay);
+        self.needs.push_back((at, need));
+        self.needs.front().map_or(need, |&(_, highest)| highest)
+    }
+}
+
+/// The demand for each resource that has a target. There is none without measurements.
+fn demands(settings: &Autoscale, round: &Round<'_>) -> impl Iterator<Item = Demand> {
+    let ResourceRequirements { limits, reservations, .. } = round.resources;
+    let first = |amounts: [i64; 2]| amounts.into_iter().find(|it| *it > 0).map(i64::unsigned_abs);
+    let nano_cpus = first([limits.nano_cpus, reservations.nano_cpus]).unwrap_or(1_000_000_000);
+    let bytes = first([limits.memory_bytes, reservations.memory_bytes]);
+    let cpu = settings.cpu_target().and_then(|target| {
+        demand("CPU", target, nano_cpus, round, |load| load.milli_cpus.saturating_mul(1_000_000))
+    });
+    let memory = (settings.memory_percent.zip(bytes)).and_then(|(target, bytes)| {
+        demand("memory", target, bytes, round, |load| load.memory_bytes)
+    });
+    cpu.into_iter().chain(memory)
+}
+
+/// `whole` is 100 % for one task, in the unit of `read`.
+fn demand(
+    name: &'static str,
+    target_percent: u8,
+    whole: u64,
+    round: &Round<'_>,
+    read: fn(&TaskLoad) -> u64,
+) -> Option<Demand> {
+    let target = (whole.saturating_mul(target_percent.into()) / 100).max(1);
+    let mut peaks: Vec<_> = round
+        .reports
+        .iter()
+        .filter_map(|it| Some((it.loads.iter().map(read).max()?, it.is_manager)))
+        .collect();
+    peaks.sort_unstable_by(|a, b| b.cmp(a));
+    // Only the busiest node can be above the second, so one bound serves for all.
+    let confirmed = match peaks[..] {
+        [] => return None,
+        [(peak, true), ..] | [_, (peak, _), ..] => peak,
+        [(_, false)] => 0,
+    };
+    let most = confirmed.max(target.saturating_mul(UNCONFIRMED_FACTOR_MAX));
+    let uses = || round.reports.iter().flat_map(|it| &it.loads).map(|load| read(load).min(most));
+    let (measured, total) = (uses().count() as u128, uses().map(u128::from).sum::<u128>());
+    let (present, target) = (u128::from(round.replicas), u128::from(target));
+    let (room, assumed) = (present * target, total + present.saturating_sub(measured) * target);
+    let replicas = if total * 100 > room * (100 + TOLERANCE_PERCENT) {
+        total.div_ceil(target)
+    } else if assumed * 100 < room * (100 - TOLERANCE_PERCENT) {
+        assumed.div_ceil(target)
+    } else {
+        present
+    };
+    Some(Demand {
+        name,
+        percent: total * 100 / (measured * u128::from(whole)),
+        target_percent,
+        replicas: replicas.try_into().unwrap_or(u64::MAX),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const RANGE: Autoscale = Autoscale {
+        min: 2,
+        max: 20,
+        cpu_percent: Some(50),
+        memory_percent: None,
+        down_delay_ms: Some(0),
+        warm_up_ms: None,
+    };
+
+    /// Nodes have `|` between them, and a manager begins with `M`. Each number is one task's percentage of a CPU, and
+    /// after a `/` its MiB.
+    fn reports(text: &str) -> Vec<Report> {
+        let load = |word: &str| {
+            let (cpu, memory) = word.split_once('/').unwrap_or((word, "0"));
+            let [cpu, memory]: [u64; 2] = [cpu, memory].map(|it| it.parse().unwrap());
+            TaskLoad { milli_cpus: cpu.saturating_mul(10), memory_bytes: memory << 20 }
+        };
+        let report = |node: &str| Report {
+            is_manager: node.starts_with('M'),
+            loads: node.trim_start_matches('M').split_whitespace().map(load).collect(),
+        };
+        text.split('|').map(report).collect()
+    }
+
+    /// The decision of a scaler that has seen the same round before.
+    fn decided(settings: Autoscale, replicas: u64, text: &str, is_updating: bool) -> Option<Scale> {
+        let mut resources = ResourceRequirements::default();
+        (resources.limits.memory_bytes, resources.reservations.memory_bytes) =
+            (100 << 20, 10 << 20);
+        let (at, reports) = (Duration::ZERO, reports(text));
+        let round = Round { at, replicas, resources: &resources, reports: &reports, is_updating };
+        let mut scaler = Scaler::new(settings);
+        scaler.decide(&round);
+        scaler.decide(&round)
+    }
+
+    #[track_caller]
+    fn check(settings: Autoscale, replicas: u64, text: &str, expected: u64) {
+        let scale = decided(settings, replicas, text, false);
+        assert_eq!(scale.map_or(replicas, |it| it.replicas), expected, "{text}");
+    }
+
+    #[test]
+    fn the_count_is_the_total_use_over_the_target_unless_that_is_near() {
+        check(RANGE, 2, "100|100", 4);
+        check(RANGE, 2, "300|300", 12);
+        check(RANGE, 2, "900|900", 20);
+        check(RANGE, 2, "55|55", 2);
+        check(RANGE, 2, "56|55", 3);
+        check(RANGE, 10, "45 45 45 45 45|45 45 45 45 45", 10);
+        check(RANGE, 4, "30 30|30 30", 3);
+        check(RANGE, 4, "0 0|0 0", 2);
+    }
+
+    #[test]
+    fn tasks_without_a_measurement_cause_neither_a_rise_nor_a_fall() {
+        check(RANGE, 6, "", 6);
+        check(RANGE, 4, "100|100", 4);
+        check(RANGE, 6, "0 0", 4);
+        // After a rise the new tasks are still starting, and the old ones as busy as before.
+        check(RANGE, 12, "300|300", 12);
+    }
+
+    #[test]
+    fn a_worker_can_at_most_double_the_weight_of_its_own_tasks() {
+        let lie = u64::MAX;
+        check(RANGE, 3, &format!("50|50|{lie}"), 4);
+        check(RANGE, 2, &format!("{lie} {lie}"), 4);
+        check(RANGE, 3, "50|50|0", 2);
+        check(RANGE, 2, "M300 300", 12);
+        check(RANGE, 2, &format!("M300|{lie}"), 12);
+        check(RANGE, 2, &format!("{lie}|{lie}"), 20);
+    }
+
+    #[test]
+    fn the_resource_that_needs_more_decides() {
+        let both = Autoscale { memory_percent: Some(80), ..RANGE };
+        check(both, 4, "10/100 10/100|10/100 10/100", 5);
+        check(both, 4, "10/80 10/80|10/80 10/80", 4);
+        check(both, 2, "100/1|100/1", 4);
+        check(Autoscale { cpu_percent: None, ..both }, 2, "100/1|100/1", 2);
+        check(Autoscale { cpu_percent: None, ..RANGE }, 2, "105|105", 3);
+    }
+
+    #[test]
+    fn an_update_lets_the_count_rise_but_not_fall() {
+        assert_eq!(decided(RANGE, 4, "0 0|0 0", true), None);
+        assert_eq!(decided(RANGE, 2, "100|100", true).unwrap().replicas, 4);
+    }
+
+    #[test]
+    fn each_change_has_its_reason() {
+        for (replicas, text, reason) in [
+            (2, "90|110", "2 to 4: CPU is at 100%, and the target is 50%"),
+            (
+                2,
+                "600|600",
+                "2 to 20: CPU is at 600%, and the target is 50%; 24 would be needed, but the range is 2-20",
+            ),
+            (
+                3,
+                "9|9|9",
+                "3 to 2: CPU is at 9%, and the target is 50%; no more were needed for 0 s",
+            ),
+            (30, "", "30 to 20: the range is 2-20"),
+        ] {
+            let scale = decided(RANGE, replicas, text, false).unwrap();
+            assert_eq!(scale.reason, format!("scaled from {reason}"));
+        }
+    }
+
+    /// Plays a recording of the total load in percent of a CPU, one number a minute. `-` is a minute without
+    /// measurements, and `L` one in which a new leader begins. Returns the count after each minute.
+    fn replay(replicas: u64, recording: &str) -> String {
+        let settings = Autoscale { down_delay_ms: None, ..RANGE };
+        let (mut scaler, mut replicas, mut counts) = (Scaler::new(settings), replicas, Vec::new());
+        for (minute, word) in (0..).zip(recording.split_whitespace()) {
+            if word == "L" {
+                scaler = Scaler::new(settings);
+            }
+            let each = word.parse::<u64>().map(|total| format!("{}|", total / replicas));
+            let reports = reports(&each.unwrap_or_default().repeat(replicas as usize));
+            let (at, resources) = (Duration::from_secs(minute * 60), &Default::default());
+            let round = Round { at, replicas, resources, reports: &reports, is_updating: false };
+            replicas = scaler.decide(&round).map_or(replicas, |scale| scale.replicas);
+            counts.push(replicas.to_string());
+        }
+        counts.join(" ")
+    }
+
+    #[test]
+    fn the_count_rises_at_once_and_falls_to_the_highest_need_of_five_minutes() {
+        assert_eq!(replay(2, "60 400 60 200 60 60 60 60 60 60"), "2 8 8 8 8 8 4 4 2 2");
+    }
+
+    #[test]
+    fn a_load_that_swings_moves_the_count_once() {
+        assert_eq!(replay(2, "300 20 300 20 20 290 20 310 20 20"), "6 6 6 6 6 6 6 6 6 6");
+    }
+
+    #[test]
+    fn a_gap_in_the_measurements_or_a_new_leader_starts_the_delay_again() {
+        assert_eq!(replay(8, "0 0 0 0 0 0"), "8 8 8 8 8 2");
+        assert_eq!(replay(8, "0 0 0 - 0 0 0 0 0"), "8 8 8 8 8 8 8 8 2");
+        assert_eq!(replay(8, "0 0 0 L 0 0 0 0 0"), "8 8 8 8 8 8 8 8 2");
+        assert_eq!(replay(8, "- - - - - - -"), "8 8 8 8 8 8 8");
+    }
+}

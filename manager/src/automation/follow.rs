@@ -1,0 +1,187 @@
+//! Follows the tag of one service: asks its registry, and starts an ordinary update when the digest has changed.
+//!
+//! Only registries are asked. An image that a node has made is never taken, so no node can start an update.
+
+use super::notes::{self, Field, News};
+use super::outside::Outside;
+use crate::context::Context;
+use crate::control::{Failure, service};
+use crate::store::State;
+use shoal_model::automation::Note;
+use shoal_model::command::{Object, StoreAction};
+use shoal_model::digest::Digest;
+use shoal_model::netstate::STACK_LABEL;
+use shoal_model::platform::oci_architecture;
+use shoal_model::reference::Reference;
+use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_model::service::UpdateState;
+use shoal_model::spec::Platform;
+use shoal_model::{Service, ServiceId};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+
+/// The longest time for all questions of one look at a tag.
+const LOOKUP_MAX: Duration = Duration::from_secs(60);
+/// The longest wait before a service that was busy is looked at again. That asks no registry.
+const BUSY_PAUSE_MAX: Duration = Duration::from_secs(5);
+/// Failures in a row after which the user is told. A single one is usual.
+const FAILURES_TOLD: u32 = 2;
+
+const NOTE: Field = |it| &mut it.following;
+
+/// What a look at the tag has found.
+enum Found {
+    /// The service is to stay as it is.
+    Nothing(News),
+    /// The name with the new digest, and the platforms to run it on.
+    Image(String, Vec<Platform>),
+}
+
+/// Never returns.
+pub(super) async fn run(
+    context: Context,
+    outside: Arc<dyn Outside>,
+    lookups: Arc<Semaphore>,
+    id: ServiceId,
+    period: Duration,
+) {
+    let mut failures = 0_u32;
+    loop {
+        let turn = lookups.acquire().await;
+        let Some(service) = at_rest(&context.store.view(), id) else {
+            drop(turn);
+            tokio::time::sleep(period.min(BUSY_PAUSE_MAX)).await;
+            continue;
+        };
+        let found = tokio::time::timeout(LOOKUP_MAX, look(&*outside, &service)).await;
+        drop(turn);
+        let outcome = match found.unwrap_or_else(|_| Err("the registry does not answer".to_owned()))
+        {
+            Ok(Found::Nothing(news)) => notes::tell(&context, id, NOTE, news).await,
+            Ok(Found::Image(image, platforms)) => {
+                update(&context, &service, &image, &platforms).await
+            }
+            Err(why) => Err(Failure::precondition(why)),
+        };
+        failures = if outcome.is_ok() { 0 } else { failures.saturating_add(1) };
+        if let Err(Failure { error, .. }) = outcome
+            && failures >= FAILURES_TOLD
+            && let Err(failure) = notes::tell(
+                &context,
+                id,
+                NOTE,
+                News::Problem(format!("the tag is not followed: {error}")),
+            )
+            .await
+        {
+            tracing::debug!(service_id = %id, err = %failure.error, "a problem with a tag was not recorded");
+        }
+        tokio::time::sleep(period).await;
+    }
+}
+
+/// The service, unless an update or a deployment is under way, or the user holds one. An update that has failed is no
+/// obstacle, because the next image may be the correction.
+fn at_rest(state: &State, id: ServiceId) -> Option<Arc<Service>> {
+    let service = state.service(id).filter(|it| !it.pending_delete)?;
+    let is_busy = service.update_status.as_ref().is_some_and(|it| {
+        it.state.is_moving()
+            || it.held
+            || it.awaits_start
+            || it.state == UpdateState::RollbackPaused
+    });
+    let stack = service.spec.labels.get(STACK_LABEL).and_then(|name| state.stack_by_name(name));
+    let is_deployed = stack.is_some_and(|stack| stack.current.state.is_running());
+    (!is_busy && !is_deployed).then(|| Arc::clone(service))
+}
+
+/// # Errors
+/// Why the tag can't be followed now, in words for the user.
+async fn look(outside: &dyn Outside, service: &Service) -> Result<Found, String> {
+    let spec = &service.spec;
+    let running = Reference::parse(&spec.task.container.image).map_err(|err| err.to_string())?;
+    let (name, auth) =
+        (running.without_digest(), spec.registry_auth.as_ref().map(|it| it.0.as_str()));
+    let (tag, said) = (name.familiar(), |err: RpcError| err.message);
+    let digest = outside.tag_digest(&name, auth).await.map_err(said)?;
+    if running.digest() == Some(&digest) {
+        return Ok(Found::Nothing(News::Fine(format!(
+            "the service runs the image that `{tag}` names"
+        ))));
+    }
+    if service.automation.rolled_back.contains(&digest) {
+        let text = format!(
+            "`{tag}` names {}, which was rolled back and is not tried again",
+            short(&digest)
+        );
+        return Ok(Found::Nothing(News::Fact(text)));
+    }
+    // An image that was built in the cluster has a name of Docker Hub too, and that may belong to a stranger.
+    if name.registry() == "docker.io" {
+        let unknown = format!(
+            "the service's image is not known to come from Docker Hub: push it, and use `shoal svc update --image {tag} {}`",
+            spec.name
+        );
+        let Some(own) = running.digest() else { return Err(unknown) };
+        match outside.platforms(&name.with_digest(own.clone()), auth).await {
+            Err(err) if err.code == ErrorCode::NotFound => return Err(unknown),
+            known => drop(known.map_err(said)?),
+        }
+    }
+    let offered = outside.platforms(&name.with_digest(digest.clone()), auth).await.map_err(said)?;
+    let platforms = narrowed(&spec.task.placement.platforms, offered).ok_or_else(|| {
+        format!("`{tag}` names {}, which is for none of the service's platforms", short(&digest))
+    })?;
+    Ok(Found::Image(format!("{tag}@{digest}"), platforms))
+}
+
+/// Those of the service's platforms that the image has. None is added, because the user may have chosen them.
+fn narrowed(own: &[Platform], mut offered: Vec<Platform>) -> Option<Vec<Platform>> {
+    // An index lists its attestations under this platform.
+    offered.retain(|it| it.os != "unknown");
+    if own.is_empty() || offered.is_empty() {
+        return Some(if own.is_empty() { offered } else { own.to_vec() });
+    }
+    let fits =
+        |own: &str, other: &str| own.is_empty() || oci_architecture(own) == oci_architecture(other);
+    let is_offered = |own: &&Platform| {
+        offered.iter().any(|it| fits(&own.os, &it.os) && fits(&own.architecture, &it.architecture))
+    };
+    let kept: Vec<_> = own.iter().filter(is_offered).cloned().collect();
+    (!kept.is_empty()).then_some(kept)
+}
+
+/// Starts the update, unless the service has changed since it was `seen`.
+async fn update(
+    context: &Context,
+    seen: &Service,
+    image: &str,
+    platforms: &[Platform],
+) -> Result<(), Failure> {
+    let decide = |state: &State| {
+        let same =
+            at_rest(state, seen.id).filter(|it| it.history.replaced == seen.history.replaced);
+        let Some(stored) = same else { return Ok((Vec::new(), ())) };
+        let (now, mut spec) = (context.clock.now(), stored.spec.clone());
+        (spec.task.container.image, spec.task.placement.platforms) =
+            (image.to_owned(), platforms.to_vec());
+        let spec = service::pinned(state, &spec, Some(&stored.spec));
+        let mut actions = service::update(state, &stored, spec, false, now)?;
+        for action in &mut actions {
+            if let StoreAction::Update(Object::Service(service)) = action {
+                // A tag that returns to an earlier image rolls nothing back, so it may move forward again.
+                service.automation.rolled_back.clone_from(&stored.automation.rolled_back);
+                let text = format!("the tag has moved, and an update to `{image}` was started");
+                service.automation.following = Some(Note::new(now, &text, false));
+            }
+        }
+        Ok((actions, ()))
+    };
+    context.propose_decided(&context.store.view(), decide).await
+}
+
+/// `sha256:` and twelve digits.
+fn short(digest: &Digest) -> String {
+    digest.to_string().chars().take(19).collect()
+}

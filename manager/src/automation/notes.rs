@@ -1,0 +1,52 @@
+//! Tells the user of problems and of their end, without a write for every attempt.
+
+use crate::context::Context;
+use crate::control::Failure;
+use crate::control::service::written;
+use crate::store::State;
+use shoal_model::automation::{Automation, Note};
+use shoal_model::{Service, ServiceId};
+use std::time::Duration;
+
+/// The least time before one problem replaces another. A registry may word each of its errors differently.
+const PROBLEM_PAUSE: Duration = Duration::from_secs(600);
+
+/// Where a loop keeps its note.
+pub(super) type Field = fn(&mut Automation) -> &mut Option<Note>;
+
+/// What a loop has to say when it changes nothing.
+pub(super) enum News {
+    /// All is well. That is only worth a note after a problem.
+    Fine(String),
+    /// No problem, but the user may wonder why nothing happens.
+    Fact(String),
+    Problem(String),
+}
+
+/// Stores the news, unless the service's note already says as much.
+pub(super) async fn tell(
+    context: &Context,
+    id: ServiceId,
+    field: Field,
+    news: News,
+) -> Result<(), Failure> {
+    let (News::Fine(text) | News::Fact(text) | News::Problem(text)) = &news;
+    let note = Note::new(context.clock.now(), text, matches!(news, News::Problem(_)));
+    let decide = |state: &State| {
+        let Some(stored) = state.service(id) else { return Ok((Vec::new(), ())) };
+        let mut automation = stored.automation.clone();
+        let old = field(&mut automation).replace(note.clone());
+        let differs = old.as_ref().is_none_or(|old| old.text != note.text);
+        let problem = old.filter(|old| old.is_problem);
+        let is_news = match news {
+            News::Fine(_) => problem.is_some(),
+            News::Fact(_) => differs,
+            News::Problem(_) => {
+                differs && problem.is_none_or(|old| note.at.since(old.at) >= PROBLEM_PAUSE)
+            }
+        };
+        let write = || written(Service { automation, ..Service::clone(stored) });
+        Ok((Vec::from_iter(is_news.then(write)), ()))
+    };
+    context.propose_decided(&context.store.view(), decide).await
+}

@@ -1,0 +1,147 @@
+//! The autoscaler of one service: asks the nodes of its tasks, decides, and writes the count.
+
+use super::decision::{Report, Round, Scale, Scaler};
+use super::notes::{self, Field, News};
+use super::outside::Outside;
+use crate::context::Context;
+use crate::control::Failure;
+use crate::control::service::{serves, written};
+use crate::store::State;
+use futures_util::{StreamExt as _, stream};
+use shoal_model::automation::{Autoscale, Note};
+use shoal_model::{
+    NodeId, NodeRole, Service, ServiceId, ServiceMode, TaskId, TaskState, Timestamp,
+};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The time between two rounds. Nodes take a sample every 10 s, so none is missed.
+const PERIOD: Duration = Duration::from_secs(5);
+/// How long measurements may be missing after the warm-up before the user is told.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+const NODES_AT_ONCE_MAX: usize = 64;
+
+const NOTE: Field = |it| &mut it.scaling;
+
+/// Never returns.
+pub(super) async fn run(
+    context: Context,
+    outside: Arc<dyn Outside>,
+    id: ServiceId,
+    settings: Autoscale,
+) {
+    let (started, mut scaler) = (Instant::now(), Scaler::new(settings));
+    let mut measured_at = started;
+    loop {
+        tokio::time::sleep(PERIOD).await;
+        let state = context.store.view();
+        let Some(service) = state.service(id) else { continue };
+        let Some(replicas) = service.spec.autoscaled_replicas() else { continue };
+        let status = service.update_status.as_ref();
+        // New tasks would get the version that has failed, or that the user has stopped. Beside a canary they don't.
+        let is_paused = status.is_some_and(|it| it.state.is_paused() && it.canary.is_none());
+        let mut tasks = measurable(&state, service, settings.warm_up(), context.clock.now());
+        tasks.retain(|_, _| !is_paused);
+        let reports = ask(&*outside, &state, tasks).await;
+        let round = Round {
+            at: started.elapsed(),
+            replicas,
+            resources: &service.spec.task.resources,
+            reports: &reports,
+            is_updating: status.is_some_and(|it| it.state.is_moving() || it.state.is_paused()),
+        };
+        let is_measured = reports.iter().any(|report| !report.loads.is_empty());
+        if is_measured {
+            measured_at = Instant::now();
+        }
+        let is_overdue = measured_at.elapsed() >= settings.warm_up() + SILENCE_MAX;
+        let outcome = match scaler.decide(&round) {
+            Some(scale) => write(&context, service, &scale).await,
+            None if is_measured => {
+                notes::tell(&context, id, NOTE, News::Fine("autoscaling goes on".to_owned())).await
+            }
+            None if is_overdue => {
+                let why = if is_paused {
+                    "its update is paused"
+                } else {
+                    "no task that serves is measured"
+                };
+                notes::tell(
+                    &context,
+                    id,
+                    NOTE,
+                    News::Problem(format!("autoscaling holds at {replicas} replicas: {why}")),
+                )
+                .await
+            }
+            None => Ok(()),
+        };
+        if let Err(failure) = outcome {
+            tracing::debug!(service_id = %id, err = %failure.error, "the autoscaler could not write");
+        }
+    }
+}
+
+/// The tasks whose use counts, by node.
+fn measurable(
+    state: &State,
+    service: &Service,
+    warm_up: Duration,
+    now: Timestamp,
+) -> BTreeMap<NodeId, Vec<TaskId>> {
+    let mut by_node = BTreeMap::<_, Vec<_>>::new();
+    for task in state.tasks_by_service(service.id) {
+        // A task changes when it begins to serve, and again when its container is restarted.
+        let is_warm = now.since(task.meta.updated_at) >= warm_up;
+        let counts = task.desired == TaskState::Running && serves(state, task) && is_warm;
+        if let Some(node_id) = task.node_id.filter(|_| counts) {
+            by_node.entry(node_id).or_default().push(task.id);
+        }
+    }
+    by_node
+}
+
+/// A node is heard only about the tasks that it was asked for, and once about each.
+async fn ask(
+    outside: &dyn Outside,
+    state: &State,
+    tasks: BTreeMap<NodeId, Vec<TaskId>>,
+) -> Vec<Report> {
+    let report = |(node_id, tasks): (NodeId, Vec<TaskId>)| async move {
+        let Some(node) = state.node(node_id) else { return Report::default() };
+        let said = outside.loads(node, &tasks).await.unwrap_or_else(|err| {
+            tracing::debug!(%node_id, %err, "a node did not report the loads of its tasks");
+            Vec::new()
+        });
+        let said: BTreeMap<_, _> = said.into_iter().take(tasks.len()).collect();
+        let loads = tasks.iter().filter_map(|id| said.get(id).copied()).collect();
+        Report { is_manager: node.role == NodeRole::Manager, loads }
+    };
+    stream::iter(tasks).map(report).buffer_unordered(NODES_AT_ONCE_MAX).collect().await
+}
+
+/// Writes the count, unless the service has changed since it was `measured`.
+///
+/// This is no update: it makes no version, resumes nothing, and leaves the spec of a rollback in place.
+async fn write(context: &Context, measured: &Service, scale: &Scale) -> Result<(), Failure> {
+    let decide = |state: &State| {
+        let same =
+            state.service(measured.id).filter(|it| it.spec == measured.spec && !it.pending_delete);
+        let action = same.map(|stored| written(scaled(stored, scale, context.clock.now())));
+        Ok((Vec::from_iter(action), ()))
+    };
+    context.propose_decided(&context.store.view(), decide).await
+}
+
+fn scaled(stored: &Service, scale: &Scale, now: Timestamp) -> Service {
+    let mut service = stored.clone();
+    service.spec.mode = ServiceMode::Replicated { replicas: scale.replicas };
+    // The load does not go away with a rollback. Only a spec with local data returns to its own count.
+    if let Some(previous) = service.previous_spec.as_mut().filter(|it| it.local_data().is_none()) {
+        previous.mode = service.spec.mode.clone();
+    }
+    service.automation.scaling = Some(Note::new(now, &scale.reason, false));
+    service
+}

@@ -1,0 +1,327 @@
+//! Autoscaling and following a tag, beside a user who changes the same service.
+
+use super::{ID, World, spec};
+use crate::automation::{self, Outside};
+use crate::consensus::{Consensus as _, Leadership};
+use crate::context::Context;
+use crate::testing::{CountingIds, ManualClock};
+use async_trait::async_trait;
+use shoal_model::automation::{Autoscale, Note, TaskLoad};
+use shoal_model::command::{Object, StoreAction};
+use shoal_model::control::Steering;
+use shoal_model::control::request::{SteerService, UpdateService};
+use shoal_model::digest::Digest;
+use shoal_model::reference::Reference;
+use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_model::spec::{Job, Mount, MountKind, Platform};
+use shoal_model::volume::sharing;
+use shoal_model::{
+    ClusterSpec, Node, NodeId, Service, ServiceMode, ServiceSpec, Task, TaskId, TaskState,
+    TaskStatus, Timestamp, testing,
+};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// What the one worker and the registry say.
+#[derive(Default)]
+struct Answers {
+    /// The use of each task. `None`: the node is silent.
+    milli_cpus: Option<u64>,
+    /// The letter of the tag's digest. `None`: the registry is down.
+    tag: Option<char>,
+    /// The letter of an image that the registry lacks.
+    lacks: Option<char>,
+    architecture: &'static str,
+}
+
+#[derive(Default)]
+struct Scripted(Mutex<Answers>);
+
+#[async_trait]
+impl Outside for Scripted {
+    /// Also reports each task twice, and one that is not the node's.
+    async fn loads(&self, _: &Node, tasks: &[TaskId]) -> Result<Vec<(TaskId, TaskLoad)>, RpcError> {
+        let milli_cpus = self.0.lock().unwrap().milli_cpus.ok_or_else(down)?;
+        let ids = tasks.iter().chain(tasks).copied().chain([TaskId::from_bits(999)]);
+        Ok(ids.map(|id| (id, TaskLoad { milli_cpus, memory_bytes: 0 })).collect())
+    }
+
+    async fn tag_digest(&self, _: &Reference, _: Option<&str>) -> Result<Digest, RpcError> {
+        self.0.lock().unwrap().tag.map(digest).ok_or_else(down)
+    }
+
+    async fn platforms(
+        &self,
+        name: &Reference,
+        _: Option<&str>,
+    ) -> Result<Vec<Platform>, RpcError> {
+        let answers = self.0.lock().unwrap();
+        if answers.lacks.map(digest).as_ref() == name.digest() {
+            return Err(RpcError::new(ErrorCode::NotFound, "manifest unknown"));
+        }
+        Ok(vec![platform(answers.architecture), platform("s390x")])
+    }
+}
+
+struct Scene {
+    world: World,
+    outside: Arc<Scripted>,
+}
+
+impl Scene {
+    async fn new(spec: ServiceSpec) -> Self {
+        let (world, outside) = (World::new(), Arc::<Scripted>::default());
+        let cluster = Object::Cluster(Box::new(testing::cluster(ClusterSpec::default())));
+        let node = Object::Node(Box::new(testing::ready_node(NodeId::from_bits(1))));
+        world.consensus.propose([cluster, node].map(StoreAction::Create).into()).await.unwrap();
+        world.create(spec).await.unwrap();
+        // For the loops an hour has passed, so that every task has warmed up.
+        let clock = Arc::new(ManualClock::new(Timestamp::from_seconds(3_600)));
+        let (store, consensus) = (world.store.clone(), world.consensus.clone());
+        let context = Context::new(store, consensus, clock, Arc::new(CountingIds::default()));
+        shoal_spawn::spawn(automation::run(context, outside.clone()));
+        Self { world, outside }
+    }
+
+    /// Changes the answers, lets `seconds` pass on the paused clock, and returns the service.
+    async fn after(&self, seconds: u64, change: impl FnOnce(&mut Answers)) -> Service {
+        change(&mut self.outside.0.lock().unwrap());
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        self.service()
+    }
+
+    fn service(&self) -> Service {
+        Service::clone(self.world.store.view().service(ID).unwrap())
+    }
+
+    async fn run_tasks(&self, count: u64) {
+        for slot in 1..=count {
+            let (task_id, node_id) = (TaskId::from_bits(slot.into()), NodeId::from_bits(1));
+            let task = Task { slot, ..testing::task_of(task_id, &self.service()) };
+            let create = StoreAction::Create(Object::Task(Box::new(task)));
+            let version = self.world.consensus.propose(vec![create]).await.unwrap();
+            let (new_volumes, endpoints) = (Vec::new(), Vec::new());
+            let assign = StoreAction::Assign { task_id, version, node_id, new_volumes, endpoints };
+            let status =
+                Box::new(TaskStatus { ready: true, ..testing::status(TaskState::Running) });
+            let actions = vec![assign, StoreAction::SetTaskStatus { task_id, status }];
+            self.world.consensus.propose(actions).await.unwrap();
+        }
+    }
+
+    async fn complete_update(&self) {
+        let service = Box::new(Service { update_status: None, ..self.service() });
+        self.world
+            .consensus
+            .propose(vec![StoreAction::Update(Object::Service(service))])
+            .await
+            .unwrap();
+    }
+
+    async fn steer(&self, steering: Steering) {
+        self.world.ask(SteerService { id: ID, steering }).await.unwrap();
+    }
+}
+
+fn down() -> RpcError {
+    RpcError::new(ErrorCode::Unavailable, "it is down")
+}
+
+fn digest(letter: char) -> Digest {
+    format!("sha256:{}", letter.to_string().repeat(64)).parse().unwrap()
+}
+
+fn platform(architecture: &str) -> Platform {
+    Platform { os: "linux".to_owned(), architecture: architecture.to_owned() }
+}
+
+fn autoscaled(min: u64, max: u64) -> ServiceSpec {
+    let settings = Autoscale { min, max, cpu_percent: Some(50), ..Autoscale::default() };
+    ServiceSpec { autoscale: Some(settings), ..spec("web") }
+}
+
+fn following(repository: &str, letter: char) -> ServiceSpec {
+    let mut spec = ServiceSpec { follow_image_s: Some(10), ..spec("web") };
+    spec.task.container.image = format!("{repository}:1@{}", digest(letter));
+    spec
+}
+
+fn replicas(service: &Service) -> u64 {
+    let ServiceMode::Replicated { replicas } = service.spec.mode else { panic!("it is global") };
+    replicas
+}
+
+#[track_caller]
+fn assert_note(note: Option<Note>, is_problem: bool, words: &str) {
+    let note = note.unwrap();
+    assert!(note.is_problem == is_problem && note.text.contains(words), "{note:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_autoscalers_count_makes_no_version_and_outlasts_updates_and_rollbacks() {
+    let scene = Scene::new(autoscaled(2, 10)).await;
+    let mut second = autoscaled(2, 10);
+    second.task.container.image = "example/image:2".to_owned();
+    scene.world.update(second.clone(), false).await.unwrap();
+    scene.run_tasks(2).await;
+    let read = scene.service();
+    let scaled = scene.after(6, |it| it.milli_cpus = Some(1_000)).await;
+    assert_eq!((replicas(&read), replicas(&scaled)), (2, 4));
+    assert_eq!((&scaled.history, &scaled.update_status), (&read.history, &read.update_status));
+    assert_note(scaled.automation.scaling, false, "from 2 to 4: CPU is at 100%");
+
+    // This user has read the service before it was scaled.
+    let (version, spec) = (read.meta.version, Box::new(second));
+    scene
+        .world
+        .ask(UpdateService { id: ID, version, spec, rollback: false, canary: None })
+        .await
+        .unwrap();
+    assert_eq!(scene.service().spec, scaled.spec);
+    assert_eq!(scene.service().fallback_spec().unwrap().mode, scaled.spec.mode);
+    scene.world.update(scaled.spec, true).await.unwrap();
+    let back = scene.service();
+    assert_eq!((replicas(&back), back.spec.task.container.image.as_str()), (4, "example/image:1"));
+    scene.world.update(autoscaled(1, 3), false).await.unwrap();
+    assert_eq!(replicas(&scene.service()), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_keeps_the_count_for_the_whole_delay_and_silence_keeps_it_for_ever() {
+    let four = ServiceMode::Replicated { replicas: 4 };
+    let scene = Scene::new(ServiceSpec { mode: four, ..autoscaled(2, 10) }).await;
+    scene.run_tasks(4).await;
+    let silent = scene.after(1_000, |_| {}).await;
+    assert_eq!(replicas(&silent), 4);
+    assert_note(silent.automation.scaling, true, "no task that serves is measured");
+    assert_eq!(scene.after(1_000, |_| {}).await.meta.version, silent.meta.version);
+    assert_note(
+        scene.after(200, |it| it.milli_cpus = Some(0)).await.automation.scaling,
+        false,
+        "goes on",
+    );
+    scene.world.consensus.set_leadership(Leadership::Leader { term: 2 });
+    assert_eq!(replicas(&scene.after(290, |_| {}).await), 4);
+    assert_eq!(replicas(&scene.after(30, |_| {}).await), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_service_that_is_stopped_or_whose_update_is_paused_is_not_scaled() {
+    let scene = Scene::new(autoscaled(2, 10)).await;
+    scene.run_tasks(2).await;
+    let mut next = autoscaled(2, 10);
+    next.task.force_update = 1;
+    scene.world.update(next.clone(), false).await.unwrap();
+    scene.steer(Steering::Pause).await;
+    let paused = scene.after(200, |it| it.milli_cpus = Some(1_000)).await;
+    assert_eq!(replicas(&paused), 2);
+    assert_note(paused.automation.scaling, true, "its update is paused");
+    scene.steer(Steering::Resume).await;
+    let none = ServiceMode::Replicated { replicas: 0 };
+    scene.world.update(ServiceSpec { mode: none, ..next.clone() }, false).await.unwrap();
+    assert_eq!(replicas(&scene.after(200, |_| {}).await), 0);
+    scene.world.update(next, false).await.unwrap();
+    assert_eq!(replicas(&scene.service()), 2);
+    assert_eq!(replicas(&scene.after(6, |_| {}).await), 4);
+}
+
+#[tokio::test]
+async fn what_can_not_be_scaled_or_followed_is_refused() {
+    let mounting = |kind, read_only| {
+        let mut spec = autoscaled(1, 3);
+        let (target, options) = ("/data".to_owned(), Default::default());
+        spec.task.container.mounts.push(Mount { kind, target, read_only, options });
+        spec
+    };
+    let volume = |name: &str, shared: Option<&str>| MountKind::Volume {
+        name: name.to_owned(),
+        driver: String::new(),
+        options: Default::default(),
+        labels: shared.iter().map(|it| (sharing::LABEL.to_owned(), (*it).to_owned())).collect(),
+        no_copy: false,
+    };
+    let bind = || MountKind::Bind { source: "/srv".to_owned(), propagation: String::new() };
+    let with = |change: fn(&mut Autoscale)| {
+        let mut spec = autoscaled(1, 3);
+        spec.autoscale.iter_mut().for_each(change);
+        spec
+    };
+    let mut untagged = following("web", 'a');
+    untagged.task.container.image = format!("web@{}", digest('a'));
+    let job = Some(Job { max_concurrent: 1 });
+    for (spec, refusal) in [
+        (mounting(volume("db", None), false), Some("`/data` holds data")),
+        (mounting(volume("db", Some("true")), false), Some("`/data` holds data")),
+        (mounting(bind(), false), Some("`/data` holds data")),
+        (mounting(volume("db", Some("many-writers")), false), None),
+        (mounting(volume("", None), false), None),
+        (mounting(bind(), true), None),
+        (autoscaled(0, 3), Some("`0-3`")),
+        (autoscaled(4, 3), Some("`4-3`")),
+        (autoscaled(1, u64::MAX), Some("from 1 to")),
+        (with(|it| it.cpu_percent = Some(91)), Some("1% to 90%")),
+        (with(|it| it.memory_percent = Some(80)), Some("--limit-memory")),
+        (with(|it| it.warm_up_ms = Some(u64::MAX)), Some("at most a day")),
+        (ServiceSpec { mode: ServiceMode::Global, ..autoscaled(1, 3) }, Some("is global")),
+        (ServiceSpec { job, ..following("web", 'a') }, Some("run the job again")),
+        (untagged, Some("no tag to follow")),
+    ] {
+        let message = World::new().create(spec).await.err().map(|err| err.message);
+        let fits = refusal
+            .map_or(message.is_none(), |it| message.as_ref().is_some_and(|text| text.contains(it)));
+        assert!(fits, "{refusal:?}: {message:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tag_is_followed_but_never_to_a_digest_that_was_rolled_back() {
+    let scene = Scene::new(following("reg.test/web", 'a')).await;
+    let runs_after = async |letter| {
+        let service =
+            scene.after(25, |it| (it.tag, it.architecture) = (Some(letter), "amd64")).await;
+        service.spec.image_digest().unwrap().to_string().pop().unwrap()
+    };
+    let first = scene.service().meta.version;
+    assert_eq!((runs_after('a').await, scene.service().meta.version), ('a', first));
+    assert_eq!(runs_after('b').await, 'b');
+    assert_eq!(runs_after('c').await, 'b', "an update is under way");
+    scene.steer(Steering::Abort).await;
+    scene.complete_update().await;
+    assert_eq!(runs_after('b').await, 'a');
+    assert_note(scene.service().automation.following, false, "was rolled back");
+    // A tag may go back and forth.
+    for letter in ['c', 'a', 'c'] {
+        assert_eq!(runs_after(letter).await, letter);
+        scene.complete_update().await;
+    }
+    assert_eq!(runs_after('b').await, 'c');
+    // To pin an earlier digest is a rollback too.
+    scene.world.update(following("reg.test/web", 'a'), false).await.unwrap();
+    scene.complete_update().await;
+    assert_eq!(runs_after('c').await, 'a');
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_registry_that_is_down_a_strangers_image_or_another_platform_changes_nothing() {
+    let mut spec = following("acme/web", 'a');
+    spec.task.placement.platforms = vec![platform("x86_64"), platform("arm64")];
+    let cases: [(fn(&mut Answers), &str); 3] = [
+        (|_| {}, "it is down"),
+        (|it| (it.tag, it.lacks) = (Some('b'), Some('a')), "not known to come from Docker Hub"),
+        (
+            |it| (it.tag, it.architecture) = (Some('b'), "riscv64"),
+            "none of the service's platforms",
+        ),
+    ];
+    for (change, words) in cases {
+        let scene = Scene::new(spec.clone()).await;
+        let stuck = scene.after(25, change).await;
+        assert_eq!(stuck.spec, spec);
+        assert_note(stuck.automation.following, true, words);
+        assert_eq!(scene.after(100, |_| {}).await.meta.version, stuck.meta.version);
+        let well = Answers { tag: Some('b'), architecture: "amd64", ..Answers::default() };
+        let updated = scene.after(15, |it| *it = well).await;
+        assert_eq!(updated.spec.task.placement.platforms, [platform("x86_64")]);
+        assert_note(updated.automation.following, false, "the tag has moved");
+    }
+}

@@ -1,0 +1,146 @@
+//! What the leader changes in a service by itself: the number of its replicas, and the digest of its image.
+//!
+//! None of the settings is part of a task's spec, so a change of them replaces no task. See
+//! docs/reference/automation.md.
+
+use crate::digest::Digest;
+use crate::error::printable;
+use crate::reference::Reference;
+use crate::spec::{Mount, MountKind};
+use crate::{ServiceMode, ServiceSpec, Timestamp};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// The digests that a service remembers as rolled back. The oldest is forgotten first.
+pub const ROLLED_BACK_MAX: usize = 32;
+
+/// The most characters of [`Note::text`].
+const NOTE_CHARS_MAX: usize = 600;
+
+/// The range and the targets of an autoscaled service. The count itself stays in [`ServiceSpec::mode`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Autoscale {
+    /// At least 1.
+    pub min: u64,
+    pub max: u64,
+    /// The mean use to aim for, as a share of a task's limit, or else of its reservation, or else of one CPU. Without
+    /// any target, this one has its default.
+    pub cpu_percent: Option<u8>,
+    /// The same for memory, which needs a limit or a reservation.
+    pub memory_percent: Option<u8>,
+    /// See [`Self::down_delay`].
+    pub down_delay_ms: Option<u64>,
+    /// See [`Self::warm_up`].
+    pub warm_up_ms: Option<u64>,
+}
+
+impl Autoscale {
+    /// The count in the range that is closest to `replicas`. Unlike `clamp`, it accepts a range that is not valid.
+    pub fn nearest(&self, replicas: u64) -> u64 {
+        replicas.max(self.min).min(self.max)
+    }
+
+    /// The target for the CPU that is in force.
+    pub fn cpu_target(&self) -> Option<u8> {
+        self.cpu_percent.or(self.memory_percent.is_none().then_some(70))
+    }
+
+    /// How long fewer replicas must have been enough before any is removed.
+    pub fn down_delay(&self) -> Duration {
+        Duration::from_millis(self.down_delay_ms.unwrap_or(300_000))
+    }
+
+    /// How long a task must have served before its use counts, because many programs are busy while they start.
+    pub fn warm_up(&self) -> Duration {
+        Duration::from_millis(self.warm_up_ms.unwrap_or(30_000))
+    }
+}
+
+/// What one task has used in its node's last sample. The answer to [`crate::rpc::Method::TaskLoads`] has one for
+/// each task of the request that the node has a recent sample of.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct TaskLoad {
+    /// 1,000 is one busy processor.
+    pub milli_cpus: u64,
+    pub memory_bytes: u64,
+}
+
+/// What the leader has last done for a service by itself.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Automation {
+    /// The autoscaler's last word.
+    pub scaling: Option<Note>,
+    /// The last word about the tag that the service follows.
+    pub following: Option<Note>,
+    /// The images that the service was taken back from, oldest first. At most [`ROLLED_BACK_MAX`].
+    pub rolled_back: Vec<Digest>,
+}
+
+impl Automation {
+    /// Notes a rollback from the image of `old` to that of `new`, if they differ.
+    pub fn note_rollback(&mut self, old: &ServiceSpec, new: &ServiceSpec) {
+        let restored = new.image_digest();
+        let Some(left) = old.image_digest().filter(|it| Some(it) != restored.as_ref()) else {
+            return;
+        };
+        self.rolled_back.retain(|known| *known != left && Some(known) != restored.as_ref());
+        self.rolled_back.push(left);
+        if self.rolled_back.len() > ROLLED_BACK_MAX {
+            self.rolled_back.remove(0);
+        }
+    }
+}
+
+/// A change and its reason, or the reason why none can be made.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Note {
+    pub at: Timestamp,
+    /// One line for the user. It may quote a registry.
+    pub text: String,
+    /// Whether it tells of something that keeps the leader from doing its job.
+    pub is_problem: bool,
+}
+
+impl Note {
+    /// A note whose text is cut to its bound, and free of control characters.
+    pub fn new(at: Timestamp, text: &str, is_problem: bool) -> Self {
+        Self { at, text: printable(text, NOTE_CHARS_MAX), is_problem }
+    }
+}
+
+impl ServiceSpec {
+    /// The number of replicas, if the autoscaler chooses it. A service that was scaled to zero stays stopped.
+    pub fn autoscaled_replicas(&self) -> Option<u64> {
+        match self.mode {
+            ServiceMode::Replicated { replicas } if replicas > 0 => {
+                self.autoscale.and(Some(replicas))
+            }
+            ServiceMode::Replicated { .. } | ServiceMode::Global => None,
+        }
+    }
+
+    /// Gives a user's spec the count that the autoscaler has chosen for the spec `before`, within the new range.
+    pub fn keep_autoscaled_replicas(&mut self, before: Option<&Self>) {
+        if let Some((range, asked)) = self.autoscale.zip(self.autoscaled_replicas()) {
+            let kept = before.and_then(Self::autoscaled_replicas).unwrap_or(asked);
+            self.mode = ServiceMode::Replicated { replicas: range.nearest(kept) };
+        }
+    }
+
+    /// The first mount with data that belongs to one task or one node. A new replica would start without that data,
+    /// and a removed one would take its share out of service.
+    pub fn local_data(&self) -> Option<&Mount> {
+        self.task.container.mounts.iter().find(|mount| match &mount.kind {
+            MountKind::Volume { name, .. } => {
+                !name.is_empty() && (!mount.is_shared(&[]) || mount.has_one_writer(true))
+            }
+            MountKind::Bind { .. } => !mount.read_only,
+            MountKind::Tmpfs { .. } => false,
+        })
+    }
+
+    /// The digest that the image is pinned to.
+    pub fn image_digest(&self) -> Option<Digest> {
+        Reference::parse(&self.task.container.image).ok()?.digest().cloned()
+    }
+}
