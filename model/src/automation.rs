@@ -77,6 +77,17 @@ pub struct Automation {
 }
 
 impl Automation {
+    /// The note that was written since `before`, if any. One write never has two.
+    pub fn note_since(&self, before: &Self) -> Option<&Note> {
+        let scaling = self.scaling.as_ref().filter(|_| self.scaling != before.scaling);
+        scaling.or(self.following.as_ref().filter(|_| self.following != before.following))
+    }
+
+    /// The last note about the count, and the last about the tag.
+    pub fn notes(&self) -> impl Iterator<Item = &Note> {
+        self.scaling.iter().chain(&self.following)
+    }
+
     /// Notes a rollback from the image of `old` to that of `new`, if they differ.
     pub fn note_rollback(&mut self, old: &ServiceSpec, new: &ServiceSpec) {
         let restored = new.image_digest();

@@ -113,6 +113,8 @@ kinds! {
     Disconnected = "disconnected",
     /// A container fails its health check. Never stored: in a cluster such a task is replaced.
     Unhealthy = "unhealthy",
+    /// The leader can't scale a service, or can't follow its tag.
+    AutomationStalled = "automation_stalled",
 }
 
 impl Condition {

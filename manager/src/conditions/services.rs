@@ -23,6 +23,7 @@ pub(super) fn of(scene: &Scene<'_>, service: &Service) -> Vec<Option<Finding>> {
         out_of_memory(scene, &about, service),
         stuck_update(scene, &about, service),
         rollback(scene, &about, service),
+        stalled_automation(&about, service),
     ];
     match spec.job {
         Some(_) => found.extend(jobs::of(scene, &about, service, &places)),
@@ -111,6 +112,14 @@ fn stuck_update(scene: &Scene<'_>, about: &About, service: &Service) -> Option<F
     let Obstacle::Stuck(task) = found.flatten()? else { return None };
     let refusal = task.status.refusals.iter().max_by_key(|it| it.nodes);
     Some(stuck("is stuck", Some(refusal.map_or(&task.status.err, |it| &it.reason))).after(PATIENCE))
+}
+
+/// The note is only written after some patience.
+fn stalled_automation(about: &About, service: &Service) -> Option<Finding> {
+    let problem = service.automation.notes().find(|note| note.is_problem)?;
+    let reason = format!("the automation of service `{}` has stalled", about.name);
+    let reason = with_cause(reason, Some(&problem.text));
+    Some(about.warning(Kind::AutomationStalled, &reason, &explain(about)))
 }
 
 /// Only a rollback that the cluster chose counts. The next change of the service forgets it.

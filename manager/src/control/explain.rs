@@ -63,7 +63,7 @@ fn explain(state: &State, service: &Service, now: Timestamp) -> Explanation {
     if let Some(update) = explain_update(state, service, placement.as_ref(), &crashes, now) {
         summary = format!("{summary}\n{update}");
     }
-    for note in [&service.automation.scaling, &service.automation.following].into_iter().flatten() {
+    for note in service.automation.notes() {
         summary = format!("{summary}\n{} ({})", note.text, note.at.format("%Y-%m-%d %H:%M:%S UTC"));
     }
     let hosts: BTreeSet<_> =

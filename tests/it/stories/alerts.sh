@@ -141,6 +141,7 @@ services() {
     create bad --mode replicated-job -l 'shoal.schedule=@every 5s' --restart-condition none $out busybox test -e /out/go
     create crasher --restart-delay 100ms $out busybox sh -c 'test -e /out/go && exec sleep 9999'
     create greedy --limit-memory 16m busybox sh -c 'test -n "$CALM" && exec sleep 9999; tail /dev/zero'
+    create follower -l shoal.follow-image=1s --replicas 0 127.0.0.1:1/web:1
     for action in pause rollback; do
         create $action --update-failure-action $action --update-monitor 5s busybox sh -c 'test -z "$BAD" && exec sleep 9999'
         soon is 1/1 replicas $action
@@ -160,6 +161,7 @@ services() {
     began out_of_memory greedy
     began update_stuck pause
     began update_rolled_back rollback
+    began automation_stalled follower
     began certificate_not_renewed shop.example.com
     began backup_late data
     began alerts_undelivered cluster
@@ -169,6 +171,7 @@ services() {
     update --env-add CALM=1 greedy
     update --env-rm BAD pause
     update --env-add GOOD=1 rollback
+    update --label-rm shoal.follow-image follower
     openssl req -x509 -nodes -subj /CN=shop -days 30 -newkey ec -pkeyopt ec_paramgen_curve:P-256 \
         -addext subjectAltName=DNS:shop.example.com -keyout shop.key -out shop.crt 2>/dev/null
     cat shop.crt shop.key | shoal secret create --label shoal.certificate=true tls -
@@ -181,6 +184,7 @@ services() {
     ended out_of_memory greedy
     ended update_stuck pause
     ended update_rolled_back rollback
+    ended automation_stalled follower
     ended certificate_not_renewed shop.example.com
     ended backup_late data
     ended alerts_undelivered cluster

@@ -102,6 +102,7 @@ follow() {
 
     kill %%
     soon has 'the tag is not followed: failed to reach the registry' shoal svc explain web
+    soon refused 'the automation of service `web` has stalled' shoal status
     is two within web printenv V
     serve
     soon publish three

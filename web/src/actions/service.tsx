@@ -28,6 +28,9 @@ export function scale(service: Service): Action<"replicas"> {
   return {
     verb: "Scale",
     object: Name,
+    text:
+      service.Spec.Labels["shoal.autoscale"] &&
+      "This service is autoscaled. You can only stop it with 0, and start it again.",
     fields: { replicas: { label: "Replicas", type: "number", initial } },
     command: ({ replicas }) => ["svc", "scale", `${Name}=${replicas}`],
     preview: ({ replicas }) =>

@@ -54,6 +54,11 @@ export interface ServiceSpec {
   UpdateConfig?: { Parallelism: number; FailureAction: string; Order: string };
 }
 
+export interface AutomationNote {
+  At: string;
+  Text: string;
+}
+
 export interface Service extends Stored<ServiceSpec> {
   Endpoint: { Ports?: { Protocol: string; TargetPort: number; PublishedPort?: number }[] };
   PreviousSpec?: ServiceSpec;
@@ -69,6 +74,7 @@ export interface Service extends Stored<ServiceSpec> {
     Message: string;
   };
   ServiceStatus?: { RunningTasks: number; DesiredTasks: number; CompletedTasks: number };
+  Shoal?: { Scaling?: AutomationNote; Following?: AutomationNote };
 }
 
 export interface Exit {

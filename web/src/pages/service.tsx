@@ -3,6 +3,7 @@
 import { removeService, restart, rollBack, runNow, scale, setImage } from "../actions/service";
 import { v1 } from "../api/client";
 import type { Service } from "../api/docker";
+import { Automation } from "../parts/automation";
 import { Conditions } from "../parts/conditions";
 import { Events } from "../parts/events";
 import { TaskLogs } from "../parts/logs";
@@ -52,6 +53,7 @@ export function ServicePage({ name }: { name: string }) {
       {scheduleOf(service) && <Runs service={service} />}
       <TaskCard tasks={tasks} />
       <RouteCard services={[service]} />
+      <Automation service={service} />
       <Usage of={{ service: name }} />
     </>
   );

@@ -127,8 +127,10 @@ pub(super) fn event(change: &Change, time: Timestamp) -> Option<Event> {
     }
     let (is_edited, old, new) = match (&change.before, &change.after) {
         (Some(Entity::Service(old)), Some(Entity::Service(new))) => {
+            let reason = new.automation.note_since(&old.automation);
+            event.attributes.extend(reason.map(|it| ("reason".to_owned(), it.text.clone())));
             let is_edited = old.spec != new.spec || old.spec_version != new.spec_version;
-            (is_edited, of_service(old), of_service(new))
+            (is_edited || reason.is_some(), of_service(old), of_service(new))
         }
         (Some(Entity::Node(old)), Some(Entity::Node(new))) => {
             (old.spec != new.spec, of_node(old), of_node(new))

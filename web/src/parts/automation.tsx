@@ -1,0 +1,43 @@
+// What the leader has last done for a service by itself.
+
+import { autoscale, followImage } from "../actions/automation";
+import type { AutomationNote, Service } from "../api/docker";
+import { sentence } from "../format";
+import { isJob, scheduleOf } from "../state/objects";
+import { Do } from "../ui/action";
+import { Card, Facts } from "../ui/layout";
+import { Prose, When } from "../ui/text";
+
+const line = (setting: string | undefined, note: AutomationNote | undefined) =>
+  setting ? (
+    <>
+      <div>{setting}</div>
+      {note && (
+        <div class="muted">
+          <Prose text={sentence(note.Text)} /> (<When time={note.At} />)
+        </div>
+      )}
+    </>
+  ) : (
+    "Off"
+  );
+
+export function Automation({ service }: { service: Service }) {
+  const { "shoal.autoscale": range, "shoal.follow-image": period } = service.Spec.Labels;
+  const actions = (
+    <div class="actions">
+      {service.Spec.Mode.Replicated && <Do action={autoscale(service)} />}
+      {(!isJob(service) || scheduleOf(service)) && <Do action={followImage(service)} />}
+    </div>
+  );
+  return (
+    <Card title="Automation" aside={actions}>
+      <Facts
+        facts={{
+          Autoscaling: line(range && `${range} replicas`, service.Shoal?.Scaling),
+          "Follows its tag": line(period && `Every ${period}`, service.Shoal?.Following),
+        }}
+      />
+    </Card>
+  );
+}
