@@ -122,7 +122,9 @@ fn harmful(method: Method, own: &Identity, victim: NodeId) -> Vec<Vec<u8>> {
         Method::TaskLogs => vec![frames!(LogsRequest::default())],
         Method::Events => vec![frames!("{}")],
         Method::RaftMembers | Method::NetCheck | Method::Usage => vec![frames!(())],
-        Method::Resources => vec![frames!(r#"{"Prune":{"AllImages":true}}"#)],
+        Method::Resources => {
+            vec![frames!(r#"{"Prune":{"request":{"AllImages":true},"author":""}}"#)]
+        }
         Method::TaskLoads => vec![frames!(vec![TaskId::from_bits(1)])],
         Method::Pieces => vec![frames!(PeerRequest::Documents(image))],
         Method::TakeImage => vec![frames!(TakeImage { name, image })],

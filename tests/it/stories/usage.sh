@@ -49,6 +49,7 @@ END
     has 'containers: 1, volumes: 1, images: 1' shoal node prune -f worker1 --all --containers --volume loose
     is 'kept shop_data' sorted on worker1 shoal volume ls -q
     is busybox on worker1 shoal images --format '{{.Repository}}'
+    soon has root@manager1 shoal events --since 1h --until 0s -f volume=loose -f event=destroy
 
     # The history outlives its service and its daemon, and a node that is gone is named.
     shoal stack rm shop

@@ -51,7 +51,7 @@ static MEASURING: Mutex<()> = Mutex::const_new(());
 enum Call {
     Usage(Query),
     Disk,
-    Prune(PruneNode),
+    Prune { request: PruneNode, author: String },
 }
 
 pub(super) fn routes() -> Vec<Route> {
@@ -126,7 +126,8 @@ async fn disk(api: Api, call: V1) -> ApiResult<NodeDisk> {
 }
 
 async fn prune(api: Api, call: V1<(), PruneNode>) -> ApiResult<NodePruned> {
-    let mut pruned: NodePruned = ask_named(&api, &call.name, Call::Prune(call.body)).await?;
+    let prune = Call::Prune { request: call.body, author: api.author() };
+    let mut pruned: NodePruned = ask_named(&api, &call.name, prune).await?;
     pruned.kinds.sort_by_key(|share| share.kind);
     pruned.kinds.dedup_by_key(|share| share.kind);
     Ok(pruned)
@@ -221,7 +222,9 @@ async fn answer(api: Api, call: Call) -> Result<String, RpcError> {
                 to_json(disk)
             })
         }
-        Call::Prune(request) => {
+        Call::Prune { request, author } => {
+            let engine = api.engine.on_behalf_of(&printable(&author, TEXT_CHARS_MAX));
+            let api = Api { engine, ..api };
             shoal_spawn::spawn(async move { to_json(disk_use::prune(&api, request).await) })
         }
     };
