@@ -101,7 +101,7 @@ macro_rules! objects {
             /// Returns the object's kind and id.
             pub fn key(&self) -> ObjectKey {
                 match self {
-                    $(Self::$kind(object) => object.key(),)*
+                    $(Self::$kind(object) => StoreObject::key(&**object),)*
                 }
             }
         }
