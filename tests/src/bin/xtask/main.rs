@@ -35,7 +35,8 @@ usage: cargo xtask COMMAND
   stacks SHOAL DIR count the stack and Compose files below DIR that the program SHOAL takes, beside Docker's tools
                    (docs/reference/compatibility.md)
   fast [FILTER…]   the tests that need neither root nor packages
-  check            format, lints, documentation, the book, unused dependencies, the workflow for GitHub (installs its tools)
+  check            format, lints, documentation, the book, unused dependencies, the dashboard's types, the workflow for
+                   GitHub (installs its tools)
   web              build the dashboard into web/dist, for the next build of `shoal` to embed (needs Node.js and npm)
   book             render docs/ into target/book (installs mdbook if it is missing)
   deny             licences, bans, sources, and advisories if they can be fetched (installs cargo-deny if it is missing)
@@ -397,6 +398,7 @@ fn check() -> Result<()> {
     run(&mut cargo(&["fmt", "--all", "--check"]))?;
     book()?;
     workflows()?;
+    web::check()?;
     if !is_installed("cargo-machete") {
         run(&mut cargo(&["install", "cargo-machete@0.9.1", "--locked", "--debug"]))?;
     }

@@ -20,8 +20,22 @@ pub(crate) fn build_if_stale() -> Result<()> {
         return build();
     }
     let mut find = Command::new("find");
-    find.current_dir(root()).args(["web", "docs/reference/openapi.json"]);
-    find.args(["(", "-name", "node_modules", "-o", "-name", "dist", ")", "-prune", "-o"]);
+    // `check` generates the types, and they are no part of the result.
+    find.current_dir(root()).arg("web");
+    find.args([
+        "(",
+        "-name",
+        "node_modules",
+        "-o",
+        "-name",
+        "dist",
+        "-o",
+        "-name",
+        "*.d.ts",
+        ")",
+        "-prune",
+        "-o",
+    ]);
     find.args(["-type", "f", "-newer", BUILT, "-print", "-quit"]);
     if output(&mut find)?.is_empty() { Ok(()) } else { build() }
 }
@@ -34,6 +48,12 @@ pub(crate) fn bench() -> Result<()> {
     run(&mut cargo(&["build", "--profile", "dist", "--package", "shoal-cli", "--bin", "shoal"]))?;
     let shoal = example("", "dist")?.with_file_name("shoal");
     npm(&["run", "bench", "--", &shoal.to_string_lossy()])
+}
+
+/// Checks the page's types against the OpenAPI document, and its format.
+pub(crate) fn check() -> Result<()> {
+    build_if_stale()?;
+    npm(&["run", "check"])
 }
 
 fn npm(args: &[&str]) -> Result<()> {
