@@ -445,6 +445,8 @@ pub(super) fn changed(stored: &Service, spec: ServiceSpec, now: Timestamp) -> Se
     }
     if replaces_tasks {
         service.spec_version = service.spec_version.saturating_add(1);
+        // A failed move says nothing about the new tasks.
+        service.rebalance.failure = None;
     }
     service
 }

@@ -53,6 +53,19 @@ export function restart(service: Service): Action {
   };
 }
 
+/** Without a service, it levels all whose tasks can be moved. */
+export function rebalance(service?: Service): Action {
+  const body = { Services: service ? [service.ID] : [] };
+  return {
+    verb: "Rebalance",
+    object: service?.Spec.Name ?? "all services",
+    text: "Tasks move to the nodes that have too few, one at a time. Each new task serves before the old one stops.",
+    command: () => ["svc", "rebalance", service?.Spec.Name ?? false],
+    preview: () => <Preview load={() => v1("post", "/plan/rebalance", { body })} />,
+    run: () => v1("post", "/rebalance", { body }),
+  };
+}
+
 interface Distribution {
   Descriptor: { digest: string };
   Platforms: { architecture: string; os: string }[];

@@ -74,7 +74,11 @@ export interface Service extends Stored<ServiceSpec> {
     Message: string;
   };
   ServiceStatus?: { RunningTasks: number; DesiredTasks: number; CompletedTasks: number };
-  Shoal?: { Scaling?: AutomationNote; Following?: AutomationNote };
+  Shoal?: {
+    Scaling?: AutomationNote;
+    Following?: AutomationNote;
+    Rebalance?: { Requested?: boolean; Moving?: boolean; Failure?: string };
+  };
 }
 
 export interface Exit {

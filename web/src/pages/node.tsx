@@ -1,6 +1,7 @@
 // The nodes, and one of them.
 
 import { activate, addLabel, drain, removeLabel } from "../actions/node";
+import { rebalance } from "../actions/service";
 import { v1 } from "../api/client";
 import type { Node } from "../api/docker";
 import { bytes, sortedBy } from "../format";
@@ -8,6 +9,7 @@ import { Conditions } from "../parts/conditions";
 import { Disk } from "../parts/disk";
 import { Events } from "../parts/events";
 import { nodeLink } from "../parts/links";
+import { NodeLoss } from "../parts/node-loss";
 import { code, resources } from "../parts/settings";
 import { TaskCard } from "../parts/tables";
 import { Usage } from "../parts/usage";
@@ -24,7 +26,7 @@ import { Badge, Prose, When } from "../ui/text";
 export function Nodes() {
   const { node, tasksByNode } = cluster.use();
   return (
-    <Page title="Nodes">
+    <Page title="Nodes" actions={<Do action={rebalance()} />}>
       <Conditions about={(it) => it.Kind === "node" || it.Kind === "cluster"} />
       <Card>
         <Table
@@ -97,6 +99,7 @@ export function NodePage({ name: id }: { name: string }) {
           overview,
           disk: <Disk node={id} />,
           mesh: <Mesh node={id} />,
+          risks: Status.State === "ready" && <NodeLoss node={id} />,
           events: <Events about={{ node: id }} />,
           settings: <Settings node={node} />,
         }}

@@ -1,8 +1,17 @@
 // The services, and one of them.
 
-import { removeService, restart, rollBack, runNow, scale, setImage } from "../actions/service";
+import {
+  rebalance,
+  removeService,
+  restart,
+  rollBack,
+  runNow,
+  scale,
+  setImage,
+} from "../actions/service";
 import { v1 } from "../api/client";
 import type { Service } from "../api/docker";
+import { sentence } from "../format";
 import { Automation } from "../parts/automation";
 import { Conditions } from "../parts/conditions";
 import { Events } from "../parts/events";
@@ -18,7 +27,8 @@ import { useLoad } from "../state/load";
 import { isJob, scheduleOf, serviceState, stackOf, state, tasksOf } from "../state/objects";
 import { href } from "../state/route";
 import { Do } from "../ui/action";
-import { Card, Loaded, Missing, Page, Tabs } from "../ui/layout";
+import { Card, Loaded, Missing, Note, Page, Tabs } from "../ui/layout";
+import { Prose } from "../ui/text";
 import { Runs } from "./jobs";
 import { RouteCard } from "./routes";
 
@@ -40,6 +50,7 @@ export function ServicePage({ name }: { name: string }) {
     <>
       {scheduleOf(service) && <Do action={runNow(service)} />}
       {service.Spec.Mode.Replicated && <Do action={scale(service)} />}
+      {service.Spec.Mode.Replicated && <Do action={rebalance(service)} />}
       {!scheduleOf(service) && <Do action={restart(service)} />}
       <Do action={setImage(service)} />
       <Do action={removeService(service)} />
@@ -49,6 +60,7 @@ export function ServicePage({ name }: { name: string }) {
     <>
       <Conditions about={(it) => it.ID === service.ID} />
       <Rollout service={service} />
+      <Moves service={service} />
       <Explanation service={service} />
       {scheduleOf(service) && <Runs service={service} />}
       <TaskCard tasks={tasks} />
@@ -79,6 +91,18 @@ export function ServicePage({ name }: { name: string }) {
         }}
       />
     </Page>
+  );
+}
+
+function Moves({ service }: { service: Service }) {
+  const { Requested, Moving, Failure } = service.Shoal?.Rebalance ?? {};
+  if (Requested || Moving) return <Note tone="busy">Tasks are being moved to other nodes.</Note>;
+  return (
+    !!Failure && (
+      <Note tone="warn">
+        <Prose text={sentence(Failure)} />
+      </Note>
+    )
   );
 }
 

@@ -4,6 +4,7 @@ use shoal_engine::{EngineHandle, Event, EventType, Scope};
 use shoal_history::events::Journal;
 use shoal_manager::consensus::{Consensus, Leadership, Member};
 use shoal_manager::store::{Change, ChangeKind, Entity, Store, WatchItem, Watcher};
+use shoal_model::placement::Move;
 use shoal_model::secret::SecretKind;
 use shoal_model::{Node, NodeId, Service, ServiceMode, Timestamp};
 use std::collections::BTreeMap;
@@ -128,7 +129,8 @@ pub(super) fn event(change: &Change, time: Timestamp) -> Option<Event> {
     let (is_edited, old, new) = match (&change.before, &change.after) {
         (Some(Entity::Service(old)), Some(Entity::Service(new))) => {
             let reason = new.automation.note_since(&old.automation);
-            event.attributes.extend(reason.map(|it| ("reason".to_owned(), it.text.clone())));
+            let reason = reason.map(|it| it.text.clone()).or_else(|| move_note(old, new));
+            event.attributes.extend(reason.clone().map(|text| ("reason".to_owned(), text)));
             let is_edited = old.spec != new.spec || old.spec_version != new.spec_version;
             (is_edited || reason.is_some(), of_service(old), of_service(new))
         }
@@ -151,6 +153,20 @@ pub(super) fn event(change: &Change, time: Timestamp) -> Option<Event> {
         }
     }
     Some(event)
+}
+
+/// Tells that a move of a task begins or has failed. The failure's own text may quote an error that readers must not see.
+fn move_note(old: &Service, new: &Service) -> Option<String> {
+    let (before, after) = (&old.rebalance, &new.rebalance);
+    match after.current {
+        Some(Move { old, new, to }) if before.current.is_none() => Some(format!(
+            "task `{old}` is being replaced by `{new}` on node `{to}`, which suits it better"
+        )),
+        None if after.failure.is_some() && after.failure != before.failure => {
+            Some(format!("a move was given up: see `shoal svc explain {}`", new.spec.name))
+        }
+        Some(_) | None => None,
+    }
 }
 
 fn of_service(service: &Service) -> Facts {
