@@ -25,10 +25,10 @@ const line = (setting: string | undefined, note: AutomationNote | undefined) =>
 export function Automation({ service }: { service: Service }) {
   const { "shoal.autoscale": range, "shoal.follow-image": period } = service.Spec.Labels;
   const actions = (
-    <div class="actions">
+    <>
       {service.Spec.Mode.Replicated && <Do action={autoscale(service)} />}
       {(!isJob(service) || scheduleOf(service)) && <Do action={followImage(service)} />}
-    </div>
+    </>
   );
   return (
     <Card title="Automation" aside={actions}>
