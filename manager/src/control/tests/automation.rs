@@ -305,7 +305,8 @@ async fn a_tag_is_followed_but_never_to_a_digest_that_was_rolled_back() {
 async fn a_registry_that_is_down_a_strangers_image_or_another_platform_changes_nothing() {
     let mut spec = following("acme/web", 'a');
     spec.task.placement.platforms = vec![platform("x86_64"), platform("arm64")];
-    let cases: [(fn(&mut Answers), &str); 3] = [
+    type Change = fn(&mut Answers);
+    let cases: [(Change, &str); 3] = [
         (|_| {}, "it is down"),
         (|it| (it.tag, it.lacks) = (Some('b'), Some('a')), "not known to come from Docker Hub"),
         (
