@@ -1,11 +1,14 @@
 //! Commands that the user breaks off.
 
-use crate::harness::{SOON, TestCluster, eventually, shoal_program, with_cluster, with_hosts};
+use crate::harness::{
+    SOON, TestCluster, eventually, shoal_program, with_cluster, with_hosts, within,
+};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::process::{Child, Command};
 
@@ -33,7 +36,11 @@ impl Running {
     }
 
     async fn says(&self, words: &str) {
-        eventually(&format!("the client says `{words}`"), async || {
+        self.says_within(SOON, words).await;
+    }
+
+    async fn says_within(&self, limit: Duration, words: &str) {
+        within(limit, &format!("the client says `{words}`"), async || {
             let said = self.said();
             if said.contains(words) { Ok(()) } else { Err(said) }
         })
@@ -43,7 +50,8 @@ impl Running {
     /// A demo in a directory has said so; without words: has begun with its first host.
     async fn comes_to(&self, words: &str, dir: &Path) {
         if !words.is_empty() {
-            return self.says(words).await;
+            // The demo first imports the unoptimised program as an image on five hosts.
+            return self.says_within(4 * SOON, words).await;
         }
         eventually("the first host starts", async || match dir.join("hosts").exists() {
             true => Ok(()),

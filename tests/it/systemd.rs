@@ -14,7 +14,11 @@ macro_rules! machines_test {
 }
 
 machines_test!(root_install_and_uninstall_change_only_what_is_needed, "install");
-machines_test!(root_three_machines_form_a_cluster_are_upgraded_and_removed, "cluster");
+machines_test!(
+    #[ignore = "takes a minute or more: cargo xtask long"]
+    root_three_machines_form_a_cluster_are_upgraded_and_removed,
+    "cluster"
+);
 machines_test!(
     #[ignore = "takes a minute or more: cargo xtask long"]
     root_the_same_command_finishes_the_job_after_a_failure,

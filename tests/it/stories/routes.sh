@@ -17,7 +17,7 @@ is 'shop.test shop.test/api www.shop.test' names
 change --route-add 'shop.test:8080/api,"header=Cache-Control: a, b",tls=off' web
 is 'tls=off,header=Cache-Control:a, b' shoal route ls --format '{{if eq .Name "shop.test/api"}}{{.Options}}{{end}}'
 is "$task" shoal svc ps -q web
-is "web.1 manager1 $task" shoal route inspect -f '{{range .Backends}}{{.Name}} {{.NodeName}} {{slice .TaskID 0 12}}{{end}}' shop.test
+is "web.1 manager1 $task" shoal route inspect -f '{{range .Backends}}{{.Name}} {{.NodeName}} {{.TaskID}}{{end}}' shop.test
 has 'valid, from ' shoal route inspect --pretty shop.test
 refused 'no such route: `shop.test/x`' shoal route inspect shop.test/x
 

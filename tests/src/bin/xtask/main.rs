@@ -153,6 +153,7 @@ const FAST: &[&str] = &[
 
 /// Tests always unwind. If the programs beside them do too, each crate is compiled once instead of twice.
 const UNWIND: (&str, &str) = ("CARGO_PROFILE_DEV_PANIC", "unwind");
+const QUIET: (&str, &str) = ("CARGO_TERM_QUIET", "true");
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -316,13 +317,37 @@ fn make_debian_root() -> Result<()> {
 fn ci() -> Result<()> {
     require_root()?;
     deny::deny()?;
-    check()?;
+    check_without_compiler()?;
     install_packages(&[VIRTUALENV_PACKAGE])?;
-    make_debian_root()?;
-    let installed = clients::install_everyday()?;
-    let suite = Suite::build()?;
-    suite.run(&[])?;
-    suite.run_ignored(&ALSO_IN_CI, installed)
+    let fetch = || make_debian_root().and_then(|()| clients::install_everyday());
+    let (suite, installed) = side_by_side(Suite::build, fetch)?;
+    // The tests across hosts mostly wait, so the lints take the time that they leave.
+    side_by_side(
+        || suite.run(&[]).and_then(|()| suite.run_ignored(&ALSO_IN_CI, installed)),
+        || lints().iter().try_for_each(|lint| run(at_lowest_priority(lint).env(QUIET.0, QUIET.1))),
+    )?;
+    Ok(())
+}
+
+/// Runs both to their end. The error is that of the first, if it has one.
+fn side_by_side<A, B: Send>(
+    first: impl FnOnce() -> Result<A>,
+    second: impl FnOnce() -> Result<B> + Send,
+) -> Result<(A, B)> {
+    std::thread::scope(|scope| {
+        let second = scope.spawn(second);
+        let first = first();
+        let second = second.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        Ok((first?, second?))
+    })
+}
+
+fn at_lowest_priority(command: &Command) -> Command {
+    let mut nice = Command::new("nice");
+    nice.arg("-n19").arg(command.get_program()).args(command.get_args()).current_dir(root());
+    let set = command.get_envs().filter_map(|(name, value)| Some((name, value?)));
+    without_package(&mut nice).envs(set);
+    nice
 }
 
 fn book() -> Result<()> {
@@ -395,19 +420,30 @@ fn fast(filters: &[&str]) -> Result<()> {
 }
 
 fn check() -> Result<()> {
+    check_without_compiler()?;
+    lints().iter_mut().try_for_each(run)
+}
+
+fn check_without_compiler() -> Result<()> {
     run(&mut cargo(&["fmt", "--all", "--check"]))?;
     book()?;
     workflows()?;
     web::check()?;
-    if !is_installed("cargo-machete") {
-        run(&mut cargo(&["install", "cargo-machete@0.9.1", "--locked", "--debug"]))?;
-    }
-    run(&mut cargo(&["machete"]))?;
-    let lints = ["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"];
-    // Not with the profile `test`, which makes clippy see programs only as tests.
-    run(cargo(&lints).env(UNWIND.0, UNWIND.1))?;
+    let mut machete = Command::new(tools::rust_program("cargo-machete", "0.9.1")?);
+    run(without_package(&mut machete).current_dir(root()))
+}
+
+/// The commands for clippy and rustdoc, which share what they compile with each other and with the tests.
+fn lints() -> [Command; 2] {
     let mut doc = cargo(&["doc", "--workspace", "--no-deps", "--document-private-items"]);
-    run(doc.env(UNWIND.0, UNWIND.1).env("RUSTDOCFLAGS", "-D warnings"))
+    doc.env("RUSTDOCFLAGS", "-D warnings");
+    [cargo(&["check", "--workspace", "--all-targets"]), doc].map(|mut command| {
+        // This is what `cargo clippy` does. With it, rustdoc finds our crates checked already.
+        command.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver").env("CLIPPY_ARGS", "-Dwarnings");
+        // These are the settings of the profile `test`, with which clippy would see programs only as tests.
+        command.env(UNWIND.0, UNWIND.1).env("CARGO_PROFILE_DEV_DEBUG_ASSERTIONS", "true");
+        command
+    })
 }
 
 /// Checks the workflows for GitHub with actionlint.
