@@ -21,9 +21,10 @@ pub fn standalone(text: &str, name: &str) -> Result<(Stack, String)> {
         Some(".env") => Err(io::ErrorKind::NotFound.into()),
         _ => Err(io::Error::other("no other file is read here: use `shoal stack deploy`")),
     };
+    let files = [FILE_NAME.into()];
     let project = load(&Input {
         dir: PathBuf::new(),
-        files: &[FILE_NAME.into()],
+        files: &files,
         env_files: &[],
         profiles: &[],
         variables: [(PROJECT_NAME.to_owned(), name.to_owned())].into(),
