@@ -18,6 +18,7 @@ use http::Uri;
 use shoal_engine::event::EVENT_FILTER_KEYS;
 use shoal_engine::{EngineError, Event, EventFilter, EventType, Scope};
 use shoal_history::events::{Frame, Query};
+use shoal_model::netstate::STACK_LABEL;
 use shoal_model::{NodeId, Timestamp};
 use shoal_wire::v1::event::{EVENTS, EventsQuery, TAIL_EVENTS_MAX};
 
@@ -75,7 +76,10 @@ async fn from_files(
 }
 
 /// `None` for what only the journal records.
-fn as_dockers(event: Event) -> Option<Event> {
+fn as_dockers(mut event: Event) -> Option<Event> {
+    if event.scope == Scope::Swarm {
+        event.attributes.remove(STACK_LABEL);
+    }
     match (event.kind, event.scope, event.author.clone()) {
         (EventType::Task | EventType::Stack | EventType::Condition, ..)
         | (EventType::Volume, Scope::Swarm, _) => None,

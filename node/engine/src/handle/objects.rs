@@ -429,8 +429,9 @@ impl EngineHandle {
 
     /// Shows `tap` the buffered events, and then each new one. Containers wait for it, so it must never block.
     pub async fn tap_events(&self, tap: Box<dyn Fn(&Event) + Send>) {
-        // An engine that has stopped has no events.
-        drop(self.engine.env.events.send(bus::Tap(tap)).await);
+        if self.engine.env.events.send(bus::Tap(tap)).await.is_err() {
+            tracing::debug!("a tap came after the bus had stopped");
+        }
     }
 
     /// Offers `keeper` the log of each removed container, just before its files are deleted. It may block.
