@@ -21,8 +21,10 @@ pub(crate) fn of(state: &State, service: &Service, now: Timestamp) -> ServicePro
     }
     let is_job = service.spec.job.is_some();
     let tasks = state.tasks_by_service(service.id).map(|task| &**task);
+    // Nobody who waits for the service needs to wait for a move.
+    let on_trial = state.move_on_trial(service).map(|it| it.new);
     let wanted: Vec<&Task> = tasks
-        .filter(|task| task.desired == TaskState::Running)
+        .filter(|task| task.desired == TaskState::Running && on_trial != Some(task.id))
         .filter(|task| !is_job || task.spec_version == service.spec_version)
         .collect();
     let mut states = BTreeMap::<TaskState, u64>::new();
