@@ -67,6 +67,7 @@ fn false_report() -> VolumeReport {
 }
 
 /// Calls that are well-formed, and would do harm if they were obeyed. A new method does not compile without some.
+#[expect(clippy::too_many_lines, reason = "one flat match with an arm for each method")]
 fn harmful(method: Method, own: &Identity, victim: NodeId) -> Vec<Vec<u8>> {
     let (vote, none) = ((u64::MAX, u64::MAX, true), None::<()>);
     let last = Some((u64::MAX, u64::MAX, u64::MAX));
