@@ -2,7 +2,7 @@
 
 import { useEffect, useErrorBoundary, useRef, useState } from "preact/hooks";
 import { session, type Session } from "./api/client";
-import { clock } from "./format";
+import { clock, number } from "./format";
 import { Finder } from "./parts/finder";
 import { sections } from "./sections";
 import { cluster, watchCluster } from "./state/cluster";
@@ -118,7 +118,7 @@ function Navigation({ current }: { current: string }) {
                 <Icon name={link[0]} />
                 {link[1]}
                 {!path && problems.length > 0 && (
-                  <span class={`count ${tone}`}>{problems.length}</span>
+                  <span class={`count ${tone}`}>{number(problems.length)}</span>
                 )}
               </a>
             ),

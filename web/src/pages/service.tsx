@@ -12,7 +12,7 @@ import {
 import { v1 } from "../api/client";
 import type { Service } from "../api/docker";
 import { sentence } from "../format";
-import { Automation } from "../parts/automation";
+import { Automation, isAutomated } from "../parts/automation";
 import { Conditions } from "../parts/conditions";
 import { Events } from "../parts/events";
 import { TaskLogs } from "../parts/logs";
@@ -50,7 +50,6 @@ export function ServicePage({ name }: { name: string }) {
     <>
       {scheduleOf(service) && <Do action={runNow(service)} />}
       {service.Spec.Mode.Replicated && <Do action={scale(service)} />}
-      {service.Spec.Mode.Replicated && <Do action={rebalance(service)} />}
       {!scheduleOf(service) && <Do action={restart(service)} />}
       <Do action={setImage(service)} />
       <Do action={removeService(service)} />
@@ -63,9 +62,9 @@ export function ServicePage({ name }: { name: string }) {
       <Moves service={service} />
       <Explanation service={service} />
       {scheduleOf(service) && <Runs service={service} />}
-      <TaskCard tasks={tasks} />
+      <TaskCard tasks={tasks} action={service.Spec.Mode.Replicated && <Do action={rebalance(service)} />} />
       <RouteCard services={[service]} />
-      <Automation service={service} />
+      {isAutomated(service) && <Automation service={service} />}
       <Usage of={{ service: name }} />
     </>
   );
@@ -87,7 +86,7 @@ export function ServicePage({ name }: { name: string }) {
           logs: <TaskLogs of="services" name={service.ID} tasks={tasks} />,
           versions: <Versions service={service} />,
           events: <Events about={{ service: name }} />,
-          settings: <ServiceSettings service={service} />,
+          settings: <><ServiceSettings service={service} /><Automation service={service} /></>,
         }}
       />
     </Page>

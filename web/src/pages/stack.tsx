@@ -1,6 +1,7 @@
 // The stacks, and one of them. A stack is the services with its label, and the versions that the
 // managers keep.
 
+import type { ComponentChildren } from "preact";
 import { rollBackStack } from "../actions/stack";
 import { ApiError, v1, type V1 } from "../api/client";
 import type { Service } from "../api/docker";
@@ -90,7 +91,7 @@ export function StackPage({ name }: { name: string }) {
   const status = useLoad(name, () => readStatus(name), { on: [revision], everyMs: 2000 });
   if (!services.length && status.data === null) return <Missing kind="stack" name={name} />;
   const current = status.data?.Versions.at(-1);
-  const withVersions = (show: (all: V1["StackVersion"][]) => preact.ComponentChildren) => (
+  const withVersions = (show: (all: V1["StackVersion"][]) => ComponentChildren) => (
     <Loaded from={status}>{(it) => (it ? show(it.Versions) : <Unversioned />)}</Loaded>
   );
   const overview = (

@@ -1,5 +1,7 @@
 // The tables that several pages have.
 
+import type { ComponentChildren } from "preact";
+import { useState } from "preact/hooks";
 import type { ContainerSummary, Service, Task } from "../api/docker";
 import { imageName, sortedBy } from "../format";
 import { cluster } from "../state/cluster";
@@ -10,7 +12,6 @@ import { Card, Choice, Loaded } from "../ui/layout";
 import { Table } from "../ui/table";
 import { Badge, Meter, Prose, When } from "../ui/text";
 import { Link, nodeLink, serviceLink, taskLink } from "./links";
-import { useState } from "preact/hooks";
 
 export const ports = ({ Endpoint }: Service) =>
   (Endpoint.Ports ?? []).map((it) => `${it.PublishedPort ?? ""}:${it.TargetPort}/${it.Protocol}`);
@@ -61,7 +62,8 @@ export const ServiceTable = ({ services, filter }: { services: Service[]; filter
 );
 
 /** The tasks of a service, or those `onNode`. */
-export function TaskCard({ tasks, onNode }: { tasks: Task[]; onNode?: boolean }) {
+export function TaskCard(props: { tasks: Task[]; onNode?: boolean; action?: ComponentChildren }) {
+  const { tasks, onNode, action } = props;
   const [which, setWhich] = useState<"Current" | "All">("Current");
   const current = tasks.filter((it) => !hasEnded(it) && (onNode || !isLost(it)));
   // A job, and a service that has given up, have only tasks that have ended.
@@ -71,7 +73,7 @@ export function TaskCard({ tasks, onNode }: { tasks: Task[]; onNode?: boolean })
     <Choice label="Tasks" options={["Current", "All"]} value={which} onChange={setWhich} />
   );
   return (
-    <Card title="Tasks" aside={aside}>
+    <Card title="Tasks" aside={[aside, action]}>
       <Loaded from={{ data: cluster.use().loaded.tasks || undefined }}>
         {() => (
           <Table

@@ -151,7 +151,9 @@ function Input(props: { field: Field; value: string; onInput(value: string): voi
     <label class="field">
       {field.label}
       <input
-        {...(field.type === "number" && { type: "number", min: 0, max: field.max })}
+        type={field.type as "number"}
+ min={0}
+ max={field.max}
         value={value}
         required={!field.optional}
         spellcheck={false}

@@ -166,7 +166,7 @@ interface ChoiceProps<T> {
   label: string;
   options: readonly T[];
   value: T;
-  onChange(value: T): void;
+  onChange: NoInfer<(value: T) => void>;
 }
 
 export const Choice = <T extends string>({ label, options, value, onChange }: ChoiceProps<T>) => (

@@ -21,7 +21,7 @@ export interface Column<Row> {
 interface Props<Row> {
   rows: Row[];
   keyOf(row: Row): string | number;
-  columns: (Column<Row> | false)[];
+  columns: (Column<NoInfer<Row>> | false)[];
   empty?: EmptyProps;
   /** The label of a field that filters the rows. */
   filter?: string;
