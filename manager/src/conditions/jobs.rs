@@ -16,6 +16,9 @@ const SLOWNESS_MAX: u32 = 3;
 /// A run may begin this long after its time.
 const DELAY_MAX: Duration = Duration::from_secs(300);
 
+/// An ordinary change of leader takes at most this long, and may cost a very frequent job a run.
+const ELECTION: Duration = Duration::from_secs(3);
+
 pub(super) fn of(
     scene: &Scene<'_>,
     about: &About,
@@ -109,8 +112,9 @@ fn missed_run(
     }
     let started_at = run.started_at.filter(|at| scene.now.since(*at) < DAY)?;
     let was_queued = newest_first.any(|before| before.ended_at.is_some_and(|at| at > run.due));
-    let is_late = started_at.since(run.due) > DELAY_MAX
-        || schedule.next_after(run.due).is_some_and(|next| next <= started_at);
+    let delay = started_at.since(run.due);
+    let has_lost_one = schedule.next_after(run.due).is_some_and(|next| next <= started_at);
+    let is_late = delay > DELAY_MAX || (has_lost_one && delay > ELECTION);
     let what = format!("did not run at {due}, but only when the cluster had a leader again");
     (is_late && !was_queued && run.request.is_none())
         .then(|| warning(about, Kind::JobMissed, &what, "runs"))

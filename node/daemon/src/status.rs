@@ -237,3 +237,30 @@ fn write(mut conditions: Vec<Condition>) -> Vec<wire::Condition> {
     };
     conditions.into_iter().map(write).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_model::{CertificateId, ContainerId, ServiceId, VolumeId};
+
+    #[test]
+    fn every_severity_and_subject_has_its_word_in_the_api() {
+        let subjects = [
+            Subject::Cluster,
+            Subject::Node(NodeId::MIN),
+            Subject::Service(ServiceId::MIN),
+            Subject::Volume(VolumeId::MIN),
+            Subject::Certificate(CertificateId::MIN),
+            Subject::Engine,
+            Subject::Container(ContainerId::from_bytes([0; 32])),
+        ];
+        let severities = [Severity::Notice, Severity::Warning, Severity::Critical];
+        for (subject, severity) in subjects.into_iter().zip(severities.into_iter().cycle()) {
+            let condition =
+                Condition::new(Kind::DiskLow, (subject, ""), severity, Timestamp(0), "", "");
+            let written = write(vec![condition]).remove(0);
+            assert_eq!(written.subject.kind.as_str(), subject.kind());
+            assert_eq!(written.severity.as_str(), severity.as_str());
+        }
+    }
+}
