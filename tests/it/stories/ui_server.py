@@ -181,13 +181,14 @@ def terminals_work(page):
         terminal.send({"Input": "stty size; exit 7\r"})
         terminal.wait_for(b"40 120")
         equal(terminal.notice(), {"Type": "end", "ExitCode": 7})
-    terminal = Socket(page, "/ui/terminal?task=shop_web&rows=24&columns=80&command=ash")
+    terminal = Socket(page, "/ui/terminal?task=shop_web&rows=24&columns=80&command=sh+-is")
+    terminal.wait_for(b"# ")
     terminal.send({"Input": "half a line"})
-    terminal.wait_for(b"# half a line")
-    assert " ash\n" in shoal("svc", "exec", "shop_web", "ps")
+    terminal.wait_for(b"half a line")
+    assert "sh -is" in shoal("svc", "exec", "shop_web", "ps")
     terminal.close()
     deadline = time.monotonic() + 30
-    while " ash\n" in shoal("svc", "exec", "shop_web", "ps"):
+    while "sh -is" in shoal("svc", "exec", "shop_web", "ps"):
         assert time.monotonic() < deadline, "the shell of a closed terminal still runs"
 
 
