@@ -37,12 +37,12 @@ has 'error from node worker1' shoal svc logs web
 # Each event is told once, whoever leads, and also without a quorum.
 old=$(leader)
 others=($(printf '%s\n' manager{1..3} | grep -vx $old))
+before=$(date +%s.%N)
 host kill $old
 use ${others[0]}
 soon create after --replicas 0 busybox true
 is 'create create create' events -f type=service -f event=create
 host kill ${others[1]}
 is 'create create create' events -f type=service -f event=create
-host reboot worker1
 host reboot $old
-soon has destroy on $old events --node worker1 --service web -f type=container
+soon has 'container start' shoal events --since 24h --until $before --node $old --service pinned -f type=container
