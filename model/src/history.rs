@@ -74,8 +74,11 @@ impl History {
     }
 }
 
-/// The spec of `version` with the replicas and the credentials of `current`.
+/// The spec of `version` with the replicas and the credentials of `current`. A version with local data never gets the
+/// autoscaler's count.
 pub fn restored(version: &ServiceSpec, current: &ServiceSpec) -> ServiceSpec {
-    let (mode, registry_auth) = (current.mode.clone(), current.registry_auth.clone());
+    let keeps_count = current.autoscale.is_some() && version.local_data().is_some();
+    let mode = if keeps_count { &version.mode } else { &current.mode }.clone();
+    let registry_auth = current.registry_auth.clone();
     ServiceSpec { mode, registry_auth, ..version.clone() }
 }

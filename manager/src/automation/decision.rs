@@ -49,6 +49,7 @@ pub(super) struct Scaler {
 /// The use of one resource, and what follows from it.
 struct Demand {
     name: &'static str,
+    /// The mean use, as the nodes have reported it.
     percent: u128,
     target_percent: u8,
     replicas: u64,
@@ -135,8 +136,9 @@ fn demand(
         [(_, false)] => 0,
     };
     let most = confirmed.max(target.saturating_mul(UNCONFIRMED_FACTOR_MAX));
-    let uses = || round.reports.iter().flat_map(|it| &it.loads).map(|load| read(load).min(most));
-    let (measured, total) = (uses().count() as u128, uses().map(u128::from).sum::<u128>());
+    let uses = || round.reports.iter().flat_map(|it| &it.loads).map(read);
+    let (measured, reported) = (uses().count() as u128, uses().map(u128::from).sum::<u128>());
+    let total: u128 = uses().map(|used| u128::from(used.min(most))).sum();
     let (present, target) = (u128::from(round.replicas), u128::from(target));
     let (room, assumed) = (present * target, total + present.saturating_sub(measured) * target);
     let replicas = if total * 100 > room * (100 + TOLERANCE_PERCENT) {
@@ -148,7 +150,7 @@ fn demand(
     };
     Some(Demand {
         name,
-        percent: total * 100 / (measured * u128::from(whole)),
+        percent: reported * 100 / (measured * u128::from(whole)),
         target_percent,
         replicas: replicas.try_into().unwrap_or(u64::MAX),
     })

@@ -13,7 +13,7 @@ services:
     command: [sh, -c, '[ \$\$SLOT -gt 2 ] && touch /idle; $burn']
     environment: {SLOT: "{{.Task.Slot}}"}
     stop_signal: SIGKILL
-    x-autoscale: {replicas: 2-4, cpu: 25%, warm_up: 0s}
+    x-autoscale: {replicas: 2-4, cpu: 5%, warm_up: 0s}
     deploy: {replicas: 2, resources: {limits: {cpus: "0.05"}}, placement: {constraints: [node.role==worker]}}
 END
     has 'Autoscale.Replicas.Max' shoal stack deploy --plan -c shop.yaml shop
@@ -31,7 +31,7 @@ END
     refused 'is autoscaled' shoal svc scale -d shop_web=3
     is 4 count shop_web
     is 2 lines shoal svc history shop_web
-    is 25% docker service inspect -f '{{index .Spec.Labels "shoal.autoscale.cpu"}}' shop_web
+    is 5% docker service inspect -f '{{index .Spec.Labels "shoal.autoscale.cpu"}}' shop_web
     shoal svc update -d --autoscale off --replicas 1 shop_web
     is 1 count shop_web
 }
@@ -75,6 +75,7 @@ follow() {
         shoal tag $1 $image
         shoal push $image
     }
+    version() { within web sh -c 'echo $V'; }
     requests() { grep -c "\"$1 /v2/web/manifests/" access.log; }
     looked() { (($(requests HEAD) >= $1)); }
     three_looks() { soon looked $(($(requests HEAD) + 3)); }
@@ -89,7 +90,7 @@ follow() {
     is 2 lines shoal svc history web
 
     publish two
-    soon is two within web printenv V
+    soon is two version
     soon is completed state web
     has 'the tag has moved' events
     publish bad
@@ -98,19 +99,19 @@ follow() {
     host restart manager1
     three_looks
     is 5 lines shoal svc history web
-    is two within web printenv V
+    is two version
 
     kill %%
     soon has 'the tag is not followed: failed to reach the registry' shoal svc explain web
     soon refused 'the automation of service `web` has stalled' shoal status
-    is two within web printenv V
+    is two version
     serve
     soon publish three
-    soon is three within web printenv V
+    soon is three version
     soon is completed state web
     shoal svc rollback web
     three_looks
-    is two within web printenv V
+    is two version
 }
 
 "$1"

@@ -225,6 +225,21 @@ async fn a_service_that_is_stopped_or_whose_update_is_paused_is_not_scaled() {
     assert_eq!(replicas(&scene.after(6, |_| {}).await), 4);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_version_with_local_data_returns_with_its_own_count() {
+    let mut first = spec("web");
+    let kind = MountKind::Bind { source: "/srv".to_owned(), propagation: String::new() };
+    let (target, options) = ("/data".to_owned(), Default::default());
+    first.task.container.mounts.push(Mount { kind, target, read_only: false, options });
+    let scene = Scene::new(first.clone()).await;
+    scene.world.update(autoscaled(2, 10), false).await.unwrap();
+    scene.run_tasks(2).await;
+    let scaled = scene.after(6, |it| it.milli_cpus = Some(1_000)).await;
+    assert_eq!((replicas(&scaled), scaled.fallback_spec()), (4, Some(first.clone())));
+    scene.steer(Steering::Abort).await;
+    assert_eq!(scene.service().spec, first);
+}
+
 #[tokio::test]
 async fn what_can_not_be_scaled_or_followed_is_refused() {
     let mounting = |kind, read_only| {
