@@ -46,7 +46,7 @@ END
     shoal node prune -f worker1
     is 'kept loose shop_data' sorted on worker1 shoal volume ls -q
     is 'busybox spare' sorted on worker1 shoal images --format '{{.Repository}}'
-    has 'containers: 1, volumes: 1, images: 1' shoal node prune -f worker1 --all --containers --volume loose
+    has 'images: 1, containers: 1, volumes: 1' shoal node prune -f worker1 --all --containers --volume loose
     is 'kept shop_data' sorted on worker1 shoal volume ls -q
     is busybox on worker1 shoal images --format '{{.Repository}}'
     soon has root@manager1 shoal events --since 1h --until 0s -f volume=loose -f event=destroy
