@@ -24,6 +24,18 @@ def shoal(*words):
     return subprocess.check_output([SHOAL, "--host", os.environ["DOCKER_HOST"], *words], text=True)
 
 
+def logins():
+    with open("logins") as file:
+        return set(file.read().split())
+
+
+def soon(holds, complaint):
+    deadline = time.monotonic() + 30
+    while not holds():
+        assert time.monotonic() < deadline, complaint
+        time.sleep(0.05)
+
+
 class Page:
     def __init__(self, server):
         self.server, self.token = server, None
@@ -133,10 +145,24 @@ def only_the_page_gets_in(page):
 
 
 def connections_are_reused(page):
-    before = os.path.getsize("logins")
+    before = logins()
     for _ in range(20):
         equal(len(page.json("GET", "/api/v1.51/nodes")), 2)
-    assert os.path.getsize("logins") <= before + 1
+    assert len(logins() - before) <= 1
+
+
+def silent_streams_end_with_their_socket(page):
+    def running():
+        return sum(os.path.exists(f"/proc/{pid}") for pid in logins())
+
+    before = running()
+    streams = [Socket(page, "/api/containers/plain/logs?stdout=1&follow=1") for _ in range(before + 1)]
+    for stream in streams:
+        equal(stream.notice(), {"Type": "open"})
+    assert running() > before
+    for stream in streams:
+        stream.close()
+    soon(lambda: running() == 0, "`ssh` still runs")
 
 
 def secrets_stay_away(page):
@@ -187,9 +213,7 @@ def terminals_work(page):
     terminal.wait_for(b"half a line")
     assert "sh -is" in shoal("svc", "exec", "shop_web", "ps")
     terminal.close()
-    deadline = time.monotonic() + 30
-    while "sh -is" in shoal("svc", "exec", "shop_web", "ps"):
-        assert time.monotonic() < deadline, "the shell of a closed terminal still runs"
+    soon(lambda: "sh -is" not in shoal("svc", "exec", "shop_web", "ps"), "the closed terminal's shell still runs")
 
 
 def stacks_are_edited(page):
@@ -254,6 +278,7 @@ def a_daemon_that_ignores_the_limit_gets_no_request():
 with ui("ssh://far") as page:
     only_the_page_gets_in(page)
     connections_are_reused(page)
+    silent_streams_end_with_their_socket(page)
     secrets_stay_away(page)
     streams_flow_and_end(page)
     stacks_are_edited(page)

@@ -18,11 +18,11 @@ shoal stack deploy --resolve-image never -c stack.yml shop 2>warnings
 echo changed >filed
 shoal run -d --name plain --stop-signal KILL busybox sleep 600
 
-# In place of a login, this `ssh` runs the remote command here, and counts.
+# In place of a login, this `ssh` runs the remote command here, and notes its process.
 mkdir remote
 cat >remote/ssh <<END
 #!/bin/sh
-echo >>"$PWD/logins"
+echo \$\$ >>"$PWD/logins"
 exec "$SHOAL" --host "$DOCKER_HOST" system dial-stdio
 END
 chmod +x remote/ssh

@@ -47,13 +47,29 @@ fn typed<T: DeserializeOwned>(answer: &Value) -> Result<T> {
 /// Lasts until the daemon closes: the end of the input is only passed on.
 async fn dial_stdio(client: &Client) -> Result<()> {
     let (mut from_daemon, mut to_daemon) = tokio::io::split(client.dialer.connect().await?);
-    let feeding = shoal_spawn::spawn(async move {
-        let fed = tokio::io::copy(&mut tokio::io::stdin(), &mut to_daemon).await;
-        to_daemon.shutdown().await.and(fed)
-    });
-    let copied = tokio::io::copy(&mut from_daemon, &mut tokio::io::stdout()).await;
-    feeding.abort();
-    copied.map(drop).map_err(CliError::io("copy the daemon's output"))
+    let feeding = async {
+        // The daemon may answer without reading all of the request.
+        drop(tokio::io::copy(&mut tokio::io::stdin(), &mut to_daemon).await);
+        drop(to_daemon.shutdown().await);
+        // A silent stream has no write that would fail, so it would stay open after its client has gone.
+        drop(shoal_spawn::spawn_blocking(wait_until_output_has_no_reader).await);
+    };
+    let mut output = tokio::io::stdout();
+    tokio::select! {
+        copied = tokio::io::copy(&mut from_daemon, &mut output) => {
+            copied.map(drop).map_err(CliError::io("copy the daemon's output"))
+        }
+        () = feeding => Ok(()),
+    }
+}
+
+fn wait_until_output_has_no_reader() {
+    use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+    use std::os::fd::AsFd as _;
+    let output = std::io::stdout();
+    // Errors and hang-ups are reported without being asked for.
+    let mut watched = [PollFd::new(output.as_fd(), PollFlags::empty())];
+    while poll(&mut watched, PollTimeout::NONE) == Err(nix::errno::Errno::EINTR) {}
 }
 
 fn show(value: &Value, format: Option<&str>, text: impl FnOnce() -> String) -> Result<()> {

@@ -13,9 +13,13 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::process::Command;
+use tokio::sync::oneshot;
 use tokio_rustls::TlsConnector;
+use tokio_util::io::InspectReader;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long `ssh` may take to deliver the last bytes of a connection that was dropped.
+const SSH_LINGER: Duration = Duration::from_secs(2);
 
 /// A daemon as the user names it.
 pub(crate) struct Endpoint {
@@ -150,16 +154,32 @@ fn ssh_arguments(text: &str) -> Option<Vec<String>> {
     Some(words)
 }
 
-fn through_ssh(ssh: &mut Command) -> io::Result<UnixStream> {
+fn through_ssh(ssh: &mut Command) -> io::Result<impl Stream + use<>> {
     let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
     let theirs = OwnedFd::from(theirs);
     ssh.stdin(theirs.try_clone()?).stdout(theirs);
     // SAFETY: prctl(2) may be called between fork and exec.
     unsafe { ssh.pre_exec(|| Ok(set_pdeathsig(Signal::SIGTERM)?)) };
-    // The ssh process exits with the connection or with this process, and tokio reaps it.
-    ssh.spawn().map_err(|err| io::Error::other(format!("failed to run `ssh`: {err}")))?;
+    let mut child = ssh
+        .kill_on_drop(true)
+        .spawn()
+        .map_err(|err| io::Error::other(format!("failed to run `ssh`: {err}")))?;
     ours.set_nonblocking(true)?;
-    UnixStream::from_std(ours)
+    // `ssh` takes a closed connection for the end of its input, and would wait for ever on a log that is silent.
+    let (in_use, dropped) = oneshot::channel::<()>();
+    shoal_spawn::spawn(async move {
+        let abandoned = async {
+            drop(dropped.await);
+            tokio::time::sleep(SSH_LINGER).await;
+        };
+        tokio::select! {
+            _ = child.wait() => {}
+            () = abandoned => {}
+        }
+    });
+    Ok(InspectReader::new(UnixStream::from_std(ours)?, move |_| {
+        let _held = &in_use;
+    }))
 }
 
 #[cfg(test)]
