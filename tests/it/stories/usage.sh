@@ -51,12 +51,10 @@ END
     is busybox on worker1 shoal images --format '{{.Repository}}'
     soon has root@manager1 shoal events --since 1h --until 0s -f volume=loose -f event=destroy
 
-    # The history outlives its service and its daemon, and a node that is gone is named.
+    # The history outlives its service and its daemon.
     shoal stack rm shop
     host crash worker1
     soon above 20000000 peak MemoryBytes --service shop_web
-    host kill worker1
-    has 'the usage of `worker1` is missing' shoal usage --since 1m
 }
 
 # Without a quorum, the history can be read and a disk can be freed.
@@ -65,6 +63,7 @@ no_quorum() {
     host kill manager2
     soon refused '' shoal node ls
     is 'manager1 worker1' parts
+    has 'the usage of `manager2` is missing' shoal usage --since 1m
     has 'worker1: freed' shoal node prune -f worker1
 }
 
@@ -77,6 +76,9 @@ full_disk() {
     soon refused 'no usage' shoal usage --since 5s --container idle
     above 0 peak MemoryBytes --container idle
     is running shoal inspect -f '{{.State.Status}}' idle
+    is manager1 parts
+    is 0B shoal node df --format '{{.Free}}' self
+    has 'self: freed' shoal node prune -f self
     host clear manager1
     soon shoal usage --since 5s --container idle
 }

@@ -102,7 +102,7 @@ fn mean(column: &[Option<u64>]) -> u64 {
 fn chart(column: &[Option<u64>]) -> String {
     let top = u128::from(peak(column).max(1));
     let bar = |steps: &[Option<u64>]| match steps.iter().flatten().max() {
-        Some(value) => BARS[(u128::from(*value) * 7 / top) as usize],
+        Some(value) => BARS[((u128::from(*value) * 7 + top / 2) / top) as usize],
         None => '·',
     };
     column.chunks(column.len().div_ceil(CHART_POINTS as usize).max(1)).map(bar).collect()
@@ -125,7 +125,7 @@ mod tests {
         assert_eq!(
             table(&history),
             "NAME    CPU    MEAN / PEAK      MEMORY   PEAK   NET IN / OUT   READ / WRITE\n\
-             web.1   ▁·█▄   75.0% / 150.0%   ▄·██     2MiB   0B/s / 1kB/s   0B/s / 0B/s\n"
+             web.1   ▁·█▅   75.0% / 150.0%   ▅·██     2MiB   0B/s / 1kB/s   0B/s / 0B/s\n"
         );
     }
 }
