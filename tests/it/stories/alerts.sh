@@ -100,10 +100,15 @@ quorum() {
 }
 
 nodes() {
-    create db --constraint node.role==manager --mount src=data,dst=/data busybox sleep 9999
+    docker node update --availability pause worker1
+    create db --mount src=data,dst=/data busybox sleep 9999
+    soon is 1/1 replicas db
+    docker node update --availability active worker1
     create web --constraint node.role==worker busybox sleep 9999
     soon is true shoal volume inspect --cluster -f '{{.Materialized}}' data
     shoal volume update data --copies 1 --copy-every 1s --size 128m
+    soon has 'Nothing is wrong' shoal status
+    : >team.alerts
     host unplug worker1
     began node_down worker1
     began replicas_missing web
@@ -113,10 +118,12 @@ nodes() {
     ended replicas_missing web
     ended copy_late data
 
-    nsenter --net=$NETNS/worker1 nft 'add table inet outer; add chain inet outer in { type filter hook input priority -500; }
-        add rule inet outer in udp dport 4789 drop'
+    docker network create -d overlay net
+    create agent --mode global --network net busybox sleep 9999
+    soon is 2/2 replicas agent
+    nsenter --net=$NETNS/worker1 ip rule add ipproto udp dport 4789 blackhole
     began mesh_path_broken cluster
-    nsenter --net=$NETNS/worker1 nft delete table inet outer
+    nsenter --net=$NETNS/worker1 ip rule del ipproto udp dport 4789 blackhole
     ended mesh_path_broken cluster
 }
 
