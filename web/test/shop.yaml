@@ -10,9 +10,8 @@ services:
       - sh
       - -c
       - >-
-        echo "listening on :8080"; echo -e "\033[31m${HOSTILE}\033[0m";
-        httpd -p 8080 -h /tmp;
-        while :; do echo "GET /cart/$$RANDOM 200"; sleep 1; done
+        echo "listening on :8080"; httpd -p 8080 -h /tmp; while :; do
+        echo "GET /cart/$$RANDOM 200"; echo -e "\033[31m${HOSTILE}\033[0m" >&2; sleep 1; done
     x-routes: [shop.localhost:8080]
     deploy:
       replicas: 3
@@ -34,6 +33,7 @@ services:
     <<: *base
     command: echo done
     deploy:
+      mode: replicated-job
       labels: { shoal.schedule: "@daily" }
 
 volumes:

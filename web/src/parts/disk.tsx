@@ -67,7 +67,7 @@ function Shares({ disk: { UsedBytes, FreeBytes, Kinds } }: { disk: V1["NodeDisk"
           {
             title: "Share",
             class: "wide",
-            cell: (it) => <Meter share={it.Bytes / ours} tone="busy" />,
+            cell: (it) => <Meter share={it.Bytes / ours} plain />,
           },
           { title: "Size", class: "number", cell: (it) => bytes(it.Bytes) },
           {

@@ -8,7 +8,7 @@ import { clock, counted, printable } from "../format";
 import { type Loading, useSettled } from "../state/load";
 import { taskName } from "../state/objects";
 import { throttled } from "../state/observable";
-import { Card, Empty, Failure, Partial, Search } from "../ui/layout";
+import { Card, Empty, Partial, Search, Unread } from "../ui/layout";
 
 const KEPT_LINES_MAX = 10_000;
 const PAGE_LINES = 200;
@@ -106,7 +106,7 @@ export function Logs(props: { id: string; source: LogSource; exits?: Numbered[] 
           {paused ? "Follow" : "Pause"}
         </button>
       </div>
-      {error && <Failure error={error} />}
+      <Unread error={error} />
       <Partial nodes={silent} />
       <div class="log" ref={box} role="group" aria-label="Log" tabIndex={0} onScroll={scrolled}>
         {lines.length > limit && (

@@ -70,7 +70,7 @@ function Load({ node, series }: { node: Node; series?: V1["UsageSeries"] }) {
         <div>
           <dt>{name}</dt>
           <dd>
-            <Meter share={share} />
+            <Meter share={share} plain={name === "CPU"} />
             {Number.isFinite(share) ? `${Math.round(100 * share)}%` : "–"}
           </dd>
         </div>

@@ -8,7 +8,7 @@ import { groupBy } from "../state/cluster";
 import { useLoad } from "../state/load";
 import { hasEnded, tasksOf } from "../state/objects";
 import { Do } from "../ui/action";
-import { Card, Failure, Loaded } from "../ui/layout";
+import { Card, Loaded, Unread } from "../ui/layout";
 import { Table } from "../ui/table";
 import { Prose, When } from "../ui/text";
 import { Tasks } from "./map";
@@ -89,7 +89,7 @@ export function Explanation({ service, task }: { service: Service; task?: string
   const load = () => v1("get", "/services/{name}/explain", { name: service.ID });
   const { data, error } = useLoad(service.ID, load, { on: [revisionOf(service)], everyMs: 10_000 });
   const tasks = data?.Tasks.filter((it) => !task || it.TaskID === task) ?? [];
-  if (!tasks.length) return error && <Failure error={error} />;
+  if (!tasks.length) return <Unread error={error} />;
   const groups = [...groupBy(tasks, (it) => it.Reason).values()].slice(0, REASONS_MAX);
   return (
     <Card title={tasks.every((it) => it.Recovered) ? "Earlier trouble" : "Why it waits"}>

@@ -97,7 +97,7 @@ function Dialog({ action }: { action: Action<string> }) {
     event.preventDefault();
     setOutcome("running");
     try {
-      tell((await action.run(values)) || `${title}: accepted.`);
+      tell((await action.run(values)) || `Accepted: ${action.verb.toLowerCase()} ${action.object}.`);
       close();
     } catch (error) {
       setOutcome(error as Error);

@@ -81,7 +81,7 @@ function options({ lines, format, binary }: Props, element: HTMLElement) {
   }));
   return {
     legend: { show: false },
-    padding: [8, 14, 0, 0],
+    padding: [8, 18, 0, 0],
     cursor: { y: false, drag: { x: false }, sync: { key: "usage" } },
     scales: { y: { range: (_, __, max) => [0, Math.max(1.15 * max, binary ? 1024 : 10)] } },
     series: [{}, ...series],

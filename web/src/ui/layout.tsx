@@ -6,6 +6,7 @@ import { sentence } from "../format";
 import type { Loading } from "../state/load";
 import type { State, Tone } from "../state/objects";
 import { href, route } from "../state/route";
+import { outage } from "../state/status";
 import { Icon, type IconName } from "./icon";
 import { Badge, Command, Prose } from "./text";
 
@@ -110,6 +111,10 @@ export const Failure = ({ error }: { error: Error }) => (
   </Note>
 );
 
+/** A failure to read. While the daemon can't be reached, the page says so once, at its top. */
+export const Unread = ({ error }: { error?: Error }) =>
+  !outage.use() && error && <Failure error={error} />;
+
 /** Says which nodes are missing from an answer. */
 export const Partial = ({ nodes }: { nodes: string[] }) =>
   nodes.length > 0 && (
@@ -147,7 +152,7 @@ export const Skeleton = () => (
 export function Loaded<T>({ from, children }: { from: Loading<T>; children(data: T): Children }) {
   return (
     <>
-      {from.error && <Failure error={from.error} />}
+      <Unread error={from.error} />
       {from.data === undefined ? !from.error && <Skeleton /> : children(from.data)}
     </>
   );

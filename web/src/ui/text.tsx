@@ -33,9 +33,9 @@ export function When({ time }: { time: string | number | null | undefined }) {
   return <time title={date.toString()}>{Math.abs(agoMs) < 5000 ? "just now" : distance}</time>;
 }
 
-/** A share from 0 to 1 as a bar. Without a tone, it gets a colour when it is nearly full. */
-export function Meter({ share, tone }: { share: number; tone?: Tone }) {
-  const colour = tone ?? (share > 0.95 ? "bad" : share > 0.85 ? "warn" : "");
+/** A share from 0 to 1 as a bar. Unless it is `plain`, it gets a colour when it is nearly full. */
+export function Meter({ share, tone, plain }: { share: number; tone?: Tone; plain?: boolean }) {
+  const colour = tone ?? (!plain && share > 0.9 ? "warn" : "plain");
   return (
     <span class={`meter ${colour}`} aria-hidden="true">
       <span style={{ width: `${Math.min(100, 100 * share || 0)}%` }} />
@@ -47,11 +47,15 @@ export function Meter({ share, tone }: { share: number; tone?: Tone }) {
 export function Command({ line }: { line: string }) {
   const [copied, setCopied] = useState("");
   const start = typeof session.value === "object" ? session.value.Command : "shoal";
-  const text = printable(line).replace(/^shoal(?= )/, () => start);
+  const rest = printable(line).replace(/^shoal(?= )/, "");
+  const prefix = line.startsWith("shoal ") ? start : "";
+  const text = prefix + rest;
   const copy = () => navigator.clipboard.writeText(text).then(() => setCopied(text));
   return (
     <div class="command">
-      <code>{text}</code>
+      <code>
+<span class="muted">{prefix}</span>
+{rest}</code>
       <button type="button" class="quiet" aria-label="Copy the command" onClick={copy}>
         <Icon name={copied === text ? "check" : "copy"} />
       </button>
