@@ -200,7 +200,8 @@ fn retries_do_not_end_missing_replicas_and_a_start_is_not_awaited_for_ever() {
 
 #[test]
 fn crashes_and_kills_for_memory_end_with_time_or_with_an_update() {
-    let crashes = "service web 2\nfail web.1\nfail web.1\nfail web.1\n! crash_loop:web:warning";
+    let crashes =
+        "service web 2\nfail web.1\nfail web.1\nwait 2\nfail web.1\n! crash_loop:web:warning";
     check(&format!("{crashes}\nwait 70\n!"));
     let killed = "service web 1\noom web\n! out_of_memory:web:warning";
     check(&format!("{killed}\nskip 3600\n!"));
@@ -214,7 +215,7 @@ fn updates_that_stop_or_return_are_reported() {
          update web cpus=100
          wait 12
          ! update_stuck:web:warning
-         says is stuck: insufficient
+         says is stuck: not enough free CPU
          skip 700
          leader
          ! update_stuck:web:warning
@@ -311,6 +312,7 @@ fn certificates_backups_and_copies_are_late() {
          wait 60
          never
          kill a
+         wait 5
          skip 700
          wait 11
          ! replicas_missing:db:critical node_down:a:warning backup_late:data:warning
