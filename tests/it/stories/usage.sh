@@ -83,7 +83,7 @@ full_disk() {
     soon shoal usage --since 5s --container idle
 }
 
-# All that the daemon computes in ten samples, which usually take 100 s, is counted as their cost.
+# All that the daemon computes counts as the cost of its samples. With one in 10 s, 50 ms are 0.5 % of a core.
 cost() {
     for number in $(seq 100); do shoal run -d --name idle$number busybox sleep 1000; done
     soon above 0 peak MemoryBytes --container idle100

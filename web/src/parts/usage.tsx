@@ -16,7 +16,9 @@ type Measure = Exclude<keyof V1["UsageSeries"], "Name">;
 
 export function useUsage(query: Query) {
   const load = (signal: AbortSignal) => v1("get", "/usage/history", { query, signal });
-  return useLoad(JSON.stringify(query), load, { everyMs: SAMPLE_MS });
+  // The answer changes once in a step, and a long span makes every node read many samples.
+  const stepMs = (1000 * (query?.seconds ?? 0)) / (query?.points ?? 120);
+  return useLoad(JSON.stringify(query), load, { everyMs: Math.max(SAMPLE_MS, stepMs) });
 }
 
 export const latest = (series: V1["UsageSeries"] | undefined, measure: Measure) =>

@@ -156,7 +156,11 @@ pub(super) async fn prune(api: &Api, request: PruneNode) -> ApiResult<NodePruned
         before.saturating_sub(api.engine.image_list().len()),
         freed,
     ));
-    let cache = build::prune_cache(api, &Params::default()).await?;
+    // A prune of the cache writes its list anew, which fails on a full disk unless it has removed something.
+    let cache = match api.builder.usage().await?.iter().any(|it| !it.in_use && !it.shared) {
+        true => build::prune_cache(api, &Params::default()).await?,
+        false => Vec::new(),
+    };
     kinds.push(share(DiskKind::BuildCache, cache.len(), build::own_bytes(&cache)));
     Ok(NodePruned { kinds })
 }
