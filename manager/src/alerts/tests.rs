@@ -249,7 +249,11 @@ fn brief(message: &Message) -> String {
         Transition::Worsened { .. } => "^",
         Transition::Ended { .. } => "-",
     };
-    message.alerts.iter().flat_map(|it| [sign(it), it.condition.name.as_str()]).collect()
+    let letter = |it: &Condition| match it.severity {
+        Severity::Critical => it.name.to_uppercase(),
+        Severity::Notice | Severity::Warning => it.name.to_lowercase(),
+    };
+    message.alerts.iter().map(|it| sign(it).to_owned() + &letter(&it.condition)).collect()
 }
 
 fn condition(name: &str, id: u128) -> Condition {
