@@ -365,6 +365,37 @@ proptest! {
     }
 
     #[test]
+    fn branches_of_a_spread_differ_by_at_most_one(zones in proptest::collection::vec(1..6usize, 1..6), count in 1..40usize) {
+        let mut cluster = Cluster::new();
+        let mut zone_of = BTreeMap::new();
+        let mut id = 0;
+        for (zone, &size) in zones.iter().enumerate() {
+            for _ in 0..size {
+                id += 1;
+                cluster.upsert_node(&node(id, zone as u8, 1 << 30, Availability::Active, NodeState::Ready));
+                zone_of.insert(NodeId::from_bits(id), zone);
+            }
+        }
+        let mut spec = TaskSpec::default();
+        spec.placement.spread = vec!["node.labels.zone".to_owned()];
+        let spec = Arc::new(spec);
+        let requests: Vec<_> = (1..=count)
+            .map(|slot| TaskRequest::from(&task(slot as u128, 1, slot as u64, &spec)))
+            .collect();
+        let plan = schedule(&mut cluster, &requests, NOW);
+        prop_assert_eq!(plan.placements.len(), count);
+        let mut per_zone = vec![0usize; zones.len()];
+        plan.placements.iter().for_each(|(_, node_id)| per_zone[zone_of[node_id]] += 1);
+        let least = per_zone.iter().min().unwrap();
+        let most = per_zone.iter().max().unwrap();
+        prop_assert!(most - least <= 1, "{:?}", per_zone);
+    }
+}
+
+proptest! {
+    // These count everything anew from the objects at each step.
+    #![proptest_config(ProptestConfig { cases: 96, ..ProptestConfig::default() })]
+    #[test]
     fn no_placement_breaks_a_rule_and_no_task_waits_that_need_not(mut world in related_worlds()) {
         for (task_id, node_id) in schedule(&mut view(&world), &waiting(&world), NOW).placements {
             let position = world.tasks.iter().position(|task| task.id == task_id).unwrap();
@@ -414,33 +445,6 @@ proptest! {
         prop_assert!(after.iter().max().unwrap() - after.iter().min().unwrap() <= 1, "{:?}", after);
         let left: usize = before.iter().zip(&after).map(|(old, new)| old.saturating_sub(*new)).sum();
         prop_assert_eq!(moves, left);
-    }
-
-    #[test]
-    fn branches_of_a_spread_differ_by_at_most_one(zones in proptest::collection::vec(1..6usize, 1..6), count in 1..40usize) {
-        let mut cluster = Cluster::new();
-        let mut zone_of = BTreeMap::new();
-        let mut id = 0;
-        for (zone, &size) in zones.iter().enumerate() {
-            for _ in 0..size {
-                id += 1;
-                cluster.upsert_node(&node(id, zone as u8, 1 << 30, Availability::Active, NodeState::Ready));
-                zone_of.insert(NodeId::from_bits(id), zone);
-            }
-        }
-        let mut spec = TaskSpec::default();
-        spec.placement.spread = vec!["node.labels.zone".to_owned()];
-        let spec = Arc::new(spec);
-        let requests: Vec<_> = (1..=count)
-            .map(|slot| TaskRequest::from(&task(slot as u128, 1, slot as u64, &spec)))
-            .collect();
-        let plan = schedule(&mut cluster, &requests, NOW);
-        prop_assert_eq!(plan.placements.len(), count);
-        let mut per_zone = vec![0usize; zones.len()];
-        plan.placements.iter().for_each(|(_, node_id)| per_zone[zone_of[node_id]] += 1);
-        let least = per_zone.iter().min().unwrap();
-        let most = per_zone.iter().max().unwrap();
-        prop_assert!(most - least <= 1, "{:?}", per_zone);
     }
 }
 

@@ -167,6 +167,10 @@ impl Rebalancer {
         service: &Service,
         now: Moment,
     ) -> Finding {
+        if let Some(left) = search::back_off(service, now.wall) {
+            // In a forecast the move would fail again and again.
+            return if self.focus.is_some() { Finding::Level } else { Finding::Later(left) };
+        }
         let search = |mandate| search::find(cluster, state, service, mandate, now.wall);
         if service.rebalance.requested_at.is_some() {
             return search(Mandate::Request);

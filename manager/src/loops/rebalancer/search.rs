@@ -55,7 +55,6 @@ pub(super) fn find(
         || service.pending_delete
         || service.spec.why_immovable().is_some()
         || is_updating(service)
-        || recent_failure(service, now).is_some()
     {
         return Finding::Level;
     }
@@ -105,4 +104,9 @@ pub(crate) fn is_updating(service: &Service) -> bool {
 /// The failed move that holds back the next one. A request forgets it.
 pub(crate) fn recent_failure(service: &Service, now: Timestamp) -> Option<&FailedMove> {
     service.rebalance.failure.as_ref().filter(|it| now.since(it.at) < RETRY_AFTER)
+}
+
+/// For how much longer a failed move holds back the next one.
+pub(super) fn back_off(service: &Service, now: Timestamp) -> Option<Duration> {
+    recent_failure(service, now).map(|it| RETRY_AFTER.saturating_sub(now.since(it.at)))
 }

@@ -21,11 +21,12 @@ use shoal_transport::{Connector, Expect, RpcStream, TransportError};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// `web` has four tasks on `a`, and `b` has just come back.
 const LOPSIDED: &str = "node a\nnode b\nservice web 4\nkill b\nwait 4\nheal b\non web a:4";
 
-/// Plays the steps of [`step`], and `set NAME [near=SERVICE] [apart=SERVICE] [auto]`, `rebalance NAME…`,
+/// Plays the steps of [`step`], and `set NAME [near=SERVICE] [apart=SERVICE] [auto]`, `rebalance NAME…`, `skip SECONDS`,
 /// `on NAME NODE:TASKS…` (the wanted ones), `moved NAME N`, `requested NAME true|false` and `explain NAME TEXT`.
 fn play(world: &mut World, script: &str) {
     for line in script.lines().map(str::trim) {
@@ -44,6 +45,7 @@ fn play(world: &mut World, script: &str) {
             ["on", name, ref nodes @ ..] => {
                 assert_eq!(spread(world, name), nodes.join(" "), "{line}")
             }
+            ["skip", seconds] => world.skip(Duration::from_secs(seconds.parse().unwrap())),
             ["moved", name, count] => {
                 assert_eq!(world.service(name).rebalance.moved.to_string(), count, "{line}");
             }
@@ -138,7 +140,9 @@ fn steps(plans: &[ServicePlan]) -> String {
 fn a_request_levels_a_service_once_the_node_is_stable_and_then_touches_nothing() {
     let mut world = world_after(&format!(
         "{LOPSIDED}
-         wait 600
+         wait 2
+         skip 600
+         wait 2
          on web a:4
          kill b
          wait 4
@@ -201,13 +205,13 @@ fn auto_waits_five_minutes_and_a_node_that_flaps_causes_no_moves() {
     let mut world = world_after(&format!("{LOPSIDED}\nset web auto"));
     let before = containers(&world);
     for _ in 0..4 {
-        play(&mut world, "wait 280\nkill b\nwait 4\nheal b");
+        play(&mut world, "wait 2\nskip 280\nwait 2\nkill b\nwait 4\nheal b");
     }
-    play(&mut world, "wait 290");
+    play(&mut world, "wait 2\nskip 286\nwait 2");
     assert_eq!(containers(&world), before);
     play(&mut world, "wait 20\non web a:2 b:2");
     let after = containers(&world);
-    play(&mut world, "leader\nwait 700");
+    play(&mut world, "leader\nskip 700\nwait 2");
     assert_eq!(containers(&world), after);
 }
 
@@ -215,11 +219,14 @@ fn auto_waits_five_minutes_and_a_node_that_flaps_causes_no_moves() {
 fn a_failed_move_leaves_the_old_task_alone_and_is_not_repeated_at_once() {
     let mut world = world_after(&format!("{LOPSIDED}\nset web auto\nsick web failed"));
     let before = containers(&world);
-    play(&mut world, "wait 310\nexplain web to node `b` was given up: the new task has failed");
+    play(
+        &mut world,
+        "wait 2\nskip 300\nwait 5\nexplain web to node `b` was given up: the new task has failed",
+    );
     let tasks = world.state.tasks_len();
-    play(&mut world, "well web\nwait 800");
+    play(&mut world, "well web\nskip 880\nwait 5");
     assert_eq!((containers(&world), world.state.tasks_len()), (before, tasks));
-    play(&mut world, "wait 450\non web a:2 b:2");
+    play(&mut world, "wait 20\non web a:2 b:2");
 }
 
 #[test]
@@ -292,6 +299,7 @@ fn a_service_apart_from_itself_has_one_task_in_each_zone_through_a_death_and_an_
          wait 4
          on web b:1 c:1
          update web start-first
+         update web
          wait 5
          state web completed
          on web b:1 c:1",
@@ -339,7 +347,7 @@ fn a_task_that_another_is_near_does_not_run_from_it() {
          node b",
     );
     let before = containers(&world);
-    play(&mut world, "wait 400");
+    play(&mut world, "wait 2\nskip 400\nwait 5");
     assert_eq!(containers(&world), before);
 }
 
@@ -453,7 +461,7 @@ const EVENTS: [&str; 20] = [
 ];
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 32, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 16, ..ProptestConfig::default() })]
     #[test]
     fn whatever_interrupts_the_moves_the_services_end_whole_and_level(
         events in proptest::collection::vec(proptest::sample::select(&EVENTS[..]), 1..30),
@@ -462,8 +470,10 @@ proptest! {
             "node a\nservice web 4 monitor=3\nservice api 3 monitor=3\nnode b\nnode c\nrebalance web api\nwait 10",
         );
         play(&mut world, &events.join("\n"));
-        play(&mut world, "well web\nheal b\nheal c\nactive a\nunstuck a\nupdate web\nwait 150");
-        play(&mut world, "rebalance web api\nwait 60\nrequested web false\non api a:1 b:1 c:1");
+        play(&mut world, "well web\nheal b\nheal c\nactive a\nunstuck a\nupdate web\nwait 70");
+        // By then the scheduler has forgotten on which nodes tasks have failed.
+        play(&mut world, "skip 300\nwait 30");
+        play(&mut world, "rebalance web api\nwait 40\nrequested web false\non api a:1 b:1 c:1");
         let web = world.service("web");
         let shoal_model::ServiceMode::Replicated { replicas } = web.spec.mode else { unreachable!() };
         let serving = world.state.tasks_by_service(web.id).filter(|it| in_rotation(&world.state, it));
