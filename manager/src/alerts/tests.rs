@@ -1,3 +1,5 @@
+//! What a receiver is told and when, in each form.
+
 use super::forms::content;
 use super::ledger::{QUEUED_MESSAGES_MAX, Scene, TOLD_CRITICAL_RESERVE, TOLD_MAX, compose, settle};
 use super::send::{SendError, send, signature};
