@@ -8,6 +8,7 @@
 pub mod alert;
 mod author;
 pub mod automation;
+mod autoscale;
 pub mod certificate;
 pub mod cluster;
 pub mod codec;

@@ -53,7 +53,7 @@ pub struct ServiceSpec {
     /// An update that makes no progress for this long has failed. `None`: the default; zero: no deadline.
     pub update_deadline_ms: Option<u64>,
     /// The leader chooses the replicas of [`Self::mode`].
-    pub autoscale: Option<crate::automation::Autoscale>,
+    pub autoscale: Option<crate::autoscale::Autoscale>,
     /// The seconds between two looks at the tag of the image. A new digest starts an update.
     pub follow_image_s: Option<u32>,
     pub omitted: OmittedSections,
