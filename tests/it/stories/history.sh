@@ -38,7 +38,7 @@ is 'create root@worker1 worker1 start root@worker1 worker1 die worker1 destroy r
 is 'create root@manager1' events --stack shop -f type=service --format "$who"
 has crashed events --node worker1 -f type=task --format '{{.Action}}'
 is '' events --node manager1 -f type=container
-is 'start start' events --node worker1 -f type=daemon --format '{{.Action}}'
+is 'start start' events --node worker1 -f type=daemon --format '{{.Status}}'
 events -f type=container -f type=service --format "$who" | sort >told
 soon eval 'sort followed | cmp - told'
 kill $follower

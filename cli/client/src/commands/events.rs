@@ -63,13 +63,15 @@ fn as_dockers(event: v1::Event) -> Event {
     attributes.extend(event.author.map(|author| ("author".to_owned(), author)));
     attributes.extend(event.node.map(|node| ("node".to_owned(), node)));
     Event {
+        status: Some(event.action.clone()),
+        id: Some(event.id.clone()),
+        from: attributes.get("image").cloned(),
         kind: event.kind,
         action: event.action,
         actor: Actor { id: event.id, attributes },
         scope: event.scope,
         time: time.unwrap_or_default().seconds(),
         time_nano: time.unwrap_or_default().0,
-        ..Event::default()
     }
 }
 

@@ -92,7 +92,10 @@ pub(super) fn read(segment: &Path, query: &Query) -> io::Result<Vec<Record>> {
     }
     let mut bytes = Vec::new();
     file.take(SEGMENT_BYTES_MAX).read_to_end(&mut bytes)?;
-    let lines = bytes.split(|byte| *byte == b'\n');
-    let records = lines.filter_map(|line| serde_json::from_slice(line).ok());
+    let text = String::from_utf8_lossy(&bytes);
+    // Searching is much cheaper than parsing. JSON escapes nothing in the name of a service or a stack.
+    let name = query.service.as_deref().or(query.stack.as_deref()).unwrap_or_default();
+    let lines = text.lines().filter(|line| line.contains(name));
+    let records = lines.filter_map(|line| serde_json::from_str(line).ok());
     Ok(records.filter(|record| query.matches(record)).collect())
 }
