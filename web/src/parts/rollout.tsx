@@ -83,6 +83,7 @@ const Comparison = ({ versions }: { versions: V1["VersionProgress"][] }) => (
 );
 
 const REASONS_MAX = 5;
+const NODES_MAX = 50;
 
 /** Tasks with the same reason share one entry. */
 export function Explanation({ service, task }: { service: Service; task?: string }) {
@@ -103,14 +104,14 @@ export function Explanation({ service, task }: { service: Service; task?: string
               </b>{" "}
               <Prose text={first!.Reason} />
             </p>
-            <ul class="muted">
-              {first!.Nodes.slice(0, REASONS_MAX).map(({ NodeName, Refusals }) => (
-                <li>
-                  {NodeName}: <Prose text={Refusals.map((it) => it.Reason).join("; ")} />
-                </li>
-              ))}
-            </ul>
             {first!.Fix && <Prose text={sentence(first!.Fix)} />}
+{first!.Nodes.length > 0 && <details class="muted"><summary>Each node's reason</summary>
+              {first!.Nodes.slice(0, NODES_MAX).map(({ NodeName, Refusals }) => (
+                <p>
+                  {NodeName}: <Prose text={Refusals.map((it) => it.Reason).join("; ")} />
+                </p>
+              ))}
+            </details>}
           </div>
         ))}
       </div>

@@ -99,7 +99,7 @@ export function TaskCard(props: { tasks: Task[]; onNode?: boolean; action?: Comp
               },
               { title: "Restarts", class: "wide number", value: (it) => it.Shoal.Restarts },
               { title: "Since", class: "wide", cell: (it) => <When time={it.Status.Timestamp} /> },
-              rows.some((it) => it.Status.Err) && {
+              rows.some((it) => it.NodeID && it.Status.Err) && {
                 title: "Error",
                 class: "wide",
                 cell: ({ Status }) => Status.Err && <Prose text={Status.Err} />,

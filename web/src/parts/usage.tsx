@@ -66,7 +66,7 @@ function Charts({ history, byPart }: { history: V1["UsageHistory"]; byPart: bool
       : [line("Used", measure)];
   const times = Times.slice(first);
   const rate = { times, binary: true, format: (value: number) => `${bytes(value)}/s` };
-  const cores = (milli: number) => `${Math.round(milli) / 10} %`;
+  const cores = (milli: number) => `${Number((milli / 10).toPrecision(3))} %`;
   return (
     <div class="charts">
       <Chart title="CPU, of one core" times={times} lines={parts("MilliCPUs")} format={cores} />

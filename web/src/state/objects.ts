@@ -50,7 +50,8 @@ export function serviceState(service: Service): State {
   if (wrong) return wrong;
   if (update === "updating") return state("busy", "updating");
   if (update === "rollback_started") return state("busy", "rolling back");
-  if (update?.endsWith("paused")) return state("warn", "update paused");
+  // An update that has failed has a condition. This one is a canary, or a user has paused it.
+  if (update?.endsWith("paused")) return state("busy", "update on hold");
   if (isJob(service)) {
     if (RunningTasks) return state("busy", "running");
     if (scheduleOf(service)) return state("idle", "scheduled");
