@@ -46,6 +46,7 @@ const TYPES: &[fn(&[u8]) -> bool] = &[
     round_trip::<shoal_model::volume::feed::BackupQuery>,
     round_trip::<shoal_model::volume::feed::ListedBackup>,
     round_trip::<Vec<(shoal_model::TaskId, shoal_model::automation::TaskLoad)>>,
+    round_trip::<shoal_model::automation::TaskLoad>,
 ];
 
 fn run(input: &[u8]) {
