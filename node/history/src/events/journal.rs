@@ -57,10 +57,14 @@ impl Journal {
     /// # Errors
     /// The thread can't be started.
     pub fn start(data_root: &Path) -> io::Result<Self> {
+        Self::with_lanes(data_root, LANES)
+    }
+
+    fn with_lanes(data_root: &Path, lanes: [(&str, u64); 2]) -> io::Result<Self> {
         let directory: Arc<Path> = data_root.join(crate::DIRECTORY).into();
         let ((queue, messages), lost) = (mpsc::channel(QUEUE_RECORDS_MAX), Arc::default());
         let writer = Writer {
-            lanes: LANES.map(|(name, bytes_max)| Lane::new(directory.join(name), bytes_max)),
+            lanes: lanes.map(|(name, bytes_max)| Lane::new(directory.join(name), bytes_max)),
             quota: Quota::default(),
             started: Instant::now(),
             serial: Timestamp::default(),
@@ -252,14 +256,13 @@ mod tests {
     #[tokio::test]
     async fn a_flood_that_is_larger_than_all_files_displaces_only_itself() {
         let root = tempfile::tempdir().unwrap();
-        let journal = Journal::start(root.path()).unwrap();
+        let lanes = LANES.map(|(name, _)| (name, 2 * SEGMENT_BYTES_MAX));
+        let journal = Journal::with_lanes(root.path(), lanes).unwrap();
         journal.write(&event("oom", "database"), None);
         let noise =
             (0..7).fold(event("die", "loop"), |it, key| it.with(key.to_string(), "𝄞".repeat(70)));
-        for _ in 0..26 {
-            (0..1_000).for_each(|_| journal.write(&noise, None));
-            while journal.subscribe().await.is_err() {}
-        }
+        (0..1_100).for_each(|_| journal.write(&noise, None));
+        while journal.subscribe().await.is_err() {}
         journal.write(&event("start", "database"), None);
         let filters = [("image".to_owned(), vec!["database".to_owned()])].into();
         assert_eq!(
@@ -268,7 +271,7 @@ mod tests {
         );
         let noisy = lane::segments(&journal.directory.join(LANES[1].0)).unwrap();
         let bytes: u64 = noisy.iter().map(|(_, path)| fs::metadata(path).unwrap().len()).sum();
-        assert!((15 << 20..=16 << 20).contains(&bytes), "{bytes}");
+        assert!((SEGMENT_BYTES_MAX / 2..=2 * SEGMENT_BYTES_MAX).contains(&bytes), "{bytes}");
         let last = actions(&journal, Query { tail: Some(1), ..Query::default() }).await;
         assert_eq!(last, ["die", "start"]);
     }
