@@ -224,7 +224,7 @@ fn updates_that_stop_or_return_are_reported() {
          !",
     );
     check(
-        "service web 2 rollback
+        "service web 2 rollback monitor=0
          update web run=crash
          wait 30
          state web rollback_completed
