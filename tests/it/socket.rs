@@ -36,6 +36,8 @@ pub(crate) fn request_at(socket: &Path, line: &str, body: impl AsRef<[u8]>) -> (
         let start = body.len();
         if stream.read_until(b'\n', &mut body).unwrap() == 0
             || body[start..].starts_with(br#"{"Type":"synced""#)
+            // Each line of this stream is a whole answer.
+            || line.ends_with("/status/watch")
         {
             break;
         }
