@@ -6,8 +6,9 @@ import { clock, number } from "./format";
 import { Finder } from "./parts/finder";
 import { sections } from "./sections";
 import { cluster, watchCluster } from "./state/cluster";
+import { state } from "./state/objects";
 import { href, route } from "./state/route";
-import { inCluster, outage, status, watchStatus } from "./state/status";
+import { inCluster, isStale, outage, status, watchStatus } from "./state/status";
 import { dark, toggleTheme } from "./state/theme";
 import { Actions } from "./ui/action";
 import { Icon } from "./ui/icon";
@@ -82,7 +83,7 @@ function Frame({ session }: { session: Session }) {
         </button>
         {status.value && <Navigation current={section === "tasks" ? "services" : section} />}
         <footer>
-          {outage.value ? <Badge tone="bad" label="Offline" /> : <Badge tone="ok" label="Live" />}
+          <Badge {...connection()} />
           {session.ReadOnly && <span class="muted">Read-only</span>}
           <button
             class="quiet"
@@ -94,7 +95,7 @@ function Frame({ session }: { session: Session }) {
           </button>
         </footer>
       </aside>
-      <main ref={main} class="flow" tabIndex={-1}>
+      <main ref={main} class={isStale() ? "flow stale" : "flow"} tabIndex={-1}>
         <Staleness />
         <Content key={`${section}/${object}`} section={section} object={object} />
       </main>
@@ -102,6 +103,11 @@ function Frame({ session }: { session: Session }) {
       <Actions />
     </div>
   );
+}
+
+function connection() {
+  if (outage.value) return state("bad", "offline");
+  return isStale() ? state("warn", "no leader") : state("ok", "live");
 }
 
 function Navigation({ current }: { current: string }) {

@@ -167,7 +167,8 @@ export class Dashboard {
   private async photograph(name: string) {
     for (const colorScheme of SCREENSHOTS ? (["dark", "light"] as const) : []) {
       await this.page.emulateMedia({ colorScheme });
-      const fullPage = !(await this.page.getByRole("dialog").count());
+      // A picture of the whole page changes the window's size, which these two react to.
+      const fullPage = !(await this.page.locator("dialog, .xterm").count());
       await this.page.screenshot({ path: `${SCREENSHOTS}/${name}-${colorScheme}.png`, fullPage });
     }
   }

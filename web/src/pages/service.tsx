@@ -62,7 +62,10 @@ export function ServicePage({ name }: { name: string }) {
       <Moves service={service} />
       <Explanation service={service} />
       {scheduleOf(service) && <Runs service={service} />}
-      <TaskCard tasks={tasks} action={service.Spec.Mode.Replicated && <Do action={rebalance(service)} />} />
+      <TaskCard
+        tasks={tasks}
+        action={service.Spec.Mode.Replicated && <Do action={rebalance(service)} />}
+      />
       <RouteCard services={[service]} />
       {isAutomated(service) && <Automation service={service} />}
       <Usage of={{ service: name }} />
@@ -86,7 +89,12 @@ export function ServicePage({ name }: { name: string }) {
           logs: <TaskLogs of="services" name={service.ID} tasks={tasks} />,
           versions: <Versions service={service} />,
           events: <Events about={{ service: name }} />,
-          settings: <><ServiceSettings service={service} /><Automation service={service} /></>,
+          settings: (
+            <>
+              <ServiceSettings service={service} />
+              <Automation service={service} />
+            </>
+          ),
         }}
       />
     </Page>

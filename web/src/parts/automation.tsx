@@ -22,7 +22,8 @@ const line = (setting: string | undefined, note: AutomationNote | undefined) =>
     "Off"
   );
 
-export const isAutomated = ({ Spec: { Labels } }: Service) => "shoal.autoscale" in Labels || "shoal.follow-image" in Labels;
+export const isAutomated = ({ Spec: { Labels } }: Service) =>
+  "shoal.autoscale" in Labels || "shoal.follow-image" in Labels;
 
 export function Automation({ service }: { service: Service }) {
   const { "shoal.autoscale": range, "shoal.follow-image": period } = service.Spec.Labels;

@@ -7,7 +7,7 @@ import { number, sentence } from "../format";
 import { SEVERITY_TONES } from "../state/objects";
 import { href } from "../state/route";
 import { Do } from "../ui/action";
-import { inCluster, status } from "../state/status";
+import { inCluster, isStale, status } from "../state/status";
 import { Icon } from "../ui/icon";
 import { Command, Prose, When } from "../ui/text";
 
@@ -47,7 +47,7 @@ export function Conditions({ about }: { about?: (subject: V1["Subject"]) => bool
             </div>
             <div class="remedy">
               {it.Command && <Command line={it.Command} />}
-              {inCluster() && it.Severity !== "notice" && <Do action={silence(it)} />}
+              {inCluster() && !isStale() && it.Severity !== "notice" && <Do action={silence(it)} />}
             </div>
           </li>
         ))}

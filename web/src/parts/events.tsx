@@ -44,8 +44,10 @@ function useEvents(about: About, type: string[]) {
         silent.clear();
       },
       line(line) {
-        if (line.Type === "event") events.push(line.Value);
-        else if (line.Type === "silent") silent.add(line.Value.Node);
+        if (line.Type === "event") {
+          events.push(line.Value);
+          if (synced && line.Value.Scope === "local") silent.delete(line.Value.Node ?? "");
+        } else if (line.Type === "silent") silent.add(line.Value.Node);
         else synced = true;
         show();
       },
@@ -79,11 +81,18 @@ function details({ Attributes: all }: Event): string {
   const changed = Object.keys(all).flatMap((key) => /^(.*)\.new$/.exec(key)?.[1] ?? []);
   const changes = changed.map((key) => {
     const values = [all[`${key}.old`], all[`${key}.new`]].flatMap((it) => it || []);
-    return `${key} ${values.map(imageName).join(" → ")}`;
+    return `${key.replace("updatestate", "rollout")} ${values.map(imageName).join(" → ")}`;
   });
   const plain = ["version", "exitCode", "signal"].map((key) => all[key] && `${key} ${all[key]}`);
   return printable([...changes, ...plain, all.reason, all.error].filter(Boolean).join(", "));
 }
+
+const what = (event: Event) => (
+  <>
+    <b>{printable(event.Action)}</b> {details(event)}
+    {event.Author && <p class="muted narrow">{event.Author}</p>}
+  </>
+);
 
 export function Events({ about = {} }: { about?: About }) {
   const [kind, setKind] = useState<keyof typeof TYPES>(inCluster() ? "Changes" : "All");
@@ -103,9 +112,8 @@ export function Events({ about = {} }: { about?: About }) {
             columns={[
               { title: "When", cell: (it) => <When time={it.Time} /> },
               { title: "Object", value: (it) => `${it.Type} ${nameOf(it)}`, cell: object },
-              { title: "What", value: (it) => printable(it.Action) },
-              { title: "Details", class: "wide", value: details },
-              { title: "Who", value: (it) => it.Author ?? "" },
+              { title: "What", value: (it) => `${it.Action} ${details(it)}`, cell: what },
+              { title: "Who", class: "wide", value: (it) => it.Author ?? "" },
               inCluster() && { title: "Node", class: "wide", value: (it) => it.Node ?? "" },
             ]}
           />

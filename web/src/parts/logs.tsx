@@ -5,10 +5,11 @@ import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { literally, type LogLine, type LogSource, taskLogs } from "../api/logs";
 import type { Task } from "../api/docker";
 import { clock, counted, printable } from "../format";
+import { cluster } from "../state/cluster";
 import { type Loading, useSettled } from "../state/load";
 import { taskName } from "../state/objects";
 import { throttled } from "../state/observable";
-import { Card, Empty, Partial, Search, Unread } from "../ui/layout";
+import { Card, Empty, Partial, Search, Skeleton, Unread } from "../ui/layout";
 
 const KEPT_LINES_MAX = 10_000;
 const PAGE_LINES = 200;
@@ -60,6 +61,8 @@ export function TaskLogs(props: {
   tasks: Task[];
 }) {
   const { of, name, tasks } = props;
+  // How many lines each container may send depends on how many there are.
+  if (!cluster.value.loaded.tasks) return <Skeleton />;
   const tail = Math.min(1000, Math.ceil(KEPT_LINES_MAX / 2 / (tasks.length || 1)));
   const exits = tasks.flatMap((task) =>
     task.Shoal.Exits.map((exit): Numbered => {

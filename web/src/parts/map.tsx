@@ -39,7 +39,8 @@ export function ClusterMap() {
             <Badge {...nodeState(node)} />
           </header>
           <p class="muted">
-            {nodeRole(node)} · {counted(tasks.length, "task")}
+            {nodeRole(node)} ·{" "}
+            {counted(tasks.length, node.Status.State === "down" ? "lost task" : "task")}
           </p>
           <Load node={node} series={usage?.Parts.find((it) => it.Name === nodeName(node.ID))} />
           <Tasks tasks={tasks} named={named} pointed={pointed} />

@@ -61,7 +61,9 @@ export function NodeLoss({ node }: { node: string }) {
             {Volumes.map((it) => (
               <VolumeLoss volume={it} />
             ))}
-            <Plan plan={{ Services, Warnings: [] }} />
+            <div class="body flow">
+              <Plan plan={{ Services, Warnings: [] }} />
+            </div>
           </>
         )}
       </Loaded>

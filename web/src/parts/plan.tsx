@@ -1,12 +1,13 @@
 // What a change has done to a spec, or would do to the tasks.
 
 import type { V1 } from "../api/client";
-import { bytes, counted, duration, printable } from "../format";
+import { bytes, counted, duration, printable, sentence } from "../format";
 import { useLoad } from "../state/load";
 import { DiffLine } from "../ui/code";
 import { Loaded, Note } from "../ui/layout";
 import { Prose } from "../ui/text";
 
+const SERVICES_MAX = 30;
 const TASKS_MAX = 8;
 
 function changeLines({ Field, Old, New }: V1["Change"]): string[] {
@@ -45,7 +46,8 @@ function ServicePlan({ plan }: { plan: V1["ServicePlan"] }) {
   const unlisted = plan.UnlistedTasks + Math.max(0, plan.Tasks.length - TASKS_MAX);
   const facts = [
     plan.Action !== "none" && plan.Action,
-    plan.ServingMin != null && `at least ${plan.ServingMin} serving throughout`,
+    plan.ServingMin && `at least ${plan.ServingMin} serving throughout`,
+    plan.ServingMin === 0 && "at times none serves",
     plan.WaitSeconds && `waits ${duration(1000 * plan.WaitSeconds)}`,
     plan.StartsRun && "runs now",
   ];
@@ -66,7 +68,7 @@ function ServicePlan({ plan }: { plan: V1["ServicePlan"] }) {
       </ul>
       {plan.Obstacle && (
         <Note tone="warn">
-          <Prose text={plan.Obstacle} />
+          <Prose text={sentence(plan.Obstacle)} />
         </Note>
       )}
     </div>
@@ -76,7 +78,9 @@ function ServicePlan({ plan }: { plan: V1["ServicePlan"] }) {
 type Planned = V1["Plan"] & { Changes?: V1["ObjectChange"][] };
 
 export function Plan({ plan }: { plan: Planned }) {
-  const touched = plan.Services.filter((it) => it.Action !== "none" || it.Tasks.length);
+  const touched = plan.Services.filter((it) => it.Action !== "none" || it.Tasks.length).sort(
+    (a, b) => +!a.Obstacle - +!b.Obstacle,
+  );
   return (
     <>
       {plan.Warnings.map((text) => (
@@ -89,9 +93,12 @@ export function Plan({ plan }: { plan: Planned }) {
           {it.Kind} <code>{it.Name}</code>: {it.Action.replace("_", " ")}
         </p>
       ))}
-      {touched.map((it) => (
+      {touched.slice(0, SERVICES_MAX).map((it) => (
         <ServicePlan plan={it} />
       ))}
+      {touched.length > SERVICES_MAX && (
+        <p class="muted">And {counted(touched.length - SERVICES_MAX, "more service")}.</p>
+      )}
       {!touched.length && <p class="muted">No task changes.</p>}
     </>
   );

@@ -105,13 +105,16 @@ export function Explanation({ service, task }: { service: Service; task?: string
               <Prose text={first!.Reason} />
             </p>
             {first!.Fix && <Prose text={sentence(first!.Fix)} />}
-{first!.Nodes.length > 0 && <details class="muted"><summary>Each node's reason</summary>
-              {first!.Nodes.slice(0, NODES_MAX).map(({ NodeName, Refusals }) => (
-                <p>
-                  {NodeName}: <Prose text={Refusals.map((it) => it.Reason).join("; ")} />
-                </p>
-              ))}
-            </details>}
+            {first!.Nodes.length > 0 && (
+              <details class="muted">
+                <summary>Each node's reason</summary>
+                {first!.Nodes.slice(0, NODES_MAX).map(({ NodeName, Refusals }) => (
+                  <p>
+                    {NodeName}: <Prose text={Refusals.map((it) => it.Reason).join("; ")} />
+                  </p>
+                ))}
+              </details>
+            )}
           </div>
         ))}
       </div>

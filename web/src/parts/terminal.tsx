@@ -26,7 +26,7 @@ export function Terminal({ target }: { target: { task: string } | { container: s
     <Card>
       <div class="toolbar">
         <Command line={`shoal ${words} sh`} />
-        <span class="muted" role="status">
+        <span class={ended === undefined ? "muted wide" : "muted"} role="status">
           {ended === undefined ? "Shift+Tab leaves the terminal" : "The shell has ended"}
           {typeof ended === "number" && ` with ${ended}`}
         </span>

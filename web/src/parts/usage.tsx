@@ -1,6 +1,6 @@
 // What something has used, for up to a day.
 
-import { useState } from "preact/hooks";
+import { useMemo, useState } from "preact/hooks";
 import { type Call, v1, type V1 } from "../api/client";
 import { bytes } from "../format";
 import { useLoad } from "../state/load";
@@ -28,6 +28,11 @@ export const latest = (series: V1["UsageSeries"] | undefined, measure: Measure) 
 export function Usage({ of }: { of: Query }) {
   const [span, setSpan] = useState<keyof typeof SPANS>("1 h");
   const usage = useUsage({ ...of, seconds: SPANS[span], points: 360 });
+  // The page renders with each change in the cluster, and the canvases need not.
+  const charts = useMemo(
+    () => usage.data && <Charts history={usage.data} byPart={!of?.node} />,
+    [usage.data],
+  );
   const spans = Object.keys(SPANS) as (keyof typeof SPANS)[];
   const aside = <Choice label="Time span" options={spans} value={span} onChange={setSpan} />;
   return (
@@ -39,7 +44,7 @@ export function Usage({ of }: { of: Query }) {
             {latest(history.Total, "MemoryBytes") === undefined ? (
               <Empty icon="events" title="Nothing was recorded in this time" />
             ) : (
-              <Charts history={history} byPart={!of?.node} />
+              charts
             )}
           </>
         )}

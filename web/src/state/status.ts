@@ -12,6 +12,9 @@ export const outage = new Observable<{ sinceMs: number; error: ApiError } | unde
 /** The gravest condition of each object, by the object's id. */
 export const gravest = new Map<string, V1["Condition"]>();
 
+/** What the page shows may no longer be true. */
+export const isStale = () => !!(outage.value || status.value?.Stale);
+
 export const inCluster = () => status.value?.Scope === "cluster";
 
 export const watchStatus = () =>

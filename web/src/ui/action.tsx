@@ -97,7 +97,9 @@ function Dialog({ action }: { action: Action<string> }) {
     event.preventDefault();
     setOutcome("running");
     try {
-      tell((await action.run(values)) || `Accepted: ${action.verb.toLowerCase()} ${action.object}.`);
+      tell(
+        (await action.run(values)) || `Accepted: ${action.verb.toLowerCase()} ${action.object}.`,
+      );
       close();
     } catch (error) {
       setOutcome(error as Error);
@@ -119,8 +121,8 @@ function Dialog({ action }: { action: Action<string> }) {
         ))}
         {action.preview?.(settled)}
         <Command line={`shoal ${shellWords(words)}`} />
-        {outcome instanceof Error && <Failure error={outcome} />}
         <footer class="row">
+          {outcome instanceof Error && <Failure error={outcome} />}
           <button type="button" autofocus={action.danger} onClick={close}>
             Cancel
           </button>
@@ -152,8 +154,8 @@ function Input(props: { field: Field; value: string; onInput(value: string): voi
       {field.label}
       <input
         type={field.type as "number"}
- min={0}
- max={field.max}
+        min={0}
+        max={field.max}
         value={value}
         required={!field.optional}
         spellcheck={false}

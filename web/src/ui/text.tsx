@@ -54,8 +54,9 @@ export function Command({ line }: { line: string }) {
   return (
     <div class="command">
       <code>
-<span class="muted">{prefix}</span>
-{rest}</code>
+        <span class="muted">{prefix}</span>
+        {rest}
+      </code>
       <button type="button" class="quiet" aria-label="Copy the command" onClick={copy}>
         <Icon name={copied === text ? "check" : "copy"} />
       </button>
