@@ -295,7 +295,7 @@ impl TaskRuntime for FakeEngine {
     async fn start(&self, id: ContainerId) -> Result<Running, RuntimeError> {
         self.spend(START_MS).await;
         self.get(id, |_| ())?;
-        let running = Running { pid: 7, ports: Vec::new(), health: Health::Unchecked };
+        let running = Running::unchecked(7);
         self.state.send_modify(|state| {
             let Some(one) = state.containers.get_mut(&id) else {
                 return;

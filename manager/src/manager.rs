@@ -184,7 +184,12 @@ impl Manager {
                 identity: options.connector.own_identity(),
                 ..Context::new(store, Arc::new(raft.clone()), options.clock, options.ids)
             };
-            let books = Books::of_manager(&context, (options.node_id, raft.clone()), options.disk, &options.data_dir);
+            let books = Books::of_manager(
+                &context,
+                (options.node_id, raft.clone()),
+                options.disk,
+                &options.data_dir,
+            );
             let handle = ManagerHandle::new(
                 raft,
                 raft_id,

@@ -159,6 +159,8 @@ pub struct ContainerStatus {
     pub pid: u32,
     /// Exit code of the last run.
     pub exit_code: i32,
+    /// It runs with a volume. Only its node knows of those that the image declares.
+    pub has_volumes: bool,
 }
 
 /// Why a node or a group of nodes can't take a task, in words that the user can act on.

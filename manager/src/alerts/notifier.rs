@@ -100,7 +100,9 @@ impl Notifier {
 
     /// Does what is due, and returns the time until more is.
     async fn pass(&mut self, sightings: &mut Sightings) -> Option<Duration> {
-        let Some((state, conditions)) = self.books.read(&self.context) else { return Some(RETRY_PERIOD) };
+        let Some((state, conditions)) = self.books.read(&self.context) else {
+            return Some(RETRY_PERIOD);
+        };
         self.lines.retain(|id, _| state.receiver(*id).is_some());
         if state.receivers().next().is_none() {
             *sightings = Sightings::default();

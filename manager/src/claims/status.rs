@@ -46,8 +46,9 @@ pub(super) fn bounded(reported: TaskStatus, task: &Task, now: Timestamp) -> Opti
         ready,
         restarts,
         exits: exits.into_iter().skip(older_exits).map(exit).collect(),
-        container: container
-            .inspect(|ContainerStatus { container_id: _, pid: _, exit_code: _ }| ()),
+        container: container.inspect(
+            |ContainerStatus { container_id: _, pid: _, exit_code: _, has_volumes: _ }| (),
+        ),
         ports: ports.into_iter().take(task.ports.len() + EXTRA_PORTS_MAX).map(port).collect(),
         // Only the scheduler refuses.
         refusals: Vec::new(),

@@ -10,7 +10,7 @@ use crate::runtime::{
 use crate::shared_volumes;
 use async_trait::async_trait;
 use futures_util::StreamExt;
-use shoal_engine::info::HealthStatus;
+use shoal_engine::info::{HealthStatus, MountPointKind};
 use shoal_engine::{
     ContainerConfig, ContainerInfo, ContainerPort, ContainerStatus, EngineError, EngineHandle,
     ErrorKind, EventFilter, Fencing, HostConfig, ListFilter, LogConfig, Owner, PortBinding,
@@ -465,7 +465,12 @@ fn running(info: &ContainerInfo) -> Running {
             allow: Vec::new(),
         })
         .collect();
-    Running { pid: info.state.pid, ports: ports.into_iter().collect(), health: health(info) }
+    Running {
+        pid: info.state.pid,
+        ports: ports.into_iter().collect(),
+        health: health(info),
+        has_volumes: info.mounts.iter().any(|mount| mount.kind == MountPointKind::Volume),
+    }
 }
 
 fn health(info: &ContainerInfo) -> Health {

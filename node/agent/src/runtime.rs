@@ -60,6 +60,15 @@ pub struct Running {
     /// Host ports, with the numbers that were chosen.
     pub ports: Vec<PortConfig>,
     pub health: Health,
+    /// It mounts a volume, by its spec or because its image declares one.
+    pub has_volumes: bool,
+}
+
+impl Running {
+    /// A container without ports, health check and volumes.
+    pub const fn unchecked(pid: u32) -> Self {
+        Self { pid, ports: Vec::new(), health: Health::Unchecked, has_volumes: false }
+    }
 }
 
 /// How a container ended.

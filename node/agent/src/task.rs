@@ -206,10 +206,7 @@ impl Driver {
             }
             ContainerPhase::Running(running) => self.hold_running(id, running, None),
             ContainerPhase::Exited(exit) => {
-                let state = HeldState::Running {
-                    running: Running { pid: 0, ports: Vec::new(), health: Health::Unchecked },
-                    since: None,
-                };
+                let state = HeldState::Running { running: Running::unchecked(0), since: None };
                 self.held = Some(Held { id, state });
                 let task = Arc::clone(&self.assignment.borrow().task);
                 // A reboot is not the program's fault, and the exit code that it caused says nothing.
@@ -487,8 +484,12 @@ impl Driver {
             && self.status.container.as_ref().is_some_and(|known| known.container_id == id);
         let spec = Arc::clone(&self.assignment.borrow().task.spec);
         self.probes = Some(Probes::start(&self.shared.runtime, &spec, id, was_ready));
-        self.status.container =
-            Some(ContainerStatus { container_id: id, pid: running.pid, exit_code: 0 });
+        self.status.container = Some(ContainerStatus {
+            container_id: id,
+            pid: running.pid,
+            exit_code: 0,
+            has_volumes: running.has_volumes,
+        });
         self.status.ports.clone_from(&running.ports);
         self.judge_readiness(&spec, running.health, was_ready);
         let state = HeldState::Running { running, since };
@@ -648,8 +649,12 @@ impl Driver {
         self.probes = None;
         self.forget_unreadiness();
         self.status.ready = false;
-        self.status.container =
-            Some(ContainerStatus { container_id: id, pid: 0, exit_code: exit.exit_code });
+        self.status.container = Some(ContainerStatus {
+            container_id: id,
+            pid: 0,
+            exit_code: exit.exit_code,
+            has_volumes: false,
+        });
         // A new daemon also finds exits that are on record already, and those that the managers have asked for.
         let is_known = self.status.exits.last().is_some_and(|last| last.container_id == Some(id));
         if is_known || self.status.state.is_terminal() || task.desired > TaskState::Running {
@@ -698,8 +703,12 @@ impl Driver {
         self.publish();
         self.probes = None;
         let exit = self.shared.stop(task, id).await?;
-        self.status.container =
-            Some(ContainerStatus { container_id: id, pid: 0, exit_code: exit.exit_code });
+        self.status.container = Some(ContainerStatus {
+            container_id: id,
+            pid: 0,
+            exit_code: exit.exit_code,
+            has_volumes: false,
+        });
         let end =
             End { success: true, ran_for: GOOD_RUN, at: exit.at, monitored: false, excused: false };
         let verdict = self.history.judge(&task.spec.restart, &end);
@@ -778,7 +787,7 @@ impl Driver {
             self.report(TaskState::Failed, "could not be restarted", Some(reason));
             return;
         };
-        let running = Running { pid: 0, ports: Vec::new(), health: Health::Unchecked };
+        let running = Running::unchecked(0);
         let since = Some(Instant::now());
         self.held = Some(Held { id, state: HeldState::Running { running, since } });
         let at = self.shared.clock.now();

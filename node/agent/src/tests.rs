@@ -184,6 +184,7 @@ impl TaskRuntime for FakeRuntime {
         let running = Running {
             pid: 7,
             ports: Vec::new(),
+            has_volumes: false,
             health: match *self.sick.lock().unwrap() {
                 true => Health::Starting,
                 false => Health::Unchecked,

@@ -44,7 +44,12 @@ fn row(task: &Task, exit: &ExitRecord, container_id: ContainerId, rank: i64) -> 
         at: exit.at,
         message: message.to_owned(),
         err,
-        container: Some(ContainerStatus { container_id, pid: 0, exit_code: exit.exit_code }),
+        container: Some(ContainerStatus {
+            container_id,
+            pid: 0,
+            exit_code: exit.exit_code,
+            has_volumes: false,
+        }),
         ..TaskStatus::default()
     };
     // Clients order a slot's tasks by the time of creation, and take the newest for the present one.
@@ -88,7 +93,12 @@ mod tests {
             reason: "why".to_owned(),
             cause: ExitCause::Program,
         });
-        let container = Some(ContainerStatus { container_id: id(current), pid: 0, exit_code: 0 });
+        let container = Some(ContainerStatus {
+            container_id: id(current),
+            pid: 0,
+            exit_code: 0,
+            has_volumes: false,
+        });
         let status = TaskStatus { exits: exits.collect(), container, ..testing::status(state) };
         Task { status, ..testing::task(TaskId::from_bits(1)) }
     }

@@ -331,7 +331,10 @@ fn watch_resources(
     let pruning = shoal_spawn::spawn(logs.clone().run(daemon.disk.shortage()));
     daemon.engine.offer_removed_logs(Box::new(move |log| logs.keep(log)));
     let status = shoal_spawn::spawn(daemon.status.clone().run());
-    ([disk, usage, pruning, status].map(AbortOnDropHandle::new), server.answer(&daemon.resource_calls))
+    (
+        [disk, usage, pruning, status].map(AbortOnDropHandle::new),
+        server.answer(&daemon.resource_calls),
+    )
 }
 
 fn back_up_cluster(daemon: Arc<Daemon>) -> shoal_spawn::JoinHandle<()> {

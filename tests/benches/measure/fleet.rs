@@ -153,7 +153,7 @@ impl TaskRuntime for NoContainers {
     }
 
     async fn start(&self, _id: ContainerId) -> Result<Running, RuntimeError> {
-        Ok(Running { pid: 1, ports: Vec::new(), health: Health::Unchecked })
+        Ok(Running::unchecked(1))
     }
 
     async fn changed(

@@ -85,14 +85,16 @@ pub(super) fn find(
     }
 }
 
-/// The tasks that serve, run the current spec, and are alone in their slots.
+/// The tasks that serve, run the current spec, are alone in their slots, and would lose no data.
 pub(super) fn movable<'a>(
     state: &'a State,
     service: &'a Service,
 ) -> impl Iterator<Item = &'a Task> {
     let is_alone =
         move |task: &Task| state.tasks_beside(task).all(|other| other.desired > TaskState::Running);
-    let tasks = state.tasks_by_service(service.id).map(|task| &**task);
+    let has_data = |task: &Task| task.status.container.as_ref().is_some_and(|it| it.has_volumes);
+    let tasks =
+        state.tasks_by_service(service.id).map(|task| &**task).filter(move |it| !has_data(it));
     tasks.filter(move |it| in_rotation(state, it) && is_current(state, service, it) && is_alone(it))
 }
 

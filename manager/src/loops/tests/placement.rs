@@ -9,6 +9,7 @@ use crate::netfeed::in_rotation;
 use crate::store::Store;
 use crate::testing::{CountingIds, LocalConsensus, ManualClock};
 use proptest::prelude::*;
+use shoal_model::command::StoreAction;
 use shoal_model::control::request::{
     ExplainService, PlanDrain, PlanNodeLoss, PlanRebalance, RebalanceServices, UpdateService,
 };
@@ -16,7 +17,8 @@ use shoal_model::control::{NodeLoss, Request, Response, ServicePlan};
 use shoal_model::placement::{Affinity, AffinityKind, Rebalance};
 use shoal_model::rpc::{Method, RpcError};
 use shoal_model::session::ManagerPeer;
-use shoal_model::{RaftNodeId, ServiceSpec, TaskId, TaskState};
+use shoal_model::task::ContainerStatus;
+use shoal_model::{RaftNodeId, ServiceSpec, TaskId, TaskState, TaskStatus};
 use shoal_transport::{Connector, Expect, RpcStream, TransportError};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -94,6 +96,21 @@ fn spread(world: &World, name: &str) -> String {
 
 fn containers(world: &World) -> Vec<TaskId> {
     world.containers.keys().copied().collect()
+}
+
+#[test]
+fn a_task_with_a_volume_that_only_its_image_declares_stays() {
+    let mut world = world_after(LOPSIDED);
+    let container_id = "ab".repeat(32).parse().unwrap();
+    let container = Some(ContainerStatus { container_id, pid: 7, exit_code: 0, has_volumes: true });
+    let running = world.state.tasks().filter(|task| in_rotation(&world.state, task));
+    let reports = running.map(|task| StoreAction::SetTaskStatus {
+        task_id: task.id,
+        status: Box::new(TaskStatus { container: container.clone(), ..task.status.clone() }),
+    });
+    let reports = reports.collect();
+    world.apply(reports);
+    play(&mut world, "rebalance web\nwait 30\non web a:4\nmoved web 0");
 }
 
 struct NoNetwork;
