@@ -65,7 +65,9 @@ impl About {
 
     /// The subject as an argument of a command. People paste these into a shell, and a node chooses its own name.
     pub(super) fn argument(&self) -> String {
-        let is_plain = self.name.starts_with(|it: char| it.is_ascii_alphanumeric())
+        // To a command, `self` is the node that takes it.
+        let is_plain = self.name != "self"
+            && self.name.starts_with(|it: char| it.is_ascii_alphanumeric())
             && self.name.chars().all(|it| it.is_ascii_alphanumeric() || "._-".contains(it));
         if is_plain { self.name.clone() } else { self.subject.to_string() }
     }

@@ -5,11 +5,15 @@ use regex::bytes::{Regex, RegexBuilder};
 use shoal_model::control::LogLine;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use std::sync::Arc;
+use tokio::sync::Semaphore;
 
 const PATTERN_BYTES_MAX: usize = 1_024;
 /// The size of the compiled pattern. A search takes time in proportion to it and to the text, whatever both are.
 const PROGRAM_BYTES_MAX: usize = 1 << 20;
 const BATCH_LINES_MAX: usize = 256;
+
+/// Keeps any number of searches from taking more than one processor from the node's containers.
+static SEARCHING: Semaphore = Semaphore::const_new(1);
 
 /// The lines of a log.
 pub type Lines = BoxStream<'static, Result<LogLine, RpcError>>;
@@ -39,10 +43,16 @@ impl Grep {
         let grep = self.clone();
         let search = move |mut batch: Vec<Result<LogLine, RpcError>>| {
             let grep = grep.clone();
-            shoal_spawn::spawn_blocking(move || {
-                batch.retain(|line| line.as_ref().map_or(true, |line| grep.matches(&line.data)));
-                batch
-            })
+            async move {
+                let turn = SEARCHING.acquire().await;
+                let search = move || {
+                    batch
+                        .retain(|line| line.as_ref().map_or(true, |line| grep.matches(&line.data)));
+                    drop(turn);
+                    batch
+                };
+                shoal_spawn::spawn_blocking(search).await
+            }
         };
         let found = lines.ready_chunks(BATCH_LINES_MAX).then(search);
         // The work is only lost while the daemon stops.

@@ -120,7 +120,8 @@ async fn cluster_events(State(api): State<Api>, uri: Uri) -> ApiResult {
 /// The id of a node, also of one that was removed. `None` for this daemon outside of a cluster.
 fn find_node(api: &Api, text: &str) -> ApiResult<Option<NodeId>> {
     let peers = peers::all(api);
-    let named = peers.iter().find(|peer| peer.name == text || (peer.is_own && text == "self"));
+    let named =
+        peers.iter().find(|peer| if text == "self" { peer.is_own } else { peer.name == text });
     named.map(|peer| peer.id).or_else(|| text.parse().ok().map(Some)).ok_or_else(|| {
         ApiError::not_found(format!("node `{text}` not found: give its name or its whole id"))
     })

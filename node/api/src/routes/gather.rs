@@ -7,7 +7,7 @@ use crate::cluster::no_answer;
 use crate::state::Api;
 use crate::time::{now, rfc3339};
 use futures_util::stream::{self, BoxStream, SelectAll, StreamExt as _};
-use shoal_engine::{Event, Scope};
+use shoal_engine::{Event, EventType, Scope};
 use shoal_history::events::{Frame, Query, Record, node_of};
 use shoal_history::merge::by_time;
 use shoal_model::rpc::RpcError;
@@ -185,7 +185,11 @@ impl Gathering {
     }
 
     /// The event as the caller may see it, unless it is a duplicate or the node has no say in it.
-    fn accept(&mut self, peer: &Peer, Record { entry, event, .. }: Record) -> Option<Event> {
+    fn accept(&mut self, peer: &Peer, record: Record) -> Option<Event> {
+        let (is_wanted, Record { entry, event, .. }) = (self.query.matches(&record), record);
+        if !is_wanted || (event.scope == Scope::Local && is_of_cluster(event.kind)) {
+            return None;
+        }
         if event.scope == Scope::Swarm {
             // A manager that catches up tells old entries as new, so only this one's are followed.
             let is_late = self.is_following && entry.is_some();
@@ -223,4 +227,18 @@ impl Gathering {
             node,
         }
     }
+}
+
+/// Whether only the managers' store has objects of this kind.
+const fn is_of_cluster(kind: EventType) -> bool {
+    matches!(
+        kind,
+        EventType::Service
+            | EventType::Node
+            | EventType::Secret
+            | EventType::Config
+            | EventType::Task
+            | EventType::Stack
+            | EventType::Condition
+    )
 }

@@ -33,7 +33,7 @@ use tokio::sync::mpsc;
 const LINE_WAIT_MAX: Duration = Duration::from_secs(120);
 /// The same for the logs of removed containers, while the live lines wait behind them.
 const REMOVED_LINE_WAIT_MAX: Duration = Duration::from_secs(10);
-/// What each line adds to these times again.
+/// What each line adds to these times again. A node without a task earns nothing, or any worker could hold up any log.
 const WAIT_PER_LINE: Duration = Duration::from_millis(100);
 
 pub(super) fn routes() -> Vec<Route> {
@@ -157,6 +157,7 @@ fn past(
     let is_skipped = peer.is_down && shown.is_empty();
     let place = if is_skipped { Err(no_answer("it is down")) } else { peer.place() };
     let wait_max = if request.follow { REMOVED_LINE_WAIT_MAX } else { LINE_WAIT_MAX };
+    let wait_per_line = if shown.is_empty() { Duration::ZERO } else { WAIT_PER_LINE };
     let task_ids = shown.keys().copied().collect();
     let asked = LogsRequest { task_ids, follow: false, ..request.clone() };
     let (cluster, removed_of) = (Arc::clone(&api.cluster), request.removed_of.clone());
@@ -164,7 +165,7 @@ fn past(
         // Nothing is followed, so no further task comes.
         cluster.task_logs(node_id, place?.1, asked, mpsc::channel(1).1).await
     });
-    let said = peers::within(lines, wait_max, WAIT_PER_LINE).filter_map(move |line| {
+    let said = peers::within(lines, wait_max, wait_per_line).filter_map(move |line| {
         let source = match &line {
             Ok(line) => match line.removed_from {
                 Some((id, slot)) => removed_of.contains(&id).then_some((id, slot, line.task_id)),

@@ -41,6 +41,8 @@ const USAGE_ANSWER_S: u32 = 3;
 const DISK_ANSWER_MAX: Duration = Duration::from_mins(15);
 /// Bytes of a node's answer. The largest honest one has about three quarters of that.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
+/// Lists and objects in an answer. Each takes far more memory than text, and an honest answer has some hundreds.
+const ANSWER_PARTS_MAX: usize = 10_000;
 const TEXT_CHARS_MAX: usize = 1_024;
 
 /// Held while the disk is measured, so that impatient clients can't multiply the load on it.
@@ -171,7 +173,9 @@ async fn ask<T: DeserializeOwned>(
         Some(node) => call_node(api, node, &call, deadline).await,
     };
     let parsed = answer.and_then(|text| match text.len() {
-        0..=ANSWER_BYTES_MAX => serde_json::from_str(&text).map_err(unreadable),
+        0..=ANSWER_BYTES_MAX if text.matches(['[', '{']).count() <= ANSWER_PARTS_MAX => {
+            serde_json::from_str(&text).map_err(unreadable)
+        }
         _ => Err(RpcError::new(ErrorCode::ResourceExhausted, "its answer is too large")),
     });
     parsed.map_err(|err| RpcError::new(err.code, printable(&err.message, TEXT_CHARS_MAX)))

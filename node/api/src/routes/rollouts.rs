@@ -39,6 +39,10 @@ pub(super) fn routes() -> Vec<Route> {
 
 async fn plan(api: Api, call: V1<(), PlanRequest>) -> ApiResult<planned::Plan> {
     let (body, at) = (call.body, Place::root(Dialect::Shoal));
+    if !body.secrets.is_empty() {
+        // The plan would tell whether the data is that of the stored secret, and so confirm a guess.
+        api.caller.require(Write, "a plan with secrets")?;
+    }
     let mut request = PlanChanges::default();
     let mut networks = network_names(&api).await?;
     for spec in at.each("Networks", body.networks, local_network::cluster_network)? {
