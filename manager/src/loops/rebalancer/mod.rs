@@ -31,6 +31,8 @@ const SWEEP_PAUSE: Duration = Duration::from_millis(10);
 pub(super) struct Rebalancer {
     /// Whether the store has changed since the last sweep began.
     is_stale: bool,
+    /// When this leader first planned, by the loop's own clock.
+    led_since: Option<Duration>,
     /// When the last sweep began, by the loop's own clock.
     swept_at: Option<Duration>,
     /// When a wait of the last sweep ends.
@@ -83,9 +85,15 @@ impl Rebalancer {
         ids: &dyn IdSource,
         pass: &mut Pass,
     ) {
+        let led_for = now.elapsed.saturating_sub(*self.led_since.get_or_insert(now.elapsed));
         if let Some(service) = state.services_moving().find(|it| self.concerns(state, it)) {
             self.sweep = None;
-            return moves::advance(state, service, now, pass);
+            // In a forecast no node dies unseen.
+            let blind_for = match self.focus {
+                Some(_) => Duration::ZERO,
+                None => moves::blindness_left(state, led_for),
+            };
+            return moves::advance(state, service, now, blind_for, pass);
         }
         if state.services_levelled().next().is_none() {
             (self.sweep, self.alarm) = (None, None);

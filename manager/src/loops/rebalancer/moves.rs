@@ -8,12 +8,15 @@ use crate::loops::shutdown::is_on_down_node;
 use crate::store::{State, holds_node};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::placement::{FailedMove, Move, Rebalance};
-use shoal_model::{Service, Task, TaskState, Timestamp};
+use shoal_model::{NodeState, Service, Task, TaskState, Timestamp};
 use shoal_scheduler::{Relation, Relief};
 use std::time::Duration;
 
 /// A new task that comes no closer to serving for this long is given up, unless `--update-deadline` is longer.
 const STALL_MAX: Duration = Duration::from_secs(600);
+
+/// The time for the verdict about a silent node to reach the store.
+const VERDICT_DELAY: Duration = Duration::from_secs(1);
 
 /// The service with another status. It comes first in its entry, so that a stale decision is refused as a whole.
 pub(super) fn recorded(service: &Service, rebalance: Rebalance) -> StoreAction {
@@ -44,8 +47,20 @@ pub(super) fn begin(
     ]
 }
 
-/// Takes the next step of the service's move.
-pub(super) fn advance(state: &State, service: &Service, now: Moment, pass: &mut Pass) {
+/// How much longer a leader that has led for `led_for` may take a dead node for a living one.
+pub(super) fn blindness_left(state: &State, led_for: Duration) -> Duration {
+    let down_limit = Duration::from_millis(state.cluster().map_or(0, |it| it.spec.down_limit_ms));
+    (down_limit + VERDICT_DELAY).min(STALL_MAX).saturating_sub(led_for)
+}
+
+/// Takes the next step of the service's move. The old task is not stopped within `blind_for`.
+pub(super) fn advance(
+    state: &State,
+    service: &Service,
+    now: Moment,
+    blind_for: Duration,
+    pass: &mut Pass,
+) {
     let Some(current) = service.rebalance.current else { return };
     let (old, new) = (state.task(current.old), state.task(current.new));
     let new = new.filter(|it| it.desired == TaskState::Running);
@@ -64,7 +79,7 @@ pub(super) fn advance(state: &State, service: &Service, now: Moment, pass: &mut 
     let Some(new) = new.filter(|it| !is_updating(service) && is_current(state, service, it)) else {
         return pass.actions.extend([ended(0), stop(current.new)]);
     };
-    match proof_left(state, service, new, now.wall) {
+    match proof_left(state, service, new, now.wall, blind_for) {
         Ok(Duration::ZERO) => pass.actions.push(stop(current.old)),
         Ok(left) => pass.wake_after(left),
         Err(why) => {
@@ -81,6 +96,7 @@ fn proof_left(
     service: &Service,
     new: &Task,
     now: Timestamp,
+    blind_for: Duration,
 ) -> Result<Duration, String> {
     let status = &new.status;
     let with_error = |what: &str| match status.err.as_str() {
@@ -94,7 +110,10 @@ fn proof_left(
     if holds_node(new) && !node.is_some_and(|node| Relation::counts(node)) {
         return Err("the node is lost".to_owned());
     }
-    if let Some(left) = probation_left(state, service, new, now) {
+    // The last report of a silent node proves nothing, so the old task stays until the node is heard again.
+    let is_heard = node.is_some_and(|node| node.status.state == NodeState::Ready);
+    let probation = probation_left(state, service, new, now).map(|left| left.max(blind_for));
+    if let Some(left) = probation.filter(|left| is_heard || !left.is_zero()) {
         return Ok(left);
     }
     let limit = STALL_MAX.max(Duration::from_millis(service.spec.update_deadline_ms.unwrap_or(0)));

@@ -18,7 +18,7 @@ use shoal_model::placement::{Affinity, AffinityKind, Rebalance};
 use shoal_model::rpc::{Method, RpcError};
 use shoal_model::session::ManagerPeer;
 use shoal_model::task::ContainerStatus;
-use shoal_model::{RaftNodeId, ServiceSpec, TaskId, TaskState, TaskStatus};
+use shoal_model::{NodeState, RaftNodeId, ServiceSpec, TaskId, TaskState, TaskStatus};
 use shoal_transport::{Connector, Expect, RpcStream, TransportError};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -260,6 +260,14 @@ fn a_move_gives_way_to_a_lost_node_an_update_and_a_smaller_scale() {
         let world = world_after(&format!("{moving}\n{script}\non web {end}"));
         assert_eq!(world.service("web").rebalance.current, None, "{script}");
     }
+}
+
+#[test]
+fn the_old_task_stays_while_the_new_node_is_silent_or_the_leader_is_new() {
+    let mut world = world_after("node a\nservice web 2 monitor=20\nnode b\nrebalance web\nwait 12");
+    world.set_node_state(world.node("b"), NodeState::Unknown);
+    play(&mut world, "wait 25\non web a:2 b:1");
+    play(&mut world, "leader\nheal b\nwait 3\non web a:2 b:1\nwait 2\non web a:1 b:1");
 }
 
 #[test]
