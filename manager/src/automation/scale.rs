@@ -9,6 +9,7 @@ use crate::control::service::{serves, written};
 use crate::store::State;
 use futures_util::{StreamExt as _, stream};
 use shoal_model::automation::{Autoscale, Note};
+use shoal_model::spec::MountKind;
 use shoal_model::{
     NodeId, NodeRole, Service, ServiceId, ServiceMode, TaskId, TaskState, Timestamp,
 };
@@ -22,6 +23,9 @@ const PERIOD: Duration = Duration::from_secs(5);
 /// How long measurements may be missing after the warm-up before the user is told.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 const NODES_AT_ONCE_MAX: usize = 64;
+
+const IMAGE_VOLUME_PROBLEM: &str = "autoscaling removes no replica, since that would delete the data in the image's \
+    `VOLUME`: if that data may be lost, mount an anonymous volume or a tmpfs there";
 
 const NOTE: Field = |it| &mut it.scaling;
 
@@ -58,6 +62,10 @@ pub(super) async fn run(
         }
         let is_overdue = measured_at.elapsed() >= settings.warm_up() + SILENCE_MAX;
         let outcome = match scaler.decide(&round) {
+            Some(scale) if scale.replicas < replicas && has_image_volume(&state, service) => {
+                notes::tell(&context, id, NOTE, News::Problem(IMAGE_VOLUME_PROBLEM.to_owned()))
+                    .await
+            }
             Some(scale) => write(&context, service, &scale).await,
             None if is_measured => {
                 notes::tell(&context, id, NOTE, News::Fine("autoscaling goes on".to_owned())).await
@@ -82,6 +90,15 @@ pub(super) async fn run(
             tracing::debug!(service_id = %id, err = %failure.error, "the autoscaler could not write");
         }
     }
+}
+
+/// Whether a task has a volume although the spec mounts none. The user may not know that its data ends with the task.
+fn has_image_volume(state: &State, service: &Service) -> bool {
+    let mounts = &service.spec.task.container.mounts;
+    let mut wanted =
+        state.tasks_by_service(service.id).filter(|task| task.desired <= TaskState::Running);
+    !mounts.iter().any(|mount| matches!(mount.kind, MountKind::Volume { .. }))
+        && wanted.any(|task| task.status.container.as_ref().is_some_and(|it| it.has_volumes))
 }
 
 /// The tasks whose use counts, by node.
