@@ -22,5 +22,5 @@ pub(crate) fn suspects(
     reporter: NodeId,
     peers: BTreeSet<NodeId>,
 ) -> BTreeSet<NodeId> {
-    state.nodes().map(|node| node.id).filter(|id| *id != reporter && peers.contains(id)).collect()
+    peers.into_iter().filter(|id| *id != reporter && state.node(*id).is_some()).collect()
 }

@@ -10,7 +10,8 @@ use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 use tokio::sync::{Notify, watch};
 
@@ -33,6 +34,10 @@ const PRUNE_SPACING: Duration = Duration::from_secs(2);
 pub struct KeptLogs {
     directory: Arc<Path>,
     grown: Arc<Notify>,
+    /// Whether the disk was nearly full when `run` last looked.
+    is_short: Arc<AtomicBool>,
+    /// One file is copied at a time, so that many removals don't take the disk from the containers.
+    copying: Arc<Mutex<()>>,
 }
 
 /// The log of one container.
@@ -78,7 +83,7 @@ impl KeptLogs {
     /// The logs below `data_root`. Nothing is read or made yet.
     pub fn new(data_root: &Path) -> Self {
         let directory = data_root.join(crate::DIRECTORY).join("logs").into();
-        Self { directory, grown: Arc::default() }
+        Self { directory, grown: Arc::default(), is_short: Arc::default(), copying: Arc::default() }
     }
 
     /// Takes the files of a log, if it is a task's and has lines. Blocks.
@@ -93,13 +98,24 @@ impl KeptLogs {
             let to = directory.join("log").with_added_extension(suffix);
             let made = DirBuilder::new().recursive(true).mode(0o700).create(&directory);
             // Containers may be on another file system, or have a quota of their own.
-            let moved = made
-                .and_then(|()| fs::rename(&from, &to).or_else(|_| fs::copy(&from, &to).map(drop)));
+            let moved =
+                made.and_then(|()| fs::rename(&from, &to).or_else(|_| self.copy(&from, &to)));
             if let Err(err) = moved {
                 tracing::warn!(container_id = %log.id, %err, "failed to keep a removed container's log");
+                // A part of a file is of no use. The directory goes only if it is empty.
+                drop(fs::remove_file(&to));
+                drop(fs::remove_dir(&directory));
             }
             self.grown.notify_one();
         }
+    }
+
+    fn copy(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let _turn = self.copying.lock();
+        if self.is_short.load(Ordering::Relaxed) {
+            return Err(io::Error::other("the disk is too full for a copy"));
+        }
+        fs::copy(from, to).map(drop)
     }
 
     /// All logs, in the order in which their containers were made. Blocks.
@@ -121,6 +137,7 @@ impl KeptLogs {
     pub async fn run(self, mut shortage: watch::Receiver<Option<DiskShortage>>) {
         loop {
             let is_short = shortage.borrow_and_update().is_some();
+            self.is_short.store(is_short, Ordering::Relaxed);
             let bytes_max = if is_short { KEPT_BYTES_SHORT_MAX } else { KEPT_BYTES_MAX };
             let (logs, now) = (self.clone(), SystemTime::now().into());
             let pruned = shoal_spawn::spawn_blocking(move || logs.prune(bytes_max, now)).await;

@@ -220,11 +220,13 @@ async fn answer(api: Api, call: Call) -> Result<String, RpcError> {
         Call::Usage(query) => return to_json(Ok(api.cluster.own_usage(query).await?)),
         Call::Disk => {
             let turn = MEASURING.lock().await;
-            shoal_spawn::spawn(async move {
+            let measuring = async move {
                 let disk = disk_use::measure(&api).await;
                 drop(turn);
                 to_json(disk)
-            })
+            };
+            // It reads directories, and a slow disk must not hold up the agent, which shares this runtime.
+            shoal_spawn::spawn(shoal_spawn::poll_blocking(Box::pin(measuring)))
         }
         Call::Prune { request, author } => {
             let engine = api.engine.on_behalf_of(&printable(&author, TEXT_CHARS_MAX));
