@@ -291,7 +291,11 @@ mod tests {
         let (after, _) = journal.subscribe().await.unwrap();
         journal.write(&event("start", "a"), None);
         assert_eq!(actions(&journal, Query::default()).await, ["create", "start"]);
+        // So it is after the clock was set back: the file seems older than its serials.
+        fs::File::open(&path).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
         let resumed = Query { after: Some(after), follow: true, ..Query::default() };
+        let past = Query { follow: false, ..resumed.clone() };
+        assert_eq!(actions(&journal, past).await, ["start"]);
         let frames = journal.read(resumed).await.unwrap();
         journal.write(&event("die", "a"), None);
         journal.write(&event("destroy", "a"), None);

@@ -31,9 +31,7 @@ impl Lane {
 
     pub(super) fn last_serial(&self) -> Option<Timestamp> {
         let (_, newest) = segments(&self.directory).ok()?.pop()?;
-        let text = fs::read(newest).ok()?;
-        let mut lines = text.rsplit(|byte| *byte == b'\n');
-        lines.find_map(|line| serde_json::from_slice(line).ok()).map(|it: Record| it.serial)
+        last_serial_in(&fs::read(newest).ok()?)
     }
 
     /// `line` ends with its line feed.
@@ -80,6 +78,12 @@ pub(super) fn segments(directory: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     Ok(segments)
 }
 
+/// The highest serial in the text of a file.
+fn last_serial_in(text: &[u8]) -> Option<Timestamp> {
+    let mut lines = text.rsplit(|byte| *byte == b'\n');
+    lines.find_map(|line| serde_json::from_slice(line).ok()).map(|it: Record| it.serial)
+}
+
 /// The records of one file that `query` asks for. A file that was dropped meanwhile has none.
 pub(super) fn read(segment: &Path, query: &Query) -> io::Result<Vec<Record>> {
     let file = match File::open(segment) {
@@ -87,11 +91,15 @@ pub(super) fn read(segment: &Path, query: &Query) -> io::Result<Vec<Record>> {
         file => file?,
     };
     let written = Timestamp::from(file.metadata()?.modified()?);
-    if Some(written.plus(CLOCK_SKEW_MAX)) < query.since.max(query.after) {
+    if Some(written.plus(CLOCK_SKEW_MAX)) < query.since {
         return Ok(Vec::new());
     }
     let mut bytes = Vec::new();
     file.take(SEGMENT_BYTES_MAX).read_to_end(&mut bytes)?;
+    // The file's time says nothing about its serials, which are ahead of a clock that was set back.
+    if query.after.is_some() && last_serial_in(&bytes) <= query.after {
+        return Ok(Vec::new());
+    }
     let text = String::from_utf8_lossy(&bytes);
     // Searching is much cheaper than parsing. JSON escapes nothing in the name of a service or a stack.
     let name = query.service.as_deref().or(query.stack.as_deref()).unwrap_or_default();
