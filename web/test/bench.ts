@@ -9,7 +9,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import type { Page } from "playwright-core";
 import { Dashboard, see, shoal, test } from "./harness";
 
-const [SERVICES, REPLICAS, ROUNDS] = [1000, 10, 5];
+const [SERVICES, REPLICAS, ROUNDS] = [1000, 10, 3];
 const LOG_SECONDS = 10;
 const HOST = "manager1";
 
@@ -38,9 +38,19 @@ async function appearance(page: Page, selector: string, text = "") {
   return Number(await found.jsonValue());
 }
 
+/** The CPU time of the page's own thread so far, which other work on the machine changes little. */
+async function cpuClock(page: Page) {
+  const session = await page.context().newCDPSession(page);
+  await session.send("Performance.enable", { timeDomain: "threadTicks" });
+  return async () => {
+    const { metrics } = await session.send("Performance.getMetrics");
+    return 1000 * metrics.find((it) => it.name === "TaskDuration")!.value;
+  };
+}
+
 async function flood(ui: Dashboard) {
-  const burst = "seq $i $((i += 500)) | sed 's,$, GET /cart 200 from 203.0.113.7 in 12 ms,'";
-  const paced = `i=0; while :; do sleep 0.1 & ${burst}; wait; done`;
+  const burst = "seq $((i - 499)) $i | sed 's,$, GET /cart 200 from 203.0.113.7 in 12 ms,'";
+  const paced = `i=0; while :; do i=$((i + 500)); sleep 0.1 & ${burst}; wait; done`;
   await shoal(
     HOST,
     "svc",
@@ -56,6 +66,7 @@ async function flood(ui: Dashboard) {
   await ui.visit("Services", "flood", "Logs");
   const newest = async () => parseInt(await ui.page.locator(".stdout span").last().innerText());
   const [first, startMs] = [await newest(), Date.now()];
+  const cpuMs = await cpuClock(ui.page);
   const gaps = await ui.page.evaluate(async (ms) => {
     const gaps = [];
     for (let last = performance.now(), end = last + ms; last < end;) {
@@ -64,6 +75,7 @@ async function flood(ui: Dashboard) {
     }
     return gaps;
   }, 1000 * LOG_SECONDS);
+  console.log(`log: CPU of the page: ${Math.round((await cpuMs()) / LOG_SECONDS)} ms a second`);
   const rate = Math.round((1000 * ((await newest()) - first)) / (Date.now() - startMs));
   console.log(`log: ${rate} lines and ${gaps.length / LOG_SECONDS} frames a second`);
   console.log(`log: the longest frame: ${Math.round(Math.max(...gaps))} ms`);
@@ -86,15 +98,18 @@ async function largeCluster({ page }: Dashboard) {
       `t${stack}`,
     );
   }
+  page.setDefaultTimeout(300_000);
   await page.goto(new URL("/#/", page.url()).href);
   const allTasks = "+9,952";
   await see(page, allTasks);
   await see(page, "1,000 problems");
 
+  const cpuMs = await cpuClock(page);
   const load = (selector: string, text?: string) => async () => {
     await pause(1000);
     await page.reload({ waitUntil: "commit" });
     const shownMs = await appearance(page, selector, text);
+    console.log(`  CPU of the page until then: ${Math.round(await cpuMs())} ms`);
     return shownMs - (await page.evaluate(() => performance.timeOrigin));
   };
   console.log(`overview with conditions and nodes: ${await median(load(".map .card"))}`);
@@ -102,9 +117,11 @@ async function largeCluster({ page }: Dashboard) {
   const change = async (round: number) => {
     await pause(1000);
     const shown = appearance(page, ".map .card", round % 2 ? "Paused" : "Ready");
-    const startMs = Date.now();
+    const [cpuBeforeMs, startMs] = [await cpuMs(), Date.now()];
     await shoal(HOST, "node", "update", `--availability=${round % 2 ? "pause" : "active"}`, HOST);
-    return (await shown) - startMs;
+    const shownMs = await shown;
+    console.log(`  CPU of the page for it: ${Math.round((await cpuMs()) - cpuBeforeMs)} ms`);
+    return shownMs - startMs;
   };
   console.log(`from the start of a command until it shows: ${await median(change)}`);
 }

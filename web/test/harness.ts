@@ -50,7 +50,7 @@ export async function eventually<T>(expected: T, read: () => Promise<T>) {
 }
 
 export const see = (where: Page | Locator, text: string | RegExp) =>
-  where.getByText(text).first().waitFor();
+  where.getByText(text).filter({ visible: true }).first().waitFor();
 
 const cleanups: (() => unknown)[] = [];
 const browser = await chromium.launch({

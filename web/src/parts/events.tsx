@@ -61,7 +61,8 @@ function useEvents(about: About, type: string[]) {
   return shown;
 }
 
-const nameOf = ({ Attributes, ID }: Event) => Attributes.name ?? shortId(ID);
+const nameOf = ({ Type, Node, Attributes, ID }: Event) =>
+  (Type === "node" && Node) || (Attributes.name ?? shortId(ID));
 
 function object(event: Event) {
   const { service, task, node } = cluster.value;
@@ -84,7 +85,7 @@ function details({ Attributes: all }: Event): string {
     return `${key.replace("updatestate", "rollout")} ${values.map(imageName).join(" → ")}`;
   });
   const plain = ["version", "exitCode", "signal"].map((key) => all[key] && `${key} ${all[key]}`);
-  return printable([...changes, ...plain, all.reason, all.error].filter(Boolean).join(", "));
+  return printable([...changes, ...plain, all.kind, all.reason].filter(Boolean).join(", "));
 }
 
 const what = (event: Event) => (

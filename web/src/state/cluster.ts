@@ -20,7 +20,7 @@ const tables = {
   config: new Map<string, Secret>(),
 } satisfies Record<V1["Kind"], unknown>;
 
-/** Tasks are most of the bytes. They have a watch of their own, so that the rest need not wait. */
+/** Tasks are most of the bytes. Their watch begins after that of the rest, which is shown first. */
 const WATCHES = {
   objects: ["node", "service", "network", "volume", "secret", "config"],
   tasks: ["task"],
@@ -52,11 +52,15 @@ const publish = throttled(RENDER_GAP_MS, () => cluster.set(snapshot()));
 
 /** Returns the function that ends the watch. */
 export function watchCluster(): () => void {
-  const stops = [watch("objects"), watch("tasks")];
-  return () => stops.forEach((stop) => stop());
+  let stopTasks: (() => void) | undefined;
+  const stopObjects = watch("objects", () => (stopTasks ??= watch("tasks")));
+  return () => {
+    stopObjects();
+    stopTasks?.();
+  };
 }
 
-function watch(part: keyof typeof WATCHES) {
+function watch(part: keyof typeof WATCHES, onSynced?: () => void) {
   const kinds = WATCHES[part];
   let position: number | undefined;
   let changed = false;
@@ -73,6 +77,7 @@ function watch(part: keyof typeof WATCHES) {
     }
     if (changed || sent || errors[part]) publish();
     [loaded[part], errors[part], sent, changed] = [true, undefined, undefined, false];
+    onSynced?.();
   };
   const line = (line: V1["WatchLine"]) => {
     switch (line.Type) {
