@@ -529,6 +529,7 @@ fn tasks_are_written_in_dockers_types() {
                 container_id: ContainerId::from_bytes([1; 32]),
                 pid: 4,
                 exit_code: 0,
+                has_volumes: false,
             }),
             exits: vec![ExitRecord {
                 container_id: None,
