@@ -238,7 +238,7 @@ fn cargo(args: &[&str]) -> Command {
 }
 
 /// Removes the variables with which `cargo run` describes this program. ring's build script watches them, so ring and all
-/// above it would be compiled again. cargo-machete takes its own name for a path if they are set.
+/// above it would be compiled again.
 fn without_package(command: &mut Command) -> &mut Command {
     for (name, _) in std::env::vars_os() {
         let starts = |prefix| name.to_string_lossy().starts_with(prefix);
@@ -430,7 +430,8 @@ fn check_without_compiler() -> Result<()> {
     workflows()?;
     web::check()?;
     let mut machete = Command::new(tools::rust_program("cargo-machete", "0.9.1")?);
-    run(without_package(&mut machete).current_dir(root()))
+    // With this variable, it expects the arguments that cargo gives to a subcommand.
+    run(machete.env_remove("CARGO").current_dir(root()))
 }
 
 /// The commands for clippy and rustdoc, which share what they compile with each other and with the tests.
