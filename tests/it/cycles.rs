@@ -192,7 +192,7 @@ fn cgroups(parent: &str) -> Vec<String> {
     found
 }
 
-/// A process's open files: paths, and the kinds of all else.
+/// A process's open files: paths, and the kinds of all else. The files of events and usage are left out, because time opens them.
 fn files(pid: i32) -> Vec<String> {
     let dir = format!("/proc/{pid}/fd");
     let numbers = names(Path::new(&dir)).into_iter();
@@ -202,6 +202,7 @@ fn files(pid: i32) -> Vec<String> {
             let text = target.display().to_string();
             text.split('[').next().unwrap_or_default().to_owned()
         })
+        .filter(|path| !path.contains("/history/usage/") && !path.contains("/history/events/"))
         .collect()
 }
 

@@ -5,6 +5,7 @@ use shoal_model::cluster::Redacted;
 use shoal_model::probe::{Check, ProbeKind};
 use shoal_model::secret::TaskFile;
 use shoal_model::spec::PortConfig;
+use shoal_model::task::ContainerStatus;
 use shoal_model::{ContainerId, Task, TaskId, Timestamp};
 use std::time::Duration;
 
@@ -69,6 +70,10 @@ impl Running {
     pub const fn unchecked(pid: u32) -> Self {
         Self { pid, ports: Vec::new(), health: Health::Unchecked, has_volumes: false }
     }
+
+    pub(crate) const fn status(&self, container_id: ContainerId) -> ContainerStatus {
+        ContainerStatus { container_id, pid: self.pid, exit_code: 0, has_volumes: self.has_volumes }
+    }
 }
 
 /// How a container ended.
@@ -85,6 +90,12 @@ pub struct Exit {
     pub at: Timestamp,
     /// Why it could not be started or was killed; empty if nothing is known.
     pub reason: String,
+}
+
+impl Exit {
+    pub(crate) const fn status(&self, container_id: ContainerId) -> ContainerStatus {
+        ContainerStatus { container_id, pid: 0, exit_code: self.exit_code, has_volumes: false }
+    }
 }
 
 /// The phase of a container's life.

@@ -13,7 +13,7 @@ use crate::step::{self, Action, Phase, Situation, Wanted};
 use shoal_model::cluster::Redacted;
 use shoal_model::secret::TaskFiles;
 use shoal_model::spec::{OnPartition, RestartCondition};
-use shoal_model::task::{ContainerStatus, EXITS_KEPT_MAX, ExitCause, ExitRecord};
+use shoal_model::task::{EXITS_KEPT_MAX, ExitCause, ExitRecord};
 use shoal_model::{ContainerId, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -484,12 +484,7 @@ impl Driver {
             && self.status.container.as_ref().is_some_and(|known| known.container_id == id);
         let spec = Arc::clone(&self.assignment.borrow().task.spec);
         self.probes = Some(Probes::start(&self.shared.runtime, &spec, id, was_ready));
-        self.status.container = Some(ContainerStatus {
-            container_id: id,
-            pid: running.pid,
-            exit_code: 0,
-            has_volumes: running.has_volumes,
-        });
+        self.status.container = Some(running.status(id));
         self.status.ports.clone_from(&running.ports);
         self.judge_readiness(&spec, running.health, was_ready);
         let state = HeldState::Running { running, since };
@@ -649,12 +644,7 @@ impl Driver {
         self.probes = None;
         self.forget_unreadiness();
         self.status.ready = false;
-        self.status.container = Some(ContainerStatus {
-            container_id: id,
-            pid: 0,
-            exit_code: exit.exit_code,
-            has_volumes: false,
-        });
+        self.status.container = Some(exit.status(id));
         // A new daemon also finds exits that are on record already, and those that the managers have asked for.
         let is_known = self.status.exits.last().is_some_and(|last| last.container_id == Some(id));
         if is_known || self.status.state.is_terminal() || task.desired > TaskState::Running {
@@ -703,12 +693,7 @@ impl Driver {
         self.publish();
         self.probes = None;
         let exit = self.shared.stop(task, id).await?;
-        self.status.container = Some(ContainerStatus {
-            container_id: id,
-            pid: 0,
-            exit_code: exit.exit_code,
-            has_volumes: false,
-        });
+        self.status.container = Some(exit.status(id));
         let end =
             End { success: true, ran_for: GOOD_RUN, at: exit.at, monitored: false, excused: false };
         let verdict = self.history.judge(&task.spec.restart, &end);

@@ -24,9 +24,10 @@ folder() {
     secret wrong RESTIC_PASSWORD=wrong
     local system='--mount type=bind,src=/usr,dst=/usr,ro --mount type=bind,src=/lib,dst=/lib,ro'
     [ ! -d /lib64 ] || system+=' --mount type=bind,src=/lib64,dst=/lib64,ro'
+    # The writer rests after each row, or on a slow disk no reader would ever get the lock.
     create db $system --mount src=data,dst=/data busybox sh -c 'while :; do
-        echo "create table if not exists row(n integer primary key); insert into row values(null);"; usleep 5000
-        done | /usr/bin/sqlite3 -cmd ".timeout 10000" /data/db'
+        /usr/bin/sqlite3 -cmd ".timeout 10000" /data/db "create table if not exists row(n integer primary key); insert into row values(null)"
+        usleep 20000; done'
     soon is true volume data '{{.Materialized}}'
     local dir=$(data manager1 data)
     soon is 'ok 1' rows $dir 20
