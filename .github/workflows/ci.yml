@@ -35,9 +35,24 @@ jobs:
       - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run
 
+  check:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    container: rust:1-bookworm
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version: stable
+          cache: false
+      - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
+      - run: cargo xtask check
+
   package:
     if: github.ref_type == 'tag'
-    needs: test
+    needs: [test, check]
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     container: rust:1-bookworm

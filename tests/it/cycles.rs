@@ -202,7 +202,7 @@ fn files(pid: i32) -> Vec<String> {
             let text = target.display().to_string();
             text.split('[').next().unwrap_or_default().to_owned()
         })
-        .filter(|path| !path.contains("/history/usage/") && !path.contains("/history/events/"))
+        .filter(|path| !path.contains("/history/usage/") && !path.contains("events/"))
         .collect()
 }
 

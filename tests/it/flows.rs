@@ -166,6 +166,7 @@ fn root_flows_outlive_daemons_managers_keys_and_updates_of_others() {
 }
 
 #[test]
+#[ignore = "takes half a minute: cargo xtask long"]
 fn root_nothing_is_lost_while_authority_unlock_key_and_wireguard_keys_rotate() {
     netcheck::with_cluster(3, 2, async |test| {
         let udp = format!("{PORT}:{PORT}/udp");
@@ -250,6 +251,7 @@ async fn change_keys(test: &TestCluster) {
 }
 
 #[test]
+#[ignore = "takes half a minute: cargo xtask long"]
 fn root_connections_are_spread_evenly_or_stick_to_a_task() {
     netcheck::with_cluster(1, 2, async |test| {
         test.cluster_mut().add_host("client", CLIENT_NUMBER).await.unwrap();
@@ -373,6 +375,7 @@ fn root_updated_tasks_finish_their_flows_and_get_no_new_connection_after_their_s
 const ROUNDS: usize = 4;
 
 #[test]
+#[ignore = "takes half a minute: cargo xtask long"]
 fn root_no_connection_loses_its_first_packet_while_other_services_change() {
     netcheck::with_cluster(1, 2, async |test| {
         let stage = Stage::set(test, 3, "worker1", &[]).await;

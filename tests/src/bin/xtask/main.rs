@@ -57,7 +57,7 @@ usage: cargo xtask COMMAND
                    time the first build and rebuilds of these commits and of HEAD
   bench report     run the benchmarks of docs/reference/measurements.md, and write its table and chart
   bench redraw     only write them, from the figures in measurements.tsv
-  ci               deny, check, test, and short cases with today's buildx, Compose and SDK: what continuous integration runs
+  ci               deny, check without clippy and rustdoc, test, and short cases with today's buildx, Compose and SDK
   guest [CASE…] [-- TEST…]
                    tests on Debian's kernel in a QEMU virtual machine: cgroup v2, and
                    WireGuard in the kernel (downloads the kernel; `--list` shows the cases)
@@ -153,7 +153,6 @@ const FAST: &[&str] = &[
 
 /// Tests always unwind. If the programs beside them do too, each crate is compiled once instead of twice.
 const UNWIND: (&str, &str) = ("CARGO_PROFILE_DEV_PANIC", "unwind");
-const QUIET: (&str, &str) = ("CARGO_TERM_QUIET", "true");
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -314,6 +313,7 @@ fn make_debian_root() -> Result<()> {
     run(&mut Command::new(root().join("tests/it/systemd/debian-root.sh")))
 }
 
+/// Clippy and rustdoc take ten minutes, so they are a job of their own, which runs `check`.
 fn ci() -> Result<()> {
     require_root()?;
     deny::deny()?;
@@ -321,12 +321,8 @@ fn ci() -> Result<()> {
     install_packages(&[VIRTUALENV_PACKAGE])?;
     let fetch = || make_debian_root().and_then(|()| clients::install_everyday());
     let (suite, installed) = side_by_side(Suite::build, fetch)?;
-    // The tests across hosts mostly wait, so the lints take the time that they leave.
-    side_by_side(
-        || suite.run(&[]).and_then(|()| suite.run_ignored(&ALSO_IN_CI, installed)),
-        || lints().iter().try_for_each(|lint| run(at_lowest_priority(lint).env(QUIET.0, QUIET.1))),
-    )?;
-    Ok(())
+    suite.run(&[])?;
+    suite.run_ignored(&ALSO_IN_CI, installed)
 }
 
 /// Runs both to their end. The error is that of the first, if it has one.
@@ -340,14 +336,6 @@ fn side_by_side<A, B: Send>(
         let second = second.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         Ok((first?, second?))
     })
-}
-
-fn at_lowest_priority(command: &Command) -> Command {
-    let mut nice = Command::new("nice");
-    nice.arg("-n19").arg(command.get_program()).args(command.get_args()).current_dir(root());
-    let set = command.get_envs().filter_map(|(name, value)| Some((name, value?)));
-    without_package(&mut nice).envs(set);
-    nice
 }
 
 fn book() -> Result<()> {
