@@ -409,7 +409,11 @@ fn fast(filters: &[&str]) -> Result<()> {
 
 fn check() -> Result<()> {
     check_without_compiler()?;
-    lints().iter_mut().try_for_each(run)
+    let lints = ["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"];
+    // Not with the profile `test`, which makes clippy see programs only as tests.
+    run(cargo(&lints).env(UNWIND.0, UNWIND.1))?;
+    let mut doc = cargo(&["doc", "--workspace", "--no-deps", "--document-private-items"]);
+    run(doc.env(UNWIND.0, UNWIND.1).env("RUSTDOCFLAGS", "-D warnings"))
 }
 
 fn check_without_compiler() -> Result<()> {
@@ -420,19 +424,6 @@ fn check_without_compiler() -> Result<()> {
     let mut machete = Command::new(tools::rust_program("cargo-machete", "0.9.1")?);
     // With this variable, it expects the arguments that cargo gives to a subcommand.
     run(machete.env_remove("CARGO").current_dir(root()))
-}
-
-/// The commands for clippy and rustdoc, which share what they compile with each other and with the tests.
-fn lints() -> [Command; 2] {
-    let mut doc = cargo(&["doc", "--workspace", "--no-deps", "--document-private-items"]);
-    doc.env("RUSTDOCFLAGS", "-D warnings");
-    [cargo(&["check", "--workspace", "--all-targets"]), doc].map(|mut command| {
-        // This is what `cargo clippy` does. With it, rustdoc finds our crates checked already.
-        command.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver").env("CLIPPY_ARGS", "-Dwarnings");
-        // These are the settings of the profile `test`, with which clippy would see programs only as tests.
-        command.env(UNWIND.0, UNWIND.1).env("CARGO_PROFILE_DEV_DEBUG_ASSERTIONS", "true");
-        command
-    })
 }
 
 /// Checks the workflows for GitHub with actionlint.
