@@ -12,7 +12,9 @@ use std::collections::BTreeSet;
 const OBJECTS: &str = r#"
     echo a | docker secret create web -; echo a | docker config create web -
     docker network create -d overlay net
-    shoal svc create --name web --stop-signal KILL --network net --mount type=volume,src=data,dst=/data busybox sleep 600
+    shoal svc create --name web --stop-signal KILL --network net --mount type=volume,src=data,dst=/data \
+        --label com.docker.stack.namespace=site busybox sh -c 'echo up; exec sleep 600'
+    has_logged() { shoal svc logs web | grep up; }; soon has_logged
     shoal svc update -d --label-add a=b --route-add web.test:80 web
     soon shoal cert root
     shoal svc create -d --name stuck --constraint node.hostname==none busybox true
@@ -31,43 +33,7 @@ fn root_every_json_answer_fits_the_openapi_document() {
             serde_json::from_str(&request(test, "GET /shoal/v1/openapi.json", "").1).unwrap();
         let mut unchecked = json_operations(&document);
         let image = format!("?name={REGISTRY}/shop:1");
-        let spec =
-            r#"{"Services":[{"Name":"new","TaskTemplate":{"ContainerSpec":{"Image":"busybox"}}}]}"#;
-        for (route, name, query, body) in [
-            ("get /openapi.json", "", "", ""),
-            ("get /services/{name}/explain", "stuck", "", ""),
-            ("get /services/{name}/history", "web", "", ""),
-            ("get /services/{name}/diff", "web", "", ""),
-            ("post /services/{name}/runs", "job", "", ""),
-            ("get /services/{name}/runs", "job", "", ""),
-            ("get /services/{name}/second-copy", "web", "", ""),
-            ("get /tasks/{name}", "web", "", ""),
-            ("post /plan", "", "", spec),
-            ("get /services/{name}/progress", "web", "", ""),
-            ("post /stacks/{name}/deploy", "shop", "", r#"{"File":"services: {}"}"#),
-            ("get /stacks/{name}", "shop", "", ""),
-            ("get /stacks/{name}/content", "shop", "?version=1", ""),
-            ("post /stacks/{name}/rollback", "shop", "", r#"{"To":1}"#),
-            ("get /volumes", "", "", ""),
-            ("get /volumes/{name}", "data", "", ""),
-            ("get /routes", "", "", ""),
-            ("get /certificates", "", "", ""),
-            ("get /acme", "", "", ""),
-            ("get /local-root", "", "", ""),
-            ("get /tokens", "", "", ""),
-            ("post /tokens/rotate", "", "?role=worker", ""),
-            ("post /tokens/single-use", "", "?role=worker", ""),
-            ("get /swarm/backups", "", "", ""),
-            ("get /swarm/survivor", "", "", ""),
-            ("post /images/push", "", "?name=busybox", ""),
-            ("get /registry/repositories", "", &image, ""),
-            ("get /registry/tags", "", &image, ""),
-            ("get /registry/referrers", "", &image, ""),
-            ("delete /registry/manifest", "", &image, ""),
-            ("get /net/check", "", "", ""),
-            ("get /usage", "", "", ""),
-            ("get /watch", "", "", ""),
-        ] {
+        for (route, name, query, body) in calls(&image) {
             let (method, path) = route.split_once(' ').unwrap();
             let line = format!(
                 "{} /shoal/v1{}{query}",
@@ -92,6 +58,63 @@ fn root_every_json_answer_fits_the_openapi_document() {
         errors_have_codes(test);
         registry.stop(test).await;
     });
+}
+
+/// A call of each route: a name for its path, a query and a body. `image` is the query that names an image in a registry.
+fn calls(image: &str) -> Vec<(&str, &str, &str, &str)> {
+    let spec =
+        r#"{"Services":[{"Name":"new","TaskTemplate":{"ContainerSpec":{"Image":"busybox"}}}]}"#;
+    vec![
+        ("get /openapi.json", "", "", ""),
+        ("get /services/{name}/explain", "stuck", "", ""),
+        ("get /services/{name}/history", "web", "", ""),
+        ("get /services/{name}/diff", "web", "", ""),
+        ("post /services/{name}/runs", "job", "", ""),
+        ("get /services/{name}/runs", "job", "", ""),
+        ("get /services/{name}/second-copy", "web", "", ""),
+        ("get /tasks/{name}", "web", "", ""),
+        ("post /plan", "", "", spec),
+        ("get /services/{name}/progress", "web", "", ""),
+        ("post /stacks/{name}/deploy", "shop", "", r#"{"File":"services: {}"}"#),
+        ("get /stacks/{name}", "shop", "", ""),
+        ("get /stacks/{name}/content", "shop", "?version=1", ""),
+        ("post /stacks/{name}/rollback", "shop", "", r#"{"To":1}"#),
+        ("get /volumes", "", "", ""),
+        ("get /volumes/{name}", "data", "", ""),
+        ("get /routes", "", "", ""),
+        ("get /certificates", "", "", ""),
+        ("get /acme", "", "", ""),
+        ("get /local-root", "", "", ""),
+        ("get /tokens", "", "", ""),
+        ("post /tokens/rotate", "", "?role=worker", ""),
+        ("post /tokens/single-use", "", "?role=worker", ""),
+        ("get /swarm/backups", "", "", ""),
+        ("get /swarm/survivor", "", "", ""),
+        ("post /images/push", "", "?name=busybox", ""),
+        ("get /registry/repositories", "", image, ""),
+        ("get /registry/tags", "", image, ""),
+        ("get /registry/referrers", "", image, ""),
+        ("delete /registry/manifest", "", image, ""),
+        ("get /net/check", "", "", ""),
+        ("get /usage", "", "", ""),
+        ("get /watch", "", "", ""),
+        ("get /status", "", "", ""),
+        ("get /status/watch", "", "", ""),
+        ("get /events", "", "?since=1h", ""),
+        ("get /services/{name}/logs", "web", "", ""),
+        ("get /stacks/{name}/logs", "site", "", ""),
+        ("get /tasks/{name}/logs", "web", "", ""),
+        ("get /usage/history", "", "", ""),
+        ("get /nodes/{name}/disk", "worker1", "", ""),
+        ("post /nodes/{name}/prune", "worker1", "", "{}"),
+        ("get /nodes/{name}/what-if", "worker1", "", ""),
+        ("post /plan/drain", "", "", r#"{"Nodes":["worker1"]}"#),
+        ("post /plan/rebalance", "", "", "{}"),
+        ("post /receivers", "", "", r#"{"URL":"http://127.0.0.1:9/alerts"}"#),
+        ("get /receivers", "", "", ""),
+        ("post /silences", "", "", r#"{"Subject":"stuck","Seconds":60}"#),
+        ("get /silences", "", "", ""),
+    ]
 }
 
 /// Errors of `/shoal/v1` have a code, and those of Docker's API only a message.
