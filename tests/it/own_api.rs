@@ -33,7 +33,8 @@ fn root_every_json_answer_fits_the_openapi_document() {
             serde_json::from_str(&request(test, "GET /shoal/v1/openapi.json", "").1).unwrap();
         let mut unchecked = json_operations(&document);
         let image = format!("?name={REGISTRY}/shop:1");
-        for (route, name, query, body) in calls(&image) {
+        let task = test.shoal("manager1", "svc ps -q web").await;
+        for (route, name, query, body) in calls(&image, task.trim()) {
             let (method, path) = route.split_once(' ').unwrap();
             let line = format!(
                 "{} /shoal/v1{}{query}",
@@ -61,7 +62,7 @@ fn root_every_json_answer_fits_the_openapi_document() {
 }
 
 /// A call of each route: a name for its path, a query and a body. `image` is the query that names an image in a registry.
-fn calls(image: &str) -> Vec<(&str, &str, &str, &str)> {
+fn calls<'a>(image: &'a str, task: &'a str) -> Vec<(&'a str, &'a str, &'a str, &'a str)> {
     let spec =
         r#"{"Services":[{"Name":"new","TaskTemplate":{"ContainerSpec":{"Image":"busybox"}}}]}"#;
     vec![
@@ -103,7 +104,7 @@ fn calls(image: &str) -> Vec<(&str, &str, &str, &str)> {
         ("get /events", "", "?since=1h", ""),
         ("get /services/{name}/logs", "web", "", ""),
         ("get /stacks/{name}/logs", "site", "", ""),
-        ("get /tasks/{name}/logs", "web", "", ""),
+        ("get /tasks/{name}/logs", task, "", ""),
         ("get /usage/history", "", "", ""),
         ("get /nodes/{name}/disk", "worker1", "", ""),
         ("post /nodes/{name}/prune", "worker1", "", "{}"),
