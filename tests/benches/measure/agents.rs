@@ -1,111 +1,145 @@
-//! Many agents with containers that are none, each with a key and sockets of its own, against one manager.
+//! A large cluster: three managers, and agents with keys and sockets of their own but without containers or networks.
 
-use crate::api::{Api, Sleepers, until};
+use crate::api::{Api, Sleepers, list, until};
 use crate::hosts::{Hosts, IMAGE};
 use crate::memory::{Memory, cpu_time};
+use crate::series::Series;
 use anyhow::{Context as _, Result, ensure};
-use serde_json::json;
+use futures_util::{StreamExt as _, TryStreamExt as _};
+use hyper::Method;
+use serde_json::{Value, json};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout};
 
-/// Agents that run the first thousand tasks.
-const AGENTS_FEW: usize = 100;
-/// Agents in the end.
-const AGENTS_ALL: usize = 1_000;
-/// Tasks at a time.
-const TASKS: usize = 1_000;
-/// Over how long the use of the CPU is looked at.
-const WINDOW: Duration = Duration::from_secs(1);
-/// Usage up to this share of one core above the level before the work still counts as idle.
-const IDLE_SHARE: f64 = 0.05;
-/// Time for the use of the CPU to settle.
-const REST: Duration = Duration::from_secs(5);
+const MANAGERS: [&str; 3] = ["manager1", "manager2", "manager3"];
+/// Agents, unless another number is given.
+const AGENTS: usize = 5_000;
+const SERVICES_PER_AGENT: usize = 2;
+const TASKS_PER_SERVICE: usize = 15;
+const CREATED_AT_A_TIME: usize = 8;
+/// Writes and reads that are timed, and the pause after each pair. Together they last longer than the 30 s between two
+/// full passes of the control loops.
+const REQUESTS: usize = 300;
+const REQUEST_PAUSE: Duration = Duration::from_millis(100);
+/// Time for the use of the CPU to settle, and over how long it is then taken.
+const REST: Duration = Duration::from_secs(10);
 
-pub(crate) async fn measure() -> Result<()> {
-    // The second host's daemon does nothing: the agents live there.
-    let hosts = Hosts::start(1, 1).await?;
-    let outcome = series(&hosts).await;
+pub(crate) async fn measure(agents: Option<usize>) -> Result<()> {
+    // The fourth host's daemon does nothing: the agents live there.
+    let hosts = Hosts::start(3, 1).await?;
+    let outcome = series(&hosts, agents.unwrap_or(AGENTS)).await;
     hosts.finish(outcome).await
 }
 
-async fn series(hosts: &Hosts) -> Result<()> {
-    let manager = hosts.host("manager1")?;
-    manager.shoal(["init"]).await?;
-    let token = manager.shoal(["join-token", "-q", "worker"]).await?;
-    let addr = format!("{}:2377", manager.address);
-    let pid = manager.daemon_pid.context("the daemon has no process")?;
-    let api = hosts.api("manager1")?;
-    tokio::time::sleep(REST).await;
-    println!("manager alone: {}", Memory::of(pid)?);
-
+async fn series(hosts: &Hosts, agents: usize) -> Result<()> {
+    let first = hosts.host(MANAGERS[0])?;
+    first.shoal(["init"]).await?;
+    let addr = format!("{}:2377", first.address);
+    let token = first.shoal(["join-token", "-q", "manager"]).await?;
+    for name in &MANAGERS[1..] {
+        hosts.host(name)?.shoal(["join", "--token", token.trim(), &addr]).await?;
+    }
+    let token = first.shoal(["join-token", "-q", "worker"]).await?;
     let mut fleet = Fleet::start(hosts, &addr, token.trim())?;
-    fleet.grow(AGENTS_FEW).await?;
-    load(&api, pid, AGENTS_FEW, TASKS).await?;
-    let before = Memory::of(pid)?;
-    fleet.grow(AGENTS_ALL).await?;
-    tokio::time::sleep(REST).await;
-    let after = Memory::of(pid)?;
-    println!("manager with {AGENTS_ALL} agents: {after}");
-    per_one("agent", before, after, AGENTS_ALL - AGENTS_FEW);
-    load(&api, pid, AGENTS_ALL, TASKS).await?;
-    load(&api, pid, AGENTS_ALL, 10 * TASKS).await?;
+    fleet.grow(agents / 10).await?;
+    let few = at_rest(hosts).await?;
+    fleet.grow(agents).await?;
+    let all = at_rest(hosts).await?;
+    per_one("agent", few, all, agents - agents / 10);
+    // Requests go through a follower, which is the longer way.
+    let leader = hosts.leader().await?;
+    let follower = MANAGERS.into_iter().find(|name| *name != leader).context("no follower")?;
+    let api = hosts.api(follower)?;
+    let tasks = fill(&api, &mut fleet, agents * SERVICES_PER_AGENT).await?;
+    per_one("task", all, at_rest(hosts).await?, tasks);
+    requests(&api).await?;
+    lose_leader(hosts, &api, &mut fleet, tasks).await?;
     fleet.end().await
+}
+
+/// Tells what each manager uses, and returns the memory of the leader.
+async fn at_rest(hosts: &Hosts) -> Result<Memory> {
+    let pid = |name: &str| hosts.host(name)?.daemon_pid.context("a host without a daemon");
+    tokio::time::sleep(REST).await;
+    let before = MANAGERS.iter().map(|name| cpu_time(pid(name)?)).collect::<Result<Vec<_>>>()?;
+    tokio::time::sleep(REST).await;
+    for (name, before) in MANAGERS.into_iter().zip(before) {
+        let percent = 100.0 * (cpu_time(pid(name)?)? - before).div_duration_f64(REST);
+        println!("  {name} at rest: {percent:.1} % of a core, {}", Memory::of(pid(name)?)?);
+    }
+    Memory::of(pid(&hosts.leader().await?)?)
 }
 
 fn per_one(what: &str, before: Memory, after: Memory, count: usize) {
     let grown = after.rss_kib.saturating_sub(before.rss_kib) as f64;
-    println!("  that is {:.1} KiB per {what}", grown / count as f64);
+    println!("  the leader needs {:.1} KiB per {what}", grown / count as f64);
 }
 
-/// One service: until it runs, until the manager is idle again, until it is gone.
-async fn load(api: &Api, pid: i32, agents: usize, tasks: usize) -> Result<()> {
-    let calm = cpu_share(pid, REST).await?;
-    let before = Memory::of(pid)?;
-    let (start, cpu) = (Instant::now(), cpu_time(pid)?);
-    let constraints = ["node.role==worker"];
-    let service = Sleepers { constraints: &constraints, ..Sleepers::new("many", IMAGE, tasks) };
-    api.create_service(&service).await?;
-    wait_count(api, tasks).await?;
-    let (took, used) = (start.elapsed(), cpu_time(pid)?.saturating_sub(cpu));
-    println!(
-        "{tasks} tasks on {agents} agents, all running: {took:.2?}; manager used {used:.2?} of CPU"
-    );
-    let idle = Instant::now();
-    while cpu_share(pid, WINDOW).await? > calm + IDLE_SHARE {}
-    let percent = calm * 100.0;
-    println!("  manager idle again ({percent:.1} % of a core) within {:.2?}", idle.elapsed());
-    let after = Memory::of(pid)?;
-    println!("  manager: {after}");
-    per_one("task", before, after, tasks);
-    let start = Instant::now();
-    api.remove_service("many").await?;
-    until("no task is left", async || {
-        let tasks = api.get("/tasks", &json!({})).await?;
-        Ok(tasks.as_array().is_some_and(Vec::is_empty).then_some(()))
+/// Creates the services, and returns the number of their tasks once all run.
+async fn fill(api: &Api, fleet: &mut Fleet, services: usize) -> Result<usize> {
+    let (start, tasks) = (Instant::now(), services * TASKS_PER_SERVICE);
+    futures_util::stream::iter(0..services)
+        .map(async |number| {
+            let (name, constraints) = (format!("s{number}"), ["node.role==worker"]);
+            let service = Sleepers::new(&name, IMAGE, TASKS_PER_SERVICE);
+            api.create_service(&Sleepers { constraints: &constraints, ..service }).await
+        })
+        .buffer_unordered(CREATED_AT_A_TIME)
+        .try_collect::<()>()
+        .await?;
+    println!("{services} services created: {:.2?}", start.elapsed());
+    until("all containers are made", async || Ok((fleet.containers().await? >= tasks).then_some(())))
+        .await?;
+    until("all tasks run", async || {
+        let all = api.call(Method::GET, "/services?status=true", &Value::Null).await?;
+        let running = list(&all).iter().filter_map(|it| it["ServiceStatus"]["RunningTasks"].as_u64());
+        Ok((running.sum::<u64>() == tasks as u64).then_some(()))
     })
     .await?;
-    println!("  removed: {:.2?}", start.elapsed());
+    println!("{tasks} tasks run: {:.2?}", start.elapsed());
+    Ok(tasks)
+}
+
+async fn requests(api: &Api) -> Result<()> {
+    let [mut writes, mut reads, mut lists] = [(); 3].map(|()| Series::new());
+    for number in 0..REQUESTS {
+        let (name, start) = (format!("w{number}"), Instant::now());
+        api.create_service(&Sleepers::new(&name, IMAGE, 0)).await?;
+        writes.push(start.elapsed());
+        let start = Instant::now();
+        api.text(&format!("/services/{name}")).await?;
+        reads.push(start.elapsed());
+        tokio::time::sleep(REQUEST_PAUSE).await;
+    }
+    for _ in 0..5 {
+        let start = Instant::now();
+        api.text("/services?status=true").await?;
+        lists.push(start.elapsed());
+    }
+    println!("through a follower, min / median / max");
+    println!("  write: {writes}, p99 {:.1?}", writes.percentile(99));
+    println!("  read: {reads}, p99 {:.1?}", reads.percentile(99));
+    println!("  all services, with their counts of tasks: {lists}");
     Ok(())
 }
 
-/// The service's own count, since a list of thousands of tasks every few milliseconds would be the larger load.
-async fn wait_count(api: &Api, wanted: usize) -> Result<()> {
-    until("all tasks run", async || {
-        let services = api.call(hyper::Method::GET, "/services?status=true", &json!(null)).await?;
-        let running = services[0]["ServiceStatus"]["RunningTasks"].as_u64();
-        Ok((running == Some(wanted as u64)).then_some(()))
+async fn lose_leader(hosts: &Hosts, api: &Api, fleet: &mut Fleet, tasks: usize) -> Result<()> {
+    let (leader, start) = (hosts.host(&hosts.leader().await?)?, Instant::now());
+    leader.strike()?;
+    fleet.ask(&format!("leave {}", leader.address)).await?;
+    println!("the leader is killed; all sessions are back after {:.2?}", start.elapsed());
+    let down = until("the dead manager is down", async || {
+        let nodes = api.get("/nodes", &json!({})).await?;
+        let down = list(&nodes).iter().filter(|it| it["Status"]["State"] == "down").count();
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        Ok((down > 0).then_some(down))
     })
-    .await
-}
-
-/// How much of one core a process uses during a while.
-async fn cpu_share(pid: i32, during: Duration) -> Result<f64> {
-    let (start, before) = (Instant::now(), cpu_time(pid)?);
-    tokio::time::sleep(during).await;
-    let used = cpu_time(pid)?.saturating_sub(before);
-    Ok(used.as_secs_f64() / start.elapsed().as_secs_f64())
+    .await?;
+    let replaced = fleet.containers().await? - tasks;
+    println!("  other nodes that are down: {}; tasks that were replaced: {replaced}", down - 1);
+    Ok(())
 }
 
 /// This program once more, inside of a host, with the agents.
@@ -128,13 +162,22 @@ impl Fleet {
         })
     }
 
+    async fn ask(&mut self, line: &str) -> Result<String> {
+        self.stdin.write_all(format!("{line}\n").as_bytes()).await?;
+        self.lines.next_line().await?.context("the agents have ended")
+    }
+
     /// Waits until `count` agents have a session.
     pub(crate) async fn grow(&mut self, count: usize) -> Result<()> {
         let start = Instant::now();
-        self.stdin.write_all(format!("{count}\n").as_bytes()).await?;
-        let line = self.lines.next_line().await?.context("the agents have ended")?;
+        let line = self.ask(&format!("grow {count}")).await?;
         println!("{count} agents joined and have sessions: {:.2?}; {line}", start.elapsed());
         Ok(())
+    }
+
+    /// How many containers all agents have made so far.
+    async fn containers(&mut self) -> Result<usize> {
+        Ok(self.ask("count containers").await?.parse()?)
     }
 
     pub(crate) async fn end(mut self) -> Result<()> {

@@ -6,8 +6,6 @@ use crate::hosts::{Hosts, IMAGE};
 use crate::pairs::compare;
 use crate::series::Series;
 use anyhow::{Context as _, Result};
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use std::time::{Duration, Instant};
 
 /// Tasks of the service that loses some.
@@ -16,10 +14,6 @@ const REPLICAS: usize = 10;
 const WORKER_TIMES: usize = 5;
 /// How often a leader is lost.
 const LEADER_TIMES: usize = 20;
-/// How often a client tries to write while there is no leader. Tries overlap, so that none that hangs hides the next.
-const WRITE_PERIOD: Duration = Duration::from_millis(20);
-/// Longest wait for a write.
-const WRITE_MAX: Duration = Duration::from_secs(60);
 
 /// The fault injected into a host.
 #[derive(Debug, Clone, Copy)]
@@ -51,7 +45,8 @@ async fn series(hosts: &mut Hosts, times: Option<usize>) -> Result<()> {
             let name = format!("write-{fault:?}-{number}").to_lowercase();
             took.push(lose_leader(hosts, fault, &name).await?);
         }
-        println!("leader, {fault:?}, to next acknowledged write: {took}");
+        let most = took.percentile(94);
+        println!("leader, {fault:?}, one write through a follower: {took}; 19 of 20 within {most:.0?}");
         record_time(&format!("leader, {fault:?}"), "shoal", took.median())?;
     }
     Ok(())
@@ -110,38 +105,13 @@ async fn lose_worker(hosts: &mut Hosts, fault: Fault) -> Result<Duration> {
 
 async fn lose_leader(hosts: &mut Hosts, fault: Fault, write: &str) -> Result<Duration> {
     let leader = hosts.leader().await?;
-    let survivors = ["manager1", "manager2", "manager3"];
-    let survivors = survivors.into_iter().filter(|name| *name != leader);
-    let survivors = survivors.map(|name| hosts.api(name)).collect::<Result<Vec<_>>>()?;
+    let mut managers = ["manager1", "manager2", "manager3"].into_iter();
+    let follower = hosts.api(managers.find(|name| *name != leader).context("no follower")?)?;
     let start = Instant::now();
     strike(hosts, &leader, fault).await?;
-    let took = first_write(&survivors, write, start).await?;
+    // One request, as a user would send it: the follower waits for the next leader.
+    follower.create_service(&Sleepers::new(write, IMAGE, 0)).await?;
+    let took = start.elapsed();
     heal(hosts, &leader, fault).await?;
     Ok(took)
-}
-
-/// Tries writes through the survivors in turn until one is acknowledged.
-async fn first_write(survivors: &[Api], name: &str, start: Instant) -> Result<Duration> {
-    let mut tries = FuturesUnordered::new();
-    let mut period = tokio::time::interval(WRITE_PERIOD);
-    let mut number = 0_usize;
-    let mut last = None;
-    while start.elapsed() < WRITE_MAX {
-        tokio::select! {
-            _ = period.tick() => {
-                let api = survivors[number % survivors.len()].clone();
-                let name = format!("{name}-{number}");
-                number += 1;
-                tries.push(async move {
-                    let service = Sleepers::new(&name, IMAGE, 0);
-                    api.create_service(&service).await
-                });
-            }
-            Some(outcome) = tries.next() => match outcome {
-                Ok(()) => return Ok(start.elapsed()),
-                Err(error) => last = Some(error),
-            },
-        }
-    }
-    Err(last.context("no write was answered")?)
 }

@@ -15,7 +15,8 @@ use shoal_model::network::{WireGuardBackend, WireGuardDescription};
 use shoal_model::{Availability, ContainerId, NodeDescription, Resources, Task, Timestamp};
 use shoal_transport::{Endpoint, EndpointOptions, IdentityHandle, JoinToken, NodeKey, join};
 use std::collections::BTreeSet;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -26,8 +27,14 @@ const JOINS_MAX: usize = 8;
 /// Longest time for the answer to one join.
 const JOIN_MAX: Duration = Duration::from_secs(20);
 
-/// Starts as many agents as each line of the input says, and answers with a line once they have sessions. Ends with
-/// the input.
+/// The containers that all agents have made.
+static CONTAINERS: AtomicU64 = AtomicU64::new(0);
+
+/// Answers each line of the input with a line, and ends with the input.
+///
+/// * `grow COUNT` starts agents until there are that many, and waits for their sessions.
+/// * `leave ADDRESS` waits until all have a session with another manager.
+/// * `count containers` tells how many were made so far.
 pub(crate) async fn serve(args: &[String]) -> Result<()> {
     let [addr, token] = args else {
         anyhow::bail!("usage: fleet ADDR TOKEN");
@@ -38,14 +45,23 @@ pub(crate) async fn serve(args: &[String]) -> Result<()> {
     let mut agents = Vec::new();
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     while let Some(line) = lines.next_line().await? {
-        let wanted = line.trim().parse::<usize>()?;
-        let new = futures_util::stream::iter(agents.len()..wanted)
-            .map(|number| start(number, addr, &token))
-            .buffer_unordered(JOINS_MAX);
-        agents.extend(new.try_collect::<Vec<_>>().await?);
+        let mut dead = None;
+        match line.split_once(' ') {
+            Some(("grow", count)) => {
+                let new = futures_util::stream::iter(agents.len()..count.parse()?)
+                    .map(|number| start(number, addr, &token))
+                    .buffer_unordered(JOINS_MAX);
+                agents.extend(new.try_collect::<Vec<_>>().await?);
+            }
+            Some(("leave", address)) => dead = Some(address.parse::<IpAddr>()?),
+            _ => {
+                println!("{}", CONTAINERS.load(Ordering::Relaxed));
+                continue;
+            }
+        }
+        let is_served = |state: &SessionState| matches!(state, SessionState::Open { addr, .. } if Some(addr.ip()) != dead);
         for agent in &agents {
-            let mut state = agent.session_state();
-            state.wait_for(|state| matches!(state, SessionState::Open { .. })).await?;
+            agent.session_state().wait_for(is_served).await?;
         }
         let own = i32::try_from(std::process::id())?;
         println!("all agents together: {}", Memory::of(own)?);
@@ -119,13 +135,12 @@ impl AgentDisk for Memo {
 
 /// Containers that run at once until they are stopped.
 struct NoContainers {
-    made: Mutex<u64>,
     stopped: watch::Sender<BTreeSet<ContainerId>>,
 }
 
 impl Default for NoContainers {
     fn default() -> Self {
-        Self { made: Mutex::new(0), stopped: watch::Sender::new(BTreeSet::new()) }
+        Self { stopped: watch::Sender::new(BTreeSet::new()) }
     }
 }
 
@@ -145,8 +160,7 @@ impl TaskRuntime for NoContainers {
         _attempt: u32,
         _deadline: Option<u64>,
     ) -> Result<ContainerId, RuntimeError> {
-        let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
-        *made += 1;
+        let made = CONTAINERS.fetch_add(1, Ordering::Relaxed);
         let mut id = [0; 32];
         id[..8].copy_from_slice(&made.to_be_bytes());
         Ok(ContainerId::from_bytes(id))

@@ -15,7 +15,9 @@
 //! cargo xtask bench stack [TIMES]       10 services with 30 replicas from a Compose file; beside Swarm if dockerd is installed
 //! cargo xtask bench updates [shoal|swarm] [REPLICAS]  an update under load: its time, and the requests that fail
 //! cargo xtask bench lookups [SERVICES]  one of 3,000 services by its name, and the list of all
-//! cargo xtask bench agents              1,000 agents with containers that are none, one manager
+//! cargo xtask bench agents [AGENTS]     5,000 agents with 150,000 tasks but no containers; then the leader is killed
+//! cargo xtask bench idle [five|growing] CPU time of five idle nodes beside Swarm's, and of each of 5, 15 and 30
+//! cargo xtask bench growth [TIMES]      a new service and a new task, beside 10, 1,000 and 3,000 services
 //! cargo xtask bench netstate [SERVICES] a change of one of 1,000 services, until it is in force on every node
 //! ```
 //! Rivals are started by the person measuring, and named by the environment:
@@ -40,7 +42,9 @@ mod dockerfile;
 mod failover;
 mod figures;
 mod fleet;
+mod growth;
 mod hosts;
+mod idle;
 mod images;
 mod lookups;
 mod memory;
@@ -58,7 +62,7 @@ use anyhow::{Context as _, Result, bail};
 async fn main() -> Result<()> {
     let mut words = std::env::args().skip(1);
     let name = words.next().context(
-        "which measurement? beside, cluster, failover, busy, run, images, dockerfile, lookups, agents, spread, stack, updates, overlay or netstate",
+        "which measurement? `cargo xtask` lists them",
     )?;
     let rest: Vec<_> = words.collect();
     match name.as_str() {
@@ -85,12 +89,14 @@ async fn main() -> Result<()> {
         "stack" => stack::measure(times).await?,
         "updates" => overlay::updates::measure(part, times).await?,
         "lookups" => lookups::measure(times).await?,
-        "agents" => agents::measure().await?,
+        "agents" => agents::measure(times).await?,
+        "idle" => idle::measure(part).await?,
+        "growth" => growth::measure(times).await?,
         "overlay" => overlay::measure(part, times).await?,
         "netstate" => netstate::measure(times).await?,
         other => {
             bail!(
-                "`{other}` is not one of beside, cluster, failover, busy, run, images, dockerfile, lookups, agents, spread, stack, updates, overlay, netstate"
+                "there is no measurement `{other}`: `cargo xtask` lists them"
             )
         }
     }

@@ -1,6 +1,8 @@
 //! Resource usage of processes, as the kernel counts it.
 
 use anyhow::{Context as _, Result};
+use nix::time::clock_getcpuclockid;
+use nix::unistd::Pid;
 use std::fmt;
 use std::time::Duration;
 
@@ -38,10 +40,10 @@ impl Memory {
 
 /// CPU time that a process has used so far.
 pub(crate) fn cpu_time(pid: i32) -> Result<Duration> {
-    Ok(cpu_time_with_children(pid)?.0)
+    Ok(clock_getcpuclockid(Pid::from_raw(pid))?.now()?.into())
 }
 
-/// The same, and that of the children that it has waited for.
+/// The same in steps of 10 ms, and that of the children that it has waited for.
 pub(crate) fn cpu_time_with_children(pid: i32) -> Result<(Duration, Duration)> {
     /// Of `/proc/PID/stat`, on every architecture that Linux runs on today.
     const TICKS_PER_SECOND: u64 = 100;
@@ -73,4 +75,13 @@ pub(crate) fn with_arguments(wanted: impl Fn(&[&str]) -> bool) -> Vec<i32> {
         wanted(&words).then_some(pid)
     });
     matching.collect()
+}
+
+/// The processes in the PID namespace of `pid`.
+pub(crate) fn in_namespace_of(pid: i32) -> Result<Vec<i32>> {
+    let namespace = |pid: i32| std::fs::read_link(format!("/proc/{pid}/ns/pid"));
+    let wanted = namespace(pid)?;
+    let mut all = with_arguments(|_| true);
+    all.retain(|other| namespace(*other).is_ok_and(|it| it == wanted));
+    Ok(all)
 }

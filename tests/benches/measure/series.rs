@@ -24,8 +24,13 @@ impl Series {
 
     /// The middle one; zero without any.
     pub(crate) fn median(&self) -> Duration {
+        self.percentile(50)
+    }
+
+    /// The one that has `percent` of all before it; zero without any.
+    pub(crate) fn percentile(&self, percent: usize) -> Duration {
         let sorted = self.sorted();
-        sorted.get(sorted.len() / 2).copied().unwrap_or_default()
+        sorted.get(sorted.len() * percent / 100).copied().unwrap_or_default()
     }
 
     /// How many times longer the rival's median is; nothing without a rival.
