@@ -90,11 +90,14 @@ async fn fill(api: &Api, fleet: &mut Fleet, services: usize) -> Result<usize> {
         .try_collect::<()>()
         .await?;
     println!("{services} services created: {:.2?}", start.elapsed());
-    until("all containers are made", async || Ok((fleet.containers().await? >= tasks).then_some(())))
-        .await?;
+    until("all containers are made", async || {
+        Ok((fleet.containers().await? >= tasks).then_some(()))
+    })
+    .await?;
     until("all tasks run", async || {
         let all = api.call(Method::GET, "/services?status=true", &Value::Null).await?;
-        let running = list(&all).iter().filter_map(|it| it["ServiceStatus"]["RunningTasks"].as_u64());
+        let running =
+            list(&all).iter().filter_map(|it| it["ServiceStatus"]["RunningTasks"].as_u64());
         Ok((running.sum::<u64>() == tasks as u64).then_some(()))
     })
     .await?;

@@ -1,6 +1,6 @@
 //! Hosts that are lost: how long until their tasks run elsewhere, and until the next write is acknowledged.
 
-use crate::api::{Api, Sleepers, until};
+use crate::api::{Sleepers, until};
 use crate::figures::record_time;
 use crate::hosts::{Hosts, IMAGE};
 use crate::pairs::compare;
@@ -46,7 +46,9 @@ async fn series(hosts: &mut Hosts, times: Option<usize>) -> Result<()> {
             took.push(lose_leader(hosts, fault, &name).await?);
         }
         let most = took.percentile(94);
-        println!("leader, {fault:?}, one write through a follower: {took}; 19 of 20 within {most:.0?}");
+        println!(
+            "leader, {fault:?}, one write through a follower: {took}; 19 of 20 within {most:.0?}"
+        );
         record_time(&format!("leader, {fault:?}"), "shoal", took.median())?;
     }
     Ok(())

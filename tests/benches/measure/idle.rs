@@ -83,8 +83,10 @@ async fn shares(hosts: &Hosts) -> Result<Vec<f64>> {
         processes.push(in_namespace_of(host.init_pid.context("a host is off")?)?);
     }
     let used = |pids: &Vec<i32>| pids.iter().filter_map(|pid| cpu_time(*pid).ok()).sum();
-    let (start, before): (_, Vec<Duration>) = (Instant::now(), processes.iter().map(used).collect());
+    let (start, before): (_, Vec<Duration>) =
+        (Instant::now(), processes.iter().map(used).collect());
     tokio::time::sleep(WINDOW).await;
-    let grown = processes.iter().zip(before).map(|(pids, before)| used(pids).saturating_sub(before));
+    let grown =
+        processes.iter().zip(before).map(|(pids, before)| used(pids).saturating_sub(before));
     Ok(grown.map(|time| 100.0 * time.div_duration_f64(start.elapsed())).collect())
 }

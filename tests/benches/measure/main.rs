@@ -61,9 +61,7 @@ use anyhow::{Context as _, Result, bail};
 #[tokio::main]
 async fn main() -> Result<()> {
     let mut words = std::env::args().skip(1);
-    let name = words.next().context(
-        "which measurement? `cargo xtask` lists them",
-    )?;
+    let name = words.next().context("which measurement? `cargo xtask` lists them")?;
     let rest: Vec<_> = words.collect();
     match name.as_str() {
         "fleet" => return fleet::serve(&rest).await,
@@ -95,9 +93,7 @@ async fn main() -> Result<()> {
         "overlay" => overlay::measure(part, times).await?,
         "netstate" => netstate::measure(times).await?,
         other => {
-            bail!(
-                "there is no measurement `{other}`: `cargo xtask` lists them"
-            )
+            bail!("there is no measurement `{other}`: `cargo xtask` lists them")
         }
     }
     println!("load after: {}", std::fs::read_to_string("/proc/loadavg")?.trim());

@@ -452,7 +452,8 @@ fn bench(name: &str, further: &[&str]) -> Result<()> {
         "runtime" => "shoal-runtime",
         "image" => "shoal-image",
         "beside" | "cluster" | "failover" | "busy" | "run" | "dockerfile" | "images" | "agents"
-        | "spread" | "overlay" | "netstate" | "stack" | "updates" | "lookups" | "idle" | "growth" => {
+        | "spread" | "overlay" | "netstate" | "stack" | "updates" | "lookups" | "idle"
+        | "growth" => {
             return run(measurer()?.arg(name).args(further));
         }
         other => bail!("there is no benchmark `{other}`\n{USAGE}"),
