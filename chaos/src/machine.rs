@@ -81,13 +81,13 @@ impl Machine for SimulatedMachine {
         Arc::new(self.parts().record.clone())
     }
 
-    fn network_disk(&self, _: &Path) -> Arc<dyn AgentDisk> {
-        Arc::new(self.parts().network_record.clone())
+    fn network_disk(&self, _: &Path, name: &str) -> Arc<dyn AgentDisk> {
+        Arc::new(self.parts().network_records[usize::from(name != "network")].clone())
     }
 
     fn clear_agent_disks(&self, _: &Path) -> io::Result<()> {
         self.parts().record.clear();
-        self.parts().network_record.clear();
+        self.parts().network_records.iter().for_each(|record| record.clear());
         Ok(())
     }
 

@@ -39,7 +39,7 @@ pub struct Machine {
     /// Disk of the agent.
     pub record: RecordDisk,
     /// Disk of the agent for the state of the networks.
-    pub network_record: RecordDisk,
+    pub network_records: [RecordDisk; 2],
     pub clock: SimulatedClock,
     pub engine: FakeEngine,
     pub overlay: FakeOverlay,
@@ -92,7 +92,7 @@ impl World {
             data_root: folder.join(host(number)),
             disk: MemoryDisk::default(),
             record: RecordDisk::default(),
-            network_record: RecordDisk::default(),
+            network_records: Default::default(),
             clock: SimulatedClock::default(),
             engine: FakeEngine::new(number, seed ^ (number << 32), trace.clone()),
             overlay: FakeOverlay::new(seed ^ (number << 48)),

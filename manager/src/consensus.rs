@@ -191,6 +191,12 @@ pub trait Consensus: Send + Sync + 'static {
         None
     }
 
+    /// How long ago this leader sent the newest message that a majority has answered. No other manager was elected
+    /// before then. `None` if it does not lead, or has had no such answer.
+    fn majority_silence(&self) -> Option<std::time::Duration> {
+        self.leadership().borrow().is_leader().then_some(std::time::Duration::ZERO)
+    }
+
     /// Makes a node a member: first it catches up without a vote, then it votes. A member that is known with another
     /// address or key gets the new one.
     ///

@@ -259,8 +259,9 @@ struct Parts {
     connector: Arc<dyn Connector>,
     node_id: NodeId,
     advertise: SocketAddr,
-    /// Signals that a node has joined, was removed, or has another role.
+    /// Signals that a node was removed, or has another role.
     roles_changed: watch::Sender<()>,
+    node_joined: watch::Sender<()>,
     tasks: TaskTracker,
 }
 
@@ -296,6 +297,7 @@ impl ManagerHandle {
                 node_id,
                 advertise,
                 roles_changed: watch::Sender::default(),
+                node_joined: watch::Sender::default(),
                 tasks: TaskTracker::new(),
             }),
         }
@@ -449,22 +451,25 @@ impl ManagerHandle {
             }
             tokio::select! {
                 item = watcher.next() => match item {
-                    Some(item) if changes_roles(&item) => self.parts.roles_changed.send_replace(()),
-                    Some(_) => {}
+                    Some(item) => self.signal_roles(&item),
                     None => return,
                 },
                 () = self.parts.context.cancel.cancelled() => return,
             }
         }
     }
-}
 
-fn changes_roles(item: &WatchItem) -> bool {
-    let role = |entity: &Option<Entity>| entity.as_ref()?.as_node().map(|node| role_now(node));
-    match item {
-        WatchItem::Resync => true,
-        WatchItem::Changes(batch) => {
-            batch.changes.iter().any(|it| role(&it.before) != role(&it.after))
+    fn signal_roles(&self, item: &WatchItem) {
+        let WatchItem::Changes(batch) = item else {
+            return self.parts.roles_changed.send_replace(());
+        };
+        let role = |entity: &Option<Entity>| entity.as_ref()?.as_node().map(|node| role_now(node));
+        for change in &batch.changes {
+            match (role(&change.before), role(&change.after)) {
+                (before, after) if before == after => {}
+                (None, _) => self.parts.node_joined.send_replace(()),
+                (Some(_), _) => self.parts.roles_changed.send_replace(()),
+            }
         }
     }
 }

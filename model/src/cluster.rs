@@ -66,6 +66,33 @@ impl ClusterSpec {
         let default = fence::TIMEOUT_DEFAULT.max(Duration::from_millis(self.lease_ms) * 2);
         self.fence_timeout_ms.map_or(default, Duration::from_millis)
     }
+
+    /// The times of these settings, each multiplied by `slowdown`.
+    pub fn heartbeats(&self, slowdown: u32) -> Heartbeats {
+        let slowed = |time: Duration| time.saturating_mul(slowdown.clamp(1, SLOWDOWN_MAX));
+        Heartbeats {
+            period: slowed(Duration::from_millis(self.heartbeat_period_ms)),
+            lease: slowed(Duration::from_millis(self.lease_ms)),
+            down_limit: slowed(Duration::from_millis(self.down_limit_ms)),
+            fence_timeout: slowed(self.fence_timeout()),
+        }
+    }
+}
+
+/// The largest [`Cluster::slowdown`].
+pub const SLOWDOWN_MAX: u32 = 16;
+
+/// The times by which nodes are judged. They grow together, so that the rules between them hold at every size.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Heartbeats {
+    /// See [`ClusterSpec::heartbeat_period_ms`].
+    pub period: Duration,
+    /// See [`ClusterSpec::lease_ms`].
+    pub lease: Duration,
+    /// See [`ClusterSpec::down_limit_ms`].
+    pub down_limit: Duration,
+    /// See [`ClusterSpec::fence_timeout`].
+    pub fence_timeout: Duration,
 }
 
 /// A service that signs certificates, in CFSSL's protocol.
@@ -77,12 +104,12 @@ pub struct ExternalCa {
     pub root_der: Option<Vec<u8>>,
 }
 
-/// Raft's times, in ticks of 50 ms.
+/// Raft's times, in Docker's ticks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaftTicks {
-    /// About how long a leader may be silent before it is replaced.
+    /// About how long a leader may be silent before it is replaced, in steps of 50 ms.
     pub election: u32,
-    /// The ticks between two heartbeats of the leader.
+    /// The time between two heartbeats of the leader, in steps of 100 ms. It is cut to a fifth of the election's time.
     pub heartbeat: u32,
 }
 
@@ -261,6 +288,9 @@ pub struct Cluster {
     pub single_use_tokens: Vec<SingleUseToken>,
     pub backup_policy: Option<ClusterBackupPolicy>,
     pub backups: Backups,
+    /// The factor by which the cluster's size stretches its [`Heartbeats`]: a power of two up to [`SLOWDOWN_MAX`]. The
+    /// leader chooses it.
+    pub slowdown: u32,
 }
 
 /// Maximum length of [`Cluster::former_managers`].
@@ -321,22 +351,37 @@ impl Cluster {
         all.filter(move |it| *it.root_der.as_ref().unwrap_or(current) == root.certificate_der)
     }
 
+    /// The times that are in force.
+    pub fn heartbeats(&self) -> Heartbeats {
+        self.spec.heartbeats(self.slowdown)
+    }
+
     /// Changes the settings.
     pub fn set_spec(&mut self, spec: ClusterSpec, now: Timestamp) {
-        if spec.fence_timeout() < self.spec.fence_timeout() {
+        self.remember_fence(spec.heartbeats(self.slowdown), now);
+        self.spec = spec;
+    }
+
+    /// Changes [`Self::slowdown`].
+    pub fn set_slowdown(&mut self, slowdown: u32, now: Timestamp) {
+        self.remember_fence(self.spec.heartbeats(slowdown), now);
+        self.slowdown = slowdown;
+    }
+
+    fn remember_fence(&mut self, next: Heartbeats, now: Timestamp) {
+        if next.fence_timeout < self.heartbeats().fence_timeout {
             let timeout = self.longest_fence_timeout(now);
             self.former_fence = Some(FormerFence {
                 timeout_ms: u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX),
                 until: now.plus(timeout + fence::MARGIN),
             });
         }
-        self.spec = spec;
     }
 
     /// The longest fence timeout that any node may be going by at `now`.
     pub fn longest_fence_timeout(&self, now: Timestamp) -> Duration {
         let former = self.former_fence.filter(|former| now < former.until);
         let former = former.map(|former| Duration::from_millis(former.timeout_ms));
-        self.spec.fence_timeout().max(former.unwrap_or_default())
+        self.heartbeats().fence_timeout.max(former.unwrap_or_default())
     }
 }

@@ -20,8 +20,8 @@ use bincode::error::DecodeError;
 use serde::{Serialize, de::DeserializeOwned};
 
 /// First byte of a value without sections.
-pub const FORMAT_PLAIN: u8 = 9;
-const FORMAT_SECTIONS: u8 = 10;
+pub const FORMAT_PLAIN: u8 = 11;
+const FORMAT_SECTIONS: u8 = 12;
 
 /// Maximum number of different added fields that are set in one value.
 const SECTIONS_MAX: u32 = 1_024;

@@ -4,7 +4,7 @@ use crate::node::{Node, NodeState};
 
 /// The oldest level that this binary supports: its formats have only plain fields. Data and nodes from before it are
 /// refused. No number is ever used twice, so that they can always be recognised.
-pub const BASELINE: u32 = 7;
+pub const BASELINE: u32 = 8;
 
 /// The newest level that this binary supports.
 pub const FEATURE_LEVEL: u32 = BASELINE;

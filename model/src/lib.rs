@@ -30,6 +30,7 @@ pub mod level;
 mod meta;
 pub mod mount;
 pub mod netstate;
+mod netstate_changes;
 pub mod network;
 pub mod node;
 pub mod object;

@@ -9,6 +9,7 @@ use crate::network::{Endpoint, NetworkAttachment, ServiceVip, Subnets};
 use crate::route::{Host, ProxySettings, RouteKey};
 use crate::spec::{EndpointMode, OnPartition, PortConfig};
 use crate::{CertificateId, ContainerId, NetworkId, NodeId, ServiceId, TaskId, Version};
+use imbl::OrdMap;
 use ipnet::{IpNet, Ipv4Net};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -311,22 +312,23 @@ pub struct NetSite {
 pub struct ProxyRecords {
     /// `None` if the node runs no proxy.
     pub own: Option<NetProxy>,
-    pub routes: BTreeMap<ServiceId, Arc<NetRoutes>>,
-    pub sites: BTreeMap<CertificateId, Arc<NetSite>>,
+    pub routes: OrdMap<ServiceId, Arc<NetRoutes>>,
+    pub sites: OrdMap<CertificateId, Arc<NetSite>>,
 }
 
-/// A node's complete view of the networks.
+/// A node's complete view of the networks. A clone costs O(1), and comparing it with a changed one costs as much as the
+/// changes.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct NetState {
     /// The store's version that it shows.
     pub version: Version,
-    pub nodes: BTreeMap<NodeId, NetNode>,
-    pub networks: BTreeMap<NetworkId, NetNetwork>,
-    pub leases: BTreeMap<(NetworkId, NodeId), NetLease>,
-    pub services: BTreeMap<ServiceId, NetService>,
-    pub endpoints: BTreeMap<EndpointId, NetEndpoint>,
-    pub daemons: BTreeMap<NodeId, NetDaemon>,
-    pub routed: BTreeMap<ServiceId, NetRouted>,
+    pub nodes: OrdMap<NodeId, NetNode>,
+    pub networks: OrdMap<NetworkId, NetNetwork>,
+    pub leases: OrdMap<(NetworkId, NodeId), NetLease>,
+    pub services: OrdMap<ServiceId, NetService>,
+    pub endpoints: OrdMap<EndpointId, NetEndpoint>,
+    pub daemons: OrdMap<NodeId, NetDaemon>,
+    pub routed: OrdMap<ServiceId, NetRouted>,
     /// These hold keys and passwords, so they are left out when the state is saved.
     #[serde(skip)]
     pub proxy: ProxyRecords,

@@ -27,6 +27,7 @@ pub fn cluster(spec: ClusterSpec) -> Cluster {
         manager_secret: secret(),
         last_raft_id: 0,
         former_fence: None,
+        slowdown: 1,
         former_managers: Vec::new(),
         single_use_tokens: Vec::new(),
         backup_policy: None,

@@ -1,5 +1,6 @@
 //! The overlay network of one node: the handle that the daemon holds.
 
+mod attachments;
 mod choice;
 mod ingress;
 mod members;

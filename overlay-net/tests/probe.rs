@@ -63,6 +63,7 @@ impl Scene {
             address: own(),
             device: DEVICE.to_owned(),
             detector: DetectorOptions::default(),
+            traffic: None,
         });
         let peers: BTreeMap<_, _> = (2..=4).map(|peer| (node(peer), address(peer))).collect();
         prober.set_peers(&peers);

@@ -438,7 +438,7 @@ impl RpcHandler for Impostor {
         Access::Member
     }
 
-    fn rights_changed(&self) -> futures_util::future::BoxFuture<'static, ()> {
+    fn rights_changed(&self, _: Access) -> futures_util::future::BoxFuture<'static, ()> {
         self.connections.fetch_add(1, Ordering::SeqCst);
         std::future::pending().boxed()
     }

@@ -27,12 +27,14 @@ use ring::hmac;
 use ring::rand::{SecureRandom, SystemRandom};
 use shoal_model::NodeRole;
 use shoal_model::Opaque;
+use shoal_model::cluster::SLOWDOWN_MAX;
 use shoal_model::rpc::{Access, Method};
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::os::fd::AsRawFd as _;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -61,6 +63,9 @@ const ACK_DELAY_MAX: Duration = Duration::from_millis(20);
 /// largest packets, fewer than one full message to a follower of Raft.
 const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
 
+/// Dials that may wait for their handshake. In a longer queue they would wait until their callers have given up.
+const DIALS_WAITING_MAX: usize = 512;
+
 /// How long [`Endpoint::shutdown`] waits for peers to learn of it.
 const SHUTDOWN_LIMIT: Duration = Duration::from_millis(500);
 
@@ -71,6 +76,8 @@ pub struct EndpointOptions {
     pub idle_timeout: Duration,
     /// A packet is sent at least this often.
     pub keep_alive: Duration,
+    /// A manager may stretch these two times by up to this factor for a worker: see [`RpcHandler::slowdown`].
+    pub slowdown_max: u32,
     /// A connection that is silent for this long gets no more calls.
     pub silence_max: Duration,
     /// Longest time for a new connection.
@@ -91,7 +98,9 @@ impl EndpointOptions {
     pub fn control() -> Self {
         Self {
             idle_timeout: Duration::from_secs(2),
-            keep_alive: Duration::from_millis(400),
+            // Longer than the period of a session's heartbeats, which then make keep-alives needless.
+            keep_alive: Duration::from_millis(600),
+            slowdown_max: SLOWDOWN_MAX,
             silence_max: Duration::from_secs(1),
             dial_timeout: Duration::from_secs(1),
             stream_window_bytes: 4 << 20,
@@ -106,6 +115,7 @@ impl EndpointOptions {
         Self {
             idle_timeout: Duration::from_secs(10),
             keep_alive: Duration::from_secs(2),
+            slowdown_max: 1,
             silence_max: Duration::from_secs(5),
             dial_timeout: Duration::from_secs(3),
             stream_window_bytes: 8 << 20,
@@ -147,7 +157,8 @@ struct Inner {
     local_addr: SocketAddr,
     identity: IdentityHandle,
     options: EndpointOptions,
-    transport: Arc<TransportConfig>,
+    /// What the handler last said to [`RpcHandler::slowdown`].
+    slowdown: watch::Sender<u32>,
     /// The client's TLS settings, with the identity that they were made for.
     client: Mutex<Option<(Identity, ClientConfig)>>,
     pool: Pool,
@@ -172,7 +183,9 @@ impl Endpoint {
         identity: IdentityHandle,
         options: EndpointOptions,
     ) -> Result<Self, BindError> {
-        let transport = Arc::new(transport_config(&options)?);
+        let transport = transport_config(&options, 1);
+        IdleTimeout::try_from(options.idle_timeout.saturating_mul(options.slowdown_max))
+            .map_err(|_| BindError::Option { option: "idle_timeout" })?;
         let current = identity.current();
         let secret = match (options.reset_secret, &current) {
             (Some(secret), _) => secret,
@@ -182,7 +195,7 @@ impl Endpoint {
             (None, None) => random_secret()?,
         };
         let server = match &current {
-            Some(identity) => Some(server_config(identity, &transport).map_err(BindError::Tls)?),
+            Some(identity) => Some(server_config(identity, transport).map_err(BindError::Tls)?),
             None => None,
         };
         let bind = |err| BindError::Bind { addr, err };
@@ -197,7 +210,7 @@ impl Endpoint {
             local_addr,
             identity,
             options,
-            transport,
+            slowdown: watch::Sender::new(1),
             client: Mutex::new(None),
             pool: Pool::default(),
             tracker: TaskTracker::new(),
@@ -207,44 +220,39 @@ impl Endpoint {
         Ok(endpoint)
     }
 
-    /// Presents each new identity to the peers that connect from then on.
-    fn follow_identity(&self, presented: Option<Identity>) {
-        let mut changes = self.0.identity.subscribe();
-        let quic = self.0.quic.clone();
-        let transport = Arc::clone(&self.0.transport);
-        let cancel = self.0.cancel.clone();
-        let mut presented = presented;
-        self.0.tracker.spawn(
-            cancel
-                .run_until_cancelled_owned(async move {
-                    loop {
-                        let wanted = changes.borrow_and_update().clone();
-                        let same = match (&wanted, &presented) {
-                            (Some(wanted), Some(presented)) => wanted.is_same(presented),
-                            (None, None) => true,
-                            (Some(_), None) | (None, Some(_)) => false,
-                        };
-                        if !same {
-                            match wanted
-                                .as_ref()
-                                .map(|new| server_config(new, &transport))
-                                .transpose()
-                            {
-                                Ok(config) => quic.set_server_config(config),
-                                Err(err) => error!(
-                                    err = &err as &dyn std::error::Error,
-                                    "failed to present the new certificate"
-                                ),
-                            }
-                            presented = wanted;
-                        }
-                        if changes.changed().await.is_err() {
-                            return;
-                        }
+    /// Presents each new identity, and each new slowdown, to the peers that connect from then on.
+    fn follow_identity(&self, mut presented: Option<Identity>) {
+        let (mut changes, mut slowdowns) =
+            (self.0.identity.subscribe(), self.0.slowdown.subscribe());
+        let (quic, options) = (self.0.quic.clone(), self.0.options.clone());
+        let mut presented_slowdown = 1;
+        let follow = async move {
+            loop {
+                let wanted = changes.borrow_and_update().clone();
+                let slowdown = *slowdowns.borrow_and_update();
+                let same = match (&wanted, &presented) {
+                    (Some(wanted), Some(presented)) => wanted.is_same(presented),
+                    (None, None) => true,
+                    (Some(_), None) | (None, Some(_)) => false,
+                };
+                if !same || slowdown != presented_slowdown {
+                    let config = |new| server_config(new, transport_config(&options, slowdown));
+                    match wanted.as_ref().map(config).transpose() {
+                        Ok(config) => quic.set_server_config(config),
+                        Err(err) => error!(
+                            err = &err as &dyn std::error::Error,
+                            "failed to present the new certificate"
+                        ),
                     }
-                })
-                .boxed(),
-        );
+                    (presented, presented_slowdown) = (wanted, slowdown);
+                }
+                tokio::select! {
+                    changed = changes.changed() => if changed.is_err() { return },
+                    Ok(()) = slowdowns.changed() => {}
+                }
+            }
+        };
+        self.0.tracker.spawn(self.0.cancel.clone().run_until_cancelled_owned(follow).boxed());
     }
 
     /// Serves calls with `handler` until [`Self::shutdown`].
@@ -252,7 +260,7 @@ impl Endpoint {
         let EndpointOptions { manager, worker, .. } = self.0.options;
         let (identity, tracker) = (self.identity().clone(), self.0.tracker.clone());
         let server = Arc::new(Server::new(handler, identity, manager, worker, tracker));
-        self.0.tracker.spawn(server.run(self.0.quic.clone()).boxed())
+        self.0.tracker.spawn(server.run(self.0.quic.clone(), self.0.slowdown.clone()).boxed())
     }
 
     /// Moves to a free port, which it returns, and lets go of the old one. Calls that others have open with this
@@ -304,7 +312,7 @@ impl Endpoint {
     ) -> Result<RpcStream, TransportError> {
         assert_eq!(method.access(), Access::Open);
         let config = tls::anonymous_client(root_digest)
-            .and_then(|config| self.client_config(config))
+            .and_then(|config| self.client_config(config, 1))
             .map_err(TransportError::Tls)?;
         let connection = self.connect(addr, config, false).await?;
         let peer = read_peer(&connection, addr)?;
@@ -376,16 +384,24 @@ impl Endpoint {
         {
             return Ok(config.clone());
         }
-        let config = self.client_config(tls::client(identity)?)?;
+        // QUIC takes the shorter idle timeout of the two ends, so a worker leaves the choice to its peer, whose
+        // keep-alives fit that choice.
+        let is_worker = identity.peer().role == NodeRole::Worker;
+        let slowdown = if is_worker { self.0.options.slowdown_max } else { 1 };
+        let config = self.client_config(tls::client(identity)?, slowdown)?;
         *cached = Some((identity.clone(), config.clone()));
         Ok(config)
     }
 
-    fn client_config(&self, config: rustls::ClientConfig) -> Result<ClientConfig, rustls::Error> {
+    fn client_config(
+        &self,
+        config: rustls::ClientConfig,
+        slowdown: u32,
+    ) -> Result<ClientConfig, rustls::Error> {
         let crypto = QuicClientConfig::try_from(config)
             .map_err(|err| rustls::Error::General(err.to_string()))?;
         let mut config = ClientConfig::new(Arc::new(crypto));
-        config.transport_config(Arc::clone(&self.0.transport));
+        config.transport_config(transport_config(&self.0.options, slowdown));
         Ok(config)
     }
 }
@@ -516,18 +532,18 @@ fn endpoint_config(secret: &[u8; 32]) -> Result<EndpointConfig, BindError> {
 
 fn server_config(
     identity: &Identity,
-    transport: &Arc<TransportConfig>,
+    transport: Arc<TransportConfig>,
 ) -> Result<ServerConfig, rustls::Error> {
     let crypto = QuicServerConfig::try_from(tls::server(identity)?)
         .map_err(|err| rustls::Error::General(err.to_string()))?;
     let mut config = ServerConfig::with_crypto(Arc::new(crypto));
-    config.transport_config(Arc::clone(transport));
+    config.transport_config(transport).max_incoming(DIALS_WAITING_MAX);
     Ok(config)
 }
 
-fn transport_config(options: &EndpointOptions) -> Result<TransportConfig, BindError> {
-    let idle = IdleTimeout::try_from(options.idle_timeout)
-        .map_err(|_| BindError::Option { option: "idle_timeout" })?;
+fn transport_config(options: &EndpointOptions, slowdown: u32) -> Arc<TransportConfig> {
+    let slowdown = slowdown.min(options.slowdown_max).max(1);
+    let idle = IdleTimeout::try_from(options.idle_timeout.saturating_mul(slowdown));
     let mut congestion = quinn::congestion::CubicConfig::default();
     congestion.initial_window(INITIAL_CONGESTION_WINDOW_BYTES);
     let mut discovery = quinn::MtuDiscoveryConfig::default();
@@ -539,8 +555,8 @@ fn transport_config(options: &EndpointOptions) -> Result<TransportConfig, BindEr
     config
         .mtu_discovery_config(Some(discovery))
         .ack_frequency_config(Some(acks))
-        .max_idle_timeout(Some(idle))
-        .keep_alive_interval(Some(options.keep_alive))
+        .max_idle_timeout(idle.ok())
+        .keep_alive_interval(Some(options.keep_alive.saturating_mul(slowdown)))
         .initial_rtt(INITIAL_RTT)
         // These limits are raised once the peer is known to be a node.
         .max_concurrent_bidi_streams(VarInt::from_u32(ANONYMOUS_STREAMS_MAX))
@@ -550,5 +566,5 @@ fn transport_config(options: &EndpointOptions) -> Result<TransportConfig, BindEr
         .stream_receive_window(VarInt::from_u32(options.stream_window_bytes))
         .datagram_receive_buffer_size(None)
         .congestion_controller_factory(Arc::new(congestion));
-    Ok(config)
+    Arc::new(config)
 }

@@ -152,8 +152,13 @@ pub trait RpcHandler: Send + Sync + 'static {
         true
     }
 
-    /// Ends once [`Self::rights`] may answer differently than at the time of this call.
-    fn rights_changed(&self) -> BoxFuture<'static, ()> {
+    /// The cluster's [`shoal_model::Cluster::slowdown`]. It stretches the timeouts of workers that connect from now on.
+    fn slowdown(&self) -> u32 {
+        1
+    }
+
+    /// Ends once [`Self::rights`] may answer differently than at the time of this call, for a caller who has `held`.
+    fn rights_changed(&self, _held: Access) -> BoxFuture<'static, ()> {
         Box::pin(std::future::pending())
     }
 

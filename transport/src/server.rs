@@ -15,6 +15,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info, warn};
@@ -143,9 +144,13 @@ impl Server {
         }
     }
 
-    /// Accepts connections until the endpoint is closed.
-    pub(crate) async fn run(self: Arc<Self>, quic: quinn::Endpoint) {
+    /// Accepts connections until the endpoint is closed, and keeps `slowdown` up to date for them.
+    pub(crate) async fn run(self: Arc<Self>, quic: quinn::Endpoint, slowdown: watch::Sender<u32>) {
         while let Some(incoming) = quic.accept().await {
+            let present = self.handler.slowdown();
+            slowdown.send_if_modified(|known| std::mem::replace(known, present) != present);
+            // When thousands dial at once, Raft's messages on this thread get their turn between two handshakes.
+            tokio::task::yield_now().await;
             let ip = canonical(incoming.remote_address()).ip();
             let handshakes = self.handshakes.count();
             let connections = self.connections.load(Ordering::Relaxed);
@@ -202,7 +207,7 @@ impl Server {
             let rights = caller.rights();
             let changed = async {
                 loop {
-                    let news = self.handler.rights_changed();
+                    let news = self.handler.rights_changed(rights);
                     match caller.rights() {
                         now if now == rights => news.await,
                         now => return now,
@@ -373,7 +378,7 @@ fn canonical(addr: SocketAddr) -> SocketAddr {
 /// so the holder of a stolen key could keep a connection open through a rotation. Honest peers dial again.
 async fn loses_its_root(
     connection: &Connection,
-    mut own: tokio::sync::watch::Receiver<Option<Identity>>,
+    mut own: watch::Receiver<Option<Identity>>,
     mut before: Option<Identity>,
 ) {
     while own.changed().await.is_ok() {

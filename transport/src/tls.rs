@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 /// Names the transport in the handshake. It changes with [the baseline](shoal_model::level::BASELINE), so that a node
 /// never reads the messages of one that is older than that.
-const ALPN: &[u8] = b"shoal/7";
+const ALPN: &[u8] = b"shoal/8";
 
 /// The name that is sent in the handshake but never checked: a node is named by its certificate.
 pub(crate) const SERVER_NAME: &str = "shoal";

@@ -17,7 +17,7 @@ use std::marker::PhantomData;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
-use tokio::runtime::Handle;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Notify;
 use tokio::task::{AbortHandle, JoinError};
 
@@ -80,6 +80,15 @@ pub async fn poll_blocking<T: Send + 'static>(
             Err(Err(_)) => return std::future::pending().await,
         };
         woken.0.notified().await;
+    }
+}
+
+/// Runs a long computation on this thread, after the thread's other tasks have moved to another one. A runtime with a
+/// single thread, such as the simulation's, just runs it.
+pub fn compute<T>(work: impl FnOnce() -> T) -> T {
+    match Handle::current().runtime_flavor() {
+        RuntimeFlavor::MultiThread => tokio::task::block_in_place(work),
+        _ => work(),
     }
 }
 

@@ -207,7 +207,7 @@ impl CaServer {
         let state = self.context.fresh_view().await?;
         let signing_request = parse_request(&request.signing_request_der)?;
         let cluster = cluster_of(&state)?;
-        let node = node_of_key(&state, signing_request.public_key_digest()).ok_or_else(|| {
+        let node = state.node_by_key(signing_request.public_key_digest()).ok_or_else(|| {
             Failure::new(
                 ErrorCode::PermissionDenied,
                 "this node was removed from the cluster. Leave with `shoal leave --force` and \
@@ -245,7 +245,8 @@ impl CaServer {
         let state = self.context.store.view();
         let signing_request = parse_request(&request.signing_request_der)?;
         let cluster = cluster_of(&state)?;
-        let own = node_of_key(&state, signing_request.public_key_digest())
+        let own = state
+            .node_by_key(signing_request.public_key_digest())
             .filter(|node| node.role == NodeRole::Manager && node.manager.is_some());
         let own = own.ok_or_else(|| {
             let text = "this node's own store does not list it as a manager";
@@ -292,7 +293,7 @@ fn admit(
     if let Some(reason) = level::refusal(*feature_level_max, state.feature_level()) {
         return Err(Failure::new(ErrorCode::FailedPrecondition, reason));
     }
-    let (node_id, role) = match node_of_key(state, digest) {
+    let (node_id, role) = match state.node_by_key(digest) {
         // An earlier attempt has used the token, and ended before the node was in place: the same key is the same node.
         Some(known) => (known.id, role_now(known)),
         None => {
@@ -349,10 +350,6 @@ pub(crate) fn new_node(
         hold_until: None,
         mesh: None,
     }
-}
-
-fn node_of_key(state: &State, digest: [u8; 32]) -> Option<&Arc<Node>> {
-    state.nodes().find(|node| node.public_key_digest == digest)
 }
 
 fn cluster_of(state: &State) -> Result<&Arc<Cluster>, Failure> {

@@ -81,8 +81,7 @@ fn broken_paths(scene: &Scene<'_>, about: &About, cluster: &Cluster) -> Option<F
     let pairs = pairs.into_iter().map(|(a, b)| format!("`{}` to `{}`", name(a), name(b)));
     let reason = format!("containers have no path through the mesh from {}", listed(pairs));
     // A node that has died is suspected long before it is declared down.
-    let patience =
-        PATIENCE.max(Duration::from_millis(cluster.spec.down_limit_ms).saturating_mul(2));
+    let patience = PATIENCE.max(cluster.heartbeats().down_limit.saturating_mul(2));
     Some(about.warning(Kind::MeshPathBroken, &reason, "shoal net check").after(patience))
 }
 

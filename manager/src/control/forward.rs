@@ -87,10 +87,10 @@ impl ControlApi {
         let mut leadership = self.context.consensus.leadership();
         loop {
             let current = leadership.borrow_and_update().clone();
-            let attempt = match current {
+            let attempt = match &current {
                 Leadership::Leader { .. } => self.execute(self.node_id, request.clone()).await,
                 Leadership::Follower { leader: Some(peer) } => {
-                    self.forward(&peer, &request, &mut leadership).await
+                    self.forward(peer, &request, &mut leadership).await
                 }
                 Leadership::Follower { leader: None } => Err(no_leader()),
                 Leadership::Stopped { reason } => {
@@ -110,7 +110,9 @@ impl ControlApi {
             if Instant::now() >= deadline {
                 return Err(self.diagnosed(final_error(failure.error), request.repeated).await);
             }
-            wait_for_change(&mut leadership, deadline).await;
+            if *leadership.borrow() == current {
+                wait_for_change(&mut leadership, deadline).await;
+            }
         }
     }
 
@@ -181,7 +183,12 @@ impl ControlApi {
     ) -> Result<Answer, Failure> {
         let expect = Expect::exactly(leader);
         let opened = self.connector.open(leader.addr, expect, Method::ControlForward);
-        let mut stream = opened.await.map_err(|err| Failure {
+        // A dead leader answers no dial, and the next one is elected long before the dial times out.
+        let opened = tokio::select! {
+            opened = opened => opened,
+            _ = leadership.wait_for(|now| !is_led_by(now, leader)) => return Err(no_leader()),
+        };
+        let mut stream = opened.map_err(|err| Failure {
             error: rpc_error(ErrorCode::Unavailable, &err),
             effect: Effect::NoneYet,
         })?;

@@ -8,10 +8,9 @@
 //!
 //! The set of held tasks is derived from the store, so a new leader holds the same tasks and restarts the wait.
 
-use super::leases::lease;
+use super::leases::CONFIRMED_FOR;
 use super::live::{Live, resend_drained};
 use super::lock::lock;
-use super::quorum::CONFIRMED_FOR;
 use crate::context::Context;
 use crate::netfeed::{FeedTerm, is_lost, is_reachable};
 use crate::store::{Change, Entity, State};
@@ -158,7 +157,7 @@ impl Gate {
             free.insert(Held {
                 node_id,
                 version: task.meta.version,
-                until: now.max(self.alone_from) + lease(state),
+                until: now.max(self.alone_from) + state.heartbeats().lease,
                 rest: rest(state, task),
                 rests_until: None,
             });
@@ -208,7 +207,7 @@ pub(super) fn drained(context: &Context, node_id: NodeId) -> BoxFuture<'static, 
     let (state, feeds) = (context.store.view(), context.netfeeds.clone());
     let reachable = state.tasks_by_node(node_id).filter(|task| is_reachable(task));
     let newest = reachable.map(|task| task.meta.version).max();
-    let deadline = Instant::now() + lease(&state) + CONFIRMED_FOR;
+    let deadline = Instant::now() + state.heartbeats().lease + CONFIRMED_FOR;
     Box::pin(async move {
         let Some(version) = newest else { return true };
         let confirmed = feeds.wait_confirmed(version, deadline).await;
@@ -230,6 +229,7 @@ pub(super) async fn run(gate: &Gate, feeds: &FeedTerm, live: &Mutex<Live>) {
                      routing to them");
             }
             resend_drained(live, &opened.tasks);
+            feeds.pace().await;
         }
         let next = gate.next();
         let deadline = async {

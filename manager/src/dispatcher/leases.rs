@@ -2,14 +2,28 @@
 
 use super::live::Live;
 use super::lock::lock;
-use super::quorum::CONFIRMED_FOR;
+use crate::consensus::Consensus;
 use crate::netfeed::Leases;
 use crate::store::State;
-use shoal_model::{ClusterSpec, Node, NodeId, NodeState};
+use shoal_model::{Node, NodeId, NodeState};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
+
+/// Heartbeats are answered for this long after a majority of the managers was last heard: less than
+/// [`shoal_model::fence::MARGIN`].
+pub(super) const CONFIRMED_FOR: Duration = Duration::from_millis(700);
+
+/// Whether this manager may renew leases now.
+///
+/// A leader that was cut off from the others does not know at once that there is a new one. If it went on answering
+/// heartbeats, the nodes on its side would keep `stop` tasks running that the new leader replaces. The new leader
+/// starts after the majority's last answer and waits for the fence timeout and its margin; leases that the old one
+/// renewed until [`CONFIRMED_FOR`] after that answer have ended by then.
+pub(super) fn may_renew(consensus: &dyn Consensus) -> bool {
+    consensus.majority_silence().is_some_and(|silence| silence < CONFIRMED_FOR)
+}
 
 /// The dispatcher's record of contact with nodes.
 pub(super) struct LeaseBook {
@@ -27,7 +41,7 @@ impl Leases for LeaseBook {
     /// so it treats every node as alive for as long as its predecessor's leases may last, except those already given
     /// up.
     fn live(&self, state: &State) -> BTreeSet<NodeId> {
-        let lease = lease(state);
+        let lease = state.heartbeats().lease;
         let now = Instant::now();
         let live = lock(&self.live);
         let is_live = |node: &&Arc<Node>| {
@@ -41,14 +55,6 @@ impl Leases for LeaseBook {
         };
         state.nodes().filter(is_live).map(|node| node.id).collect()
     }
-}
-
-/// Returns how long after its last heartbeat a node is still waited for.
-pub(super) fn lease(state: &State) -> Duration {
-    let lease_ms = state
-        .cluster()
-        .map_or_else(|| ClusterSpec::default().lease_ms, |cluster| cluster.spec.lease_ms);
-    Duration::from_millis(lease_ms)
 }
 
 fn may_have_lease(node: &Node) -> bool {

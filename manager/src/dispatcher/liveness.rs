@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Time between two looks at all nodes.
+/// Time between two looks at all nodes while one of them is in doubt.
 pub const TICK_PERIOD: Duration = Duration::from_millis(50);
 
 /// How long a node that has announced a restart may be silent.
@@ -67,9 +67,9 @@ impl Liveness {
         self.nodes.remove(&node_id);
     }
 
-    /// Must be called every [`TICK_PERIOD`]; a delay does not count against any node.
-    pub fn look(&mut self, now: Instant) {
-        let late = now.saturating_duration_since(self.last_look).saturating_sub(TICK_PERIOD);
+    /// Must be called regularly, `pause` after the last call; a delay does not count against any node.
+    pub fn look(&mut self, now: Instant, pause: Duration) {
+        let late = now.saturating_duration_since(self.last_look).saturating_sub(pause);
         self.last_look = now;
         if late >= LATENESS_FORGIVEN_ALL {
             let deaf = self.deaf;
@@ -108,7 +108,7 @@ mod tests {
 
     fn look_until(liveness: &mut Liveness, start: Instant, from: u64, until: u64) {
         for ms in (from..=until).step_by(50) {
-            liveness.look(at(start, ms));
+            liveness.look(at(start, ms), TICK_PERIOD);
         }
     }
 
@@ -139,7 +139,7 @@ mod tests {
         let mut liveness = Liveness::new(start);
         liveness.heard(NODE, start);
         look_until(&mut liveness, start, 50, 500);
-        liveness.look(at(start, 1000));
+        liveness.look(at(start, 1000), TICK_PERIOD);
         assert_eq!(liveness.silence(NODE, at(start, 1000)), Duration::from_millis(550));
     }
 
@@ -148,7 +148,7 @@ mod tests {
         let start = Instant::now();
         let mut liveness = Liveness::new(start);
         liveness.heard(NODE, start);
-        liveness.look(at(start, 10_000));
+        liveness.look(at(start, 10_000), TICK_PERIOD);
         assert_eq!(liveness.silence(NODE, at(start, 10_000)), Duration::ZERO);
         look_until(&mut liveness, start, 10_050, 12_000);
         assert_eq!(liveness.silence(NODE, at(start, 12_000)), Duration::from_secs(2));

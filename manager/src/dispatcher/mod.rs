@@ -12,7 +12,7 @@
 //! * `outbox`: a session's unsent changes, coalesced per task.
 //! * `router`: follows the store and fills the outboxes of the nodes concerned.
 //! * `writer`: puts everything that sessions report into as few entries as possible.
-//! * `quorum`: renews no lease unless this manager is still the leader.
+//! * `leases`: who may still hold a lease, and whether this manager may renew one.
 //! * `session`: one node's stream.
 //! * `term`: the state that all of these share during one leadership; `live`: its sessions and heartbeats.
 
@@ -26,7 +26,6 @@ pub mod liveness;
 mod lock;
 mod mass_silence;
 mod outbox;
-mod quorum;
 mod router;
 mod session;
 mod term;
@@ -44,12 +43,12 @@ use leases::LeaseBook;
 use live::Live;
 use liveness::Liveness;
 use lock::lock;
-use quorum::Quorum;
 use shoal_model::session::{ManagerMessage, ManagerPeer};
 use shoal_transport::{Peer, RpcStream};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use term::Term;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
@@ -118,7 +117,7 @@ impl Dispatcher {
             live,
             gate: Gate::new(started),
             writer,
-            quorum: Quorum::default(),
+            revival: Notify::new(),
             cancel: cancel.clone(),
         });
         *lock(&self.0.term) = Some(Arc::clone(&term));
@@ -127,7 +126,6 @@ impl Dispatcher {
             () = router::run(&term, watcher) => {}
             () = queue.run(&context) => {}
             () = watchdog::run(&term) => {}
-            () = term.quorum.run(&context) => {}
             () = feeds.run(feed_watcher) => {}
             () = feeds.rotate_on_schedule(&*context.clock) => {}
             () = gate::run(&term.gate, &feeds, &term.live) => {}

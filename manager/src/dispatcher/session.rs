@@ -3,6 +3,7 @@
 use super::assignments;
 use super::backlog::Backlog;
 use super::gate;
+use super::leases::may_renew;
 use super::lock::lock;
 use super::outbox::{Outbox, Pending};
 use super::term::Term;
@@ -11,13 +12,13 @@ use crate::claims::{Checked, Lane, Reporter, yield_to_rivals};
 use crate::role_manager::manager_peers;
 use crate::store::{State, role_now};
 use futures_util::future::{BoxFuture, OptionFuture};
-use shoal_model::cluster::Trust;
+use shoal_model::cluster::{Heartbeats, Trust};
 use shoal_model::command::StoreAction;
 use shoal_model::level;
 use shoal_model::node::{NodeDescription, NodeState, NodeStatus};
 use shoal_model::rpc::RpcError;
 use shoal_model::session::{AssignmentsMessage, ManagerMessage, NodeMessage};
-use shoal_model::{ClusterSpec, NodeId, SessionId, Task};
+use shoal_model::{NodeId, SessionId, Task};
 use shoal_transport::{Peer, PeerIdentity, RpcReceiver, RpcSender, RpcStream, StreamError};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -68,8 +69,8 @@ struct Active {
     backlog: Backlog,
     /// The roots that the node trusts, according to its last description.
     trust: Option<Trust>,
-    /// The fence timeout that the node was last told.
-    fence_timeout: Duration,
+    /// The times that the node was last told.
+    told: Option<Heartbeats>,
     /// The store showed the node as down at its last heartbeat, or else at its hello.
     was_down: bool,
     /// The wait that the node has asked for with [`NodeMessage::AwaitDrained`].
@@ -114,7 +115,7 @@ pub(super) async fn run(term: Arc<Term>, peer: Peer, mut stream: RpcStream) {
         changes_sent_at: None,
         backlog: Backlog::new(node_id, peer.addr.ip()),
         trust: description.trust.clone(),
-        fence_timeout: Duration::ZERO,
+        told: None,
         was_down: is_down(&state, node_id),
         draining: None,
         term: Arc::clone(&term),
@@ -152,14 +153,6 @@ async fn refusal(term: &Term, caller: &PeerIdentity) -> Option<ManagerMessage> {
 
 fn is_down(state: &State, node_id: NodeId) -> bool {
     state.node(node_id).is_some_and(|node| node.is_down())
-}
-
-/// The fence timeout that nodes are given.
-fn fence_timeout(state: &State) -> Duration {
-    match state.cluster() {
-        Some(cluster) => cluster.spec.fence_timeout(),
-        None => super::leases::lease(state),
-    }
 }
 
 /// Every message of a node passes here before anything looks at it.
@@ -250,14 +243,12 @@ impl Active {
 
     /// Tells the node its heartbeat period and its fence timeout.
     async fn send_terms(&mut self, state: &State) -> Result<(), SessionError> {
-        let default = || ClusterSpec::default().heartbeat_period_ms;
-        self.fence_timeout = fence_timeout(state);
+        let Heartbeats { period, fence_timeout, .. } = *self.told.insert(state.heartbeats());
+        let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         self.send(&ManagerMessage::Welcome {
             session_id: self.id,
-            heartbeat_period_ms: state
-                .cluster()
-                .map_or_else(default, |it| it.spec.heartbeat_period_ms),
-            fence_timeout_ms: u64::try_from(self.fence_timeout.as_millis()).unwrap_or(u64::MAX),
+            heartbeat_period_ms: millis(period),
+            fence_timeout_ms: millis(fence_timeout),
         })
         .await
     }
@@ -385,8 +376,11 @@ impl Active {
     /// Renews the node's lease, if that is safe. The node repeats a heartbeat that gets no answer.
     async fn heartbeat(&mut self, sequence: u64) -> Result<(), SessionError> {
         let state = self.term.context.store.view();
-        if fence_timeout(&state) != self.fence_timeout {
+        if self.told != Some(state.heartbeats()) {
             self.send_terms(&state).await?;
+        }
+        if state.node(self.node_id).is_some_and(|node| node.status.state != NodeState::Ready) {
+            self.term.revival.notify_one();
         }
         // While the store shows the node as down, the orchestrator may replace its fenced tasks at any moment. The node
         // must learn of every such decision before a lease lets it start them again.
@@ -395,7 +389,7 @@ impl Active {
             let messages = assignments::complete(&state, self.node_id, self.sequence, &|_| false);
             self.send_assignments(messages).await?;
         }
-        if !is_down && self.term.quorum.is_confirmed() {
+        if !is_down && may_renew(&*self.term.context.consensus) {
             self.send(&ManagerMessage::HeartbeatAck { sequence }).await?;
         }
         Ok(())

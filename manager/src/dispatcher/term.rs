@@ -4,11 +4,11 @@ use super::gate::Gate;
 use super::live::{Live, Session};
 use super::lock::lock;
 use super::outbox::Outbox;
-use super::quorum::Quorum;
 use super::writer::Writer;
 use crate::context::Context;
 use shoal_model::{NodeId, SessionId};
 use std::sync::{Arc, Mutex};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -18,7 +18,8 @@ pub(super) struct Term {
     pub(super) live: Arc<Mutex<Live>>,
     pub(super) gate: Gate,
     pub(super) writer: Writer,
-    pub(super) quorum: Quorum,
+    /// Wakes the watchdog, because a node was heard that the store does not show as ready.
+    pub(super) revival: Notify,
     pub(super) cancel: CancellationToken,
 }
 

@@ -67,6 +67,10 @@ impl Consensus for Memory {
         Err(ProposeError::NoQuorum { reason: "cut off".to_owned(), is_lasting: true })
     }
 
+    fn majority_silence(&self) -> Option<Duration> {
+        self.has_quorum.load(Ordering::SeqCst).then_some(Duration::ZERO)
+    }
+
     fn leadership(&self) -> watch::Receiver<Leadership> {
         self.leadership.subscribe()
     }

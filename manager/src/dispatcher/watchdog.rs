@@ -9,10 +9,10 @@ use super::writer::Report;
 use crate::store::State;
 use shoal_model::command::StoreAction;
 use shoal_model::session::HELD_LEASE;
-use shoal_model::{ClusterSpec, Node, NodeId, NodeState, NodeStatus};
+use shoal_model::{Node, NodeId, NodeState, NodeStatus};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::{Instant, sleep_until, timeout_at};
 use tracing::warn;
 
 /// How long a new leader gives nodes to find it before marking them UNKNOWN. Usually all of them are back within a
@@ -22,27 +22,32 @@ const UNKNOWN_AFTER: Duration = Duration::from_secs(1);
 /// A node counts as alive if it was heard within this time.
 const HEARD_AGAIN_MAX: Duration = Duration::from_secs(1);
 
+/// Time between two looks while every node is on time. A stall of the leader that is shorter than this may go unseen.
+const CALM_PERIOD: Duration = Duration::from_millis(500);
+
 pub(super) async fn run(term: &Term) {
-    let mut ticks = tokio::time::interval(TICK_PERIOD);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // Verdicts that were reported but are not in the view yet.
     let mut reported = BTreeMap::new();
     let mut mass_silence = MassSilence::default();
+    let mut pause = TICK_PERIOD;
     loop {
-        ticks.tick().await;
-        let now = Instant::now();
-        let state = term.context.store.view();
-        let mut live = lock(&term.live);
-        live.liveness.look(now);
-        let look = LivenessCheck::new(&state, &live.liveness, now);
-        let outage = mass_silence.observe(look.census(), now);
-        let actions = look.verdicts(outage, &mut reported);
-        if !actions.is_empty() {
+        let (now, state) = (Instant::now(), term.context.store.view());
+        {
+            let mut live = lock(&term.live);
+            live.liveness.look(now, pause);
+            let look = LivenessCheck::new(&state, &live.liveness, now);
+            let outage = mass_silence.observe(look.census(), now);
+            let actions = look.verdicts(outage, &mut reported);
+            pause = if reported.is_empty() { look.pause() } else { look.tick() };
             // Queued under the lock: a hello that comes later is written later.
-            let report = Report { actions, ack: None };
-            if !term.writer.report(report) {
+            if !actions.is_empty() && !term.writer.report(Report { actions, ack: None }) {
                 reported.clear();
             }
+        }
+        let earliest = now + pause.min(TICK_PERIOD * state.slowdown());
+        drop(state);
+        if timeout_at(now + pause, term.revival.notified()).await.is_ok() {
+            sleep_until(earliest).await;
         }
     }
 }
@@ -68,9 +73,23 @@ struct LivenessCheck<'a> {
 
 impl<'a> LivenessCheck<'a> {
     fn new(state: &'a State, liveness: &'a Liveness, now: Instant) -> Self {
-        let default = || ClusterSpec::default().down_limit_ms;
-        let limit_ms = state.cluster().map_or_else(default, |cluster| cluster.spec.down_limit_ms);
-        Self { state, liveness, now, down_limit: Duration::from_millis(limit_ms) }
+        Self { state, liveness, now, down_limit: state.heartbeats().down_limit }
+    }
+
+    /// The time until the next look while a node is in doubt.
+    fn tick(&self) -> Duration {
+        TICK_PERIOD * self.state.slowdown()
+    }
+
+    /// The time until the next look. A node is in doubt if it is unheard, or silent for half the down limit.
+    fn pause(&self) -> Duration {
+        let calm = (CALM_PERIOD * self.state.slowdown()).min(self.down_limit / 4);
+        let is_in_doubt = |node: &Node| {
+            let is_unheard =
+                node.status.state == NodeState::Ready && !self.liveness.was_heard(node.id);
+            is_unheard || (self.is_expected(node) && self.silence(node) * 2 >= self.down_limit)
+        };
+        if self.state.nodes().any(|node| is_in_doubt(node)) { self.tick() } else { calm }
     }
 
     fn silence(&self, node: &Node) -> Duration {
@@ -125,11 +144,12 @@ impl<'a> LivenessCheck<'a> {
         if silence >= self.down_limit && self.is_expected(node) {
             return Some(if most_are_silent { Verdict::Spared } else { Verdict::Down });
         }
+        let slowdown = self.state.slowdown();
         if node.status.state == NodeState::Ready {
-            return (!heard && silence >= UNKNOWN_AFTER).then_some(Verdict::Unheard);
+            return (!heard && silence >= UNKNOWN_AFTER * slowdown).then_some(Verdict::Unheard);
         }
         // Another verdict may have been on its way into the store when the node came back.
-        (heard && silence < HEARD_AGAIN_MAX).then_some(Verdict::Ready)
+        (heard && silence < HEARD_AGAIN_MAX * slowdown).then_some(Verdict::Ready)
     }
 
     fn status(&self, node: &Node, verdict: Verdict, outage: Census) -> NodeStatus {

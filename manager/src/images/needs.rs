@@ -3,7 +3,7 @@
 use crate::store::State;
 use shoal_model::images::{HeldImage, Needs};
 use shoal_model::reference::Reference;
-use shoal_model::{NodeId, ServiceId, ServiceMode};
+use shoal_model::{NodeId, ServiceId};
 use std::collections::BTreeSet;
 
 /// The needs of all services for `node`, which has the images `held`. A node learns nothing about other images.
@@ -17,16 +17,14 @@ pub(super) fn needs<'a>(
     let is_held =
         |image: &Reference| image.digest().map_or(names.contains(image), |it| digests.contains(it));
     let mut needs = Needs::default();
-    let mut of_globals = BTreeSet::new();
-    for service in state.services().filter(|service| !service.pending_delete) {
-        let images = service.specs().flat_map(|spec| spec.task.container.images());
-        for image in images.filter_map(|it| Reference::parse(it).ok()).filter(is_held) {
-            needs.images.insert(image, service.spec.name.clone());
-        }
-        if service.spec.mode == ServiceMode::Global {
-            of_globals.extend(service.specs().flat_map(|spec| spec.task.named_volumes()));
-        }
+    let pinned = digests.iter().flat_map(|digest| state.images_pinned_to(digest));
+    let tagged = names.iter().filter(|it| it.digest().is_none());
+    for image in pinned.chain(tagged.filter_map(|name| state.image_named(name))) {
+        let service = state.service(image.service_id);
+        needs.images.extend(service.map(|service| (image.name, service.spec.name.clone())));
     }
+    let globals = state.services_global().flat_map(|service| service.specs());
+    let mut of_globals: BTreeSet<_> = globals.flat_map(|spec| spec.task.named_volumes()).collect();
     // An image that was built for a service must last until the service's turn in the deployment comes.
     let deploying = state.stacks().filter(|stack| stack.current.state.is_running());
     let parts = deploying.flat_map(|stack| state.parts_of(stack.current.deployment_id));

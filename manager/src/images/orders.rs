@@ -7,7 +7,7 @@ use shoal_model::digest::Digest;
 use shoal_model::images::{CopyProgress, HeldImage, ImageDirectives, Need, SecondCopy};
 use shoal_model::reference::Reference;
 use shoal_model::{NodeId, NodeState, Service};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// Copies that are kept of the image of a service, so that the loss of a node loses no image.
 const COPIES_MIN: usize = 2;
@@ -23,22 +23,25 @@ pub(super) fn orders(
     if borrowed.is_empty() && !manages {
         return ImageDirectives::default();
     }
-    let needs = needs(state);
     let running: BTreeSet<_> =
         task_images(state, node).filter_map(|it| it.digest().cloned()).collect();
     let mut orders = ImageDirectives::default();
     for held in borrowed.into_iter().filter(|held| !held.digests().any(|it| running.contains(it))) {
-        let needed = held.digests().filter_map(|digest| Some((needs.get(digest)?.0, digest))).max();
+        let needed =
+            held.digests().filter_map(|digest| Some((need_of(state, digest)?.0, digest))).max();
         let (need, digest) = needed.unwrap_or((Need::Nothing, &held.pin.digest));
         if !keepers(state, catalogue, (digest, held), need).contains(&node) {
             orders.idle.push((held.pin.digest.clone(), need));
         }
     }
     let machine = architecture(state, node);
-    for (digest, (need, name)) in needs.into_iter().filter(|_| manages) {
-        let is_due = need == Need::Present && !downloads.is_moving(&digest, machine);
-        let holder = only_holder(catalogue, &digest, machine).filter(|_| is_due);
-        if holder.and_then(|holder| spare_keeper(state, catalogue, holder, machine)) == Some(node) {
+    let pinned: BTreeSet<_> = if manages { state.pinned_digests().collect() } else { [].into() };
+    for digest in pinned {
+        let holder = only_holder(catalogue, digest, machine);
+        let holder = holder.filter(|_| !downloads.is_moving(digest, machine));
+        if holder.and_then(|holder| spare_keeper(state, catalogue, holder, machine)) == Some(node)
+            && let Some((Need::Present, name)) = need_of(state, digest)
+        {
             orders.spares.push(name);
         }
     }
@@ -97,18 +100,9 @@ fn spare_keeper(
     })
 }
 
-/// The pinned images of all services, each with one of its names.
-fn needs(state: &State) -> BTreeMap<Digest, (Need, Reference)> {
-    let mut needs = BTreeMap::new();
-    let previous = state.services().flat_map(|it| it.specs()).map(|spec| (Need::Previous, spec));
-    for (need, spec) in previous.chain(state.services().map(|it| (Need::Present, &it.spec))) {
-        for name in spec.task.container.images().filter_map(|it| Reference::parse(it).ok()) {
-            if let Some(digest) = name.digest().cloned() {
-                needs.insert(digest, (need, name));
-            }
-        }
-    }
-    needs
+/// How much services need the image, and one of their names for it.
+fn need_of(state: &State, digest: &Digest) -> Option<(Need, Reference)> {
+    state.images_pinned_to(digest).map(|image| (image.need, image.name)).max()
 }
 
 /// The nodes that must not remove their copy. The choice is the same for every asker, so that no two nodes rely on each

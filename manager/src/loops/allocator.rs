@@ -120,7 +120,7 @@ impl AllocatorLoop {
             return;
         }
         let confirmed = (self.confirmed)();
-        let limit = Duration::from_millis(cluster.spec.down_limit_ms);
+        let limit = cluster.heartbeats().down_limit;
         let mut settled = Vec::new();
         for (&id, gone) in &mut self.gone {
             let since = *gone.since.get_or_insert(now);

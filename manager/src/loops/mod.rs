@@ -12,6 +12,7 @@
 //! * [`deployer`] gives the objects of a stack their new specs, in the order of `depends_on`.
 //! * `volumes` takes the steps of operations on volumes, and sees to their copies, backups and failover.
 //! * `conditions` stores what is wrong.
+//! * `slowdown` slows the heartbeats of a large cluster down.
 //! * [`reaper`] deletes objects that are no longer needed.
 //!
 //! `forecast` runs them on a copy of the store, for plans.
@@ -28,6 +29,7 @@ mod runner;
 pub mod scheduler;
 mod shutdown;
 mod silence;
+mod slowdown;
 #[cfg(test)]
 mod tests;
 mod volume_waits;
@@ -50,6 +52,7 @@ pub async fn run_all(context: Context) {
     loops.spawn(runner::run(context.clone(), enforcer::Enforcer::default()).boxed());
     loops.spawn(runner::run(context.clone(), reaper::Reaper::default()).boxed());
     loops.spawn(runner::run(context.clone(), deployer::Deployer::default()).boxed());
+    loops.spawn(runner::run(context.clone(), slowdown::SlowdownLoop::default()).boxed());
     loops.spawn(crate::certificates::run(context.clone()));
     loops.spawn(alerts::run(context.clone(), alerts::Books::of_cluster(&context)));
     loops.spawn(crate::volumes::stream::run(context.clone()).boxed());

@@ -15,6 +15,9 @@ use tracing::{debug, warn};
 /// A full pass is made at least this often, in case a change was misjudged as irrelevant.
 pub(crate) const FULL_PASS_PERIOD: Duration = Duration::from_secs(30);
 
+/// From this number of tasks on, a full pass takes several milliseconds.
+const TASKS_IN_LONG_PASS: usize = 2_000;
+
 /// Wait after a proposal that could not be made (no leader, no quorum) before the next try.
 const RETRY_PERIOD: Duration = Duration::from_millis(100);
 
@@ -88,13 +91,15 @@ pub(crate) async fn run<R: Reconciler>(context: Context, mut reconciler: R) {
 async fn follow<R: Reconciler>(context: &Context, reconciler: &mut R) {
     let started = Instant::now();
     let mut watcher = context.store.watch();
-    reconciler.reset(&context.store.view());
-    let mut refused_batches = 0;
+    let (mut is_full, mut refused_batches) = (true, 0);
     let mut full_pass_at = started + FULL_PASS_PERIOD;
     loop {
         let state = context.store.view();
         let now = Moment { wall: context.clock.now(), elapsed: started.elapsed() };
-        let pass = reconciler.plan(&state, now, &*context.ids);
+        let pass = match std::mem::take(&mut is_full) {
+            true => full_pass(reconciler, &state, now, &*context.ids),
+            false => reconciler.plan(&state, now, &*context.ids),
+        };
         let one_by_one = refused_batches >= REFUSED_BATCHES_MAX;
         let proposed = if R::IS_ATOMIC && !pass.actions.is_empty() {
             context.consensus.propose_as(reconciler.author(), pass.actions).await.map(drop)
@@ -107,7 +112,7 @@ async fn follow<R: Reconciler>(context: &Context, reconciler: &mut R) {
             Err(ProposeError::Rejected(rejection)) => {
                 debug!(name = R::NAME, err = %rejection, "plan was refused");
                 refused_batches += 1;
-                reconciler.reset(&context.store.view());
+                is_full = true;
                 if !one_by_one {
                     continue;
                 }
@@ -119,20 +124,35 @@ async fn follow<R: Reconciler>(context: &Context, reconciler: &mut R) {
                 if matches!(err, ProposeError::Unknown { .. }) && !settle(context).await {
                     return;
                 }
-                reconciler.reset(&context.store.view());
+                is_full = true;
                 continue;
             }
         }
         let timer =
             pass.wake_after.map_or(full_pass_at, |wait| full_pass_at.min(Instant::now() + wait));
-        if !wait(context, &mut watcher, reconciler, timer).await {
-            return;
+        match wait(context, &mut watcher, reconciler, timer).await {
+            Some(has_missed) => is_full |= has_missed,
+            None => return,
         }
         if Instant::now() >= full_pass_at {
-            reconciler.reset(&context.store.view());
+            is_full = true;
             full_pass_at = Instant::now() + FULL_PASS_PERIOD;
         }
     }
+}
+
+/// Looks at everything. In a large cluster that takes long enough to delay heartbeats and requests on the same thread.
+fn full_pass<R: Reconciler>(
+    reconciler: &mut R,
+    state: &State,
+    now: Moment,
+    ids: &dyn IdSource,
+) -> Pass {
+    let mut pass = || {
+        reconciler.reset(state);
+        reconciler.plan(state, now, ids)
+    };
+    if state.tasks_len() < TASKS_IN_LONG_PASS { pass() } else { shoal_spawn::compute(pass) }
 }
 
 /// Commits an empty entry. Earlier proposals have then taken effect or never will, so the next plan does not duplicate
@@ -150,27 +170,26 @@ async fn settle(context: &Context) -> bool {
     }
 }
 
-/// Waits for a change or for `timer`, and takes everything that is in the queue. False: the store is gone.
+/// Waits for a change or for `timer`, and takes everything that is in the queue. Returns whether changes were missed,
+/// or `None` if the store is gone.
 async fn wait<R: Reconciler>(
     context: &Context,
     watcher: &mut Watcher,
     reconciler: &mut R,
     timer: Instant,
-) -> bool {
+) -> Option<bool> {
     let bell = reconciler.bell();
     let first = tokio::select! {
-        item = watcher.next() => match item {
-            Some(item) => Some(item),
-            None => return false,
-        },
+        item = watcher.next() => Some(item?),
         () = tokio::time::sleep_until(timer) => None,
         Some(()) = OptionFuture::from(bell.as_deref().map(Notify::notified)) => None,
     };
     let mut next = first.or_else(|| watcher.try_next());
+    let mut has_missed = false;
     while let Some(item) = next {
         let state = context.store.view();
         match item {
-            WatchItem::Resync => reconciler.reset(&state),
+            WatchItem::Resync => has_missed = true,
             WatchItem::Changes(batch) => {
                 for change in &batch.changes {
                     reconciler.note(change, &state);
@@ -179,7 +198,7 @@ async fn wait<R: Reconciler>(
         }
         next = watcher.try_next();
     }
-    true
+    Some(has_missed)
 }
 
 /// Proposes the actions in chunks that each fit one entry.

@@ -12,8 +12,7 @@ pub(super) struct Silence(BTreeMap<NodeId, Duration>);
 impl Silence {
     /// Returns for how long each node that is down has been so. `now` is the loop's own time.
     pub(super) fn watch(&mut self, state: &State, now: Duration) -> BTreeMap<NodeId, Duration> {
-        let down: BTreeSet<NodeId> =
-            state.nodes().filter(|node| node.is_down()).map(|node| node.id).collect();
+        let down: BTreeSet<NodeId> = state.nodes_down().collect();
         self.0.retain(|id, _| down.contains(id));
         for id in down {
             self.0.entry(id).or_insert(now);

@@ -30,8 +30,8 @@ impl<'a> RemovedWriters<'a> {
     ) -> Self {
         let timeout =
             state.cluster().map_or(fence::TIMEOUT_DEFAULT, |it| it.longest_fence_timeout(now));
-        let removed = state.services().filter(|service| service.pending_delete);
-        let stopping = removed.flat_map(|service| state.tasks_by_service(service.id));
+        let stopping =
+            state.services_removed().flat_map(|service| state.tasks_by_service(service.id));
         let mut found = Self { open: BTreeMap::new(), fence_left: None };
         for task in stopping.filter(|task| holds_node(task)) {
             let Some(node_id) = task.node_id else { continue };

@@ -107,6 +107,7 @@ pub fn found(
         manager_secret: new_secret(ids),
         last_raft_id: FIRST_RAFT_ID.0,
         former_fence: None,
+        slowdown: 1,
         former_managers: Vec::new(),
         single_use_tokens: Vec::new(),
         backup_policy: None,

@@ -30,14 +30,21 @@ impl RpcHandler for ManagerHandle {
         }
     }
 
-    fn rights_changed(&self) -> BoxFuture<'static, ()> {
+    fn slowdown(&self) -> u32 {
+        self.store().view().slowdown()
+    }
+
+    fn rights_changed(&self, held: Access) -> BoxFuture<'static, ()> {
+        let mut joins = self.parts.node_joined.subscribe();
         let mut roles = self.parts.roles_changed.subscribe();
         let mut members = self.parts.raft.roster().subscribe();
-        // The handle keeps both channels open.
+        // The handle keeps the channels open.
         let handle = self.clone();
         Box::pin(async move {
             tokio::select! {
                 _ = roles.changed() => {}
+                // A join changes nothing for a worker, and must not wake thousands of them.
+                _ = joins.changed(), if held != Access::Node => {}
                 _ = members.changed() => {}
             }
             drop(handle);

@@ -40,6 +40,9 @@ const CHANGES_WAITING_MAX: usize = 20_000;
 /// How often a waiter checks for expired leases.
 const LEASES_PERIOD: Duration = Duration::from_millis(50);
 
+/// For this many feeds, [`FeedTerm::pace`] waits a millisecond.
+const FEEDS_PER_MILLISECOND: usize = 100;
+
 /// Time between two looks at whose key is due.
 const SCHEDULE_PERIOD: Duration = Duration::from_secs(10);
 
@@ -449,6 +452,15 @@ impl FeedTerm {
         self.progress.subscribe()
     }
 
+    /// Waits after a look at all feeds. Each node's acknowledgement calls for such a look, so in a large cluster many
+    /// must share one.
+    pub(crate) async fn pace(&self) {
+        let millis = self.lock().feeds.len() / FEEDS_PER_MILLISECOND;
+        if millis > 0 {
+            tokio::time::sleep(Duration::from_millis(millis as u64)).await;
+        }
+    }
+
     /// The newest version that every node with a live lease has applied.
     pub(crate) fn confirmed(&self) -> Version {
         let state = self.store.view();
@@ -515,6 +527,7 @@ impl FeedTerm {
                     }
                 }
             }
+            self.pace().await;
             tokio::select! {
                 changed = progress.changed() => if changed.is_err() { return },
                 () = tokio::time::sleep(LEASES_PERIOD), if untold => {}

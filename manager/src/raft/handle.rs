@@ -175,7 +175,7 @@ impl RaftHandle {
             leadership: sender,
             cancel: cancel.clone(),
         };
-        drop(executor.spawn(watcher.run()));
+        watcher.start(&executor, contacts.clone());
         let inner = Inner {
             old_snapshots_kept: Arc::clone(&files.old_kept),
             server: Server { own_id: options.raft_id, raft: raft.clone(), files, contacts, roster },

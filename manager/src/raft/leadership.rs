@@ -1,12 +1,15 @@
 //! Tracks the state of Raft: the leader, the members, when a snapshot is due, and whether Raft has stopped.
 
 use super::Raft;
+use super::clock;
+use super::contact::Contacts;
 use super::log_store::LogStore;
 use super::network::AddressBook;
 use super::options::{
     LOG_BYTES_BEFORE_SNAPSHOT, LOG_BYTES_KEPT, LOG_ENTRIES_KEPT, SNAPSHOT_SPACING, Timing,
 };
 use super::roster::Roster;
+use super::runtime::Executor;
 use super::state_machine::Files;
 use super::stop::StopCause;
 use super::types::TypeConfig;
@@ -21,16 +24,26 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// How often the slow conditions (lease, log size) are looked at.
+/// How often the size of the log is looked at while it grows.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// The longest time between two looks. Settings and the cause of a stop change without a signal.
+const REST_MAX: Duration = Duration::from_secs(1);
 
 /// How long ago a majority answered this leader; `None` if it does not lead or no majority ever did.
 pub(crate) fn quorum_age(metrics: &RaftMetrics<TypeConfig>) -> Option<Duration> {
     let acked = metrics.last_quorum_acked?;
     Some(acked.elapsed())
+}
+
+/// See [`crate::consensus::Consensus::majority_silence`].
+pub(crate) fn majority_silence(metrics: &RaftMetrics<TypeConfig>) -> Option<Duration> {
+    if metrics.state != ServerState::Leader || metrics.running_state.is_err() {
+        return None;
+    }
+    if is_alone(metrics) { Some(Duration::ZERO) } else { quorum_age(metrics) }
 }
 
 /// A member as its peers address it.
@@ -67,8 +80,14 @@ pub(crate) struct Watcher {
 }
 
 impl Watcher {
-    /// Runs until Raft has stopped.
-    pub(crate) async fn run(self) {
+    /// Starts this task and Raft's clock. Both run until Raft has stopped.
+    pub(crate) fn start(self, executor: &Executor, contacts: Contacts) {
+        let clock = clock::run(self.raft.clone(), contacts, self.timing);
+        drop(executor.spawn(self.cancel.clone().run_until_cancelled_owned(clock)));
+        drop(executor.spawn(self.run()));
+    }
+
+    async fn run(self) {
         let mut metrics = self.raft.metrics();
         let mut purge_asked = None;
         let mut snapshot_asked = None;
@@ -102,10 +121,31 @@ impl Watcher {
                 alive = changed => if !alive {
                     self.stop.set("Raft has ended".to_owned());
                 },
-                () = sleep(LOOK_EVERY) => {}
+                () = self.look_is_due(&now) => {}
                 () = self.cancel.cancelled() => self.stop.set("it was shut down".to_owned()),
             }
         }
+    }
+
+    /// Waits until the log has grown for a while, or this leader's lease may have ended.
+    async fn look_is_due(&self, seen: &RaftMetrics<TypeConfig>) {
+        let lease_left = majority_silence(seen).and_then(|age| self.lease().checked_sub(age));
+        let mut metrics = self.raft.metrics();
+        let grown = async {
+            let has_moved = |now: &RaftMetrics<TypeConfig>| {
+                now.last_applied != seen.last_applied || now.snapshot != seen.snapshot
+            };
+            drop(metrics.wait_until(has_moved).await);
+            sleep(LOOK_EVERY).await;
+        };
+        let rest =
+            lease_left.filter(|left| !left.is_zero()).map_or(REST_MAX, |it| it.min(REST_MAX));
+        drop(timeout(rest, grown).await);
+    }
+
+    /// A leader that can't reach a majority for this long has probably been replaced where it can't see it.
+    fn lease(&self) -> Duration {
+        self.timing.election_max * 2
     }
 
     /// Waits until something else than the progress of the log has changed.
@@ -150,9 +190,7 @@ impl Watcher {
             let leader = metrics.current_leader.filter(|id| *id != metrics.id);
             return follower(leader.and_then(|id| peer_of(metrics, id)));
         }
-        // A leader that can't reach a majority has probably been replaced where it can't see it.
-        let lease = self.timing.election_max * 2;
-        let has_quorum = is_alone(metrics) || quorum_age(metrics).is_some_and(|age| age < lease);
+        let has_quorum = majority_silence(metrics).is_some_and(|age| age < self.lease());
         // Entries committed before this term are applied once an entry of this term is.
         let own_term_applied = metrics.last_applied.is_some_and(|id| {
             id.leader_id.term == metrics.current_term && id.leader_id.node_id == metrics.id

@@ -45,6 +45,11 @@ impl Consensus for RaftHandle {
         self.inner.server.contacts.leader_silence()
     }
 
+    fn majority_silence(&self) -> Option<Duration> {
+        let metrics = self.inner.raft.metrics();
+        leadership::majority_silence(&metrics.borrow_watched())
+    }
+
     async fn add_member(&self, raft_id: RaftNodeId, peer: ManagerPeer) -> Result<(), ProposeError> {
         let _one_at_a_time = self.inner.changing_members.lock().await;
         let metrics = self.metrics();

@@ -48,7 +48,7 @@ pub struct Timing {
 impl Default for Timing {
     fn default() -> Self {
         Self {
-            heartbeat: Duration::from_millis(50),
+            heartbeat: Duration::from_millis(100),
             election_min: Duration::from_millis(150),
             election_max: Duration::from_millis(300),
             give_up: Duration::from_millis(1_500),
@@ -61,8 +61,10 @@ impl Timing {
     pub(crate) fn scaled(self, ticks: RaftTicks) -> Self {
         let default = RaftTicks::default();
         let scale = |time: Duration| time * ticks.election / default.election;
+        let heartbeat = self.heartbeat * ticks.heartbeat / default.heartbeat;
         Self {
-            heartbeat: self.heartbeat * ticks.heartbeat / default.heartbeat,
+            // The leader's lease must outlast a lost heartbeat.
+            heartbeat: heartbeat.min(scale(self.election_max) / 3),
             election_min: scale(self.election_min),
             election_max: scale(self.election_max),
             give_up: scale(self.give_up).max(self.give_up),

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 /// A write and its sync are slow from this time on. Healthy disks need a few milliseconds.
 const SLOW: Duration = Duration::from_millis(500);
-const WATCH_PERIOD: Duration = Duration::from_millis(250);
+const WATCH_PERIOD: Duration = Duration::from_secs(1);
 /// Least time between two warnings of one kind.
 const WARNING_PERIOD: Duration = Duration::from_secs(10);
 

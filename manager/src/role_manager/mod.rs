@@ -28,7 +28,7 @@ const RETRY_PERIOD: Duration = Duration::from_millis(500);
 /// The managers that are members of Raft, for nodes to talk to. See [`ManagerPeer::key`].
 pub(crate) fn manager_peers(state: &State) -> Vec<ManagerPeer> {
     let needs_keys = state.cluster().is_some_and(|cluster| !cluster.former_managers.is_empty());
-    state.nodes().filter_map(|node| as_peer(node, needs_keys)).collect()
+    state.nodes_in_raft().filter_map(|node| as_peer(node, needs_keys)).collect()
 }
 
 fn as_peer(node: &Node, with_key: bool) -> Option<ManagerPeer> {
@@ -199,7 +199,8 @@ fn concerns_nodes(item: &WatchItem) -> bool {
 /// The next steps, computed from the store and the membership alone. One removal at a time: the next is judged from the
 /// membership that it leaves.
 fn steps(state: &State, members: &[Member], own: NodeId) -> Vec<Step> {
-    let mut steps: Vec<_> = state.nodes().filter_map(|node| joining_step(node, members)).collect();
+    let mut steps: Vec<_> =
+        state.nodes_in_raft().filter_map(|node| joining_step(node, members)).collect();
     steps.extend(leaving_step(state, members, own));
     steps.extend(raise_step(state, FEATURE_LEVEL));
     steps.extend(root::due(state).map(|cluster| Step::Rotate(Box::new(cluster.clone()))));
@@ -236,8 +237,8 @@ fn leaving_step(state: &State, members: &[Member], own: NodeId) -> Option<Step> 
         return Some(Step::Remove { raft_id, node_id });
     }
     state
-        .nodes()
-        .find(|node| node.spec.role == NodeRole::Worker && node.manager.is_some())
+        .nodes_in_raft()
+        .find(|node| node.spec.role == NodeRole::Worker)
         .map(|node| Step::Forget { node_id: node.id, role: node.role })
 }
 

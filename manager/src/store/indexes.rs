@@ -1,8 +1,11 @@
 //! Secondary indexes, derived from the objects alone.
 
 use imbl::{OrdMap, OrdSet};
+use shoal_model::digest::Digest;
+use shoal_model::images::Need;
 use shoal_model::netstate::EndpointId;
 use shoal_model::network::Endpoint;
+use shoal_model::node::KeyDigest;
 use shoal_model::route::{RouteKey, RouteSpec};
 use shoal_model::spec::Protocol;
 use shoal_model::volume::SlotKey;
@@ -71,6 +74,18 @@ pub(super) struct Indexes {
     pub(super) services_by_network: OrdSet<(NetworkId, ServiceId)>,
     /// The name that an affinity names, and the service that declares it.
     pub(super) affinities: OrdSet<(String, ServiceId)>,
+    pub(super) services_global: OrdSet<ServiceId>,
+    /// Services that are being removed.
+    pub(super) services_removed: OrdSet<ServiceId>,
+    /// The images of services that are not being removed.
+    pub(super) images: OrdMap<ImageKey, OrdSet<(Need, ServiceId)>>,
+    pub(super) nodes_down: OrdSet<NodeId>,
+    pub(super) nodes_in_raft: OrdSet<NodeId>,
+    pub(super) nodes_by_key: OrdSet<(KeyDigest, NodeId)>,
+    /// Host names and the names that users gave, in lower case.
+    pub(super) nodes_by_any_name: OrdSet<(String, NodeId)>,
+    /// The WireGuard keys that are in use, and the next ones.
+    pub(super) nodes_by_wireguard_key: OrdSet<([u8; 32], NodeId)>,
     pub(super) services_levelled: OrdSet<ServiceId>,
     pub(super) services_moving: OrdSet<ServiceId>,
     /// Ports that services publish, on every node or on those of their tasks.
@@ -87,6 +102,9 @@ pub(super) struct Indexes {
     pub(super) routes: OrdMap<(RouteKey, RouteOrigin, ServiceId), Arc<RouteSpec>>,
     pub(super) routes_by_service: OrdMap<ServiceId, Arc<[RouteClaim]>>,
 }
+
+/// The digest in the name of an image, if there is one, and the full name.
+pub(super) type ImageKey = (Option<Digest>, String);
 
 pub(super) type RouteClaim = (RouteOrigin, Arc<RouteSpec>);
 

@@ -12,6 +12,7 @@ pub mod bounds;
 pub mod change;
 mod fit;
 pub mod handle;
+mod images;
 mod indexes;
 pub mod invariants;
 mod kinds;

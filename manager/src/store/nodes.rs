@@ -1,8 +1,9 @@
 //! Rules about the role of a node, and about what only one node may have.
 
 use super::state::State;
+use shoal_model::id::bits_with_prefix;
 use shoal_model::network::WireGuardDescription;
-use shoal_model::{Node, NodeDescription, NodeRole, Timestamp};
+use shoal_model::{Node, NodeDescription, NodeId, NodeRole, Timestamp};
 use std::time::Duration;
 
 /// For this long after its join, a node may be the machine of another node that was reinstalled or has left.
@@ -39,13 +40,14 @@ pub(crate) fn name_holder<'a>(
     let is_new = node.description.is_none() || now.since(node.meta.created_at) < NEWCOMER_FOR;
     let is_replaced = |other: &Node| is_new && other.is_down() && other.status.addr == addr;
     // Commands look for a name before the beginning of an id, so such a name would catch what is meant for that node.
-    let begins_id =
-        |other: &Node| name.len() >= ID_PREFIX_CHARS_MIN && other.id.to_string().starts_with(name);
-    state.nodes().map(|other| &**other).filter(|other| other.id != node.id).find(|other| {
-        (is_called(other) && !is_replaced(other))
-            || other.spec.name.eq_ignore_ascii_case(name)
-            || begins_id(other)
-    })
+    let ids = bits_with_prefix(name).filter(|_| name.len() >= ID_PREFIX_CHARS_MIN);
+    let ids = ids.map(|bits| NodeId::from_bits(*bits.start())..=NodeId::from_bits(*bits.end()));
+    let begun = ids.into_iter().flat_map(|ids| state.nodes_within(ids));
+    let namesakes = state.nodes_at(&state.indexes.nodes_by_any_name, name.to_ascii_lowercase());
+    let holders = namesakes.filter(|other| {
+        (is_called(other) && !is_replaced(other)) || other.spec.name.eq_ignore_ascii_case(name)
+    });
+    holders.chain(begun).map(|other| &**other).find(|other| other.id != node.id)
 }
 
 /// The other node that keeps `node` from having the WireGuard key `key`, as its current or its next one.
@@ -57,7 +59,8 @@ pub(crate) fn key_holder<'a>(state: &'a State, node: &Node, key: [u8; 32]) -> Op
     if uses(node) {
         return None;
     }
-    let mut others = state.nodes().map(|other| &**other).filter(|other| other.id != node.id);
+    let holders = state.nodes_at(&state.indexes.nodes_by_wireguard_key, key);
+    let mut others = holders.map(|other| &**other).filter(|other| other.id != node.id);
     others.find(|other| uses(other) || (will_use(other) && !will_use(node)))
 }
 

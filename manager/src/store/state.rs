@@ -3,7 +3,10 @@
 use super::change::Entity;
 use super::indexes::{Indexes, NodeUsage};
 use super::table::{Indexed, Name, Table};
+use imbl::OrdSet;
+use shoal_model::cluster::{ClusterSpec, Heartbeats, SLOWDOWN_MAX};
 use shoal_model::command::ObjectKey;
+use shoal_model::node::KeyDigest;
 use shoal_model::spec::Protocol;
 use shoal_model::volume::SlotKey;
 use shoal_model::{
@@ -114,6 +117,56 @@ impl State {
     /// How many tasks there are.
     pub fn tasks_len(&self) -> usize {
         self.tables.tasks.len()
+    }
+
+    /// How many nodes there are.
+    pub fn nodes_len(&self) -> usize {
+        self.tables.nodes.len()
+    }
+
+    /// See [`shoal_model::Cluster::slowdown`].
+    pub fn slowdown(&self) -> u32 {
+        self.cluster().map_or(1, |cluster| cluster.slowdown.clamp(1, SLOWDOWN_MAX))
+    }
+
+    /// The times by which nodes are judged now.
+    pub fn heartbeats(&self) -> Heartbeats {
+        self.cluster().map_or_else(|| ClusterSpec::default().heartbeats(1), |it| it.heartbeats())
+    }
+
+    /// The nodes for which [`Node::is_down`] holds, by id.
+    pub(crate) fn nodes_down(&self) -> impl Iterator<Item = NodeId> {
+        self.indexes.nodes_down.iter().copied()
+    }
+
+    /// The nodes that have a place in Raft, by id.
+    pub(crate) fn nodes_in_raft(&self) -> impl Iterator<Item = &Arc<Node>> {
+        self.indexes.nodes_in_raft.iter().filter_map(|id| self.node(*id))
+    }
+
+    /// The node whose certificate has this key.
+    pub(crate) fn node_by_key(&self, key: KeyDigest) -> Option<&Arc<Node>> {
+        self.nodes_at(&self.indexes.nodes_by_key, key).next()
+    }
+
+    /// The nodes that `index` has under `key`.
+    pub(super) fn nodes_at<'a, K: Ord + Clone>(
+        &'a self,
+        index: &'a OrdSet<(K, NodeId)>,
+        key: K,
+    ) -> impl Iterator<Item = &'a Arc<Node>> {
+        let found = index.range((key.clone(), NodeId::MIN)..=(key, NodeId::MAX));
+        found.filter_map(|(_, id)| self.node(*id))
+    }
+
+    /// The global services that are not being removed.
+    pub(crate) fn services_global(&self) -> impl Iterator<Item = &Arc<Service>> {
+        self.indexes.services_global.iter().filter_map(|id| self.service(*id))
+    }
+
+    /// The services that are being removed.
+    pub(crate) fn services_removed(&self) -> impl Iterator<Item = &Arc<Service>> {
+        self.indexes.services_removed.iter().filter_map(|id| self.service(*id))
     }
 
     /// The nodes whose ids are in a range.

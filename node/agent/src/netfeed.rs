@@ -4,10 +4,10 @@
 //! force; after a restart of the daemon it is brought into force again before tasks are.
 
 use crate::clock::AgentClock;
-use crate::disk::AgentDisk;
 use crate::lease::Lease;
-use crate::network::{AgentNetwork, NetworkSink, SinkError, keep, kept};
+use crate::network::{AgentNetwork, NetworkSink, SinkError};
 use crate::presence::SessionState;
+use crate::saved_network::SavedNetwork;
 use crate::session::until;
 use futures_util::future::BoxFuture;
 use shoal_model::Version;
@@ -66,7 +66,7 @@ enum FeedError {
 
 /// Brings the last state into force, before tasks are started that may need it.
 pub(crate) async fn restore(network: &AgentNetwork) {
-    let Some(state) = kept(&*network.disk).await else {
+    let Some(state) = network.saved.load().await else {
         return;
     };
     let version = state.version;
@@ -164,7 +164,7 @@ impl FeedLoop {
     /// Removes the cluster's names, published ports and routes from this node.
     async fn clear(&self) {
         let state = NetState::default();
-        if let Err(err) = keep(&state, &*self.network.disk).await {
+        if let Err(err) = self.network.saved.save(&state).await {
             let err = &err as &dyn std::error::Error;
             warn!(err, "failed to delete the saved network state");
         }
@@ -191,7 +191,7 @@ impl FeedLoop {
         let mut feed = Feed {
             sender,
             sink: &*self.network.sink,
-            disk: &*self.network.disk,
+            saved: &self.network.saved,
             state: None,
             whole: false,
             waiting: false,
@@ -255,7 +255,7 @@ async fn finished<T>(work: &mut Option<BoxFuture<'_, T>>) -> T {
 struct Feed<'a> {
     sender: RpcSender,
     sink: &'a dyn NetworkSink,
-    disk: &'a dyn AgentDisk,
+    saved: &'a SavedNetwork,
     /// The state received so far; `None` before the first message.
     state: Option<NetState>,
     /// Whether the last update has been received completely.
@@ -320,10 +320,10 @@ impl Feed<'_> {
         };
         self.waiting = false;
         let state = Arc::new(state.clone());
-        let (sink, disk) = (self.sink, self.disk);
+        let (sink, saved) = (self.sink, self.saved);
         self.applying = Some(Box::pin(async move {
             let keep = async {
-                if let Err(err) = keep(&state, disk).await {
+                if let Err(err) = saved.save(&state).await {
                     let err = &err as &dyn std::error::Error;
                     warn!(err, "failed to save the network state");
                 }

@@ -89,12 +89,12 @@ pub trait Machine: Send + Sync + 'static {
         Arc::new(FileDisk::new(folder))
     }
 
-    /// Holds the agent's last network state.
-    fn network_disk(&self, folder: &Path) -> Arc<dyn AgentDisk> {
-        Arc::new(FileDisk::hasty(folder, "network"))
+    /// Holds one file of the agent's last network state.
+    fn network_disk(&self, folder: &Path, name: &str) -> Arc<dyn AgentDisk> {
+        Arc::new(FileDisk::hasty(folder, name))
     }
 
-    /// Empties both of the agent's disks.
+    /// Empties all of the agent's disks.
     ///
     /// # Errors
     /// Any error from the file system.

@@ -3,6 +3,7 @@
 //! [`DataPlane`] owns the packet filter's table, the tunnel, and every route, neighbour and rule of the overlay on one
 //! host. Links, routes and their like are read from the kernel each time and compared as sets; of the packet filter the
 //! last model is kept, and replaced as a whole when it is not known to be in force. Applying twice changes nothing.
+//! A change of services and tasks alone is applied without looking at the others.
 //! Only objects with our tag or our origin are ever removed.
 
 mod attach;
@@ -31,8 +32,7 @@ use shoal_model::netstate::NetState;
 use shoal_model::{ContainerId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, PoisonError};
 use tokio::sync::Mutex;
 
 /// Settings for opening a data plane.
@@ -69,6 +69,22 @@ pub struct View {
     pub narrow: Arc<BTreeMap<NodeId, u32>>,
 }
 
+impl View {
+    /// See [`NetState::changed_parts`]. The node's own knowledge concerns all services.
+    fn changed_parts(&self, before: &Self) -> Option<[NetState; 2]> {
+        let Self { state, suspects, siblings, leased, taken_ports, narrow } = self;
+        let knows_the_same = (suspects, siblings, leased, taken_ports, narrow)
+            == (
+                &before.suspects,
+                &before.siblings,
+                &before.leased,
+                &before.taken_ports,
+                &before.narrow,
+            );
+        knows_the_same.then(|| state.changed_parts(&before.state))?
+    }
+}
+
 /// A summary of the work done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Report {
@@ -95,6 +111,7 @@ pub struct DataPlane {
     kernel: Kernel,
     firewall: Option<FirewallKeeper>,
     in_force: Arc<Mutex<InForce>>,
+    session: Arc<std::sync::Mutex<nft::Session>>,
 }
 
 #[derive(Debug, Default)]
@@ -103,6 +120,10 @@ struct InForce {
     view: View,
     /// The packet filter in force. `None` means that it is unknown, so the whole table is written.
     filter: Option<Model>,
+    /// Whether the kernel has the whole plan for `view` and `attached`.
+    is_whole: bool,
+    /// [`Plan::ipv6`] of the last whole plan.
+    ipv6: bool,
     /// The flow targets of the last plan, or `None` before the first one.
     flow_targets: Option<plan::FlowTargets>,
     /// The counter of UDP flows before the last walk over the connections, if that walk found no such flow.
@@ -134,6 +155,7 @@ impl DataPlane {
             names: Arc::new(names),
             firewall: None,
             in_force: Arc::default(),
+            session: Arc::default(),
         })
     }
 
@@ -189,12 +211,14 @@ impl DataPlane {
         let plan = plan::plan(&self.input(view, &in_force.attached));
         let before = std::mem::replace(&mut in_force.view, view.clone());
         let mut report = Report::default();
+        (in_force.is_whole, in_force.ipv6) = (false, plan.ipv6);
         // Routes first, then the rules that send traffic over them. No connection is forgotten before both are in
         // force.
         let linked = self.kernel.apply(&plan).await;
         let filtered = self.apply_filter(&mut in_force, &plan).await;
         report.filter_changed = filtered?;
         report.link_changes = linked?;
+        in_force.is_whole = true;
         let mut forget = plan.flow_targets.forgotten_since(in_force.flow_targets.as_ref());
         if !view.siblings.is_empty() {
             // A network that no longer concerns this node may still carry the connections of a sibling.
@@ -207,6 +231,39 @@ impl DataPlane {
         in_force.flow_targets = Some(plan.flow_targets);
         report.connections_forgotten = self.forget(&mut in_force, forget).await?;
         Ok(report)
+    }
+
+    /// Like [`Self::apply`], at a cost that follows the services and tasks that differ from the last view. Returns
+    /// `None` if that is not enough: more has changed, or the kernel is not as expected. The caller then applies all.
+    ///
+    /// # Errors
+    /// Stale connections could not be deleted.
+    pub async fn apply_part(&self, view: &View) -> Result<Option<Report>, ApplyError> {
+        let mut in_force = self.in_force.lock().await;
+        let Some(parts) = view.changed_parts(&in_force.view).filter(|_| in_force.is_whole) else {
+            return Ok(None);
+        };
+        let [before, after] = parts.map(|part| {
+            plan::plan_services(&PlanInput { state: &part, ..self.input(view, &in_force.attached) })
+        });
+        let batch = before.filter.changes_to(&after.filter, FAMILY_INET, &self.names.table);
+        let Some(batch) = batch.filter(|_| in_force.ipv6 || !after.ipv6) else { return Ok(None) };
+        let filter_changed = !batch.is_empty();
+        // If this call is cancelled from here on, the transaction may or may not have happened.
+        in_force.is_whole = false;
+        if filter_changed && self.commit(batch).await.is_err() {
+            return Ok(None);
+        }
+        let InForce { filter: Some(filter), flow_targets: Some(targets), .. } = &mut *in_force
+        else {
+            return Ok(None);
+        };
+        filter.follow(&before.filter, after.filter);
+        targets.follow(&before.flow_targets, &after.flow_targets);
+        (in_force.view, in_force.is_whole) = (view.clone(), true);
+        let stale = after.flow_targets.forgotten_since(Some(&before.flow_targets));
+        let connections_forgotten = self.forget(&mut in_force, stale).await?;
+        Ok(Some(Report { link_changes: 0, filter_changed, connections_forgotten }))
     }
 
     /// Deletes stale conntrack entries. Walking all entries is costly on a busy node, so for a backend that has only
@@ -292,8 +349,11 @@ impl DataPlane {
     }
 
     async fn commit(&self, batch: Batch) -> Result<(), ApplyError> {
-        let table = self.names.table.clone();
-        blocking(move || nft::commit(&table, batch)).await?.map_err(ApplyError::Filter)
+        let (table, session) = (self.names.table.clone(), Arc::clone(&self.session));
+        // A session drops its socket when a transaction fails, so a poisoned one is still usable.
+        let commit =
+            move || session.lock().unwrap_or_else(PoisonError::into_inner).commit(&table, batch);
+        blocking(commit).await?.map_err(ApplyError::Filter)
     }
 
     /// Gives a container its interfaces: addresses, routes and neighbours inside; routes, neighbours and the right to
@@ -443,7 +503,7 @@ impl DataPlane {
                 self.kernel.remove_link(&name).await?;
             }
         }
-        in_force.attached = attached;
+        (in_force.attached, in_force.is_whole) = (attached, false);
         Ok(())
     }
 
@@ -459,6 +519,7 @@ impl DataPlane {
     pub async fn drops(&self) -> Result<BTreeMap<String, Traffic>, ApplyError> {
         let mut counters = self.counters().await?;
         counters.remove(plan::UDP_FLOWS);
+        counters.remove(plan::MESH_PACKETS);
         Ok(counters
             .into_iter()
             .map(|(name, (packets, bytes))| (name, Traffic { packets, bytes }))
@@ -487,11 +548,10 @@ impl DataPlane {
     }
 }
 
-/// Returns once the table is found missing, as after `nft flush ruleset`.
-pub(crate) async fn table_lost(table: &str) {
-    const PERIOD: Duration = Duration::from_secs(2);
+/// Returns once the table is found missing, as after `nft flush ruleset`. `looks` says when to look.
+pub(crate) async fn table_lost(table: &str, looks: &mut tokio::time::Interval) {
     loop {
-        tokio::time::sleep(PERIOD).await;
+        looks.tick().await;
         let table = table.to_owned();
         if let Ok(Ok(false)) = blocking(move || nft::table_exists(FAMILY_INET, &table)).await {
             return;

@@ -4,9 +4,9 @@ use super::answer::{DnsContainer, DnsCounters};
 use super::table::{DnsTable, DnsUpdate};
 use crate::netd::{Netd, NetdError, NetdReply, NetdRequest};
 use crate::probe::Outlook;
-use shoal_model::ContainerId;
 use shoal_model::netstate::NetState;
-use std::collections::BTreeMap;
+use shoal_model::{ContainerId, NodeId};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -31,9 +31,22 @@ pub struct Names {
 /// The state that netd has received.
 #[derive(Debug, Default)]
 struct Told {
-    table: DnsTable,
+    state: NetState,
+    suspects: BTreeSet<NodeId>,
+    leased: bool,
     /// The netd that received it; `None` if netd's state is unknown.
     generation: Option<u64>,
+}
+
+impl Told {
+    /// What netd has and what it should have. If only some services have changed, both tables leave the others out.
+    fn tables(&self, state: &NetState, outlook: &Outlook<'_>) -> [DnsTable; 2] {
+        let former = Outlook { suspects: &self.suspects, leased: self.leased, ..*outlook };
+        let is_alike = (former.suspects, former.leased) == (outlook.suspects, outlook.leased);
+        let parts = is_alike.then(|| state.changed_parts(&self.state)).flatten();
+        let [before, after] = parts.unwrap_or_else(|| [self.state.clone(), state.clone()]);
+        [DnsTable::of(&before, &former), DnsTable::of(&after, outlook)]
+    }
 }
 
 impl Names {
@@ -47,7 +60,6 @@ impl Names {
     /// # Errors
     /// When netd does not accept the update. Its state is then unknown, so the next update sends everything.
     pub async fn update(&self, state: &NetState, outlook: &Outlook<'_>) -> Result<(), NetdError> {
-        let table = DnsTable::of(state, outlook);
         let mut told = self.told.lock().await;
         let watch = self.netd.generation();
         for _ in 0..PUSHES_MAX {
@@ -55,11 +67,15 @@ impl Names {
             let is_new = told.generation != Some(generation);
             // After a push that fails halfway or is cancelled, netd's state is unknown.
             told.generation = None;
+            let [before, table] = match is_new {
+                true => [DnsTable::default(), DnsTable::of(state, outlook)],
+                false => told.tables(state, outlook),
+            };
             let update = match is_new {
                 true => table.complete(),
-                false => DnsUpdate { complete: false, changes: told.table.changes_to(&table) },
+                false => DnsUpdate { complete: false, changes: before.changes_to(&table) },
             };
-            let services = table.services_since((!is_new).then_some(&told.table));
+            let services = table.services_since((!is_new).then_some(&before));
             if !services.changes.is_empty() {
                 self.send_if_known(NetdRequest::DnsServices(services)).await?;
             }
@@ -70,8 +86,9 @@ impl Names {
                 self.open_all().await?;
             }
             if *watch.borrow() == generation {
-                told.table = table;
-                told.generation = Some(generation);
+                let (suspects, leased) = (outlook.suspects.clone(), outlook.leased);
+                *told =
+                    Told { state: state.clone(), suspects, leased, generation: Some(generation) };
                 return Ok(());
             }
         }

@@ -525,11 +525,11 @@ fn part(keep: &[bool]) -> NetState {
     let mut all = state(STATE);
     let mut keep = keep.iter().copied().cycle();
     let mut kept = || keep.next().unwrap_or(true);
-    all.networks.retain(|_, _| kept());
-    all.services.retain(|_, _| kept());
-    all.endpoints.retain(|_, _| kept());
-    for endpoint in all.endpoints.values_mut() {
+    all.networks = all.networks.into_iter().filter(|_| kept()).collect();
+    all.services = all.services.into_iter().filter(|_| kept()).collect();
+    for (id, mut endpoint) in std::mem::take(&mut all.endpoints) {
         endpoint.in_rotation = kept();
+        all.endpoints.extend(kept().then_some((id, endpoint)));
     }
     all
 }

@@ -92,6 +92,25 @@ impl Model {
         Some(batch)
     }
 
+    /// Replaces the part `before` of this table by `after`, as the transaction from the one to the other does.
+    pub(crate) fn follow(&mut self, before: &Self, after: Self) {
+        for name in before.chains.keys() {
+            self.chains.remove(name);
+        }
+        self.chains.extend(after.chains);
+        for (name, part) in &before.sets {
+            if !after.sets.contains_key(name) {
+                self.sets.remove(name);
+            } else if let Some(set) = self.sets.get_mut(name) {
+                part.elements.keys().for_each(|range| drop(set.elements.remove(range)));
+            }
+        }
+        for (name, part) in after.sets {
+            let set = self.sets.entry(name).or_insert_with(|| SetModel::new(part.definition));
+            set.elements.extend(part.elements);
+        }
+    }
+
     /// Ordered so that no reference dangles: referenced objects are added first and removed last.
     fn write_changes(&self, wanted: &Self, batch: &mut Batch) {
         for counter in wanted.counters.difference(&self.counters) {

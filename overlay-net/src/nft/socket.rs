@@ -73,7 +73,7 @@ pub(crate) fn commit(table: &str, batch: Batch) -> Result<(), NftError> {
 }
 
 /// Keeps its socket between transactions. Closing one soon after a transaction waits for an RCU grace period.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(crate) struct Session(Option<Socket>);
 
 impl Session {
@@ -130,25 +130,36 @@ pub(crate) fn table_exists(family: u8, table: &str) -> Result<bool, NftError> {
     }
 }
 
+const GET_OBJECT: u16 = 10 << 8 | 19;
+/// `NFT_OBJECT_COUNTER`.
+const COUNTER: u32 = 1;
+
 /// The named counters of a table: packets and bytes.
 pub(crate) fn counters(family: u8, table: &str) -> Result<BTreeMap<String, (u64, u64)>, NftError> {
-    const GET_OBJECT: u16 = 10 << 8 | 19;
-    const COUNTER: u32 = 1;
     let filter = Attrs::default().text(1, table).be32(3, COUNTER);
-    let number = |data: &[u8], kind| {
-        let bytes = attributes(data).find(|(k, _)| *k == kind);
-        bytes.and_then(|(_, v)| Some(u64::from_be_bytes(v.try_into().ok()?)))
-    };
     let found = request(GET_OBJECT, family, &filter, true).map_err(NftError::Socket)?;
-    Ok(found
-        .iter()
-        .filter_map(|body| {
-            let (_, name) = attributes(body).find(|(kind, _)| *kind == 2)?;
-            let (_, data) = attributes(body).find(|(kind, _)| *kind == 4)?;
-            let name = std::str::from_utf8(name).ok()?.trim_end_matches('\0');
-            Some((name.to_owned(), (number(data, 2)?, number(data, 1)?)))
-        })
-        .collect())
+    Ok(found.iter().filter_map(|body| counter_in(body)).collect())
+}
+
+fn counter_in(body: &[u8]) -> Option<(String, (u64, u64))> {
+    let field = |data, kind| attributes(data).find(|(k, _)| *k == kind).map(|(_, value)| value);
+    let number = |kind| Some(u64::from_be_bytes(field(field(body, 4)?, kind)?.try_into().ok()?));
+    let name = std::str::from_utf8(field(body, 2)?).ok()?.trim_end_matches('\0');
+    Some((name.to_owned(), (number(2)?, number(1)?)))
+}
+
+impl Session {
+    /// The packets of one counter; `None` if it can't be read. This does not block: the kernel answers at once, without
+    /// the lock that transactions take.
+    pub(crate) fn packets(&mut self, family: u8, table: &str, counter: &str) -> Option<u64> {
+        let socket = match &mut self.0 {
+            Some(socket) => socket,
+            none @ None => none.insert(open().ok()?),
+        };
+        let name = Attrs::default().text(1, table).text(2, counter).be32(3, COUNTER);
+        let found = request_on(socket, GET_OBJECT, family, &name, false).ok()?;
+        counter_in(found.first()?).map(|(_, (packets, _))| packets)
+    }
 }
 
 /// Sends one request to netfilter; answers the attributes of each message that comes back.
@@ -158,7 +169,16 @@ pub(crate) fn request(
     attrs: &Attrs,
     dump: bool,
 ) -> io::Result<Vec<Vec<u8>>> {
-    let socket = open()?;
+    request_on(&open()?, kind, family, attrs, dump)
+}
+
+fn request_on(
+    socket: &Socket,
+    kind: u16,
+    family: u8,
+    attrs: &Attrs,
+    dump: bool,
+) -> io::Result<Vec<Vec<u8>>> {
     let flags = NLM_F_REQUEST | if dump { NLM_F_DUMP } else { NLM_F_ACK };
     let length = u32::try_from(NETFILTER_HEADER_BYTES + attrs.0.len()).unwrap_or(u32::MAX);
     let mut bytes = Vec::with_capacity(NETFILTER_HEADER_BYTES + attrs.0.len());

@@ -1,36 +1,34 @@
 //! Keeps a node in line with the newest state: mesh, kernel, names, probes.
 //!
 //! One loop applies changes; callers update its inputs and wake it. It is level-triggered: each round takes the newest
-//! state, the suspects of the moment and the lease, and does the whole work, most of which is a no-op. Failures are
-//! retried.
+//! state, the suspects of the moment and the lease. If only services and tasks have changed, it looks only at those.
+//! Any other round, and one in every 30 s, does the whole work. Failures are retried.
 
+use super::attachments::{attached, interface_name, missing, no_network, resolver};
 use super::members::{self, Occupant};
 use super::path_mtus::PathMtus;
-use super::types::{
-    ATTACH_WAIT, OverlayAttach, OverlayAttached, OverlayError, OverlayInterface, OverlayOptions,
-};
+use super::types::{ATTACH_WAIT, OverlayAttach, OverlayAttached, OverlayError, OverlayOptions};
 use crate::apply::{DataPlane, InterfaceSpec, View, table_lost};
 use crate::check::{NodeNetCheck, PeerCheck, PeerPath};
-use crate::dns::{self, DnsContainer, Names};
+use crate::dns::Names;
 use crate::local::{LocalNetError, Turn, connect};
 use crate::memory::{Learnt, Memory};
 use crate::mesh::{MESH_MTU, Mesh, MeshOptions, MeshPeer, MeshPlan, OwnKeys};
 use crate::metrics::{OverlayMetrics, Traffic};
 use crate::netd::{Netd, NetdError, NetdOptions, NetdReply, NetdRequest};
-use crate::plan::{Attached, AttachedInterface};
+use crate::plan::{Attached, AttachedInterface, MESH_PACKETS};
 use crate::ports::{self, HostPort, PortClaims};
 use crate::probe::{DetectorOptions, Narrow, Outlook, PeerProbe, Prober, ProberOptions, Suspects};
-use ipnet::IpNet;
 use shoal_model::error::chain;
 use shoal_model::netstate::NetState;
 use shoal_model::network::Endpoint;
 use shoal_model::{ContainerId, NodeId, Version};
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, Interval, MissedTickBehavior, timeout_at};
 
 /// Pause before a round that failed is tried again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -38,6 +36,9 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 const PORTS_AGAIN: Duration = Duration::from_secs(5);
 /// How long the kernel may differ from the plan if no round is requested.
 const RESYNC_AFTER: Duration = Duration::from_secs(30);
+
+/// How long the loss of the packet filter may go unnoticed.
+const TABLE_PERIOD: Duration = Duration::from_secs(2);
 
 /// The desired state.
 #[derive(Debug, Clone)]
@@ -133,6 +134,8 @@ impl Worker {
         let rounds = Rounds {
             worker: Arc::downgrade(&worker),
             table: worker.plane.names().table.clone(),
+            table_looks: looks_every(TABLE_PERIOD),
+            resync_at: Instant::now(),
             made: worker.mesh.device_made(),
             generation: worker.netd.generation(),
             suspects: None,
@@ -439,6 +442,7 @@ impl Worker {
                     address,
                     device: self.mesh.device().to_owned(),
                     detector: DetectorOptions::default(),
+                    traffic: Some((self.plane.names().table.clone(), MESH_PACKETS)),
                 };
                 let started = Prober::resume(options, peers, &recalled.suspects, &recalled.narrow);
                 *prober = Some((address, started.clone()));
@@ -476,72 +480,10 @@ pub(super) fn netlink() -> Result<rtnetlink::Handle, OverlayError> {
     })
 }
 
-fn resolver(spec: &OverlayAttach) -> crate::dns::Resolver {
-    let endpoints = spec.endpoints.iter();
-    let container = DnsContainer {
-        id: spec.container,
-        netns: spec.netns.clone(),
-        networks: endpoints.map(|endpoint| endpoint.network_id).collect(),
-        options: spec.dns.clone(),
-    };
-    (container, spec.stack.clone())
-}
-
-fn interface_name(spec: &OverlayAttach, index: usize) -> String {
-    let number = spec.interfaces.get(index).copied();
-    format!("eth{}", number.map_or(index, usize::from))
-}
-
-fn no_network(endpoint: &Endpoint) -> OverlayError {
-    OverlayError::NoNetwork { network_id: endpoint.network_id, waited: ATTACH_WAIT }
-}
-
-/// Why the endpoint can't be on the node yet.
-fn missing(state: &NetState, node: NodeId, endpoint: &Endpoint) -> Option<OverlayError> {
-    let network_id = endpoint.network_id;
-    if !state.networks.contains_key(&network_id) {
-        return Some(no_network(endpoint));
-    }
-    let lease = state.leases.get(&(network_id, node));
-    let leased = lease.is_some_and(|lease| {
-        let mut blocks = lease.blocks.iter();
-        blocks.any(|block| block.contains(&endpoint.ipv4))
-    });
-    (!leased).then(|| OverlayError::NoLease {
-        network_id,
-        address: IpNet::from(IpAddr::V4(endpoint.ipv4)),
-        waited: ATTACH_WAIT,
-    })
-}
-
-fn attached(
-    spec: &OverlayAttach,
-    interfaces: &[InterfaceSpec],
-    state: &NetState,
-) -> OverlayAttached {
-    OverlayAttached {
-        interfaces: interfaces.iter().map(|interface| described(interface, state)).collect(),
-        resolv_conf: dns::resolv_conf(&spec.dns),
-    }
-}
-
-fn described(interface: &InterfaceSpec, state: &NetState) -> OverlayInterface {
-    let network = state.networks.get(&interface.endpoint.network_id);
-    let subnets = interface.subnets;
-    OverlayInterface {
-        network_id: interface.endpoint.network_id,
-        network: network.map(|network| network.name.clone()).unwrap_or_default(),
-        name: interface.name.clone(),
-        host_link: interface.host_link.clone(),
-        mac: interface.mac(),
-        ipv4: interface.endpoint.ipv4,
-        ipv6: interface.endpoint.ipv6,
-        prefix_len: subnets.ipv4.prefix_len(),
-        ipv6_prefix_len: subnets.ipv6.map_or(0, |net| net.prefix_len()),
-        gateway: subnets.gateway,
-        gateway_ipv6: subnets.gateway_ipv6,
-        mtu: interface.mtu,
-    }
+fn looks_every(period: Duration) -> Interval {
+    let mut looks = tokio::time::interval_at(Instant::now() + period, period);
+    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    looks
 }
 
 /// Waits until the prober's report changes; without a prober, waits for ever.
@@ -568,6 +510,9 @@ struct Rounds {
     worker: Weak<Worker>,
     /// The name of the packet filter's table.
     table: String,
+    table_looks: Interval,
+    /// From then on, the next round does the whole work.
+    resync_at: Instant,
     changes: watch::Receiver<Wanted>,
     made: watch::Receiver<u64>,
     generation: watch::Receiver<u64>,
@@ -593,6 +538,9 @@ impl Rounds {
         let mut failed = false;
         while let Some(worker) = self.wait(failed).await {
             let anew = self.generation.has_changed().unwrap_or(false) || !self.told;
+            if anew || self.made.has_changed().unwrap_or(false) {
+                self.resync_at = Instant::now();
+            }
             self.generation.mark_unchanged();
             self.made.mark_unchanged();
             let wanted = self.changes.borrow_and_update().clone();
@@ -646,15 +594,15 @@ impl Rounds {
 
     /// Waits until there is work; returns `None` once all handles to the overlay are dropped.
     async fn wait(&mut self, failed: bool) -> Option<Arc<Worker>> {
-        let pause = match failed {
-            true => RETRY_AFTER,
-            false if self.crowded || !self.taken_ports.is_empty() => PORTS_AGAIN,
-            false => RESYNC_AFTER,
+        let again_at = match failed {
+            true => Instant::now() + RETRY_AFTER,
+            false if self.crowded || !self.taken_ports.is_empty() => Instant::now() + PORTS_AGAIN,
+            false => self.resync_at.max(Instant::now() + RETRY_AFTER),
         };
         let suspicion = changed(&mut self.suspects);
         let narrowing = changed(&mut self.narrow);
         tokio::select! {
-            changed = self.changes.changed() => changed.ok()?,
+            changed = self.changes.changed() => return changed.ok().and(self.worker.upgrade()),
             changed = self.made.changed() => changed.ok()?,
             changed = self.generation.changed() => {
                 changed.ok()?;
@@ -662,9 +610,10 @@ impl Rounds {
             }
             () = suspicion => {}
             () = narrowing => {}
-            () = table_lost(&self.table) => {}
-            () = tokio::time::sleep(pause) => {}
+            () = table_lost(&self.table, &mut self.table_looks) => {}
+            () = tokio::time::sleep_until(again_at) => {}
         }
+        self.resync_at = Instant::now();
         self.worker.upgrade()
     }
 
@@ -732,6 +681,13 @@ impl Rounds {
         view: &View,
         anew: bool,
     ) -> (bool, Result<(), OverlayError>) {
+        if Instant::now() < self.resync_at
+            && let Some(applied) = worker.plane.apply_part(view).await.transpose()
+        {
+            let named = worker.name(view).await;
+            return (applied.is_ok(), applied.map(drop).map_err(OverlayError::Kernel).and(named));
+        }
+        self.resync_at = Instant::now() + RESYNC_AFTER;
         let meshed = worker.mesh.set_plan(worker.mesh_plan(view)).await;
         let applied = worker.plane.apply(view).await;
         if let Ok(report) = &applied

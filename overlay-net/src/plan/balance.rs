@@ -269,7 +269,7 @@ struct PublishedAs {
     marks: BTreeMap<IpAddr, u32>,
 }
 
-/// Counts the UDP flows that were balanced. It is the only counter that is not about drops.
+/// Counts the UDP flows that were balanced.
 pub(crate) const UDP_FLOWS: &str = "udp_flows";
 
 /// The register for the mark. It lies after all other registers that a chain's rules use.

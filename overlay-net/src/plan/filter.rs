@@ -13,6 +13,7 @@ use crate::nft::{
     ChainHook, ChainKind, Expr, Family, IFNAME_BYTES, Meta, Model, Nat, REG0, REG1, REG4, Range,
     Rule, SetDefinition, SetValue, Side, Value, Verdict, interface,
 };
+use crate::probe::PROBE_PORT;
 use ipnet::IpNet;
 use shoal_model::netstate::{GUARDED_PORT_MIN, NetNetwork, NetNode, NetState};
 use shoal_model::network::MeshAddress;
@@ -33,6 +34,9 @@ pub(crate) const STATIC_COUNTERS: [&str; 11] = [
     "tunnel",
     "unpublished",
 ];
+
+/// Counts the packets that this node sends into the mesh, other than probes and their answers.
+pub(crate) const MESH_PACKETS: &str = "mesh_packets";
 
 /// The addresses of this node's tasks that proxies send requests to, and the gateway of each.
 const ROUTED: &str = "routed4";
@@ -65,9 +69,25 @@ pub(super) fn filter(input: &PlanInput<'_>, names: &LinkNames) -> Model {
             sets.put(&set, range, value);
         }
     }
+    with_services(input, names, sets, chains)
+}
+
+/// The part of the packet filter that depends on services and their tasks.
+pub(super) fn of_services(input: &PlanInput<'_>, names: &LinkNames) -> Model {
+    let mut sets = Sets(BTreeMap::new());
+    define_sets(&mut sets);
+    with_services(input, names, sets, Chains(BTreeMap::new()))
+}
+
+fn with_services(
+    input: &PlanInput<'_>,
+    names: &LinkNames,
+    mut sets: Sets,
+    mut chains: Chains,
+) -> Model {
     add_routed(input, names, &mut sets, &mut chains);
     balance::add_services(input, &mut sets, &mut chains);
-    let counters = STATIC_COUNTERS.into_iter().chain([balance::UDP_FLOWS]);
+    let counters = STATIC_COUNTERS.into_iter().chain([balance::UDP_FLOWS, MESH_PACKETS]);
     Model { counters: counters.map(str::to_owned).collect(), sets: sets.0, chains: chains.0 }
 }
 
@@ -326,7 +346,17 @@ fn add_marks(member_index: MemberIndex, names: &LinkNames, chains: &mut Chains) 
         .with(Expr::load(REG0, &[0; 4]))
         .with(Expr::set_mark(REG0));
     let at = (ChainKind::Filter, ChainHook::Postrouting, AFTER_SNAT);
-    chains.base("unmark", at, vec![unmark]);
+    let to_mesh = Rule::default().output_is(&names.mesh).goes_to("to_mesh");
+    chains.base("unmark", at, vec![unmark, to_mesh]);
+    let probes = [SOURCE_PORT, DESTINATION_PORT].map(|offset| {
+        Rule::default()
+            .protocol(UDP)
+            .with(Expr::transport_header(offset, 2, REG0))
+            .with(Expr::equals(REG0, &PROBE_PORT.to_be_bytes()))
+            .ends(Verdict::Accept)
+    });
+    chains
+        .add("to_mesh", probes.into_iter().chain([Rule::default().count(MESH_PACKETS)]).collect());
 }
 
 /// Later packets take the same route as the first. They are marked before NAT, which looks up a route when it changes
@@ -346,7 +376,8 @@ fn outgoing_marks(member_index: MemberIndex) -> Vec<Rule> {
     vec![onwards, back]
 }
 
-/// The offset of the destination port in a UDP header.
+/// The offsets of the ports in a UDP header.
+const SOURCE_PORT: u32 = 0;
 const DESTINATION_PORT: u32 = 2;
 
 /// Matches packets from our links. Users name their bridges, so those are recognised by their link group.

@@ -85,6 +85,24 @@ impl FlowTargets {
         flow_targets
     }
 
+    /// Replaces the part `before` of these targets by `after`.
+    pub(crate) fn follow(&mut self, before: &Self, after: &Self) {
+        fn replace<T: Ord + Copy>(
+            all: &mut BTreeSet<T>,
+            before: &BTreeSet<T>,
+            after: &BTreeSet<T>,
+        ) {
+            for gone in before.difference(after) {
+                all.remove(gone);
+            }
+            all.extend(after);
+        }
+        replace(&mut self.endpoints, &before.endpoints, &after.endpoints);
+        replace(&mut self.rotation, &before.rotation, &after.rotation);
+        replace(&mut self.vips, &before.vips, &after.vips);
+        replace(&mut self.udp_ports, &before.udp_ports, &after.udp_ports);
+    }
+
     /// The connections to forget when `self` follows `before`.
     pub fn forgotten_since(&self, before: Option<&Self>) -> StaleFlows {
         let nothing = Self::default();

@@ -22,7 +22,7 @@ pub use member_index::{MEMBERS_MAX, MemberIndex, link_group};
 pub use peers::PeerPlan;
 
 pub(crate) use balance::UDP_FLOWS;
-pub(crate) use filter::endpoint_elements;
+pub(crate) use filter::{MESH_PACKETS, endpoint_elements};
 pub(crate) use links::{
     OUTGOING_MARKS, PROTOCOL, container_mac, endpoint_links, everywhere, tunnel_mac,
 };
@@ -103,5 +103,23 @@ pub fn plan(input: &PlanInput<'_>) -> Plan {
         flow_targets: FlowTargets::of(input),
         filter: filter::filter(input, &names),
         names,
+    }
+}
+
+/// The part of a [`Plan`] that depends on services and their tasks.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct ServicePlan {
+    pub(crate) ipv6: bool,
+    pub(crate) flow_targets: FlowTargets,
+    pub(crate) filter: nft::Model,
+}
+
+/// Plans only the services of a state. For the two [parts that have changed](NetState::changed_parts), the difference
+/// of these plans is that of the whole ones.
+pub(crate) fn plan_services(input: &PlanInput<'_>) -> ServicePlan {
+    ServicePlan {
+        ipv6: has_ipv6(input.state),
+        flow_targets: FlowTargets::of(input),
+        filter: filter::of_services(input, &LinkNames::of(input.tag)),
     }
 }

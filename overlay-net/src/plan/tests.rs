@@ -4,10 +4,10 @@ use super::*;
 use crate::local::InstanceTag;
 use crate::probe::Outlook;
 use proptest::prelude::*;
-use shoal_model::netstate::NetDaemon;
 use shoal_model::netstate::{
     EndpointId, NetEndpoint, NetLease, NetNetwork, NetNode, NetRecord, NetService,
 };
+use shoal_model::netstate::{NetChange, NetDaemon, NetKey, NetRouted, NetUpdate};
 use shoal_model::network::{Endpoint, NetworkAttachment, ServiceVip, Subnets};
 use shoal_model::spec::{EndpointMode, OnPartition, PortConfig, Protocol, PublishMode};
 use shoal_model::{ContainerId, NetworkId, ServiceId, TaskId};
@@ -121,6 +121,14 @@ fn records() -> impl Strategy<Value = Vec<NetRecord>> {
 fn planned(records: &[NetRecord], suspects: &BTreeSet<NodeId>) -> Plan {
     let mut state = NetState::default();
     records.iter().cloned().for_each(|record| state.put(record));
+    with_input(&state, suspects, plan)
+}
+
+fn with_input<T>(
+    state: &NetState,
+    suspects: &BTreeSet<NodeId>,
+    plan: impl FnOnce(&PlanInput<'_>) -> T,
+) -> T {
     let attached = Attached::from([(
         ContainerId::from_bytes([7; 32]),
         vec![AttachedInterface {
@@ -133,7 +141,7 @@ fn planned(records: &[NetRecord], suspects: &BTreeSet<NodeId>) -> Plan {
         member_index: MemberIndex::default(),
         group: 1,
         siblings: &BTreeSet::new(),
-        state: &state,
+        state,
         outlook: Outlook { node_id: NodeId::from_bits(1), suspects, leased: true },
         attached: &attached,
         taken_ports: &BTreeSet::new(),
@@ -177,7 +185,77 @@ fn a_claimed_address_and_port_close_neither_a_resolver_nor_a_container() {
     }
 }
 
+/// A change of a service, of its routes or of a task. Several services publish the same port, at different addresses.
+fn change() -> impl Strategy<Value = NetChange> {
+    let put_service = (1u8..9, 0u16..4, any::<bool>()).prop_map(|(number, port, is_sticky)| {
+        let NetRecord::Service(mut it) = service(number, 1, is_sticky.then_some(9)) else {
+            unreachable!()
+        };
+        it.ports[0].published = 6_000 + port;
+        it.ports[0].addrs = vec![IpAddr::from([192, 0, 2, number]).into()];
+        it.ports.truncate(port.into());
+        NetRecord::Service(it)
+    });
+    let put_routed = (1u128..9).prop_map(|number| {
+        NetRecord::Routed(NetRouted {
+            id: ServiceId::from_bits(number),
+            name: String::new(),
+            networks: BTreeSet::new(),
+            canaries: BTreeSet::new(),
+            canary_percent: 0,
+        })
+    });
+    let put_task = (10u8..60, 1u8..9, 1u8..6, any::<bool>())
+        .prop_map(|(id, service, node, ready)| task(id, service, node, ready));
+    let key = prop_oneof![
+        (1u128..9).prop_map(|id| NetKey::Service(ServiceId::from_bits(id))),
+        (1u128..9).prop_map(|id| NetKey::Routed(ServiceId::from_bits(id))),
+        (10u128..60).prop_map(|id| NetKey::Endpoint(EndpointId::Task(TaskId::from_bits(id)))),
+    ];
+    let record = prop_oneof![put_service, put_routed, put_task];
+    prop_oneof![3 => record.prop_map(NetChange::Put), 1 => key.prop_map(NetChange::Remove)]
+}
+
+#[test]
+fn a_new_task_is_planned_with_its_own_service_only_and_a_new_node_with_all() {
+    let mut before = NetState::default();
+    let records = [node(1), network(1, false), service(1, 1, None), service(2, 1, None)];
+    let tasks = [task(10, 1, 1, true), task(11, 2, 1, true)];
+    records.into_iter().chain(tasks).for_each(|record| before.put(record));
+    let mut after = before.clone();
+    after.put(task(12, 1, 1, true));
+    let parts = after.changed_parts(&before).unwrap();
+    assert_eq!(parts.map(|part| (part.services.len(), part.endpoints.len())), [(1, 1), (1, 2)]);
+    after.put(node(2));
+    assert_eq!(after.changed_parts(&before), None);
+}
+
 proptest! {
+    #[test]
+    fn planning_what_has_changed_gives_what_planning_everything_does(
+        records in records(),
+        updates in prop::collection::vec(prop::collection::vec(change(), 0..4), 1..12),
+    ) {
+        let (mut state, suspects) = (NetState::default(), BTreeSet::from([NodeId::from_bits(2)]));
+        records.into_iter().for_each(|record| state.put(record));
+        let mut followed = with_input(&state, &suspects, plan);
+        for changes in updates {
+            let before = state.clone();
+            let update = NetUpdate { complete: false, version: state.version, changes, more: false };
+            state.take(update, true);
+            let parts = state.changed_parts(&before).unwrap();
+            let [old, new] = parts.map(|part| with_input(&part, &suspects, plan_services));
+            let whole = with_input(&state, &suspects, plan);
+            prop_assert_eq!(
+                new.flow_targets.forgotten_since(Some(&old.flow_targets)),
+                whole.flow_targets.forgotten_since(Some(&followed.flow_targets))
+            );
+            followed.flow_targets.follow(&old.flow_targets, &new.flow_targets);
+            followed.filter.follow(&old.filter, new.filter);
+            prop_assert_eq!(&followed, &whole);
+        }
+    }
+
     #[test]
     fn the_same_input_in_any_order_gives_the_same_plan(
         records in records(),

@@ -1,4 +1,7 @@
 //! Decides which peers are suspected to be down. It reads no clock: callers pass the time in.
+//!
+//! A node with many peers *rests* while it sends nothing into the mesh: it then asks only a few peers per period. The
+//! first packet, or a missing answer, brings the full rate back. Nobody is suspected during a rest.
 
 use super::sizes::SizeSearch;
 use shoal_model::NodeId;
@@ -8,6 +11,13 @@ use std::time::Duration;
 
 /// Peers that are probed at the full rate; with more of them all times grow, so that the number of packets does not.
 const PEERS_AT_FULL_RATE: u32 = 200;
+
+/// Peers that are probed together, once per period, during a rest. A node with no more peers than this never rests.
+const PEERS_PER_TURN: u32 = 4;
+/// A rest begins when there has been neither traffic nor a missing answer for this long.
+const REST_AFTER: Duration = Duration::from_secs(5);
+/// The longest time between two probes of a peer during a rest.
+const REST_PERIOD_MAX: Duration = Duration::from_secs(10);
 
 /// The timing of a detector.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -89,6 +99,8 @@ struct Peer {
     heard_at: Duration,
     ever_heard: bool,
     next_at: Duration,
+    /// When the first probe since the last answer was sent.
+    waits_since: Option<Duration>,
     open: VecDeque<(u64, Duration)>,
     suspect: bool,
     /// The number of consecutive answers since the peer became a suspect.
@@ -109,6 +121,11 @@ pub struct Detector {
     next_sequence: u64,
     ticked_at: Option<Duration>,
     doubts_itself: bool,
+    /// The last result of [`Self::observe_traffic`].
+    packets: Option<u64>,
+    /// When there last was a reason not to rest.
+    stirred_at: Duration,
+    rests: bool,
 }
 
 impl Detector {
@@ -121,11 +138,17 @@ impl Detector {
             next_sequence: 1,
             ticked_at: None,
             doubts_itself: false,
+            packets: None,
+            stirred_at: Duration::ZERO,
+            rests: false,
         }
     }
 
     /// Makes exactly `peers` the peers. Those that were known keep their history, unless their address changed.
     pub fn set_peers(&mut self, now: Duration, peers: &BTreeMap<NodeId, Ipv4Addr>) {
+        if !self.peers.iter().map(|(id, peer)| (id, &peer.address)).eq(peers) {
+            self.stir(now);
+        }
         self.peers.retain(|id, peer| peers.get(id) == Some(&peer.address));
         self.options = self.asked.for_peers(peers.len());
         let count = u32::try_from(peers.len()).unwrap_or(u32::MAX).max(1);
@@ -136,6 +159,7 @@ impl Detector {
                 ever_heard: false,
                 // Spread over the period, so that many peers are not probed in one burst.
                 next_at: now + self.options.period * (place % count) / count,
+                waits_since: None,
                 open: VecDeque::new(),
                 suspect: false,
                 answers: 0,
@@ -161,19 +185,76 @@ impl Detector {
         }
     }
 
+    /// Whether there are enough peers for a rest, so that [`Self::observe_traffic`] is worth a call in each period.
+    pub fn can_rest(&self) -> bool {
+        self.peers.len() > PEERS_PER_TURN as usize
+    }
+
+    /// Takes the number of packets, other than probes, that the node has ever sent into the mesh, if that is known.
+    pub fn observe_traffic(&mut self, now: Duration, packets: Option<u64>) {
+        let is_still =
+            std::mem::replace(&mut self.packets, packets) == packets && packets.is_some();
+        if !is_still {
+            return self.stir(now);
+        }
+        let is_fine = |peer: &Peer| {
+            peer.suspect || (peer.ever_heard && peer.silent_for(now) < self.options.doubt_after())
+        };
+        if !self.rests
+            && self.can_rest()
+            && now >= self.stirred_at + REST_AFTER
+            && self.peers.values().all(is_fine)
+        {
+            self.rests = true;
+            let (period, turns) = (self.asked.period, self.turns());
+            for (place, peer) in (0u32..).zip(self.peers.values_mut()) {
+                peer.next_at = now + period * (1 + place % turns * u32::from(!peer.suspect));
+            }
+        }
+    }
+
+    /// The number of periods in which all peers are probed once during a rest.
+    fn turns(&self) -> u32 {
+        let peers = u32::try_from(self.peers.len()).unwrap_or(u32::MAX);
+        let most = REST_PERIOD_MAX.div_duration_f32(self.asked.period) as u32;
+        peers.div_ceil(PEERS_PER_TURN).min(most).max(1)
+    }
+
+    /// Ends a rest. All peers then count as if they had answered at the full rate until now, so that those who are gone
+    /// fall silent together: a node that is cut off must see that before it suspects the first.
+    fn stir(&mut self, now: Duration) {
+        self.stirred_at = now;
+        if !std::mem::take(&mut self.rests) {
+            return;
+        }
+        let count = u32::try_from(self.peers.len()).unwrap_or(u32::MAX).max(1);
+        for (place, peer) in (0u32..).zip(self.peers.values_mut()) {
+            peer.next_at = now + self.options.period * place / count;
+            peer.heard_at = peer.next_at.saturating_sub(self.options.period);
+        }
+    }
+
     /// The probes that are due.
     pub fn tick(&mut self, now: Duration) -> Vec<Ping> {
         self.forgive_own_pause(now);
+        let is_late =
+            |peer: &Peer| peer.waits_since.is_some_and(|at| now >= at + self.asked.doubt_after());
+        if self.rests && self.peers.values().any(|peer| !peer.suspect && is_late(peer)) {
+            self.stir(now);
+        }
+        let rest_period = self.rests.then(|| self.asked.period * self.turns());
         let mut due = Vec::new();
         for (id, peer) in &mut self.peers {
             if peer.next_at > now {
                 continue;
             }
             // The schedule is kept, and probes that were missed during a pause are not sent later.
-            peer.next_at += self.options.period;
+            let period = rest_period.filter(|_| !peer.suspect).unwrap_or(self.options.period);
+            peer.next_at += period;
             if peer.next_at <= now {
-                peer.next_at = now + self.options.period;
+                peer.next_at = now + period;
             }
+            peer.waits_since.get_or_insert(now);
             if peer.open.len() == PROBES_OPEN_MAX {
                 peer.open.pop_front();
             }
@@ -200,7 +281,9 @@ impl Detector {
                 self.next_sequence += 1;
             }
         }
-        self.judge(now);
+        if !self.rests {
+            self.judge(now);
+        }
         due
     }
 
@@ -221,7 +304,7 @@ impl Detector {
         let Some((_, sent_at)) = peer.open.remove(place) else {
             return;
         };
-        peer.heard_at = now;
+        (peer.heard_at, peer.waits_since) = (now, None);
         peer.ever_heard = true;
         peer.answered += 1;
         if peer.round_trips.len() == ROUND_TRIPS_KEPT {
@@ -257,7 +340,7 @@ impl Detector {
     /// there are no peers.
     pub fn next_at(&self, now: Duration) -> Option<Duration> {
         let probes = self.peers.values().map(|peer| peer.next_at);
-        let trusted = self.peers.values().filter(|peer| !peer.suspect);
+        let trusted = self.peers.values().filter(|peer| !peer.suspect && !self.rests);
         let silences = trusted
             .map(|peer| peer.heard_at + peer.allowance(&self.options, self.options.silence_max))
             // A peer can only be past its deadline without being suspected if this node assumes that it is cut off.

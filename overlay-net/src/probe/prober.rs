@@ -3,6 +3,7 @@
 use super::detector::{Detector, DetectorOptions, PeerProbe, Ping};
 use super::packet::{self, PACKET_BYTES_MAX, PROBE_PORT, Stamp};
 use crate::mesh::set_number;
+use crate::nft::{FAMILY_INET, Session};
 use futures_util::FutureExt as _;
 use nix::sys::socket::{setsockopt, sockopt};
 use shoal_model::NodeId;
@@ -30,6 +31,8 @@ pub struct ProberOptions {
     /// The mesh device, which is the only one that probes may leave by. It need not exist yet.
     pub device: String,
     pub detector: DetectorOptions,
+    /// The table and the name of the counter in it that shows traffic into the mesh. Without one, the prober never rests.
+    pub traffic: Option<(String, &'static str)>,
 }
 
 /// A running prober. It ends when the last clone is dropped.
@@ -92,6 +95,8 @@ impl Prober {
             nonce: rand::random(),
             socket: None,
             reported: false,
+            counters: Session::default(),
+            counted_at: Duration::ZERO,
         };
         let mut task = JoinSet::new();
         task.spawn(rounds.run().boxed());
@@ -135,6 +140,8 @@ struct Rounds {
     socket: Option<UdpSocket>,
     /// The lack of a socket has already been logged.
     reported: bool,
+    counters: Session,
+    counted_at: Duration,
 }
 
 impl Rounds {
@@ -164,6 +171,7 @@ impl Rounds {
     /// Runs one round. Answers are read first, so that a late round does not overlook signs of life in the socket.
     fn turn(&mut self) {
         self.hear();
+        self.count_traffic();
         let (pings, suspects, narrow) = {
             let mut detector = self.shared.detector();
             let pings = detector.tick(self.shared.now());
@@ -188,6 +196,18 @@ impl Rounds {
             }
             differ
         });
+    }
+
+    fn count_traffic(&mut self) {
+        let Some((table, counter)) = &self.options.traffic else { return };
+        let now = self.shared.now();
+        // A resting prober wakes once per period, and must count each time although its timer is not exact.
+        let is_due = now >= self.counted_at + self.options.detector.period / 2;
+        if is_due && self.shared.detector().can_rest() {
+            self.counted_at = now;
+            let packets = self.counters.packets(FAMILY_INET, table, counter);
+            self.shared.detector().observe_traffic(now, packets);
+        }
     }
 
     fn opened(&mut self) -> Option<UdpSocket> {

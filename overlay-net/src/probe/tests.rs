@@ -15,6 +15,8 @@ struct Story {
     answers: BTreeSet<u8>,
     /// Answers under way: when they arrive, from whom, to which probe.
     flying: Vec<(u64, Ipv4Addr, u64)>,
+    /// The packets that the node has sent so far, and those that it adds in each step. `None`: they are not counted.
+    traffic: Option<(u64, u64)>,
 }
 
 fn address(peer: u8) -> Ipv4Addr {
@@ -30,7 +32,13 @@ impl Story {
         let mut detector = Detector::new(DetectorOptions::default());
         let peers: BTreeMap<_, _> = (1..=count).map(|peer| (node(peer), address(peer))).collect();
         detector.set_peers(Duration::ZERO, &peers);
-        Self { detector, now_ms: 0, answers: (1..=count).collect(), flying: Vec::new() }
+        Self {
+            detector,
+            now_ms: 0,
+            answers: (1..=count).collect(),
+            flying: Vec::new(),
+            traffic: None,
+        }
     }
 
     fn step(&mut self) {
@@ -42,6 +50,12 @@ impl Story {
             }
             !arrives
         });
+        if let Some((packets, more)) = &mut self.traffic {
+            *packets += *more;
+            if now_ms.is_multiple_of(200) {
+                self.detector.observe_traffic(now, Some(*packets));
+            }
+        }
         for ping in self.detector.tick(now) {
             let peer = ping.address.octets()[3];
             if self.answers.contains(&peer) {
@@ -57,6 +71,20 @@ impl Story {
             self.now_ms += 10;
             self.step();
         }
+    }
+
+    /// Peers that have answered for 10 s without any traffic.
+    fn at_rest(count: u8) -> Self {
+        let mut story = Self { traffic: Some((0, 0)), ..Self::of(count) };
+        story.run(10_000);
+        story
+    }
+
+    fn probes_per_second(&mut self) -> u64 {
+        let sent = |story: &Self| story.detector.peers().values().map(|it| it.sent).sum::<u64>();
+        let before = sent(self);
+        self.run(self.now_ms + 20_000);
+        (sent(self) - before).div_ceil(20)
     }
 
     fn suspects(&self) -> Vec<u8> {
@@ -246,4 +274,50 @@ fn a_recalled_path_mtu_holds_until_a_larger_one_is_tried() {
     assert_eq!(story.detector.narrow(), narrow);
     story.run(66_000);
     assert_eq!(story.detector.narrow(), BTreeMap::new());
+}
+
+#[test]
+fn without_traffic_many_peers_cost_no_more_probes_than_four() {
+    for peers in [4, 5, 29, 200] {
+        let mut story = Story::at_rest(peers);
+        assert!(story.probes_per_second() <= 20, "{peers} peers");
+        story.traffic = Some((0, 1));
+        assert!(story.probes_per_second().abs_diff(5 * u64::from(peers)) <= 10, "{peers} peers");
+        assert_eq!(story.suspects(), []);
+    }
+}
+
+#[test]
+fn the_first_traffic_after_a_rest_leaves_a_dead_peer_within_a_second() {
+    for dead in [1, 17, 100] {
+        for delay_ms in [0, 10, 190] {
+            let mut story = Story::at_rest(100);
+            story.run(story.now_ms + delay_ms);
+            story.answers.remove(&dead);
+            story.traffic = Some((0, 1));
+            story.time_to(&[dead], 1_000);
+        }
+    }
+}
+
+#[test]
+fn a_resting_node_finds_a_dead_peer_and_then_rests_again() {
+    let mut story = Story::at_rest(29);
+    story.answers.remove(&7);
+    story.time_to(&[7], 3_000);
+    story.run(story.now_ms + 6_000);
+    assert!(story.probes_per_second() <= 25);
+    story.answers.insert(7);
+    story.time_to(&[], 500);
+}
+
+#[test]
+fn a_resting_node_that_is_cut_off_suspects_nobody() {
+    let mut story = Story::at_rest(29);
+    story.answers.clear();
+    while story.now_ms < 30_000 {
+        story.run(story.now_ms + 10);
+        assert_eq!(story.suspects(), [], "{} ms", story.now_ms);
+    }
+    assert!(story.detector.doubts_itself());
 }

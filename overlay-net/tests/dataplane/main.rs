@@ -12,7 +12,7 @@ use scene::{
     Container, Host, PATIENCE, Space, Wire, ask, ask_udp, base_state, endpoint, inside, port,
     service, task, two_hosts, view,
 };
-use shoal_model::netstate::{EndpointId, NetRecord, NetState};
+use shoal_model::netstate::{EndpointId, NetRecord, NetService, NetState};
 use shoal_model::spec::{OnPartition, Protocol};
 use shoal_model::{NodeId, TaskId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,6 +29,11 @@ struct Web {
 }
 
 impl Web {
+    fn service(&mut self) -> &mut NetService {
+        let id = *self.state.services.keys().next().unwrap();
+        &mut self.state.services[&id]
+    }
+
     fn new() -> Self {
         let (wire, hosts) = two_hosts();
         let mut state = base_state();
@@ -59,7 +64,7 @@ impl Web {
 
     fn apply(&self) {
         for host in &self.hosts {
-            host.apply(&view(&self.state));
+            host.follow(&view(&self.state));
         }
     }
 
@@ -306,7 +311,7 @@ fn a_service_without_backends_refuses_at_once() {
 #[test]
 fn ports_are_published_where_and_for_whom_the_user_says() {
     let mut web = Web::new();
-    let service = web.state.services.values_mut().next().unwrap();
+    let service = web.service();
     service.ports[0].addrs = vec!["192.168.77.1/32".parse().unwrap()];
     service.ports[1].allow =
         vec!["192.168.77.9/32".parse().unwrap(), "192.168.0.0/16".parse().unwrap()];
@@ -328,7 +333,7 @@ fn sticky_clients_stay_with_their_backend() {
     // `nft` must be able to list what there is: other tools of the host call it for their own tables.
     let ruleset = |web: &Web| web.hosts[0].space.sh("nft list ruleset");
     assert!(ruleset(&web).contains("numgen random mod 2 map"));
-    web.state.services.values_mut().next().unwrap().sticky_s = Some(60);
+    web.service().sticky_s = Some(60);
     web.apply();
     assert!(ruleset(&web).contains("jhash ip saddr mod 2"));
     let client = web.client(1, 1);
@@ -363,7 +368,7 @@ fn suspects_get_nothing_and_a_lost_lease_stops_what_must_stop() {
     assert!(web.hosts[0].apply(&sees).is_empty());
     let heard = spread(|| ask(&client.space, vip()[0], 8080).unwrap().0, 30);
     assert_eq!(heard.len(), 2);
-    web.state.services.values_mut().next().unwrap().on_partition = OnPartition::Stop;
+    web.service().on_partition = OnPartition::Stop;
     let mut sees = view(&web.state);
     sees.leased = false;
     web.hosts[0].apply(&sees);

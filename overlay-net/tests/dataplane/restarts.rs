@@ -56,7 +56,7 @@ fn no_datagram_is_lost_while_daemons_restart() {
 #[test]
 fn sticky_clients_keep_their_backend_across_a_restart() {
     let mut web = Web::new();
-    web.state.services.values_mut().next().unwrap().sticky_s = Some(60);
+    web.service().sticky_s = Some(60);
     let client = web.client(1, 1);
     // The client's address selects one of the two, so in one round only the memory keeps it with the other.
     for (kept, other) in [(1, 2), (2, 1)] {
@@ -104,7 +104,7 @@ fn datagrams_leave_a_backend_whose_network_the_restarted_node_does_not_know() {
     web.state.endpoints.clear();
     web.state.leases.clear();
     web.state.networks.clear();
-    web.state.services.values_mut().for_each(|service| service.vips.clear());
+    web.service().vips.clear();
     web.hosts[0].restart(&[], &view(&web.state));
     let answer = socket.send(b"?").and_then(|_| socket.recv(&mut [0; 100]));
     assert_eq!(answer.map_err(|err| err.kind()), Err(std::io::ErrorKind::ConnectionRefused));

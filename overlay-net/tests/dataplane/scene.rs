@@ -115,6 +115,14 @@ impl Host {
         self.space.run(move |runtime| runtime.block_on(plane.apply(&view)).unwrap())
     }
 
+    /// Applies only what has changed where that is enough, as a daemon does.
+    pub(crate) fn follow(&self, view: &View) -> Report {
+        let (plane, same) = (self.plane.clone(), view.clone());
+        let part =
+            self.space.run(move |runtime| runtime.block_on(plane.apply_part(&same)).unwrap());
+        part.unwrap_or_else(|| self.apply(view))
+    }
+
     /// Does what a restarted daemon does: adopts the containers, and applies the view without knowing the kernel's state.
     pub(crate) fn restart(&mut self, containers: &[&Container], view: &View) {
         let attached = containers.iter().map(|one| (one.id, one.attached.clone())).collect();

@@ -136,7 +136,7 @@ impl RpcHandler for Handler {
         *self.rights.borrow()
     }
 
-    fn rights_changed(&self) -> BoxFuture<'static, ()> {
+    fn rights_changed(&self, _: Access) -> BoxFuture<'static, ()> {
         let mut rights = self.rights.subscribe();
         Box::pin(async move { rights.changed().await.unwrap() })
     }

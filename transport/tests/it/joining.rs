@@ -95,7 +95,7 @@ async fn anonymous_connection(manager: &Manager) -> (quinn::Endpoint, quinn::Con
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(AnyName(verifier)))
         .with_no_client_auth();
-    config.alpn_protocols = vec![b"shoal/7".to_vec()];
+    config.alpn_protocols = vec![b"shoal/8".to_vec()];
     let config = quinn::ClientConfig::new(Arc::new(QuicClientConfig::try_from(config).unwrap()));
     let endpoint = quinn::Endpoint::client(crate::fixture::loopback()).unwrap();
     let connection = endpoint.connect_with(config, manager.addr, "shoal").unwrap().await.unwrap();

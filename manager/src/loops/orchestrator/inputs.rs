@@ -5,7 +5,7 @@ use crate::loops::runner::Moment;
 use crate::loops::shutdown::is_released;
 use crate::store::State;
 use shoal_model::spec::OnPartition;
-use shoal_model::{ClusterSpec, NodeId, NodeState, Service, Task, TaskState, Timestamp, fence};
+use shoal_model::{NodeId, NodeState, Service, Task, TaskState, Timestamp, fence};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -86,12 +86,9 @@ impl<'a> DownNodes<'a> {
         now: Timestamp,
         down_for: &'a BTreeMap<NodeId, Duration>,
     ) -> Self {
-        let defaults = ClusterSpec::default();
-        let (down_limit_ms, fence_timeout) =
-            state.cluster().map_or((defaults.down_limit_ms, defaults.fence_timeout()), |cluster| {
-                (cluster.spec.down_limit_ms, cluster.longest_fence_timeout(now))
-            });
-        let down_limit = Duration::from_millis(down_limit_ms);
+        let down_limit = state.heartbeats().down_limit;
+        let fence_timeout =
+            state.cluster().map_or(fence::TIMEOUT_DEFAULT, |it| it.longest_fence_timeout(now));
         let own_limit = service.spec.down_limit_ms.map_or(down_limit, Duration::from_millis);
         let fence = fence_timeout + fence::MARGIN;
         Self {

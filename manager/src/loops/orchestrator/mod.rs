@@ -143,8 +143,7 @@ impl Orchestrator {
         }
         let here = state.tasks_by_node(node.id).map(|task| task.service_id);
         self.dirty.extend(here);
-        let global = state.services().filter(|service| service.spec.mode == ServiceMode::Global);
-        self.dirty.extend(global.map(|service| service.id));
+        self.dirty.extend(state.services_global().map(|service| service.id));
     }
 
     /// For how long the loop has not stalled and the wall clock has not jumped forward.

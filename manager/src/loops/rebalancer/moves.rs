@@ -49,8 +49,7 @@ pub(super) fn begin(
 
 /// How much longer a leader that has led for `led_for` may take a dead node for a living one.
 pub(super) fn blindness_left(state: &State, led_for: Duration) -> Duration {
-    let down_limit = Duration::from_millis(state.cluster().map_or(0, |it| it.spec.down_limit_ms));
-    (down_limit + VERDICT_DELAY).min(STALL_MAX).saturating_sub(led_for)
+    (state.heartbeats().down_limit + VERDICT_DELAY).min(STALL_MAX).saturating_sub(led_for)
 }
 
 /// Takes the next step of the service's move. The old task is not stopped within `blind_for`.

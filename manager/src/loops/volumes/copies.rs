@@ -152,9 +152,7 @@ fn services<'a>(
 
 /// Every copy is older than the fence by the time that the leader may fail over.
 fn check_fence(scene: &Scene<'_>, volume: &Volume) -> Result<(), String> {
-    let timeout =
-        scene.state.cluster().map_or(fence::TIMEOUT_DEFAULT, |it| it.spec.fence_timeout());
-    let wait = timeout + fence::MARGIN;
+    let wait = scene.state.heartbeats().fence_timeout + fence::MARGIN;
     if volume.failover_within().is_some_and(|within| within <= wait) {
         return Err(format!(
             "it never fails over, as the fence alone takes {wait:?}: raise `--failover-within`"

@@ -24,6 +24,17 @@ impl Indexed for Node {
             indexes.mesh.insert(mesh.ipv4.into(), self.id);
             indexes.mesh.insert(mesh.ipv6.into(), self.id);
         }
+        if self.is_down() {
+            indexes.nodes_down.insert(self.id);
+        }
+        if self.manager.is_some() {
+            indexes.nodes_in_raft.insert(self.id);
+        }
+        indexes.nodes_by_key.insert((self.public_key_digest, self.id));
+        for name in names_of(self) {
+            indexes.nodes_by_any_name.insert((name.to_ascii_lowercase(), self.id));
+        }
+        indexes.nodes_by_wireguard_key.extend(wireguard_keys_of(self).map(|key| (key, self.id)));
     }
 
     fn remove_from(&self, indexes: &mut Indexes) {
@@ -31,11 +42,35 @@ impl Indexed for Node {
             indexes.mesh.remove(&IpAddr::from(mesh.ipv4));
             indexes.mesh.remove(&IpAddr::from(mesh.ipv6));
         }
+        indexes.nodes_down.remove(&self.id);
+        indexes.nodes_in_raft.remove(&self.id);
+        indexes.nodes_by_key.remove(&(self.public_key_digest, self.id));
+        for name in names_of(self) {
+            indexes.nodes_by_any_name.remove(&(name.to_ascii_lowercase(), self.id));
+        }
+        for key in wireguard_keys_of(self) {
+            indexes.nodes_by_wireguard_key.remove(&(key, self.id));
+        }
     }
 
     fn indexed_like(&self, before: &Self) -> bool {
         self.mesh == before.mesh
+            && self.is_down() == before.is_down()
+            && self.manager.is_some() == before.manager.is_some()
+            && self.public_key_digest == before.public_key_digest
+            && names_of(self).eq(names_of(before))
+            && wireguard_keys_of(self).eq(wireguard_keys_of(before))
     }
+}
+
+fn names_of(node: &Node) -> impl Iterator<Item = &String> {
+    let hostname = node.description.iter().map(|it| &it.hostname);
+    hostname.chain([&node.spec.name]).filter(|name| !name.is_empty())
+}
+
+fn wireguard_keys_of(node: &Node) -> impl Iterator<Item = [u8; 32]> {
+    let keys = node.description.iter().flat_map(|it| &it.wireguard);
+    keys.flat_map(|it| [Some(it.public_key), it.next_key]).flatten()
 }
 
 impl Rules for Node {
@@ -160,7 +195,7 @@ fn check_mesh(state: &State, node_id: NodeId, mesh: MeshAddress) -> Result<(), R
 }
 
 fn check_raft_id(state: &State, node_id: NodeId, manager: &ManagerStatus) -> Result<(), Rejection> {
-    let taken = state.nodes().any(|other| {
+    let taken = state.nodes_in_raft().any(|other| {
         other.id != node_id
             && other.manager.as_ref().is_some_and(|held| held.raft_id == manager.raft_id)
     });

@@ -8,11 +8,11 @@ use crate::store::rules::{Rules, invalid, within};
 use crate::store::state::State;
 use crate::store::table::{Indexed, Name};
 use crate::store::transaction::Transaction;
-use crate::store::{placement, routes};
+use crate::store::{images, placement, routes};
 use shoal_model::command::{ObjectKey, Rejection};
 use shoal_model::network::ServiceVip;
 use shoal_model::volume::SlotKey;
-use shoal_model::{Author, NetworkId, Service, Volume, VolumeId};
+use shoal_model::{Author, NetworkId, Service, ServiceMode, Volume, VolumeId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -29,8 +29,13 @@ impl Indexed for Service {
             indexes.vips.insert((vip.network_id, vip.ipv4), self.id);
         }
         if self.pending_delete {
+            indexes.services_removed.insert(self.id);
             return;
         }
+        if self.spec.mode == ServiceMode::Global {
+            indexes.services_global.insert(self.id);
+        }
+        images::add(self, indexes);
         routes::add(self, indexes);
         placement::add(self, indexes);
         for port in self.ports.iter().filter(|port| port.published != 0) {
@@ -46,8 +51,11 @@ impl Indexed for Service {
             indexes.vips.remove(&(vip.network_id, vip.ipv4));
         }
         if self.pending_delete {
+            indexes.services_removed.remove(&self.id);
             return;
         }
+        indexes.services_global.remove(&self.id);
+        images::remove(self, indexes);
         routes::remove(self.id, indexes);
         placement::remove(self, indexes);
         for port in &self.ports {
@@ -64,6 +72,8 @@ impl Indexed for Service {
             && self.spec.task.container.labels == before.spec.task.container.labels
             && self.vips == before.vips
             && self.ports == before.ports
+            && (self.spec.mode == ServiceMode::Global) == (before.spec.mode == ServiceMode::Global)
+            && images::is_indexed_alike(self, before)
             && placement::is_indexed_alike(self, before)
     }
 }

@@ -199,8 +199,8 @@ impl SessionLoop {
 
     async fn take(&self, open: &mut Open, message: ManagerMessage) -> Result<(), SessionError> {
         match message {
-            ManagerMessage::Welcome { fence_timeout_ms, .. } => {
-                open.fence_timeout = Duration::from_millis(fence_timeout_ms);
+            ManagerMessage::Welcome { session_id: _, heartbeat_period_ms, fence_timeout_ms } => {
+                open.set_times(heartbeat_period_ms, fence_timeout_ms);
             }
             ManagerMessage::Managers(managers, as_of) => {
                 self.tasks.managers().replace(managers, as_of);

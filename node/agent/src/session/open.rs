@@ -45,9 +45,9 @@ pub(super) struct Open {
     pub(super) manager: Expect,
     sender: RpcSender,
     pub(super) receiver: RpcReceiver,
-    pub(super) heartbeat_period: Duration,
+    heartbeat_period: Duration,
     pub(super) heartbeat_at: Instant,
-    pub(super) fence_timeout: Duration,
+    fence_timeout: Duration,
     asked: Vec<Asked>,
     sequence: u64,
     /// Whether a heartbeat of this session was answered.
@@ -98,6 +98,13 @@ impl Open {
             draining: None,
             hold_ended: false,
         }
+    }
+
+    /// Takes the times that the leader has named. They change as the cluster grows or shrinks.
+    pub(super) fn set_times(&mut self, heartbeat_period_ms: u64, fence_timeout_ms: u64) {
+        self.heartbeat_period = Duration::from_millis(heartbeat_period_ms.max(1));
+        self.fence_timeout = Duration::from_millis(fence_timeout_ms);
+        self.heartbeat_at = self.heartbeat_at.min(Instant::now() + self.heartbeat_period);
     }
 
     /// The node's description with these volume plugins, which then counts as sent.

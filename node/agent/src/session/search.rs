@@ -150,8 +150,7 @@ impl Search {
                     heartbeat_period_ms,
                     fence_timeout_ms,
                 } => {
-                    open.heartbeat_period = Duration::from_millis(heartbeat_period_ms.max(1));
-                    open.fence_timeout = Duration::from_millis(fence_timeout_ms);
+                    open.set_times(heartbeat_period_ms, fence_timeout_ms);
                     return Ok(());
                 }
                 ManagerMessage::Managers(managers, as_of) => {

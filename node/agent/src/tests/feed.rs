@@ -2,8 +2,9 @@
 
 use super::{FakeRuntime, Fixture, ID, Manager, MemoryDisk, desired, start_with, task};
 use crate::disk::AgentDisk;
-use crate::network::{AgentNetwork, NetworkSink, SinkError, keep};
+use crate::network::{AgentNetwork, NetworkSink, SinkError};
 use crate::presence::SessionState;
+use crate::saved_network::SavedNetwork;
 use async_trait::async_trait;
 use shoal_model::netstate::{
     NetChange, NetFeedMessage, NetFeedRequest, NetKey, NetNetwork, NetRecord, NetState, NetUpdate,
@@ -93,6 +94,13 @@ struct Scene {
     disk: Arc<MemoryDisk>,
 }
 
+/// The states of these tests are so small that they are always written whole.
+fn saved_on(disk: &Arc<MemoryDisk>) -> SavedNetwork {
+    SavedNetwork::new(|name| -> Arc<dyn AgentDisk> {
+        if name == "network" { Arc::clone(disk) as _ } else { Arc::new(MemoryDisk::default()) }
+    })
+}
+
 impl Scene {
     async fn new() -> Self {
         Self::with(Arc::default(), Arc::default()).await
@@ -101,7 +109,7 @@ impl Scene {
     async fn with(sink: Arc<FakeSink>, disk: Arc<MemoryDisk>) -> Self {
         let network = AgentNetwork {
             sink: Arc::clone(&sink) as Arc<dyn NetworkSink>,
-            disk: Arc::clone(&disk) as Arc<dyn AgentDisk>,
+            saved: saved_on(&disk),
         };
         let runtime = Arc::new(FakeRuntime::new());
         let fixture = start_with(runtime, Arc::default(), Some(network)).await;
@@ -301,7 +309,7 @@ async fn a_broken_feed_is_opened_again_and_begins_anew() {
 async fn a_damaged_state_is_none() {
     let disk = Arc::new(MemoryDisk::default());
     let state = NetState { version: Version(3), ..NetState::default() };
-    keep(&state, &*disk).await.unwrap();
+    saved_on(&disk).save(&state).await.unwrap();
     if let Some(byte) = disk.0.lock().unwrap().as_mut().and_then(|bytes| bytes.last_mut()) {
         *byte ^= 1;
     }

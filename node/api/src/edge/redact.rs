@@ -115,6 +115,7 @@ impl Redact for Cluster {
             manager_secret: token(self.manager_secret),
             last_raft_id: self.last_raft_id,
             former_fence: self.former_fence,
+            slowdown: self.slowdown,
             unlock_key: None,
             root_rotation: None,
             next_unlock_key: None,

@@ -134,7 +134,7 @@ async fn fencing_warnings(
         |spec: &ServiceSpec| is_fenced(spec) && spec.update.order == UpdateOrder::StartFirst;
     let (name, mut warnings) = (&spec.name, Vec::new());
     if is_fenced(spec) && !before.is_some_and(is_fenced) {
-        let after = fence::signal_after(cluster::cluster(api).await?.spec.fence_timeout());
+        let after = fence::signal_after(cluster::cluster(api).await?.heartbeats().fence_timeout);
         let is_bound =
             spec.mode == ServiceMode::Global || spec.task.named_volumes().next().is_some();
         let needless =

@@ -68,8 +68,12 @@ impl RpcHandler for ControlHandler {
         self.state.manager().map_or(Access::Certificate, |manager| manager.rights(caller))
     }
 
-    fn rights_changed(&self) -> BoxFuture<'static, ()> {
-        self.state.rights_changed()
+    fn slowdown(&self) -> u32 {
+        self.state.manager().map_or(1, |manager| manager.slowdown())
+    }
+
+    fn rights_changed(&self, held: Access) -> BoxFuture<'static, ()> {
+        self.state.rights_changed(held)
     }
 
     fn refused(&self, caller: &PeerIdentity, method: Method) {

@@ -10,7 +10,7 @@ use crate::machine::{MeshPlace, PortError, PortOptions, Ports};
 use crate::options::pairs;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use shoal_agent::{Agent, AgentNetwork, AgentOptions};
+use shoal_agent::{Agent, AgentNetwork, AgentOptions, SavedNetwork};
 use shoal_model::NodeDescription;
 use shoal_model::cluster::DEFAULT_DATA_PATH_PORT;
 use shoal_model::volume::{BtrfsSupport, VolumeSupport};
@@ -79,14 +79,13 @@ pub(super) async fn start(
     let overlay = machine.start_overlay(place, ports.calls(), managers).await;
     overlay.describe(&mut description).await;
     let folder = node.files.agent_folder();
+    let saved = SavedNetwork::new(|name| machine.network_disk(&folder, name));
     let agent = Agent::start(AgentOptions {
         connector: ports.calls(),
         seeds: record.managers.clone(),
         disk: machine.agent_disk(&folder),
         runtime: machine.runtime(),
-        network: overlay
-            .sink()
-            .map(|sink| AgentNetwork { sink, disk: machine.network_disk(&folder) }),
+        network: overlay.sink().map(|sink| AgentNetwork { sink, saved }),
         clock: machine.agent_clock(),
         seed: machine.seed(),
         description: description.clone(),

@@ -17,7 +17,7 @@ use shoal_agent::agent::SessionState;
 use shoal_api::{LocalNode, LocalState};
 use shoal_manager::ManagerHandle;
 use shoal_model::Opaque;
-use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_model::rpc::{Access, ErrorCode, RpcError};
 use shoal_model::session::ManagerPeer;
 use shoal_model::{ClusterId, NodeId, NodeRole};
 use shoal_transport::RpcHandler as _;
@@ -183,9 +183,9 @@ impl SharedState {
     }
 
     /// Ends once the node's state, its manager's view of rights, or its list of managers has changed after this call.
-    pub(super) fn rights_changed(&self) -> BoxFuture<'static, ()> {
+    pub(super) fn rights_changed(&self, held: Access) -> BoxFuture<'static, ()> {
         let own = self.changed();
-        let of_manager = self.manager().map(|manager| manager.rights_changed());
+        let of_manager = self.manager().map(|manager| manager.rights_changed(held));
         let of_agent = self.get().member().map(|member| member.agent.managers_changed());
         select_all([own].into_iter().chain(of_manager).chain(of_agent)).map(drop).boxed()
     }

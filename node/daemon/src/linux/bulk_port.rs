@@ -97,8 +97,9 @@ impl RpcHandler for BulkHandler {
         false
     }
 
-    fn rights_changed(&self) -> BoxFuture<'static, ()> {
-        self.control.rights_changed()
+    fn rights_changed(&self, _: Access) -> BoxFuture<'static, ()> {
+        // The caller may have fewer rights at the control port than here.
+        self.control.rights_changed(Access::Open)
     }
 
     async fn handle(&self, peer: Peer, method: Method, mut stream: RpcStream) {

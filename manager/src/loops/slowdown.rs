@@ -1,0 +1,129 @@
+//! Slows heartbeats down as the cluster grows, so that the leader gets about a thousand a second at most.
+//!
+//! The factor is stored, because a new leader must judge nodes by the times that they were told.
+
+use super::runner::{Moment, Pass, Reconciler};
+use crate::consensus::IdSource;
+use crate::store::{Change, State};
+use shoal_model::Cluster;
+use shoal_model::cluster::SLOWDOWN_MAX;
+use shoal_model::command::{Object, StoreAction};
+use std::time::Duration;
+
+/// A cluster of up to this many nodes goes by its settings. The times double whenever the number of nodes has.
+const NODES_AT_FULL_RATE: usize = 500;
+
+/// The leader's loop that sets [`Cluster::slowdown`].
+#[derive(Debug, Default)]
+pub(crate) struct SlowdownLoop {
+    /// When this leader last changed the factor.
+    changed_at: Duration,
+}
+
+fn slowdown_for(nodes: usize) -> u32 {
+    let factor = nodes.div_ceil(NODES_AT_FULL_RATE).next_power_of_two();
+    u32::try_from(factor).map_or(SLOWDOWN_MAX, |it| it.min(SLOWDOWN_MAX))
+}
+
+impl Reconciler for SlowdownLoop {
+    const NAME: &'static str = "slowdown";
+
+    fn reset(&mut self, _: &State) {}
+
+    fn note(&mut self, _: &Change, _: &State) {}
+
+    fn plan(&mut self, state: &State, now: Moment, _: &dyn IdSource) -> Pass {
+        let mut pass = Pass::default();
+        let Some(cluster) = state.cluster() else { return pass };
+        let (present, nodes) = (state.slowdown(), state.nodes_len());
+        let mut next = slowdown_for(nodes);
+        if next <= present {
+            // With a tenth to spare, a few nodes that come and go change nothing.
+            if slowdown_for(nodes + nodes / 10) >= present {
+                return pass;
+            }
+            // A node learns the new period with its next heartbeat. It survives that wait for one halving, not for two.
+            let due = self.changed_at + cluster.heartbeats().down_limit * 2;
+            if now.elapsed < due {
+                pass.wake_after(due - now.elapsed);
+                return pass;
+            }
+            next = present / 2;
+        }
+        self.changed_at = now.elapsed;
+        let mut cluster = Cluster::clone(cluster);
+        cluster.set_slowdown(next, now.wall);
+        pass.actions.push(StoreAction::Update(Object::Cluster(Box::new(cluster))));
+        pass
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_model::command::{Command, ObjectKey};
+    use shoal_model::{NodeId, Timestamp, testing};
+
+    struct NoIds;
+
+    impl IdSource for NoIds {
+        fn bits(&self) -> u128 {
+            unreachable!("the loop makes no objects")
+        }
+    }
+
+    #[derive(Default)]
+    struct Scene {
+        state: State,
+        slowdown: SlowdownLoop,
+    }
+
+    impl Scene {
+        fn apply(&mut self, action: StoreAction) {
+            let command = Command { time: Timestamp(1), author: None, actions: vec![action] };
+            self.state.apply(self.state.version().0 + 1, &command);
+        }
+
+        /// The factor after a pass at second `at`, with that many nodes.
+        fn settle(&mut self, nodes: usize, at: u32) -> u32 {
+            let id = |number: usize| NodeId::from_bits(number as u128 + 1);
+            for number in self.state.nodes_len()..nodes {
+                self.apply(StoreAction::Create(Object::Node(Box::new(testing::node(id(number))))));
+            }
+            for number in nodes..self.state.nodes_len() {
+                self.apply(StoreAction::Remove { key: ObjectKey::Node(id(number)), version: None });
+            }
+            assert_eq!(self.state.nodes_len(), nodes);
+            let (wall, elapsed) =
+                (Timestamp::from_seconds(at.into()), Duration::from_secs(at.into()));
+            let pass = self.slowdown.plan(&self.state, Moment { wall, elapsed }, &NoIds);
+            pass.actions.into_iter().for_each(|action| self.apply(action));
+            self.state.slowdown()
+        }
+    }
+
+    #[test]
+    fn heartbeats_slow_down_at_once_and_speed_up_step_by_step() {
+        let mut scene = Scene::default();
+        scene.apply(StoreAction::Create(Object::Cluster(Box::new(testing::cluster(
+            Default::default(),
+        )))));
+        for (nodes, at, slowdown) in [
+            (500, 0, 1),
+            (501, 1, 2),
+            (480, 100, 2),
+            (1_001, 101, 4),
+            (5, 102, 4),
+            (5, 125, 2),
+            (5, 126, 2),
+            (5, 137, 1),
+        ] {
+            assert_eq!(scene.settle(nodes, at), slowdown, "{nodes} nodes at {at} s");
+        }
+        // A node that was cut off at 124 s still goes by a fence timeout of 60 s.
+        let fence =
+            |at| scene.state.cluster().unwrap().longest_fence_timeout(Timestamp::from_seconds(at));
+        assert_eq!([fence(184).as_secs(), fence(300).as_secs()], [60, 15]);
+        assert_eq!(slowdown_for(100_000), SLOWDOWN_MAX);
+    }
+}

@@ -1,0 +1,152 @@
+//! The last network state, kept for the daemon's next start. Losing a save to a power cut does no harm.
+//!
+//! A large state is seldom written whole. In between, a second file has all changes since then.
+
+use crate::disk::{AgentDisk, DiskError};
+use serde::{Serialize, de::DeserializeOwned};
+use shoal_model::codec;
+use shoal_model::netstate::{NetState, NetUpdate};
+use std::sync::Arc;
+use tokio::sync::Mutex;
+
+/// Bytes of the checksum at the start of each file.
+const CHECKSUM_BYTES: usize = 8;
+
+/// The two files of the saved state.
+pub struct SavedNetwork {
+    whole: Arc<dyn AgentDisk>,
+    changes: Arc<dyn AgentDisk>,
+    /// What `whole` is known to hold, with its checksum.
+    base: Mutex<Option<(NetState, u64)>>,
+}
+
+impl SavedNetwork {
+    /// Keeps the state on two disks, which `open` makes from a file's name.
+    pub fn new(open: impl Fn(&str) -> Arc<dyn AgentDisk>) -> Self {
+        Self { whole: open("network"), changes: open("network-changes"), base: Mutex::default() }
+    }
+
+    /// Writes the state. A state that can't be encoded can't have been received.
+    pub(crate) async fn save(&self, state: &NetState) -> Result<(), DiskError> {
+        let mut base = self.base.lock().await;
+        if let Some((before, checksum)) = &*base {
+            let changes = state.changes_since(before);
+            // With this limit, a save writes about the square root of the records on average, which is the least.
+            if changes.len().pow(2) < state.services.len() + state.endpoints.len() {
+                let update =
+                    NetUpdate { complete: false, version: state.version, changes, more: false };
+                return write(&*self.changes, &(checksum, update)).await.map(drop);
+            }
+        }
+        // If the write fails or is cancelled, the file's content is unknown.
+        *base = None;
+        *base = Some((state.clone(), write(&*self.whole, state).await?));
+        Ok(())
+    }
+
+    /// Reads the last state. A damaged state counts as missing: the managers send it again.
+    pub(crate) async fn load(&self) -> Option<NetState> {
+        let (mut state, checksum) = read::<NetState>(&*self.whole).await?;
+        // Changes of another state are older than this one.
+        if let Some(((base, update), _)) = read::<(u64, NetUpdate)>(&*self.changes).await
+            && base == checksum
+        {
+            state.take(update, true);
+        }
+        Some(state)
+    }
+}
+
+/// Returns the checksum.
+async fn write(disk: &dyn AgentDisk, value: &(impl Serialize + Sync)) -> Result<u64, DiskError> {
+    let encoded = codec::encode(value).map_err(DiskError::Record)?;
+    let sum = checksum(&encoded);
+    disk.save([&sum.to_le_bytes()[..], &encoded].concat()).await?;
+    Ok(sum)
+}
+
+async fn read<T: DeserializeOwned>(disk: &dyn AgentDisk) -> Option<(T, u64)> {
+    let bytes = match disk.load().await {
+        Ok(bytes) => bytes?,
+        Err(err) => {
+            let err = &err as &dyn std::error::Error;
+            tracing::warn!(err, "failed to read the saved network state");
+            return None;
+        }
+    };
+    let value = bytes
+        .split_first_chunk::<CHECKSUM_BYTES>()
+        .map(|(sum, encoded)| (u64::from_le_bytes(*sum), encoded))
+        .filter(|(sum, encoded)| *sum == checksum(encoded))
+        .and_then(|(sum, encoded)| Some((codec::decode(encoded).ok()?, sum)));
+    if value.is_none() {
+        tracing::warn!("the saved network state is damaged; requesting it from the managers");
+    }
+    value
+}
+
+/// FNV-1a, 64 bits: detects incomplete writes.
+fn checksum(bytes: &[u8]) -> u64 {
+    const OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
+    const PRIME: u64 = 0x0100_0000_01b3;
+    bytes.iter().fold(OFFSET, |sum, byte| (sum ^ u64::from(*byte)).wrapping_mul(PRIME))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::FileDisk;
+    use shoal_model::netstate::{EndpointId, NetEndpoint, NetKey, NetRecord};
+    use shoal_model::{NodeId, TaskId, Version};
+    use std::path::Path;
+
+    fn in_folder(folder: &Path) -> SavedNetwork {
+        SavedNetwork::new(|name| Arc::new(FileDisk::hasty(folder, name)))
+    }
+
+    fn task(number: u64) -> NetRecord {
+        NetRecord::Endpoint(NetEndpoint {
+            id: EndpointId::Task(TaskId::from_bits(number.into())),
+            node_id: NodeId::from_bits(1),
+            service: None,
+            name: format!("web.{number}"),
+            endpoints: Vec::new(),
+            in_rotation: true,
+            last_resort: false,
+            hostname: String::new(),
+        })
+    }
+
+    #[tokio::test]
+    async fn a_saved_state_comes_back_and_a_damaged_one_does_not() {
+        let folder = tempfile::tempdir().unwrap();
+        let saved = in_folder(folder.path());
+        assert_eq!(saved.load().await, None);
+        let state = NetState { version: Version(7), ..NetState::default() };
+        saved.save(&state).await.unwrap();
+        assert_eq!(saved.load().await, Some(state));
+        let path = folder.path().join("network");
+        let bytes = std::fs::read(&path).unwrap();
+        for damaged in [&bytes[..bytes.len() - 1], &bytes[..3], &vec![0; bytes.len()]] {
+            std::fs::write(&path, damaged).unwrap();
+            assert_eq!(saved.load().await, None);
+        }
+    }
+
+    #[tokio::test]
+    async fn every_version_of_a_large_state_comes_back_though_few_are_written_whole() {
+        let folder = tempfile::tempdir().unwrap();
+        let (saved, mut state) = (in_folder(folder.path()), NetState::default());
+        (0..900).for_each(|number| state.put(task(number)));
+        let mut wholes = std::collections::BTreeSet::new();
+        for number in 0..60 {
+            state.version = Version(number);
+            state.put(task(1_000 + number));
+            state.remove(NetKey::Endpoint(EndpointId::Task(TaskId::from_bits(number.into()))));
+            saved.save(&state).await.unwrap();
+            assert_eq!(in_folder(folder.path()).load().await.as_ref(), Some(&state));
+            wholes.insert(std::fs::read(folder.path().join("network")).unwrap());
+        }
+        assert_eq!(wholes.len(), 4);
+    }
+}
