@@ -44,6 +44,16 @@ impl Connector for NoNetwork {
     }
 }
 
+/// Every peer is silent, as a dead machine is.
+struct BlackHole;
+
+#[async_trait]
+impl Connector for BlackHole {
+    async fn open(&self, _: SocketAddr, _: Expect, _: Method) -> Result<RpcStream, TransportError> {
+        std::future::pending().await
+    }
+}
+
 struct World {
     api: ControlApi,
     consensus: Arc<LocalConsensus>,
@@ -181,6 +191,24 @@ async fn a_change_of_settings_whose_answer_is_lost_succeeds() {
         let is_new = !cluster.worker_secret.secret.0.is_empty();
         assert_eq!(is_new, rotate_worker_token);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_that_dials_a_dead_leader_goes_on_as_soon_as_there_is_another() {
+    let mut world = World::new();
+    world.api =
+        ControlApi::new(world.api.context.clone(), Arc::new(BlackHole), NodeId::from_bits(1));
+    let (node_id, addr) = (NodeId::from_bits(2), "192.0.2.2:2377".parse().unwrap());
+    let leader = Some(shoal_model::session::ManagerPeer { node_id, addr, key: None });
+    world.consensus.set_leadership(Leadership::Follower { leader });
+    let write =
+        tokio::time::timeout(std::time::Duration::from_millis(10), world.create(spec("web")));
+    let (answer, ()) = tokio::join!(write, async {
+        // The request has begun to dial.
+        tokio::task::yield_now().await;
+        world.consensus.set_leadership(Leadership::Leader { term: 2 });
+    });
+    assert_eq!(answer.unwrap().unwrap(), ID);
 }
 
 #[tokio::test]

@@ -409,6 +409,31 @@ async fn silence_for_the_down_limit_makes_a_node_down_and_a_session_ready() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_slowdown_reaches_an_open_session_and_stretches_the_down_limit() {
+    let fixture = Fixture::new(1).await;
+    let (mut stream, _) = fixture.session(NODE).await;
+    fixture.wait_for_state(NODE, NodeState::Ready).await;
+    let mut cluster = shoal_model::Cluster::clone(fixture.store.view().cluster().unwrap());
+    cluster.set_slowdown(4, Timestamp(1));
+    let update = StoreAction::Update(Object::Cluster(Box::new(cluster)));
+    fixture.consensus.propose(vec![update]).await.unwrap();
+    stream.send(&NodeMessage::Heartbeat { sequence: 1 }).await.unwrap();
+    let silent_since = tokio::time::Instant::now();
+    loop {
+        match next(&mut stream).await {
+            ManagerMessage::Welcome { heartbeat_period_ms, fence_timeout_ms, .. } => {
+                break assert_eq!((heartbeat_period_ms, fence_timeout_ms), (2_000, 60_000));
+            }
+            ManagerMessage::HeartbeatAck { .. } => panic!("a lease was renewed on the old terms"),
+            _ => {}
+        }
+    }
+    fixture.wait_for_state(NODE, NodeState::Down).await;
+    let after = silent_since.elapsed();
+    assert!((12_000..12_300).contains(&after.as_millis()), "down after {after:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_held_node_is_not_declared_down() {
     let fixture = Fixture::new(1).await;
     let (mut stream, _) = fixture.session(NODE).await;

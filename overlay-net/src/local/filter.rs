@@ -23,6 +23,8 @@ pub(super) struct Filter {
     firewall: FirewallKeeper,
     /// The tables have been written, and not removed since.
     started: bool,
+    /// The generation of the kernel's rule set before the last check. Nothing has changed while it lasts.
+    checked_in: Option<u32>,
     /// The kernel can filter on bridges.
     pub(super) sees_frames: bool,
 }
@@ -37,6 +39,7 @@ impl Filter {
             session: Session::default(),
             firewall,
             started: false,
+            checked_in: None,
             sees_frames: true,
         }
     }
@@ -90,6 +93,10 @@ impl Filter {
         if !self.started {
             return Ok(found);
         }
+        let generation = listing::generation()?;
+        if self.checked_in == Some(generation) {
+            return Ok(found);
+        }
         let whole = self.whole();
         for (family, model) in &whole {
             found.extend(listing::differences(model, *family, &self.tag.table_name())?);
@@ -97,6 +104,7 @@ impl Filter {
         if !found.is_empty() {
             self.replace(&whole)?;
         }
+        self.checked_in = Some(generation);
         Ok(found)
     }
 

@@ -13,7 +13,7 @@ use shoal_transport::{
     PeerIdentity, RpcHandler, RpcStream, call,
 };
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 use tokio::sync::watch;
@@ -66,6 +66,7 @@ pub(crate) struct Handler {
     pub(crate) join_requests: Mutex<Vec<JoinRequest>>,
     /// Those of every caller.
     pub(crate) rights: watch::Sender<Access>,
+    pub(crate) slowdown: AtomicU32,
 }
 
 impl Handler {
@@ -136,6 +137,10 @@ impl RpcHandler for Handler {
         *self.rights.borrow()
     }
 
+    fn slowdown(&self) -> u32 {
+        self.slowdown.load(Ordering::SeqCst)
+    }
+
     fn rights_changed(&self, _: Access) -> BoxFuture<'static, ()> {
         let mut rights = self.rights.subscribe();
         Box::pin(async move { rights.changed().await.unwrap() })
@@ -171,6 +176,7 @@ impl Manager {
             served: AtomicUsize::new(0),
             join_requests: Mutex::new(Vec::new()),
             rights: watch::Sender::new(Access::Member),
+            slowdown: AtomicU32::new(1),
         });
         let handle = IdentityHandle::new(Some(identity.clone()));
         let endpoint = Endpoint::bind(addr, handle, EndpointOptions::control()).unwrap();

@@ -137,6 +137,35 @@ impl Relay {
     }
 }
 
+#[tokio::test]
+async fn only_a_worker_of_a_large_cluster_waits_longer_for_a_silent_manager() {
+    let manager = Manager::start();
+    let hole = UdpSocket::bind(loopback()).unwrap();
+    let mut open = Vec::new();
+    for (slowdown, role) in [(1, NodeRole::Worker), (16, NodeRole::Manager), (16, NodeRole::Worker)]
+    {
+        manager.handler.slowdown.store(slowdown, std::sync::atomic::Ordering::SeqCst);
+        let (caller, relay) =
+            (client(Some(manager.cluster.identity(20, role))), Relay::start(manager.addr).await);
+        let mut stream =
+            caller.open(relay.addr, Expect::AnyManager, Method::Session).await.unwrap();
+        stream.send("hello").await.unwrap();
+        stream.recv::<String>().await.unwrap();
+        open.push((stream, relay, caller));
+    }
+    for (_, relay, _) in &open {
+        relay.target.send_replace(hole.local_addr().unwrap());
+    }
+    let (mut patient, relay, _caller) = open.pop().unwrap();
+    for (stream, ..) in &mut open {
+        let ended = tokio::time::timeout(DEADLINE, stream.recv::<String>()).await;
+        assert!(ended.unwrap().is_err());
+    }
+    relay.target.send_replace(manager.addr);
+    patient.send("still there").await.unwrap();
+    assert_eq!(patient.recv::<String>().await.unwrap().unwrap(), "still there");
+}
+
 // The clock is simulated, so the time below counts timeouts and not the speed of the machine.
 #[tokio::test(start_paused = true)]
 async fn a_silent_address_costs_a_caller_its_dial_timeout_only() {
