@@ -10,7 +10,7 @@ use shoal_model::network::{Endpoint, MeshAddress, NetworkAttachment, ServiceVip,
 use shoal_model::spec::{EndpointMode, OnPartition, PortConfig, Protocol, PublishMode};
 use shoal_model::{ContainerId, NetworkId, NodeId, ServiceId, TaskId, Version};
 use shoal_overlay_net::InstanceTag;
-use shoal_overlay_net::apply::{DataPlane, DataPlaneOptions, InterfaceSpec, View};
+use shoal_overlay_net::apply::{DataPlane, DataPlaneOptions, InterfaceSpec, Report, View};
 use shoal_overlay_net::plan::AttachedInterface;
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -110,7 +110,7 @@ impl Host {
         format!("fd77::{}", self.number()).parse().unwrap()
     }
 
-    pub(crate) fn apply(&self, view: &View) -> shoal_overlay_net::apply::Report {
+    pub(crate) fn apply(&self, view: &View) -> Report {
         let (plane, view) = (self.plane.clone(), view.clone());
         self.space.run(move |runtime| runtime.block_on(plane.apply(&view)).unwrap())
     }
