@@ -358,22 +358,24 @@ impl Cluster {
 
     /// Changes the settings.
     pub fn set_spec(&mut self, spec: ClusterSpec, now: Timestamp) {
-        self.remember_fence(spec.heartbeats(self.slowdown), now);
+        self.remember_fence(spec.heartbeats(self.slowdown), now, now);
         self.spec = spec;
     }
 
     /// Changes [`Self::slowdown`].
     pub fn set_slowdown(&mut self, slowdown: u32, now: Timestamp) {
-        self.remember_fence(self.spec.heartbeats(slowdown), now);
+        // A large cluster may be slow to apply this, and its leader grants the longer leases until then.
+        let applied_by = now.plus(self.heartbeats().fence_timeout);
+        self.remember_fence(self.spec.heartbeats(slowdown), now, applied_by);
         self.slowdown = slowdown;
     }
 
-    fn remember_fence(&mut self, next: Heartbeats, now: Timestamp) {
+    fn remember_fence(&mut self, next: Heartbeats, now: Timestamp, applied_by: Timestamp) {
         if next.fence_timeout < self.heartbeats().fence_timeout {
             let timeout = self.longest_fence_timeout(now);
             self.former_fence = Some(FormerFence {
                 timeout_ms: u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX),
-                until: now.plus(timeout + fence::MARGIN),
+                until: applied_by.plus(timeout + fence::MARGIN),
             });
         }
     }

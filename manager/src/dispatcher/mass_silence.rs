@@ -7,7 +7,7 @@ use tokio::time::Instant;
 /// With fewer silent nodes than this, it is just as likely that they have really failed.
 const SILENT_MIN: usize = 3;
 
-/// The longest time for which nothing is replaced.
+/// The longest time for which nothing is replaced. The cluster's slowdown multiplies it, and the next one.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Nodes don't all reconnect at the same moment. The last ones get this long once most are back.
@@ -35,7 +35,12 @@ pub(super) struct MassSilence(Option<Episode>);
 
 impl MassSilence {
     /// Takes the newest count. While no node may be declared down, it returns the count that is the reason.
-    pub(super) fn observe(&mut self, census: Census, now: Instant) -> Option<Census> {
+    pub(super) fn observe(
+        &mut self,
+        census: Census,
+        now: Instant,
+        slowdown: u32,
+    ) -> Option<Census> {
         if census.silent >= SILENT_MIN && census.silent * 2 > census.nodes {
             let episode =
                 self.0.get_or_insert(Episode { began: now, last_seen: now, worst: census });
@@ -44,8 +49,10 @@ impl MassSilence {
                 episode.worst = census;
             }
         }
-        self.0.take_if(|it| census.silent == 0 || now >= it.last_seen + RECONNECT_TIME);
-        self.0.filter(|episode| now < episode.began + PATIENCE).map(|episode| episode.worst)
+        self.0.take_if(|it| census.silent == 0 || now >= it.last_seen + RECONNECT_TIME * slowdown);
+        self.0
+            .filter(|episode| now < episode.began + PATIENCE * slowdown)
+            .map(|episode| episode.worst)
     }
 }
 
@@ -58,7 +65,7 @@ mod tests {
         let (mut watch, start) = (MassSilence::default(), Instant::now());
         for &(second, silent, nodes, waits) in steps {
             let now = start + Duration::from_secs(second);
-            let reason = watch.observe(Census { nodes, silent }, now);
+            let reason = watch.observe(Census { nodes, silent }, now, 1);
             assert_eq!(reason.is_some(), waits, "at {second} s of {steps:?}");
         }
     }

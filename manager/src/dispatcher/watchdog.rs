@@ -36,7 +36,7 @@ pub(super) async fn run(term: &Term) {
             let mut live = lock(&term.live);
             live.liveness.look(now, pause);
             let look = LivenessCheck::new(&state, &live.liveness, now);
-            let outage = mass_silence.observe(look.census(), now);
+            let outage = mass_silence.observe(look.census(), now, state.slowdown());
             let actions = look.verdicts(outage, &mut reported);
             pause = if reported.is_empty() { look.pause() } else { look.tick() };
             // Queued under the lock: a hello that comes later is written later.
@@ -164,7 +164,7 @@ impl<'a> LivenessCheck<'a> {
                 let message = format!(
                     "{silent} of {nodes} nodes fell silent at once, so the fault is probably in \
                      the managers' own network; no task is replaced for up to {} s",
-                    PATIENCE.as_secs()
+                    (PATIENCE * self.state.slowdown()).as_secs()
                 );
                 (NodeState::Unknown, message)
             }

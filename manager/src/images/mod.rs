@@ -30,7 +30,8 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a new leader waits for the lists of all nodes.
+/// How long a new leader waits for the lists of all nodes, times the slowdown. By then their streams to a dead leader
+/// have timed out.
 const SETTLING_MS: u64 = 3_000;
 /// Time between two orders. Managers keep the spare copies, so they hear sooner.
 const MANAGER_ORDERS_PERIOD: Duration = Duration::from_secs(1);
@@ -256,7 +257,7 @@ impl Tracker {
 
 impl Term {
     fn is_settled(&self, state: &State, now_ms: u64) -> bool {
-        now_ms >= SETTLING_MS
+        now_ms >= SETTLING_MS * u64::from(state.slowdown())
             || state
                 .nodes()
                 .all(|node| node.status.state == NodeState::Down || self.catalogue.knows(node.id))

@@ -35,7 +35,8 @@ impl Reconciler for SlowdownLoop {
     fn plan(&mut self, state: &State, now: Moment, _: &dyn IdSource) -> Pass {
         let mut pass = Pass::default();
         let Some(cluster) = state.cluster() else { return pass };
-        let (present, nodes) = (state.slowdown(), state.nodes_len());
+        // Records of nodes that never came, or are long gone, must not slow down a small cluster.
+        let (present, nodes) = (state.slowdown(), state.nodes_present_len());
         let mut next = slowdown_for(nodes);
         if next <= present {
             // With a tenth to spare, a few nodes that come and go change nothing.
@@ -62,7 +63,7 @@ impl Reconciler for SlowdownLoop {
 mod tests {
     use super::*;
     use shoal_model::command::{Command, ObjectKey};
-    use shoal_model::{NodeId, Timestamp, testing};
+    use shoal_model::{Node, NodeId, Timestamp, testing};
 
     struct NoIds;
 
@@ -88,7 +89,9 @@ mod tests {
         fn settle(&mut self, nodes: usize, at: u32) -> u32 {
             let id = |number: usize| NodeId::from_bits(number as u128 + 1);
             for number in self.state.nodes_len()..nodes {
-                self.apply(StoreAction::Create(Object::Node(Box::new(testing::node(id(number))))));
+                let node =
+                    Node { description: Some(Default::default()), ..testing::node(id(number)) };
+                self.apply(StoreAction::Create(Object::Node(Box::new(node))));
             }
             for number in nodes..self.state.nodes_len() {
                 self.apply(StoreAction::Remove { key: ObjectKey::Node(id(number)), version: None });
@@ -125,5 +128,11 @@ mod tests {
             |at| scene.state.cluster().unwrap().longest_fence_timeout(Timestamp::from_seconds(at));
         assert_eq!([fence(184).as_secs(), fence(300).as_secs()], [60, 15]);
         assert_eq!(slowdown_for(100_000), SLOWDOWN_MAX);
+        for number in 5..600 {
+            let never_came =
+                Node { description: None, ..testing::node(NodeId::from_bits(number + 1)) };
+            scene.apply(StoreAction::Create(Object::Node(Box::new(never_came))));
+        }
+        assert_eq!(scene.settle(600, 400), 1);
     }
 }

@@ -80,6 +80,8 @@ pub(super) struct Indexes {
     /// The images of services that are not being removed.
     pub(super) images: OrdMap<ImageKey, OrdSet<(Need, ServiceId)>>,
     pub(super) nodes_down: OrdSet<NodeId>,
+    /// Nodes that have had a session, and are not down.
+    pub(super) nodes_present: OrdSet<NodeId>,
     pub(super) nodes_in_raft: OrdSet<NodeId>,
     pub(super) nodes_by_key: OrdSet<(KeyDigest, NodeId)>,
     /// Host names and the names that users gave, in lower case.

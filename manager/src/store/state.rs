@@ -124,6 +124,11 @@ impl State {
         self.tables.nodes.len()
     }
 
+    /// How many nodes have had a session, and are not down.
+    pub(crate) fn nodes_present_len(&self) -> usize {
+        self.indexes.nodes_present.len()
+    }
+
     /// See [`shoal_model::Cluster::slowdown`].
     pub fn slowdown(&self) -> u32 {
         self.cluster().map_or(1, |cluster| cluster.slowdown.clamp(1, SLOWDOWN_MAX))

@@ -5,7 +5,7 @@
 use crate::disk::{AgentDisk, DiskError};
 use serde::{Serialize, de::DeserializeOwned};
 use shoal_model::codec;
-use shoal_model::netstate::{NetState, NetUpdate};
+use shoal_model::netstate::{NetChange, NetState, NetUpdate};
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
@@ -33,22 +33,33 @@ impl SavedNetwork {
             let changes = state.changes_since(before);
             // With this limit, a save writes about the square root of the records on average, which is the least.
             if changes.len().pow(2) < state.services.len() + state.endpoints.len() {
-                let update =
-                    NetUpdate { complete: false, version: state.version, changes, more: false };
-                return write(&*self.changes, &(checksum, update)).await.map(drop);
+                return self.save_changes(*checksum, state, changes).await;
             }
         }
         // If the write fails or is cancelled, the file's content is unknown.
         *base = None;
-        *base = Some((state.clone(), write(&*self.whole, state).await?));
-        Ok(())
+        let checksum = write(&*self.whole, state).await?;
+        *base = Some((state.clone(), checksum));
+        // This replaces a file that a power cut has damaged, which would otherwise spoil every later start.
+        self.save_changes(checksum, state, Vec::new()).await
+    }
+
+    async fn save_changes(
+        &self,
+        checksum: u64,
+        state: &NetState,
+        changes: Vec<NetChange>,
+    ) -> Result<(), DiskError> {
+        let update = NetUpdate { complete: false, version: state.version, changes, more: false };
+        write(&*self.changes, &(checksum, update)).await.map(drop)
     }
 
     /// Reads the last state. A damaged state counts as missing: the managers send it again.
     pub(crate) async fn load(&self) -> Option<NetState> {
-        let (mut state, checksum) = read::<NetState>(&*self.whole).await?;
-        // Changes of another state are older than this one.
-        if let Some(((base, update), _)) = read::<(u64, NetUpdate)>(&*self.changes).await
+        let (mut state, checksum) = read::<NetState>(&*self.whole).await.ok()??;
+        // Without its changes the state may be weeks old, and admit nodes that were removed since. Changes of another
+        // state are older than this one.
+        if let Some(((base, update), _)) = read::<(u64, NetUpdate)>(&*self.changes).await.ok()?
             && base == checksum
         {
             state.take(update, true);
@@ -65,24 +76,26 @@ async fn write(disk: &dyn AgentDisk, value: &(impl Serialize + Sync)) -> Result<
     Ok(sum)
 }
 
-async fn read<T: DeserializeOwned>(disk: &dyn AgentDisk) -> Option<(T, u64)> {
-    let bytes = match disk.load().await {
-        Ok(bytes) => bytes?,
-        Err(err) => {
-            let err = &err as &dyn std::error::Error;
-            tracing::warn!(err, "failed to read the saved network state");
-            return None;
-        }
-    };
+/// A file exists, and can't be used.
+struct Damaged;
+
+/// Returns the value with its checksum, or `None` if there is no file.
+async fn read<T: DeserializeOwned>(disk: &dyn AgentDisk) -> Result<Option<(T, u64)>, Damaged> {
+    let bytes = disk.load().await.map_err(|err| {
+        let err = &err as &dyn std::error::Error;
+        tracing::warn!(err, "failed to read the saved network state");
+        Damaged
+    })?;
+    let Some(bytes) = bytes else { return Ok(None) };
     let value = bytes
         .split_first_chunk::<CHECKSUM_BYTES>()
         .map(|(sum, encoded)| (u64::from_le_bytes(*sum), encoded))
         .filter(|(sum, encoded)| *sum == checksum(encoded))
         .and_then(|(sum, encoded)| Some((codec::decode(encoded).ok()?, sum)));
-    if value.is_none() {
+    value.map(Some).ok_or_else(|| {
         tracing::warn!("the saved network state is damaged; requesting it from the managers");
-    }
-    value
+        Damaged
+    })
 }
 
 /// FNV-1a, 64 bits: detects incomplete writes.
@@ -148,5 +161,10 @@ mod tests {
             wholes.insert(std::fs::read(folder.path().join("network")).unwrap());
         }
         assert_eq!(wholes.len(), 4);
+        std::fs::write(folder.path().join("network-changes"), []).unwrap();
+        let restarted = in_folder(folder.path());
+        assert_eq!(restarted.load().await, None);
+        restarted.save(&state).await.unwrap();
+        assert_eq!(restarted.load().await, Some(state));
     }
 }

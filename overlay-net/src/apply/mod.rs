@@ -251,7 +251,11 @@ impl DataPlane {
         let filter_changed = !batch.is_empty();
         // If this call is cancelled from here on, the transaction may or may not have happened.
         in_force.is_whole = false;
-        if filter_changed && self.commit(batch).await.is_err() {
+        let is_in_force = match filter_changed {
+            true => self.commit(batch).await.is_ok(),
+            false => table_exists(&self.names.table).await == Some(true),
+        };
+        if !is_in_force {
             return Ok(None);
         }
         let InForce { filter: Some(filter), flow_targets: Some(targets), .. } = &mut *in_force
@@ -457,6 +461,8 @@ impl DataPlane {
         let Some(interfaces) = in_force.attached.remove(&container) else {
             return Ok(());
         };
+        // After a failure below, only a whole plan removes what is left.
+        let was_whole = std::mem::take(&mut in_force.is_whole);
         for interface in &interfaces {
             // The kernel removes a link's routes and neighbours with it.
             self.kernel.remove_link(&interface.host_link).await?;
@@ -471,7 +477,9 @@ impl DataPlane {
                 next.take(&set, &range);
             }
         }
-        self.commit_sets(model, next).await
+        self.commit_sets(model, next).await?;
+        in_force.is_whole = was_whole;
+        Ok(())
     }
 
     /// Changes the elements of some sets, and `model` with them.
@@ -552,11 +560,16 @@ impl DataPlane {
 pub(crate) async fn table_lost(table: &str, looks: &mut tokio::time::Interval) {
     loop {
         looks.tick().await;
-        let table = table.to_owned();
-        if let Ok(Ok(false)) = blocking(move || nft::table_exists(FAMILY_INET, &table)).await {
+        if table_exists(table).await == Some(false) {
             return;
         }
     }
+}
+
+/// `None` if the kernel could not be asked.
+async fn table_exists(table: &str) -> Option<bool> {
+    let table = table.to_owned();
+    blocking(move || nft::table_exists(FAMILY_INET, &table)).await.ok()?.ok()
 }
 
 /// Runs a call that blocks in the kernel on a thread for blocking work.

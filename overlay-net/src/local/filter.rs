@@ -50,7 +50,7 @@ impl Filter {
         mut containers: BTreeMap<String, ContainerRules>,
     ) -> Result<(), NftError> {
         containers.retain(|_, rules| *rules != ContainerRules::default());
-        (self.bridges, self.containers) = (bridges, containers);
+        (self.bridges, self.containers, self.checked_in) = (bridges, containers, None);
         self.replace(&self.whole())
     }
 
@@ -59,6 +59,7 @@ impl Filter {
         name: &str,
         bridge: Option<BridgeSpec>,
     ) -> Result<(), NftError> {
+        self.checked_in = None;
         let before = self.fixed();
         self.bridges.retain(|known| known.name != name);
         self.bridges.extend(bridge);
@@ -72,6 +73,8 @@ impl Filter {
         container: String,
         rules: ContainerRules,
     ) -> Result<(), NftError> {
+        // A transaction that fails leaves the generation as it is.
+        self.checked_in = None;
         let old = self.containers.remove(&container).unwrap_or_default();
         let [before, after] = [&old, &rules].map(|rules| {
             let mut tables = self.tables(&ruleset::sets, sources::sets());

@@ -350,6 +350,7 @@ fn add_marks(member_index: MemberIndex, names: &LinkNames, chains: &mut Chains) 
     chains.base("unmark", at, vec![unmark, to_mesh]);
     let probes = [SOURCE_PORT, DESTINATION_PORT].map(|offset| {
         Rule::default()
+            .address_in_set(Family::V4, Side::Source, "mesh4")
             .protocol(UDP)
             .with(Expr::transport_header(offset, 2, REG0))
             .with(Expr::equals(REG0, &PROBE_PORT.to_be_bytes()))

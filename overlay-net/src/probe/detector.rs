@@ -345,7 +345,8 @@ impl Detector {
             .map(|peer| peer.heard_at + peer.allowance(&self.options, self.options.silence_max))
             // A peer can only be past its deadline without being suspected if this node assumes that it is cut off.
             .filter(|deadline| *deadline > now);
-        probes.chain(silences).min()
+        // The traffic that ends a rest is looked for in each period, however the probes are spread.
+        probes.chain(silences).chain(self.rests.then_some(now + self.asked.period)).min()
     }
 
     /// The probe state of each peer.

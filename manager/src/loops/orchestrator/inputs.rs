@@ -95,8 +95,9 @@ impl<'a> DownNodes<'a> {
             state,
             down_for,
             grace: own_limit.saturating_sub(down_limit),
-            // The node was last heard at least the down limit before it was declared down.
-            fence: fence.saturating_sub(down_limit),
+            // The node was last heard at least the down limit before it was declared down. The slowdown may have risen
+            // since, so it does not count.
+            fence: fence.saturating_sub(down_limit / state.slowdown()),
             goodbye_fence: fence,
         }
     }

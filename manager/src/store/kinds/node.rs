@@ -26,6 +26,8 @@ impl Indexed for Node {
         }
         if self.is_down() {
             indexes.nodes_down.insert(self.id);
+        } else if self.description.is_some() {
+            indexes.nodes_present.insert(self.id);
         }
         if self.manager.is_some() {
             indexes.nodes_in_raft.insert(self.id);
@@ -43,6 +45,7 @@ impl Indexed for Node {
             indexes.mesh.remove(&IpAddr::from(mesh.ipv6));
         }
         indexes.nodes_down.remove(&self.id);
+        indexes.nodes_present.remove(&self.id);
         indexes.nodes_in_raft.remove(&self.id);
         indexes.nodes_by_key.remove(&(self.public_key_digest, self.id));
         for name in names_of(self) {
@@ -56,6 +59,7 @@ impl Indexed for Node {
     fn indexed_like(&self, before: &Self) -> bool {
         self.mesh == before.mesh
             && self.is_down() == before.is_down()
+            && self.description.is_some() == before.description.is_some()
             && self.manager.is_some() == before.manager.is_some()
             && self.public_key_digest == before.public_key_digest
             && names_of(self).eq(names_of(before))
