@@ -72,13 +72,15 @@ pub struct NodeVolumes {
 /// A message of the session from the leader to the agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ManagerMessage {
-    /// The session is open. It is sent again when the fence timeout changes.
+    /// The session is open. It is sent again when its times change.
     Welcome {
         session_id: SessionId,
         /// Milliseconds between heartbeats.
         heartbeat_period_ms: u64,
         /// Milliseconds from an answered heartbeat to the kill of [fenced](crate::fence) tasks.
         fence_timeout_ms: u64,
+        /// The factor that is part of these two times: see [`crate::Cluster::slowdown`].
+        slowdown: u32,
     },
     /// The managers to try when this one is gone, and the version of the store that lists them.
     Managers(Vec<ManagerPeer>, Version),

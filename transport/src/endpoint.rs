@@ -76,7 +76,7 @@ pub struct EndpointOptions {
     pub idle_timeout: Duration,
     /// A packet is sent at least this often.
     pub keep_alive: Duration,
-    /// A manager may stretch these two times by up to this factor for a worker: see [`RpcHandler::slowdown`].
+    /// For a worker, these two times and the next two may be stretched by up to this factor: see [`RpcHandler::slowdown`].
     pub slowdown_max: u32,
     /// A connection that is silent for this long gets no more calls.
     pub silence_max: Duration,
@@ -157,7 +157,7 @@ struct Inner {
     local_addr: SocketAddr,
     identity: IdentityHandle,
     options: EndpointOptions,
-    /// What the handler last said to [`RpcHandler::slowdown`].
+    /// From [`RpcHandler::slowdown`] or [`Connector::set_slowdown`].
     slowdown: watch::Sender<u32>,
     /// The client's TLS settings, with the identity that they were made for.
     client: Mutex<Option<(Identity, ClientConfig)>>,
@@ -259,8 +259,9 @@ impl Endpoint {
     pub fn serve(&self, handler: Arc<dyn RpcHandler>) -> JoinHandle<()> {
         let EndpointOptions { manager, worker, .. } = self.0.options;
         let (identity, tracker) = (self.identity().clone(), self.0.tracker.clone());
-        let server = Arc::new(Server::new(handler, identity, manager, worker, tracker));
-        self.0.tracker.spawn(server.run(self.0.quic.clone(), self.0.slowdown.clone()).boxed())
+        let slowdown = self.0.slowdown.clone();
+        let server = Arc::new(Server::new(handler, identity, manager, worker, slowdown, tracker));
+        self.0.tracker.spawn(server.run(self.0.quic.clone()).boxed())
     }
 
     /// Moves to a free port, which it returns, and lets go of the old one. Calls that others have open with this
@@ -357,7 +358,7 @@ impl Endpoint {
             .quic
             .connect_with(config, addr, tls::SERVER_NAME)
             .map_err(|err| TransportError::Connect { addr, err })?;
-        let limit = self.0.options.dial_timeout;
+        let limit = self.slowed(self.0.options.dial_timeout);
         let established = async {
             let connection = connecting.await?;
             if greeted {
@@ -375,6 +376,13 @@ impl Endpoint {
                     TransportError::Handshake { addr, err }
                 }
             })
+    }
+
+    /// A worker's patience with a manager. If thousands gave up and dialled again, none of them would be served.
+    fn slowed(&self, time: Duration) -> Duration {
+        let is_worker = self.0.identity.current().is_some_and(|own| own.role() == NodeRole::Worker);
+        let slowdown = (*self.0.slowdown.borrow()).min(self.0.options.slowdown_max).max(1);
+        if is_worker { time * slowdown } else { time }
     }
 
     fn client_config_for(&self, identity: &Identity) -> Result<ClientConfig, rustls::Error> {
@@ -429,6 +437,10 @@ impl Connector for Endpoint {
         self.0.identity.clone()
     }
 
+    fn set_slowdown(&self, slowdown: u32) {
+        self.0.slowdown.send_replace(slowdown);
+    }
+
     async fn open(
         &self,
         addr: SocketAddr,
@@ -439,7 +451,7 @@ impl Connector for Endpoint {
         // A connection may have died since its last use; that shows when a stream is opened, before anything is sent.
         for _attempt in 0..2 {
             let identity = self.0.identity.current().ok_or(TransportError::NoIdentity)?;
-            let silence_max = self.0.options.silence_max;
+            let silence_max = self.slowed(self.0.options.silence_max);
             let mut dialled = false;
             let link = self
                 .0

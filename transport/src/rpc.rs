@@ -124,6 +124,9 @@ pub trait Connector: Send + Sync + 'static {
         crate::identity::IdentityHandle::new(None)
     }
 
+    /// Takes the cluster's [`shoal_model::Cluster::slowdown`], by which a worker waits longer for managers.
+    fn set_slowdown(&self, _slowdown: u32) {}
+
     /// Opens a stream for one call of `method`. The first frame must be sent before the peer learns of it.
     ///
     /// # Errors
@@ -152,7 +155,8 @@ pub trait RpcHandler: Send + Sync + 'static {
         true
     }
 
-    /// The cluster's [`shoal_model::Cluster::slowdown`]. It stretches the timeouts of workers that connect from now on.
+    /// The cluster's [`shoal_model::Cluster::slowdown`]. It stretches the timeouts of workers' connections. After a
+    /// change, the older ones are closed bit by bit.
     fn slowdown(&self) -> u32 {
         1
     }

@@ -9,6 +9,7 @@ use crate::workers::{Holder, Workers};
 use futures_util::FutureExt as _;
 use quinn::{Connection, Incoming, RecvStream, SendStream, VarInt};
 use rustls_pki_types::{CertificateDer, UnixTime};
+use shoal_model::NodeRole;
 use shoal_model::rpc::Access;
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -54,6 +55,9 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Least time between two log lines about the same kind of refusal.
 const REPORT_PERIOD: Duration = Duration::from_secs(60);
 
+/// After a change of the slowdown, workers' connections are closed within this time, so that they don't all dial at once.
+const RENEWAL_SPREAD: Duration = Duration::from_secs(20);
+
 /// Sent to a peer with a certificate: its handshake is complete, calls are accepted.
 pub(crate) const GREETING: &[u8] = &[1];
 
@@ -78,6 +82,8 @@ pub(crate) struct Server {
     identity: IdentityHandle,
     manager_limits: PeerLimits,
     worker_limits: PeerLimits,
+    /// The factor that new connections get.
+    slowdown: watch::Sender<u32>,
     tracker: TaskTracker,
     connections: AtomicUsize,
     handshakes: Unauthenticated,
@@ -126,6 +132,7 @@ impl Server {
         identity: IdentityHandle,
         manager_limits: PeerLimits,
         worker_limits: PeerLimits,
+        slowdown: watch::Sender<u32>,
         tracker: TaskTracker,
     ) -> Self {
         Self {
@@ -133,6 +140,7 @@ impl Server {
             identity,
             manager_limits,
             worker_limits,
+            slowdown,
             tracker,
             connections: AtomicUsize::new(0),
             handshakes: Unauthenticated::default(),
@@ -144,11 +152,11 @@ impl Server {
         }
     }
 
-    /// Accepts connections until the endpoint is closed, and keeps `slowdown` up to date for them.
-    pub(crate) async fn run(self: Arc<Self>, quic: quinn::Endpoint, slowdown: watch::Sender<u32>) {
+    /// Accepts connections until the endpoint is closed, and keeps the slowdown up to date for them.
+    pub(crate) async fn run(self: Arc<Self>, quic: quinn::Endpoint) {
         while let Some(incoming) = quic.accept().await {
             let present = self.handler.slowdown();
-            slowdown.send_if_modified(|known| std::mem::replace(known, present) != present);
+            self.slowdown.send_if_modified(|known| std::mem::replace(known, present) != present);
             // When thousands dial at once, Raft's messages on this thread get their turn between two handshakes.
             tokio::task::yield_now().await;
             let ip = canonical(incoming.remote_address()).ip();
@@ -174,6 +182,7 @@ impl Server {
         // Subscribe before the handshake, so that no change of identity during the handshake is missed.
         let own = self.identity.subscribe();
         let trusted = own.borrow().clone();
+        let slowdown = self.slowdown.subscribe();
         let Some(connection) = self.handshake(incoming, addr).await else {
             return;
         };
@@ -186,9 +195,11 @@ impl Server {
             }
             Ok(identity) => {
                 let caller = Caller::new(Arc::clone(&self.handler), identity);
+                let is_worker = caller.identity().is_some_and(|it| it.role == NodeRole::Worker);
                 tokio::select! {
                     biased;
                     () = loses_its_root(&connection, own, trusted), if caller.identity().is_some() => {}
+                    () = outlives_its_timeouts(slowdown), if is_worker => {}
                     () = self.serve(&connection, &caller) => {}
                 }
                 close(&connection);
@@ -372,6 +383,13 @@ fn close(connection: &Connection) {
 /// IPv4 callers of a dual-stack socket have mapped addresses.
 fn canonical(addr: SocketAddr) -> SocketAddr {
     SocketAddr::new(addr.ip().to_canonical(), addr.port())
+}
+
+/// Returns a while after the slowdown has changed. QUIC fixes the timeouts of a connection in its handshake.
+async fn outlives_its_timeouts(mut slowdown: watch::Receiver<u32>) {
+    if slowdown.changed().await.is_ok() {
+        tokio::time::sleep(RENEWAL_SPREAD.mul_f64(rand::random())).await;
+    }
 }
 
 /// Ends when the root of the peer's certificate is retired. A certificate is otherwise checked only in the handshake,

@@ -39,7 +39,10 @@ pub(crate) fn is_other_protocol(err: &quinn::ConnectionError) -> bool {
     reason = "ring lacks post-quantum key exchange; it is the only provider that we link"
 )]
 fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    let mut provider = rustls::crypto::ring::default_provider();
+    // The default is P-384, which makes a handshake more than ten times as costly.
+    provider.kx_groups.sort_by_key(|group| group.name() != rustls::NamedGroup::X25519);
+    Arc::new(provider)
 }
 
 /// For a node that serves peers. Certificates are requested; peers with and without one are distinguished later.

@@ -56,6 +56,16 @@ impl Liveness {
         self.nodes.insert(node_id, LastContact { at: now, deaf, signed_off: false });
     }
 
+    /// Gives all nodes that have not been heard yet a full down limit from `now`.
+    pub fn await_the_unheard(&mut self, now: Instant) {
+        self.started = LastContact { at: now, deaf: self.deaf, signed_off: false };
+    }
+
+    /// Whether the node has been in contact since this leader leads, if only to sign off.
+    pub fn knows(&self, node_id: NodeId) -> bool {
+        self.nodes.contains_key(&node_id)
+    }
+
     /// The node said good-bye. It counts as unheard, but its silence begins only now. Otherwise the watchdog would judge
     /// it while the good-bye is on its way into the store, and overwrite that.
     pub fn signed_off(&mut self, node_id: NodeId, now: Instant) {
@@ -72,8 +82,7 @@ impl Liveness {
         let late = now.saturating_duration_since(self.last_look).saturating_sub(pause);
         self.last_look = now;
         if late >= LATENESS_FORGIVEN_ALL {
-            let deaf = self.deaf;
-            self.started = LastContact { at: now, deaf, signed_off: false };
+            self.await_the_unheard(now);
             self.nodes.clear();
         } else if late > LATENESS_IGNORED {
             self.deaf += late;

@@ -120,6 +120,8 @@ pub(super) async fn run(term: Arc<Term>, peer: Peer, mut stream: RpcStream) {
         draining: None,
         term: Arc::clone(&term),
     };
+    // The view would keep every object of this moment for as long as the session lasts.
+    drop(state);
     active.backlog.describe(description, volumes);
     active.write_backlog();
     let result = active.serve(receiver).await;
@@ -249,6 +251,7 @@ impl Active {
             session_id: self.id,
             heartbeat_period_ms: millis(period),
             fence_timeout_ms: millis(fence_timeout),
+            slowdown: state.slowdown(),
         })
         .await
     }

@@ -28,7 +28,14 @@ impl Term {
     pub(super) fn open(&self, node_id: NodeId) -> (SessionId, Arc<Outbox>) {
         let id = SessionId::from_bits(self.context.ids.bits());
         let outbox = Arc::new(Outbox::default());
+        let state = self.context.store.view();
+        let was_present =
+            state.node(node_id).is_some_and(|it| it.description.is_some() && !it.is_down());
         let mut live = lock(&self.live);
+        // Thousands of nodes take a while to reach a new leader. As long as they arrive, the others may be in the queue.
+        if state.slowdown() > 1 && was_present && !live.liveness.knows(node_id) {
+            live.liveness.await_the_unheard(Instant::now());
+        }
         live.liveness.heard(node_id, Instant::now());
         let session = Session { id, outbox: Arc::clone(&outbox) };
         if let Some(former) = live.sessions.insert(node_id, session) {

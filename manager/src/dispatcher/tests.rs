@@ -481,6 +481,29 @@ async fn a_new_leader_gives_a_full_limit_and_calls_the_silent_unknown_first() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_new_leader_of_a_large_cluster_waits_for_as_long_as_nodes_arrive() {
+    let fixture = Fixture::new(3).await;
+    let nodes = [1, 2, 3].map(NodeId::from_bits);
+    for node in nodes {
+        let _session = fixture.session(node).await;
+        fixture.wait_for_state(node, NodeState::Ready).await;
+    }
+    let mut cluster = shoal_model::Cluster::clone(fixture.store.view().cluster().unwrap());
+    cluster.set_slowdown(2, Timestamp(1));
+    let update = StoreAction::Update(Object::Cluster(Box::new(cluster)));
+    fixture.consensus.propose(vec![update]).await.unwrap();
+    fixture.consensus.leadership.send_replace(Leadership::Leader { term: 2 });
+    let elected_at = tokio::time::Instant::now();
+    // Only a node's first session counts, or one node could put the verdict off for ever.
+    for (second, node) in [(2, nodes[0]), (5, nodes[1]), (7, nodes[0]), (9, nodes[1])] {
+        tokio::time::sleep_until(elected_at + Duration::from_secs(second)).await;
+        fixture.session(node).await;
+    }
+    fixture.wait_for_state(nodes[2], NodeState::Down).await;
+    assert_eq!(elected_at.elapsed().as_secs(), 5 + 6);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_follower_redirects_and_a_deposed_leader_ends_its_sessions() {
     let fixture = Fixture::new(1).await;
     let (mut stream, _) = fixture.session(NODE).await;

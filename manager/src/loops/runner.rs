@@ -18,6 +18,9 @@ pub(crate) const FULL_PASS_PERIOD: Duration = Duration::from_secs(30);
 /// From this number of tasks on, a full pass takes several milliseconds.
 const TASKS_IN_LONG_PASS: usize = 2_000;
 
+/// So does a pass after this many changes.
+const CHANGES_IN_LONG_PASS: usize = 200;
+
 /// Wait after a proposal that could not be made (no leader, no quorum) before the next try.
 const RETRY_PERIOD: Duration = Duration::from_millis(100);
 
@@ -91,15 +94,23 @@ pub(crate) async fn run<R: Reconciler>(context: Context, mut reconciler: R) {
 async fn follow<R: Reconciler>(context: &Context, reconciler: &mut R) {
     let started = Instant::now();
     let mut watcher = context.store.watch();
-    let (mut is_full, mut refused_batches) = (true, 0);
+    let (mut is_full, mut changes, mut refused_batches) = (true, 0, 0);
     let mut full_pass_at = started + FULL_PASS_PERIOD;
     loop {
         let state = context.store.view();
         let now = Moment { wall: context.clock.now(), elapsed: started.elapsed() };
-        let pass = match std::mem::take(&mut is_full) {
-            true => full_pass(reconciler, &state, now, &*context.ids),
-            false => reconciler.plan(&state, now, &*context.ids),
+        let is_long = std::mem::take(&mut changes) >= CHANGES_IN_LONG_PASS
+            || (is_full && state.tasks_len() >= TASKS_IN_LONG_PASS);
+        let mut plan = || {
+            if std::mem::take(&mut is_full) {
+                reconciler.reset(&state);
+            }
+            reconciler.plan(&state, now, &*context.ids)
         };
+        // A long pass would delay heartbeats and requests on the same thread.
+        let pass = if is_long { shoal_spawn::compute(plan) } else { plan() };
+        // The store would keep every object that this view has, while the loop waits.
+        drop(state);
         let one_by_one = refused_batches >= REFUSED_BATCHES_MAX;
         let proposed = if R::IS_ATOMIC && !pass.actions.is_empty() {
             context.consensus.propose_as(reconciler.author(), pass.actions).await.map(drop)
@@ -131,7 +142,7 @@ async fn follow<R: Reconciler>(context: &Context, reconciler: &mut R) {
         let timer =
             pass.wake_after.map_or(full_pass_at, |wait| full_pass_at.min(Instant::now() + wait));
         match wait(context, &mut watcher, reconciler, timer).await {
-            Some(has_missed) => is_full |= has_missed,
+            Some(News { count, has_missed }) => (changes, is_full) = (count, is_full || has_missed),
             None => return,
         }
         if Instant::now() >= full_pass_at {
@@ -139,20 +150,6 @@ async fn follow<R: Reconciler>(context: &Context, reconciler: &mut R) {
             full_pass_at = Instant::now() + FULL_PASS_PERIOD;
         }
     }
-}
-
-/// Looks at everything. In a large cluster that takes long enough to delay heartbeats and requests on the same thread.
-fn full_pass<R: Reconciler>(
-    reconciler: &mut R,
-    state: &State,
-    now: Moment,
-    ids: &dyn IdSource,
-) -> Pass {
-    let mut pass = || {
-        reconciler.reset(state);
-        reconciler.plan(state, now, ids)
-    };
-    if state.tasks_len() < TASKS_IN_LONG_PASS { pass() } else { shoal_spawn::compute(pass) }
 }
 
 /// Commits an empty entry. Earlier proposals have then taken effect or never will, so the next plan does not duplicate
@@ -170,14 +167,21 @@ async fn settle(context: &Context) -> bool {
     }
 }
 
-/// Waits for a change or for `timer`, and takes everything that is in the queue. Returns whether changes were missed,
-/// or `None` if the store is gone.
+/// What the store has reported since the last pass.
+#[derive(Default)]
+struct News {
+    /// The number of changes.
+    count: usize,
+    has_missed: bool,
+}
+
+/// Waits for a change or for `timer`, and takes everything that is in the queue. Returns `None` if the store is gone.
 async fn wait<R: Reconciler>(
     context: &Context,
     watcher: &mut Watcher,
     reconciler: &mut R,
     timer: Instant,
-) -> Option<bool> {
+) -> Option<News> {
     let bell = reconciler.bell();
     let first = tokio::select! {
         item = watcher.next() => Some(item?),
@@ -185,12 +189,13 @@ async fn wait<R: Reconciler>(
         Some(()) = OptionFuture::from(bell.as_deref().map(Notify::notified)) => None,
     };
     let mut next = first.or_else(|| watcher.try_next());
-    let mut has_missed = false;
+    let mut news = News::default();
     while let Some(item) = next {
         let state = context.store.view();
         match item {
-            WatchItem::Resync => has_missed = true,
+            WatchItem::Resync => news.has_missed = true,
             WatchItem::Changes(batch) => {
+                news.count += batch.changes.len();
                 for change in &batch.changes {
                     reconciler.note(change, &state);
                 }
@@ -198,7 +203,7 @@ async fn wait<R: Reconciler>(
         }
         next = watcher.try_next();
     }
-    Some(has_missed)
+    Some(news)
 }
 
 /// Proposes the actions in chunks that each fit one entry.

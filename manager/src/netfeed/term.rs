@@ -40,8 +40,8 @@ const CHANGES_WAITING_MAX: usize = 20_000;
 /// How often a waiter checks for expired leases.
 const LEASES_PERIOD: Duration = Duration::from_millis(50);
 
-/// For this many feeds, [`FeedTerm::pace`] waits a millisecond.
-const FEEDS_PER_MILLISECOND: usize = 100;
+/// For this many nodes, [`FeedTerm::pace`] waits a millisecond.
+const NODES_PER_MILLISECOND: usize = 25;
 
 /// Time between two looks at whose key is due.
 const SCHEDULE_PERIOD: Duration = Duration::from_secs(10);
@@ -455,7 +455,7 @@ impl FeedTerm {
     /// Waits after a look at all feeds. Each node's acknowledgement calls for such a look, so in a large cluster many
     /// must share one.
     pub(crate) async fn pace(&self) {
-        let millis = self.lock().feeds.len() / FEEDS_PER_MILLISECOND;
+        let millis = self.store.view().nodes_len() / NODES_PER_MILLISECOND;
         if millis > 0 {
             tokio::time::sleep(Duration::from_millis(millis as u64)).await;
         }
@@ -530,7 +530,7 @@ impl FeedTerm {
             self.pace().await;
             tokio::select! {
                 changed = progress.changed() => if changed.is_err() { return },
-                () = tokio::time::sleep(LEASES_PERIOD), if untold => {}
+                () = tokio::time::sleep(LEASES_PERIOD * self.store.view().slowdown()), if untold => {}
             }
         }
     }

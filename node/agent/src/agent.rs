@@ -149,6 +149,7 @@ impl Agent {
                 tasks: tasks.clone(),
                 description: described,
                 state: state.clone(),
+                slowdown: 1.into(),
             };
             let renewal = Arc::<Notify>::default();
             let session = SessionLoop {

@@ -372,6 +372,7 @@ impl Fixture {
             session_id: SessionId::from_bits(1),
             heartbeat_period_ms: 500,
             fence_timeout_ms: 2_000,
+            slowdown: 1,
         };
         stream.send(&welcome).await.unwrap();
         let mut manager = Manager { stream, statuses: BTreeMap::new(), sequence: 0, answers: true };

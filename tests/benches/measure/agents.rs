@@ -52,18 +52,29 @@ async fn series(hosts: &Hosts, agents: usize) -> Result<()> {
     let leader = hosts.leader().await?;
     let follower = MANAGERS.into_iter().find(|name| *name != leader).context("no follower")?;
     let api = hosts.api(follower)?;
+    let before = (used(hosts)?, fleet.cpu_time().await?);
     let tasks = fill(&api, &mut fleet, agents * SERVICES_PER_AGENT).await?;
+    let managers: Vec<_> =
+        used(hosts)?.iter().zip(before.0).map(|(now, then)| *now - then).collect();
+    let all_agents = fleet.cpu_time().await? - before.1;
+    println!("  CPU time for that: managers {managers:.0?}, agents {all_agents:.0?}");
     per_one("task", all, at_rest(hosts).await?, tasks);
     requests(&api).await?;
     lose_leader(hosts, &api, &mut fleet, tasks).await?;
     fleet.end().await
 }
 
+/// The CPU time of each manager so far.
+fn used(hosts: &Hosts) -> Result<Vec<Duration>> {
+    let pid = |name: &str| hosts.host(name)?.daemon_pid.context("a host without a daemon");
+    MANAGERS.iter().map(|name| cpu_time(pid(name)?)).collect()
+}
+
 /// Tells what each manager uses, and returns the memory of the leader.
 async fn at_rest(hosts: &Hosts) -> Result<Memory> {
     let pid = |name: &str| hosts.host(name)?.daemon_pid.context("a host without a daemon");
     tokio::time::sleep(REST).await;
-    let before = MANAGERS.iter().map(|name| cpu_time(pid(name)?)).collect::<Result<Vec<_>>>()?;
+    let before = used(hosts)?;
     tokio::time::sleep(REST).await;
     for (name, before) in MANAGERS.into_iter().zip(before) {
         let percent = 100.0 * (cpu_time(pid(name)?)? - before).div_duration_f64(REST);
@@ -181,6 +192,10 @@ impl Fleet {
     /// How many containers all agents have made so far.
     async fn containers(&mut self) -> Result<usize> {
         Ok(self.ask("count containers").await?.parse()?)
+    }
+
+    async fn cpu_time(&mut self) -> Result<Duration> {
+        Ok(Duration::from_millis(self.ask("count milliseconds").await?.parse()?))
     }
 
     pub(crate) async fn end(mut self) -> Result<()> {

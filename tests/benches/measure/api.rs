@@ -16,7 +16,7 @@ const VERSION: &str = "/v1.41";
 /// The pause between two looks at a condition is a tenth of the time so far, up to this. A fixed one would hide short times.
 const POLL_PERIOD_MAX: Duration = Duration::from_millis(20);
 /// Longest wait for a condition.
-const WAIT_MAX: Duration = Duration::from_secs(180);
+const WAIT_MAX: Duration = Duration::from_secs(600);
 
 /// The API at one socket.
 #[derive(Debug, Clone)]

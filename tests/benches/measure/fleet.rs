@@ -1,6 +1,6 @@
 //! Agents without containers: everything of a node but its engine.
 
-use crate::memory::Memory;
+use crate::memory::{Memory, cpu_time};
 use anyhow::{Context as _, Result};
 use async_trait::async_trait;
 use futures_util::{StreamExt, TryStreamExt};
@@ -35,6 +35,7 @@ static CONTAINERS: AtomicU64 = AtomicU64::new(0);
 /// * `grow COUNT` starts agents until there are that many, and waits for their sessions.
 /// * `leave ADDRESS` waits until all have a session with another manager.
 /// * `count containers` tells how many were made so far.
+/// * `count milliseconds` tells the CPU time of all agents so far.
 pub(crate) async fn serve(args: &[String]) -> Result<()> {
     let [addr, token] = args else {
         anyhow::bail!("usage: fleet ADDR TOKEN");
@@ -42,7 +43,7 @@ pub(crate) async fn serve(args: &[String]) -> Result<()> {
     let (addr, token) = (addr.parse()?, token.parse()?);
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, most, most)?;
-    let mut agents = Vec::new();
+    let (mut agents, own) = (Vec::new(), i32::try_from(std::process::id())?);
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     while let Some(line) = lines.next_line().await? {
         let mut dead = None;
@@ -54,6 +55,10 @@ pub(crate) async fn serve(args: &[String]) -> Result<()> {
                 agents.extend(new.try_collect::<Vec<_>>().await?);
             }
             Some(("leave", address)) => dead = Some(address.parse::<IpAddr>()?),
+            Some(("count", "milliseconds")) => {
+                println!("{}", cpu_time(own)?.as_millis());
+                continue;
+            }
             _ => {
                 println!("{}", CONTAINERS.load(Ordering::Relaxed));
                 continue;
@@ -63,7 +68,6 @@ pub(crate) async fn serve(args: &[String]) -> Result<()> {
         for agent in &agents {
             agent.session_state().wait_for(is_served).await?;
         }
-        let own = i32::try_from(std::process::id())?;
         println!("all agents together: {}", Memory::of(own)?);
     }
     Ok(())

@@ -166,6 +166,29 @@ async fn only_a_worker_of_a_large_cluster_waits_longer_for_a_silent_manager() {
     assert_eq!(patient.recv::<String>().await.unwrap().unwrap(), "still there");
 }
 
+#[tokio::test]
+async fn a_worker_has_to_connect_anew_once_the_slowdown_has_changed() {
+    let manager = Manager::start();
+    let session = async |role| {
+        let caller = client(Some(manager.cluster.identity(20, role)));
+        let mut stream =
+            caller.open(manager.addr, Expect::AnyManager, Method::Session).await.unwrap();
+        stream.send("hello").await.unwrap();
+        stream.recv::<String>().await.unwrap();
+        (stream, caller)
+    };
+    let (mut worker, mut peer) =
+        (session(NodeRole::Worker).await, session(NodeRole::Manager).await);
+    manager.handler.slowdown.store(2, std::sync::atomic::Ordering::SeqCst);
+    let mut newer = session(NodeRole::Worker).await;
+    let ended = tokio::time::timeout(DEADLINE + Duration::from_secs(20), worker.0.recv::<String>());
+    assert!(ended.await.unwrap().is_err());
+    for (stream, _) in [&mut peer, &mut newer] {
+        stream.send("still there").await.unwrap();
+        assert_eq!(stream.recv::<String>().await.unwrap().unwrap(), "still there");
+    }
+}
+
 // The clock is simulated, so the time below counts timeouts and not the speed of the machine.
 #[tokio::test(start_paused = true)]
 async fn a_silent_address_costs_a_caller_its_dial_timeout_only() {

@@ -14,7 +14,6 @@ use open::{Open, Sent};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 pub(crate) use search::Search;
-use search::jittered;
 use shoal_model::NodeRole;
 use shoal_model::session::{HELD_LEASE, ManagerMessage, NodeMessage};
 use std::net::SocketAddr;
@@ -25,11 +24,8 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{debug, info, warn};
 
-/// A batch of statuses that is not acknowledged within this is sent again.
+/// A batch of statuses that is not acknowledged within this, times the slowdown, is sent again.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The longest random wait before looking for a leader after a session ends, as all nodes' sessions may end at once.
-const SEARCH_DELAY_MAX: Duration = Duration::from_millis(50);
 
 /// The longest time between two listings of this node's volumes.
 const VOLUMES_PERIOD: Duration = Duration::from_secs(5);
@@ -59,7 +55,7 @@ impl SessionLoop {
             open = match self.session(open).await {
                 Some(next) => next,
                 None => {
-                    let delay = jittered(SEARCH_DELAY_MAX, &mut self.random);
+                    let delay = self.search.delay(&mut self.random);
                     self.find(delay).await
                 }
             };
@@ -192,14 +188,23 @@ impl SessionLoop {
         let message =
             NodeMessage::Statuses { batch: open.batches, statuses: batch.statuses.clone() };
         open.send(&message).await?;
-        open.batch =
-            Some(Sent { number: open.batches, batch, repeat_at: Instant::now() + REPORT_TIMEOUT });
+        open.batch = Some(Sent {
+            number: open.batches,
+            batch,
+            repeat_at: Instant::now() + self.search.slowed(REPORT_TIMEOUT),
+        });
         Ok(())
     }
 
     async fn take(&self, open: &mut Open, message: ManagerMessage) -> Result<(), SessionError> {
         match message {
-            ManagerMessage::Welcome { session_id: _, heartbeat_period_ms, fence_timeout_ms } => {
+            ManagerMessage::Welcome {
+                session_id: _,
+                heartbeat_period_ms,
+                fence_timeout_ms,
+                slowdown,
+            } => {
+                self.search.set_slowdown(slowdown);
                 open.set_times(heartbeat_period_ms, fence_timeout_ms);
             }
             ManagerMessage::Managers(managers, as_of) => {

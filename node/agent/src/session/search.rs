@@ -2,6 +2,7 @@
 //!
 //! The search never blocks on one manager: a dead one costs one such delay. A manager that does not lead names the one
 //! that does. Back-off, jitter and a per-node order spread the requests of a thousand nodes when their leader dies.
+//! All times here are multiplied by the cluster's slowdown: an attempt that is given up has cost a manager a handshake.
 
 use super::error::SessionError;
 use super::open::Open;
@@ -12,6 +13,7 @@ use futures_util::stream::FuturesUnordered;
 use rand::RngExt;
 use rand::rngs::StdRng;
 use shoal_model::NodeRole;
+use shoal_model::cluster::SLOWDOWN_MAX;
 use shoal_model::node::NodeDescription;
 use shoal_model::rpc::Method;
 use shoal_model::session::{ManagerMessage, NodeMessage};
@@ -19,10 +21,15 @@ use shoal_transport::{Connector, Expect, TransportError};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{debug, warn};
+
+/// The longest wait before a search in a cluster without a slowdown, and what each step of the factor adds to it.
+const DELAY_MAX: Duration = Duration::from_millis(50);
+const DELAY_PER_SLOWDOWN: Duration = Duration::from_millis(500);
 
 /// A manager must welcome a node within this.
 const WELCOME_TIMEOUT: Duration = Duration::from_secs(2);
@@ -43,9 +50,27 @@ pub(crate) struct Search {
     pub(crate) tasks: Tasks,
     pub(crate) description: watch::Receiver<NodeDescription>,
     pub(crate) state: watch::Sender<SessionState>,
+    /// The slowdown that a leader has last named.
+    pub(crate) slowdown: AtomicU32,
 }
 
 impl Search {
+    pub(super) fn set_slowdown(&self, slowdown: u32) {
+        let slowdown = slowdown.clamp(1, SLOWDOWN_MAX);
+        self.slowdown.store(slowdown, Ordering::Relaxed);
+        self.connector.set_slowdown(slowdown);
+    }
+
+    pub(super) fn slowed(&self, time: Duration) -> Duration {
+        time * self.slowdown.load(Ordering::Relaxed)
+    }
+
+    /// The wait before a search once a session has ended. All nodes' sessions may end at once.
+    pub(super) fn delay(&self, random: &mut StdRng) -> Duration {
+        let for_crowd = self.slowed(DELAY_PER_SLOWDOWN) - DELAY_PER_SLOWDOWN;
+        jittered(DELAY_MAX, random) + for_crowd.mul_f64(random.random())
+    }
+
     /// Asks until a manager other than `except` welcomes this node.
     pub(super) async fn leader(
         self: Arc<Self>,
@@ -56,7 +81,7 @@ impl Search {
         let mut unanswered: BTreeSet<SocketAddr> = except.into_iter().collect();
         let (mut round, mut has_warned) = (ROUND_MIN, false);
         loop {
-            let next_round = Instant::now() + jittered(round, &mut random);
+            let next_round = Instant::now() + jittered(self.slowed(round), &mut random);
             let mut refused = BTreeSet::new();
             loop {
                 let skip = |addr: &SocketAddr| unanswered.contains(addr) || refused.contains(addr);
@@ -66,7 +91,7 @@ impl Search {
                     attempts.push(self.attempt(addr));
                 }
                 let pause = match next {
-                    Some(_) => Instant::now() + NEXT_AFTER,
+                    Some(_) => Instant::now() + self.slowed(NEXT_AFTER),
                     None => next_round,
                 };
                 tokio::select! {
@@ -136,7 +161,7 @@ impl Search {
             volumes: open.volumes.clone(),
         };
         open.send(&hello).await?;
-        tokio::time::timeout(WELCOME_TIMEOUT, self.welcome(&mut open))
+        tokio::time::timeout(self.slowed(WELCOME_TIMEOUT), self.welcome(&mut open))
             .await
             .map_err(|_| SessionError::NoWelcome)??;
         Ok(open)
@@ -149,7 +174,9 @@ impl Search {
                     session_id: _,
                     heartbeat_period_ms,
                     fence_timeout_ms,
+                    slowdown,
                 } => {
+                    self.set_slowdown(slowdown);
                     open.set_times(heartbeat_period_ms, fence_timeout_ms);
                     return Ok(());
                 }
@@ -176,6 +203,6 @@ fn is_unknown_manager(err: &SessionError) -> bool {
 }
 
 /// Between half of `time` and all of it.
-pub(super) fn jittered(time: Duration, random: &mut StdRng) -> Duration {
+fn jittered(time: Duration, random: &mut StdRng) -> Duration {
     time.mul_f64(0.5 + random.random::<f64>() / 2.0)
 }
