@@ -52,6 +52,9 @@ const INITIAL_CONGESTION_WINDOW_BYTES: u64 = 64 << 10;
 /// heads of IPv6 and UDP.
 const PACKET_BYTES_MAX: u16 = 8_952;
 
+/// The size that QUIC may use on every path.
+const PACKET_BYTES_MIN: u16 = 1_200;
+
 /// A peer acknowledges immediately after this many packets, and fewer within [`ACK_DELAY_MAX`]. Answers carry
 /// acknowledgements along, so that most packets that hold nothing else are saved.
 const PACKETS_PER_ACK: u32 = 10;
@@ -69,7 +72,7 @@ const DIALS_WAITING_MAX: usize = 512;
 /// How long [`Endpoint::shutdown`] waits for peers to learn of it.
 const SHUTDOWN_LIMIT: Duration = Duration::from_millis(500);
 
-/// How an endpoint behaves. Start from [`Self::control`] or [`Self::bulk`].
+/// How an endpoint behaves. Start from [`Self::control`], [`Self::outgoing`] or [`Self::bulk`].
 #[derive(Debug, Clone)]
 pub struct EndpointOptions {
     /// A connection that is silent for this long is closed.
@@ -82,6 +85,8 @@ pub struct EndpointOptions {
     pub silence_max: Duration,
     /// Longest time for a new connection.
     pub dial_timeout: Duration,
+    /// Both ends of a connection search for the largest packet that gets through, up to this size in bytes.
+    pub packet_bytes_max: u16,
     /// Maximum bytes in flight on one stream.
     pub stream_window_bytes: u32,
     /// For a manager's connection. Its window also applies to the answers to this node's own calls.
@@ -103,11 +108,18 @@ impl EndpointOptions {
             slowdown_max: SLOWDOWN_MAX,
             silence_max: Duration::from_secs(1),
             dial_timeout: Duration::from_secs(1),
+            packet_bytes_max: PACKET_BYTES_MAX,
             stream_window_bytes: 4 << 20,
             manager: PeerLimits { streams_max: 4096, window_bytes: 64 << 20 },
             worker: PeerLimits { streams_max: 64, window_bytes: 1 << 20 },
             reset_secret: None,
         }
+    }
+
+    /// Returns the options for a node's own calls, such as its session. The search for a packet size is left out: it
+    /// takes some 150 packets for each connection, and thousands of nodes may connect at once.
+    pub fn outgoing() -> Self {
+        Self { packet_bytes_max: PACKET_BYTES_MIN, ..Self::control() }
     }
 
     /// Returns the options for blobs, logs and volumes: there are few streams, with much data in flight.
@@ -118,6 +130,7 @@ impl EndpointOptions {
             slowdown_max: 1,
             silence_max: Duration::from_secs(5),
             dial_timeout: Duration::from_secs(3),
+            packet_bytes_max: PACKET_BYTES_MAX,
             stream_window_bytes: 8 << 20,
             manager: PeerLimits { streams_max: 256, window_bytes: 64 << 20 },
             // A worker only asks here. Pieces come as answers.
@@ -201,9 +214,13 @@ impl Endpoint {
         let bind = |err| BindError::Bind { addr, err };
         let socket = bind_socket(addr).map_err(bind)?;
         enlarge_receive_buffer(&socket).map_err(bind)?;
-        let quic =
-            quinn::Endpoint::new(endpoint_config(&secret)?, server, socket, Arc::new(TokioRuntime))
-                .map_err(bind)?;
+        let quic = quinn::Endpoint::new(
+            endpoint_config(&secret, &options)?,
+            server,
+            socket,
+            Arc::new(TokioRuntime),
+        )
+        .map_err(bind)?;
         let local_addr = quic.local_addr().map_err(bind)?;
         let endpoint = Self(Opaque::new(Inner {
             quic,
@@ -532,12 +549,15 @@ impl ConnectionIdGenerator for RandomIds {
     }
 }
 
-fn endpoint_config(secret: &[u8; 32]) -> Result<EndpointConfig, BindError> {
+fn endpoint_config(
+    secret: &[u8; 32],
+    options: &EndpointOptions,
+) -> Result<EndpointConfig, BindError> {
     let reset_key = hmac::Key::new(hmac::HMAC_SHA256, secret);
     let mut config = EndpointConfig::new(Arc::new(reset_key));
     config.cid_generator(|| Box::new(RandomIds));
     config
-        .max_udp_payload_size(PACKET_BYTES_MAX)
+        .max_udp_payload_size(options.packet_bytes_max)
         .map_err(|_| BindError::Option { option: "packet size" })?;
     Ok(config)
 }
@@ -559,7 +579,7 @@ fn transport_config(options: &EndpointOptions, slowdown: u32) -> Arc<TransportCo
     let mut congestion = quinn::congestion::CubicConfig::default();
     congestion.initial_window(INITIAL_CONGESTION_WINDOW_BYTES);
     let mut discovery = quinn::MtuDiscoveryConfig::default();
-    discovery.upper_bound(PACKET_BYTES_MAX);
+    discovery.upper_bound(options.packet_bytes_max);
     let mut acks = quinn::AckFrequencyConfig::default();
     acks.ack_eliciting_threshold(VarInt::from_u32(PACKETS_PER_ACK))
         .max_ack_delay(Some(ACK_DELAY_MAX));

@@ -40,8 +40,8 @@ pub(crate) fn is_other_protocol(err: &quinn::ConnectionError) -> bool {
 )]
 fn provider() -> Arc<CryptoProvider> {
     let mut provider = rustls::crypto::ring::default_provider();
-    // The default is P-384, which makes a handshake more than ten times as costly.
-    provider.kx_groups.sort_by_key(|group| group.name() != rustls::NamedGroup::X25519);
+    // With P-384 on offer, rustls would insist on it, and a handshake would cost more than ten times as much.
+    provider.kx_groups.retain(|group| group.name() != rustls::NamedGroup::secp384r1);
     Arc::new(provider)
 }
 

@@ -32,7 +32,8 @@ impl SavedNetwork {
         if let Some((before, checksum)) = &*base {
             let changes = state.changes_since(before);
             // With this limit, a save writes about the square root of the records on average, which is the least.
-            if changes.len().pow(2) < state.services.len() + state.endpoints.len() {
+            let records = state.services.len() + state.endpoints.len() + state.daemons.len();
+            if changes.len().pow(2) < records {
                 return self.save_changes(*checksum, state, changes).await;
             }
         }

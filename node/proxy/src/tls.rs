@@ -65,7 +65,10 @@ impl Certificates {
     reason = "ring lacks post-quantum key exchange; it is the only provider that we link"
 )]
 fn provider() -> CryptoProvider {
-    rustls::crypto::ring::default_provider()
+    let mut provider = rustls::crypto::ring::default_provider();
+    // With P-384 on offer, rustls would ask every browser for it: one more round trip, and ten times the work.
+    provider.kx_groups.retain(|group| group.name() != rustls::NamedGroup::secp384r1);
+    provider
 }
 
 fn load(site: &SiteCertificate) -> Result<CertifiedKey, Box<dyn std::error::Error>> {

@@ -140,6 +140,8 @@ async fn requests(api: &Api) -> Result<()> {
 }
 
 async fn lose_leader(hosts: &Hosts, api: &Api, fleet: &mut Fleet, tasks: usize) -> Result<()> {
+    let made = fleet.containers().await?;
+    println!("tasks that were replaced so far: {}", made - tasks);
     let (leader, start) = (hosts.host(&hosts.leader().await?)?, Instant::now());
     leader.strike()?;
     fleet.ask(&format!("leave {}", leader.address)).await?;
@@ -151,7 +153,7 @@ async fn lose_leader(hosts: &Hosts, api: &Api, fleet: &mut Fleet, tasks: usize) 
         Ok((down > 0).then_some(down))
     })
     .await?;
-    let replaced = fleet.containers().await? - tasks;
+    let replaced = fleet.containers().await? - made;
     println!("  other nodes that are down: {}; tasks that were replaced: {replaced}", down - 1);
     Ok(())
 }

@@ -26,6 +26,7 @@ use tokio::sync::watch;
 const JOINS_MAX: usize = 8;
 /// Longest time for the answer to one join.
 const JOIN_MAX: Duration = Duration::from_secs(20);
+const JOIN_ATTEMPTS: usize = 5;
 
 /// The containers that all agents have made.
 static CONTAINERS: AtomicU64 = AtomicU64::new(0);
@@ -77,8 +78,15 @@ async fn start(number: usize, manager: SocketAddr, token: &JoinToken) -> Result<
     let key = NodeKey::generate()?;
     let identity = IdentityHandle::new(None);
     let any = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
-    let endpoint = Endpoint::bind(any, identity.clone(), EndpointOptions::control())?;
-    let joined = join(&endpoint, manager, token, &key, Availability::Active, JOIN_MAX).await;
+    let endpoint = Endpoint::bind(any, identity.clone(), EndpointOptions::outgoing())?;
+    let ask = || join(&endpoint, manager, token, &key, Availability::Active, JOIN_MAX);
+    let mut joined = ask().await;
+    // This process shares the processors with the managers, and may itself be too late for a handshake.
+    for _ in 1..JOIN_ATTEMPTS {
+        if joined.is_err() {
+            joined = ask().await;
+        }
+    }
     let (own, response) = joined.with_context(|| format!("agent {number} could not join"))?;
     identity.swap(Some(own));
     let options = AgentOptions {

@@ -76,7 +76,7 @@ impl QuicPorts {
         if bulk_port.is_none() {
             shoal_spawn::spawn_on(&bulk_thread.handle, neighbours::give_way(bulk.clone(), moved));
         }
-        let calls = bind("outgoing", any_port(listen), EndpointOptions::control())?;
+        let calls = bind("outgoing", any_port(listen), EndpointOptions::outgoing())?;
         {
             let _entered = thread.handle().enter();
             drop(control.serve(control_handler));

@@ -27,6 +27,14 @@ fn curl_speaks_both_versions_of_http_and_of_tls() {
 }
 
 #[test]
+fn a_client_that_also_knows_a_larger_curve_is_not_asked_for_it() {
+    let (site, _tasks) = Site::echoing();
+    let line = "openssl s_client -connect 127.0.0.1:$PORT -servername shop.test -groups X25519:P-384 \
+                </dev/null 2>&1 | grep -o 'Temp Key: [^,]*'";
+    assert_eq!(output(&site, line).trim(), "Temp Key: X25519");
+}
+
+#[test]
 #[ignore = "needs h2spec"]
 fn h2spec_passes_at_least_as_many_cases_as_with_caddy() {
     let (mut site, tasks) = Site::echoing();
