@@ -55,7 +55,7 @@ impl<'a> Crashes<'a> {
         Self::among(state.tasks_by_service(service.id).map(|task| &**task), now)
     }
 
-    fn among(tasks: impl Iterator<Item = &'a Task>, now: Timestamp) -> Self {
+    pub(super) fn among(tasks: impl Iterator<Item = &'a Task>, now: Timestamp) -> Self {
         let mut by_place: BTreeMap<Key, Series<'a>> = BTreeMap::new();
         for task in tasks {
             for crash in crashes_of(task).filter(|crash| now.since(crash.at) < CRASH_AGE_MAX) {

@@ -475,12 +475,13 @@ pub(crate) fn serves(state: &State, task: &Task) -> bool {
 }
 
 pub(super) fn view(state: &State, service: &Service, now: Timestamp) -> ServiceView {
-    let crashes = Crashes::of(state, service, now);
+    let tasks: Vec<&Task> = state.tasks_by_service(service.id).map(|task| &**task).collect();
+    let crashes = Crashes::among(tasks.iter().copied(), now);
     let mut crash_looping_tasks = 0;
     let mut running_tasks = 0;
     let mut wanted_tasks = 0;
     let mut completed_tasks = 0;
-    for task in state.tasks_by_service(service.id) {
+    for task in tasks {
         if task.desired == TaskState::Running && !service.is_canary(task) {
             // A job of a global service that ended well is not missing.
             wanted_tasks += u64::from(task.status.state <= TaskState::Running);

@@ -58,6 +58,7 @@ async fn series(hosts: &Hosts, agents: usize) -> Result<()> {
         used(hosts)?.iter().zip(before.0).map(|(now, then)| *now - then).collect();
     let all_agents = fleet.cpu_time().await? - before.1;
     println!("  CPU time for that: managers {managers:.0?}, agents {all_agents:.0?}");
+    println!("  the longest wait of an agent for a processor: {}", fleet.ask("tell lag").await?);
     per_one("task", all, at_rest(hosts).await?, tasks);
     requests(&api).await?;
     lose_leader(hosts, &api, &mut fleet, tasks).await?;
@@ -168,7 +169,8 @@ pub(crate) struct Fleet {
 impl Fleet {
     pub(crate) fn start(hosts: &Hosts, addr: &str, token: &str) -> Result<Self> {
         let own = std::env::current_exe()?.display().to_string();
-        let argv = [own.as_str(), "fleet", addr, token];
+        // Real agents have processors of their own. In a queue behind busy managers, they would miss their heartbeats.
+        let argv = ["chrt", "--rr", "1", own.as_str(), "fleet", addr, token];
         let mut command = hosts.host("worker1")?.command(argv);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         Ok(Self {

@@ -30,6 +30,17 @@ const JOIN_ATTEMPTS: usize = 5;
 
 /// The containers that all agents have made.
 static CONTAINERS: AtomicU64 = AtomicU64::new(0);
+static LAG_MS: AtomicU64 = AtomicU64::new(0);
+
+fn watch_lag(runtime: &tokio::runtime::Handle) {
+    loop {
+        let queued = Instant::now();
+        shoal_spawn::spawn_on(runtime, async move {
+            LAG_MS.fetch_max(queued.elapsed().as_millis() as u64, Ordering::Relaxed);
+        });
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
 
 /// Answers each line of the input with a line, and ends with the input.
 ///
@@ -37,6 +48,7 @@ static CONTAINERS: AtomicU64 = AtomicU64::new(0);
 /// * `leave ADDRESS` waits until all have a session with another manager.
 /// * `count containers` tells how many were made so far.
 /// * `count milliseconds` tells the CPU time of all agents so far.
+/// * `tell lag` tells the longest time for which a task of this process has waited to run.
 pub(crate) async fn serve(args: &[String]) -> Result<()> {
     let [addr, token] = args else {
         anyhow::bail!("usage: fleet ADDR TOKEN");
@@ -45,6 +57,8 @@ pub(crate) async fn serve(args: &[String]) -> Result<()> {
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, most, most)?;
     let (mut agents, own) = (Vec::new(), i32::try_from(std::process::id())?);
+    let runtime = tokio::runtime::Handle::current();
+    std::thread::spawn(move || watch_lag(&runtime));
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     while let Some(line) = lines.next_line().await? {
         let mut dead = None;
@@ -56,6 +70,10 @@ pub(crate) async fn serve(args: &[String]) -> Result<()> {
                 agents.extend(new.try_collect::<Vec<_>>().await?);
             }
             Some(("leave", address)) => dead = Some(address.parse::<IpAddr>()?),
+            Some(("tell", "lag")) => {
+                println!("{} ms", LAG_MS.load(Ordering::Relaxed));
+                continue;
+            }
             Some(("count", "milliseconds")) => {
                 println!("{}", cpu_time(own)?.as_millis());
                 continue;
