@@ -9,7 +9,7 @@ use shoal_model::Author;
 use shoal_model::condition::Condition;
 use shoal_transport::IdentityHandle;
 use std::sync::Arc;
-use tokio::sync::watch;
+use tokio::sync::{RwLock, watch};
 use tokio_util::sync::CancellationToken;
 
 /// The control API, the loops, the dispatcher, the authority and the role manager each hold a clone.
@@ -29,6 +29,8 @@ pub struct Context {
     pub lost_quorum: watch::Sender<Option<Condition>>,
     /// How much each node may still make this manager write.
     pub budgets: Budgets,
+    /// Writes share this lock. One that has lost a conflict takes it alone, so that it does not lose for ever.
+    pub turns: Arc<RwLock<()>>,
     /// Set in the copy that executes a user's request. Its proposals carry this author.
     pub author: Option<Arc<Author>>,
     /// Ends the background work of the holder.
@@ -53,6 +55,7 @@ impl Context {
             volume_feeds: VolumeFeeds::default(),
             lost_quorum: watch::Sender::new(None),
             budgets: Budgets::default(),
+            turns: Arc::default(),
             author: None,
             cancel: CancellationToken::new(),
         }

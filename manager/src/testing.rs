@@ -134,6 +134,8 @@ impl Consensus for LocalConsensus {
         author: Option<std::sync::Arc<shoal_model::Author>>,
         actions: Vec<StoreAction>,
     ) -> Result<Version, ProposeError> {
+        // Other requests run while a real proposal is under way.
+        tokio::task::yield_now().await;
         self.check_leader()?;
         if actions.len() > ACTIONS_PER_COMMAND_MAX {
             return Err(ProposeError::TooManyActions {

@@ -28,22 +28,26 @@ impl Context {
         state: &State,
         decide: impl Fn(&State) -> Result<(Vec<StoreAction>, T), Failure> + Send + Sync,
     ) -> Result<T, Failure> {
-        let mut newer: Option<Arc<State>> = None;
-        let mut decisions = 1;
-        loop {
-            let (actions, answer) = decide(newer.as_deref().unwrap_or(state))?;
+        let attempt = async |state: &State| {
+            let (actions, answer) = decide(state)?;
             if actions.is_empty() {
-                return Ok(answer);
+                return Ok::<_, Failure>(Ok(answer));
             }
-            match self.consensus.propose_as(self.author.clone(), actions).await {
-                Ok(_) => return Ok(answer),
-                Err(ProposeError::Rejected(_)) if decisions < ALLOCATIONS_MAX => {
-                    decisions += 1;
-                    newer = Some(self.fresh_view().await?);
-                }
-                Err(err) => return Err(err.into()),
+            Ok(self.consensus.propose_as(self.author.clone(), actions).await.map(|_| answer))
+        };
+        let mut outcome = {
+            let _shared = self.turns.read().await;
+            attempt(state).await?
+        };
+        for _ in 1..ALLOCATIONS_MAX {
+            if !matches!(outcome, Err(ProposeError::Rejected(_))) {
+                break;
             }
+            // Requests that arrive together all choose the same free address.
+            let _alone = self.turns.write().await;
+            outcome = attempt(&*self.fresh_view().await?).await?;
         }
+        Ok(outcome?)
     }
 
     /// Commits the row of actions in as many entries as it needs, in order.

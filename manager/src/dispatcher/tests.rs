@@ -163,6 +163,7 @@ impl Fixture {
             volume_feeds: crate::volumes::VolumeFeeds::default(),
             lost_quorum: Default::default(),
             budgets: crate::claims::Budgets::default(),
+            turns: Arc::default(),
             cancel: CancellationToken::new(),
         });
         let running = dispatcher.clone();

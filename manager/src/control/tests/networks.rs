@@ -429,3 +429,14 @@ async fn explain_says_that_the_network_is_full_though_a_node_fits() {
     assert!(task.reason.contains("all 253 addresses"), "{task:?}");
     assert_eq!(task.fix, "make a larger one");
 }
+
+#[tokio::test]
+async fn a_hundred_services_that_are_created_at_once_all_get_an_address() {
+    let world = World::with_network().await;
+    let create = |number| {
+        let spec = Box::new(in_network(&format!("s{number}"), BACKEND));
+        world.ask(CreateService { id: ServiceId::from_bits(number), spec })
+    };
+    futures_util::future::try_join_all((1..=100).map(create)).await.unwrap();
+    assert_eq!(check_invariants(&world.store.view()), []);
+}

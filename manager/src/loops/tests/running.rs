@@ -179,6 +179,7 @@ fn context(consensus: &Arc<Alone>, cancel: &CancellationToken) -> Context {
         volume_feeds: crate::volumes::VolumeFeeds::default(),
         lost_quorum: Default::default(),
         budgets: crate::claims::Budgets::default(),
+        turns: Arc::default(),
         cancel: cancel.clone(),
     }
 }
