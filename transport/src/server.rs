@@ -55,6 +55,9 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Least time between two log lines about the same kind of refusal.
 const REPORT_PERIOD: Duration = Duration::from_secs(60);
 
+/// The handler is asked for the slowdown before each handshake, and at least this often.
+const SLOWDOWN_PERIOD: Duration = Duration::from_secs(10);
+
 /// After a change of the slowdown, workers' connections are closed within this time, so that they don't all dial at once.
 const RENEWAL_SPREAD: Duration = Duration::from_secs(20);
 
@@ -154,9 +157,12 @@ impl Server {
 
     /// Accepts connections until the endpoint is closed, and keeps the slowdown up to date for them.
     pub(crate) async fn run(self: Arc<Self>, quic: quinn::Endpoint) {
-        while let Some(incoming) = quic.accept().await {
+        while let Some(dial) =
+            tokio::time::timeout(SLOWDOWN_PERIOD, quic.accept()).await.transpose()
+        {
             let present = self.handler.slowdown();
             self.slowdown.send_if_modified(|known| std::mem::replace(known, present) != present);
+            let Ok(incoming) = dial else { continue };
             // When thousands dial at once, Raft's messages on this thread get their turn between two handshakes.
             tokio::task::yield_now().await;
             let ip = canonical(incoming.remote_address()).ip();

@@ -6,9 +6,15 @@ use crate::context::Context;
 use crate::store::State;
 use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, StoreAction};
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
 
 /// Decisions about addresses in a row that others were faster than.
 const ALLOCATIONS_MAX: u32 = 20;
+
+/// After this wait a write goes on without its turn. Turns only save conflicts, and a slow disk, a lost quorum or a hostile
+/// node must not make requests queue behind each other.
+const TURN_WAIT_MAX: Duration = Duration::from_secs(1);
 
 impl Context {
     /// A view that holds every write that was acknowledged before the call.
@@ -36,7 +42,7 @@ impl Context {
             Ok(self.consensus.propose_as(self.author.clone(), actions).await.map(|_| answer))
         };
         let mut outcome = {
-            let _shared = self.turns.read().await;
+            let _shared = timeout(TURN_WAIT_MAX, self.turns.read()).await;
             attempt(state).await?
         };
         for _ in 1..ALLOCATIONS_MAX {
@@ -44,7 +50,7 @@ impl Context {
                 break;
             }
             // Requests that arrive together all choose the same free address.
-            let _alone = self.turns.write().await;
+            let _alone = timeout(TURN_WAIT_MAX, self.turns.write()).await;
             outcome = attempt(&*self.fresh_view().await?).await?;
         }
         Ok(outcome?)

@@ -25,6 +25,8 @@ const LATENESS_FORGIVEN_ALL: Duration = Duration::from_secs(1);
 pub struct Liveness {
     /// The contact time that is assumed for nodes that have not been heard yet.
     started: LastContact,
+    /// The last call of [`Self::await_the_unheard`].
+    arrival: Option<LastContact>,
     nodes: BTreeMap<NodeId, LastContact>,
     last_look: Instant,
     /// Sum of all lateness so far.
@@ -44,6 +46,7 @@ impl Liveness {
     pub fn new(now: Instant) -> Self {
         Self {
             started: LastContact { at: now, deaf: Duration::ZERO, signed_off: false },
+            arrival: None,
             nodes: BTreeMap::new(),
             last_look: now,
             deaf: Duration::ZERO,
@@ -58,7 +61,7 @@ impl Liveness {
 
     /// Gives all nodes that have not been heard yet a full down limit from `now`.
     pub fn await_the_unheard(&mut self, now: Instant) {
-        self.started = LastContact { at: now, deaf: self.deaf, signed_off: false };
+        self.arrival = Some(LastContact { at: now, deaf: self.deaf, signed_off: false });
     }
 
     /// Whether the node has been in contact since this leader leads, if only to sign off.
@@ -82,7 +85,7 @@ impl Liveness {
         let late = now.saturating_duration_since(self.last_look).saturating_sub(pause);
         self.last_look = now;
         if late >= LATENESS_FORGIVEN_ALL {
-            self.await_the_unheard(now);
+            self.started = LastContact { at: now, deaf: self.deaf, signed_off: false };
             self.nodes.clear();
         } else if late > LATENESS_IGNORED {
             self.deaf += late;
@@ -93,6 +96,12 @@ impl Liveness {
     pub fn silence(&self, node_id: NodeId, now: Instant) -> Duration {
         let heard = self.nodes.get(&node_id).copied().unwrap_or(self.started);
         self.since(heard, now)
+    }
+
+    /// The part of [`Self::silence`] that is held against the node: see [`Self::await_the_unheard`].
+    pub fn unexcused_silence(&self, node_id: NodeId, now: Instant) -> Duration {
+        let arrival = self.arrival.filter(|_| !self.knows(node_id));
+        self.silence(node_id, now).min(arrival.map_or(Duration::MAX, |it| self.since(it, now)))
     }
 
     /// Whether the node was heard since this leader leads, and has not signed off.

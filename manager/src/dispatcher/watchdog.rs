@@ -93,7 +93,7 @@ impl<'a> LivenessCheck<'a> {
     }
 
     fn silence(&self, node: &Node) -> Duration {
-        self.liveness.silence(node.id, self.now)
+        self.liveness.unexcused_silence(node.id, self.now)
     }
 
     /// Whether the node should be sending heartbeats, so that its silence means a fault.
@@ -146,7 +146,10 @@ impl<'a> LivenessCheck<'a> {
         }
         let slowdown = self.state.slowdown();
         if node.status.state == NodeState::Ready {
-            return (!heard && silence >= UNKNOWN_AFTER * slowdown).then_some(Verdict::Unheard);
+            // The rebalancer relies on a dead node not being ready after the down limit, however many others arrive.
+            let is_late = silence >= UNKNOWN_AFTER * slowdown
+                || self.liveness.silence(node.id, self.now) >= self.down_limit;
+            return (!heard && is_late).then_some(Verdict::Unheard);
         }
         // Another verdict may have been on its way into the store when the node came back.
         (heard && silence < HEARD_AGAIN_MAX * slowdown).then_some(Verdict::Ready)

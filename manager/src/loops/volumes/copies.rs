@@ -6,6 +6,7 @@ use crate::loops::enforcer::placement_admits;
 use crate::loops::runner::Pass;
 use crate::volumes::changes::operation;
 use crate::volumes::placement::{check_layout, check_storage, companions, rank, summary};
+use shoal_model::cluster::Heartbeats;
 use shoal_model::volume::status::StandbyCopy;
 use shoal_model::volume::{Layout, Source};
 use shoal_model::{Availability, Node, Service, Volume, fence};
@@ -152,7 +153,9 @@ fn services<'a>(
 
 /// Every copy is older than the fence by the time that the leader may fail over.
 fn check_fence(scene: &Scene<'_>, volume: &Volume) -> Result<(), String> {
-    let wait = scene.state.heartbeats().fence_timeout + fence::MARGIN;
+    let Heartbeats { fence_timeout, down_limit, .. } = scene.state.heartbeats();
+    // See `DownNodes`: the time by which the slowdown stretches the down limit does not count towards the fence.
+    let wait = fence_timeout + fence::MARGIN + (down_limit - down_limit / scene.state.slowdown());
     if volume.failover_within().is_some_and(|within| within <= wait) {
         return Err(format!(
             "it never fails over, as the fence alone takes {wait:?}: raise `--failover-within`"
