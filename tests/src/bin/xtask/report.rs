@@ -32,6 +32,7 @@ const ROWS: &[Row] = &[
     ("images", "Push a new image of 268 MB", "push", "ms", "skopeo"),
     ("overlay traffic", "TCP between two hosts", "TCP, 1 stream", "Mbit/s", "wireguard-go"),
     ("overlay traffic", "TCP, rival not encrypted", "TCP, 1 stream", "Mbit/s", "swarm"),
+    ("idle five", "CPU of five idle nodes", "five idle nodes", "%", "swarm"),
     ("failover", "Replace the tasks of a dead worker", "worker, Kill", "ms", ""),
     ("failover", "Write again after the leader dies", "leader, Kill", "ms", ""),
     ("run", "Memory of an idle daemon", "daemon of worker1, 0 containers on worker1", "MiB", ""),
@@ -85,7 +86,7 @@ pub(crate) fn write() -> Result<()> {
         let mut comparison = " | ".to_owned();
         if !rival.is_empty() {
             let (name, theirs) = (shown_name(rival), figure(&results, what, rival)?);
-            let ratio = if *unit == "ms" { theirs / ours } else { ours / theirs };
+            let ratio = if matches!(*unit, "ms" | "%") { theirs / ours } else { ours / theirs };
             comparison = format!("{name}: {} | {}", shown(theirs, unit), shown_ratio(ratio));
             bars.push((format!("{title} ({name})"), ratio));
         }
