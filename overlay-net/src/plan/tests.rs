@@ -250,6 +250,16 @@ proptest! {
                 new.flow_targets.forgotten_since(Some(&old.flow_targets)),
                 whole.flow_targets.forgotten_since(Some(&followed.flow_targets))
             );
+            // A set whose definition changes can't be changed in place, and the caller then applies the whole plan.
+            let in_place = |from: &crate::nft::Model, to| {
+                from.changes_to(to, crate::nft::FAMILY_INET, "t").is_some()
+            };
+            let is_in_place = in_place(&old.filter, &new.filter);
+            prop_assert_eq!(is_in_place, in_place(&followed.filter, &whole.filter));
+            if !is_in_place {
+                followed = whole;
+                continue;
+            }
             followed.flow_targets.follow(&old.flow_targets, &new.flow_targets);
             followed.filter.follow(&old.filter, new.filter);
             prop_assert_eq!(&followed, &whole);
