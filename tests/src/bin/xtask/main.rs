@@ -122,6 +122,7 @@ const LONG_PACKAGES: &[(&str, &str)] = &[
     ("prometheus-alertmanager", "prometheus-alertmanager"),
     ("prometheus-node-exporter", "prometheus-node-exporter"),
     ("haproxy", "haproxy"),
+    ("nghttp2-client", "h2load"),
     ("mosquitto", "mosquitto"),
     ("knot", "knotd"),
     ("rsync", "rsync"),
