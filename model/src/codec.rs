@@ -1,14 +1,12 @@
 //! The one codec: bincode 2, and tagged sections for fields that were added later.
 //!
-//! Bytes are `3 | value`, or `4 | sections | value` if an added field differs from its default. The positions in a
+//! Bytes are `11 | value`, or `12 | sections | value` if an added field differs from its default. The positions in a
 //! value never change: an enum gains variants at its end, and a struct gains fields as [`Added`] or [`Setting`]. See
 //! docs/explanations/formats.md.
 
 mod added;
 mod bytes;
 pub mod plain;
-#[cfg(test)]
-mod samples;
 #[cfg(test)]
 mod tests;
 

@@ -68,3 +68,14 @@ pub struct PeerCheck {
     /// Whether the peer has stopped answering. Its tasks then get no new connections from this node.
     pub suspect: bool,
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn released_formats_are_kept() {
+        use shoal_formats::{check, message};
+        check("mesh-check", &[message::<NodeNetCheck>("NodeNetCheck")]);
+    }
+}

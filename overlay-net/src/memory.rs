@@ -159,4 +159,10 @@ mod tests {
         memory.keep(|learnt| learnt.lease_lost = false).await;
         assert!(!path.exists());
     }
+
+    #[test]
+    fn released_formats_are_kept() {
+        use shoal_formats::{check, message};
+        check("mesh-memory", &[message::<MemoryFile>("MemoryFile")]);
+    }
 }

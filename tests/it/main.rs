@@ -72,6 +72,7 @@ mod recovery;
 mod recreate;
 mod redis;
 mod registry;
+mod releases;
 mod rollouts;
 mod scenes;
 mod service_hardware;

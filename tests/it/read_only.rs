@@ -123,7 +123,7 @@ fn root_any_user_of_a_container_can_read_through_the_mounted_socket_also_after_a
 }
 
 #[test]
-#[ignore = "needs Traefik 3 and a Prometheus with Docker's discovery on the PATH; conda-forge has both"]
+#[ignore = "long: needs Traefik 3, and a Prometheus with Docker's discovery"]
 fn root_traefik_and_prometheus_discover_containers_and_services_through_the_read_only_socket() {
     with_cluster(1, 0, async |test| {
         let objects = r#"
@@ -144,9 +144,10 @@ fn root_traefik_and_prometheus_discover_containers_and_services_through_the_read
             jobs.concat()
         );
         std::fs::write(test.dir().join("prometheus.yml"), config).unwrap();
+        let prometheus = std::env::var("SHOAL_PROMETHEUS").unwrap_or_else(|_| "prometheus".into());
         let lines = [
             format!(
-                "prometheus --config.file={dir}/prometheus.yml --storage.tsdb.path={dir}/metrics"
+                "{prometheus} --config.file={dir}/prometheus.yml --storage.tsdb.path={dir}/metrics"
             ),
             format!(
                 "traefik --api.insecure --global.checknewversion=false --providers.docker.endpoint={api} \

@@ -121,6 +121,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "shoal-model",
         ],
     ),
+    ("shoal-formats", &["shoal-model"]),
     ("shoal-cli", &["shoal-client", "shoal-daemon", "shoal-runtime"]),
 ];
 /// Crates that may use all others.

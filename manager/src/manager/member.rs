@@ -114,3 +114,14 @@ fn remove(disk: &dyn Disk, path: &Path) -> Result<(), RecordError> {
         Err(err) => Err(RecordError::Io { verb: "remove", path: path.to_owned(), err }),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn released_formats_are_kept() {
+        use shoal_formats::{check, message};
+        check("raft-member", &[message::<MemberRecord>("MemberRecord")]);
+    }
+}

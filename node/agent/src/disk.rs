@@ -211,4 +211,10 @@ mod tests {
         AgentRecord::default().save(&disk).await.unwrap();
         assert!(disk.load().await.unwrap().is_some());
     }
+
+    #[test]
+    fn released_formats_are_kept() {
+        use shoal_formats::{check, message};
+        check("agent", &[message::<AgentRecord>("AgentRecord")]);
+    }
 }

@@ -329,3 +329,17 @@ fn with_reserve(limits: Limits, dir: &Path) -> Limits {
     let bytes = disk.map_or(0, |disk| disk.blocks().saturating_mul(disk.fragment_size()));
     Limits { free_bytes_min: (bytes / RESERVE_DIVISOR).min(RESERVE_BYTES_MAX), ..limits }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn released_formats_are_kept() {
+        use shoal_formats::{check, message};
+        check(
+            "volume-move",
+            &[message::<crate::context::Hello>("Hello"), message::<Offer>("Offer")],
+        );
+    }
+}

@@ -208,4 +208,10 @@ mod tests {
         assert!(matches!(Keys::load(dir.path()), Err(KeyError::Content { .. })));
         assert_eq!(fs::read(dir.path().join(FILE)).unwrap(), [1, 9, 9]);
     }
+
+    #[test]
+    fn released_formats_are_kept() {
+        use shoal_formats::{check, message};
+        check("mesh-keys", &[message::<KeyFile>("KeyFile")]);
+    }
 }

@@ -147,3 +147,17 @@ fn read_listing(
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn released_formats_are_kept() {
+        use shoal_formats::{check, message};
+        check(
+            "mirror",
+            &[message::<Begin>("Begin"), message::<Answer>("Answer"), message::<Step>("Step")],
+        );
+    }
+}

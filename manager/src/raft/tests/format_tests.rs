@@ -1,15 +1,14 @@
-//! Files and messages of the baseline as they were committed. `SHOAL_UPDATE_GOLDEN=1` rewrites the fixtures; do that only
-//! when the baseline is raised.
+//! Files and messages as 0.1.0 wrote them. The fixtures never change.
 
 use crate::raft::RaftKey;
 use crate::raft::disk::{Disk, RealDisk};
-use crate::raft::segment::{self, SegmentWriter};
+use crate::raft::segment;
 use crate::raft::snapshot::{self, SnapshotWriter};
 use crate::raft::types::{Entry, Payload, Proposal, Vote};
 use crate::raft::types::{LeaderId, LogId, Membership, SnapshotMeta, StoredMembership};
 use crate::raft::wire::{
-    AppendReply, AppendRequest, Hello, Record, SnapshotMessage, SnapshotReply, TransferReply,
-    TransferRequest, VoteReply, VoteRequest, WireLogId,
+    AppendReply, AppendRequest, Hello, Members, Record, SnapshotMessage, SnapshotReply,
+    TransferReply, TransferRequest, VoteReply, VoteRequest, WireLogId,
 };
 use bytes::Bytes;
 use serde::Serialize;
@@ -27,19 +26,7 @@ fn fixture(name: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("src/raft/tests/fixtures").join(name)
 }
 
-fn is_update() -> bool {
-    std::env::var_os("SHOAL_UPDATE_GOLDEN").is_some()
-}
-
-/// The bytes of a fixture; `written` replaces it in an update.
-fn committed(name: &str, written: &[u8]) -> Vec<u8> {
-    let lines = |bytes: &[u8]| {
-        let lines = bytes.chunks(60).map(|line| hex::encode(line) + "\n");
-        lines.collect::<String>()
-    };
-    if is_update() {
-        std::fs::write(fixture(name), lines(written)).unwrap();
-    }
+fn committed(name: &str) -> Vec<u8> {
     let text = std::fs::read_to_string(fixture(name)).unwrap();
     hex::decode(text.split_whitespace().collect::<String>()).unwrap()
 }
@@ -105,22 +92,13 @@ fn records() -> Vec<Record> {
 fn log_segment_of_the_baseline_is_read() {
     let (disk, key) = (RealDisk, RaftKey::from_bytes(KEY));
     let dir = tempfile::tempdir().unwrap();
-    let records = records();
-    let (head, tail) = records.split_at(4);
-    let [head, tail] = [head, tail].map(|frame| codec::encode(frame).unwrap());
-    let mut writer = SegmentWriter::create(&disk, dir.path(), 3, 1 << 16, &key, &head).unwrap();
-    writer.write(&tail).unwrap();
-    writer.sync().unwrap();
     let path = dir.path().join(segment::file_name(3));
-    let written = std::fs::read(&path).unwrap();
-    let full_size = written.len();
-    let end = written.iter().rposition(|byte| *byte != 0).unwrap() + 1;
     // A segment is filled up with zeros, which the fixture leaves out.
-    let mut bytes = committed("segment.hex", &written[..end]);
-    bytes.resize(full_size, 0);
+    let mut bytes = committed("segment.hex");
+    bytes.resize(1 << 16, 0);
     std::fs::write(&path, bytes).unwrap();
     let content = segment::read(&disk, &path, 3, true, &key).unwrap();
-    assert_eq!(content.records, records);
+    assert_eq!(content.records, records());
     assert_eq!(content.torn_at, None);
 }
 
@@ -133,12 +111,8 @@ fn snapshot_file_of_the_baseline_is_read() {
         last_log_id: Some(log_id(501)),
         last_membership: StoredMembership::new(Some(log_id(500)), membership()),
     };
-    let mut writer = SnapshotWriter::create(&disk, dir.path(), &key, &meta).unwrap();
-    writer.page(b"first page").unwrap();
-    writer.page(b"second page").unwrap();
-    let path = writer.finish().unwrap();
-    let bytes = committed("snapshot.hex", &std::fs::read(&path).unwrap());
-    std::fs::write(&path, bytes).unwrap();
+    let path = SnapshotWriter::create(&disk, dir.path(), &key, &meta).unwrap().finish().unwrap();
+    std::fs::write(&path, committed("snapshot.hex")).unwrap();
     let content = snapshot::read(&*disk, &path, &key).unwrap().unwrap();
     assert_eq!(content.meta, meta);
     assert_eq!(content.pages, [&b"first page"[..], b"second page"]);
@@ -147,17 +121,16 @@ fn snapshot_file_of_the_baseline_is_read() {
 /// Messages by name, checked against the committed lines one by one.
 struct Messages {
     committed: BTreeMap<String, String>,
-    written: String,
 }
 
 impl Messages {
     fn open() -> Self {
-        let text = std::fs::read_to_string(fixture("wire.txt")).unwrap_or_default();
+        let text = std::fs::read_to_string(fixture("wire.txt")).unwrap();
         let line = |line: &str| {
             let (name, bytes) = line.split_once(' ').unwrap();
             (name.to_owned(), bytes.to_owned())
         };
-        Self { committed: text.lines().map(line).collect(), written: String::new() }
+        Self { committed: text.lines().map(line).collect() }
     }
 
     fn check<T: Serialize + DeserializeOwned + PartialEq + Debug>(
@@ -166,10 +139,6 @@ impl Messages {
         value: &T,
     ) {
         let written = hex::encode(codec::encode(value).unwrap());
-        self.written += &format!("{name} {written}\n");
-        if is_update() {
-            return;
-        }
         let committed = self.committed.remove(name).unwrap();
         assert_eq!(committed, written, "{name}");
         let read: T = codec::decode(&hex::decode(committed).unwrap()).unwrap();
@@ -177,11 +146,7 @@ impl Messages {
     }
 
     fn close(self) {
-        if is_update() {
-            std::fs::write(fixture("wire.txt"), self.written).unwrap();
-        } else {
-            assert!(self.committed.is_empty(), "{:?}", self.committed.keys());
-        }
+        assert!(self.committed.is_empty(), "{:?}", self.committed.keys());
     }
 }
 
@@ -220,4 +185,21 @@ fn messages_of_the_baseline_are_read_and_written_byte_by_byte() {
     messages.check::<SnapshotReply>("snapshot-done", &Ok((&vote()).into()));
     messages.check::<SnapshotReply>("snapshot-refused", &Err("why".to_owned()));
     messages.close();
+}
+
+#[test]
+fn released_formats_are_kept() {
+    use shoal_formats::{check, message};
+    let messages = [
+        message::<Hello>("Hello"),
+        message::<Members>("Members"),
+        message::<AppendRequest>("AppendRequest"),
+        message::<AppendReply>("AppendReply"),
+        message::<VoteRequest>("VoteRequest"),
+        message::<VoteReply>("VoteReply"),
+        message::<TransferRequest>("TransferRequest"),
+        message::<SnapshotMessage>("SnapshotMessage"),
+        message::<Record>("Record"),
+    ];
+    check("raft", &messages);
 }

@@ -1,5 +1,4 @@
-//! A snapshot of format 1 as it was committed. `SHOAL_UPDATE_GOLDEN=1` rewrites the file. Formats are frozen with the
-//! first release: after it, do that for a new format version only, under a new name.
+//! A snapshot as 0.1.0 wrote it. The file never changes.
 
 use super::fixture::{
     Log, attachment, bytes, copy_through_snapshot, create, create_task, desire, lease, network,
@@ -42,9 +41,6 @@ fn to_text(pages: impl Iterator<Item = Vec<u8>>) -> String {
 fn snapshots_of_the_baseline_are_read_and_written_byte_by_byte() {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("src/store/tests/snapshot.hex");
     let written = to_text(snapshot::export(&sample().state).map(Result::unwrap));
-    if std::env::var_os("SHOAL_UPDATE_GOLDEN").is_some() {
-        std::fs::write(&path, &written).unwrap();
-    }
     let committed = std::fs::read_to_string(&path).unwrap();
     assert_eq!(written, committed);
     let mut importer = Importer::new();

@@ -207,4 +207,10 @@ mod tests {
         assert_eq!(files(dir.path()).unwrap().len(), 1);
         assert_eq!(all(dir.path()), [sample(20, &["a"])]);
     }
+
+    #[test]
+    fn released_formats_are_kept() {
+        use shoal_formats::{check, message};
+        check("usage", &[message::<Frame>("Frame")]);
+    }
 }

@@ -152,3 +152,14 @@ impl Shelf {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn released_formats_are_kept() {
+        use shoal_formats::{check, message};
+        check("volume-copy", &[message::<Record>("Record")]);
+    }
+}

@@ -92,3 +92,17 @@ pub(super) async fn outcome(mut child: Child, what: &str) -> Result<()> {
         printable(&String::from_utf8_lossy(&said).trim().replace('\n', "; "), REASON_CHARS_MAX);
     Err(VolumeError::Failed(format!("`btrfs {what}` failed ({end}): {said}")))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn released_formats_are_kept() {
+        use shoal_formats::{check, message};
+        check(
+            "volume-snapshot",
+            &[message::<Offer>("Offer"), message::<Plan>("Plan"), message::<Piece>("Piece")],
+        );
+    }
+}

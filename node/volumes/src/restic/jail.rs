@@ -14,7 +14,7 @@ use nix::sys::stat::{Mode, SFlag, makedev, mknod};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::{Pid, chdir, pivot_root, sethostname};
 use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -31,6 +31,8 @@ const SYSTEM: &str = "/usr /bin /lib /lib64 /nix/store /etc/ld.so.cache /etc/pas
                       /etc/resolv.conf /etc/nsswitch.conf /etc/ssl /etc/pki /etc/ca-certificates";
 /// The new root is put together on top of this directory, which every machine has and no call needs.
 const SITE: &str = "/sys";
+/// Where a child of the program may write its errors. restic drops those of an ssh that ends too quickly.
+pub(super) const CHILD_LOG: &str = "/tmp/child.log";
 /// The end of the standard error that is kept.
 const SAID_BYTES_MAX: usize = 8 << 10;
 /// A program that reads and writes less than this is silent. Renewing a lock takes less.
@@ -69,16 +71,18 @@ pub(super) struct Jail {
 pub(super) struct Process {
     pid: Pid,
     stderr: ChildStderr,
-    exit: oneshot::Receiver<Option<i32>>,
+    /// Its words are only those of [`CHILD_LOG`].
+    exit: oneshot::Receiver<Ended>,
     /// The program is reaped only after this is dropped, so `pid` never names another process.
     _reaper: mpsc::Sender<()>,
 }
 
 /// How a program has ended.
+#[derive(Default)]
 pub(super) struct Ended {
     /// `None`: by a signal.
     pub(super) code: Option<i32>,
-    /// The end of its standard error.
+    /// The start of [`CHILD_LOG`], and the end of its standard error.
     pub(super) said: String,
 }
 
@@ -213,7 +217,10 @@ fn attend(mut child: Child, started: oneshot::Sender<io::Result<Started>>) {
             _ => break None,
         }
     };
-    if exited.send(code).is_ok() {
+    // This thread is still in the program's root. Most calls leave no log.
+    let mut log = Vec::new();
+    drop(File::open(CHILD_LOG).and_then(|it| it.take(SAID_BYTES_MAX as u64).read_to_end(&mut log)));
+    if exited.send(Ended { code, said: String::from_utf8_lossy(&log).into_owned() }).is_ok() {
         // Nothing is ever sent.
         while dropped.recv().is_ok() {}
     }
@@ -230,17 +237,18 @@ impl Process {
                 said.extend_from_slice(&chunk[..count]);
                 said.drain(..said.len().saturating_sub(SAID_BYTES_MAX));
             }
-            (&mut self.exit).await.ok().flatten()
+            (&mut self.exit).await.unwrap_or_default()
         };
-        let code = tokio::select! {
-            code = ending => code,
+        let mut ended = tokio::select! {
+            ended = ending => ended,
             () = silence(pid, silence_max) => {
                 self.kill();
                 said.extend(format!("\nnothing was transferred for {} s", silence_max.as_secs()).bytes());
-                None
+                Ended::default()
             }
         };
-        Ended { code, said: String::from_utf8_lossy(&said).into_owned() }
+        ended.said += &String::from_utf8_lossy(&said);
+        ended
     }
 
     fn kill(&self) {

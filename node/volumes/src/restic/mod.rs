@@ -9,7 +9,7 @@ use crate::error::{Result, VolumeError, blocking};
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
-use jail::{Bind, Ended, Jail};
+use jail::{Bind, CHILD_LOG, Ended, Jail};
 pub(crate) use said::Snapshot;
 use said::{Summary, Trouble, gist};
 use shoal_model::volume::Retention;
@@ -128,7 +128,8 @@ impl Restic {
             jail.binds.push(program("/ssh", "openssh-client")?);
             jail.files = vec![("/ssh-key", key.0.clone()), ("/known-hosts", known_hosts + "\n")];
             let port = port.unwrap_or(22);
-            jail.args.push(format!("--option=sftp.command={SSH} -p {port} {login} -s sftp"));
+            let ssh = format!("{SSH} -E {CHILD_LOG} -p {port} {login} -s sftp");
+            jail.args.push(format!("--option=sftp.command={ssh}"));
         }
         Ok(Self { location: location.to_owned(), folder, jail })
     }

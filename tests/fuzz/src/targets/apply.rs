@@ -48,7 +48,7 @@ fn imported(pages: Vec<Vec<u8>>) -> State {
 
 /// The frozen samples have every action and field. The other seeds name the objects that the store has.
 fn seeds() -> Vec<Vec<u8>> {
-    let mut seeds = hex_lines("model/src/codec", "samples.txt");
+    let mut seeds = hex_lines("tests/formats", "model.txt");
     seeds.retain(|sample| decode::<Command>(sample).is_ok());
     let log = |actions: Vec<StoreAction>| {
         let command = |action| Command { time: Timestamp(0), author: None, actions: vec![action] };

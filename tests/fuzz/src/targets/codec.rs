@@ -24,6 +24,7 @@ const TYPES: &[fn(&[u8]) -> bool] = &[
     round_trip::<control::WatchRequest>,
     round_trip::<images::BuiltStep>,
     round_trip::<images::DownloadPlan>,
+    round_trip::<images::HeldImage>,
     round_trip::<images::ImageRequest>,
     round_trip::<images::NameClaims>,
     round_trip::<images::Needs>,
@@ -68,7 +69,7 @@ fn round_trip<T: Serialize + DeserializeOwned + Debug>(bytes: &[u8]) -> bool {
 /// The frozen samples, each with every type that reads it.
 fn seeds() -> Vec<Vec<u8>> {
     let mut seeds = Vec::new();
-    for sample in hex_lines("model/src/codec", "samples.txt") {
+    for sample in hex_lines("tests/formats", "model.txt") {
         let before = seeds.len();
         let kinds = (0..).zip(TYPES).filter(|(_, reads)| reads(&sample));
         seeds.extend(kinds.map(|(kind, _)| [&[kind], &sample[..]].concat()));

@@ -148,6 +148,7 @@ const FAST: &[&str] = &[
     "shoal-atomic-file",
     "shoal-spawn",
     "shoal-model",
+    "shoal-formats",
     "shoal-scheduler",
     "shoal-transport",
     "shoal-manager",
@@ -353,8 +354,10 @@ fn long(filters: &[&str]) -> Result<()> {
     let pebble = ["pebble", "pebble-challtestsrv"].map(|name| {
         tools::go_program(name, &format!("github.com/letsencrypt/pebble/v2/cmd/{name}@v2.10.1"))
     });
-    let programs = pebble.into_iter().chain([tools::rclone()]).collect::<Result<Vec<_>>>()?;
+    let programs = pebble.into_iter().chain([tools::rclone(), proxy::traefik()]);
+    let programs = programs.collect::<Result<Vec<_>>>()?;
     command.env("PATH", tools::path_with(&programs)?).env("SHOAL_RESTIC", tools::restic()?);
+    command.env("SHOAL_PROMETHEUS", tools::prometheus());
     command.args(["--test-threads=1", "--ignored", "--nocapture", "--skip", "soak::"]);
     // The scenes among them need the programs of `clients`.
     for name in [

@@ -3,6 +3,7 @@
 use crate::suite::Suite;
 use crate::{cargo, example, install, is_installed, run, tools};
 use anyhow::{Context, Result};
+use std::path::PathBuf;
 use std::process::Command;
 
 const JUDGE_PACKAGES: &[(&str, &str)] = &[("testssl.sh", "testssl"), ("chromium", "chromium")];
@@ -18,7 +19,8 @@ const BENCH_PACKAGES: &[(&str, &str)] = &[
     ("curl", "curl"),
 ];
 /// From conda-forge: Debian has an old Caddy, and no Traefik.
-const RIVALS: [(&str, &str); 2] = [("caddy", "2.11.2"), ("traefik", "3.7.1")];
+const RIVALS: [(&str, &str); 2] = [("caddy", "2.11.2"), TRAEFIK];
+const TRAEFIK: (&str, &str) = ("traefik", "3.7.1");
 
 /// Runs the ignored tests of the proxy.
 pub(crate) fn judge(suite: &Suite, filters: &[&str]) -> Result<()> {
@@ -29,15 +31,22 @@ pub(crate) fn judge(suite: &Suite, filters: &[&str]) -> Result<()> {
     run(command.args(["--test-threads=1", "--ignored", "--nocapture"]).args(filters))
 }
 
+/// The path of Traefik, which a long test also uses.
+pub(crate) fn traefik() -> Result<PathBuf> {
+    rival(TRAEFIK)
+}
+
+fn rival((name, version): (&str, &str)) -> Result<PathBuf> {
+    if is_installed(name) {
+        return Ok(name.into());
+    }
+    tools::from_conda_forge(name, version, name)
+        .with_context(|| format!("install micromamba, or put `{name}` on the PATH"))
+}
+
 pub(crate) fn bench(rounds: &[&str]) -> Result<()> {
     install(BENCH_PACKAGES)?;
-    let mut programs = Vec::new();
-    for (name, version) in RIVALS.into_iter().filter(|(name, _)| !is_installed(name)) {
-        let program = tools::from_conda_forge(name, version, name);
-        programs.push(
-            program.with_context(|| format!("install micromamba, or put `{name}` on the PATH"))?,
-        );
-    }
+    let programs = RIVALS.into_iter().map(rival).collect::<Result<Vec<_>>>()?;
     let mut build = cargo(&["build", "--profile", "dist", "--package", "shoal-proxy"]);
     run(build.args(["--example", "serve", "--example", "rivals"]))?;
     run(Command::new(example("rivals", "dist")?)

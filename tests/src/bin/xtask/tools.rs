@@ -38,6 +38,11 @@ pub(crate) fn restic() -> Result<PathBuf> {
     todays("restic", "0.18.1", "github.com/restic/restic/cmd/restic")
 }
 
+/// The path of a Prometheus that discovers Docker's containers. Debian builds it without that.
+pub(crate) fn prometheus() -> PathBuf {
+    from_conda_forge("prometheus", "2.34.0", "prometheus").unwrap_or_else(|| "prometheus".into())
+}
+
 fn todays(name: &str, version: &str, package: &str) -> Result<PathBuf> {
     from_conda_forge(name, version, name)
         .map_or_else(|| from_go(name, &format!("{package}@v{version}")), Ok)

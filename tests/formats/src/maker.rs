@@ -1,54 +1,11 @@
-//! `samples.txt` has the bytes of every variant of every message, so that no position moves unnoticed.
-//!
-//! `SHOAL_UPDATE_GOLDEN=1` writes the file anew. Do that only when the baseline is raised.
+//! Makes sample values of any type, by answering its `Deserialize`.
 
-use super::{decode, encode};
-use crate::level::BASELINE;
-use crate::volume::feed;
-use crate::{command, control, images, netstate, reach, rpc, session};
+use crate::layout::{Kind, Layout};
 use serde::de::value::{Error, U32Deserializer};
 use serde::de::{self, DeserializeOwned, DeserializeSeed, Visitor};
 use serde::{Deserializer, Serialize};
+use shoal_model::codec::encode;
 use std::collections::{BTreeMap, BTreeSet};
-
-const MESSAGES: &[Message] = &[
-    message::<command::Command>("Command"),
-    message::<control::ForwardedRequest>("ForwardedRequest"),
-    message::<control::ControlResponse>("ControlResponse"),
-    message::<control::WatchRequest>("WatchRequest"),
-    message::<control::WatchEvent>("WatchEvent"),
-    message::<control::JoinRequest>("JoinRequest"),
-    message::<control::CertificateResponse>("CertificateResponse"),
-    message::<control::RenewRequest>("RenewRequest"),
-    message::<control::LeaveRequest>("LeaveRequest"),
-    message::<control::RaftJoinRequest>("RaftJoinRequest"),
-    message::<control::RaftJoinResponse>("RaftJoinResponse"),
-    message::<control::LogsRequest>("LogsRequest"),
-    message::<control::LogLine>("LogLine"),
-    message::<session::NodeMessage>("NodeMessage"),
-    message::<session::ManagerMessage>("ManagerMessage"),
-    message::<netstate::NetFeedRequest>("NetFeedRequest"),
-    message::<netstate::NetFeedMessage>("NetFeedMessage"),
-    message::<netstate::NetState>("NetState"),
-    message::<rpc::RpcError>("RpcError"),
-    message::<reach::ReachRequest>("ReachRequest"),
-    message::<crate::automation::TaskLoad>("TaskLoad"),
-    message::<images::ImageRequest>("ImageRequest"),
-    message::<images::NameClaims>("NameClaims"),
-    message::<images::DownloadPlan>("DownloadPlan"),
-    message::<images::ImageDirectives>("ImageDirectives"),
-    message::<images::Needs>("Needs"),
-    message::<images::SecondCopy>("SecondCopy"),
-    message::<images::PeerRequest>("PeerRequest"),
-    message::<images::PieceReply>("PieceReply"),
-    message::<images::BuiltStep>("BuiltStep"),
-    message::<images::TakeImage>("TakeImage"),
-    message::<Vec<(images::Piece, images::PieceHash)>>("Pieces"),
-    message::<feed::VolumeOrders>("VolumeOrders"),
-    message::<feed::VolumeReport>("VolumeReport"),
-    message::<feed::BackupQuery>("BackupQuery"),
-    message::<feed::ListedBackup>("ListedBackup"),
-];
 
 /// Types that parse a string get the first of these that they accept.
 const TEXTS: [&str; 4] = [
@@ -63,51 +20,15 @@ const TRIES_MAX: usize = 500;
 /// Below this depth lists and options are empty, so that recursive types end.
 const DEPTH_MAX: usize = 24;
 
-#[test]
-fn committed_bytes_are_read_and_written_unchanged() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/codec/samples.txt");
-    let heading = format!("# Type and bytes of the baseline {BASELINE}.");
-    if std::env::var_os("SHOAL_UPDATE_GOLDEN").is_some() {
-        let mut text = format!("{heading}\n");
-        // Variants that several messages share are shown once.
-        let mut maker = Maker::default();
-        for message in MESSAGES {
-            for bytes in (message.samples)(&mut maker) {
-                text += &format!("{} {}\n", message.name, hex::encode(bytes));
-            }
-        }
-        std::fs::write(path, text).unwrap();
-    }
-    let text = std::fs::read_to_string(path).unwrap();
-    assert_eq!(text.lines().next(), Some(heading.as_str()));
-    for line in text.lines().skip(1) {
-        let (name, bytes) = line.split_once(' ').unwrap();
-        let bytes = hex::decode(bytes).unwrap();
-        let message = MESSAGES.iter().find(|message| message.name == name).unwrap();
-        let advice = "see docs/explanations/formats.md";
-        assert!((message.again)(&bytes) == Some(bytes), "a position in `{name}` moved: {advice}");
-    }
-}
-
-struct Message {
-    name: &'static str,
-    /// Decodes and encodes.
-    again: fn(&[u8]) -> Option<Vec<u8>>,
-    samples: fn(&mut Maker) -> Vec<Vec<u8>>,
-}
-
-const fn message<T: Serialize + DeserializeOwned>(name: &'static str) -> Message {
-    Message { name, again: |bytes| encode(&decode::<T>(bytes).ok()?).ok(), samples: samples::<T> }
-}
-
-fn samples<T: Serialize + DeserializeOwned>(maker: &mut Maker) -> Vec<Vec<u8>> {
+/// Encoded values that together have every variant which `maker` has not shown yet.
+pub(crate) fn samples<T: Serialize + DeserializeOwned>(maker: &mut Maker) -> Vec<Vec<u8>> {
     let (mut samples, mut tries) = (Vec::new(), 0);
     while tries < TRIES_MAX {
         tries += 1;
         maker.used.clear();
         match T::deserialize(&mut *maker) {
             Ok(value) if samples.is_empty() || !maker.used.is_subset(&maker.shown) => {
-                samples.push(encode(&value).unwrap());
+                samples.push(encode(&value).expect("a sample is small"));
                 maker.shown.append(&mut maker.used);
                 tries = 0;
             }
@@ -127,7 +48,9 @@ type Site = (&'static str, usize);
 
 /// Makes values in which every option is set and every list has one item. Enums take their variants in turn.
 #[derive(Default)]
-struct Maker {
+pub(crate) struct Maker {
+    /// Of all types that it has met.
+    pub(crate) layouts: BTreeSet<Layout>,
     depth: usize,
     number: u8,
     field: Site,
@@ -141,7 +64,7 @@ struct Maker {
 }
 
 impl Maker {
-    /// Neighbours differ, so that fields which swap places are noticed. All are valid as a prefix length.
+    /// Neighbours differ. All are valid as a prefix length.
     fn number(&mut self) -> u8 {
         self.number = self.number % 30 + 1;
         self.number
@@ -251,15 +174,17 @@ impl<'de> Deserializer<'de> for &mut Maker {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
+        self.layouts.insert(Layout::new(Kind::Struct, name, fields));
         self.fields(Some(name), fields.len(), visitor)
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
         self,
-        _: &str,
+        name: &str,
         variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
+        self.layouts.insert(Layout::new(Kind::Enum, name, variants));
         // Two enums may have the same name, but their visitors differ.
         let name = std::any::type_name::<V>();
         let turn = self.turns.entry(name).or_default();
@@ -279,7 +204,8 @@ impl<'de> de::EnumAccess<'de> for &mut Maker {
     type Variant = Self;
 
     fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Self), Error> {
-        let number = U32Deserializer::<Error>::new(u32::try_from(self.field.1).unwrap());
+        let number =
+            U32Deserializer::<Error>::new(u32::try_from(self.field.1).expect("few variants"));
         Ok((seed.deserialize(number)?, self))
     }
 }
@@ -304,6 +230,7 @@ impl<'de> de::VariantAccess<'de> for &mut Maker {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
+        self.layouts.insert(Layout::new(Kind::Struct, "variant", fields));
         self.tuple_variant(fields.len(), visitor)
     }
 }

@@ -1,0 +1,89 @@
+//! The bytes that each release wrote, and the check that this version still reads and writes them.
+//!
+//! Each release has a folder beside `src`. `SHOAL_UPDATE_GOLDEN=1` adds the files that the workspace's version lacks,
+//! and never changes one. See docs/explanations/formats.md.
+
+mod layout;
+mod maker;
+#[cfg(test)]
+mod model;
+
+use layout::Layout;
+use maker::Maker;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use shoal_model::codec::{decode, encode};
+use std::path::{Path, PathBuf};
+
+const ADVICE: &str = "see docs/explanations/formats.md";
+
+/// A type that goes to a disk or to another node.
+pub struct Message {
+    name: &'static str,
+    /// Decodes and encodes.
+    again: fn(&[u8]) -> Option<Vec<u8>>,
+    samples: fn(&mut Maker) -> Vec<Vec<u8>>,
+}
+
+/// `name` marks the samples of `T` in the files.
+pub const fn message<T: Serialize + DeserializeOwned>(name: &'static str) -> Message {
+    let again = |bytes: &[u8]| encode(&decode::<T>(bytes).ok()?).ok();
+    Message { name, again, samples: maker::samples::<T> }
+}
+
+/// Compares `messages` with the file `GROUP.txt` of every release that has one.
+///
+/// # Panics
+/// If a released sample is not read and written unchanged, or a field or variant has moved.
+pub fn check(group: &str, messages: &[Message]) {
+    // Variants that several messages share are shown once.
+    let (mut maker, mut today) = (Maker::default(), String::new());
+    for message in messages {
+        for bytes in (message.samples)(&mut maker) {
+            today += &format!("{} {}\n", message.name, hex::encode(bytes));
+        }
+    }
+    today.extend(maker.layouts.iter().map(|layout| format!("{layout}\n")));
+    let name = format!("{group}.txt");
+    if let Some(path) = missing(&name) {
+        std::fs::write(path, today).expect("the release's folder is writable");
+    }
+    for path in released(&name) {
+        let text = std::fs::read_to_string(&path).expect("samples are text");
+        for line in text.lines() {
+            let is_kept = match Layout::parse(line) {
+                Some(released) => maker.layouts.iter().any(|layout| layout.extends(&released)),
+                None => is_unchanged(line, messages).unwrap_or(false),
+            };
+            assert!(is_kept, "`{line:.200}` of `{}` no longer holds: {ADVICE}", path.display());
+        }
+    }
+}
+
+fn is_unchanged(sample: &str, messages: &[Message]) -> Option<bool> {
+    let (name, bytes) = sample.split_once(' ')?;
+    let (message, bytes) = (messages.iter().find(|it| it.name == name)?, hex::decode(bytes).ok()?);
+    Some((message.again)(&bytes)? == bytes)
+}
+
+/// The place for this version's file `name`, if that has yet to be written.
+///
+/// # Panics
+/// If the file is missing, and `SHOAL_UPDATE_GOLDEN` is not set.
+pub fn missing(name: &str) -> Option<PathBuf> {
+    let release = Path::new(env!("CARGO_MANIFEST_DIR")).join(env!("CARGO_PKG_VERSION"));
+    let path = release.join(name);
+    if path.exists() {
+        return None;
+    }
+    let is_asked = std::env::var_os("SHOAL_UPDATE_GOLDEN").is_some();
+    assert!(is_asked, "`{}` is missing; SHOAL_UPDATE_GOLDEN=1 writes it", path.display());
+    std::fs::create_dir_all(release).expect("the checkout is writable");
+    Some(path)
+}
+
+/// The file `name` of each release that has one.
+pub fn released(name: &str) -> Vec<PathBuf> {
+    let folders = std::fs::read_dir(env!("CARGO_MANIFEST_DIR")).expect("the checkout is readable");
+    folders.flatten().map(|folder| folder.path().join(name)).filter(|path| path.exists()).collect()
+}

@@ -1,0 +1,50 @@
+//! The messages of `shoal_model`. Other crates check their private types themselves.
+
+use crate::{Message, check, message};
+use shoal_model::volume::feed;
+use shoal_model::{automation, command, control, images, netstate, reach, rpc, session};
+
+const MESSAGES: &[Message] = &[
+    message::<command::Command>("Command"),
+    message::<control::ForwardedRequest>("ForwardedRequest"),
+    message::<control::ControlResponse>("ControlResponse"),
+    message::<control::WatchRequest>("WatchRequest"),
+    message::<control::WatchEvent>("WatchEvent"),
+    message::<control::JoinRequest>("JoinRequest"),
+    message::<control::CertificateResponse>("CertificateResponse"),
+    message::<control::RenewRequest>("RenewRequest"),
+    message::<control::LeaveRequest>("LeaveRequest"),
+    message::<control::RaftJoinRequest>("RaftJoinRequest"),
+    message::<control::RaftJoinResponse>("RaftJoinResponse"),
+    message::<control::LogsRequest>("LogsRequest"),
+    message::<control::LogLine>("LogLine"),
+    message::<session::NodeMessage>("NodeMessage"),
+    message::<session::ManagerMessage>("ManagerMessage"),
+    message::<netstate::NetFeedRequest>("NetFeedRequest"),
+    message::<netstate::NetFeedMessage>("NetFeedMessage"),
+    message::<netstate::NetState>("NetState"),
+    message::<rpc::RpcError>("RpcError"),
+    message::<reach::ReachRequest>("ReachRequest"),
+    message::<automation::TaskLoad>("TaskLoad"),
+    message::<images::ImageRequest>("ImageRequest"),
+    message::<images::HeldImage>("HeldImage"),
+    message::<images::NameClaims>("NameClaims"),
+    message::<images::DownloadPlan>("DownloadPlan"),
+    message::<images::ImageDirectives>("ImageDirectives"),
+    message::<images::Needs>("Needs"),
+    message::<images::SecondCopy>("SecondCopy"),
+    message::<images::PeerRequest>("PeerRequest"),
+    message::<images::PieceReply>("PieceReply"),
+    message::<images::BuiltStep>("BuiltStep"),
+    message::<images::TakeImage>("TakeImage"),
+    message::<Vec<(images::Piece, images::PieceHash)>>("Pieces"),
+    message::<feed::VolumeOrders>("VolumeOrders"),
+    message::<feed::VolumeReport>("VolumeReport"),
+    message::<feed::BackupQuery>("BackupQuery"),
+    message::<feed::ListedBackup>("ListedBackup"),
+];
+
+#[test]
+fn released_formats_are_kept() {
+    check("model", MESSAGES);
+}
