@@ -66,6 +66,27 @@ fn root_promotion_and_demotion_change_the_quorum_and_the_last_one_is_refused() {
 }
 
 #[test]
+fn root_a_new_manager_that_nobody_reaches_costs_no_quorum() {
+    with_hosts(1, 1, &[], async |test| {
+        test.shoal("manager1", "init").await;
+        let address = test.cluster().host("manager1").unwrap().address;
+        let token = test.shoal("manager1", "join-token -q manager").await;
+        let [a, b, c, _] = address.octets();
+        let join = format!("join --token {token} --advertise-addr {a}.{b}.{c}.250 {address}");
+        test.shoal("worker1", &join).await;
+        let shows = async |wanted: &str| {
+            let line = "node ls -f name=worker1 --format {{.Status}}:{{.ManagerStatus}}";
+            let shown = test.shoal("manager1", line).await;
+            if shown.trim() == wanted { Ok(()) } else { Err(shown) }
+        };
+        eventually("it waits for its vote", async || shows("Ready:Unreachable").await).await;
+        test.shoal("manager1", "svc create -d --name web --replicas 0 busybox").await;
+        test.shoal("manager1", "node demote worker1").await;
+        eventually("it is a worker", async || shows("Ready:").await).await;
+    });
+}
+
+#[test]
 fn root_removed_node_ends_its_tasks_and_says_how_it_can_return() {
     with_cluster(1, 1, async |test| {
         let line = "svc create --name all --mode global --publish 8080:80 --stop-signal SIGKILL busybox sleep 100000";

@@ -18,8 +18,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// Longest wait for a new member to catch up.
-const CATCH_UP_MAX: Duration = Duration::from_secs(60);
+/// How long one attempt waits for a new member to catch up. It is short, because other changes wait for it. The
+/// learner goes on receiving the log until the next attempt.
+const CATCH_UP_MAX: Duration = Duration::from_secs(5);
 /// Longest wait for another member to take over leadership.
 const TRANSFER_MAX: Duration = Duration::from_secs(2);
 
@@ -67,7 +68,10 @@ impl Consensus for RaftHandle {
         if self.metrics().membership_config.voter_ids().any(|id| id == raft_id) {
             return Ok(());
         }
-        self.add_learner(raft_id, peer).await?;
+        if metrics.membership_config.get_node(&raft_id).is_none() {
+            self.write(|| self.inner.raft.add_learner(raft_id, peer.clone(), false)).await?;
+        }
+        self.caught_up(raft_id, &peer).await?;
         self.change(ChangeMembers::AddVoterIds(BTreeSet::from([raft_id]))).await
     }
 
@@ -108,14 +112,16 @@ impl Consensus for RaftHandle {
 }
 
 impl RaftHandle {
-    async fn add_learner(
-        &self,
-        raft_id: RaftNodeId,
-        peer: ManagerPeer,
-    ) -> Result<(), ProposeError> {
-        let catch_up = self.write(|| self.inner.raft.add_learner(raft_id, peer.clone(), true));
-        match timeout(CATCH_UP_MAX, catch_up).await {
-            Ok(added) => added.map(drop),
+    /// Waits until a learner answers and has the present log. As a voter that does not, it could cost the quorum.
+    /// openraft's own wait can't tell: it takes any lag below `replication_lag_threshold` for none.
+    async fn caught_up(&self, id: RaftNodeId, peer: &ManagerPeer) -> Result<(), ProposeError> {
+        let (wanted, mut watched) = (self.metrics().last_log_index, self.inner.raft.metrics());
+        let is_ready = |now: &RaftMetrics<TypeConfig>| {
+            let matching = now.replication.as_ref().and_then(|all| *all.get(&id)?);
+            matching.map(|log_id| log_id.index) >= wanted && self.is_reachable(now, id)
+        };
+        match timeout(CATCH_UP_MAX, watched.wait_until(is_ready)).await {
+            Ok(ready) => ready.map(drop).map_err(|_| self.shut_down()),
             Err(_) => Err(ProposeError::Membership {
                 reason: format!(
                     "node `{}` at {} did not catch up with the log within {} s: is its control port reachable from the managers?",

@@ -175,6 +175,23 @@ async fn members_come_and_go_under_load() {
 }
 
 #[tokio::test]
+async fn a_new_member_gets_no_vote_before_it_answers() {
+    let mut cluster = Cluster::of(1).await;
+    cluster.start(2).await.unwrap();
+    cluster.wire.cut(2);
+    let leader = cluster.handle(1);
+    let error = leader.add_member(RaftNodeId(2), peer(2)).await.unwrap_err();
+    assert!(error.to_string().contains("did not catch up"), "{error}");
+    let voters = || leader.members().iter().filter(|member| member.voter).count();
+    assert_eq!(voters(), 1);
+    cluster.write(1).await;
+    cluster.wire.heal(2);
+    cluster.add(2).await;
+    assert_eq!(voters(), 2);
+    cluster.has(2, [1]).await;
+}
+
+#[tokio::test]
 async fn removal_that_would_lose_quorum_is_refused() {
     let cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;

@@ -19,14 +19,18 @@ use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_model::session::{ManagerMessage, ManagerPeer};
 use shoal_model::{ClusterSpec, NodeId, NodeRole};
 use shoal_transport::join::{AnonymousConnector, JoinError, is_foreign, readmit};
-use shoal_transport::{Expect, Identity, JoinToken, NodeKey};
+use shoal_transport::{CallError, Expect, Identity, JoinToken, NodeKey};
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
 /// Longest time for one manager to answer a join.
 const JOIN_DEADLINE: Duration = Duration::from_secs(20);
+/// How long a join goes on asking managers that have no leader, and its pause between two rounds.
+const ELECTION_WAIT_MAX: Duration = Duration::from_secs(5);
+const ELECTION_PAUSE: Duration = Duration::from_millis(250);
 
 pub(super) async fn init(node: &Arc<Context>, options: InitOptions) -> Result<NodeId, RpcError> {
     if options.force_new_cluster && !matches!(*node.state.get(), State::Alone) {
@@ -272,14 +276,29 @@ async fn ask_to_join(
     options: &JoinOptions,
 ) -> Result<(Identity, CertificateResponse), LifecycleError> {
     let (calls, availability) = (ports.calls(), options.availability);
-    let mut failure = LifecycleError::NoRemote;
-    for &addr in managers {
-        match shoal_transport::join(&*calls, addr, token, key, availability, JOIN_DEADLINE).await {
-            Ok(joined) => return Ok(joined),
-            Err(err) => failure = LifecycleError::Join { addr, err: Box::new(err) },
+    let is_election =
+        |error: &RpcError| matches!(error.code, ErrorCode::NotLeader | ErrorCode::OutcomeUnknown);
+    let start = Instant::now();
+    loop {
+        let (mut failure, mut is_electing) = (LifecycleError::NoRemote, false);
+        for &addr in managers {
+            let err =
+                match shoal_transport::join(&*calls, addr, token, key, availability, JOIN_DEADLINE)
+                    .await
+                {
+                    Ok(joined) => return Ok(joined),
+                    Err(err) => err,
+                };
+            is_electing |=
+                matches!(&err, JoinError::Call(CallError::Remote(it)) if is_election(it));
+            failure = LifecycleError::Join { addr, err: Box::new(err) };
         }
+        // Asking again is safe: the same key gets the same node, and uses the token once.
+        if !is_electing || start.elapsed() >= ELECTION_WAIT_MAX {
+            return Err(failure);
+        }
+        sleep(ELECTION_PAUSE).await;
     }
-    Err(failure)
 }
 
 /// Makes one attempt, and returns whether another should follow.
