@@ -31,6 +31,20 @@ fn root_dockerd_keeps_out_of_dockers_data_and_another_daemons_way() {
 }
 
 #[test]
+fn root_containers_use_their_volumes_in_a_data_root_that_was_copied() {
+    play(
+        r#"
+        up --data-root $PWD/old
+        docker run --name db -v rows:/rows busybox sh -c 'echo row >>/rows/table'
+        down; cp -a old new; up --data-root $PWD/new
+        docker start -a db
+        is 'row row' xargs -a new/volumes/rows/_data/table
+        is row cat old/volumes/rows/_data/table
+    "#,
+    );
+}
+
+#[test]
 fn root_dockerd_adopts_docker0_only_while_nobody_uses_it() {
     play(
         r#"

@@ -35,7 +35,7 @@ fn root_gigabyte_without_a_newline_takes_no_memory() {
 fn one_line(mebibytes: u64) {
     let script = r#"
         up --data-root data
-        docker run -d --name long busybox sh -c 'busybox mkfifo /in; cat /in; sleep 1000'
+        docker run -d --name long --log-opt max-size=2g busybox sh -c 'busybox mkfifo /in; cat /in; sleep 1000'
         soon docker exec long sh -c 'test -p /in'
         shim=$(ps -o ppid= $(docker inspect -f '{{.State.Pid}}' long) | xargs)
         peak_kib() { awk '/VmHWM/ { sum += $2 } END { print sum }' /proc/{$shim,$daemon}/status; }

@@ -9,6 +9,7 @@ use crate::config::RestartPolicy;
 use crate::disk::{self, Durability};
 use crate::env::Env;
 use crate::error::{EngineError, ErrorKind, Result, chain};
+use crate::info::MountPointKind;
 use crate::network::Lease;
 use serde::{Deserialize, Serialize};
 use shoal_image::ImageStore;
@@ -235,7 +236,8 @@ async fn recover_one(env: &Arc<Env>, name: &str, path: PathBuf) -> Result<Option
     let existing = ShimHandle::attach_existing(&dir.bundle())
         .await
         .map_err(|err| super::start::runtime_error("find the shim of", id)(&err))?;
-    let (record, mut state) = read_records(&dir, id, matches!(existing, Existing::Alive(_)))?;
+    let (mut record, mut state) = read_records(&dir, id, matches!(existing, Existing::Alive(_)))?;
+    follow_data_root(env, &mut record);
     let before = state.phase;
     let shim = settle(env, &record, existing, &mut state).await;
     if shim.is_none()
@@ -279,6 +281,19 @@ async fn recover_one(env: &Arc<Env>, name: &str, path: PathBuf) -> Result<Option
     let parts =
         ContainerParts { env: Arc::clone(env), dir, record: Arc::new(record), state, shim, lease };
     Ok(Some(Found { parts, start }))
+}
+
+/// The data root may have been moved since the record was written. If the old one is still there, the container would
+/// go on writing to a copy of its volume that is about to be deleted.
+fn follow_data_root(env: &Env, record: &mut ContainerRecord) {
+    for point in Arc::make_mut(&mut record.mounts) {
+        let source = match point.kind {
+            MountPointKind::Volume => env.volume_dir.data(&point.name),
+            MountPointKind::Image => env.sources.image_dir(&point.image_id),
+            MountPointKind::Bind | MountPointKind::Tmpfs => continue,
+        };
+        point.source = source.to_string_lossy().into_owned();
+    }
 }
 
 /// A container with a living shim is recovered whatever its records look like.

@@ -71,9 +71,13 @@ impl Sources {
         let image =
             self.images.resolve(&point.name).map_err(|err| resolve_error(&point.name, err))?;
         point.image_id = image.id.to_string();
-        point.source =
-            self.dir.join(point.image_id.replace(':', "-")).to_string_lossy().into_owned();
+        point.source = self.image_dir(&point.image_id).to_string_lossy().into_owned();
         Ok(())
+    }
+
+    /// Where an image is mounted while containers use it.
+    pub(crate) fn image_dir(&self, image_id: &str) -> PathBuf {
+        self.dir.join(image_id.replace(':', "-"))
     }
 
     /// Keeps the mounted images until [`Self::forget`].
