@@ -36,9 +36,6 @@ impl QuicPorts {
     ) -> Result<Self, PortError> {
         let PortOptions { listen, bulk_port, key, identity, control: control_handler, managers } =
             options;
-        if let Err(err) = neighbours::ask_for(listen) {
-            tracing::debug!(%err, "no daemon makes way for the control port");
-        }
         let thread = RaftRuntime::start(super::priority::set).map_err(PortError::Thread)?;
         let bulk_thread = BulkRuntime::start().map_err(PortError::BulkThread)?;
         let secret = |label| Some(key.derive_secret(label));
@@ -53,7 +50,14 @@ impl QuicPorts {
         let control = {
             let _entered = thread.handle().enter();
             let reset_secret = secret("stateless reset, control");
-            bind("control", listen, EndpointOptions { reset_secret, ..EndpointOptions::control() })?
+            let options = EndpointOptions { reset_secret, ..EndpointOptions::control() };
+            // Only the attempt tells: a daemon that starts at the same moment may take a port that was just free.
+            bind("control", listen, options.clone()).or_else(|_| {
+                if let Err(err) = neighbours::ask_for(listen) {
+                    tracing::debug!(%err, "no daemon makes way for the control port");
+                }
+                bind("control", listen, options)
+            })?
         };
         let bulk = {
             let _entered = bulk_thread.handle.enter();
@@ -65,11 +69,10 @@ impl QuicPorts {
             let next = SocketAddr::new(listen.ip(), listen.port().saturating_add(1));
             match bulk_port {
                 Some(port) => at(port)?,
-                None if neighbours::is_free_within(next, CLOSING_MAX) => at(next.port())?,
-                None => {
+                None => at(next.port()).or_else(|_| {
                     tracing::warn!(%next, "the bulk port is in use; using a free port (set one with `--bulk-port`)");
-                    at(0)?
-                }
+                    at(0)
+                })?,
             }
         };
         let (moved, port) = watch::channel(bulk.local_addr().port());
