@@ -5,6 +5,7 @@ use super::lock::lock;
 use super::outbox::Outbox;
 use shoal_model::{NodeId, SessionId, TaskId};
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use tracing::debug;
 
@@ -17,6 +18,8 @@ pub(super) struct Live {
 
 pub(super) struct Session {
     pub(super) id: SessionId,
+    /// Where the node calls from.
+    pub(super) ip: IpAddr,
     pub(super) outbox: Arc<Outbox>,
 }
 

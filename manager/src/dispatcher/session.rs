@@ -104,7 +104,7 @@ pub(super) async fn run(term: Arc<Term>, peer: Peer, mut stream: RpcStream) {
         return dismiss(node_id, stream, &ManagerMessage::Closed(reason)).await;
     }
     let (sender, receiver) = stream.split();
-    let (id, outbox) = term.open(node_id);
+    let (id, outbox) = term.open(node_id, peer.addr.ip());
     let mut active = Active {
         node_id,
         id,

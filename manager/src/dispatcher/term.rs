@@ -7,6 +7,7 @@ use super::outbox::Outbox;
 use super::writer::Writer;
 use crate::context::Context;
 use shoal_model::{NodeId, SessionId};
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -25,7 +26,7 @@ pub(super) struct Term {
 
 impl Term {
     /// Opens a session and signals the node's previous one to end.
-    pub(super) fn open(&self, node_id: NodeId) -> (SessionId, Arc<Outbox>) {
+    pub(super) fn open(&self, node_id: NodeId, ip: IpAddr) -> (SessionId, Arc<Outbox>) {
         let id = SessionId::from_bits(self.context.ids.bits());
         let outbox = Arc::new(Outbox::default());
         let state = self.context.store.view();
@@ -37,7 +38,7 @@ impl Term {
             live.liveness.await_the_unheard(Instant::now());
         }
         live.liveness.heard(node_id, Instant::now());
-        let session = Session { id, outbox: Arc::clone(&outbox) };
+        let session = Session { id, ip, outbox: Arc::clone(&outbox) };
         if let Some(former) = live.sessions.insert(node_id, session) {
             former.outbox.close("the node has opened a newer session".to_owned());
         }

@@ -1,6 +1,7 @@
 //! Marks nodes DOWN when they have been silent for the down limit, UNKNOWN when a new leader has not heard from them
 //! yet or when most nodes are silent, and READY again when they are heard from while stored in another state.
 
+use super::live::{Live, Session};
 use super::liveness::{HOLD_MAX, Liveness, TICK_PERIOD};
 use super::lock::lock;
 use super::mass_silence::{Census, MassSilence, PATIENCE};
@@ -35,7 +36,7 @@ pub(super) async fn run(term: &Term) {
         {
             let mut live = lock(&term.live);
             live.liveness.look(now, pause);
-            let look = LivenessCheck::new(&state, &live.liveness, now);
+            let look = LivenessCheck::new(&state, &live, now);
             let outage = mass_silence.observe(look.census(), now, state.slowdown());
             let actions = look.verdicts(outage, &mut reported);
             pause = if reported.is_empty() { look.pause() } else { look.tick() };
@@ -67,13 +68,14 @@ enum Verdict {
 struct LivenessCheck<'a> {
     state: &'a State,
     liveness: &'a Liveness,
+    sessions: &'a BTreeMap<NodeId, Session>,
     now: Instant,
     down_limit: Duration,
 }
 
 impl<'a> LivenessCheck<'a> {
-    fn new(state: &'a State, liveness: &'a Liveness, now: Instant) -> Self {
-        Self { state, liveness, now, down_limit: state.heartbeats().down_limit }
+    fn new(state: &'a State, Live { sessions, liveness }: &'a Live, now: Instant) -> Self {
+        Self { state, liveness, sessions, now, down_limit: state.heartbeats().down_limit }
     }
 
     /// The time until the next look while a node is in doubt.
@@ -176,6 +178,8 @@ impl<'a> LivenessCheck<'a> {
                 (NodeState::Down, format!("no heartbeat for {:.1} s", silence.as_secs_f64()))
             }
         };
-        NodeStatus { state, message, addr: node.status.addr.clone() }
+        // The session's own report may be on its way into the store, and this one must not undo its address.
+        let addr = self.sessions.get(&node.id).map(|session| session.ip.to_string());
+        NodeStatus { state, message, addr: addr.unwrap_or_else(|| node.status.addr.clone()) }
     }
 }

@@ -286,3 +286,14 @@ fn the_queue_of_reports_is_bounded_in_bytes() {
     let is_queued = |_: &u32| writer.report(Report { actions: actions.clone(), ack: None });
     assert_eq!((0..100).take_while(is_queued).count(), 15);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_the_watchdog_revives_has_the_address_of_its_session() {
+    let fixture = Fixture::new(1).await;
+    let (mut stream, _) = fixture.session(NODE).await;
+    live(&mut [&mut stream]).await;
+    fixture.store(NODE, fixture.stored(NODE), "10.0.0.99").await;
+    live(&mut [&mut stream]).await;
+    let status = fixture.store.view().node(NODE).unwrap().status.clone();
+    assert_eq!((status.state, status.addr.as_str()), (NodeState::Ready, "10.0.0.1"));
+}
