@@ -26,6 +26,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause before netd is started again after it did not start, at first and at most.
 const RETRY_MIN: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(5);
+/// How long a start waits for a netd that is on its way out.
+const EXIT_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Settings for starting a netd.
 #[derive(Debug, Clone)]
@@ -266,6 +268,21 @@ async fn connect_or_spawn(options: &NetdOptions) -> Result<UnixStream, NetdError
     // The engine and the overlay each keep a connection. Only one of them may start the process.
     static STARTING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
     let _starting = STARTING.lock().await;
+    let start = Instant::now();
+    loop {
+        match try_connect_or_spawn(options).await {
+            // A netd that is exiting answers no greeting, and still holds the lock that a new one needs.
+            Err(NetdError::Lost | NetdError::Talk { .. } | NetdError::NotReady { .. })
+                if start.elapsed() < EXIT_WAIT_MAX =>
+            {
+                sleep(RETRY_MIN).await
+            }
+            outcome => return outcome,
+        }
+    }
+}
+
+async fn try_connect_or_spawn(options: &NetdOptions) -> Result<UnixStream, NetdError> {
     let path = options.run_root.join(SOCKET);
     if let Ok(stream) = UnixStream::connect(&path).await {
         match greet(stream, &path).await? {

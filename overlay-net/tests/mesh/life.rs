@@ -18,6 +18,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_killed_netd_is_back_within_a_second", netd_killed),
     ("netd_ends_with_its_run_root", run_root_gone),
     ("a_node_that_leaves_has_no_device", leave),
+    ("a_start_outlasts_a_netd_that_is_exiting", exiting),
     ("a_port_that_is_taken_is_replaced_by_another", port_taken),
     ("the_kernels_device_is_taken_where_there_is_one", choice),
 ];
@@ -108,6 +109,17 @@ fn leave() {
     let mesh = host.mesh.clone();
     host.run(async move { mesh.leave().await }).unwrap();
     assert!(!shown().contains(host.mesh.device()));
+}
+
+fn exiting() {
+    let mut scene = Scene::new(1);
+    let host = &mut scene.hosts[0];
+    let (netd, before) = (host.netd.clone(), host.netd_pid());
+    // netd gives an open connection some time before it exits.
+    let _open = std::os::unix::net::UnixStream::connect(netd.socket()).unwrap();
+    host.run(async move { netd.stop().await }).unwrap();
+    host.restart_daemon();
+    assert_ne!(host.netd_pid(), before);
 }
 
 fn port_taken() {
