@@ -266,7 +266,8 @@ pub(super) fn view(state: &State, node: &Node, members: &[Member]) -> NodeView {
     NodeView {
         node: node.clone(),
         leader: member.is_some_and(|member| member.leader),
-        reachable: member.is_some_and(|member| member.reachable),
+        // Users count the reachable managers before they stop one, so one that has no vote yet is not among them.
+        reachable: member.is_some_and(|member| member.voter && member.reachable),
         cluster_level: state.feature_level(),
     }
 }

@@ -19,6 +19,7 @@ use shoal_model::level::{self, FEATURE_LEVEL};
 use shoal_model::session::ManagerPeer;
 use shoal_model::{Cluster, Node, NodeId, NodeRole, RaftNodeId};
 use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
@@ -97,6 +98,8 @@ impl RoleManager {
         let mut watcher = self.context.store.watch();
         loop {
             let failed = self.pass().await;
+            // Changes of other objects must not put the retry off, or a busy cluster would never make it.
+            let retry_at = Instant::now() + RETRY_PERIOD;
             let mut due = false;
             while !due {
                 tokio::select! {
@@ -104,7 +107,7 @@ impl RoleManager {
                         Some(item) => due = concerns_nodes(&item),
                         None => return,
                     },
-                    () = tokio::time::sleep(RETRY_PERIOD), if failed || self.is_unfinished() => due = true,
+                    () = sleep_until(retry_at), if failed || self.is_unfinished() => due = true,
                 }
             }
         }
@@ -123,14 +126,18 @@ impl RoleManager {
     async fn pass(&self) -> bool {
         let mut failed = false;
         for step in self.steps() {
-            if let Err(err) = self.take(&step).await {
-                debug!(
+            match self.take(&step).await {
+                Ok(()) => continue,
+                Err(ProposeError::Membership { reason }) => {
+                    warn!(reason, "a change of the managers is waiting");
+                }
+                Err(err) => debug!(
                     ?step,
                     err = &err as &dyn std::error::Error,
                     "membership step failed; retrying"
-                );
-                failed = true;
+                ),
             }
+            failed = true;
         }
         failed
     }

@@ -1,14 +1,18 @@
 //! Which step comes next, from the store and the membership.
 
-use super::{Step, raise_step, steps};
+use super::{RETRY_PERIOD, RoleManager, Step, raise_step, steps};
 use crate::ca_server::new_node;
-use crate::consensus::Member;
-use crate::store::{State, role_now};
+use crate::consensus::{Consensus as _, Member, ProposeError};
+use crate::context::Context;
+use crate::store::{State, Store, role_now};
+use crate::testing::{Applied, CountingIds, LocalConsensus, ManualClock};
 use shoal_model::command::{Command, Object, StoreAction};
 use shoal_model::level::{self, BASELINE, HOLD_LABEL};
 use shoal_model::node::{ManagerStatus, NodeDescription, NodeState};
 use shoal_model::{Availability, Node, NodeId, NodeRole, RaftNodeId, Timestamp};
+use shoal_model::{ServiceId, ServiceSpec, testing};
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 const ADDR: SocketAddr =
     SocketAddr::V4(std::net::SocketAddrV4::new(std::net::Ipv4Addr::LOCALHOST, 2377));
@@ -82,6 +86,32 @@ fn each_pass_takes_the_next_step() {
     check("MMW", "vvd", "remove 3");
     check("MWW", "vvv", "remove 2");
     check("M", "vv", "remove 2");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_step_is_retried_while_other_objects_keep_changing() {
+    let (store, clock) = (Store::new(), Arc::new(ManualClock::default()));
+    let consensus = Arc::new(LocalConsensus::new(store.clone(), clock.clone()));
+    let create = async |object| consensus.propose(vec![StoreAction::Create(object)]).await.unwrap();
+    create(Object::Node(Box::new(node('M', 1)))).await;
+    create(Object::Node(Box::new(node('W', 2)))).await;
+    consensus.fail_next(ProposeError::NotLeader { leader: None }, Applied::No);
+    let ids = Arc::new(CountingIds::default());
+    let context = Context::new(store.clone(), consensus.clone(), clock, ids);
+    let roles = RoleManager::new(context, NodeId::from_bits(1));
+    let busy = async {
+        for number in 1..=10 {
+            tokio::time::sleep(RETRY_PERIOD / 3).await;
+            let spec = ServiceSpec { name: format!("s{number}"), ..ServiceSpec::default() };
+            let service = testing::service(ServiceId::from_bits(number), spec);
+            create(Object::Service(Box::new(service))).await;
+        }
+    };
+    tokio::select! {
+        () = roles.lead() => {}
+        () = busy => {}
+    }
+    assert_eq!(store.view().node(NodeId::from_bits(2)).unwrap().manager, None);
 }
 
 #[test]

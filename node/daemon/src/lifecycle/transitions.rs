@@ -276,8 +276,11 @@ async fn ask_to_join(
     options: &JoinOptions,
 ) -> Result<(Identity, CertificateResponse), LifecycleError> {
     let (calls, availability) = (ports.calls(), options.availability);
-    let is_election =
-        |error: &RpcError| matches!(error.code, ErrorCode::NotLeader | ErrorCode::OutcomeUnknown);
+    // A follower whose leader has just died answers `Unavailable`.
+    let is_election = |error: &RpcError| {
+        use ErrorCode::{NotLeader, OutcomeUnknown, Unavailable};
+        matches!(error.code, NotLeader | OutcomeUnknown | Unavailable)
+    };
     let start = Instant::now();
     loop {
         let (mut failure, mut is_electing) = (LifecycleError::NoRemote, false);
