@@ -6,6 +6,7 @@
 
 mod added;
 mod bytes;
+pub(crate) mod ord_map;
 pub mod plain;
 #[cfg(test)]
 mod tests;

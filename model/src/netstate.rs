@@ -4,6 +4,7 @@
 //! concerns the node, then with changes; the node reports which version it has applied. From these answers the leader
 //! knows when a change is in force everywhere.
 
+use crate::codec::ord_map;
 use crate::ingress::{ProxyReport, ProxyRoute, SiteCertificate};
 use crate::network::{Endpoint, NetworkAttachment, ServiceVip, Subnets};
 use crate::route::{Host, ProxySettings, RouteKey};
@@ -322,12 +323,19 @@ pub struct ProxyRecords {
 pub struct NetState {
     /// The store's version that it shows.
     pub version: Version,
+    #[serde(with = "ord_map")]
     pub nodes: OrdMap<NodeId, NetNode>,
+    #[serde(with = "ord_map")]
     pub networks: OrdMap<NetworkId, NetNetwork>,
+    #[serde(with = "ord_map")]
     pub leases: OrdMap<(NetworkId, NodeId), NetLease>,
+    #[serde(with = "ord_map")]
     pub services: OrdMap<ServiceId, NetService>,
+    #[serde(with = "ord_map")]
     pub endpoints: OrdMap<EndpointId, NetEndpoint>,
+    #[serde(with = "ord_map")]
     pub daemons: OrdMap<NodeId, NetDaemon>,
+    #[serde(with = "ord_map")]
     pub routed: OrdMap<ServiceId, NetRouted>,
     /// These hold keys and passwords, so they are left out when the state is saved.
     #[serde(skip)]

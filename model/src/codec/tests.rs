@@ -144,3 +144,9 @@ fn a_small_message_does_not_become_a_huge_value() {
         decode::<Lists>(&bytes).unwrap();
     }
 }
+
+#[test]
+fn a_map_that_claims_billions_of_entries_is_an_error() {
+    let bytes = encode(&(crate::Version(0), u64::MAX / 2)).unwrap();
+    assert!(matches!(decode::<crate::netstate::NetState>(&bytes), Err(CodecError::Decode(_))));
+}
