@@ -176,7 +176,10 @@ impl Gate {
         let mut opened = Opened::default();
         for (id, held) in &mut inner.held {
             let is_confirmed = held.version <= confirmed;
-            if held.rests_until.is_none() && (is_confirmed || now >= held.until) {
+            if !is_confirmed && now < held.until {
+                // A node that returns during the rest has a lease again, and its names may still lead to the task.
+                held.rests_until = None;
+            } else if held.rests_until.is_none() {
                 if !is_confirmed {
                     opened.overdue.insert(held.version);
                 }
@@ -247,5 +250,23 @@ pub(super) async fn run(gate: &Gate, feeds: &FeedTerm, live: &Mutex<Live>) {
                 return;
             },
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_rest_begins_again_when_a_node_returns_with_an_old_version() {
+        let (start, rest) = (Instant::now(), LOOKUP_GRACE);
+        let (node_id, task_id) = (NodeId::from_bits(1), TaskId::from_bits(2));
+        let (gate, version) = (Gate::new(start), Version(7));
+        let held = Held { node_id, version, until: start + 10 * rest, rest, rests_until: None };
+        lock(&gate.inner).held.insert(task_id, held);
+        assert_eq!(gate.open(version, start).tasks, []);
+        assert_eq!(gate.open(Version(0), start + rest).tasks, []);
+        assert_eq!(gate.open(version, start + 2 * rest).tasks, []);
+        assert_eq!(gate.open(version, start + 3 * rest).tasks, [(node_id, task_id)]);
     }
 }
