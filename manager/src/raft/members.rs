@@ -65,7 +65,7 @@ impl Consensus for RaftHandle {
                 self.change(moved).await?;
             }
         }
-        if self.metrics().membership_config.voter_ids().any(|id| id == raft_id) {
+        if is_settled_voter(&self.metrics(), raft_id) {
             return Ok(());
         }
         if metrics.membership_config.get_node(&raft_id).is_none() {
@@ -91,13 +91,12 @@ impl Consensus for RaftHandle {
 
     fn members(&self) -> Vec<Member> {
         let metrics = self.metrics();
-        let voters: BTreeSet<RaftNodeId> = metrics.membership_config.voter_ids().collect();
         let members = metrics.membership_config.nodes().map(|(id, peer)| Member {
             raft_id: *id,
             node_id: peer.node_id,
             addr: peer.addr,
             key: peer.key,
-            voter: voters.contains(id),
+            voter: is_settled_voter(&metrics, *id),
             leader: metrics.current_leader == Some(*id),
             reachable: self.is_reachable(&metrics, *id),
         });
@@ -109,6 +108,12 @@ impl Consensus for RaftHandle {
     async fn transfer_leadership(&self, to: Option<RaftNodeId>) -> Result<(), ProposeError> {
         self.hand_over(to).await
     }
+}
+
+/// During joint consensus the old voters still need a majority of their own, so a new one can't stand in for any of
+/// them yet. Not counting it also makes the next leader finish a change that was interrupted.
+fn is_settled_voter(metrics: &RaftMetrics<TypeConfig>, id: RaftNodeId) -> bool {
+    metrics.membership_config.get_joint_config().first().is_some_and(|old| old.contains(&id))
 }
 
 impl RaftHandle {
