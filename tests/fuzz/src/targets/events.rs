@@ -3,7 +3,7 @@
 use super::target::Target;
 use shoal_history::events::{Frame, Query};
 
-pub(super) const TARGET: Target = Target { name: "events", run, seeds, words: "" };
+pub(super) const TARGET: Target = Target { name: "events", run, seeds, words: "{ } null \n" };
 
 fn run(input: &[u8]) {
     let Ok(text) = str::from_utf8(input) else { return };
