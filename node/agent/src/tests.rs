@@ -1,6 +1,7 @@
 //! An agent with a fake runtime and a scripted manager, in paused time.
 
 mod feed;
+mod search;
 
 use crate::agent::{Agent, AgentHandle, AgentOptions};
 use crate::clock::AgentClock;
@@ -365,23 +366,26 @@ impl Fixture {
     }
 
     async fn session(&mut self, tasks: Vec<Task>) -> Manager {
-        let mut stream = self.sessions.recv().await.unwrap();
-        let hello: NodeMessage = stream.recv().await.unwrap().unwrap();
-        assert!(matches!(hello, NodeMessage::Hello { .. }), "{hello:?}");
-        let welcome = ManagerMessage::Welcome {
-            session_id: SessionId::from_bits(1),
-            heartbeat_period_ms: 500,
-            fence_timeout_ms: 2_000,
-            slowdown: 1,
-        };
-        stream.send(&welcome).await.unwrap();
-        let mut manager = Manager { stream, statuses: BTreeMap::new(), sequence: 0, answers: true };
-        manager.assign(AssignmentsKind::Complete, tasks).await;
-        manager
+        Manager::welcome(self.sessions.recv().await.unwrap(), 1, tasks).await
     }
 }
 
 impl Manager {
+    async fn welcome(mut stream: RpcStream, slowdown: u32, tasks: Vec<Task>) -> Self {
+        let hello: NodeMessage = stream.recv().await.unwrap().unwrap();
+        assert!(matches!(hello, NodeMessage::Hello { .. }), "{hello:?}");
+        let welcome = ManagerMessage::Welcome {
+            session_id: SessionId::from_bits(1),
+            heartbeat_period_ms: 500 * u64::from(slowdown),
+            fence_timeout_ms: 2_000 * u64::from(slowdown),
+            slowdown,
+        };
+        stream.send(&welcome).await.unwrap();
+        let mut manager = Self { stream, statuses: BTreeMap::new(), sequence: 0, answers: true };
+        manager.assign(AssignmentsKind::Complete, tasks).await;
+        manager
+    }
+
     async fn assign(&mut self, kind: AssignmentsKind, tasks: Vec<Task>) {
         let changes =
             tasks.into_iter().map(|task| AssignmentChange::UpdateTask(Box::new(task))).collect();
@@ -725,37 +729,4 @@ fn peer(number: u8) -> ManagerPeer {
         node_id: NodeId::from_bits(number.into()),
         addr: SocketAddr::from(([10, 0, 0, number], 2377)),
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_stop_task_outlives_its_leader_also_when_more_managers_are_dead() {
-    let mut fixture = Fixture::new().await;
-    let fenced = Task { on_partition: OnPartition::Stop, ..task() };
-    let mut leader = fixture.session(vec![fenced.clone()]).await;
-    let managers = ManagerMessage::Managers((1..=5).map(peer).collect(), shoal_model::Version(1));
-    leader.stream.send(&managers).await.unwrap();
-    leader.until_state(ID, TaskState::Running).await;
-    let dead = [1, 2, 3].map(|number| peer(number).addr);
-    fixture.dead.lock().unwrap().extend(dead);
-
-    let mut next = fixture.session(vec![fenced]).await;
-    let runtime = Arc::clone(&fixture.runtime);
-    let id = *runtime.containers.borrow().keys().next().unwrap();
-    let deadline = || runtime.containers.borrow()[&id].deadline;
-    let from_leader = deadline();
-    next.until("renewed", |_| deadline() > from_leader).await;
-    let now_ns = runtime.clock.boottime_ns();
-    assert!(from_leader > Some(now_ns), "{from_leader:?} at {now_ns}");
-    drop(leader);
-}
-
-#[tokio::test(start_paused = true)]
-async fn unanswered_heartbeats_end_the_session_and_statuses_are_repeated() {
-    let mut fixture = Fixture::new().await;
-    let mut manager = fixture.session(vec![task()]).await;
-    manager.until_state(ID, TaskState::Running).await;
-    manager.answers = false;
-    let mut next = fixture.session(vec![task()]).await;
-    next.until_state(ID, TaskState::Running).await;
-    drop(manager);
 }

@@ -16,7 +16,6 @@ use rand::{RngExt, SeedableRng};
 pub(crate) use search::Search;
 use shoal_model::NodeRole;
 use shoal_model::session::{HELD_LEASE, ManagerMessage, NodeMessage};
-use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,38 +49,36 @@ pub(crate) struct SessionLoop {
 impl SessionLoop {
     /// Runs until it is dropped.
     pub(crate) async fn run(mut self) {
-        let mut open = self.find(Duration::ZERO).await;
+        let mut open = self.search().await;
         loop {
-            open = match self.session(open).await {
-                Some(next) => next,
-                None => {
-                    let delay = self.search.delay(&mut self.random);
-                    self.find(delay).await
+            let mut searching = None;
+            open = match (self.session(open, &mut searching).await, searching) {
+                (Some(next), _) => next,
+                // In a large cluster the search may be waiting in a manager's queue, and must not lose its place.
+                (None, Some(search)) => search.await,
+                (None, None) => {
+                    tokio::time::sleep(self.search.delay(&mut self.random)).await;
+                    self.search().await
                 }
             };
         }
     }
 
-    fn search(&mut self, except: Option<SocketAddr>) -> Searching {
+    fn search(&mut self) -> Searching {
         let random = StdRng::seed_from_u64(self.random.random());
-        Box::pin(Arc::clone(&self.search).leader(except, random))
-    }
-
-    /// Looks for the leader. Announcements wait meanwhile.
-    async fn find(&mut self, delay: Duration) -> Open {
-        tokio::time::sleep(delay).await;
-        self.search(None).await
+        Box::pin(Arc::clone(&self.search).leader(random))
     }
 
     /// Serves a session until it ends. Returns the next session if a new leader has already welcomed this node.
-    async fn session(&mut self, mut open: Open) -> Option<Open> {
+    /// Otherwise a search that is still under way is left in `searching`.
+    async fn session(&mut self, mut open: Open, searching: &mut Option<Searching>) -> Option<Open> {
         let addr = open.addr;
         self.state.send_replace(SessionState::Open { addr, manager: open.manager });
         info!(%addr, "session opened");
         self.tasks.managers().put_first(addr);
         self.tasks.begin_session();
         self.tasks.shared().reports.repeat_all();
-        match self.serve(&mut open).await {
+        match self.serve(&mut open, searching).await {
             Ok(next) => {
                 info!(%addr, leader = %next.addr, "another manager is now the leader");
                 Some(next)
@@ -98,28 +95,34 @@ impl SessionLoop {
     }
 
     /// Serves until another leader was found.
-    async fn serve(&mut self, open: &mut Open) -> Result<Open, SessionError> {
+    async fn serve(
+        &mut self,
+        open: &mut Open,
+        searching: &mut Option<Searching>,
+    ) -> Result<Open, SessionError> {
         let shared = Arc::clone(self.tasks.shared());
         let mut volumes = tokio::time::interval(VOLUMES_PERIOD);
         volumes.set_missed_tick_behavior(MissedTickBehavior::Delay);
         volumes.reset();
-        let mut searching: Option<Searching> = None;
         loop {
             let report_timeout = open.batch.as_ref().map(|sent| sent.repeat_at);
+            let doubtful_at = open.doubtful_at();
             tokio::select! {
                 message = open.receiver.recv() => {
                     let message = message?.ok_or(SessionError::Ended)?;
                     self.take(open, message).await?;
-                    searching = searching.filter(|_| open.is_doubtful());
+                    if open.doubtful_at().is_none_or(|at| Instant::now() < at) {
+                        *searching = None;
+                    }
                 }
                 // Heartbeats, and so the lease, only begin once this node knows which tasks it must no longer run.
                 () = tokio::time::sleep_until(open.heartbeat_at), if open.synced => {
                     open.heartbeat(&*shared.clock).await?;
-                    if open.is_doubtful() && searching.is_none() {
-                        searching = Some(self.search(Some(open.addr)));
-                    }
                 }
-                next = found(&mut searching) => return Ok(next),
+                () = until(doubtful_at), if searching.is_none() => {
+                    *searching = Some(self.search());
+                }
+                next = found(searching) => return Ok(next),
                 () = shared.reports.filled(), if open.batch.is_none() => {
                     self.report(open).await?;
                 }

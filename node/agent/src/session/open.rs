@@ -19,6 +19,10 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(3);
 /// Periods without an answer to a heartbeat after which the session is given up.
 const SILENT_PERIODS_MAX: u32 = 3;
 
+/// An answer that takes this long is late, however long the period is. A large cluster sends heartbeats rarely, but
+/// answers them as quickly as a small one.
+const ANSWER_WAIT_MAX: Duration = Duration::from_secs(2);
+
 /// Heartbeats per period until the first answer: a manager that was elected just now answers once it has confirmed that
 /// it leads, and the lease from its predecessor is about to end.
 const FIRST_HEARTBEATS_PER_PERIOD: u32 = 4;
@@ -146,9 +150,14 @@ impl Open {
         self.asked.retain(|asked| asked.sequence > sequence);
     }
 
-    /// Whether an answer is late by a whole period, so that the manager may be gone.
-    pub(super) fn is_doubtful(&self) -> bool {
-        self.silence(Instant::now()) >= self.heartbeat_period
+    /// From when an answer is so late that the manager may be gone. `None` if no heartbeat waits for one.
+    pub(super) fn doubtful_at(&self) -> Option<Instant> {
+        let wait = match self.confirmed {
+            true => self.heartbeat_period.min(ANSWER_WAIT_MAX),
+            // A new leader is busy with all the other nodes that arrive.
+            false => self.heartbeat_period,
+        };
+        Some(self.asked.first()?.at + wait)
     }
 
     /// How long the oldest unanswered heartbeat has waited.

@@ -71,20 +71,22 @@ impl Search {
         jittered(DELAY_MAX, random) + for_crowd.mul_f64(random.random())
     }
 
-    /// Asks until a manager other than `except` welcomes this node.
-    pub(super) async fn leader(
-        self: Arc<Self>,
-        except: Option<SocketAddr>,
-        mut random: StdRng,
-    ) -> Open {
+    /// Asks until a manager welcomes this node. The manager of an open session is left out until that session ends.
+    pub(super) async fn leader(self: Arc<Self>, mut random: StdRng) -> Open {
         let mut attempts = FuturesUnordered::new();
-        let mut unanswered: BTreeSet<SocketAddr> = except.into_iter().collect();
+        let mut unanswered = BTreeSet::new();
+        let mut state = self.state.subscribe();
         let (mut round, mut has_warned) = (ROUND_MIN, false);
         loop {
             let next_round = Instant::now() + jittered(self.slowed(round), &mut random);
             let mut refused = BTreeSet::new();
             loop {
-                let skip = |addr: &SocketAddr| unanswered.contains(addr) || refused.contains(addr);
+                let session = *state.borrow_and_update();
+                let skip = |it: &SocketAddr| {
+                    matches!(session, SessionState::Open { addr, .. } if addr == *it)
+                        || unanswered.contains(it)
+                        || refused.contains(it)
+                };
                 let next = self.next(skip, &mut random);
                 if let Some(addr) = next {
                     unanswered.insert(addr);
@@ -109,6 +111,7 @@ impl Search {
                             refused.insert(addr);
                         }
                     },
+                    Ok(()) = state.changed() => round = ROUND_MIN,
                     () = tokio::time::sleep_until(pause) => if next.is_none() { break },
                 }
             }
