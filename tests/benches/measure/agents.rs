@@ -52,12 +52,9 @@ async fn series(hosts: &Hosts, agents: usize) -> Result<()> {
     let leader = hosts.leader().await?;
     let follower = MANAGERS.into_iter().find(|name| *name != leader).context("no follower")?;
     let api = hosts.api(follower)?;
-    let before = (used(hosts)?, fleet.cpu_time().await?);
+    let before = (used(hosts, &MANAGERS)?, fleet.cpu_time().await?);
     let tasks = fill(&api, &mut fleet, agents * SERVICES_PER_AGENT).await?;
-    let managers: Vec<_> =
-        used(hosts)?.iter().zip(before.0).map(|(now, then)| *now - then).collect();
-    let all_agents = fleet.cpu_time().await? - before.1;
-    println!("  CPU time for that: managers {managers:.0?}, agents {all_agents:.0?}");
+    print_cpu_since(before, hosts, &MANAGERS, &mut fleet).await?;
     println!("  the longest wait of an agent for a processor: {}", fleet.ask("tell lag").await?);
     per_one("task", all, at_rest(hosts).await?, tasks);
     requests(&api).await?;
@@ -65,17 +62,30 @@ async fn series(hosts: &Hosts, agents: usize) -> Result<()> {
     fleet.end().await
 }
 
-/// The CPU time of each manager so far.
-fn used(hosts: &Hosts) -> Result<Vec<Duration>> {
+/// The CPU time of each of these managers so far.
+fn used(hosts: &Hosts, managers: &[&str]) -> Result<Vec<Duration>> {
     let pid = |name: &str| hosts.host(name)?.daemon_pid.context("a host without a daemon");
-    MANAGERS.iter().map(|name| cpu_time(pid(name)?)).collect()
+    managers.iter().map(|name| cpu_time(pid(name)?)).collect()
+}
+
+async fn print_cpu_since(
+    (of_managers, of_agents): (Vec<Duration>, Duration),
+    hosts: &Hosts,
+    managers: &[&str],
+    fleet: &mut Fleet,
+) -> Result<()> {
+    let each: Vec<_> =
+        used(hosts, managers)?.iter().zip(of_managers).map(|(now, then)| *now - then).collect();
+    let agents = fleet.cpu_time().await? - of_agents;
+    println!("  CPU time for that: managers {each:.1?}, agents {agents:.1?}");
+    Ok(())
 }
 
 /// Tells what each manager uses, and returns the memory of the leader.
 async fn at_rest(hosts: &Hosts) -> Result<Memory> {
     let pid = |name: &str| hosts.host(name)?.daemon_pid.context("a host without a daemon");
     tokio::time::sleep(REST).await;
-    let before = used(hosts)?;
+    let before = used(hosts, &MANAGERS)?;
     tokio::time::sleep(REST).await;
     for (name, before) in MANAGERS.into_iter().zip(before) {
         let percent = 100.0 * (cpu_time(pid(name)?)? - before).div_duration_f64(REST);
@@ -143,10 +153,16 @@ async fn requests(api: &Api) -> Result<()> {
 async fn lose_leader(hosts: &Hosts, api: &Api, fleet: &mut Fleet, tasks: usize) -> Result<()> {
     let made = fleet.containers().await?;
     println!("tasks that were replaced so far: {}", made - tasks);
-    let (leader, start) = (hosts.host(&hosts.leader().await?)?, Instant::now());
+    let leader = hosts.leader().await?;
+    let others: Vec<_> = MANAGERS.into_iter().filter(|name| *name != leader).collect();
+    let before = (used(hosts, &others)?, fleet.cpu_time().await?);
+    let (leader, start) = (hosts.host(&leader)?, Instant::now());
     leader.strike()?;
-    fleet.ask(&format!("leave {}", leader.address)).await?;
-    println!("the leader is killed; all sessions are back after {:.2?}", start.elapsed());
+    println!("the leader is killed");
+    let shares = fleet.ask(&format!("leave {}", leader.address)).await?;
+    println!("  all sessions are back after {:.2?}", start.elapsed());
+    println!("  10, 50, 90 and 99 % of them after {shares}");
+    print_cpu_since(before, hosts, &others, fleet).await?;
     let down = until("the dead manager is down", async || {
         let nodes = api.get("/nodes", &json!({})).await?;
         let down = list(&nodes).iter().filter(|it| it["Status"]["State"] == "down").count();

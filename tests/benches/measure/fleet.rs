@@ -3,6 +3,7 @@
 use crate::memory::{Memory, cpu_time};
 use anyhow::{Context as _, Result};
 use async_trait::async_trait;
+use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, TryStreamExt};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use shoal_agent::agent::SessionState;
@@ -45,7 +46,7 @@ fn watch_lag(runtime: &tokio::runtime::Handle) {
 /// Answers each line of the input with a line, and ends with the input.
 ///
 /// * `grow COUNT` starts agents until there are that many, and waits for their sessions.
-/// * `leave ADDRESS` waits until all have a session with another manager.
+/// * `leave ADDRESS` waits until all have a session with another manager, and tells when 10, 50, 90 and 99 % had one.
 /// * `count containers` tells how many were made so far.
 /// * `count milliseconds` tells the CPU time of all agents so far.
 /// * `tell lag` tells the longest time for which a task of this process has waited to run.
@@ -84,10 +85,18 @@ pub(crate) async fn serve(args: &[String]) -> Result<()> {
             }
         }
         let is_served = |state: &SessionState| matches!(state, SessionState::Open { addr, .. } if Some(addr.ip()) != dead);
-        for agent in &agents {
-            agent.session_state().wait_for(is_served).await?;
+        let start = Instant::now();
+        let waits = agents.iter().map(async |agent: &AgentHandle| {
+            agent.session_state().wait_for(is_served).await.map(|_| start.elapsed())
+        });
+        let waits: Vec<_> = waits.collect::<FuturesUnordered<_>>().try_collect().await?;
+        let after = |percent: usize| waits.get(waits.len() * percent / 100).copied();
+        match (dead, [10, 50, 90, 99].map(after)) {
+            (Some(_), [Some(p10), Some(p50), Some(p90), Some(p99)]) => {
+                println!("{p10:.1?}, {p50:.1?}, {p90:.1?}, {p99:.1?}");
+            }
+            _ => println!("all agents together: {}", Memory::of(own)?),
         }
-        println!("all agents together: {}", Memory::of(own)?);
     }
     Ok(())
 }

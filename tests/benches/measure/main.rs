@@ -58,6 +58,10 @@ mod stack;
 
 use anyhow::{Context as _, Result, bail};
 
+/// The agents of `fleet` share the processors with their managers, so they get the daemon's allocator.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 #[tokio::main]
 async fn main() -> Result<()> {
     let mut words = std::env::args().skip(1);
