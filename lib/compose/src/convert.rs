@@ -80,7 +80,7 @@ fn stack(project: &Project<'_>, stack: Namespace<'_>, with_data: bool) -> Result
         secrets: Section::of("secret", top.entries("secrets"), declared),
         configs: Section::of("config", top.entries("configs"), declared),
     };
-    top.done();
+    top.done_at_top();
     let usual = networks::network(networks::DEFAULT, &project.root.with(Body::Null), stack)?;
     context.networks.add_unless_present(networks::DEFAULT, usual);
     let (mut services, mut private) = (BTreeMap::new(), Vec::new());

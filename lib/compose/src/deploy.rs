@@ -119,7 +119,10 @@ fn mode(deploy: &mut Fields<'_>, service: &mut Fields<'_>) -> ServiceMode {
 }
 
 fn autoscale(node: &Node) -> Result<Autoscale> {
-    volume_policy::settings(node, "replicas")
+    match node.as_text() {
+        Some("off") => Ok(Autoscale::default()),
+        _ => volume_policy::settings(node, "replicas"),
+    }
 }
 
 fn follow_image(node: &Node) -> Result<u32> {

@@ -8,6 +8,23 @@ use crate::report::suggestion;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
+/// The keys that begin with `x-` and are Shoal's, by the kind of object that has them.
+const EXTENSIONS: [(&str, &[&str]); 2] = [
+    (
+        "service",
+        &[
+            "x-apart",
+            "x-autoscale",
+            "x-follow-image",
+            "x-near",
+            "x-rebalance",
+            "x-rebalance-after",
+            "x-routes",
+        ],
+    ),
+    ("volume", &["x-backup", "x-copies", "x-shared"]),
+];
+
 #[derive(Default)]
 pub(crate) struct Fields<'a> {
     left: BTreeMap<&'a str, &'a Node>,
@@ -98,16 +115,39 @@ impl<'a> Fields<'a> {
         }
     }
 
+    /// Like [`Self::done`], for the top of a file. A key there often holds an anchor, and is named after its use.
+    pub(crate) fn done_at_top(mut self) {
+        self.left.retain(|key, _| !key.starts_with("x-"));
+        self.done();
+    }
+
     /// Reports every key that is left.
     pub(crate) fn done(self) {
-        for (key, node) in self.left.into_iter().filter(|(key, _)| !key.starts_with("x-")) {
+        for (&key, &node) in &self.left {
             if node.source.report.is_full() {
                 return;
+            }
+            if key.starts_with("x-") {
+                self.warn_if_mistaken(key, node);
+                continue;
             }
             let hint =
                 Some(suggestion(key, self.known.iter().copied())).filter(|it| !it.is_empty());
             let hint = hint.unwrap_or_else(|| "; keys of your own begin with `x-`".to_owned());
             Node { key: key.into(), ..node.with_text("") }.refuse(format!("unknown key{hint}"));
+        }
+    }
+
+    /// Any key may begin with `x-`, so one of Shoal's that is misplaced or misspelt would be dropped without a word.
+    fn warn_if_mistaken(&self, key: &str, node: &Node) {
+        // With the same first letter, or else a user's `x-notes` would pass for `x-routes`.
+        let begins_alike = |it: &&str| it.get(..3).is_some_and(|start| key.starts_with(start));
+        let hint = suggestion(key, self.known.iter().copied().filter(begins_alike));
+        let node = Node { key: key.into(), ..node.with_text("") };
+        match EXTENSIONS.iter().find(|(_, keys)| keys.contains(&key)) {
+            Some((owner, _)) => node.disregard(&format!("write it directly under a {owner}")),
+            None if hint.is_empty() => {}
+            None => node.warn(format!("it has no effect{hint}")),
         }
     }
 }

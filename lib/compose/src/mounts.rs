@@ -51,7 +51,7 @@ pub(crate) fn volume(key: &str, node: &Node, stack: Namespace<'_>) -> Result<Dec
     if let Some(writers) = fields.read("x-shared", volume_policy::shared) {
         options.labels.insert(sharing::LABEL.to_owned(), writers.to_owned());
     }
-    let policy = volume_policy::policy(node, &mut fields);
+    let policy = volume_policy::policy(&mut fields);
     fields.done();
     Ok(DeclaredVolume { name, options, policy })
 }

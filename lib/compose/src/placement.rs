@@ -4,7 +4,7 @@ use crate::error::Result;
 use crate::fields::{Fields, each};
 use crate::node::Node;
 use crate::stack::Namespace;
-use shoal_wire::docker::affinity::AFFINITY;
+use shoal_wire::docker::affinity::{AFFINITY, Affinity};
 use shoal_wire::docker::labels::{Form, MILLISECONDS};
 use shoal_wire::docker::settings::{Rebalance, ServiceSettings};
 
@@ -16,7 +16,7 @@ pub(crate) fn add(
     is_own: impl Fn(&str) -> bool,
 ) {
     for (key, all) in [("x-near", &mut to.near), ("x-apart", &mut to.apart)] {
-        all.extend(each(service.items(key), |item| parsed(item, AFFINITY)));
+        all.extend(each(service.items(key), |item| affinity(item, &is_own)));
         for affinity in all.iter_mut().filter(|it| is_own(&it.service)) {
             affinity.service = stack.service(&affinity.service);
         }
@@ -25,6 +25,16 @@ pub(crate) fn add(
     to.rebalance = mode.unwrap_or(to.rebalance);
     let after = service.with("x-rebalance-after", |node| parsed(node, MILLISECONDS));
     to.rebalance_after_ms = after.or(to.rebalance_after_ms);
+}
+
+fn affinity(item: &Node, is_own: impl Fn(&str) -> bool) -> Result<Affinity> {
+    // In `[db,prefer]` YAML sees two items, which would turn a preference into a rule.
+    let text = item.text()?;
+    if (text == "prefer" && !is_own(text)) || text.starts_with("by=") {
+        let way_out = r#"put quotes around the whole item, as in `["db,by=zone,prefer"]`"#;
+        return Err(item.error(format!("this is an option, not a service: {way_out}")));
+    }
+    parsed(item, AFFINITY)
 }
 
 fn parsed<T>(node: &Node, form: Form<T>) -> Result<T> {

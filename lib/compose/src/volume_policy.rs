@@ -3,20 +3,10 @@
 use crate::error::Result;
 use crate::fields::Fields;
 use crate::node::Node;
-use crate::report::suggestion;
 use shoal_wire::docker::volume_policy::{BackupPolicy, CopyPolicy, Settings, VolumePolicy};
 
-const KEYS: [&str; 3] = ["x-backup", "x-copies", "x-shared"];
-
-/// Reads the keys of the volume at `node`.
-pub(crate) fn policy(node: &Node, fields: &mut Fields<'_>) -> VolumePolicy {
-    // Any key may begin with `x-`, so a slip of the pen would leave the data unprotected without a word.
-    for (key, value) in node.entries().unwrap_or_default() {
-        let hint = suggestion(key, KEYS);
-        if key.starts_with("x-") && !KEYS.contains(&key) && !hint.is_empty() {
-            value.with_text("").warn(format!("it has no effect{hint}"));
-        }
-    }
+/// Reads these keys from those of a volume.
+pub(crate) fn policy(fields: &mut Fields<'_>) -> VolumePolicy {
     let backup = fields.with("x-backup", |node| settings::<BackupPolicy>(node, "to"));
     let copies = fields.with("x-copies", |node| settings::<CopyPolicy>(node, "count"));
     VolumePolicy { backup, copies: copies.filter(|it| it.count > 0) }
