@@ -78,6 +78,7 @@ fn batch(from: usize, per_service: usize, spec: &Arc<TaskSpec>) -> Vec<TaskReque
             node_id: None,
             last_node: None,
             relations: Vec::new(),
+            followers: Vec::new(),
         })
         .collect()
 }

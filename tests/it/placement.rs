@@ -21,6 +21,11 @@ fn root_rules_and_rebalancing_move_tasks_as_their_plans_say() {
 }
 
 #[test]
+fn root_a_rebalance_that_was_given_up_is_not_reported_as_level() {
+    with_cluster(1, 1, async |test| crate::stories::tell(test, "placement restless", &[]).await);
+}
+
+#[test]
 #[ignore = "long: waits for a dead worker, and for its return to be stable"]
 fn root_a_worker_that_returns_gets_its_share_and_no_request_fails() {
     with_cluster(1, 2, async |test| {

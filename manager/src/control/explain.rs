@@ -220,6 +220,7 @@ fn explain_absence(state: &State, service: &Service) -> Option<TaskExplanation> 
         node_id: None,
         last_node: None,
         relations: Vec::new(),
+        followers: Vec::new(),
     };
     let nodes = shoal_scheduler::explain(&cluster_of(state), &request);
     let refusal = nodes.iter().find_map(|node| node.refusals.first())?;

@@ -56,6 +56,7 @@ pub(crate) fn request_of(state: &State, task: &Task) -> TaskRequest {
     let mut request = TaskRequest { last_node: last_node(state, task), ..TaskRequest::from(task) };
     if let Some(service) = state.service(task.service_id) {
         request.relations = state.relations(service);
+        request.followers = state.relations_to(service, AffinityKind::Near);
         let own_move = state.move_on_trial(service).filter(|it| it.new == task.id);
         request.node_id = request.node_id.or(own_move.map(|it| it.to));
     }

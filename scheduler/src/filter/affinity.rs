@@ -80,11 +80,16 @@ impl<'a> AffinityFilter<'a> {
         node.map_or(0, |node| self.missed(false, node, None).try_into().unwrap_or(u16::MAX))
     }
 
-    fn fix(&self, relation: &Relation) -> String {
+    /// `lacks_label`: a node that was refused does not have the relation's label.
+    fn fix(&self, relation: &Relation, lacks_label: bool) -> String {
         let owner = relation.declared_by.as_ref().unwrap_or(&self.request.service_name);
         let other = relation.other_name();
         let remedy = match (relation.is_near(), &relation.affinity.label) {
             (true, _) if relation.other.is_none() => format!("create service `{other}`"),
+            (_, Some(label)) if lacks_label => format!(
+                "give each node the label `{label}` with `shoal node update --label-add \
+                 {label}=VALUE NODE`"
+            ),
             (true, _) => format!("see `shoal svc ps {other}`, and make room beside its tasks"),
             (false, None) => "add a node".to_owned(),
             (false, Some(label)) => format!("add a node with another value of the label `{label}`"),
@@ -124,7 +129,11 @@ impl Filter for AffinityFilter<'_> {
                 (false, _) => format!("`{other}` has a task {place} {nodes}"),
             };
             reasons.push(format!("{relation}: {fact}"));
-            fix.get_or_insert_with(|| self.fix(relation));
+            let lacks_label = relation.affinity.label.as_ref().is_some_and(|label| {
+                let mut nodes = refused.iter().copied().filter(breaks).filter_map(NodeEntry::node);
+                nodes.any(|node| !node.spec.labels.contains_key(label))
+            });
+            fix.get_or_insert_with(|| self.fix(relation, lacks_label));
         }
         (reasons.join("; "), fix.unwrap_or_default())
     }

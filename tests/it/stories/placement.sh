@@ -44,9 +44,25 @@ EOF
   soon is 'worker1 worker1' where shop_web
   has '`--apart shop_db` of `shop_web`' shoal svc explain shop_db
   has 'service shop_web loses all replicas, and STAYS DOWN' shoal node what-if worker1
+  has 'there is no service `shop_bd` yet' shoal svc update -d --apart-add shop_bd shop_web
   refused 'matches nothing' shoal svc update --apart-rm other shop_web
   shoal svc update -d --apart-rm shop_db shop_web
   soon is 'manager1 worker1' where shop_web
+  has '- RebalanceAfter' shoal svc update --plan --rebalance-after off shop_web
+}
+
+# The leader gives up a request whose only target keeps changing. That must not look like a level cluster.
+restless() {
+  shoal node drain worker1
+  shoal svc create --name web --replicas 2 --rebalance-after 3s --stop-signal SIGKILL busybox sleep 1000
+  shoal node activate worker1
+  n=0
+  while [ ! -e enough ] && kill -0 $$; do n=$((n + 1)); docker node update --label-add n=$n worker1; sleep 0.2; done >/dev/null 8>&- 9<&- &
+  changer=$!
+  refused 'not all tasks of `web` were moved' shoal svc rebalance
+  touch enough
+  wait $changer
+  is 'manager1 manager1' where web
 }
 
 returns() {

@@ -11,6 +11,7 @@ use shoal_wire::docker::service::Service;
 use shoal_wire::v1::placement::{
     DrainRequest, PLAN_DRAIN, PLAN_REBALANCE, REBALANCE, RebalanceRequest, WHAT_IF,
 };
+use shoal_wire::v1::plan::{ServicePlan, TaskStep};
 use std::collections::BTreeMap;
 
 const LEVEL: &str = "No task would be better off on another node.\n";
@@ -26,7 +27,7 @@ pub(super) async fn rebalance(client: &Client, args: RebalanceArgs) -> Result<()
     if args.detach {
         return Ok(());
     }
-    until_interrupted(follow(client, &request.services, &before), "svc explain SERVICE").await
+    until_interrupted(follow(client, &request, &before), "svc explain SERVICE").await
 }
 
 /// The named services, or all.
@@ -42,12 +43,12 @@ async fn chosen(client: &Client, names: &[String]) -> Result<Vec<Service>> {
 }
 
 /// Reports the moves until the leader has ended all requests.
-async fn follow(client: &Client, names: &[String], before: &[Service]) -> Result<()> {
+async fn follow(client: &Client, request: &RebalanceRequest, before: &[Service]) -> Result<()> {
     let versions: BTreeMap<_, _> = before.iter().map(|it| (&it.id, it.version.index)).collect();
     let mut changes = Changes::of(client, "service", "").await;
     let mut told = BTreeMap::new();
     let services = loop {
-        let mut services = chosen(client, names).await?;
+        let mut services = chosen(client, &request.services).await?;
         // The status of a service that the request has passed over is that of an earlier one.
         services.retain(|it| {
             it.shoal.rebalance.requested || versions.get(&it.id) != Some(&it.version.index)
@@ -68,11 +69,26 @@ async fn follow(client: &Client, names: &[String], before: &[Service]) -> Result
     }
     let failures = services.iter().map(|it| printable(&it.shoal.rebalance.failure));
     let failures: Vec<_> = failures.filter(|reason| !reason.is_empty()).collect();
-    match (failures.is_empty(), told.is_empty()) {
-        (false, _) => Err(CliError::NotConverged(failures.join("\n"))),
-        (true, true) => print(LEVEL),
-        (true, false) => Ok(()),
+    if !failures.is_empty() {
+        return Err(CliError::NotConverged(failures.join("\n")));
     }
+    confirm_level(client, request).await?;
+    if told.is_empty() { print(LEVEL) } else { Ok(()) }
+}
+
+/// Fails if tasks are left to move. The leader also ends a request for an update, and when its nodes keep changing.
+async fn confirm_level(client: &Client, request: &RebalanceRequest) -> Result<()> {
+    let left = patiently(|| client.v1(&PLAN_REBALANCE, &[]).body(request).send()).await?;
+    let moves = |it: &&ServicePlan| it.tasks.iter().any(|task| task.step == TaskStep::Move);
+    let names = left.services.iter().filter(moves).map(|it| format!("`{}`", printable(&it.name)));
+    let names = names.collect::<Vec<_>>().join(", ");
+    if names.is_empty() {
+        return Ok(());
+    }
+    Err(CliError::NotConverged(format!(
+        "not all tasks of {names} were moved, because nodes or services have changed meanwhile: \
+         `shoal svc rebalance --plan` shows the rest; run the command again once they are stable"
+    )))
 }
 
 /// Fails if a task would find no node.

@@ -44,7 +44,7 @@ pub(crate) struct SettingFlags {
     #[arg(long, value_name = "MODE")]
     rebalance: Option<Rebalance>,
     /// Time a node must be stable before tasks are moved to it (default 5m for --rebalance auto,
-    /// otherwise 10s)
+    /// otherwise 10s; off for the default)
     #[arg(long, value_name = "DURATION")]
     rebalance_after: Option<String>,
     /// Route each client to the same task until the client has been idle for this long (e.g. 10m; 0
@@ -113,8 +113,8 @@ impl SettingFlags {
         set(&mut to.cpu_shares, self.cpu_shares);
         set(&mut to.down_limit_ms, read("--down-limit", &self.down_limit, MILLISECONDS)?);
         set(&mut to.rebalance, self.rebalance);
-        let after = read("--rebalance-after", &self.rebalance_after, MILLISECONDS)?;
-        set(&mut to.rebalance_after_ms, after);
+        let after = &self.rebalance_after;
+        switch(&mut to.rebalance_after_ms, "--rebalance-after", after, MILLISECONDS)?;
         let deadline = read("--update-deadline", &self.update_deadline, MILLISECONDS_OR_ZERO)?;
         set(&mut to.update_deadline_ms, deadline);
         match read("--sticky", &self.sticky, MILLISECONDS_OR_ZERO)? {

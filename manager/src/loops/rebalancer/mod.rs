@@ -88,12 +88,8 @@ impl Rebalancer {
         let led_for = now.elapsed.saturating_sub(*self.led_since.get_or_insert(now.elapsed));
         if let Some(service) = state.services_moving().find(|it| self.concerns(state, it)) {
             self.sweep = None;
-            // In a forecast no node dies unseen.
-            let blind_for = match self.focus {
-                Some(_) => Duration::ZERO,
-                None => moves::blindness_left(state, led_for),
-            };
-            return moves::advance(state, service, now, blind_for, pass);
+            let led_for = self.focus.is_none().then_some(led_for);
+            return moves::advance(state, service, now, led_for, pass);
         }
         if state.services_levelled().next().is_none() {
             (self.sweep, self.alarm) = (None, None);

@@ -47,17 +47,13 @@ pub(super) fn begin(
     ]
 }
 
-/// How much longer a leader that has led for `led_for` may take a dead node for a living one.
-pub(super) fn blindness_left(state: &State, led_for: Duration) -> Duration {
-    (state.heartbeats().down_limit + VERDICT_DELAY).min(STALL_MAX).saturating_sub(led_for)
-}
-
-/// Takes the next step of the service's move. The old task is not stopped within `blind_for`.
+/// Takes the next step of the service's move. `led_for` is the time for which this leader has led. It is `None` in a
+/// forecast, where no node dies unseen.
 pub(super) fn advance(
     state: &State,
     service: &Service,
     now: Moment,
-    blind_for: Duration,
+    led_for: Option<Duration>,
     pass: &mut Pass,
 ) {
     let Some(current) = service.rebalance.current else { return };
@@ -78,7 +74,7 @@ pub(super) fn advance(
     let Some(new) = new.filter(|it| !is_updating(service) && is_current(state, service, it)) else {
         return pass.actions.extend([ended(0), stop(current.new)]);
     };
-    match proof_left(state, service, new, now.wall, blind_for) {
+    match proof_left(state, service, new, now.wall, led_for) {
         Ok(Duration::ZERO) => pass.actions.push(stop(current.old)),
         Ok(left) => pass.wake_after(left),
         Err(why) => {
@@ -95,7 +91,7 @@ fn proof_left(
     service: &Service,
     new: &Task,
     now: Timestamp,
-    blind_for: Duration,
+    led_for: Option<Duration>,
 ) -> Result<Duration, String> {
     let status = &new.status;
     let with_error = |what: &str| match status.err.as_str() {
@@ -111,7 +107,13 @@ fn proof_left(
     }
     // The last report of a silent node proves nothing, so the old task stays until the node is heard again.
     let is_heard = node.is_some_and(|node| node.status.state == NodeState::Ready);
-    let probation = probation_left(state, service, new, now).map(|left| left.max(blind_for));
+    let probation = probation_left(state, service, new, now).map(|left| {
+        let Some(led_for) = led_for else { return left };
+        // A dead node counts as ready for this long. Only after that is it known to have outlived the probation.
+        let blindness = (state.heartbeats().down_limit + VERDICT_DELAY).min(STALL_MAX);
+        let passed = now.since(new.meta.updated_at).saturating_sub(service.rollout().probation());
+        left.saturating_add(blindness.saturating_sub(passed.min(led_for)))
+    });
     if let Some(left) = probation.filter(|left| is_heard || !left.is_zero()) {
         return Ok(left);
     }

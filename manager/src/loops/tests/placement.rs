@@ -167,7 +167,7 @@ fn a_request_levels_a_service_once_the_node_is_stable_and_then_touches_nothing()
          rebalance web
          wait 9
          on web a:4
-         wait 5
+         wait 14
          on web a:2 b:2
          moved web 2
          requested web false"
@@ -186,7 +186,7 @@ fn one_task_moves_at_a_time_and_any_leader_finishes_the_move() {
          node b
          stuck a
          rebalance api
-         wait 12
+         wait 17
          on api a:1 b:1
          rebalance web
          wait 30
@@ -196,11 +196,11 @@ fn one_task_moves_at_a_time_and_any_leader_finishes_the_move() {
          on web a:4 b:1
          explain web `web.4` is being moved to node `b`
          leader
-         wait 4
+         wait 8
          on web a:4 b:1
          wait 3
          on web a:3 b:2
-         wait 25
+         wait 29
          on web a:2 b:2
          containers 6",
     );
@@ -210,7 +210,7 @@ fn one_task_moves_at_a_time_and_any_leader_finishes_the_move() {
 fn services_of_one_replica_are_levelled_together() {
     let services = "service v 1\nservice w 1\nservice x 1\nservice y 1\nservice z 4";
     let mut world =
-        world_after(&format!("node a\n{services}\nnode b\nrebalance v w x y z\nwait 20"));
+        world_after(&format!("node a\n{services}\nnode b\nrebalance v w x y z\nwait 40"));
     play(&mut world, "on z a:2 b:2\nrequested v false");
     assert_eq!(world.state.usage(world.node("b")).tasks, 4);
     let moved = world.state.services().map(|service| service.rebalance.moved);
@@ -226,7 +226,7 @@ fn auto_waits_five_minutes_and_a_node_that_flaps_causes_no_moves() {
     }
     play(&mut world, "wait 2\nskip 286\nwait 2");
     assert_eq!(containers(&world), before);
-    play(&mut world, "wait 20\non web a:2 b:2");
+    play(&mut world, "wait 30\non web a:2 b:2");
     let after = containers(&world);
     play(&mut world, "leader\nskip 700\nwait 2");
     assert_eq!(containers(&world), after);
@@ -243,7 +243,7 @@ fn a_failed_move_leaves_the_old_task_alone_and_is_not_repeated_at_once() {
     let tasks = world.state.tasks_len();
     play(&mut world, "well web\nskip 880\nwait 5");
     assert_eq!((containers(&world), world.state.tasks_len()), (before, tasks));
-    play(&mut world, "wait 20\non web a:2 b:2");
+    play(&mut world, "wait 30\non web a:2 b:2");
 }
 
 #[test]
@@ -346,7 +346,7 @@ fn near_waits_for_the_other_service_and_follows_it() {
          wait 5
          on db b:1
          on app a:2
-         wait 10
+         wait 20
          on app b:2",
     );
 }
@@ -355,7 +355,7 @@ fn near_waits_for_the_other_service_and_follows_it() {
 fn a_new_rule_moves_only_the_tasks_that_break_it_and_never_keeps_one_from_its_data() {
     let mut world = world_after("node a\nnode b\nservice db 1 volume=data\nservice web 2\nwait 20");
     let before = containers(&world);
-    play(&mut world, "set db apart=web\nfail db.1\non db a:1\nwait 12\non web b:2\nmoved web 1");
+    play(&mut world, "set db apart=web\nfail db.1\non db a:1\nwait 17\non web b:2\nmoved web 1");
     assert_eq!(containers(&world).iter().filter(|id| before.contains(id)).count(), 1);
     play(&mut world, "no move data b : it would break `--apart web`");
 }
@@ -374,6 +374,48 @@ fn a_task_that_another_is_near_does_not_run_from_it() {
     let before = containers(&world);
     play(&mut world, "wait 2\nskip 400\nwait 5");
     assert_eq!(containers(&world), before);
+}
+
+#[test]
+fn a_replaced_task_stays_with_those_that_are_near_it() {
+    for order in ["", "start-first"] {
+        world_after(&format!(
+            "node a
+             service db 1
+             service app 0 volume=data
+             set app near=db
+             scale app 1
+             node b
+             update db {order}
+             update db
+             wait 10
+             state db completed
+             on db a:1
+             drain a
+             wait 5
+             on db b:1"
+        ));
+    }
+}
+
+#[test]
+fn a_refusal_by_a_label_says_that_nodes_lack_it() {
+    world_after(
+        "node a
+         node b
+         service web 0
+         set web apart=web,by=zone
+         scale web 2
+         refused web.2 `shoal node update --label-add zone=VALUE NODE`",
+    );
+}
+
+#[test]
+fn the_old_task_stays_if_the_new_node_dies_unseen_during_the_probation() {
+    let mut world = world_after("node a\nservice web 2\nnode b\nrebalance web\nwait 11");
+    let before = world.service("web").rebalance.current.unwrap().old;
+    play(&mut world, "kill b\nwait 10\nexplain web the node is lost\non web a:2");
+    assert!(containers(&world).contains(&before));
 }
 
 #[test]
@@ -408,7 +450,7 @@ fn the_plan_of_a_rebalance_is_what_then_happens() {
     let mut world = world_after(LOPSIDED);
     let plans = ask(&world, &[], PlanRebalance(Vec::new())).unwrap();
     assert_eq!(steps(&plans), "fits 4, web.2 Move a>b, web.4 Move a>b");
-    play(&mut world, "rebalance web\nwait 15\n= web.1@a web.2@b web.3@a web.4@b");
+    play(&mut world, "rebalance web\nwait 25\n= web.1@a web.2@b web.3@a web.4@b");
     assert_eq!(ask(&world, &[], PlanRebalance(Vec::new())).unwrap(), []);
 }
 
@@ -498,7 +540,7 @@ proptest! {
         play(&mut world, "well web\nheal b\nheal c\nactive a\nunstuck a\nupdate web\nwait 70");
         // By then the scheduler has forgotten on which nodes tasks have failed.
         play(&mut world, "skip 300\nwait 30");
-        play(&mut world, "rebalance web api\nwait 40\nrequested web false\non api a:1 b:1 c:1");
+        play(&mut world, "rebalance web api\nwait 70\nrequested web false\non api a:1 b:1 c:1");
         let web = world.service("web");
         let shoal_model::ServiceMode::Replicated { replicas } = web.spec.mode else { unreachable!() };
         let serving = world.state.tasks_by_service(web.id).filter(|it| in_rotation(&world.state, it));

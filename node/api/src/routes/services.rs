@@ -18,12 +18,14 @@ use shoal_model::cluster::Redacted;
 use shoal_model::control::ServiceView;
 use shoal_model::control::request::{CreateService, RemoveService, UpdateService};
 use shoal_model::network::NetworkSpec;
+use shoal_model::placement::AFFINITIES_MAX;
 use shoal_model::spec::{OnPartition, UpdateOrder};
 use shoal_model::zone::Zone;
 use shoal_model::{NetworkId, ServiceId, ServiceMode, ServiceSpec, fence, traefik};
 use shoal_wire::docker::service as wire;
 use shoal_wire::docker::settings::{AS_FIELDS, CANARY};
 use shoal_wire::docker::value::Updated;
+use std::collections::BTreeSet;
 
 /// Maximum bytes of the credentials of a service.
 const REGISTRY_AUTH_BYTES_MAX: usize = 16 << 10;
@@ -71,13 +73,16 @@ fn matches(view: &ServiceView, filters: &Filters) -> bool {
         && labels_match(&service.spec.labels, filters.get("label"))
 }
 
-/// Warnings about what is new in `spec`: the cost of fencing, labels of Traefik, and ports that this node's firewall closes.
+/// Warnings about what is new in `spec`: the cost of fencing, labels of Traefik, affinities to services that don't exist,
+/// and ports that this node's firewall closes. `siblings` names the services that are deployed together with it.
 pub(super) async fn spec_warnings(
     api: &Api,
     spec: &ServiceSpec,
     before: Option<&ServiceSpec>,
+    siblings: &BTreeSet<String>,
 ) -> ApiResult<Vec<String>> {
     let mut warnings = fencing_warnings(api, spec, before).await?;
+    warnings.extend(affinity_warnings(api, spec, before, siblings).await?);
     warnings.extend(traefik_warnings(api, spec, before).await?);
     warnings.extend(replicas_warning(spec, before));
     let is_new = |port: &_| !before.is_some_and(|before| before.endpoint.ports.contains(port));
@@ -88,6 +93,34 @@ pub(super) async fn spec_warnings(
         warnings.extend(
             closed.map(|text| format!("on this node (`shoal net check` shows all), {text}")),
         );
+    }
+    Ok(warnings)
+}
+
+/// An affinity may name a service that comes later. But with a typing error, a rule of apart would protect nothing.
+async fn affinity_warnings(
+    api: &Api,
+    spec: &ServiceSpec,
+    before: Option<&ServiceSpec>,
+    siblings: &BTreeSet<String>,
+) -> ApiResult<Vec<String>> {
+    let mut warnings = Vec::new();
+    // The leader refuses a spec that has more.
+    for affinity in spec.affinities.iter().take(AFFINITIES_MAX) {
+        let name = &affinity.service;
+        let is_old = before.is_some_and(|before| before.affinities.contains(affinity));
+        if is_old || *name == spec.name || siblings.contains(name) {
+            continue;
+        }
+        match cluster::service(api, name).await {
+            Ok(found) if found.service.spec.name == *name => {}
+            Err(err) if err.status().is_server_error() => return Err(err),
+            // The name may also be the beginning of one id or of several.
+            Ok(_) | Err(_) => warnings.push(format!(
+                "`{}` has `{affinity}`, but there is no service `{name}` yet",
+                spec.name
+            )),
+        }
     }
     Ok(warnings)
 }
@@ -178,7 +211,7 @@ async fn create(
     if spec.name.is_empty() {
         spec.name = generated_name(id);
     }
-    warnings.extend(spec_warnings(&api, &spec, None).await?);
+    warnings.extend(spec_warnings(&api, &spec, None, &BTreeSet::new()).await?);
     let id = ask(&api, CreateService { id, spec }).await?;
     let answer = wire::ServiceCreated { id: id.to_string(), warnings: warnings.take_or_null() };
     Ok((StatusCode::CREATED, Json(answer)).into_response())
@@ -299,7 +332,7 @@ async fn update(
     };
     spec.registry_auth = registry_auth.or_else(|| kept.and_then(|kept| kept.registry_auth.clone()));
     if !rollback {
-        warnings.extend(spec_warnings(&api, &spec, Some(&stored.spec)).await?);
+        warnings.extend(spec_warnings(&api, &spec, Some(&stored.spec), &BTreeSet::new()).await?);
     }
     let request = UpdateService { id, version, spec, rollback, canary };
     ask(&api, request).await?;

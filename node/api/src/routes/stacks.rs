@@ -28,6 +28,7 @@ use shoal_model::stack::{
 use shoal_model::{DeploymentId, Labels, NetworkId, NetworkSpec};
 use shoal_wire::v1::progress::{PROGRESS, Progress};
 use shoal_wire::v1::stack as wire;
+use std::collections::BTreeSet;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -151,8 +152,9 @@ impl Reader<'_> {
         {
             add(it.place.clone(), read_secret(kind, it))?;
         }
+        let names = body.services.iter().map(|it| it.spec.name.clone()).collect();
         for service in body.services {
-            add(service.place.clone(), self.service(service).await)?;
+            add(service.place.clone(), self.service(service, &names).await)?;
         }
         for name in body.disabled {
             add(String::new(), Ok(Content::Disabled(name)))?;
@@ -181,7 +183,11 @@ impl Reader<'_> {
         Ok(Content::Network(Box::new(StackNetwork { id, spec, is_external: false })))
     }
 
-    async fn service(&mut self, service: wire::StackService) -> ApiResult<Content> {
+    async fn service(
+        &mut self,
+        service: wire::StackService,
+        siblings: &BTreeSet<String>,
+    ) -> ApiResult<Content> {
         let at = Place::root(Dialect::Shoal);
         let read = service_spec::read(service.spec, &at)?;
         let keeps_replicas = read.lacks_replicas;
@@ -195,7 +201,7 @@ impl Reader<'_> {
             mode: kept.unwrap_or_else(|| spec.mode.clone()),
             ..spec.clone()
         };
-        at.warnings().extend(spec_warnings(self.api, &effective, before).await?);
+        at.warnings().extend(spec_warnings(self.api, &effective, before, siblings).await?);
         self.warn(&service.place, at.warnings().take());
         let dependencies = service.depends_on.into_iter().map(|it| Dependency {
             service: it.service,
