@@ -77,8 +77,8 @@ fn batch(from: usize, per_service: usize, spec: &Arc<TaskSpec>) -> Vec<TaskReque
             networked: false,
             node_id: None,
             last_node: None,
+            is_followed: false,
             relations: Vec::new(),
-            followers: Vec::new(),
         })
         .collect()
 }

@@ -16,10 +16,12 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The question whether a task of a service should move.
 #[derive(Debug, Clone, Copy)]
 pub struct Levelling<'a> {
-    /// Any task of the service, as if it had no node. Only a broken rule takes a task away from its followers.
+    /// Any task of the service, as if it had no node.
     pub request: &'a TaskRequest,
     /// The nodes that have a task which may move.
     pub sources: &'a BTreeSet<NodeId>,
+    /// The affinities of the services that are near this one. Only a broken rule takes a task away from them.
+    pub followers: &'a [Relation],
     /// Whether a task moves only if it breaks a rule.
     pub for_rules_only: bool,
 }
@@ -60,10 +62,10 @@ pub fn best_move(
     now: Timestamp,
     is_target: impl Fn(&Node) -> bool,
 ) -> Option<Relief> {
-    let Levelling { request, sources, for_rules_only } = levelling;
+    let Levelling { request, sources, followers, for_rules_only } = levelling;
     let filters = Filters::new(cluster, request);
     let scale = Scale::new(cluster, request, &filters.affinity);
-    let anchors = request.followers.iter().map(|relation| {
+    let anchors = followers.iter().map(|relation| {
         let own = Presence::of(cluster, relation, Some(request.service_id));
         (own, Presence::of(cluster, relation, relation.other))
     });

@@ -26,13 +26,12 @@ pub struct TaskRequest {
     pub networked: bool,
     /// The node that was chosen already: that of a global service's task, or the target of a move.
     pub node_id: Option<NodeId>,
-    /// The node of its predecessor. That node comes first if followers run beside it. It also takes the task while short
-    /// of disk, if no other node does.
+    /// The node of its predecessor. That node takes it even while short of disk, if no other node does.
     pub last_node: Option<NodeId>,
+    /// Whether `last_node` comes first, because tasks that are near its service depend on it there.
+    pub is_followed: bool,
     /// The affinities that bind its service. They are the same for all requests of the service.
     pub relations: Vec<Relation>,
-    /// The affinities of the services that are near its service. They are the same for all requests of the service too.
-    pub followers: Vec<Relation>,
 }
 
 impl TaskRequest {
@@ -83,8 +82,8 @@ impl From<&Task> for TaskRequest {
             networked: task.needs_network(),
             node_id: task.node_id,
             last_node: None,
+            is_followed: false,
             relations: Vec::new(),
-            followers: Vec::new(),
         }
     }
 }

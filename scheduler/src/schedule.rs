@@ -2,7 +2,7 @@
 
 use crate::cluster::Cluster;
 use crate::eligibility::NodeBits;
-use crate::filter::{Filters, Presence};
+use crate::filter::Filters;
 use crate::node::{Candidate, NodeEntry};
 use crate::request::{Plan, TaskRequest};
 use crate::spread::{Rank, Ranking};
@@ -128,7 +128,7 @@ fn place_group(
         eligible: cluster.eligible(&first.spec.placement),
         failing: cluster.failing_nodes(first.service_id, now),
     };
-    place_with_followers(cluster, &free, &scope, placements);
+    place_followed(cluster, &free, &scope, placements);
     free.retain(|request| !cluster.is_placed(request));
     let walked = walk(cluster, &free, &scope, placements);
     // Each task of a service that is apart from itself changes what the filters say about the next.
@@ -148,21 +148,19 @@ fn place_group(
     }
 }
 
-/// Gives tasks the nodes of their predecessors where followers run beside those. The followers make such a node the
+/// Gives followed tasks the nodes of their predecessors, unless those are in trouble. The followers make such a node the
 /// fullest, so ranking would take the task away from them, and those that have data could never come after it.
-fn place_with_followers(
+fn place_followed(
     cluster: &mut Cluster,
     group: &[&TaskRequest],
     scope: &Scope,
     placements: &mut Vec<(TaskId, NodeId)>,
 ) {
-    let relations = group.first().map(|first| &first.followers).into_iter().flatten();
-    let followers: Vec<_> = relations.map(|it| Presence::of(cluster, it, it.other)).collect();
-    for request in group {
-        let last = request.last_node.and_then(|id| cluster.node_by_id(id)?.1.node());
-        let followed = last.filter(|node| followers.iter().any(|it| it.beside(node) > 0));
-        if let Some(id) = followed.map(|node| node.id).filter(|id| !scope.failing.contains(id)) {
-            place_pinned(cluster, request, &[id], placements);
+    for request in group.iter().filter(|request| request.is_followed) {
+        let has_disk = |id| cluster.node_by_id(id).is_some_and(|it| it.1.disk_shortage().is_none());
+        let is_sound = |id: &NodeId| has_disk(*id) && !scope.failing.contains(id);
+        if let Some(node_id) = request.last_node.filter(is_sound) {
+            place_pinned(cluster, request, &[node_id], placements);
         }
     }
 }

@@ -178,8 +178,7 @@ fn request(world: &World, task: &Task) -> TaskRequest {
         other: Some(*to),
     });
     let relations = own.chain(relations_to(world, task.service_id, AffinityKind::Apart)).collect();
-    let followers = relations_to(world, task.service_id, AffinityKind::Near);
-    TaskRequest { relations, followers, node_id: None, ..TaskRequest::from(task) }
+    TaskRequest { relations, node_id: None, ..TaskRequest::from(task) }
 }
 
 fn waiting(world: &World) -> Vec<TaskRequest> {
@@ -226,6 +225,7 @@ fn next_move(world: &World) -> Option<(usize, NodeId, Gain)> {
         let levelling = Levelling {
             request: &request(world, &tasks[0]),
             sources: &tasks.iter().filter_map(|task| task.node_id).filter(is_up).collect(),
+            followers: &relations_to(world, service_id, AffinityKind::Near),
             for_rules_only: false,
         };
         let relief = best_move(&cluster, levelling, NOW, |_| true)?;

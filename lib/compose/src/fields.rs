@@ -140,9 +140,14 @@ impl<'a> Fields<'a> {
 
     /// Any key may begin with `x-`, so one of Shoal's that is misplaced or misspelt would be dropped without a word.
     fn warn_if_mistaken(&self, key: &str, node: &Node) {
-        // With the same first letter, or else a user's `x-notes` would pass for `x-routes`.
-        let begins_alike = |it: &&str| it.get(..3).is_some_and(|start| key.starts_with(start));
-        let hint = suggestion(key, self.known.iter().copied().filter(begins_alike));
+        // A short key may have only one slip, or else a user's `x-notes` would pass for `x-routes`.
+        let slips_max = if key.len() <= "x-routes".len() { 1 } else { 2 };
+        let is_close = |it: &&str| {
+            it.starts_with("x-")
+                && it.len().abs_diff(key.len()) <= slips_max
+                && strsim::damerau_levenshtein(key, it) <= slips_max
+        };
+        let hint = suggestion(key, self.known.iter().copied().filter(is_close));
         let node = Node { key: key.into(), ..node.with_text("") };
         match EXTENSIONS.iter().find(|(_, keys)| keys.contains(&key)) {
             Some((owner, _)) => node.disregard(&format!("write it directly under a {owner}")),

@@ -219,8 +219,8 @@ fn explain_absence(state: &State, service: &Service) -> Option<TaskExplanation> 
         networked: false,
         node_id: None,
         last_node: None,
+        is_followed: false,
         relations: Vec::new(),
-        followers: Vec::new(),
     };
     let nodes = shoal_scheduler::explain(&cluster_of(state), &request);
     let refusal = nodes.iter().find_map(|node| node.refusals.first())?;

@@ -7,7 +7,9 @@ use super::silence::Silence;
 use super::volume_waits::{self, RemovedWriters};
 use crate::allocator::{Addresses, AllocationError};
 use crate::consensus::IdSource;
-use crate::store::{Change, Entity, State, check_affinities, holds_node, last_node, predecessor};
+use crate::store::{
+    Change, Entity, State, check_affinities, holds_node, is_followed, last_node, predecessor,
+};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::network::Endpoint;
 use shoal_model::placement::AffinityKind;
@@ -56,7 +58,8 @@ pub(crate) fn request_of(state: &State, task: &Task) -> TaskRequest {
     let mut request = TaskRequest { last_node: last_node(state, task), ..TaskRequest::from(task) };
     if let Some(service) = state.service(task.service_id) {
         request.relations = state.relations(service);
-        request.followers = state.relations_to(service, AffinityKind::Near);
+        let last = request.last_node.and_then(|id| state.node(id));
+        request.is_followed = last.is_some_and(|node| is_followed(state, service, task, node));
         let own_move = state.move_on_trial(service).filter(|it| it.new == task.id);
         request.node_id = request.node_id.or(own_move.map(|it| it.to));
     }

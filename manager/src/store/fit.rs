@@ -3,10 +3,11 @@
 
 use super::state::State;
 use super::tasks::{holds_node, host_ports, slot_of};
+use shoal_model::placement::AffinityKind;
 use shoal_model::resources::{GenericResource, generic_need};
 use shoal_model::spec::PublishMode;
 use shoal_model::volume::claimed;
-use shoal_model::{Node, NodeId, Task, TaskState};
+use shoal_model::{Node, NodeId, Service, ServiceId, Task, TaskState};
 use shoal_scheduler::{Place, Relation, constraint, platform_matches};
 use std::collections::BTreeSet;
 
@@ -79,6 +80,35 @@ pub(crate) fn check_affinities(
     rules.try_for_each(|rule| check_relation(state, rule, node, without))
 }
 
+/// Whether tasks that are near `service` run in the place of `node`, and depend on `task` coming there. An older task of
+/// the service is of no use to them, because the update replaces that too.
+pub(crate) fn is_followed(state: &State, service: &Service, task: &Task, node: &Node) -> bool {
+    let is_peer = |it: &Task| it.slot != task.slot && it.spec_version == task.spec_version;
+    state.relations_to(service, AffinityKind::Near).iter().any(|relation| {
+        relation.other.is_some_and(|id| has_task(state, id, relation, node, |_| true))
+            && !has_task(state, service.id, relation, node, is_peer)
+    })
+}
+
+/// Whether a task of the service that `counts` stays in the place of `node`, as the relation sees places.
+fn has_task(
+    state: &State,
+    service_id: ServiceId,
+    relation: &Relation,
+    node: &Node,
+    counts: impl Fn(&Task) -> bool,
+) -> bool {
+    let counts = |it: &Task| it.service_id == service_id && stays(it) && counts(it);
+    match relation.place_of(node) {
+        Place::Node(id) => state.tasks_by_node(id).any(|it| counts(it)),
+        place @ Place::Label(_) => {
+            let tasks = state.tasks_by_service(service_id).filter(|it| counts(it));
+            let mut nodes = tasks.filter_map(|it| state.node(it.node_id?));
+            nodes.any(|node| Relation::counts(node) && relation.place_of(node) == place)
+        }
+    }
+}
+
 /// Checks that one more task on the node meets the relation, once `without` has stopped.
 pub(crate) fn check_relation(
     state: &State,
@@ -86,19 +116,8 @@ pub(crate) fn check_relation(
     node: &Node,
     without: Option<&Task>,
 ) -> Result<(), String> {
-    let counts = |other: &Task| {
-        Some(other.service_id) == relation.other
-            && stays(other)
-            && without.is_none_or(|gone| gone.id != other.id)
-    };
-    let is_present = match relation.place_of(node) {
-        Place::Node(id) => state.tasks_by_node(id).any(|other| counts(other)),
-        place @ Place::Label(_) => {
-            let tasks = relation.other.into_iter().flat_map(|id| state.tasks_by_service(id));
-            let mut nodes = tasks.filter(|it| counts(it)).filter_map(|it| state.node(it.node_id?));
-            nodes.any(|node| Relation::counts(node) && relation.place_of(node) == place)
-        }
-    };
+    let counts = |other: &Task| without.is_none_or(|gone| gone.id != other.id);
+    let is_present = relation.other.is_some_and(|id| has_task(state, id, relation, node, counts));
     if is_present == relation.is_near() {
         Ok(())
     } else {

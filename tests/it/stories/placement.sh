@@ -59,7 +59,7 @@ restless() {
   n=0
   while [ ! -e enough ] && kill -0 $$; do n=$((n + 1)); docker node update --label-add n=$n worker1; sleep 0.2; done >/dev/null 8>&- 9<&- &
   changer=$!
-  refused 'not all tasks of `web` were moved' shoal svc rebalance
+  refused 'the rebalance of `web` did not finish' shoal svc rebalance
   touch enough
   wait $changer
   is 'manager1 manager1' where web

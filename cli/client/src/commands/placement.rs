@@ -7,12 +7,12 @@ use crate::client::Client;
 use crate::error::{CliError, Result};
 use crate::render;
 use crate::render::plan::printable;
-use shoal_wire::docker::service::Service;
+use shoal_wire::docker::service::{Service, UpdateState};
 use shoal_wire::v1::placement::{
     DrainRequest, PLAN_DRAIN, PLAN_REBALANCE, REBALANCE, RebalanceRequest, WHAT_IF,
 };
 use shoal_wire::v1::plan::{ServicePlan, TaskStep};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const LEVEL: &str = "No task would be better off on another node.\n";
 
@@ -72,22 +72,34 @@ async fn follow(client: &Client, request: &RebalanceRequest, before: &[Service])
     if !failures.is_empty() {
         return Err(CliError::NotConverged(failures.join("\n")));
     }
-    confirm_level(client, request).await?;
+    confirm_level(client, request, &services).await?;
     if told.is_empty() { print(LEVEL) } else { Ok(()) }
 }
 
-/// Fails if tasks are left to move. The leader also ends a request for an update, and when its nodes keep changing.
-async fn confirm_level(client: &Client, request: &RebalanceRequest) -> Result<()> {
-    let left = patiently(|| client.v1(&PLAN_REBALANCE, &[]).body(request).send()).await?;
+/// Fails unless the `services` of the request are level. The leader also ends a request for an update, and when nodes or
+/// tasks are not stable.
+async fn confirm_level(
+    client: &Client,
+    request: &RebalanceRequest,
+    services: &[Service],
+) -> Result<()> {
+    let plan = patiently(|| client.v1(&PLAN_REBALANCE, &[]).body(request).send()).await?;
     let moves = |it: &&ServicePlan| it.tasks.iter().any(|task| task.step == TaskStep::Move);
-    let names = left.services.iter().filter(moves).map(|it| format!("`{}`", printable(&it.name)));
-    let names = names.collect::<Vec<_>>().join(", ");
+    let uneven: BTreeSet<_> = plan.services.iter().filter(moves).map(|it| &it.name).collect();
+    // A plan passes over the services that are being updated.
+    let is_updating = |service: &Service| {
+        let ends = [UpdateState::Completed, UpdateState::RollbackCompleted];
+        service.update_status.as_ref().is_some_and(|it| !ends.contains(&it.state))
+    };
+    let left = services.iter().filter(|it| uneven.contains(&it.spec.name) || is_updating(it));
+    let names: Vec<_> = left.map(|it| format!("`{}`", printable(&it.spec.name))).collect();
     if names.is_empty() {
         return Ok(());
     }
     Err(CliError::NotConverged(format!(
-        "not all tasks of {names} were moved, because nodes or services have changed meanwhile: \
-         `shoal svc rebalance --plan` shows the rest; run the command again once they are stable"
+        "the rebalance of {} did not finish, because of an update, or of nodes or tasks that are \
+         not stable: run the command again later",
+        names.join(", ")
     )))
 }
 

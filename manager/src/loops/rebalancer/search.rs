@@ -60,12 +60,12 @@ pub(super) fn find(
     }
     let mut tasks = movable(state, service).peekable();
     let Some(&first) = tasks.peek() else { return Finding::Level };
-    let followers = state.relations_to(service, AffinityKind::Near);
-    let request = TaskRequest { node_id: None, relations, followers, ..TaskRequest::from(first) };
+    let request = TaskRequest { node_id: None, relations, ..TaskRequest::from(first) };
     let sources: BTreeSet<_> = tasks.filter_map(|task| task.node_id).collect();
     let levelling = Levelling {
         request: &request,
         sources: &sources,
+        followers: &state.relations_to(service, AffinityKind::Near),
         for_rules_only: mandate == Mandate::Rules,
     };
     // The record of a node changes when it returns, is activated or gets other labels, and never by a heartbeat.

@@ -399,6 +399,23 @@ fn a_replaced_task_stays_with_those_that_are_near_it() {
 }
 
 #[test]
+fn an_update_leaves_only_one_task_with_those_that_are_near_it() {
+    world_after(
+        "node a
+         service db 3
+         service app 0
+         set app near=db
+         scale app 1
+         node b
+         node c
+         update db
+         wait 20
+         state db completed
+         on db a:1 b:1 c:1",
+    );
+}
+
+#[test]
 fn a_refusal_by_a_label_says_that_nodes_lack_it() {
     world_after(
         "node a

@@ -78,7 +78,7 @@ impl Search {
         let mut state = self.state.subscribe();
         let (mut round, mut has_warned) = (ROUND_MIN, false);
         loop {
-            let next_round = Instant::now() + jittered(self.slowed(round), &mut random);
+            let mut next_round = Instant::now() + jittered(self.slowed(round), &mut random);
             let mut refused = BTreeSet::new();
             loop {
                 let session = *state.borrow_and_update();
@@ -111,7 +111,11 @@ impl Search {
                             refused.insert(addr);
                         }
                     },
-                    Ok(()) = state.changed() => round = ROUND_MIN,
+                    // Once the session has ended, the node can't afford long pauses any more.
+                    Ok(()) = state.changed() => {
+                        round = ROUND_MIN;
+                        next_round = next_round.min(Instant::now() + self.delay(&mut random));
+                    }
                     () = tokio::time::sleep_until(pause) => if next.is_none() { break },
                 }
             }
