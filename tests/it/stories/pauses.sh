@@ -59,6 +59,7 @@ long() {
     local before=$(echo $(task))
     touch leases
     for number in 1 2 3 4; do lease lease$number & done
+    for number in 1 2 3 4; do soon grep -q "LEASE.*:$(stat -c %i $dir/lease$number) " /proc/locks; done
 
     back_up &
     while kill -0 $! 2>/dev/null; do is 1/1 replicas db; sleep 0.1; done
