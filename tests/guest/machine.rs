@@ -11,8 +11,8 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-/// Longest time for everything, by this machine's clock.
-const WALL_TIME_MAX: Duration = Duration::from_secs(30 * 60);
+/// Longest time for everything, by this machine's clock. The cases need 20 minutes of a processor, which may be shared.
+const WALL_TIME_MAX: Duration = Duration::from_secs(60 * 60);
 /// Memory of the guest.
 const MEMORY_MIB: u32 = 3072;
 /// Size of the guest's disk; a hole until it is written to.
