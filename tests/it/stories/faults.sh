@@ -46,6 +46,8 @@ ledger() {
     awk -v name=$1 -v ask=$2 '
         $1 == "begin" { begun = 1; fewest = count }
         $1 == "lost" { for (id in node) if (node[id] == $2) { delete node[id]; excused++; count-- } }
+        # A global task has no other node to go to, so its place is lost even if the update had just emptied it.
+        $1 == "lost" && name == "global" { excused = 1 }
         $2 == name && $1 == "up" && !($4 in node) { node[$4] = $3; version[$4] = $5; count++ }
         $2 == name && $1 == "down" && $4 in node { delete node[$4]; count-- }
         begun && count + excused < fewest { fewest = count + excused }
