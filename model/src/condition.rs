@@ -4,7 +4,7 @@
 //! survives a change of leader. Those that no leader can know of are made by the node that has them.
 
 use crate::error::printable;
-use crate::{CertificateId, ContainerId, Meta, NodeId, ServiceId, Timestamp, VolumeId};
+use crate::{CertificateId, ContainerId, Meta, NodeId, ServiceId, Timestamp, VolumeId, level};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::fmt;
@@ -115,6 +115,14 @@ kinds! {
     Unhealthy = "unhealthy",
     /// The leader can't scale a service, or can't follow its tag.
     AutomationStalled = "automation_stalled",
+}
+
+impl ConditionKind {
+    /// The feature level that brought this kind. Below it the kind is not stored, as an older manager could not read it.
+    pub const fn feature_level(self) -> u32 {
+        let last_of_baseline = Self::AutomationStalled;
+        if self as u32 > last_of_baseline as u32 { level::V0_2 } else { level::BASELINE }
+    }
 }
 
 impl Condition {

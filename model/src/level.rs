@@ -6,8 +6,11 @@ use crate::node::{Node, NodeState};
 /// refused. No number is ever used twice, so that they can always be recognised.
 pub const BASELINE: u32 = 8;
 
+/// The level of all that is new between 0.1.0 and 0.2.0. The tags of its fields write it as a number.
+pub const V0_2: u32 = 9;
+
 /// The newest level that this binary supports.
-pub const FEATURE_LEVEL: u32 = BASELINE;
+pub const FEATURE_LEVEL: u32 = V0_2;
 
 /// The level does not rise while any node has this label, whatever its value.
 pub const HOLD_LABEL: &str = "shoal.hold-feature-level";

@@ -37,13 +37,13 @@ impl ObjectKey {
     /// The feature level that brought this kind of object.
     pub const fn feature_level(self) -> u32 {
         match self {
+            Self::Condition(kind, _) => kind.feature_level(),
             Self::Cluster { .. }
             | Self::Certificate(..)
             | Self::Issuers
             | Self::Receiver(..)
             | Self::Silence(..)
             | Self::Node(..)
-            | Self::Condition(..)
             | Self::Service(..)
             | Self::Task(..)
             | Self::Volume(..)

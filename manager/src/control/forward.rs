@@ -212,9 +212,12 @@ impl ControlApi {
     }
 }
 
-/// Refuses settings that some node does not support. The leader may be that node, and could not read the request.
+/// Refuses requests and settings that some node does not support. The leader may be that node, and could not read the request.
 fn check_level(state: &State, request: &ControlRequest) -> Result<(), RpcError> {
     let agreed = state.feature_level();
+    if agreed < request.feature_level() {
+        return Err(level_refusal(state, "this command", request.feature_level()));
+    }
     if agreed < FEATURE_LEVEL
         && let Err(CodecError::NeedsLevel { level }) = codec::encode_at(agreed, request)
     {

@@ -48,6 +48,8 @@ impl ConditionLoop {
 
     fn look(&mut self, scene: &Scene<'_>, subject: Subject, now: Moment, pass: &mut Pass) {
         let mut findings = derive(scene, subject);
+        findings
+            .retain(|found| found.condition.kind.feature_level() <= scene.state.feature_level());
         let has_peers = subject == Subject::Cluster && scene.state.nodes().nth(1).is_some();
         let mut waits = Vec::from_iter(has_peers.then_some(MEMORY_PERIOD));
         waits.extend(findings.first().map(|_| FINDING_PERIOD));

@@ -18,7 +18,7 @@ use crate::volume::status::{BackupChoice, MadeBackup};
 use crate::volume::{Repository, Source, VolumePolicy};
 use crate::{
     Cluster, ClusterSpec, ContainerId, DeploymentId, NetworkId, NodeId, OperationId, Secret,
-    SecretId, ServiceId, ServiceSpec, Task, TaskId, Timestamp, Version, Volume, VolumeId,
+    SecretId, ServiceId, ServiceSpec, Task, TaskId, Timestamp, Version, Volume, VolumeId, level,
 };
 use serde::{Deserialize, Serialize};
 
@@ -34,6 +34,20 @@ macro_rules! requests {
         #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
         pub enum ControlRequest {
             $($name($name),)*
+        }
+
+        /// The position of a request among the rows.
+        #[derive(PartialEq, PartialOrd)]
+        enum Row {
+            $($name,)*
+        }
+
+        impl ControlRequest {
+            const fn row(&self) -> Row {
+                match self {
+                    $(Self::$name(_) => Row::$name,)*
+                }
+            }
         }
 
         $(
@@ -364,6 +378,14 @@ requests! {
     } -> ();
     /// Removes the silence whose id begins with this text.
     RemoveSilence(String) -> ();
+}
+
+impl ControlRequest {
+    /// The feature level that brought this kind of request. An older leader could not read it.
+    pub fn feature_level(&self) -> u32 {
+        let last_of_baseline = Row::RemoveSilence;
+        if self.row() > last_of_baseline { level::V0_2 } else { level::BASELINE }
+    }
 }
 
 /// The action of a [`SteerService`].
