@@ -572,6 +572,13 @@ impl TaskSpec {
         mounts.find(|mount| matches!(&mount.kind, MountKind::Volume { name, .. } if name == volume))
     }
 
+    /// Whether it has a mount of this volume that is not read-only.
+    pub fn writes(&self, volume: &str) -> bool {
+        let mut writable = self.container.mounts.iter().filter(|mount| !mount.read_only);
+        writable
+            .any(|mount| matches!(&mount.kind, MountKind::Volume { name, .. } if name == volume))
+    }
+
     /// Names of the named volumes that it mounts, in order of appearance.
     pub fn named_volumes(&self) -> impl Iterator<Item = &str> {
         self.container.mounts.iter().filter_map(|mount| match &mount.kind {

@@ -9,7 +9,7 @@ use shoal_wire::docker::volume_policy::{BackupPolicy, CopyPolicy, Settings, Volu
 pub(crate) fn policy(fields: &mut Fields<'_>) -> VolumePolicy {
     let backup = fields.with("x-backup", |node| settings::<BackupPolicy>(node, "to"));
     let copies = fields.with("x-copies", |node| settings::<CopyPolicy>(node, "count"));
-    VolumePolicy { backup, copies: copies.filter(|it| it.count > 0) }
+    VolumePolicy { backup, copies: copies.filter(|it| it.count > 0), ..VolumePolicy::default() }
 }
 
 /// Reads a mapping, or a single value that stands for its `main` key.

@@ -116,6 +116,7 @@ fn move_volumes(
             source: Source::Holder,
             target: None,
             holder_is_off: false,
+            force: false,
         };
         let now = call.context.clock.now();
         for begun in replacement(&state, &request, false, now, &*call.context.ids)? {

@@ -1,6 +1,7 @@
 //! What the leader does for volumes, apart from its loop ([`crate::loops`]) and the control API.
 //!
 //! * `changes`: the changes of a volume that both of those make, pure.
+//! * `group`: which volumes are useful only as of one instant, pure.
 //! * `placement`: which nodes can have a volume, pure.
 //! * `orders`: what a node is told, pure.
 //! * `feeds`: the open streams, and what they have last reported. Nothing of it is durable.
@@ -8,6 +9,7 @@
 
 pub(crate) mod changes;
 mod feeds;
+pub(crate) mod group;
 pub(crate) mod orders;
 pub(crate) mod placement;
 pub(crate) mod stream;

@@ -7,6 +7,7 @@ use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, RouteView
 use crate::alert::{Receiver, ReceiverSpec, Silence, SilenceSpec};
 use crate::certificate::{AcmeSettings, Certificate, Issuers};
 use crate::cluster::Redacted;
+use crate::codec::Added;
 use crate::id::{ReceiverId, SilenceId};
 use crate::network::{Attachment, AttachmentRequest, NetworkSpec};
 use crate::node::NodeSpec;
@@ -169,6 +170,9 @@ requests! {
         target: Option<NodeId>,
         /// The operator's word that the holder is switched off, which is needed while it is silent.
         holder_is_off: bool,
+        /// The operator accepts that the volumes of a task are not of one instant afterwards.
+        #[serde(default, with = "Added::<9, 3>")]
+        force: bool,
     } -> ();
     /// All networks across hosts.
     ListNetworks -> Vec<NetworkView>;

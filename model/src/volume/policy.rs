@@ -1,5 +1,6 @@
 //! What the user asks for a volume: backups, standby copies and failover.
 
+use crate::codec::Setting;
 use crate::schedule::Schedule;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -20,6 +21,9 @@ pub const COPIES_MAX: u8 = 4;
 pub struct VolumePolicy {
     pub backup: Option<BackupPolicy>,
     pub copies: Option<CopyPolicy>,
+    /// The volume stands apart: its data need not be of the same instant as that of the other volumes of its tasks.
+    #[serde(default, with = "Setting::<9, 1>")]
+    pub apart: bool,
 }
 
 /// A repository of restic, and the secret that opens it.

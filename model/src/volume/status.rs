@@ -1,7 +1,8 @@
 //! What is known about a volume's data, and what is being done to it.
 
 use super::policy::Repository;
-use crate::{NodeId, OperationId, Timestamp};
+use crate::codec::Added;
+use crate::{NodeId, OperationId, Timestamp, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -30,6 +31,10 @@ pub struct VolumeStatus {
     pub last_operation: Option<Outcome>,
     /// Data of earlier epochs that is still on a node.
     pub former: Vec<FormerData>,
+    /// The other volumes of its group, sorted: tasks write them together with this one, so their data is useful only as
+    /// of one instant. The list stays when the services are removed.
+    #[serde(default, with = "Added::<9, 2>")]
+    pub together: Vec<VolumeId>,
 }
 
 /// How a node stores a volume.
@@ -134,7 +139,7 @@ pub struct BackupChoice {
     /// The name of the volume that was backed up.
     pub volume: String,
     /// That volume's id, if it is known. It tells apart the volumes of one name on several nodes.
-    pub volume_id: Option<crate::VolumeId>,
+    pub volume_id: Option<VolumeId>,
     /// The id of restic's snapshot, or the start of it.
     pub snapshot: Option<String>,
     /// The newest one that is not after this time. Without both, it is the newest of all.

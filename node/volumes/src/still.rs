@@ -188,7 +188,7 @@ impl Still {
             }
             freezes += 1;
             let last = self.pass(&mirror, Pass::Last).boxed();
-            match engine.while_frozen(&self.name, pause_max, last).await {
+            match engine.while_frozen(&[&self.name], pause_max, last).await {
                 Ok((passed, pause)) => return passed.map(|_| pause),
                 Err(FreezeError::Broken { .. }) if freezes < FREEZES_MAX => {}
                 Err(FreezeError::Overrun { .. }) => {

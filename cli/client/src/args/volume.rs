@@ -78,7 +78,7 @@ pub(crate) enum VolumeCommand {
     Backups(BackupsArgs),
     /// Bring a volume back from a backup; its present data is set aside
     Restore(RestoreArgs),
-    /// Set a volume's standby copies on other nodes, and its failover
+    /// Set a volume's standby copies on other nodes, its failover, and how its tasks use it
     Update(UpdateArgs),
     /// Go on with a standby copy, after the volume's node is lost
     Failover(ReplaceArgs),
@@ -108,6 +108,9 @@ pub(crate) struct PlaceFlags {
     /// Confirm that the volume's present node, which does not answer, is switched off
     #[arg(long)]
     pub(crate) node_is_off: bool,
+    /// Go on although the volumes of a task will not be of one instant, which may corrupt a database
+    #[arg(long)]
+    pub(crate) force: bool,
 }
 
 #[derive(Debug, Args)]
@@ -249,4 +252,16 @@ pub(crate) struct CopyFlags {
     /// Fail over by itself to a copy of at most this age; tasks then stop without a quorum. 0: never
     #[arg(long, value_name = "DURATION")]
     pub(crate) failover_within: Option<String>,
+    /// Its data need not be of one instant with the task's other volumes, as with dumps or a cache. Without copies of its own, it is empty after their failover
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) apart: Option<bool>,
+}
+
+impl CopyFlags {
+    /// Whether any of the settings of standby copies is given.
+    pub(crate) fn is_about_copies(&self) -> bool {
+        [&self.copies, &self.copy_every, &self.size, &self.bandwidth, &self.failover_within]
+            .iter()
+            .any(|flag| flag.is_some())
+    }
 }

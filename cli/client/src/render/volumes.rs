@@ -198,7 +198,7 @@ mod tests {
             node_state: Some(HolderState::Down),
             size_bytes: Some(1_200_000),
             used_by: vec!["db.1".into()],
-            policy: VolumePolicy { backup: None, copies: Some(copies) },
+            policy: VolumePolicy { copies: Some(copies), ..VolumePolicy::default() },
             copies: vec![StandbyCopy {
                 node: "b".into(),
                 age_ms: Some(4_900),

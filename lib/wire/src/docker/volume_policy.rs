@@ -23,6 +23,9 @@ objects! {
     pub struct VolumePolicy {
         backup: Option<BackupPolicy>,
         copies: Option<CopyPolicy>,
+    } omitempty {
+        /// Its data need not be of the same instant as that of the other volumes of its tasks.
+        apart: bool,
     }
 
     /// Where, when and how a volume is backed up. Without any `Keep…`, no backup is ever removed.
@@ -176,7 +179,8 @@ mod tests {
         for (key, text) in [("count", "2"), ("size", "1g"), ("failover-within", "1m")] {
             copies.set(key, text).unwrap();
         }
-        let policy = VolumePolicy { backup: Some(backup), copies: Some(copies) };
+        let policy =
+            VolumePolicy { backup: Some(backup), copies: Some(copies), ..VolumePolicy::default() };
         let given = BTreeMap::from([("db.{{.Task.Slot}}".to_owned(), policy)]);
         let (mut all, mut labels) = (given.clone(), Labels::new());
         let mut to = Transfer { labels: &mut labels, direction: Direction::ToLabels };

@@ -98,6 +98,9 @@ pub struct Volume {
     pub last_operation: Option<EndedOperation>,
     /// Data of earlier epochs that is still on a node.
     pub former: Vec<FormerData>,
+    /// The ids of the other volumes that tasks write together with this one. They are taken at one instant.
+    #[serde(default)]
+    pub together: Vec<String>,
 }
 
 /// Whether a volume's holder answers. `silent` means that it does not, and does not count as down yet.
@@ -290,6 +293,9 @@ pub struct NewOperation {
     /// Confirms that the holder is switched off. This is required while it does not answer.
     #[serde(default)]
     pub node_is_off: bool,
+    /// Accepts that the volumes of a task are not of one instant afterwards, which may corrupt a database.
+    #[serde(default)]
+    pub force: bool,
     /// Required for a restore, and refused otherwise.
     #[serde(default)]
     pub backup: Option<BackupSource>,

@@ -31,7 +31,7 @@ async fn a_request_and_a_spec_are_refused_the_same_policies() {
             bytes_per_second_max: None,
             failover_within,
         };
-        VolumePolicy { backup: None, copies: Some(copies) }
+        VolumePolicy { copies: Some(copies), ..VolumePolicy::default() }
     };
     let refused = [
         (backup("rclone:a:b", "backup"), "Backup.To`"),
@@ -133,7 +133,7 @@ fn backup(location: &str, secret: &str) -> VolumePolicy {
     let (keep, pause_max) = (Retention::default(), Duration::ZERO);
     let backup =
         BackupPolicy { repository, schedule: None, keep, pause_max, before: None, after: None };
-    VolumePolicy { backup: Some(backup), copies: None }
+    VolumePolicy { backup: Some(backup), ..VolumePolicy::default() }
 }
 
 fn mounting() -> ServiceSpec {

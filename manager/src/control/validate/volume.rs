@@ -28,7 +28,7 @@ const SNAPSHOT_DIGITS: RangeInclusive<usize> = 1..=64;
 
 /// Checks a policy by itself.
 pub(crate) fn volume_policy(field: &str, policy: &VolumePolicy) -> Result<(), Invalid> {
-    let VolumePolicy { backup, copies } = policy;
+    let VolumePolicy { backup, copies, apart: _ } = policy;
     backup.iter().try_for_each(|it| backup_policy(&format!("{field}.Backup"), it))?;
     copies.iter().try_for_each(|it| copy_policy(&format!("{field}.Copies"), it))
 }

@@ -184,7 +184,8 @@ fn set(spec: &mut ServiceSpec, options: &[&str]) {
             ("volume", name) => spec.task.container.mounts.push(mount(name)),
             ("copies", count) => {
                 let names: Vec<_> = spec.task.named_volumes().map(str::to_owned).collect();
-                let policy = VolumePolicy { copies: copy_policy(count, None), backup: None };
+                let policy =
+                    VolumePolicy { copies: copy_policy(count, None), ..VolumePolicy::default() };
                 spec.volumes = names.into_iter().map(|name| (name, policy.clone())).collect();
             }
             ("no-copies", _) => spec.volumes.clear(),

@@ -76,8 +76,14 @@ pub(super) fn command(world: &World, words: &[&str]) -> Option<Result<Vec<StoreA
             let is_sure = node != ["unsure"];
             let target = node.first().filter(|_| is_sure).map(|name| world.node(name));
             let holder_is_off = is_sure && state.ready_node(volume.node_id).is_none();
-            let request =
-                ReplaceVolumeData { volume_id: volume.id, id, source, target, holder_is_off };
+            let request = ReplaceVolumeData {
+                volume_id: volume.id,
+                id,
+                source,
+                target,
+                holder_is_off,
+                force: false,
+            };
             volume_data::replacement(state, &request, false, now, &world.ids)
         }
         ["cancel", name] => volume_data::cancellation(&find(world, name), now).map(|it| vec![it]),

@@ -115,6 +115,7 @@ impl World {
             stuck: BTreeSet::new(),
         };
         world.apply(vec![StoreAction::Create(Object::Cluster(Box::new(cluster)))]);
+        world.apply(vec![StoreAction::RaiseFeatureLevel(shoal_model::level::FEATURE_LEVEL)]);
         world
     }
 

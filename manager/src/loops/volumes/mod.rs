@@ -19,6 +19,7 @@ use crate::consensus::IdSource;
 use crate::store::{Change, Entity, State, slot_of};
 use crate::volumes::VolumeFeeds;
 use crate::volumes::changes::update;
+use crate::volumes::placement::companions;
 use scene::Scene;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::{NodeId, Task, Volume, VolumeId};
@@ -82,6 +83,7 @@ impl VolumeLoop {
 fn plan_volume(scene: &Scene<'_>, stored: &Volume) -> Pass {
     let (mut volume, mut pass) = (stored.clone(), Pass::default());
     status::take_reports(scene, &mut volume);
+    status::note_group(scene, &mut volume);
     status::settle_former(scene, &mut volume, &mut pass);
     failover::arm(scene, &mut volume);
     if stored.status.operation.is_some() {
@@ -124,6 +126,8 @@ impl Reconciler for VolumeLoop {
         match change.newest() {
             Some(Entity::Volume(volume)) => {
                 self.dirty.insert(volume.id);
+                self.dirty.extend(&volume.status.together);
+                self.dirty.extend(companions(state, volume).iter().map(|other| other.id));
             }
             Some(Entity::Task(task)) => self.note_task(task, state),
             Some(Entity::Service(service))

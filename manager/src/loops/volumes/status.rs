@@ -4,8 +4,9 @@ use super::scene::Scene;
 use crate::loops::runner::Pass;
 use crate::netfeed::in_rotation;
 use crate::volumes::changes::{declaration, set_policy};
-use shoal_model::Volume;
+use crate::volumes::group;
 use shoal_model::volume::{Fate, VolumePolicy};
+use shoal_model::{Volume, level};
 use std::time::Duration;
 
 /// A task has run on moved data once it has served for this long. Most programs that can't use their files exit sooner.
@@ -38,6 +39,14 @@ pub(super) fn take_reports(scene: &Scene<'_>, volume: &mut Volume) {
         }
     }
     volume.status.copies = copies;
+}
+
+/// Notes the volume's group, for its holder and for the time after its services.
+pub(super) fn note_group(scene: &Scene<'_>, volume: &mut Volume) {
+    if scene.state.feature_level() >= level::V0_2 {
+        let others = group::others(scene.state, volume);
+        volume.status.together = others.iter().map(|other| other.id).collect();
+    }
 }
 
 /// Follows what nodes do with their former data, and lets them remove what a move has left behind.

@@ -118,6 +118,7 @@ pub(crate) fn write(volume: Volume, around: Option<&Surroundings>, now: Timestam
             .map(|it| write_operation(&volume, it, name(it.target))),
         last_operation: status.last_operation.as_ref().map(write_outcome),
         former: status.former.iter().map(former).collect(),
+        together: status.together.iter().map(ToString::to_string).collect(),
         name: volume.name,
         driver: volume.driver,
         labels: volume.labels,
@@ -219,7 +220,7 @@ pub(crate) fn read_policy(policy: settings::VolumePolicy, at: &Place) -> ApiResu
         bytes_per_second_max: non_empty(it.bytes_per_second),
         failover_within: non_empty(it.failover_within_ms).map(Duration::from_millis),
     });
-    Ok(VolumePolicy { backup, copies })
+    Ok(VolumePolicy { backup, copies, apart: policy.apart })
 }
 
 pub(crate) fn write_policy(policy: &VolumePolicy) -> settings::VolumePolicy {
@@ -244,7 +245,7 @@ pub(crate) fn write_policy(policy: &VolumePolicy) -> settings::VolumePolicy {
         bytes_per_second: it.bytes_per_second_max.unwrap_or(0),
         failover_within_ms: it.failover_within.map_or(0, millis),
     });
-    settings::VolumePolicy { backup, copies }
+    settings::VolumePolicy { backup, copies, apart: policy.apart }
 }
 
 fn millis(span: Duration) -> u64 {

@@ -338,7 +338,7 @@ impl Redact for VolumePolicy {
             before: it.before.as_deref().map(hidden),
             after: it.after.as_deref().map(hidden),
         });
-        Self { backup, copies: self.copies }
+        Self { backup, copies: self.copies, apart: self.apart }
     }
 }
 

@@ -68,7 +68,7 @@ async fn set_policy(api: Api, call: V1<(), wire::PolicyChange>) -> ApiResult<()>
 }
 
 async fn start(api: Api, call: V1<(), wire::NewOperation>) -> ApiResult<()> {
-    let wire::NewOperation { id, kind, node, node_is_off, backup } = call.body;
+    let wire::NewOperation { id, kind, node, node_is_off, force, backup } = call.body;
     let source = match (kind, backup) {
         (OperationKind::Move, None) => Source::Holder,
         (OperationKind::Failover, None) => Source::Copy,
@@ -88,6 +88,7 @@ async fn start(api: Api, call: V1<(), wire::NewOperation>) -> ApiResult<()> {
         source,
         target: node_id(&api, node).await?,
         holder_is_off: node_is_off,
+        force,
     };
     ask(&api, request).await
 }

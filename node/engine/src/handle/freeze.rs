@@ -1,4 +1,4 @@
-//! Keeps all containers from writing to a volume for a bounded time.
+//! Keeps all containers from writing to some volumes for a bounded time.
 //!
 //! Nothing of this is recorded or published: the containers count as running, and their shims thaw them.
 
@@ -7,6 +7,7 @@ use crate::handle::EngineHandle;
 use crate::volume::gates::HeldStarts;
 use futures_util::future::{BoxFuture, join_all, try_join_all};
 use shoal_runtime::{ShimError, ShimHandle};
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
@@ -34,18 +35,18 @@ pub enum FreezeError {
 }
 
 impl EngineHandle {
-    /// Runs `work` while every container that mounts the volume is frozen and none starts on it. Also returns for how
+    /// Runs `work` while every container that mounts one of the volumes is frozen and none starts on them. Also returns for how
     /// long containers were frozen. At `limit`, or when this is dropped, they are thawed and `work` is dropped.
     ///
     /// # Errors
-    /// The volume did not stand still for all of `work`.
+    /// A volume did not stand still for all of `work`.
     pub async fn while_frozen<T>(
         &self,
-        volume: &str,
+        volumes: &[&str],
         limit: Duration,
         work: BoxFuture<'_, T>,
     ) -> Result<(T, Duration), FreezeError> {
-        let (_starts, shims) = self.steady_shims(volume).await?;
+        let (_starts, shims) = self.steady_shims(volumes).await?;
         let start = Instant::now();
         let failed = |container: &str, err| match (container.to_owned(), err) {
             _ if start.elapsed() >= limit => FreezeError::Overrun { limit },
@@ -77,16 +78,17 @@ impl EngineHandle {
         entry.ask(GetShim("probe")).await.is_ok_and(|shim| shim.was_frozen_since(start))
     }
 
-    /// Waits until no container on the volume is starting or stopping, and returns their names and shims.
+    /// Waits until no container on the volumes is starting or stopping, and returns their names and shims.
     async fn steady_shims(
         &self,
-        volume: &str,
+        volumes: &[&str],
     ) -> Result<(HeldStarts<'_>, Vec<(String, ShimHandle)>), FreezeError> {
         let (gates, start) = (&self.engine.env.gates, Instant::now());
         'look: loop {
-            let (held, mut shims) = (gates.hold_starts(volume).await, Vec::new());
-            for run in gates.runs(volume) {
-                let (id, is_late) = (run.container.to_string(), start.elapsed() > STEADY_WAIT_MAX);
+            let (held, mut shims) = (gates.hold_starts(volumes).await, Vec::new());
+            let runs = volumes.iter().flat_map(|volume| gates.runs(volume));
+            for container in runs.map(|run| run.container).collect::<BTreeSet<_>>() {
+                let (id, is_late) = (container.to_string(), start.elapsed() > STEADY_WAIT_MAX);
                 let asking = async {
                     let entry = self.entry(&id).await.ok()?;
                     let shim = entry

@@ -41,12 +41,12 @@ pub(crate) struct Gates {
     /// Has a file for each volume that the managers have confirmed in this boot.
     confirmed: PathBuf,
     runs: watch::Sender<BTreeMap<ContainerId, Run>>,
-    /// The volume whose containers are frozen. Starts on it wait.
-    frozen: watch::Sender<Option<String>>,
+    /// The volumes whose containers are frozen. Starts on them wait.
+    frozen: watch::Sender<Option<Vec<String>>>,
 }
 
 /// Keeps starts on a volume waiting until it is dropped.
-pub(crate) struct HeldStarts<'a>(&'a watch::Sender<Option<String>>);
+pub(crate) struct HeldStarts<'a>(&'a watch::Sender<Option<Vec<String>>>);
 
 impl Drop for HeldStarts<'_> {
     fn drop(&mut self) {
@@ -102,7 +102,9 @@ impl Gates {
             {
                 // No freeze can begin while this is borrowed.
                 let frozen = changes.borrow_and_update();
-                if volumes(points).all(|point| Some(&point.name) != frozen.as_ref()) {
+                if volumes(points)
+                    .all(|point| frozen.iter().flatten().all(|name| *name != point.name))
+                {
                     return self.enter(id, owner, is_fenced, points);
                 }
             }
@@ -111,12 +113,12 @@ impl Gates {
         }
     }
 
-    /// Waits for its turn first: one volume is frozen at a time, because a container may have several.
-    pub(crate) async fn hold_starts(&self, name: &str) -> HeldStarts<'_> {
+    /// Waits for its turn first: there is one freeze at a time, because a container may have other volumes too.
+    pub(crate) async fn hold_starts(&self, names: &[&str]) -> HeldStarts<'_> {
         let mut changes = self.frozen.subscribe();
-        let take = |frozen: &mut Option<String>| {
+        let take = |frozen: &mut Option<Vec<String>>| {
             let is_free = frozen.is_none();
-            frozen.get_or_insert_with(|| name.to_owned());
+            frozen.get_or_insert_with(|| names.iter().map(|name| (*name).to_owned()).collect());
             is_free
         };
         while !self.frozen.send_if_modified(take) {

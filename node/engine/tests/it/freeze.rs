@@ -72,7 +72,8 @@ fn stops_writers() {
             assert_eq!(status, ContainerStatus::Running);
             (start, exec)
         };
-        let ((start, exec), pause) = engine.while_frozen("data", LONG, work.boxed()).await.unwrap();
+        let ((start, exec), pause) =
+            engine.while_frozen(&["data"], LONG, work.boxed()).await.unwrap();
         assert!(pause >= WATCH_TIME);
         start.await.unwrap().unwrap();
         assert_eq!((exec.await.unwrap().unwrap().exit_code, written(&site, "exec")), (0, 1));
@@ -118,7 +119,7 @@ fn health_and_pause() {
             tokio::time::sleep(timeout).await;
             engine.inspect("checked").await.unwrap()
         };
-        let (info, _) = engine.while_frozen("data", LONG, work.boxed()).await.unwrap();
+        let (info, _) = engine.while_frozen(&["data"], LONG, work.boxed()).await.unwrap();
         assert!(is_healthy(&info), "{:?}", info.state.health);
         until_writing(&site, "resumed").await;
         assert_still(&site, &["paused"]).await;
@@ -134,12 +135,12 @@ fn ends_early() {
         let engine = site.engine_with_image().await;
         launch_writer(&site, &engine, "one").await;
         let endless = std::future::pending::<()>().boxed();
-        let error = engine.while_frozen("data", WATCH_TIME, endless).await.unwrap_err();
+        let error = engine.while_frozen(&["data"], WATCH_TIME, endless).await.unwrap_err();
         assert!(matches!(error, FreezeError::Overrun { .. }), "{error}");
         until_writing(&site, "one").await;
 
         let stop = engine.stop("one", Some(Duration::from_secs(30)), None).boxed();
-        let error = engine.while_frozen("data", LONG, stop).await.unwrap_err();
+        let error = engine.while_frozen(&["data"], LONG, stop).await.unwrap_err();
         assert!(matches!(error, FreezeError::Broken { .. }), "{error}");
         assert_eq!(engine.wait("one", WaitCondition::NotRunning).await.unwrap().exit_code, 3);
         site.close(engine).await;
@@ -185,7 +186,7 @@ pub(crate) fn engine_process() -> ExitCode {
             println!("ready");
             std::future::pending::<()>().await;
         };
-        engine.while_frozen("data", Duration::from_secs(limit_s), work.boxed()).await.unwrap();
+        engine.while_frozen(&["data"], Duration::from_secs(limit_s), work.boxed()).await.unwrap();
         ExitCode::FAILURE
     })
 }

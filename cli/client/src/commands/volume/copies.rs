@@ -20,6 +20,13 @@ pub(super) async fn update(client: &Client, args: &UpdateArgs) -> Result<()> {
     let (before, policy) =
         change_policy(client, given, |it| set(it, &args.settings, given)).await?;
     let name = &before.name;
+    if let Some(apart) = args.settings.apart {
+        let stands = if apart { "stands apart from" } else { "is taken at one instant with" };
+        print(&format!("Volume `{name}` {stands} the other volumes of its tasks.\n"))?;
+    }
+    if !args.settings.is_about_copies() {
+        return Ok(());
+    }
     let Some(copies) = &policy.copies else {
         return print(&format!("Volume `{name}` has no standby copies any more.\n"));
     };
@@ -46,6 +53,7 @@ pub(super) async fn update(client: &Client, args: &UpdateArgs) -> Result<()> {
 }
 
 fn set(policy: &mut VolumePolicy, flags: &CopyFlags, name: &str) -> Result<()> {
+    policy.apart = flags.apart.unwrap_or(policy.apart);
     let others = [
         ("copy-every", "every", &flags.copy_every),
         ("size", "size", &flags.size),

@@ -20,8 +20,9 @@ pub(super) async fn start(
     place: &PlaceFlags,
     backup: Option<BackupSource>,
 ) -> Result<String> {
-    let (node, node_is_off) = (place.node.clone(), place.node_is_off);
-    let request = NewOperation { id: new_id()?, kind, node, node_is_off, backup };
+    let PlaceFlags { ref node, node_is_off, force } = *place;
+    let request =
+        NewOperation { id: new_id()?, kind, node: node.clone(), node_is_off, force, backup };
     patiently(|| client.v1(&START, &[&volume.id]).body(&request).send()).await?;
     Ok(request.id)
 }
@@ -42,7 +43,7 @@ pub(super) async fn move_to(
     node: Option<String>,
     detach: bool,
 ) -> Result<()> {
-    let place = PlaceFlags { node, node_is_off: false };
+    let place = PlaceFlags { node, node_is_off: false, force: false };
     let id = start(client, volume, OperationKind::Move, &place, None).await?;
     let all = patiently(|| client.v1(&LIST, &[]).send()).await?;
     let moving = all.iter().filter_map(|it| Some((it, it.operation.as_ref()?)));

@@ -115,7 +115,7 @@ async fn restore_all(client: &Client, args: &RestoreArgs, until: Option<Timestam
             }
             _ => {
                 let node = args.place.node.clone().or_else(|| successor(&nodes, &backup.host));
-                let place = PlaceFlags { node, node_is_off: args.place.node_is_off };
+                let place = PlaceFlags { node, ..args.place };
                 match start(client, name, volume.cloned(), backup, &query, &place).await {
                     Ok(begun) => started.push(begun),
                     Err(error) => errors.extend(error.text()),
