@@ -119,6 +119,33 @@ impl Cluster {
         self.state.save()
     }
 
+    /// Shuts a host down, moves its data root onto a disk of its own, and starts it again. From then on, killing it drops
+    /// what it has not synced. A host that has a disk is left alone.
+    ///
+    /// # Errors
+    /// When this machine lacks `mkfs.ext4` or loop devices.
+    pub async fn give_disk(&mut self, name: &str) -> Result<(), PlaygroundError> {
+        let host = self.state.host_mut(name)?;
+        if host.has_disk {
+            return Ok(());
+        }
+        host.shut_down().await?;
+        host.make_disk().await?;
+        self.reboot(name).await
+    }
+
+    /// [`Self::give_disk`] for each host.
+    ///
+    /// # Errors
+    /// The first failure.
+    pub async fn give_disks(&mut self) -> Result<(), PlaygroundError> {
+        let names: Vec<_> = self.state.hosts.iter().map(|host| host.name.clone()).collect();
+        for name in names {
+            self.give_disk(&name).await?;
+        }
+        Ok(())
+    }
+
     /// Starts the daemon of a host again.
     ///
     /// # Errors

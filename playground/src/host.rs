@@ -1,5 +1,6 @@
 //! One host: its init, its daemon, commands in it.
 
+use crate::disk;
 use crate::error::PlaygroundError;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -18,6 +19,9 @@ const POLL_PERIOD: Duration = Duration::from_millis(10);
 
 /// Longest time for a daemon to answer on its socket.
 const DAEMON_START_MAX: Duration = Duration::from_secs(20);
+
+/// Longest time for the kernel to let go of a host's disk, with the images in it.
+const DISK_RELEASE_MAX: Duration = Duration::from_secs(60);
 
 /// Settings that vary between daemons.
 #[derive(Debug, Clone, Default)]
@@ -45,6 +49,9 @@ pub struct Host {
     pub init_pid: Option<i32>,
     /// The pid of the host's daemon as seen from outside the host, if one was started.
     pub daemon_pid: Option<i32>,
+    /// Its data root is a file system of its own, which only the host sees. See [`crate::Cluster::give_disk`].
+    #[serde(default)]
+    pub has_disk: bool,
     /// Keeps the init alive while it is open.
     #[serde(skip)]
     tether: Option<ChildStdin>,
@@ -68,6 +75,7 @@ impl Host {
             cgroup_parent,
             init_pid: None,
             daemon_pid: None,
+            has_disk: false,
             tether: None,
         }
     }
@@ -80,6 +88,10 @@ impl Host {
     /// Path of its daemon's log.
     pub fn log_path(&self) -> PathBuf {
         self.dir.join("daemon.log")
+    }
+
+    fn disk_image(&self) -> PathBuf {
+        self.dir.join("disk.ext4")
     }
 
     fn failed(&self, action: &str) -> impl FnOnce(std::io::Error) -> PlaygroundError {
@@ -112,7 +124,44 @@ impl Host {
         let output = child.wait_with_output().await.map_err(self.failed("start the init"))?;
         let output = self.checked("shoal playground host-init", output)?;
         self.init_pid = String::from_utf8_lossy(&output.stdout).trim().parse().ok();
+        if self.has_disk {
+            self.wait_for_disk().await?;
+            let mut mount = self.command(["mount", "-t", "ext4", "-o", "loop,noinit_itable"]);
+            mount.arg(self.disk_image()).arg(self.dir.join("data"));
+            self.run_tool("mount", &mut mount).await?;
+        }
         Ok(())
+    }
+
+    /// Moves the data root of a host that is off onto a new disk.
+    pub(crate) async fn make_disk(&mut self) -> Result<(), PlaygroundError> {
+        let data = self.dir.join("data");
+        let image = std::fs::File::create_new(self.disk_image());
+        image
+            .and_then(|file| file.set_len(disk::DISK_BYTES))
+            .map_err(self.failed("make a disk"))?;
+        let mut format = Command::new("mkfs.ext4");
+        format.args(["-q", "-m", "0", "-E", "lazy_itable_init=1,lazy_journal_init=1", "-d"]);
+        self.run_tool("mkfs.ext4", format.arg(&data).arg(self.disk_image())).await?;
+        self.has_disk = true;
+        std::fs::remove_dir_all(data).map_err(self.failed("remove the old data root"))
+    }
+
+    /// Waits until no loop device has the disk. Until then, a mount would find the file system that was shut down.
+    async fn wait_for_disk(&self) -> Result<(), PlaygroundError> {
+        let what = format!("the release of the disk of host `{}`", self.name);
+        wait_until_async(&what, DISK_RELEASE_MAX, async || {
+            let mut list = Command::new("losetup");
+            let devices = self.run_tool("losetup", list.arg("-j").arg(self.disk_image())).await?;
+            Ok(if devices.is_empty() { Ok(()) } else { Err(devices) })
+        })
+        .await
+    }
+
+    async fn run_tool(&self, name: &str, tool: &mut Command) -> Result<String, PlaygroundError> {
+        let output = tool.stdin(Stdio::null()).kill_on_drop(true).output().await;
+        let output = self.checked(name, output.map_err(self.failed(&format!("run `{name}`")))?)?;
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
     /// Whether a process exists and is in this host: the pid may have been reused.
@@ -139,18 +188,23 @@ impl Host {
         self.start_daemon(daemon).await
     }
 
-    /// SIGKILL to its init, and waits until everything in the host is gone.
+    /// Cuts the power: [`Self::strike`], and waits until everything in the host is gone.
     ///
     /// # Errors
     /// When it does not go within ten seconds.
     pub async fn kill(&mut self) -> Result<(), PlaygroundError> {
         self.strike()?;
+        self.wait_until_off().await
+    }
+
+    async fn wait_until_off(&mut self) -> Result<(), PlaygroundError> {
         let Some(pid) = self.init_pid.take() else {
             return Ok(());
         };
         self.tether = None;
         self.daemon_pid = None;
-        self.gone(pid).await
+        self.gone(pid).await?;
+        if self.has_disk { self.wait_for_disk().await } else { Ok(()) }
     }
 
     /// Forgets the host's processes after they were ended by other means.
@@ -161,15 +215,21 @@ impl Host {
     }
 
     /// SIGKILL to its init without waiting: this is the moment at which the host is lost. The kernel takes its time to
-    /// clear the namespaces away.
+    /// clear the namespaces away. A host with a disk loses what it has not synced.
     ///
     /// # Errors
-    /// When the signal can't be sent.
+    /// When the disk can't be shut down, or the signal can't be sent.
     pub fn strike(&self) -> Result<(), PlaygroundError> {
-        match self.init_pid {
-            Some(pid) => self.signal(pid, Signal::SIGKILL),
+        let cut = match self.init_pid.filter(|_| self.has_disk && self.has(self.init_pid)) {
+            Some(pid) => disk::cut_power(pid, &self.dir.join("data")),
             None => Ok(()),
-        }
+        };
+        self.kill_init()?;
+        cut.map_err(self.failed("cut the power"))
+    }
+
+    fn kill_init(&self) -> Result<(), PlaygroundError> {
+        self.init_pid.map_or(Ok(()), |pid| self.signal(pid, Signal::SIGKILL))
     }
 
     /// SIGKILL to its daemon only; containers, and the rest of the host, live on.
@@ -188,13 +248,14 @@ impl Host {
         self.end_daemon(Signal::SIGTERM).await
     }
 
-    /// Shuts the host down in order: its daemon stops all containers, and then the power goes off.
+    /// Shuts the host down in order: its daemon stops all containers, its disk is synced, and the power goes off.
     ///
     /// # Errors
     /// When the daemon or the host does not go within ten seconds.
     pub async fn shut_down(&mut self) -> Result<(), PlaygroundError> {
         self.end_daemon(Signal::SIGPWR).await?;
-        self.kill().await
+        self.kill_init()?;
+        self.wait_until_off().await
     }
 
     async fn end_daemon(&mut self, signal: Signal) -> Result<(), PlaygroundError> {
@@ -267,11 +328,7 @@ impl Host {
         argv: impl IntoIterator<Item = S>,
     ) -> Result<String, PlaygroundError> {
         let mut command = self.command(argv);
-        let output = command.stdin(Stdio::null()).kill_on_drop(true).output().await;
-        let output = output.map_err(self.failed("run a command"))?;
-        let line = format!("{:?}", command.as_std());
-        let output = self.checked(&line, output)?;
-        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+        self.run_tool(&format!("{:?}", command.as_std()), &mut command).await
     }
 
     /// The `shoal` client of this host's daemon, with `args`.

@@ -1,6 +1,6 @@
 //! Backups of volumes and of the cluster. The scripts are `stories/backups.sh` and `stories/pauses.sh`.
 
-use crate::harness::with_cluster;
+use crate::harness::{with_cluster, with_disks};
 use crate::stories::tell;
 
 #[test]
@@ -29,7 +29,7 @@ fn root_a_damaged_or_hostile_repository_changes_nothing() {
 #[test]
 #[ignore = "long: six faults in the middle of a transfer"]
 fn root_backups_and_restores_outlive_crashes_power_cuts_leaders_and_full_disks() {
-    story(3, 2, "faults");
+    with_disks(3, 2, async |test| tell(test, "backups faults", &[]).await);
 }
 
 #[test]

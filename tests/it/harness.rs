@@ -55,6 +55,19 @@ where
     });
 }
 
+/// As [`with_cluster`], but a host that is killed loses what it has not synced. Only the host itself sees its data root.
+pub(crate) fn with_disks<F>(managers: u8, workers: u8, body: F)
+where
+    F: AsyncFnOnce(&mut TestCluster),
+{
+    with_hosts(managers, workers, &[], async |test| {
+        test.cluster_mut().give_disks().await.unwrap();
+        test.cluster().join_all().await.unwrap();
+        test.wait_ready(usize::from(managers) + usize::from(workers)).await;
+        body(test).await;
+    });
+}
+
 /// Runs `body` with hosts that have daemons with these arguments and the image `busybox`, but no cluster.
 pub(crate) fn with_hosts<F>(managers: u8, workers: u8, daemon_args: &[&str], body: F)
 where

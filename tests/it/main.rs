@@ -63,6 +63,7 @@ mod outages;
 mod own_api;
 mod parameters;
 mod placement;
+mod power_cuts;
 mod probes;
 mod proxy_process;
 mod pulls;

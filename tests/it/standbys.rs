@@ -1,6 +1,6 @@
 //! Standby copies of volumes, and failover. The script is `stories/standbys.sh`.
 
-use crate::harness::{with_cluster, within};
+use crate::harness::{TestCluster, with_cluster, with_disks, within};
 use crate::stories::play;
 use std::time::Duration;
 
@@ -42,13 +42,13 @@ fn root_a_node_without_room_or_with_a_damaged_image_never_has_an_empty_volume() 
 #[test]
 #[ignore = "long: run by `cargo xtask long`"]
 fn root_hostile_snapshots_reach_nothing_and_never_count() {
-    story(1, 2, "on_btrfs hostile");
+    story_without_disks(1, 2, "on_btrfs hostile");
 }
 
 #[test]
 #[ignore = "long: run by `cargo xtask long`"]
 fn root_volumes_on_a_btrfs_data_root_are_subvolumes_and_fail_over_without_an_image() {
-    story(1, 3, "on_btrfs native");
+    story_without_disks(1, 3, "on_btrfs native");
 }
 
 /// `FAILOVERS` is their number.
@@ -62,23 +62,29 @@ fn root_postgresql_and_sqlite_keep_every_row_of_the_copy_in_random_failovers() {
 #[test]
 #[ignore = "long: a benchmark"]
 fn root_copies_of_postgresql_are_measured_beside_rsync() {
-    story(1, 2, "measure");
+    story_without_disks(1, 2, "measure");
 }
 
 fn story(managers: u8, workers: u8, parts: &str) {
-    with_cluster(managers, workers, async |test| {
-        test.fence_quickly().await;
-        play(test, &format!("standbys {parts}"), &[]).await;
-        for number in 1..=workers {
-            test.cluster_mut().host_mut(&format!("worker{number}")).unwrap().kill().await.unwrap();
-        }
-        let own = test.dir().file_name().unwrap().to_string_lossy().into_owned();
-        within(Duration::from_secs(60), "a power cut leaves no loop device", async || {
-            let devices = std::fs::read_dir("/sys/block").unwrap().flatten();
-            let mut files = devices
-                .filter_map(|it| std::fs::read_to_string(it.path().join("loop/backing_file")).ok());
-            files.find(|it| it.contains(&own)).map_or(Ok(()), Err)
-        })
-        .await;
-    });
+    with_disks(managers, workers, async |test| play_and_switch_off(test, parts).await);
+}
+
+fn story_without_disks(managers: u8, workers: u8, parts: &str) {
+    with_cluster(managers, workers, async |test| play_and_switch_off(test, parts).await);
+}
+
+async fn play_and_switch_off(test: &mut TestCluster, parts: &str) {
+    test.fence_quickly().await;
+    play(test, &format!("standbys {parts}"), &[]).await;
+    for host in &mut test.cluster_mut().state.hosts {
+        host.kill().await.unwrap();
+    }
+    let own = test.dir().file_name().unwrap().to_string_lossy().into_owned();
+    within(Duration::from_secs(60), "a power cut leaves no loop device", async || {
+        let devices = std::fs::read_dir("/sys/block").unwrap().flatten();
+        let mut files = devices
+            .filter_map(|it| std::fs::read_to_string(it.path().join("loop/backing_file")).ok());
+        files.find(|it| it.contains(&own)).map_or(Ok(()), Err)
+    })
+    .await;
 }

@@ -195,6 +195,8 @@ async fn act(test: &mut TestCluster, action: &str, host: &str) {
         }
         "unplug" | "plug" => test.cluster().switch.set_cable(host, action == "plug").await.unwrap(),
         "find" => {}
+        // From now on, `kill` and `reboot` drop what the host has not synced.
+        "disk" => test.cluster_mut().give_disk(host).await.unwrap(),
         "shrink" => on_small_disk(test, host, SMALL_DISK_BYTES).await,
         "fill" => {
             fill(&inside(test, host, ""), 0);

@@ -1,6 +1,6 @@
 //! Volumes that keep a slot where its data is.
 
-use crate::harness::{TestCluster, eventually, with_cluster};
+use crate::harness::{TestCluster, eventually, with_cluster, with_disks};
 use std::time::Duration;
 
 #[test]
@@ -16,13 +16,13 @@ fn root_a_volume_moves_under_its_writer_and_old_data_goes_only_when_it_may() {
 #[test]
 #[ignore = "long: twelve moves"]
 fn root_a_move_outlives_a_killed_daemon_and_its_leader_at_each_step() {
-    moves(3, "daemons");
+    moves_on_disks(3, "daemons");
 }
 
 #[test]
 #[ignore = "long: eight moves"]
 fn root_a_move_outlives_a_power_cut_at_each_step() {
-    moves(1, "power");
+    moves_on_disks(1, "power");
 }
 
 #[test]
@@ -40,13 +40,13 @@ fn root_a_move_fails_cleanly_at_a_full_target_and_leaves_a_full_holder() {
 #[test]
 #[ignore = "long: waits for the down limit"]
 fn root_the_data_of_a_switch_that_a_reset_has_replaced_is_set_aside() {
-    moves(1, "replaced");
+    moves_on_disks(1, "replaced");
 }
 
 #[test]
 #[ignore = "long: waits for twice the fence timeout"]
 fn root_a_volume_with_copies_is_fenced_in_place_and_waits_for_managers_after_a_reboot() {
-    with_cluster(1, 2, async |test| {
+    with_disks(1, 2, async |test| {
         test.fence_quickly().await;
         crate::stories::play(test, "moves guards", &[]).await;
     });
@@ -61,6 +61,11 @@ fn root_postgresql_moves_under_pgbench_and_loses_no_row() {
 fn moves(managers: u8, part: &str) {
     let line = format!("moves {part}");
     with_cluster(managers, 2, async |test| crate::stories::tell(test, &line, &[]).await);
+}
+
+fn moves_on_disks(managers: u8, part: &str) {
+    let line = format!("moves {part}");
+    with_disks(managers, 2, async |test| crate::stories::tell(test, &line, &[]).await);
 }
 
 async fn create(test: &TestCluster) -> String {

@@ -4,7 +4,10 @@
 export RESTIC_PASSWORD=for-volumes RESTIC_CACHE_DIR=$PWD/restic-cache
 mkdir $RESTIC_CACHE_DIR
 volume() { shoal volume inspect --cluster -f "$2" $1; }
-data() { on $1 shoal volume inspect -f '{{.Mountpoint}}' $2; }
+data() {
+    local path=$(on $1 shoal volume inspect -f '{{.Mountpoint}}' $2)
+    if [ -e $HOSTS/$1/disk.ext4 ]; then seen_on $1 $path; else echo $path; fi
+}
 secret() { printf '%s\n' "${@:2}" | shoal secret create $1 -; }
 sums() { (cd $1 && find . -type f ! -path './locks/*' -exec cksum {} + | sort | cksum); }
 # `holding SERVICE NODE`: a task that keeps its name in the volume of that name.
@@ -204,12 +207,13 @@ faults() {
     shoal volume backup db --to $PWD/repository --keep-last 1
     for fault in crash power leader; do
         head -c 40M /dev/urandom >$(data worker1 db)/noise
+        sync -f $(data worker1 db)
         sum=$(cksum <$(data worker1 db)/noise) last=$(volume db '{{.LastBackup.ID}}')
         shoal volume backup -d db
         catch worker1 'backup --json'
         strike $fault
         [ "$(volume db '{{.LastBackup.ID}}')" != $last ]
-        is '' eval "find $HOSTS/worker1/data/backups -name noise"
+        is '' inside worker1 find $HOSTS/worker1/data/backups -name noise
 
         rm $(data worker1 db)/noise
         shoal volume restore -d db

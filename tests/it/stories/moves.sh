@@ -4,8 +4,9 @@
 mkdir log
 # The writer goes on from the last row on its volume, and notes each row outside of it too. So a lost row, an empty
 # volume and a second writer all show as a number that is noted twice. It does not stop while /log/hold exists.
+# A row is synced before it is noted, so no power cut may take it.
 writer='trap "while test -e /log/hold; do sleep 0.05; done; test ! -e /log/last || cp /log/last /data; exit" TERM
-    n=$(tail -n 1 /data/rows); while :; do n=$((n + 1)); echo $n >>/data/rows; echo $n >>/log/rows; sleep 0.05; done'
+    n=$(tail -n 1 /data/rows); while :; do n=$((n + 1)); echo $n >>/data/rows; sync /data/rows /data; echo $n >>/log/rows; sleep 0.05; done'
 start() {
     shoal svc create --name db --constraint node.role==worker --stop-grace-period 5m --restart-delay 100ms \
         --mount type=volume,src=data,dst=/data --mount type=bind,src=$PWD/log,dst=/log busybox sh -c "$writer"
@@ -24,7 +25,8 @@ writes() { soon has_grown $(wc -l <log/rows); sort -cnu log/rows; }
 make_files() {
     in_data $from "mkdir -m 2750 files; cd files; head -c $1 /dev/urandom >noise
         echo a >owned; chown 1234:4321 owned; chmod 4711 owned; ln owned twin; ln -s /etc/passwd link; mkfifo pipe
-        truncate -s 1G holes; echo end >>holes; setfattr -n user.colour -v blue owned; touch -d @981173106.789 owned"
+        truncate -s 1G holes; echo end >>holes; setfattr -n user.colour -v blue owned; touch -d @981173106.789 owned
+        sync -f ."
     files=$(describe $from)
 }
 describe() {
@@ -96,7 +98,7 @@ reach() {
     stopping) touch log/hold ;;
     finishing) head -c $size /dev/urandom >log/last ;;
     # The target can't close what has the volume's name.
-    activating) inside $to sh -ec "cd $(volumes $to); mkdir data; ln -s mark.closed data/mark.closed" ;;
+    activating) inside $to sh -ec "cd $(volumes $to); mkdir data; ln -s mark.closed data/mark.closed; sync -f ." ;;
     esac
     soon shoal volume move -d data $to
     local end=$((SECONDS + 60))
@@ -159,7 +161,7 @@ replaced() {
     host kill $to
     soon is_down $to
     shoal volume reset data --node $from --node-is-off
-    rm -r $(volumes $to)/data
+    while_off $to rm -r $(volumes $to)/data
     host reboot $to
     soon is "$(echo $files)" describe $to data.aside-2
 }

@@ -12,6 +12,10 @@ shoal() { timeout 90 "$SHOAL" --host "$DOCKER_HOST" "$@" 8>&- 9<&-; }
 # `host ACTION NAME` does something to a machine: see `act` in ../stories.rs.
 host() { echo "$*" >&8; read -r init_pid <&9; }
 inside() { host find $1; "$SHOAL" playground enter --init-pid $init_pid -- "${@:2}" 8>&- 9<&-; }
+# `seen_on NAME PATH` prints the path by which this machine sees that host's file, such as one on the host's own disk.
+seen_on() { host find $1; echo /proc/$init_pid/root$2; }
+# `while_off NAME COMMAND…` runs a command with the disk of a host that is off in the place of its data root.
+while_off() { unshare -m sh -ec 'mount -o loop "$0/disk.ext4" "$0/data"; "$@"' $HOSTS/$1 "${@:2}" 8>&- 9<&-; }
 use() { export DOCKER_HOST=unix://$HOSTS/$1/run/shoal.sock; }
 on() { (use $1; "${@:2}"); }
 everywhere() { local node; for node in $nodes; do on $node "$@" || return; done; }

@@ -79,7 +79,7 @@ by_hand() {
     is btrfs volume '{{.Layout}}'
     local standby=$(echo $(standbys)) old=$(holder)
     soon is 1/1 replicas db
-    soon in_task sh -c 'echo kept >/data/file'
+    soon in_task sh -c 'echo kept >/data/file; sync /data/file /data'
     copied
     power_off $old; next_epoch
     soon has 'shoal volume failover data' shoal svc explain db
@@ -102,10 +102,10 @@ unasked_copy() {
     start
     local holder=$(holder)
     local copy=$(data_root $holder)/copies/$(volume '{{.ID}}')
-    mkdir -p $copy
+    inside $holder mkdir -p $copy
     host crash $holder
     soon grep -q 'does not know this standby copy' $HOSTS/$holder/daemon.log
-    rmdir $copy
+    inside $holder rmdir $copy
 }
 
 # Goes on from `unasked_copy`.
@@ -126,10 +126,11 @@ machine_rm() {
 # Goes on from `machine_rm`. Without copies there is no failover, so a reboot needs no manager.
 copies_off() {
     local holder=$(holder)
-    local mark=$(data_root $holder)/volumes/data/mark.copied
+    local mark=$(seen_on $holder $(data_root $holder))/volumes/data/mark.copied
     soon test -e $mark
     shoal volume update data --copies 0
     soon test ! -e $mark
+    sync ${mark%/*}
     power_off manager1
     power_off $holder; host reboot $holder
     on $holder docker run --rm --network none -v data:/data:ro busybox test -s /data/rows
@@ -243,7 +244,7 @@ room() {
 # Each fault meets a transfer of everything, and then a failover.
 faults() {
     start
-    in_task sh -c 'head -c 12m /dev/urandom >/data/large; sha256sum /data/large >/data/sum'
+    in_task sh -c 'head -c 12m /dev/urandom >/data/large; sha256sum /data/large >/data/sum; sync -f /data'
     shoal volume update data --copies 2 --copy-every 500ms --size 128m
     strike() {
         case $1 in
@@ -299,16 +300,14 @@ damaged_image() {
     local holder=$(holder)
     local image=$(data_root $holder)/volumes/data/btrfs.img
     power_off $holder; next_epoch
-    soon is '' losetup -j $image
-    dd if=$image of=head bs=1M count=1 status=none
-    dd if=/dev/zero of=$image bs=1M count=1 conv=notrunc status=none
+    while_off $holder sh -ec "dd if=$image of=head bs=1M count=1; dd if=/dev/zero of=$image bs=1M count=1 conv=notrunc" 2>/dev/null
     host reboot $holder
     soon has btrfs.img docker service ps --no-trunc db
     is '' find out -name "$epoch-*"
-    dd if=head of=$image conv=notrunc status=none
+    inside $holder dd if=head of=$image conv=notrunc status=none
     has_rows_until $(now)
     host crash $holder
-    is 1 lines losetup -j $image
+    is 1 lines inside $holder losetup -j $image
 }
 
 on_btrfs() {

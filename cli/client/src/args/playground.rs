@@ -40,6 +40,9 @@ pub(crate) enum PlaygroundCommand {
         /// Only start the hosts and their daemons, to form the cluster by hand
         #[arg(long)]
         no_cluster: bool,
+        /// Give each host a disk of its own, so that `kill` drops what it has not synced, as a power cut does
+        #[arg(long)]
+        disks: bool,
     },
     /// Run a command on a host; `shoal` commands use that host's daemon
     Exec {
@@ -51,7 +54,7 @@ pub(crate) enum PlaygroundCommand {
         #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
         command: Vec<OsString>,
     },
-    /// Kill a host and everything running on it with SIGKILL
+    /// Kill a host and everything running on it with SIGKILL; after `up --disks` it loses what it has not synced
     Kill {
         #[command(flatten)]
         place: Place,

@@ -35,9 +35,9 @@ pub(crate) async fn dispatch(command: PlaygroundCommand) -> Result<()> {
             print("\nEvery step passed. ")?;
             print(&next_steps(&place.dir, keep)?)
         }
-        PlaygroundCommand::Up { place, managers, workers, no_cluster } => {
+        PlaygroundCommand::Up { place, managers, workers, no_cluster, disks } => {
             check_machine().map_err(|error| failed(&error))?;
-            let started = up(place.dir.clone(), managers, workers, no_cluster).await;
+            let started = up(place.dir.clone(), managers, workers, no_cluster, disks).await;
             started.map_err(|error| failed(&error))?;
             if no_cluster {
                 let state = State::load(&place.dir).map_err(|error| failed(&error))?;
@@ -80,6 +80,7 @@ async fn up(
     managers: u8,
     workers: u8,
     no_cluster: bool,
+    has_disks: bool,
 ) -> std::result::Result<(), PlaygroundError> {
     let exe = std::env::current_exe().map_err(|err| PlaygroundError::File {
         action: "find",
@@ -94,8 +95,11 @@ async fn up(
         path: PathBuf::from("/proc/self"),
         err,
     })?;
-    let cluster = Cluster::power_on(options.clone()).await?;
+    let mut cluster = Cluster::power_on(options.clone()).await?;
     let formed = async {
+        if has_disks {
+            cluster.give_disks().await?;
+        }
         if no_cluster {
             return Ok(());
         }
