@@ -115,6 +115,12 @@ kinds! {
     Unhealthy = "unhealthy",
     /// The leader can't scale a service, or can't follow its tag.
     AutomationStalled = "automation_stalled",
+    /// The standby copies of volumes that a task writes together are not of one instant.
+    CopiesSplit = "copies_split",
+    /// A volume asks for automatic failover, and would not get it.
+    FailoverNotArmed = "failover_not_armed",
+    /// A failover has left writes behind, and nobody has acknowledged that.
+    WritesSetAside = "writes_set_aside",
 }
 
 impl ConditionKind {

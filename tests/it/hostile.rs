@@ -63,6 +63,7 @@ fn false_report() -> VolumeReport {
         copy_problem: Some("x".repeat(1 << 16)),
         operation: None,
         former: vec![(1, None); 10_000],
+        copy_snapshots: vec![7; 10_000],
     }
 }
 

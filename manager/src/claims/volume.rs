@@ -6,7 +6,7 @@ use super::text::printable;
 use crate::store::State;
 use shoal_model::volume::feed::{Held, Progress, VolumeReport};
 use shoal_model::volume::status::{MadeBackup, StandbyCopy};
-use shoal_model::{NodeId, OperationId, Timestamp, Volume, VolumeId};
+use shoal_model::{NodeId, OperationId, Timestamp, Volume, VolumeId, level};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -27,6 +27,9 @@ const REPORT_DELAY: Duration = Duration::from_millis(250);
 
 /// The most by which two reports of one copy are taken to differ.
 const COPY_JITTER: Duration = Duration::from_secs(1);
+
+/// A standby keeps its copy and the parent of that.
+const SNAPSHOTS_MAX: usize = 2;
 
 /// The checked part of one [`VolumeReport`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,19 +54,39 @@ pub(crate) fn volume_reports(
     let check = |report: VolumeReport| {
         let volume = state.volume(report.volume_id).filter(|it| it.epoch == report.epoch)?;
         let is_concerned = volume.node_id == sender || volume.guests().contains(&sender);
-        is_concerned.then(|| (volume.id, heard(volume, sender, report, now)))
+        is_concerned.then(|| (volume.id, heard(state, volume, sender, report, now)))
     };
     reports.into_iter().filter_map(check).collect()
 }
 
-fn heard(volume: &Volume, sender: NodeId, report: VolumeReport, now: Timestamp) -> Heard {
-    let VolumeReport { volume_id: _, epoch, held, copy_age, copy_problem, operation, former } =
-        report;
+fn heard(
+    state: &State,
+    volume: &Volume,
+    sender: NodeId,
+    report: VolumeReport,
+    now: Timestamp,
+) -> Heard {
+    let VolumeReport {
+        volume_id: _,
+        epoch,
+        held,
+        copy_age,
+        copy_problem,
+        operation,
+        former,
+        copy_snapshots,
+    } = report;
     let status = &volume.status;
-    let copy = status.copies.iter().find(|it| it.node_id == sender).map(|stored| StandbyCopy {
-        node_id: sender,
-        as_of: copy_age.and_then(|age| copy_time(volume, stored, age, now)),
-        problem: copy_problem.as_deref().map(text),
+    let copy = status.copies.iter().find(|it| it.node_id == sender).map(|stored| {
+        let as_of = copy_age.and_then(|age| copy_time(volume, stored, age, now));
+        let is_stored = as_of.is_some() && state.feature_level() >= level::V0_2;
+        let snapshots = copy_snapshots.into_iter().take(SNAPSHOTS_MAX).filter(|_| is_stored);
+        StandbyCopy {
+            node_id: sender,
+            as_of,
+            problem: copy_problem.as_deref().map(text),
+            snapshots: snapshots.collect(),
+        }
     });
     let operation = operation.and_then(|(id, progress)| {
         let own = status.operation.as_ref().filter(|it| it.id == id)?;
@@ -83,7 +106,7 @@ fn heard(volume: &Volume, sender: NodeId, report: VolumeReport, now: Timestamp) 
 }
 
 fn holding(volume: &Volume, reported: Held) -> Held {
-    let Held { layout, size_bytes, is_fenced, backup, copy_problems } = reported;
+    let Held { layout, size_bytes, is_fenced, backup, copy_problems, freeze_problem } = reported;
     let status = &volume.status;
     let size_bytes = size_bytes.map(|size| {
         let is_near = |stored: &u64| stored.abs_diff(size) < SIZE_STEP_BYTES.max(stored / 16);
@@ -95,7 +118,14 @@ fn holding(volume: &Volume, reported: Held) -> Held {
         let (node_id, problem) = copy_problems.iter().find(|(id, _)| *id == copy.node_id)?;
         Some((*node_id, text(problem)))
     });
-    Held { layout, size_bytes, is_fenced, backup, copy_problems: problems.collect() }
+    Held {
+        layout,
+        size_bytes,
+        is_fenced,
+        backup,
+        copy_problems: problems.collect(),
+        freeze_problem: freeze_problem.as_deref().map(text),
+    }
 }
 
 fn made(reported: MadeBackup) -> MadeBackup {

@@ -7,6 +7,7 @@
 //! or a program comes after its first colon, where the read-only socket cuts it off.
 
 mod cluster;
+mod failover;
 mod jobs;
 pub(crate) mod lost_quorum;
 mod replicas;

@@ -17,7 +17,7 @@ const COPY_AGE_MIN: Duration = Duration::from_secs(30);
 pub(super) fn of(scene: &Scene<'_>, volume: &Volume) -> Vec<Option<Finding>> {
     let has_policy = volume.policy.backup.is_some() || volume.policy.copies.is_some();
     // A volume that no task has made yet has nothing to lose.
-    if !has_policy || !volume.materialized {
+    if (!has_policy && volume.status.unseen_failover.is_none()) || !volume.materialized {
         return Vec::new();
     }
     let about = scene.about(Subject::Volume(volume.id), &volume.name, Some(&volume.labels));
@@ -33,7 +33,9 @@ pub(super) fn of(scene: &Scene<'_>, volume: &Volume) -> Vec<Option<Finding>> {
         Some(about.warning(Kind::BackupLate, &reason, &format!("shoal volume backup {argument}")))
     });
     let command = format!("shoal volume inspect --cluster {argument}");
-    vec![backup, late_copies(scene, &about, volume, (&what, &command))]
+    let mut findings = vec![backup, late_copies(scene, &about, volume, (&what, &command))];
+    findings.extend(super::failover::of(scene, &about, volume, &argument));
+    findings
 }
 
 /// Why `what` lacks a backup that it should have.

@@ -60,6 +60,7 @@ impl Context {
             ControlRequest::RemoveVolume(it) => it.handle(call).await?.into_frames(),
             ControlRequest::ReplaceVolumeData(it) => it.handle(call).await?.into_frames(),
             ControlRequest::CancelVolumeOperation(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::AcknowledgeFailover(it) => it.handle(call).await?.into_frames(),
             ControlRequest::RestoreNewVolume(it) => it.handle(call).await?.into_frames(),
             ControlRequest::UpdateVolume(it) => it.handle(call).await?.into_frames(),
             ControlRequest::BackUpVolume(it) => it.handle(call).await?.into_frames(),

@@ -8,6 +8,7 @@ use crate::loops::orchestrator::{Obstacle, obstacle};
 use crate::loops::scheduler::{cluster_of, request_of};
 use crate::progress;
 use crate::store::{State, slot_of};
+use crate::volumes::failover;
 use shoal_model::control::request::ExplainService;
 use shoal_model::control::{Explanation, TaskExplanation};
 use shoal_model::spec::RestartCondition;
@@ -84,11 +85,11 @@ fn best_copies(state: &State, task: &Task, now: Timestamp) -> Vec<String> {
         let heard = volume.whole_copies().filter(|(id, _)| state.ready_node(*id).is_some());
         let (node_id, as_of) = heard.max_by_key(|(_, as_of)| *as_of)?;
         let (node, age) = (state.node_name(node_id), now.since(as_of));
-        let automatic = match volume.failover_within() {
-            Some(within) if age > within => ", which is too old for an automatic failover",
-            Some(_) if !volume.status.is_failover_armed => ", and automatic failover was not armed",
-            Some(_) | None => "",
-        };
+        let obstacle =
+            volume.failover_within().and_then(|_| failover::automatic(state, volume, now).err());
+        let automatic = obstacle
+            .map(|why| format!(", and there is no automatic failover: {why}"))
+            .unwrap_or_default();
         let (name, age) = (&volume.name, human_duration(age).to_lowercase());
         Some(format!("; the best copy of `{name}`, on node `{node}`, is {age} old{automatic}"))
     });

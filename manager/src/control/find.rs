@@ -4,6 +4,7 @@
 use super::error::Failure;
 use super::handler::{Call, Handler};
 use super::{network, node, service};
+use crate::volumes::failover::with_verdict;
 use shoal_model::control::request::{
     FindNetwork, FindNode, FindSecret, FindService, FindTask, FindVolume,
 };
@@ -63,7 +64,7 @@ impl Handler for FindVolume {
         let found = find("volume", &self.0, named, |bits| {
             state.volumes_within(ids(bits, VolumeId::from_bits))
         })?;
-        Ok(Volume::clone(found))
+        Ok(with_verdict(state, found, call.context.clock.now()))
     }
 }
 

@@ -4,9 +4,9 @@ use super::error::Failure;
 use super::handler::{Call, Handler};
 use super::plan::{moves_only, outcome, refusal, with_forecast};
 use super::volume_data::replacement;
-use crate::loops::failover_target;
 use crate::loops::forecast::Forecast;
 use crate::store::{State, holds_node};
+use crate::volumes::failover;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{PlanDrain, PlanNodeLoss, ReplaceVolumeData};
 use shoal_model::control::{LostVolume, NodeLoss, ServicePlan};
@@ -70,8 +70,15 @@ impl Handler for PlanNodeLoss {
                     running(state.tasks()).filter(|it| it.on_partition == OnPartition::Stop);
                 stop(&mut copy, fenced)?;
             }
-            for volume in state.volumes_by_node(id).filter(|it| it.has_local_data()) {
-                let target = failover_target(&copy.state, volume, now).filter(|_| copy.has_leader);
+            let local = || state.volumes_by_node(id).filter(|it| it.has_local_data());
+            let mut targets = std::collections::BTreeMap::new();
+            for failover in
+                local().filter_map(|volume| failover::automatic(state, volume, now).ok())
+            {
+                targets.extend(failover.parts.iter().map(|part| (part.volume.id, failover.target)));
+            }
+            for volume in local() {
+                let target = targets.get(&volume.id).copied().filter(|_| copy.has_leader);
                 target.into_iter().for_each(|node_id| copy.assume_holder(volume, node_id));
                 loss.volumes.push(what_is_left(state, volume, target));
             }

@@ -5,6 +5,7 @@ use super::handler::{Call, Handler};
 use super::validate;
 use crate::store::State;
 use crate::volumes::changes::{fail_backup, operation_name, set_policy, update};
+use crate::volumes::failover::with_verdict;
 use crate::volumes::placement::check_layout;
 use shoal_model::command::{ObjectKey, StoreAction};
 use shoal_model::control::request::{
@@ -16,9 +17,8 @@ use shoal_model::{Timestamp, Volume, VolumeId};
 
 impl Handler for ListVolumes {
     async fn handle(self, call: Call<'_>) -> Result<Vec<Volume>, Failure> {
-        let Call { state, .. } = call;
-        let volumes = state.volumes().map(|volume| Volume::clone(volume));
-        Ok(volumes.collect())
+        let (state, now) = (call.state, call.context.clock.now());
+        Ok(state.volumes().map(|volume| with_verdict(state, volume, now)).collect())
     }
 }
 

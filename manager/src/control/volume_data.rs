@@ -8,11 +8,14 @@ use crate::consensus::IdSource;
 use crate::context::Context;
 use crate::store::State;
 use crate::volumes::changes::{end_operation, operation, operation_name, update};
+use crate::volumes::failover;
 use crate::volumes::placement::{
-    check_apart, check_storage, check_tasks, companions, company, rank, summary,
+    check_apart, check_storage, check_tasks, company, mates, rank, summary,
 };
 use shoal_model::command::{Object, ObjectKey, StoreAction};
-use shoal_model::control::request::{CancelVolumeOperation, ReplaceVolumeData, RestoreNewVolume};
+use shoal_model::control::request::{
+    AcknowledgeFailover, CancelVolumeOperation, ReplaceVolumeData, RestoreNewVolume,
+};
 use shoal_model::rpc::ErrorCode;
 use shoal_model::volume::status::BackupChoice;
 use shoal_model::volume::{Layout, Operation, Repository, Source, Step};
@@ -67,12 +70,7 @@ pub(crate) fn replacement(
     if has_begun(volume, *id) {
         return Ok(Vec::new());
     }
-    // A switch can't be taken back, so one that never ends must give way.
-    let is_stuck = volume.status.problem.is_some() || state.ready_node(volume.node_id).is_none();
-    if !(is_stuck && volume.status.operation.as_ref().is_some_and(|it| it.step == Step::Activating))
-    {
-        refuse_operation(volume)?;
-    }
+    check_free(state, volume)?;
     if let Source::Backup { repository, choice } = source {
         check_backup(state, repository, choice)?;
     }
@@ -85,21 +83,38 @@ pub(crate) fn replacement(
     let refusal =
         |why| Failure::precondition(format!("can't {verb} volume `{}`: {why}", volume.name));
     let is_holder_off = check_holder(state, volume, request, is_missing).map_err(refusal)?;
-    let mut others = companions(state, volume);
+    let mut others = mates(state, volume);
     let target = choose_target(state, volume, request, &others).map_err(refusal)?;
-    let begun = |volume: &Volume, id| {
-        let mut volume = volume.clone();
-        volume.status.operation =
-            Some(Operation { is_holder_off, ..operation(id, source.clone(), target, now) });
-        volume.status.problem = None;
-        update(volume)
+    let id_of = |member: &Volume| {
+        if member.id == volume.id { *id } else { OperationId::from_bits(ids.bits()) }
     };
+    let begun = |member: &Volume, operation: Operation| {
+        check_free(state, member)?;
+        let mut member = member.clone();
+        member.status.operation = Some(Operation { is_holder_off, ..operation });
+        member.status.problem = None;
+        Ok(update(member))
+    };
+    if let Some(node) = state.node(target).filter(|_| *source == Source::Copy) {
+        let failover = failover::plan(state, volume, node, is_holder_off);
+        let parts = failover.parts.iter();
+        return parts
+            .map(|part| begun(part.volume, failover.operation(part, id_of(part.volume), now)))
+            .collect();
+    }
     others.retain(|it| {
         *source == Source::Holder && target != volume.node_id && it.node_id == volume.node_id
     });
-    others.iter().copied().try_for_each(refuse_operation)?;
-    let along = others.iter().map(|it| begun(it, OperationId::from_bits(ids.bits())));
-    Ok(along.chain([begun(volume, *id)]).collect())
+    let all = others.into_iter().chain([volume]);
+    all.map(|member| begun(member, operation(id_of(member), source.clone(), target, now))).collect()
+}
+
+/// Checks that an operation can begin on the volume. A switch can't be taken back, so one that never ends must give way.
+pub(super) fn check_free(state: &State, volume: &Volume) -> Result<(), Failure> {
+    let is_stuck = volume.status.problem.is_some() || state.ready_node(volume.node_id).is_none();
+    let has_switched =
+        volume.status.operation.as_ref().is_some_and(|it| it.step == Step::Activating);
+    if is_stuck && has_switched { Ok(()) } else { refuse_operation(volume) }
 }
 
 fn has_begun(volume: &Volume, id: OperationId) -> bool {
@@ -165,6 +180,10 @@ fn choose_target(
 ) -> Result<NodeId, String> {
     let copy_on =
         |node: &Node| volume.whole_copies().find(|(id, _)| *id == node.id).map(|(_, as_of)| as_of);
+    let is_holder_lost = state.ready_node(volume.node_id).is_none();
+    let check_whole = |node: &Node| {
+        failover::check_whole(state, &failover::plan(state, volume, node, is_holder_lost))
+    };
     let check = |node: &Node| {
         let name = node.display_name();
         state.ready_node(node.id).ok_or_else(|| format!("node `{name}` does not answer"))?;
@@ -185,6 +204,9 @@ fn choose_target(
             Source::Copy if copy_on(node).is_none() => {
                 Err(format!("node `{name}` has no whole copy"))
             }
+            Source::Copy if !request.force => check_whole(node).map_err(|why| {
+                format!("{why}, so a database on these volumes may be corrupt afterwards; `--force` goes on all the same")
+            }),
             _ => Ok(()),
         }
     };
@@ -208,7 +230,13 @@ fn choose_target(
     let nodes: Vec<&Node> = nodes.collect();
     let best = nodes.iter().filter(|node| check(node).is_ok()).min_by_key(|node| {
         let youth = copy_on(node).filter(|_| request.source == Source::Copy);
-        let fit = (check_tasks(state, volume, node).is_ok(), company(companions, node.id), youth);
+        let is_whole = request.source == Source::Copy && check_whole(node).is_ok();
+        let fit = (
+            is_whole,
+            check_tasks(state, volume, node).is_ok(),
+            company(companions, node.id),
+            youth,
+        );
         (Reverse(fit), rank(state, companions, node))
     });
     best.map(|node| node.id).ok_or_else(|| {
@@ -247,6 +275,25 @@ pub(crate) fn cancellation(volume: &Volume, now: Timestamp) -> Result<StoreActio
     let mut volume = volume.clone();
     end_operation(&mut volume, Some("it was cancelled".to_owned()), now);
     Ok(update(volume))
+}
+
+impl Handler for AcknowledgeFailover {
+    async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+        let decide = |state: &State| Ok((acknowledgement(state, local_volume(state, self.0)?), ()));
+        call.context.propose_decided(call.state, decide).await
+    }
+}
+
+pub(crate) fn acknowledgement(state: &State, volume: &Volume) -> Vec<StoreAction> {
+    let time = |member: &Volume| member.status.unseen_failover.as_ref().map(|failover| failover.at);
+    let all = mates(state, volume).into_iter().chain([volume]);
+    let seen = all.filter(|member| time(member).is_some() && time(member) == time(volume));
+    seen.map(|member| {
+        let mut member = member.clone();
+        member.status.unseen_failover = None;
+        update(member)
+    })
+    .collect()
 }
 
 impl Handler for RestoreNewVolume {

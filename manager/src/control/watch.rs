@@ -8,12 +8,13 @@ use super::{node, secret, service};
 use crate::consensus::{Leadership, Member};
 use crate::context::Context;
 use crate::store::{Entity, State, Subject, WatchItem, Watcher};
+use crate::volumes::failover::with_verdict;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use shoal_model::command::ObjectKey;
 use shoal_model::control::{WatchEvent, WatchKind, WatchRequest, WatchStart};
 use shoal_model::network::Endpoint;
 use shoal_model::rpc::{ErrorCode, RpcError};
-use shoal_model::{Network, Task, Version, Volume};
+use shoal_model::{Network, Task, Version};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -227,7 +228,11 @@ impl Watch {
                 WatchEvent::Node(Box::new(view))
             }
             Entity::Network(it) => WatchEvent::Network(Box::new(Network::clone(&it))),
-            Entity::Volume(it) => WatchEvent::Volume(Box::new(Volume::clone(&it))),
+            Entity::Volume(it) => WatchEvent::Volume(Box::new(with_verdict(
+                &self.view,
+                &it,
+                self.context.clock.now(),
+            ))),
             Entity::Secret(it) => WatchEvent::Secret(Box::new(secret::shown(&it, false))),
             _ => return None,
         })

@@ -117,6 +117,9 @@ impl Reconciler for ConditionLoop {
             (ObjectKey::Condition(..), _) => return,
             _ => Subject::Cluster,
         });
+        if let Some(Entity::Volume(volume)) = change.newest() {
+            self.dirty.extend(volume.status.together.iter().map(|id| Subject::Volume(*id)));
+        }
         if let ObjectKey::Node(id) = change.key {
             self.dirty.insert(Subject::Node(id));
             let standing = |it: &Option<Entity>| {

@@ -36,7 +36,6 @@ mod volume_waits;
 mod volumes;
 
 pub use runner::{Moment, Pass};
-pub(crate) use volumes::failover_target;
 
 use crate::alerts;
 use crate::conditions::Memory;

@@ -19,7 +19,16 @@ pub(crate) const fn operation(
     now: Timestamp,
 ) -> Operation {
     let step = Step::Staging;
-    Operation { id, source, target, step, started_at: now, stopped_at: None, is_holder_off: false }
+    Operation {
+        id,
+        source,
+        target,
+        step,
+        started_at: now,
+        stopped_at: None,
+        is_holder_off: false,
+        snapshot: None,
+    }
 }
 
 /// What the user calls the operation.
@@ -38,11 +47,13 @@ pub(crate) fn operation_name(volume: &Volume, operation: &Operation) -> &'static
 
 /// Ends the volume's operation. With an error it is given up.
 pub(crate) fn end_operation(volume: &mut Volume, error: Option<String>, now: Timestamp) {
-    let Some(Operation { id, source, stopped_at, .. }) = volume.status.operation.take() else {
+    let Some(Operation { id, source, started_at, stopped_at, .. }) = volume.status.operation.take()
+    else {
         return;
     };
     let stopped_for = now.since(stopped_at.unwrap_or(now));
-    volume.status.last_operation = Some(Outcome { id, source, at: now, stopped_for, error });
+    volume.status.last_operation =
+        Some(Outcome { id, source, at: now, stopped_for, error, started_at: Some(started_at) });
 }
 
 /// The change of a volume in a state that may be weeks old. Its operation may have ended or been cancelled since, and its

@@ -2,12 +2,14 @@
 //!
 //! * `changes`: the changes of a volume that both of those make, pure.
 //! * `group`: which volumes are useful only as of one instant, pure.
+//! * `failover`: what a failover would do, and whether the leader may make it, pure.
 //! * `placement`: which nodes can have a volume, pure.
 //! * `orders`: what a node is told, pure.
 //! * `feeds`: the open streams, and what they have last reported. Nothing of it is durable.
 //! * `stream`: serves the streams, and wakes those that a change concerns.
 
 pub(crate) mod changes;
+pub(crate) mod failover;
 mod feeds;
 pub(crate) mod group;
 pub(crate) mod orders;

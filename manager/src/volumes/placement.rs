@@ -98,6 +98,15 @@ pub(crate) fn companions<'a>(state: &'a State, volume: &Volume) -> Vec<&'a Volum
     found
 }
 
+/// The other volumes that share this one's fate: its [`companions`], and its group, which outlives the services.
+pub(crate) fn mates<'a>(state: &'a State, volume: &Volume) -> Vec<&'a Volume> {
+    let mut all = companions(state, volume);
+    all.extend(super::group::others(state, volume));
+    all.sort_by_key(|mate| mate.id);
+    all.dedup_by_key(|mate| mate.id);
+    all
+}
+
 /// How many of `companions` are on the node, have a copy there, or are on their way to it.
 pub(crate) fn company(companions: &[&Volume], node: NodeId) -> usize {
     let is_there = |it: &Volume| {

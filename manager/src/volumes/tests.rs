@@ -134,6 +134,7 @@ fn report(size_bytes: u64) -> VolumeReport {
         copy_problem: None,
         operation: None,
         former: Vec::new(),
+        copy_snapshots: Vec::new(),
     }
 }
 

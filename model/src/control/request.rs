@@ -382,6 +382,8 @@ requests! {
     } -> ();
     /// Removes the silence whose id begins with this text.
     RemoveSilence(String) -> ();
+    /// Says that somebody has seen the last failover of this volume, and of those that failed over with it.
+    AcknowledgeFailover(VolumeId) -> ();
 }
 
 impl ControlRequest {

@@ -7,6 +7,7 @@ use super::Volume;
 use super::credentials::Credentials;
 use super::policy::Repository;
 use super::status::{Layout, MadeBackup};
+use crate::codec::Added;
 use crate::node::KeyDigest;
 use crate::{NodeId, OperationId, Timestamp, Version, VolumeId};
 use serde::{Deserialize, Serialize};
@@ -64,6 +65,9 @@ pub struct VolumeReport {
     pub operation: Option<(OperationId, Progress)>,
     /// The node's former data, by its epoch: the name of the local volume, or `None` if there is no such data any more.
     pub former: Vec<(u64, Option<String>)>,
+    /// From a node with a standby copy: the ids of its snapshots, the newest first. There are two at most.
+    #[serde(default, with = "Added::<9, 8>")]
+    pub copy_snapshots: Vec<u128>,
 }
 
 /// The holder's part of a [`VolumeReport`].
@@ -77,6 +81,9 @@ pub struct Held {
     pub backup: Option<(OperationId, Result<MadeBackup, String>)>,
     /// Why the holder can't send to a copy's node.
     pub copy_problems: Vec<(NodeId, String)>,
+    /// Why the last snapshots for the copies of the volume's group were not taken at one instant.
+    #[serde(default, with = "Added::<9, 9>")]
+    pub freeze_problem: Option<String>,
 }
 
 /// How far the target of an operation is.

@@ -175,6 +175,11 @@ impl Volume {
         self.status.copies.iter().filter_map(|it| Some((it.node_id, it.as_of?)))
     }
 
+    /// The copy on this node, if it is whole.
+    pub fn whole_copy_on(&self, node_id: NodeId) -> Option<&status::StandbyCopy> {
+        self.status.copies.iter().find(|copy| copy.node_id == node_id && copy.as_of.is_some())
+    }
+
     /// The oldest that a copy may be for the leader to fail over by itself. `None`: it never does.
     pub fn failover_within(&self) -> Option<Duration> {
         self.policy.copies.as_ref()?.failover_within

@@ -1,7 +1,7 @@
 //! What is known about a volume's data, and what is being done to it.
 
 use super::policy::Repository;
-use crate::codec::Added;
+use crate::codec::{Added, Setting};
 use crate::{NodeId, OperationId, Timestamp, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -21,8 +21,8 @@ pub struct VolumeStatus {
     /// The data of this epoch is not in place yet. This keeps the volume closed when an operation fails that had no
     /// data to go back to: the first restore of a new volume, or one that replaced an unfinished switch.
     pub awaits_data: bool,
-    /// The holder has acknowledged, in this epoch, that it fences every task of the volume. Only then does the leader
-    /// fail over by itself.
+    /// The holder has acknowledged, in this epoch, that it fences every task of the volume. Only then may the leader
+    /// fail over by itself. Users see [`Self::failover_verdict`], which also asks for all else that a failover needs.
     pub is_failover_armed: bool,
     pub backups: Backups,
     /// The replacement of the data that is under way. There is one at a time.
@@ -35,6 +35,23 @@ pub struct VolumeStatus {
     /// of one instant. The list stays when the services are removed.
     #[serde(default, with = "Added::<9, 2>")]
     pub together: Vec<VolumeId>,
+    /// Whether the leader would fail over if the holder were lost now, or why not. It depends on the time and on other
+    /// objects, so it is never stored: a manager fills it in when it answers, for a volume that asks for failover.
+    #[serde(default, with = "Added::<9, 4>")]
+    pub failover_verdict: Option<Result<(), String>>,
+    /// The last failover, until somebody has acknowledged it.
+    #[serde(default, with = "Added::<9, 5>")]
+    pub unseen_failover: Option<PastFailover>,
+}
+
+/// A failover that has been made. What the old holder wrote after the copy is not in the volume.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PastFailover {
+    pub at: Timestamp,
+    /// The holder before it.
+    pub from: NodeId,
+    /// The time of the copy that the volume went on with. `None`: it stands apart, had no copy, and went on empty.
+    pub as_of: Option<Timestamp>,
 }
 
 /// How a node stores a volume.
@@ -54,6 +71,10 @@ pub struct StandbyCopy {
     pub as_of: Option<Timestamp>,
     /// Why the copy does not advance.
     pub problem: Option<String>,
+    /// The snapshots that the node has, the one of [`Self::as_of`] first. Snapshots of several volumes are of one
+    /// instant if, and only if, their ids are equal.
+    #[serde(default, with = "Added::<9, 6>")]
+    pub snapshots: Vec<u128>,
 }
 
 /// The backups of a volume, or of the cluster's state.
@@ -116,6 +137,9 @@ pub struct Operation {
     pub stopped_at: Option<Timestamp>,
     /// The holder does not answer and its tasks were given up, by the operator's word or after their fence.
     pub is_holder_off: bool,
+    /// For [`Source::Copy`]: the snapshot that the volumes of a group have in common. `None`: the newest.
+    #[serde(default, with = "Setting::<9, 7>")]
+    pub snapshot: Option<u128>,
 }
 
 /// Where the data of an [`Operation`] comes from.
@@ -169,6 +193,9 @@ pub struct Outcome {
     pub stopped_for: Duration,
     /// Why it was given up. The volume is then as it was.
     pub error: Option<String>,
+    /// When it began. The operations that one request begins have the same.
+    #[serde(default, with = "Added::<9, 10>")]
+    pub started_at: Option<Timestamp>,
 }
 
 /// The data that a node held in an earlier epoch.

@@ -72,9 +72,13 @@ impl Context {
         self.note(|noted| change(&mut noted.report));
     }
 
-    /// Reports the moment of this node's newest whole standby copy.
-    pub fn report_copy(&self, moment: Option<Instant>) {
-        self.note(|noted| (noted.copied_at, noted.is_copy_unknown) = (moment, false));
+    /// Reports the moment of this node's newest whole standby copy, and the ids of its snapshots, the newest first.
+    pub fn report_copy(&self, moment: Option<Instant>, snapshots: Vec<u128>) {
+        self.note(|noted| {
+            noted.copied_at = moment;
+            noted.report.copy_snapshots = snapshots;
+            noted.is_copy_unknown = false;
+        });
     }
 
     pub(crate) fn note_looked_at_data(&self) {

@@ -2,8 +2,9 @@
 
 use crate::context::Context;
 use crate::error::{Result, VolumeError};
+use crate::holdings::Holdings;
 use crate::jobs::Retries;
-use crate::{backup, copies, moving};
+use crate::{backup, moving};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use shoal_engine::{Gate, LocalVolume};
@@ -79,7 +80,7 @@ pub(crate) async fn activate(context: &Context) {
 }
 
 /// Does all that a holder does after [`activate`], whenever it has the data.
-pub(crate) async fn hold(context: &Context) {
+pub(crate) async fn hold(context: &Context, holdings: &Holdings) {
     let (mut orders, name) = (context.order.clone(), context.volume().name);
     loop {
         orders.mark_unchanged();
@@ -88,7 +89,7 @@ pub(crate) async fn hold(context: &Context) {
             tokio::select! {
                 biased;
                 () = lost(context, changed) => context.report(|report| report.held = None),
-                () = work_on(context, local).boxed() => return,
+                () = work_on(context, holdings, local).boxed() => return,
             }
         } else {
             go_without_data(context).await;
@@ -115,7 +116,7 @@ async fn lost(context: &Context, mut changed: BoxFuture<'static, ()>) {
     }
 }
 
-async fn work_on(context: &Context, local: LocalVolume) {
+async fn work_on(context: &Context, holdings: &Holdings, local: LocalVolume) {
     let first = || {
         let guard = Guard::of(&context.order.borrow());
         apply(context, guard).boxed()
@@ -125,11 +126,7 @@ async fn work_on(context: &Context, local: LocalVolume) {
     let held = Held { layout: local.layout, size_bytes, ..Held::default() };
     context.report(|report| report.held = Some(held));
     context.note_looked_at_data();
-    let copying = async {
-        if local.layout == Layout::Btrfs {
-            match copies::send(context).await {}
-        }
-    };
+    let _copied = (local.layout == Layout::Btrfs).then(|| holdings.add(context));
     let backup_wanted = |order: &VolumeOrder| {
         order.volume.status.backups.wanted.filter(|_| order.backup_credentials.is_some())
     };
@@ -137,7 +134,6 @@ async fn work_on(context: &Context, local: LocalVolume) {
         context.follow(|order| Some(Guard::of(order)), |it| guard(context, it).boxed()),
         context.follow(backup_wanted, |id| back_up(context, id).boxed()),
         context.follow(moving::wanted, |it| moving::send(context, it).boxed()),
-        copying.boxed(),
         measure(context, &local),
     );
 }

@@ -1,7 +1,9 @@
 //! Keeps one worker for each order, and hands them the streams of other nodes.
 
 use crate::context::{Context, Hello, Noted, Reports};
+use crate::copies;
 use crate::feed::{Feed, Leaders, Orders, Received};
+use crate::holdings::Holdings;
 use crate::tidy::Tidy;
 use crate::worker::{self, Inbox};
 use futures_util::future::BoxFuture;
@@ -69,11 +71,20 @@ impl Keeper {
             let Link { node_id, leaders, calls, peers, transfers } = link;
             let (orders, reports) = (watch::Sender::default(), Reports::default());
             let tidying = Tidy::new(keeper.engine.clone(), node_id, orders.subscribe()).run();
-            let crew =
-                Crew { keeper, node_id, peers, reports: reports.clone(), workers: BTreeMap::new() };
+            let holdings = Holdings::default();
+            let copying = copies::send(holdings.clone());
+            let crew = Crew {
+                keeper,
+                node_id,
+                peers,
+                reports: reports.clone(),
+                holdings,
+                workers: BTreeMap::new(),
+            };
             let _tasks = [
                 shoal_spawn::spawn_on(&transfers, crew.run(orders.subscribe())),
                 shoal_spawn::spawn_on(&transfers, tidying),
+                shoal_spawn::spawn_on(&transfers, copying),
             ]
             .map(AbortOnDropHandle::new);
             Feed { calls, orders, reports }.run(leaders).await;
@@ -134,6 +145,7 @@ struct Crew {
     node_id: NodeId,
     peers: Arc<dyn Connector>,
     reports: Reports,
+    holdings: Holdings,
     workers: BTreeMap<VolumeId, Worker>,
 }
 
@@ -144,6 +156,7 @@ impl Crew {
             let Some(newest) = orders.borrow_and_update().clone() else { continue };
             let names = guarded_names(&newest, self.node_id);
             self.assign(&newest);
+            self.holdings.touch();
             if guarded.as_ref() != Some(&names) {
                 match self.keeper.engine.volume_release(names.clone()).await {
                     Ok(()) => guarded = Some(names),
@@ -185,6 +198,7 @@ impl Crew {
             copy_problem: None,
             operation: None,
             former: Vec::new(),
+            copy_snapshots: Vec::new(),
         };
         let noted = Noted {
             report,
@@ -207,7 +221,7 @@ impl Crew {
             reports: self.reports.clone(),
         };
         let inbox = Inbox { files: files_in.into(), snapshots: snapshots_in.into() };
-        let task = shoal_spawn::spawn(worker::run(context, inbox));
+        let task = shoal_spawn::spawn(worker::run(context, inbox, self.holdings.clone()));
         Worker { order: sender, _task: AbortOnDropHandle::new(task) }
     }
 }

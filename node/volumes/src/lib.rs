@@ -12,6 +12,7 @@ mod error;
 mod feed;
 mod former;
 mod holder;
+mod holdings;
 mod jobs;
 mod keeper;
 mod moving;

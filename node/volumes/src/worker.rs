@@ -1,6 +1,7 @@
 //! All jobs for one epoch of one volume.
 
 use crate::context::Context;
+use crate::holdings::Holdings;
 use crate::{copies, former, holder, moving, target};
 use futures_util::FutureExt as _;
 use shoal_model::error::chain;
@@ -28,13 +29,13 @@ pub(crate) fn expects(order: &VolumeOrder, own: NodeId, method: Method) -> bool 
 }
 
 /// Runs until the order ends.
-pub(crate) async fn run(context: Context, inbox: Inbox) {
+pub(crate) async fn run(context: Context, inbox: Inbox, holdings: Holdings) {
     let (context, inbox, own) = (&context, &inbox, context.node_id);
     let is_holder = context.volume().node_id == own;
     let data = async {
         if is_holder {
             holder::activate(context).await;
-            tokio::join!(holder::hold(context).boxed(), former::tend(context).boxed());
+            tokio::join!(holder::hold(context, &holdings).boxed(), former::tend(context).boxed());
         } else {
             former::tend(context).boxed().await;
         }
@@ -72,7 +73,7 @@ async fn keep_copy(context: &Context, has_copy: bool) {
     if has_copy {
         match copies::keep(context).await {}
     }
-    context.report_copy(None);
+    context.report_copy(None, Vec::new());
 }
 
 async fn stage(context: &Context, inbox: &Inbox, operation: OperationId, source: Source) {

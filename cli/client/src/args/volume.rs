@@ -82,6 +82,11 @@ pub(crate) enum VolumeCommand {
     Update(UpdateArgs),
     /// Go on with a standby copy, after the volume's node is lost
     Failover(ReplaceArgs),
+    /// Say that you have seen a volume's failover, so that `status` no longer shows it
+    Acknowledge {
+        /// NAME, NAME@NODE or ID
+        volume: String,
+    },
     /// Give the tasks an empty volume; its present data is set aside
     Reset(ReplaceArgs),
     /// Give up a move, a restore or another operation that is under way

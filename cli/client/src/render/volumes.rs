@@ -73,6 +73,7 @@ fn status(volume: &Volume) -> Vec<String> {
         failed_to_make(volume).map(|_| "no data".to_owned()),
         volume.shared.then(|| "shared".to_owned()),
         volume.problem.as_ref().map(|_| "problem".to_owned()),
+        volume.policy.apart.then(|| "apart".to_owned()),
         fails_over.then(|| armed.to_owned()),
         volume.former.iter().any(|it| it.kept).then(|| "data set aside".to_owned()),
     ];
@@ -91,7 +92,8 @@ pub(crate) fn notes(volume: &Volume) -> Vec<String> {
         volume.failed_backup.iter().map(|it| format!("its last backup failed: {}", it.reason));
     let warned = volume.last_backup.iter().filter_map(|it| it.warning.clone());
     let empty = failed_to_make(volume).map(|why| format!("it has no data: {why}"));
-    let troubles = failed.chain(warned).chain(empty).chain(problems(volume));
+    let troubles =
+        failed.chain(warned).chain(empty).chain(problems(volume)).chain(not_armed(volume));
     let troubles = troubles.map(|text| format!("WARNING: volume `{}`: {text}", volume.name));
     let kept = volume.former.iter().filter(|it| it.kept);
     troubles.chain(kept.map(|it| set_aside(volume, it))).collect()
@@ -103,6 +105,11 @@ pub(crate) fn problems(volume: &Volume) -> impl Iterator<Item = String> {
         Some(format!("the copy on {} does not advance: {}", copy.node, copy.problem.as_ref()?))
     };
     volume.problem.clone().into_iter().chain(volume.copies.iter().filter_map(one))
+}
+
+/// Why a volume that asks for automatic failover would not get it.
+pub(crate) fn not_armed(volume: &Volume) -> Option<String> {
+    volume.failover_obstacle.as_ref().map(|why| format!("failover is not armed: {why}"))
 }
 
 /// Where the data of an earlier epoch is.

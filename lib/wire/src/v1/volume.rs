@@ -38,6 +38,11 @@ pub const CANCEL: Endpoint = Endpoint::new(
     "/volumes/{name}/operation",
     "Gives up the operation on a volume, unless it has switched to the new data.",
 );
+pub const ACKNOWLEDGE: Endpoint = Endpoint::new(
+    Method::Post,
+    "/volumes/{name}/acknowledge",
+    "Says that somebody has seen the volume's last failover, which ends its condition.",
+);
 pub const BACK_UP: Endpoint<(), (), NewBackup> = Endpoint::new(
     Method::Post,
     "/volumes/{name}/backups",
@@ -86,8 +91,14 @@ pub struct Volume {
     pub size_bytes: Option<u64>,
     pub policy: VolumePolicy,
     pub copies: Vec<StandbyCopy>,
-    /// The holder has acknowledged that it fences the volume's tasks, so the leader may fail over by itself.
+    /// The leader would fail over by itself if the holder were lost now.
     pub failover_armed: bool,
+    /// Why it would not, although the policy asks for that.
+    #[serde(default)]
+    pub failover_obstacle: Option<String>,
+    /// The time of the last failover, until somebody has acknowledged it.
+    #[serde(default)]
+    pub unseen_failover_at: Option<String>,
     /// The id of the backup that is due or running.
     pub running_backup: Option<String>,
     /// The last backup that has worked.
@@ -211,6 +222,8 @@ objects! {
         id: String,
         kind: OperationKind,
         at: String,
+        /// When it began. The operations that one request begins have the same.
+        started_at: Option<String>,
         /// For how long no task could have the volume.
         stopped_ms: u64,
         /// Why it was given up. The volume is then as it was.

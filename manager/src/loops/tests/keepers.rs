@@ -28,6 +28,10 @@ pub(super) struct Keepers {
     pub(super) slow: BTreeSet<NodeId>,
     /// Hosts whose backups and staging fail.
     pub(super) broken: BTreeSet<NodeId>,
+    /// Volumes whose copies don't advance.
+    pub(super) stalled: BTreeSet<VolumeId>,
+    /// The time of the copy that each volume's last failover has staged.
+    pub(super) promoted: BTreeMap<VolumeId, Timestamp>,
 }
 
 /// What a host has of one volume.
@@ -39,6 +43,8 @@ struct Disk {
     staged: Option<(OperationId, u64)>,
     aside: BTreeSet<u64>,
     copy: Option<(Timestamp, u64)>,
+    /// The copy before that one.
+    parent: Option<(Timestamp, u64)>,
     backed_up: Option<OperationId>,
 }
 
@@ -84,10 +90,15 @@ impl World {
         let is_standby = volume.status.copies.iter().any(|it| it.node_id == node_id);
         let every = volume.policy.copies.as_ref().map_or(Duration::ZERO, |it| it.every);
         if !is_standby {
-            disk.copy = None;
-        } else if disk.copy.is_none_or(|(at, _)| self.wall().since(at) >= every) {
-            disk.copy = self.row_on_holder(volume).map(|row| (self.wall(), row)).or(disk.copy);
+            (disk.copy, disk.parent) = (None, None);
+        } else if disk.copy.is_none_or(|(at, _)| round(at, every) != round(self.wall(), every))
+            && !self.keepers.stalled.contains(&volume.id)
+            && let Some(row) = self.row_on_holder(volume)
+        {
+            disk.parent = disk.copy.replace((self.wall(), row));
         }
+        let copy_snapshots =
+            disk.copy.iter().chain(&disk.parent).map(|(at, _)| snapshot_id(*at)).collect();
         let mut former = Vec::new();
         for data in volume.status.former.iter().filter(|it| it.node_id == node_id) {
             if data.fate == Fate::Discard && disk.aside.remove(&data.epoch) {
@@ -113,6 +124,7 @@ impl World {
             copy_problem: None,
             operation: progress,
             former,
+            copy_snapshots,
         }
     }
 
@@ -140,7 +152,14 @@ impl World {
             Source::Holder => {
                 Some(self.row_on_holder(volume).or((!volume.materialized).then_some(0))?)
             }
-            Source::Copy => disk.copy.map(|(_, row)| row),
+            Source::Copy => {
+                let is_chosen =
+                    |at: Timestamp| operation.snapshot.is_none_or(|id| id == snapshot_id(at));
+                let chosen =
+                    disk.copy.into_iter().chain(disk.parent).find(|(at, _)| is_chosen(*at));
+                self.keepers.promoted.extend(chosen.map(|(at, _)| (volume.id, at)));
+                chosen.map(|(_, row)| row)
+            }
             Source::Backup { .. } => self.keepers.backups.last().copied(),
             Source::Empty => Some(0),
         };
@@ -164,14 +183,17 @@ impl World {
             self.state.volume_tasks(volume.id).filter(|it| self.containers.contains_key(&it.id));
         let is_fenced =
             volume.failover_within().is_some() && running.all(|it| self.fenced.contains(&it.id));
-        Held {
-            layout: disk.layout,
-            size_bytes: Some(row),
-            is_fenced,
-            backup,
-            copy_problems: Vec::new(),
-        }
+        Held { layout: disk.layout, size_bytes: Some(row), is_fenced, backup, ..Held::default() }
     }
+}
+
+/// All copies are made in the same tick of each period, as those of a group are.
+fn round(at: Timestamp, every: Duration) -> u128 {
+    snapshot_id(at) / every.as_nanos().max(1)
+}
+
+fn snapshot_id(at: Timestamp) -> u128 {
+    at.since(Timestamp(0)).as_nanos()
 }
 
 impl Keepers {

@@ -17,6 +17,7 @@ mod scripts;
 mod stacks;
 mod updates;
 mod volume_faults;
+mod volume_groups;
 mod volume_operations;
 mod volume_steps;
 mod volumes;

@@ -3,6 +3,7 @@
 use super::world::World;
 use crate::consensus::IdSource as _;
 use crate::control::{Failure, secret, volume, volume_data};
+use crate::volumes::failover;
 use shoal_model::cluster::Redacted;
 use shoal_model::command::StoreAction;
 use shoal_model::control::request::{
@@ -19,7 +20,8 @@ use shoal_model::zone::Zone;
 use shoal_model::{Labels, OperationId, SecretId, Volume, VolumeId};
 use std::time::Duration;
 
-/// `btrfs NODE`, `slow|quick|broken|mended NODE`, `volume NAME = STATE`, `problem|outcome NAME TEXT`, `backups N`, the steps
+/// `btrfs NODE`, `slow|quick|broken|mended NODE`, `volume NAME = STATE`, `problem|outcome NAME TEXT`, `backups N`,
+/// `stalled NAME`, `armed NAME yes|TEXT`, `instant NAME NAME` (their failover took the same), the steps
 /// of [`command`], and `no COMMAND : TEXT` for one that is refused. False: it is none of these.
 pub(super) fn volume_step(world: &mut World, words: &[&str], line: &str) -> bool {
     match words {
@@ -32,6 +34,20 @@ pub(super) fn volume_step(world: &mut World, words: &[&str], line: &str) -> bool
         ["mended", name] => drop(world.keepers.broken.remove(&world.node(name))),
         ["volume", name, "=", state @ ..] => {
             assert_eq!(show(world, name), state.join(" "), "{line}")
+        }
+        ["stalled", name] => drop(world.keepers.stalled.insert(find(world, name).id)),
+        ["armed", name, text @ ..] => {
+            let volume = find(world, name);
+            let verdict = failover::automatic(&world.state, &volume, world.wall()).err();
+            assert!(
+                verdict.as_deref().unwrap_or("yes").contains(&text.join(" ")),
+                "{line}: {verdict:?}"
+            );
+        }
+        ["instant", one, other] => {
+            let [one, other] =
+                [one, other].map(|name| world.keepers.promoted[&find(world, name).id]);
+            assert_eq!(one, other, "{line}");
         }
         ["backups", count] => assert_eq!(world.keepers.backups.len().to_string(), *count, "{line}"),
         [word @ ("problem" | "outcome"), name, text @ ..] => {
@@ -59,13 +75,16 @@ pub(super) fn volume_step(world: &mut World, words: &[&str], line: &str) -> bool
     true
 }
 
-/// `move|failover|restore|reset NAME [NODE]`, with the word that a silent holder is off unless NODE is `unsure`; `cancel NAME`;
+/// `move|failover|restore|reset NAME [NODE]`, with the word that a silent holder is off unless NODE is `unsure`, and perhaps `force`;
+/// `cancel NAME`; `apart NAME`; `acknowledge NAME`;
 /// `copies NAME N [FAILOVER_SECONDS]`; `secret`; `schedule NAME SECONDS`; `backup NAME`; `restore-new NAME NODE`.
 pub(super) fn command(world: &World, words: &[&str]) -> Option<Result<Vec<StoreAction>, Failure>> {
     let (state, now, bits) = (&world.state, world.wall(), world.ids.bits());
     let id = OperationId::from_bits(bits);
     Some(match words {
         [word @ ("move" | "failover" | "restore" | "reset"), name, node @ ..] => {
+            let force = node.last() == Some(&"force");
+            let node = &node[..node.len() - usize::from(force)];
             let volume = find(world, name);
             let source = match *word {
                 "move" => Source::Holder,
@@ -82,7 +101,7 @@ pub(super) fn command(world: &World, words: &[&str]) -> Option<Result<Vec<StoreA
                 source,
                 target,
                 holder_is_off,
-                force: false,
+                force,
             };
             volume_data::replacement(state, &request, false, now, &world.ids)
         }
@@ -90,6 +109,8 @@ pub(super) fn command(world: &World, words: &[&str]) -> Option<Result<Vec<StoreA
         ["copies", name, count, within @ ..] => {
             change_policy(world, name, |it| it.copies = copy_policy(count, within.first().copied()))
         }
+        ["apart", name] => change_policy(world, name, |policy| policy.apart = true),
+        ["acknowledge", name] => Ok(volume_data::acknowledgement(state, &find(world, name))),
         ["schedule", name, seconds] => {
             change_policy(world, name, |it| it.backup = Some(backup_policy(seconds)))
         }

@@ -5,11 +5,11 @@ use super::scene::Scene;
 use crate::loops::enforcer::placement_admits;
 use crate::loops::runner::Pass;
 use crate::volumes::changes::operation;
+use crate::volumes::group;
 use crate::volumes::placement::{check_layout, check_storage, companions, rank, summary};
-use shoal_model::cluster::Heartbeats;
 use shoal_model::volume::status::StandbyCopy;
 use shoal_model::volume::{Layout, Source};
-use shoal_model::{Availability, Node, Service, Volume, fence};
+use shoal_model::{Availability, Node, NodeId, Service, Volume};
 use std::cmp::Reverse;
 use std::time::Duration;
 
@@ -32,7 +32,10 @@ pub(super) fn plan(scene: &Scene<'_>, volume: &mut Volume, pass: &mut Pass) {
         Layout::Directory => convert(scene, volume, holder, pass),
         Layout::Btrfs => choose(scene, volume, count, pass),
     };
-    volume.status.problem = done.and(check_fence(scene, volume)).err();
+    volume.status.problem = done.err().or_else(|| {
+        let why = scene.held(volume)?.freeze_problem.as_ref()?;
+        Some(format!("its copies are not of one instant with those of its group: {why}"))
+    });
 }
 
 fn convert(
@@ -70,27 +73,41 @@ fn choose(
 ) -> Result<(), String> {
     let (mut good, mut poor): (Vec<_>, Vec<_>) =
         volume.status.copies.iter().cloned().partition(|copy| is_good(scene, volume, copy, pass));
+    let meeting = meeting_nodes(scene, volume, &good);
+    // A copy on another node makes way for one that the whole group can fail over to.
+    good.sort_by_key(|copy| (!meeting.contains(&copy.node_id), Reverse(copy.as_of)));
+    let in_place = good.iter().filter(|copy| meeting.contains(&copy.node_id)).count();
+    if !meeting.is_empty() {
+        let kept = in_place + count.saturating_sub(meeting.len());
+        poor.extend(good.drain(kept.min(good.len())..));
+    }
     let mut lack = Ok(());
     if good.len() < count && volume.bound_slots.is_empty() && !volume.used_by.is_empty() {
         lack =
             Err("it gets no new copies while no service says on which nodes its data may be"
                 .to_owned());
     } else if good.len() < count {
-        let is_free =
-            |node: &Node| node.id != volume.node_id && good.iter().all(|it| it.node_id != node.id);
+        let is_free = |node: &Node| {
+            node.id != volume.node_id && good.iter().chain(&poor).all(|it| it.node_id != node.id)
+        };
         let free = scene.state.nodes().filter(|node| is_free(node));
         let (mut able, unable): (Vec<_>, Vec<_>) =
             free.map(|node| (node, check_new(scene, volume, node))).partition(|it| it.1.is_ok());
         let others = companions(scene.state, volume);
-        able.sort_by_cached_key(|(node, _)| rank(scene.state, &others, node));
+        able.sort_by_cached_key(|(node, _)| {
+            (!meeting.contains(&node.id), rank(scene.state, &others, node))
+        });
         let new = able.iter().map(|(node, _)| StandbyCopy {
             node_id: node.id,
             as_of: None,
             problem: None,
+            snapshots: Vec::new(),
         });
         good.extend(new.take(count - good.len()));
         if good.len() < count {
-            let why = summary(unable.into_iter().filter_map(|it| it.1.err()));
+            let present = poor.iter().filter_map(|copy| scene.state.node(copy.node_id));
+            let present = present.filter_map(|node| check_new(scene, volume, node).err());
+            let why = summary(present.chain(unable.into_iter().filter_map(|it| it.1.err())));
             lack = Err(format!("there are nodes for {} of its {count} copies: {why}", good.len()));
         }
     }
@@ -103,6 +120,24 @@ fn choose(
     good.sort_by_key(|copy| copy.node_id);
     volume.status.copies = good;
     lack
+}
+
+/// The nodes on which the copies of the volume's group meet, as far as this volume can have one there. They are those of
+/// the member with the most copies, which itself chooses freely.
+fn meeting_nodes(scene: &Scene<'_>, volume: &Volume, good: &[StandbyCopy]) -> Vec<NodeId> {
+    let weight =
+        |member: &Volume| (member.policy.copies.as_ref().map(|copies| copies.count), member.id);
+    let first = group::others(scene.state, volume).into_iter().max_by_key(|other| weight(other));
+    let Some(first) = first.filter(|first| weight(first) > weight(volume)) else {
+        return Vec::new();
+    };
+    let is_possible = |id: &NodeId| {
+        let is_able =
+            |node: &Node| node.id != volume.node_id && check_new(scene, volume, node).is_ok();
+        good.iter().any(|copy| copy.node_id == *id)
+            || scene.state.node(*id).is_some_and(|node| is_able(node))
+    };
+    first.status.copies.iter().map(|copy| copy.node_id).filter(is_possible).collect()
 }
 
 /// Whether a copy is on a node to which the volume could fail over, now or soon.
@@ -149,17 +184,4 @@ fn services<'a>(
 ) -> impl Iterator<Item = &'a Service> + use<'a> {
     let state = scene.state;
     volume.bound_slots.iter().filter_map(move |slot| state.service(slot.service_id).map(|it| &**it))
-}
-
-/// Every copy is older than the fence by the time that the leader may fail over.
-fn check_fence(scene: &Scene<'_>, volume: &Volume) -> Result<(), String> {
-    let Heartbeats { fence_timeout, down_limit, .. } = scene.state.heartbeats();
-    // See `DownNodes`: the time by which the slowdown stretches the down limit does not count towards the fence.
-    let wait = fence_timeout + fence::MARGIN + (down_limit - down_limit / scene.state.slowdown());
-    if volume.failover_within().is_some_and(|within| within <= wait) {
-        return Err(format!(
-            "it never fails over, as the fence alone takes {wait:?}: raise `--failover-within`"
-        ));
-    }
-    Ok(())
 }

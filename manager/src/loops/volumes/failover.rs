@@ -4,12 +4,10 @@
 use super::scene::Scene;
 use crate::loops::orchestrator::{DownNodes, NodePresence};
 use crate::loops::runner::Pass;
-use crate::store::State;
-use crate::volumes::changes::operation;
-use crate::volumes::placement::{check_storage, check_tasks, companions};
+use crate::volumes::failover::automatic;
 use shoal_model::spec::OnPartition;
 use shoal_model::volume::{Operation, Source};
-use shoal_model::{Node, NodeId, Task, TaskState, Timestamp, Volume};
+use shoal_model::{Task, TaskState, Volume, VolumeId};
 use std::time::Duration;
 
 /// The wait after a failover that was given up.
@@ -49,54 +47,33 @@ pub(super) fn arm(scene: &Scene<'_>, volume: &mut Volume) {
     }
 }
 
-/// Fails over to the youngest copy whose node can run the tasks and gets the other volumes that they mount.
-pub(super) fn begin(scene: &Scene<'_>, volume: &mut Volume, pass: &mut Pass) {
-    if !is_due(scene, volume, pass) {
-        return;
-    }
-    if let Some(target) = target(scene.state, volume, scene.now) {
-        let begun = operation(scene.new_id(), Source::Copy, target, scene.now);
-        volume.status.operation = Some(Operation { is_holder_off: true, ..begun });
-    }
-}
-
-/// The node to which the volume fails over once its holder is lost, if there is one.
-pub(crate) fn target(state: &State, volume: &Volume, now: Timestamp) -> Option<NodeId> {
-    let mut all = companions(state, volume);
-    all.push(volume);
-    let is_bound_for = |it: &Volume, node: &Node| {
-        it.node_id == node.id || it.status.operation.as_ref().is_some_and(|it| it.target == node.id)
-    };
-    // All of these volumes come to the same choice, as it depends only on the whole group.
-    let choices = volume.whole_copies().filter_map(|(node_id, _)| {
-        let node = state.ready_node(node_id)?;
-        let mut waiting = all.iter().filter(|it| !is_bound_for(it, node));
-        let oldest = waiting.try_fold(Timestamp(i64::MAX), |oldest, it| {
-            Some(oldest.min(usable_copy(state, it, node, now)?))
-        });
-        Some((oldest?, node_id))
-    });
-    choices.max().map(|(_, target)| target)
-}
-
-/// The time of the volume's copy on the node, if the leader may fail over to it.
-fn usable_copy(state: &State, volume: &Volume, node: &Node, now: Timestamp) -> Option<Timestamp> {
-    let (_, as_of) = volume.whole_copies().find(|(id, _)| *id == node.id)?;
-    let is_usable = volume.status.is_failover_armed
-        && now.since(as_of) <= volume.failover_within()?
-        && check_storage(state, volume, node).is_ok()
-        && check_tasks(state, volume, node).is_ok();
-    is_usable.then_some(as_of)
-}
-
-/// Whether a task waits for the volume, and none on the holder runs or will ever start again. A task that is unwanted in
-/// the store can't start again, because its node learns of that before it gets a new lease.
-fn is_due(scene: &Scene<'_>, volume: &Volume, pass: &mut Pass) -> bool {
-    let state = scene.state;
+/// The operations of the failover that is due now for this volume, and for those that go with it.
+pub(super) fn begin(
+    scene: &Scene<'_>,
+    volume: &Volume,
+    pass: &mut Pass,
+) -> Vec<(VolumeId, Operation)> {
     // A holder that was removed is no longer counted, so its fence may not have run out.
-    if !volume.status.is_failover_armed || !scene.down_for.contains_key(&volume.node_id) {
-        return false;
+    if !scene.down_for.contains_key(&volume.node_id) {
+        return Vec::new();
     }
+    let Ok(failover) = automatic(scene.state, volume, scene.now) else { return Vec::new() };
+    let is_pending = |task: &Task| task.desired <= TaskState::Running && task.node_id.is_none();
+    let is_awaited = scene.state.volume_claimants(volume).iter().any(|(_, task)| is_pending(task));
+    if !failover.parts.iter().all(|part| is_given_up(scene, part.volume, pass)) || !is_awaited {
+        return Vec::new();
+    }
+    let begun = failover.parts.iter().map(|part| {
+        let operation = failover.operation(part, scene.new_id(), scene.now);
+        (part.volume.id, Operation { is_holder_off: true, ..operation })
+    });
+    begun.collect()
+}
+
+/// Whether no task on the holder runs or will ever start again. A task that is unwanted in the store can't start again,
+/// because its node learns of that before it gets a new lease.
+fn is_given_up(scene: &Scene<'_>, volume: &Volume, pass: &mut Pass) -> bool {
+    let state = scene.state;
     let claimants = state.volume_claimants(volume);
     let fences = claimants.iter().map(|(service, task)| {
         let fenced = Task {
@@ -120,6 +97,5 @@ fn is_due(scene: &Scene<'_>, volume: &Volume, pass: &mut Pass) -> bool {
         pass.wake_after(left);
         return false;
     }
-    claimants.iter().any(|(_, task)| task.desired <= TaskState::Running && task.node_id.is_none())
-        && state.volume_tasks(volume.id).all(|task| task.desired > TaskState::Running)
+    state.volume_tasks(volume.id).all(|task| task.desired > TaskState::Running)
 }

@@ -10,8 +10,6 @@ mod operation;
 mod scene;
 mod status;
 
-pub(crate) use failover::target as failover_target;
-
 use super::runner::{Moment, Pass, Reconciler};
 use super::silence::Silence;
 use crate::claims::NodeReports;
@@ -22,6 +20,7 @@ use crate::volumes::changes::update;
 use crate::volumes::placement::companions;
 use scene::Scene;
 use shoal_model::command::{Object, StoreAction};
+use shoal_model::volume::Operation;
 use shoal_model::{NodeId, Task, Volume, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -79,8 +78,8 @@ impl VolumeLoop {
     }
 }
 
-/// Decides about one volume.
-fn plan_volume(scene: &Scene<'_>, stored: &Volume) -> Pass {
+/// Decides about one volume. `failover` is its part in a failover that begins in this pass.
+fn plan_volume(scene: &Scene<'_>, stored: &Volume, failover: Option<Operation>) -> Pass {
     let (mut volume, mut pass) = (stored.clone(), Pass::default());
     status::take_reports(scene, &mut volume);
     status::note_group(scene, &mut volume);
@@ -88,10 +87,11 @@ fn plan_volume(scene: &Scene<'_>, stored: &Volume) -> Pass {
     failover::arm(scene, &mut volume);
     if stored.status.operation.is_some() {
         operation::advance(scene, &mut volume, &mut pass);
+    } else if failover.is_some() {
+        volume.status.operation = failover;
     } else {
         status::follow_declaration(scene, &mut volume);
         copies::plan(scene, &mut volume, &mut pass);
-        failover::begin(scene, &mut volume, &mut pass);
     }
     backups::plan(scene, &mut volume, &mut pass);
     if volume != *stored {
@@ -99,6 +99,18 @@ fn plan_volume(scene: &Scene<'_>, stored: &Volume) -> Pass {
         pass.actions.push(update(volume));
     }
     pass
+}
+
+/// Has the volume looked at again after `wait`, unless an earlier alarm is set.
+fn set_alarm(
+    alarms: &mut BTreeMap<VolumeId, Duration>,
+    id: VolumeId,
+    now: Moment,
+    wait: Option<Duration>,
+) {
+    if let Some(at) = wait.map(|wait| now.elapsed.saturating_add(wait)) {
+        alarms.entry(id).and_modify(|earlier| *earlier = at.min(*earlier)).or_insert(at);
+    }
 }
 
 fn log_operation(before: &Volume, after: &Volume) {
@@ -144,10 +156,19 @@ impl Reconciler for VolumeLoop {
     }
 
     fn plan(&mut self, state: &State, now: Moment, ids: &dyn IdSource) -> Pass {
-        let due = self.take_due(now.elapsed);
+        let mut due = self.take_due(now.elapsed);
         let down_for = self.silence.watch(state, now.elapsed);
         let scene =
             Scene { state, now: now.wall, down_for: &down_for, reports: &self.reports, ids };
+        let mut failovers = BTreeMap::new();
+        for volume in due.iter().filter_map(|id| state.volume(*id)) {
+            let mut own = Pass::default();
+            if !failovers.contains_key(&volume.id) {
+                failovers.extend(failover::begin(&scene, volume, &mut own));
+            }
+            set_alarm(&mut self.alarms, volume.id, now, own.wake_after);
+        }
+        due.extend(failovers.keys());
         let (mut refenced, mut actions) = (BTreeMap::new(), Vec::new());
         for volume in due.iter().filter_map(|id| state.volume(*id)).filter(|it| it.has_local_data())
         {
@@ -155,10 +176,9 @@ impl Reconciler for VolumeLoop {
             refenced.extend(
                 tasks.filter_map(|task| Some((task.id, failover::refenced(&scene, task)?))),
             );
-            let own = plan_volume(&scene, volume);
+            let own = plan_volume(&scene, volume, failovers.remove(&volume.id));
             actions.extend(own.actions);
-            self.alarms
-                .extend(own.wake_after.map(|wait| (volume.id, now.elapsed.saturating_add(wait))));
+            set_alarm(&mut self.alarms, volume.id, now, own.wake_after);
             self.busy.extend(volume.status.operation.as_ref().map(|_| volume.id));
             self.copied.extend(volume.policy.copies.as_ref().map(|_| volume.id));
         }

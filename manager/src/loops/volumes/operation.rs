@@ -5,12 +5,13 @@ use super::scene::Scene;
 use crate::control::orphan;
 use crate::loops::runner::Pass;
 use crate::volumes::changes::end_operation;
-use crate::volumes::placement::{check_tasks, companions};
+use crate::volumes::failover::instant;
+use crate::volumes::placement::{check_tasks, mates};
 use shoal_model::command::StoreAction;
 use shoal_model::volume::feed::Progress;
-use shoal_model::volume::status::FormerData;
+use shoal_model::volume::status::{FormerData, PastFailover};
 use shoal_model::volume::{Fate, Operation, Source, Step};
-use shoal_model::{NodeId, TaskState, Volume};
+use shoal_model::{NodeId, TaskState, Volume, level};
 use std::time::Duration;
 
 /// Nodes report their own failures. The last difference is given up without that only when it takes longer than this,
@@ -28,13 +29,27 @@ pub(super) fn advance(scene: &Scene<'_>, volume: &mut Volume, pass: &mut Pass) {
         }
         return;
     }
-    let others = companions(scene.state, volume);
-    let checked = check_nodes(scene, volume, &mut operation)
-        .and_then(|()| check_move(scene, volume, &operation, &others))
-        .and_then(|()| check_time(scene, volume, &operation, pass));
-    if let Err(reason) = checked {
+    let others = mates(scene.state, volume);
+    // Volumes that tasks mount together stop and switch together.
+    let is_fellow = |it: &Operation| {
+        it.step < Step::Activating
+            && it.target == operation.target
+            && (it.started_at == operation.started_at || it.source == operation.source)
+    };
+    let fellows: Vec<&Volume> = others
+        .iter()
+        .copied()
+        .filter(|it| it.status.operation.as_ref().is_some_and(is_fellow))
+        .collect();
+    let checked = check(scene, volume, &others, pass)
+        .and_then(|()| check_fellows(scene, volume, &operation, &fellows, pass));
+    // A pass can be split into several entries. Once one volume has switched, the others must follow.
+    let must_follow =
+        may_switch(scene, volume) && others.iter().any(|other| has_switched(other, &operation));
+    if let (Err(reason), false) = (checked, must_follow) {
         return end_operation(volume, Some(reason), scene.now);
     }
+    operation.is_holder_off &= must_follow || !scene.answers(volume.node_id);
     volume.status.operation = Some(operation.clone());
     // The store has closed the volume before this pass, so no task can be assigned behind those that are stopped here.
     if volume.is_closed() {
@@ -44,16 +59,17 @@ pub(super) fn advance(scene: &Scene<'_>, volume: &mut Volume, pass: &mut Pass) {
             .map(|it| StoreAction::SetDesired { task_id: it.id, desired: TaskState::Shutdown });
         pass.actions.extend(stops);
     }
-    // Volumes that tasks mount together stop and switch together.
-    let is_fellow = |it: &Operation| {
-        it.step < Step::Activating && it.target == operation.target && it.source == operation.source
-    };
-    let fellows =
-        others.iter().copied().filter(|it| it.status.operation.as_ref().is_some_and(is_fellow));
-    let all: Vec<&Volume> = fellows.chain([&*volume]).collect();
+    let all: Vec<&Volume> = fellows.into_iter().chain([&*volume]).collect();
     let is_heard = scene.answers(operation.target)
         && (operation.is_holder_off || scene.answers(volume.node_id));
     if is_heard && all.iter().all(|it| may_switch(scene, it)) {
+        let is_failover = all
+            .iter()
+            .filter_map(|it| it.status.operation.as_ref())
+            .any(|it| it.source == Source::Copy);
+        if is_failover && operation.source != Source::Holder {
+            note_failover(scene, volume, &operation);
+        }
         return switch(scene, volume, operation, pass);
     }
     let has_tasks = scene.state.volume_user(volume).is_some();
@@ -65,6 +81,51 @@ pub(super) fn advance(scene: &Scene<'_>, volume: &mut Volume, pass: &mut Pass) {
     volume.status.operation = Some(operation);
 }
 
+/// Checks that the volume's own operation can go on.
+fn check(
+    scene: &Scene<'_>,
+    volume: &Volume,
+    others: &[&Volume],
+    pass: &mut Pass,
+) -> Result<(), String> {
+    let Some(operation) = &volume.status.operation else { return Ok(()) };
+    check_nodes(scene, volume, operation)?;
+    check_company(scene, volume, operation, others)?;
+    check_time(scene, volume, operation, pass)
+}
+
+/// The operations of one request are given up in the same pass, so that none of them switches without the others.
+fn check_fellows(
+    scene: &Scene<'_>,
+    volume: &Volume,
+    operation: &Operation,
+    fellows: &[&Volume],
+    pass: &mut Pass,
+) -> Result<(), String> {
+    let is_bound = |other: &Operation| {
+        other.started_at == operation.started_at && !is_conversion(volume, operation)
+    };
+    for fellow in fellows.iter().filter(|it| it.status.operation.as_ref().is_some_and(is_bound)) {
+        check(scene, fellow, &[], pass).map_err(|why| stays(fellow, Some(&why)))?;
+    }
+    Ok(())
+}
+
+fn stays(other: &Volume, why: Option<&String>) -> String {
+    let why = why.map(|why| format!(": {why}")).unwrap_or_default();
+    format!("tasks mount it together with volume `{}`, which stays{why}", other.name)
+}
+
+fn is_conversion(volume: &Volume, operation: &Operation) -> bool {
+    operation.source == Source::Holder && operation.target == volume.node_id
+}
+
+/// Whether `other` has made its switch for the request that began `operation`.
+fn has_switched(other: &Volume, operation: &Operation) -> bool {
+    let own = other.status.operation.as_ref();
+    own.is_some_and(|own| own.step == Step::Activating && own.started_at == operation.started_at)
+}
+
 fn failure(scene: &Scene<'_>, volume: &Volume, node_id: NodeId) -> Option<String> {
     match scene.progress(volume, node_id)? {
         Progress::Failed(reason) => {
@@ -74,12 +135,8 @@ fn failure(scene: &Scene<'_>, volume: &Volume, node_id: NodeId) -> Option<String
     }
 }
 
-/// Checks that the nodes can still do their parts. The word that the holder is off holds only while it stays silent.
-fn check_nodes(
-    scene: &Scene<'_>,
-    volume: &Volume,
-    operation: &mut Operation,
-) -> Result<(), String> {
+/// Checks that the nodes can still do their parts. `--node-is-off` is ignored once the holder answers again.
+fn check_nodes(scene: &Scene<'_>, volume: &Volume, operation: &Operation) -> Result<(), String> {
     let (state, holder) = (scene.state, volume.node_id);
     if let Some(reason) =
         failure(scene, volume, operation.target).or_else(|| failure(scene, volume, holder))
@@ -90,14 +147,11 @@ fn check_nodes(
     {
         state.volume_credentials(repository)?;
     }
-    if operation.is_holder_off && scene.answers(holder) {
-        if operation.source == Source::Copy {
-            return Err(format!(
-                "node `{}` is back, with newer data than the copy",
-                state.node_name(holder)
-            ));
-        }
-        operation.is_holder_off = false;
+    if operation.is_holder_off && scene.answers(holder) && operation.source == Source::Copy {
+        return Err(format!(
+            "node `{}` is back, with newer data than the copy",
+            state.node_name(holder)
+        ));
     }
     let needed = [Some(operation.target), (!operation.is_holder_off).then_some(holder)];
     match needed.into_iter().flatten().find(|id| state.node(*id).is_none_or(|node| node.is_down()))
@@ -107,27 +161,26 @@ fn check_nodes(
     }
 }
 
-/// A move or a failover must not leave behind a volume that tasks mount together with this one, and a move must not stop
-/// tasks that could not start again.
-fn check_move(
+/// No operation goes on once that of a volume beside it has failed. A move must leave none of these behind, and must not
+/// stop tasks that could not start again.
+fn check_company(
     scene: &Scene<'_>,
     volume: &Volume,
     operation: &Operation,
-    companions: &[&Volume],
+    others: &[&Volume],
 ) -> Result<(), String> {
-    let is_move = operation.source == Source::Holder;
-    if !(is_move || operation.source == Source::Copy) || operation.target == volume.node_id {
+    if is_conversion(volume, operation) {
         return Ok(());
     }
+    let is_move = operation.source == Source::Holder;
     let follows =
         |it: &Volume| it.status.operation.as_ref().is_some_and(|it| it.target == operation.target);
-    for other in companions.iter().filter(|it| it.node_id == volume.node_id && !follows(it)) {
+    for other in others.iter().filter(|it| it.node_id == volume.node_id && !follows(it)) {
         let ended = other.status.last_operation.as_ref().filter(|it| it.at >= operation.started_at);
-        let why = ended.and_then(|it| it.error.as_ref()).map(|it| format!(": {it}"));
-        // The user fails volumes over one after the other, so one that has not begun is no obstacle there.
+        let why = ended.and_then(|it| it.error.as_ref());
+        // With `--force` the user replaces volumes one after the other, so one that has not begun is no obstacle.
         if is_move || why.is_some() {
-            let (name, why) = (&other.name, why.unwrap_or_default());
-            return Err(format!("tasks mount it together with volume `{name}`, which stays{why}"));
+            return Err(stays(other, why));
         }
     }
     // A shortage that passes during a long copy does not matter.
@@ -184,6 +237,17 @@ fn may_switch(scene: &Scene<'_>, volume: &Volume) -> bool {
     }
 }
 
+/// Keeps the failover in `status` until somebody has seen it.
+fn note_failover(scene: &Scene<'_>, volume: &mut Volume, operation: &Operation) {
+    if scene.state.feature_level() < level::V0_2 {
+        return;
+    }
+    let own = volume.whole_copy_on(operation.target).and_then(|copy| copy.as_of);
+    let as_of = instant(scene.state, volume, operation.target).map(|(_, as_of)| as_of).or(own);
+    volume.status.unseen_failover =
+        Some(PastFailover { at: scene.now, from: volume.node_id, as_of });
+}
+
 /// The tasks of a holder that is off are given up only now, so that an operation which fails never lets a new task start
 /// beside one of them.
 fn switch(scene: &Scene<'_>, volume: &mut Volume, operation: Operation, pass: &mut Pass) {
@@ -208,7 +272,10 @@ fn switch(scene: &Scene<'_>, volume: &mut Volume, operation: Operation, pass: &m
     status.copies.retain(|copy| copy.node_id != operation.target);
     if matches!(operation.source, Source::Backup { .. } | Source::Empty) {
         (status.history_began_at, status.size_bytes) = (scene.now, None);
-        status.copies.iter_mut().for_each(|copy| copy.as_of = None);
+        for copy in &mut status.copies {
+            copy.as_of = None;
+            copy.snapshots.clear();
+        }
     }
     (status.awaits_data, status.is_failover_armed) = (true, false);
     (volume.node_id, volume.epoch) = (operation.target, volume.epoch + 1);

@@ -33,6 +33,7 @@ pub(super) fn take_reports(scene: &Scene<'_>, volume: &mut Volume) {
             problems.find(|(id, _)| *id == copy.node_id).map(|(_, problem)| problem.clone());
         if let Some(own) = own {
             copy.as_of = own.as_of;
+            copy.snapshots.clone_from(&own.snapshots);
             copy.problem = own.problem.clone().or(sending);
         } else if sending.is_some() {
             copy.problem = sending;
@@ -54,7 +55,9 @@ pub(super) fn settle_former(scene: &Scene<'_>, volume: &mut Volume, pass: &mut P
     let mut former = std::mem::take(&mut volume.status.former);
     let has_run =
         former.iter().any(|it| it.fate == Fate::KeepUntilRun) && has_run(scene, volume, pass);
+    let mut is_seen = false;
     former.retain_mut(|data| {
+        let was_aside = data.aside_as.is_some();
         if has_run && data.fate == Fate::KeepUntilRun {
             data.fate = Fate::Discard;
         }
@@ -62,6 +65,9 @@ pub(super) fn settle_former(scene: &Scene<'_>, volume: &mut Volume, pass: &mut P
         match reported.find(|(epoch, _)| *epoch == data.epoch) {
             Some((_, name)) => {
                 data.aside_as.clone_from(name);
+                // Whoever has removed the data that a failover set aside has seen that failover.
+                let was_removed = was_aside && name.is_none() && data.epoch + 1 == volume.epoch;
+                is_seen |= was_removed;
                 name.is_some()
             }
             None => scene.state.node(data.node_id).is_some(),
@@ -73,6 +79,7 @@ pub(super) fn settle_former(scene: &Scene<'_>, volume: &mut Volume, pass: &mut P
         former.remove(oldest);
     }
     volume.status.former = former;
+    volume.status.unseen_failover.take_if(|_| is_seen);
 }
 
 /// The record of a serving task last changed when it began to serve.

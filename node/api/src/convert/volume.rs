@@ -108,7 +108,9 @@ pub(crate) fn write(volume: Volume, around: Option<&Surroundings>, now: Timestam
         size_bytes: status.size_bytes,
         policy: write_policy(&volume.policy),
         copies: status.copies.iter().map(copy).collect(),
-        failover_armed: status.is_failover_armed,
+        failover_armed: status.failover_verdict == Some(Ok(())),
+        failover_obstacle: status.failover_verdict.clone().and_then(Result::err),
+        unseen_failover_at: status.unseen_failover.as_ref().map(|failover| rfc3339(failover.at)),
         running_backup: status.backups.wanted.map(|id| id.to_string()),
         last_backup: status.backups.last_success.as_ref().map(write_backup),
         failed_backup: status.backups.last_failure.as_ref().map(write_failure),
@@ -171,6 +173,7 @@ fn write_outcome(outcome: &Outcome) -> wire::EndedOperation {
         id: outcome.id.to_string(),
         kind: kind(&outcome.source),
         at: rfc3339(outcome.at),
+        started_at: outcome.started_at.map(rfc3339),
         stopped_ms: millis(outcome.stopped_for),
         error: outcome.error.clone(),
     }

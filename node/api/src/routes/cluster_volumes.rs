@@ -11,8 +11,8 @@ use crate::state::Api;
 use crate::time;
 use http::StatusCode;
 use shoal_model::control::request::{
-    BackUpVolume, CancelVolumeOperation, FindVolume, GetBackupCredentials, RemoveVolume,
-    ReplaceVolumeData, RestoreNewVolume, UpdateVolume,
+    AcknowledgeFailover, BackUpVolume, CancelVolumeOperation, FindVolume, GetBackupCredentials,
+    RemoveVolume, ReplaceVolumeData, RestoreNewVolume, UpdateVolume,
 };
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::volume::feed::{BackupQuery, ListedBackup};
@@ -35,6 +35,7 @@ pub(super) fn routes() -> Vec<Route> {
         v1(&wire::SET_POLICY, Write, set_policy),
         v1(&wire::START, Write, start),
         v1(&wire::CANCEL, Write, cancel),
+        v1(&wire::ACKNOWLEDGE, Write, acknowledge),
         v1(&wire::BACK_UP, Write, back_up),
         // The caller chooses the server that a secret's credentials go to.
         v1(&wire::BACKUPS, Write, backups),
@@ -102,6 +103,10 @@ async fn restore_new(api: Api, call: V1<(), wire::NewVolume>) -> ApiResult<()> {
 
 async fn cancel(api: Api, call: V1) -> ApiResult<()> {
     ask(&api, CancelVolumeOperation(find(&api, &call.name).await?.id)).await
+}
+
+async fn acknowledge(api: Api, call: V1) -> ApiResult<()> {
+    ask(&api, AcknowledgeFailover(find(&api, &call.name).await?.id)).await
 }
 
 async fn back_up(api: Api, call: V1<(), wire::NewBackup>) -> ApiResult<()> {

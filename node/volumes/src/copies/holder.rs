@@ -1,17 +1,19 @@
-//! A holder's part: takes the snapshots, keeps a lane to each standby, and leaves the task its room.
+//! A holder's part for one group of volumes: takes their snapshots at one instant, and keeps a lane to each standby.
+//!
+//! The snapshots of one instant have the same id in all volumes, and no others have. That is all that the standbys and the
+//! leader need to know about groups.
 
-use super::lane::{Lane, Pin, Snapshots};
-use super::wire;
+use super::lane::{Lane, Round};
+use super::member::Member;
 use crate::context::Context;
-use crate::error::{Result, VolumeError, blocking};
-use shoal_engine::btrfs::Store;
-use shoal_model::NodeId;
+use crate::error::Result;
+use futures_util::FutureExt as _;
+use futures_util::future::{join_all, select_all};
+use shoal_engine::FreezeError;
 use shoal_model::error::chain;
-use shoal_model::volume::policy::COPIES_MAX;
+use shoal_model::{NodeId, VolumeId};
 use shoal_spawn::AbortOnDropHandle;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
-use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -19,157 +21,176 @@ use tokio::time::Instant;
 /// How often the free space is looked at.
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
 
-/// The snapshots that are taken over from an earlier daemon or epoch: two for each lane, and the newest.
-const INHERITED_MAX: usize = 2 * COPIES_MAX as usize + 1;
+/// The same for volumes without copies.
+const IDLE_PERIOD: Duration = Duration::from_secs(60);
 
-/// Keeps the copies of a volume with the layout of btrfs up to date. Without copies it keeps no snapshots.
-pub(crate) async fn send(ctx: &Context) -> Infallible {
+/// The longest time for which containers are frozen. A disk that needs longer gets snapshots that are not of one instant.
+const FREEZE_MAX: Duration = Duration::from_secs(3);
+
+/// After a freeze the containers run for this many times as long, whatever `--copy-every` says.
+const REST_FACTOR: u32 = 10;
+
+/// Freezes in a row that a stop or a crash of a container may spoil.
+const FREEZES_MAX: u32 = 3;
+
+/// Keeps the copies of these volumes up to date, until it is dropped. A volume without copies keeps no snapshots.
+pub(super) async fn run(members: Vec<Context>) {
+    let mut orders: Vec<_> = members.iter().map(|member| member.order.clone()).collect();
+    let mut holder = Holder {
+        members: members.into_iter().map(Member::new).collect(),
+        round: watch::Sender::new(Round { as_of: Instant::now(), volumes: BTreeMap::new() }),
+        taken_for: Vec::new(),
+        lanes: BTreeMap::new(),
+        rests_until: Instant::now(),
+        freeze_problem: None,
+    };
     loop {
-        let Err(err) = run(ctx).await;
-        let standbys = ctx.volume().status.copies.into_iter();
-        let problems = standbys.map(|it| (it.node_id, chain(&err))).collect();
-        ctx.report_held(|held| held.copy_problems = problems);
-        tokio::time::sleep(CHECK_PERIOD).await;
-    }
-}
-
-struct Holder<'a> {
-    ctx: &'a Context,
-    store: Store,
-    /// All snapshots on the disk that may still be wanted, the newest first.
-    pins: Vec<Pin>,
-    /// `None` before the first snapshot.
-    snapshots: Option<watch::Sender<Snapshots>>,
-    lanes: BTreeMap<NodeId, AbortOnDropHandle<()>>,
-    used_until: Arc<Mutex<Instant>>,
-}
-
-async fn run(ctx: &Context) -> Result<Infallible> {
-    let name = ctx.volume().name;
-    let local = ctx.engine.volume_local(&name).await?;
-    let home = local.ok_or_else(|| VolumeError::missing(&name))?.home;
-    let store = blocking(move || Ok(Store::open(&home)?)).await?;
-    let pins = store.snapshots().into_iter().take(INHERITED_MAX).map(Arc::new).collect();
-    let used_until = Arc::new(Mutex::new(Instant::now()));
-    let mut holder =
-        Holder { ctx, store, pins, snapshots: None, lanes: BTreeMap::new(), used_until };
-    let mut order = ctx.order.clone();
-    loop {
-        let pause = holder.step().await?;
+        let pause = holder.step().await;
+        let changed = select_all(orders.iter_mut().map(|order| order.changed().boxed()));
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
-            Ok(()) = order.changed() => {}
+            (Ok(()), ..) = changed => {}
         }
     }
 }
 
-impl Holder<'_> {
+struct Holder {
+    members: Vec<Member>,
+    round: watch::Sender<Round>,
+    /// The places in `members` of the volumes that the last round was tried for.
+    taken_for: Vec<usize>,
+    /// Each with the volumes that it sends.
+    lanes: BTreeMap<NodeId, (Vec<VolumeId>, AbortOnDropHandle<()>)>,
+    /// No container is frozen before this time.
+    rests_until: Instant,
+    /// Why the last freeze failed.
+    freeze_problem: Option<String>,
+}
+
+impl Holder {
     /// Does what is due, and returns the time until the next step.
-    async fn step(&mut self) -> Result<Duration> {
-        let volume = self.ctx.volume();
-        let standbys: Vec<_> = volume.status.copies.iter().map(|it| it.node_id).collect();
-        self.lanes.retain(|node_id, _| standbys.contains(node_id));
-        self.ctx.report_held(|held| held.copy_problems.retain(|it| standbys.contains(&it.0)));
-        let size_bytes = volume.policy.copies.as_ref().and_then(|it| it.size_bytes);
-        let grown = self.on_store(move |store| Ok(store.grow(size_bytes)?)).await;
-        let Some(policy) = volume.policy.copies.filter(|_| !standbys.is_empty()) else {
-            self.give_up_snapshots().await?;
-            return Ok(Duration::from_secs(60));
+    async fn step(&mut self) -> Duration {
+        let (mut active, mut periods) = (Vec::new(), Vec::new());
+        for (place, member) in self.members.iter_mut().enumerate() {
+            if let Some(every) = member.tend().await {
+                active.push(place);
+                periods.push(every);
+            }
+        }
+        // The lanes of a volume that has given up its snapshots end before the next freeze can delay that.
+        self.arrange_lanes();
+        let Some(every) = periods.into_iter().min() else {
+            self.taken_for.clear();
+            let has_standbys = self.members.iter().any(|member| !member.standbys().is_empty());
+            return if has_standbys { CHECK_PERIOD } else { IDLE_PERIOD };
         };
-        if self.store.room().map(|it| it.free_bytes < it.reserve_bytes)? {
-            self.give_up_snapshots().await?;
-            self.on_store(|store| Ok(store.sync()?)).await?;
-            grown?;
-            let text = "the volume is too full for snapshots; free space, or raise `--size`";
-            return Err(VolumeError::Failed(text.to_owned()));
+        if active != self.taken_for || self.due_in(every).is_zero() {
+            self.refresh(&active).await;
+            self.taken_for = active;
+            self.arrange_lanes();
         }
-        if self.snapshots.is_none() {
-            // Once a copy exists, the volume may fail over while this machine is off.
-            self.ctx.engine.volume_confirm(&volume.name).await?;
-        }
-        if self.due_in(policy.every).is_zero() {
-            self.refresh().await?;
-        }
-        for standby in standbys {
-            self.ensure_lane(standby);
-        }
-        self.prune().await;
-        // Copies go on in an image that could not grow.
-        if let Err(err) = grown {
-            let problems = self.lanes.keys().map(|it| (*it, chain(&err))).collect();
-            self.ctx.report_held(|held| held.copy_problems = problems);
+        for member in &mut self.members {
+            member.prune().await;
         }
         // However slow the disk is, the task has it to itself for a part of the time.
-        Ok(self.due_in(policy.every).max(policy.every / 4).min(CHECK_PERIOD))
+        self.due_in(every).max(every / 4).min(CHECK_PERIOD)
     }
 
     fn due_in(&self, every: Duration) -> Duration {
-        let age = self.snapshots.as_ref().map(|it| it.borrow().as_of.elapsed());
-        age.map_or(Duration::ZERO, |age| every.saturating_sub(age))
+        let has_failed = self.taken_for.iter().all(|place| self.members[*place].newest.is_none());
+        let due_in = if has_failed {
+            Duration::ZERO
+        } else {
+            every.saturating_sub(self.round.borrow().as_of.elapsed())
+        };
+        match self.freeze_problem {
+            Some(_) => due_in,
+            None => due_in.max(self.rests_until.saturating_duration_since(Instant::now())),
+        }
     }
 
-    /// Takes a snapshot, unless the newest one still equals the volume.
-    async fn refresh(&mut self) -> Result<()> {
-        let (as_of, last) = (Instant::now(), self.snapshots.as_ref().map(|it| it.borrow().newest));
-        let newest = self
-            .on_store(move |store| match last {
-                Some(last) if store.is_unchanged_since(&wire::name(last))? => Ok(last),
-                _ => {
-                    let new = rand::random();
-                    store.snapshot(&wire::name(new))?;
-                    Ok(new)
-                }
-            })
-            .await?;
-        if last != Some(newest) {
-            self.pins.insert(0, Arc::new(wire::name(newest)));
+    /// Takes a snapshot of each of these members, unless the newest ones still equal them all.
+    async fn refresh(&mut self, active: &[usize]) {
+        let as_of = Instant::now();
+        let mut is_current = self.freeze_problem.is_none();
+        for place in active {
+            is_current = is_current && self.members[*place].is_unchanged().await;
         }
-        let now = Snapshots { newest, as_of, all: self.pins.iter().map(Arc::downgrade).collect() };
-        match &self.snapshots {
-            Some(snapshots) => drop(snapshots.send_replace(now)),
-            None => self.snapshots = Some(watch::Sender::new(now)),
+        if !is_current {
+            let taken = self.take(active).await;
+            for (place, taken) in active.iter().zip(taken) {
+                self.members[*place].accept(taken);
+            }
         }
-        Ok(())
+        let mut volumes = BTreeMap::new();
+        for member in &self.members {
+            volumes.extend(member.snapshots().map(|all| (member.ctx.stamp.volume_id, all)));
+            member.ctx.report_held(|held| held.freeze_problem.clone_from(&self.freeze_problem));
+        }
+        self.round.send_replace(Round { as_of, volumes });
     }
 
-    fn ensure_lane(&mut self, standby: NodeId) {
-        let Some(snapshots) = &self.snapshots else { return };
-        self.lanes.entry(standby).or_insert_with(|| {
-            let lane = Lane {
-                ctx: self.ctx.clone(),
-                standby,
-                store: self.store.clone(),
-                snapshots: snapshots.subscribe(),
-                used_until: Arc::clone(&self.used_until),
-                pins: self.pins.clone(),
-                needs_all: false,
+    /// Returns the id of each member's new snapshot. Where one instant is impossible, copies go on without it.
+    async fn take(&mut self, active: &[usize]) -> Vec<Result<u128>> {
+        let members: Vec<&Member> = active.iter().map(|place| &self.members[*place]).collect();
+        if members.len() == 1 {
+            self.freeze_problem = None;
+        } else if self.freeze_problem.is_none() || self.rests_until <= Instant::now() {
+            let (taken, pause) = match take_frozen(&members).await {
+                Ok((taken, pause)) => (Ok(taken), pause),
+                Err(err) => (Err(chain(&err)), FREEZE_MAX),
             };
-            AbortOnDropHandle::new(shoal_spawn::spawn(lane.run()))
-        });
+            tracing::debug!(?pause, "containers were frozen for the snapshots of their volumes");
+            self.rests_until = Instant::now() + pause * REST_FACTOR;
+            self.freeze_problem =
+                taken.as_ref().err().map(|why| format!("freezing its tasks failed, as {why}"));
+            if let Ok(taken) = taken {
+                return taken;
+            }
+        }
+        join_all(members.iter().map(|member| member.snapshot(rand::random()))).await
     }
 
-    /// Removes the snapshots that no lane holds, but the newest. One that is still busy goes at a later step.
-    async fn prune(&mut self) {
-        let older: Vec<_> = self.pins.drain(1..).map(|pin| Arc::downgrade(&pin)).collect();
-        self.pins.extend(older.iter().filter_map(Weak::upgrade));
-        let names: Vec<_> = self.pins.iter().map(|pin| String::clone(pin)).collect();
-        if let Err(err) = self.on_store(move |store| Ok(store.keep_only(&names)?)).await {
-            tracing::debug!(err = chain(&err), "an old snapshot is left");
+    /// Gives each standby a lane for those of its volumes that have a snapshot.
+    fn arrange_lanes(&mut self) {
+        let mut wanted: BTreeMap<NodeId, Vec<&Member>> = BTreeMap::new();
+        for member in self.members.iter().filter(|member| member.newest.is_some()) {
+            for standby in member.standbys() {
+                wanted.entry(standby).or_default().push(member);
+            }
+        }
+        let ids = |members: &[&Member]| {
+            Vec::from_iter(members.iter().map(|member| member.ctx.stamp.volume_id))
+        };
+        self.lanes
+            .retain(|standby, (sent, _)| wanted.get(standby).is_some_and(|all| ids(all) == *sent));
+        for (standby, members) in wanted {
+            self.lanes.entry(standby).or_insert_with(|| {
+                let tracks = members.iter().filter_map(|member| member.track()).collect();
+                let lane = Lane { standby, tracks, rounds: self.round.subscribe() };
+                (ids(&members), AbortOnDropHandle::new(shoal_spawn::spawn(lane.run())))
+            });
         }
     }
+}
 
-    async fn give_up_snapshots(&mut self) -> Result<()> {
-        self.lanes.clear();
-        self.pins.clear();
-        self.snapshots = None;
-        self.on_store(|store| Ok(store.keep_only(&[])?)).await
-    }
-
-    async fn on_store<T: Send + 'static>(
-        &self,
-        work: impl FnOnce(&Store) -> Result<T> + Send + 'static,
-    ) -> Result<T> {
-        let store = self.store.clone();
-        blocking(move || work(&store)).await
+/// Takes the snapshots while no container can write, all with one id. Also returns for how long containers were frozen.
+async fn take_frozen(members: &[&Member]) -> Result<(Vec<Result<u128>>, Duration), FreezeError> {
+    let names: Vec<String> = members.iter().map(|member| member.ctx.volume().name).collect();
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    let Some(engine) = members.first().map(|member| &member.ctx.engine) else {
+        return Ok((Vec::new(), Duration::ZERO));
+    };
+    let mut freezes = 0;
+    loop {
+        // This keeps the freeze short. A disk that fails here fails again for the snapshot, which reports it.
+        drop(join_all(members.iter().map(|member| member.sync())).await);
+        let id = rand::random();
+        let work = join_all(members.iter().map(|member| member.snapshot(id))).boxed();
+        freezes += 1;
+        match engine.while_frozen(&names, FREEZE_MAX, work).await {
+            Err(FreezeError::Broken { .. }) if freezes < FREEZES_MAX => {}
+            ended => return ended,
+        }
     }
 }

@@ -1,14 +1,20 @@
-//! Sends a holder's snapshots to one standby, at that standby's own pace.
+//! Sends the snapshots of a group of volumes to one standby, at that standby's own pace.
+//!
+//! A standby keeps two snapshots of a volume: the newest, and the parent that it was sent as a difference to. The parent
+//! is the newest instant that the standby has of the whole group, and the volumes are sent one after the other. So
+//! wherever a round breaks off, the standby still has all volumes as of one instant.
 
 use super::wire::{self, Checksum, Offer, Piece, Plan, next};
 use crate::context::Context;
 use crate::error::{Result, VolumeError};
 use bytes::BytesMut;
+use futures_util::future::join_all;
 use shoal_engine::btrfs::Store;
-use shoal_model::NodeId;
 use shoal_model::error::chain;
 use shoal_model::rpc::Method;
+use shoal_model::{NodeId, VolumeId};
 use shoal_transport::RpcStream;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 use tokio::io::AsyncReadExt as _;
@@ -34,21 +40,32 @@ const BURST: Duration = Duration::from_millis(100);
 /// The name of a snapshot, which stays on the disk while this is held.
 pub(super) type Pin = Arc<String>;
 
-/// The snapshots of a holder.
+/// The snapshots of one volume on its holder.
 #[derive(Clone)]
 pub(super) struct Snapshots {
     pub(super) newest: u128,
-    /// The volume was as in the newest snapshot at this time, or later.
-    pub(super) as_of: Instant,
     pub(super) all: Vec<Weak<String>>,
+}
+
+/// What the standbys of a group are to have.
+#[derive(Clone)]
+pub(super) struct Round {
+    /// Each volume was as in its newest snapshot at this time, or later.
+    pub(super) as_of: Instant,
+    pub(super) volumes: BTreeMap<VolumeId, Snapshots>,
 }
 
 /// The way to one standby.
 pub(super) struct Lane {
-    pub(super) ctx: Context,
     pub(super) standby: NodeId,
+    pub(super) tracks: Vec<Track>,
+    pub(super) rounds: watch::Receiver<Round>,
+}
+
+/// One volume's part in a [`Lane`].
+pub(super) struct Track {
+    pub(super) ctx: Context,
     pub(super) store: Store,
-    pub(super) snapshots: watch::Receiver<Snapshots>,
     /// The time up to which all lanes together have used the volume's bandwidth.
     pub(super) used_until: Arc<Mutex<Instant>>,
     /// What the standby may have. From its first offer on, these are two at most.
@@ -57,60 +74,138 @@ pub(super) struct Lane {
     pub(super) needs_all: bool,
 }
 
+/// A stream on which the standby has said what it has.
+struct Opened {
+    stream: RpcStream,
+    offered: Vec<String>,
+}
+
+/// A stream on which the standby knows what is coming.
+struct Planned {
+    stream: RpcStream,
+    /// The snapshot and its parent. `None`: the standby has it already.
+    transfer: Option<(String, Option<String>)>,
+}
+
 impl Lane {
     pub(super) async fn run(mut self) {
         let mut pause = RETRY_PAUSE_MIN;
         loop {
-            let (sent, pause_max) = match self.ctx.open(self.standby, Method::VolumeSnapshot).await
-            {
-                Ok(mut stream) => (self.exchange(&mut stream).await, TRANSFER_PAUSE_MAX),
-                Err(err) => (Err(err), CONNECT_PAUSE_MAX),
-            };
-            let problem = sent.as_ref().err().map(|err| (self.standby, chain(err)));
-            self.ctx.report_held(|held| {
-                held.copy_problems.retain(|(node_id, _)| *node_id != self.standby);
-                held.copy_problems.extend(problem);
-                held.copy_problems.sort();
-            });
-            if sent.is_err() {
-                // The task needs the space more than an absent standby needs a short transfer.
-                if self.store.room().is_ok_and(|it| it.free_bytes < 2 * it.reserve_bytes) {
-                    self.pins.clear();
-                }
-                pause = (pause * 2).min(pause_max);
-                tokio::time::sleep(pause).await;
-            } else if self.snapshots.changed().await.is_ok() {
-                pause = RETRY_PAUSE_MIN;
-            } else {
-                return;
+            let opened = join_all(self.tracks.iter().map(|track| track.open(self.standby))).await;
+            let is_reached = opened.iter().any(Result::is_ok);
+            let sent = self.send_round(opened).await;
+            for (track, sent) in self.tracks.iter().zip(&sent) {
+                track.report(self.standby, sent);
             }
+            if sent.iter().all(Result::is_ok) {
+                self.tracks.iter_mut().for_each(|track| track.pins.truncate(1));
+                pause = RETRY_PAUSE_MIN;
+                if self.rounds.changed().await.is_err() {
+                    return;
+                }
+                continue;
+            }
+            for (track, sent) in self.tracks.iter_mut().zip(&sent) {
+                // The task needs the space more than an absent standby needs a short transfer.
+                if track.store.room().is_ok_and(|room| room.free_bytes < 2 * room.reserve_bytes) {
+                    track.pins.truncate(usize::from(sent.is_ok()));
+                }
+            }
+            pause =
+                (pause * 2).min(if is_reached { TRANSFER_PAUSE_MAX } else { CONNECT_PAUSE_MAX });
+            tokio::time::sleep(pause).await;
         }
     }
 
-    async fn exchange(&mut self, stream: &mut RpcStream) -> Result<()> {
-        let Offer(offered) = patiently(next(stream)).await?;
-        let (snapshot, as_of, all) = {
-            let now = self.snapshots.borrow_and_update();
-            (now.newest, now.as_of, now.all.iter().filter_map(Weak::upgrade).collect::<Vec<_>>())
-        };
+    /// Sends the newest round. A volume that fails does not keep the others from their copies.
+    async fn send_round(&mut self, opened: Vec<Result<Opened>>) -> Vec<Result<()>> {
+        let round = self.rounds.borrow_and_update().clone();
+        let known = |track: &Track| round.volumes.get(&track.ctx.stamp.volume_id).cloned();
+        let snapshots: Vec<Option<Snapshots>> = self.tracks.iter().map(known).collect();
+        // The holder may take the next round while the plans are sent.
+        let weak = snapshots.iter().flatten().flat_map(|snapshots| &snapshots.all);
+        let pinned: Vec<Pin> = weak.filter_map(Weak::upgrade).collect();
+        let offers: Vec<&Vec<String>> =
+            opened.iter().flatten().map(|opened| &opened.offered).collect();
+        let is_common = |name: &&String| offers.iter().all(|offered| offered.contains(name));
+        let common = offers.first().and_then(|first| first.iter().find(is_common)).cloned();
+        // A volume whose offer is missing may have only the instant that the last round has left pinned.
+        let is_complete = offers.len() == opened.len();
+        let mut planned = Vec::new();
+        for ((track, opened), snapshots) in self.tracks.iter_mut().zip(opened).zip(snapshots) {
+            let common = if is_complete {
+                common.clone()
+            } else {
+                track.pins.last().map(|pin| String::clone(pin))
+            };
+            planned.push(match opened {
+                Ok(opened) => track.plan(opened, snapshots, common, round.as_of).await,
+                Err(err) => Err(err),
+            });
+        }
+        drop(pinned);
+        let mut sent = Vec::new();
+        for (track, planned) in self.tracks.iter_mut().zip(planned) {
+            sent.push(match planned {
+                Ok(planned) => track.transfer(planned).await,
+                Err(err) => Err(err),
+            });
+        }
+        sent
+    }
+}
+
+impl Track {
+    async fn open(&self, standby: NodeId) -> Result<Opened> {
+        let mut stream = self.ctx.open(standby, Method::VolumeSnapshot).await?;
+        let Offer(offered) = patiently(next(&mut stream)).await?;
+        Ok(Opened { stream, offered })
+    }
+
+    /// Tells the standby what it gets. `common` is the instant that it must keep.
+    async fn plan(
+        &mut self,
+        Opened { mut stream, offered }: Opened,
+        snapshots: Option<Snapshots>,
+        common: Option<String>,
+        as_of: Instant,
+    ) -> Result<Planned> {
+        let given_up = || VolumeError::Unavailable("the holder has no snapshot now".to_owned());
+        let Snapshots { newest: snapshot, all } = snapshots.ok_or_else(given_up)?;
+        let find = |name: &String| all.iter().filter_map(Weak::upgrade).find(|pin| **pin == *name);
         let name = wire::name(snapshot);
-        let find = |name: &String| all.iter().find(|it| ***it == *name).cloned();
-        let (newest, common) = (find(&name), offered.iter().find_map(find));
-        drop(all);
-        let parent = common.as_deref().filter(|_| !self.needs_all).cloned();
-        self.pins = newest.iter().cloned().chain(common).collect();
-        let plan = Plan { snapshot, parent: parent.clone(), age: as_of.elapsed() };
+        let newest = find(&name)
+            .ok_or_else(|| VolumeError::Unavailable("the snapshot is out of date".to_owned()))?;
+        let parent =
+            common.iter().filter(|name| offered.contains(name)).chain(&offered).find_map(find);
+        let parent_name = parent.as_deref().filter(|_| !self.needs_all).cloned();
+        self.pins = [newest].into_iter().chain(parent).collect();
+        let plan = Plan { snapshot, parent: parent_name.clone(), age: as_of.elapsed() };
         patiently(stream.send(&plan)).await?;
-        if offered.first() != Some(&name) {
+        let is_new = offered.first() != Some(&name);
+        Ok(Planned { stream, transfer: is_new.then_some((name, parent_name)) })
+    }
+
+    /// Returns once the standby's copy counts.
+    async fn transfer(&mut self, Planned { mut stream, transfer }: Planned) -> Result<()> {
+        if let Some((name, parent)) = transfer {
             let mut child = wire::start(self.store.sender(&name, parent.as_deref())?)?;
             let output = child.stdout.take();
-            let sent = tokio::try_join!(self.pump(stream, output), wire::outcome(child, "send"));
+            let sent =
+                tokio::try_join!(self.pump(&mut stream, output), wire::outcome(child, "send"));
             self.needs_all = matches!(sent, Err(VolumeError::Failed(_)));
             patiently(stream.send(&Piece::End(sent?.0))).await?;
         }
-        patiently(next::<()>(stream)).await?;
-        self.pins = newest.into_iter().collect();
-        Ok(())
+        patiently(next::<()>(&mut stream)).await
+    }
+
+    fn report(&self, standby: NodeId, sent: &Result<()>) {
+        let problem = sent.as_ref().err().map(|err| (standby, chain(err)));
+        self.ctx.report_held(|held| {
+            held.copy_problems.retain(|(node_id, _)| *node_id != standby);
+            held.copy_problems.extend(problem);
+            held.copy_problems.sort();
+        });
     }
 
     /// Returns the checksum of what it has sent.

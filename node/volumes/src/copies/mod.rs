@@ -1,13 +1,15 @@
 //! Standby copies: snapshots of btrfs that a holder sends to other nodes. See docs/explanations/volumes.md.
 
 mod forget;
+mod groups;
 mod holder;
 mod lane;
+mod member;
 mod moment;
 mod shelf;
 mod standby;
 mod wire;
 
 pub(crate) use forget::Forgetter;
-pub(crate) use holder::send;
+pub(crate) use groups::send;
 pub(crate) use standby::{keep, promote, receive};

@@ -62,7 +62,14 @@ pub(crate) async fn promote(ctx: &Context, operation: OperationId) -> Result<()>
         let text = "the node has no whole copy; choose another with `--node`";
         return Err(VolumeError::Failed(text.to_owned()));
     };
-    let stage = VolumeStage { copy: Some((store, record.snapshots)), ..ctx.stage_of(operation) };
+    let mut snapshots = record.snapshots;
+    if let Some(chosen) = ctx.volume().status.operation.and_then(|operation| operation.snapshot) {
+        let gone = || VolumeError::Failed("the copy has advanced meanwhile; try again".to_owned());
+        let place =
+            snapshots.iter().position(|name| *name == wire::name(chosen)).ok_or_else(gone)?;
+        snapshots.drain(..place);
+    }
+    let stage = VolumeStage { copy: Some((store, snapshots)), ..ctx.stage_of(operation) };
     ctx.engine.volume_stage(stage).await?;
     Ok(())
 }
@@ -72,7 +79,7 @@ async fn find(ctx: &Context) -> Result<()> {
     // With the lock held, this can't overwrite what a stream reports after its own look at the shelf.
     on_shelf(ctx, move |shelf| {
         if let Some((_, record)) = shelf.open()? {
-            report(&reporter, &record.as_of);
+            report(&reporter, &record.as_of, &record.snapshots);
             reporter.report(|report| report.copy_problem = None);
         }
         Ok(())
@@ -80,9 +87,9 @@ async fn find(ctx: &Context) -> Result<()> {
     .await
 }
 
-fn report(ctx: &Context, as_of: &Moment) {
-    let now = Instant::now();
-    ctx.report_copy(now.checked_sub(as_of.age_at(&Clocks::now()).min(AGE_MAX)));
+fn report(ctx: &Context, as_of: &Moment, snapshots: &[String]) {
+    let moment = Instant::now().checked_sub(as_of.age_at(&Clocks::now()).min(AGE_MAX));
+    ctx.report_copy(moment, snapshots.iter().map_while(|name| wire::id(name)).collect());
 }
 
 async fn exchange(ctx: &Context, stream: &mut RpcStream) -> Result<()> {
@@ -95,7 +102,7 @@ async fn exchange(ctx: &Context, stream: &mut RpcStream) -> Result<()> {
         return Err(VolumeError::Unavailable("the copy is being promoted".to_owned()));
     }
     let size_bytes = volume.policy.copies.and_then(|it| it.size_bytes);
-    let offered = offer(ctx, size_bytes).await?;
+    let mut offered = offer(ctx, size_bytes).await?;
     let clocks = Clocks::now();
     stream.send(&Offer(offered.clone())).await?;
     let Plan { snapshot, parent, age } = next(stream).await?;
@@ -115,11 +122,12 @@ async fn exchange(ctx: &Context, stream: &mut RpcStream) -> Result<()> {
             on_shelf(ctx, |shelf| shelf.ask_for_all()).await?;
         }
         unpacked?;
+        offered.clone_from(&snapshots);
         let record = Record { home, snapshots, as_of: as_of.clone(), needs_all: false };
         on_shelf(ctx, move |shelf| shelf.commit(&store, &record).and_then(|()| shelf.tidy()))
             .await?;
     }
-    report(ctx, &as_of);
+    report(ctx, &as_of, &offered);
     stream.send(&()).await?;
     Ok(stream.finish().await?)
 }
@@ -134,7 +142,7 @@ async fn offer(ctx: &Context, size_bytes: Option<u64>) -> Result<Vec<String>> {
         }
         Ok(Some(_)) => Ok(Vec::new()),
         Ok(None) | Err(_) => {
-            reporter.report_copy(None);
+            reporter.report_copy(None, Vec::new());
             Ok(Vec::new())
         }
     })

@@ -59,6 +59,11 @@ pub(super) fn name(snapshot: u128) -> String {
     format!("{snapshot:032x}")
 }
 
+/// The snapshot with this [`name`].
+pub(super) fn id(name: &str) -> Option<u128> {
+    u128::from_str_radix(name, 16).ok()
+}
+
 pub(super) async fn next<T: DeserializeOwned>(stream: &mut RpcStream) -> Result<T> {
     Ok(stream.recv().await?.ok_or(StreamError::Truncated)?)
 }

@@ -123,7 +123,7 @@ fn awaited(volume: &Volume, policy: &CopyPolicy) -> Option<String> {
     } else if volumes::missing_copies(volume) > 0 {
         Some("looking for a node for a copy".to_owned())
     } else if policy.failover_within_ms > 0 && !volume.failover_armed {
-        Some(format!("waiting for {} to confirm that it fences the tasks", volume.node))
+        Some("waiting until failover is armed".to_owned())
     } else {
         volume.problem.as_ref().map(|_| "checking the settings".to_owned())
     }
@@ -135,6 +135,8 @@ fn problem(volume: &Volume) -> Option<String> {
     } else if volume.operation.is_some() {
         None
     } else {
-        volumes::problems(volume).next()
+        // The first copy takes as long as its data needs.
+        let is_copied = volume.copies.iter().all(|copy| copy.as_of.is_some());
+        volumes::problems(volume).next().or(volumes::not_armed(volume).filter(|_| is_copied))
     }
 }

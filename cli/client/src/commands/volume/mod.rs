@@ -73,6 +73,7 @@ pub(crate) async fn dispatch(client: &Client, command: VolumeCommand) -> Result<
         VolumeCommand::Restore(args) => restore::restore(client, &args).await,
         VolumeCommand::Update(args) => copies::update(client, &args).await,
         VolumeCommand::Failover(args) => replace::fail_over(client, &args).await,
+        VolumeCommand::Acknowledge { volume } => replace::acknowledge(client, &volume).await,
         VolumeCommand::Reset(args) => replace::reset(client, &args).await,
         VolumeCommand::Cancel { volume } => replace::cancel(client, &volume).await,
     }

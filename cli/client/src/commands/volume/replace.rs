@@ -8,7 +8,8 @@ use crate::commands::print;
 use crate::error::{CliError, Result};
 use crate::render::volumes;
 use shoal_wire::v1::volume::{
-    BackupSource, CANCEL, LIST, NewOperation, OperationKind, START, StandbyCopy, Volume,
+    ACKNOWLEDGE, BackupSource, CANCEL, LIST, NewOperation, OperationKind, START, StandbyCopy,
+    Volume,
 };
 use shoal_wire::v1::word;
 
@@ -44,23 +45,42 @@ pub(super) async fn move_to(
     detach: bool,
 ) -> Result<()> {
     let place = PlaceFlags { node, node_is_off: false, force: false };
+    let before = patiently(|| client.v1(&LIST, &[]).send()).await?;
     let id = start(client, volume, OperationKind::Move, &place, None).await?;
+    follow_all(client, (volume, &id), &before, detach).await
+}
+
+/// Follows an operation, and those that the leader has begun with it. `before` are all volumes before the request.
+pub(super) async fn follow_all(
+    client: &Client,
+    (volume, id): (&Volume, &str),
+    before: &[Volume],
+    detach: bool,
+) -> Result<()> {
     let all = patiently(|| client.v1(&LIST, &[]).send()).await?;
-    let moving = all.iter().filter_map(|it| Some((it, it.operation.as_ref()?)));
-    let began = moving.clone().find(|(_, it)| it.id == id).map(|(_, it)| &it.started_at);
-    let others: Vec<_> =
-        moving.filter(|(_, it)| it.id != id && Some(&it.started_at) == began).collect();
-    for (other, _) in &others {
-        eprintln!("{}: it moves too, because a task mounts both", other.name);
+    let began = all.iter().filter_map(latest).find(|(own, _)| *own == id).map(|(_, at)| at);
+    let mut others = Vec::new();
+    for other in all.iter().filter(|other| other.id != volume.id) {
+        if let Some((other_id, _)) = latest(other).filter(|(_, at)| Some(*at) == began) {
+            eprintln!("{}: it is taken along, because a task mounts both", other.name);
+            others.push((before.iter().find(|old| old.id == other.id).unwrap_or(other), other_id));
+        }
     }
     if detach {
         return Ok(());
     }
-    follow::operation(client, volume, &id).await?;
-    for (other, operation) in others {
-        follow::operation(client, other, &operation.id).await?;
+    follow::operation(client, volume, id).await?;
+    for (other, other_id) in others {
+        follow::operation(client, other, other_id).await?;
     }
     Ok(())
+}
+
+/// The id and the start of the volume's operation, or else of its last one.
+fn latest(volume: &Volume) -> Option<(&str, &str)> {
+    let running = volume.operation.as_ref().map(|running| (&*running.id, &*running.started_at));
+    let ended = volume.last_operation.as_ref();
+    running.or(ended.and_then(|ended| Some((&*ended.id, ended.started_at.as_deref()?))))
 }
 
 pub(super) async fn fail_over(client: &Client, args: &ReplaceArgs) -> Result<()> {
@@ -91,12 +111,25 @@ async fn replace(
     kind: OperationKind,
     args: &ReplaceArgs,
 ) -> Result<()> {
+    let before = patiently(|| client.v1(&LIST, &[]).send()).await?;
     let id = start(client, volume, kind, &args.place, None).await?;
-    if args.target.detach {
-        return Ok(());
-    }
-    let following = follow::operation(client, volume, &id);
+    let following = follow_all(client, (volume, &id), &before, args.target.detach);
     interruptible(following, &how_to_cancel(&args.target.volume)).await
+}
+
+pub(super) async fn acknowledge(client: &Client, name: &str) -> Result<()> {
+    let volume = find(client, name).await?;
+    let Some(at) = &volume.unseen_failover_at else {
+        return print(&format!("Volume `{}` has no failover to acknowledge.\n", volume.name));
+    };
+    patiently(|| client.v1(&ACKNOWLEDGE, &[&volume.id]).send()).await?;
+    print(&format!(
+        "The failover of `{}` at {} is acknowledged.\n",
+        volume.name,
+        volumes::local(at)
+    ))?;
+    let mut kept = volume.former.iter().filter(|former| former.kept);
+    kept.try_for_each(|former| print(&format!("{}\n", volumes::set_aside(&volume, former))))
 }
 
 pub(super) async fn cancel(client: &Client, name: &str) -> Result<()> {

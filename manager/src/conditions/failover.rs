@@ -1,0 +1,86 @@
+//! The rules for the failover of volumes.
+
+use super::scene::{About, Finding, MINUTE, PATIENCE, Scene, listed};
+use crate::volumes::{failover, group};
+use shoal_model::Volume;
+use shoal_model::condition::{ConditionKind as Kind, Severity};
+
+/// `argument` names the volume in a command.
+pub(super) fn of(
+    scene: &Scene<'_>,
+    about: &About,
+    volume: &Volume,
+    argument: &str,
+) -> [Option<Finding>; 3] {
+    let look = format!("shoal volume inspect --cluster {argument}");
+    [
+        split_copies(scene, about, volume, &look),
+        not_armed(scene, about, volume, &look),
+        writes_set_aside(scene, about, volume, argument),
+    ]
+}
+
+/// The first volume of a group that has copies speaks for all.
+fn split_copies(
+    scene: &Scene<'_>,
+    about: &About,
+    volume: &Volume,
+    command: &str,
+) -> Option<Finding> {
+    let others = group::others(scene.state, volume);
+    let has_copies = |member: &Volume| member.policy.copies.is_some();
+    let is_first =
+        has_copies(volume) && !others.iter().any(|other| other.id < volume.id && has_copies(other));
+    if !is_first || others.is_empty() {
+        return None;
+    }
+    let names = listed([volume].iter().chain(&others).map(|member| format!("`{}`", member.name)));
+    let start = format!(
+        "a task writes the volumes {names} together, and a failover would not take them at one instant"
+    );
+    if let Some(bare) = others.iter().find(|other| !has_copies(other)) {
+        let reason = format!("{start}, as {}", failover::lacks_copies(bare));
+        return Some(about.warning(Kind::CopiesSplit, &reason, command).after(PATIENCE));
+    }
+    // A volume without any whole copy has a condition of its own.
+    let is_copied =
+        others.iter().chain([&volume]).all(|member| member.whole_copies().next().is_some());
+    let has_instant =
+        volume.whole_copies().any(|(id, _)| failover::instant(scene.state, volume, id).is_some());
+    let reason = format!("{start}, as no node has a copy of each from the same instant");
+    (is_copied && !has_instant)
+        .then(|| about.warning(Kind::CopiesSplit, &reason, command).after(MINUTE))
+}
+
+/// It is no news that a volume can't fail over during an operation, or before its first copy is whole.
+fn not_armed(scene: &Scene<'_>, about: &About, volume: &Volume, command: &str) -> Option<Finding> {
+    volume.failover_within()?;
+    let is_in_use = !scene.state.volume_claimants(volume).is_empty();
+    if !is_in_use || volume.status.operation.is_some() || volume.whole_copies().next().is_none() {
+        return None;
+    }
+    let why = failover::automatic(scene.state, volume, scene.now).err()?;
+    let reason = format!("volume `{}` would not fail over by itself: {why}", volume.name);
+    Some(about.warning(Kind::FailoverNotArmed, &reason, command).after(PATIENCE))
+}
+
+fn writes_set_aside(
+    scene: &Scene<'_>,
+    about: &About,
+    volume: &Volume,
+    argument: &str,
+) -> Option<Finding> {
+    let failover = volume.status.unseen_failover.as_ref()?;
+    let lost = match failover.as_of {
+        Some(as_of) => format!("what was written after {}", as_of.format("%F %T UTC")),
+        None => "all its data".to_owned(),
+    };
+    let reason = format!(
+        "volume `{}` failed over at {}, and {lost} is only on node `{}`",
+        volume.name,
+        failover.at.format("%F %T UTC"),
+        scene.state.node_name(failover.from)
+    );
+    let command = format!("shoal volume acknowledge {argument}");
+    Some(about.warning(Kind::WritesSetAside, &reason, &command).graded(Severity::Notice, true))
+}

@@ -1,0 +1,264 @@
+//! What a failover would do, and whether the leader may make it by itself.
+//!
+//! One function answers that for the loop, for the word "armed", for the conditions and for `node what-if`, so they
+//! can't disagree.
+
+use super::changes::operation;
+use super::group;
+use super::placement::{check_storage, check_tasks, mates, summary};
+use crate::store::State;
+use shoal_model::cluster::Heartbeats;
+use shoal_model::spec::OnPartition;
+use shoal_model::volume::{Operation, Source};
+use shoal_model::{Node, NodeId, OperationId, Timestamp, Volume, fence};
+use std::time::Duration;
+
+/// A failover of a volume, with all those that its tasks need on the same node.
+#[derive(Debug)]
+pub(crate) struct Failover<'a> {
+    pub(crate) target: NodeId,
+    pub(crate) parts: Vec<Part<'a>>,
+    /// What is wrong with it, in words for the user. Only `--force` makes a failover that has any of these.
+    pub(crate) flaws: Vec<String>,
+}
+
+/// What one volume gets in a [`Failover`].
+#[derive(Debug)]
+pub(crate) struct Part<'a> {
+    pub(crate) volume: &'a Volume,
+    source: Source,
+    /// The snapshot that its group has in common.
+    snapshot: Option<u128>,
+    /// The time of the copy, if it gets one.
+    as_of: Option<Timestamp>,
+}
+
+impl Failover<'_> {
+    /// The operation that carries one of the parts out.
+    pub(crate) fn operation(&self, part: &Part<'_>, id: OperationId, now: Timestamp) -> Operation {
+        Operation {
+            snapshot: part.snapshot,
+            ..operation(id, part.source.clone(), self.target, now)
+        }
+    }
+
+    /// The time of its oldest copy.
+    pub(crate) fn as_of(&self) -> Option<Timestamp> {
+        self.parts.iter().filter_map(|part| part.as_of).min()
+    }
+}
+
+/// The failover of `volume` to `node`. `is_holder_lost`: none of the data can come from the holder.
+pub(crate) fn plan<'a>(
+    state: &'a State,
+    volume: &'a Volume,
+    node: &Node,
+    is_holder_lost: bool,
+) -> Failover<'a> {
+    let mut failover = Failover { target: node.id, parts: Vec::new(), flaws: Vec::new() };
+    for member in [volume].into_iter().chain(mates(state, volume)) {
+        let is_alone = group::others(state, member).is_empty();
+        if member.node_id == node.id && is_alone {
+            continue;
+        }
+        let can_move = !is_holder_lost && is_alone && member.id != volume.id;
+        match part(state, member, (volume.node_id, node), can_move) {
+            Ok(part) => failover.parts.push(part),
+            Err(flaw) => failover.flaws.push(flaw),
+        }
+    }
+    failover
+}
+
+fn part<'a>(
+    state: &'a State,
+    volume: &'a Volume,
+    (holder, node): (NodeId, &Node),
+    can_move: bool,
+) -> Result<Part<'a>, String> {
+    let name = &volume.name;
+    if volume.node_id != holder {
+        return Err(format!("volume `{name}` is on node `{}`", state.node_name(volume.node_id)));
+    }
+    check_storage(state, volume, node)?;
+    let copy = volume.whole_copy_on(node.id).filter(|_| !can_move);
+    let source = match copy {
+        Some(_) => Source::Copy,
+        None if can_move => Source::Holder,
+        None if volume.policy.copies.is_some() => {
+            return Err(format!(
+                "volume `{name}` has no whole copy on node `{}`",
+                node.display_name()
+            ));
+        }
+        None if volume.policy.apart => Source::Empty,
+        None => return Err(lacks_copies(volume)),
+    };
+    let instant = instant(state, volume, node.id).filter(|_| source == Source::Copy);
+    let as_of = instant.map(|(_, as_of)| as_of).or(copy.and_then(|copy| copy.as_of));
+    Ok(Part { volume, source, snapshot: instant.map(|(snapshot, _)| snapshot), as_of })
+}
+
+/// Says that a volume without copies is in the way of those beside it, and what helps.
+pub(crate) fn lacks_copies(volume: &Volume) -> String {
+    let name = &volume.name;
+    format!(
+        "volume `{name}` has no copies (add them with `shoal volume update {name} --copies 1`, or use \
+         `--apart` there if the task can start with it empty)"
+    )
+}
+
+/// The newest snapshot that the node has of every volume in this one's group, and its time. `None` also for a volume that
+/// is alone.
+///
+/// A holder sends the volumes of a group one after the other, so this is the newest snapshot of the last of them.
+pub(crate) fn instant(
+    state: &State,
+    volume: &Volume,
+    node_id: NodeId,
+) -> Option<(u128, Timestamp)> {
+    let others = Some(group::others(state, volume)).filter(|others| !others.is_empty())?;
+    let copies = others.into_iter().chain([volume]).map(|member| member.whole_copy_on(node_id));
+    let copies = copies.collect::<Option<Vec<_>>>()?;
+    let newest = copies.iter().filter_map(|copy| Some((copy.as_of?, *copy.snapshots.first()?)));
+    let is_common = |id: &u128| copies.iter().all(|copy| copy.snapshots.contains(id));
+    let (_, snapshot) = newest.clone().filter(|(_, id)| is_common(id)).max()?;
+    let (as_of, _) = newest.filter(|(_, id)| *id == snapshot).min()?;
+    Some((snapshot, as_of))
+}
+
+/// Checks that the failover leaves no volume behind, and takes each group at one instant.
+pub(crate) fn check_whole(state: &State, failover: &Failover<'_>) -> Result<(), String> {
+    if let Some(flaw) = failover.flaws.first() {
+        return Err(flaw.clone());
+    }
+    for part in failover.parts.iter().filter(|part| part.snapshot.is_none()) {
+        if let Some(other) = group::others(state, part.volume).first() {
+            return Err(format!(
+                "the copies of `{}` and `{}` on node `{}` are not of one instant",
+                part.volume.name,
+                other.name,
+                state.node_name(failover.target)
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// The failover that the leader makes by itself once the holder is lost and the fence has run out, or why there is none.
+/// While the holder is up, this supposes that it is lost now.
+pub(crate) fn automatic<'a>(
+    state: &'a State,
+    volume: &'a Volume,
+    now: Timestamp,
+) -> Result<Failover<'a>, String> {
+    let within = volume.failover_within().ok_or("it does not ask for that")?;
+    let holder = state.node(volume.node_id).ok_or("its node was removed, perhaps while it ran")?;
+    let wait = fence_wait(state, volume)?;
+    if within <= wait {
+        return Err(format!("the fence alone takes {wait:?}, so raise `--failover-within`"));
+    }
+    let mut due = now;
+    if !holder.is_down() {
+        check_quorum(state, holder)?;
+        due = now.plus(wait);
+    }
+    let (mut usable, mut reasons) = (Vec::new(), Vec::new());
+    for (node_id, _) in volume.whole_copies() {
+        match unattended(state, volume, node_id, due) {
+            Ok(failover) => usable.push(failover),
+            Err(reason) if reasons.contains(&reason) => {}
+            Err(reason) => reasons.push(reason),
+        }
+    }
+    let best = usable.into_iter().max_by_key(|failover| (failover.as_of(), failover.target));
+    best.ok_or_else(|| {
+        if reasons.is_empty() {
+            "it has no whole copy".to_owned()
+        } else {
+            summary(reasons.into_iter())
+        }
+    })
+}
+
+/// The volume as users are shown it, with the verdict of [`automatic`].
+pub(crate) fn with_verdict(state: &State, volume: &Volume, now: Timestamp) -> Volume {
+    let mut shown = volume.clone();
+    shown.status.failover_verdict =
+        volume.failover_within().map(|_| automatic(state, volume, now).map(drop));
+    shown
+}
+
+/// The failover to this node, if it needs nobody's consent at the time `due`.
+fn unattended<'a>(
+    state: &'a State,
+    volume: &'a Volume,
+    node_id: NodeId,
+    due: Timestamp,
+) -> Result<Failover<'a>, String> {
+    let silent = || format!("node `{}` does not answer", state.node_name(node_id));
+    let node = state.ready_node(node_id).ok_or_else(silent)?;
+    let failover = plan(state, volume, node, true);
+    check_whole(state, &failover)?;
+    for part in &failover.parts {
+        check_part(state, part, due)?;
+        check_tasks(state, part.volume, node)?;
+    }
+    Ok(failover)
+}
+
+fn check_part(state: &State, part: &Part<'_>, due: Timestamp) -> Result<(), String> {
+    let (volume, name) = (part.volume, &part.volume.name);
+    if volume.status.operation.is_some() {
+        return Err(format!("an operation on volume `{name}` is under way"));
+    }
+    let Some(within) = volume.failover_within() else {
+        if !volume.policy.apart {
+            return Err(format!("volume `{name}` lacks `--failover-within`"));
+        }
+        let mut tasks = state.volume_tasks(volume.id);
+        return match tasks.find(|task| task.on_partition != OnPartition::Stop) {
+            Some(task) => Err(format!(
+                "`{}` mounts volume `{name}` and is not fenced, so give its service `--on-partition stop`",
+                task.name()
+            )),
+            None => Ok(()),
+        };
+    };
+    if !volume.status.is_failover_armed {
+        let holder = state.node_name(volume.node_id);
+        return Err(format!(
+            "node `{holder}` has not confirmed that it fences the tasks of `{name}`"
+        ));
+    }
+    if part.as_of.is_none_or(|as_of| due.since(as_of) > within) {
+        return Err(format!(
+            "by the end of the fence, the copy of `{name}` is older than `--failover-within` allows"
+        ));
+    }
+    Ok(())
+}
+
+/// The time from the loss of the holder until the leader may fail over. The copies age meanwhile.
+fn fence_wait(state: &State, volume: &Volume) -> Result<Duration, String> {
+    let Heartbeats { fence_timeout, down_limit, .. } = state.heartbeats();
+    // See `DownNodes`: the time by which the slowdown stretches the down limit does not count towards the fence.
+    let fence = fence_timeout + fence::MARGIN + (down_limit - down_limit / state.slowdown());
+    let waits = state.volume_claimants(volume).into_iter().map(|(service, _)| {
+        service.spec.down_limit_ms.map_or(fence, |limit| fence.max(Duration::from_millis(limit)))
+    });
+    waits.max().ok_or_else(|| "no service has a task that needs it".to_owned())
+}
+
+/// Only a leader fails over, and there is none without a majority of the managers.
+fn check_quorum(state: &State, holder: &Node) -> Result<(), String> {
+    let managers = state.nodes_in_raft().count();
+    let left = state.nodes_in_raft().filter(|node| node.id != holder.id && !node.is_down()).count();
+    if holder.manager.is_none() || left > managers / 2 {
+        return Ok(());
+    }
+    Err(format!(
+        "without its node `{}` the managers have no quorum, so have three managers or move it to a worker",
+        holder.display_name()
+    ))
+}

@@ -1,0 +1,165 @@
+//! One volume's snapshots on its holder. They are given up when the task needs their room.
+
+use super::lane::{Pin, Snapshots, Track};
+use super::wire;
+use crate::context::Context;
+use crate::error::{Result, VolumeError, blocking};
+use shoal_engine::btrfs::Store;
+use shoal_model::NodeId;
+use shoal_model::error::chain;
+use shoal_model::volume::policy::COPIES_MAX;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The snapshots that are taken over from an earlier daemon or epoch: two for each lane, and the newest.
+const INHERITED_MAX: usize = 2 * COPIES_MAX as usize + 1;
+
+/// A volume of a group.
+pub(super) struct Member {
+    pub(super) ctx: Context,
+    /// `None` until it could be opened.
+    store: Option<Store>,
+    /// All snapshots on the disk that may still be wanted, the newest first.
+    pins: Vec<Pin>,
+    /// The snapshot that its standbys are to have. `None`: this job has taken none, or has given it up.
+    pub(super) newest: Option<u128>,
+    used_until: Arc<Mutex<Instant>>,
+}
+
+impl Member {
+    pub(super) fn new(ctx: Context) -> Self {
+        let used_until = Arc::new(Mutex::new(Instant::now()));
+        Self { ctx, store: None, pins: Vec::new(), newest: None, used_until }
+    }
+
+    pub(super) fn standbys(&self) -> Vec<NodeId> {
+        self.ctx.order.borrow().volume.status.copies.iter().map(|copy| copy.node_id).collect()
+    }
+
+    /// Looks after the volume's room. Returns the time between its copies, or `None` if it is to have none now.
+    pub(super) async fn tend(&mut self) -> Option<Duration> {
+        let standbys = self.standbys();
+        self.ctx.report_held(|held| held.copy_problems.retain(|(id, _)| standbys.contains(id)));
+        let tended = self.try_tend().await;
+        tended.unwrap_or_else(|err| {
+            self.newest = None;
+            self.report(&err);
+            None
+        })
+    }
+
+    async fn try_tend(&mut self) -> Result<Option<Duration>> {
+        let volume = self.ctx.volume();
+        self.open(&volume.name).await?;
+        let size_bytes = volume.policy.copies.as_ref().and_then(|copies| copies.size_bytes);
+        let grown = self.on_store(move |store| Ok(store.grow(size_bytes)?)).await;
+        let Some(policy) = volume.policy.copies.filter(|_| !volume.status.copies.is_empty()) else {
+            return self.give_up_snapshots().await.map(|()| None);
+        };
+        let room = self.on_store(|store| Ok(store.room()?)).await?;
+        if room.free_bytes < room.reserve_bytes {
+            self.give_up_snapshots().await?;
+            self.sync().await?;
+            grown?;
+            let text = "the volume is too full for snapshots; free space, or raise `--size`";
+            return Err(VolumeError::Failed(text.to_owned()));
+        }
+        if self.newest.is_none() {
+            // Once a copy exists, the volume may fail over while this machine is off.
+            self.ctx.engine.volume_confirm(&volume.name).await?;
+        }
+        // Copies go on in an image that could not grow.
+        grown.unwrap_or_else(|err| self.report(&err));
+        Ok(Some(policy.every))
+    }
+
+    async fn open(&mut self, name: &str) -> Result<()> {
+        if self.store.is_none() {
+            let local = self.ctx.engine.volume_local(name).await?;
+            let home = local.ok_or_else(|| VolumeError::missing(name))?.home;
+            let store = blocking(move || Ok(Store::open(&home)?)).await?;
+            self.pins = store.snapshots().into_iter().take(INHERITED_MAX).map(Arc::new).collect();
+            self.store = Some(store);
+        }
+        Ok(())
+    }
+
+    /// Whether the newest snapshot still equals the volume.
+    pub(super) async fn is_unchanged(&self) -> bool {
+        let Some(name) = self.newest.map(wire::name) else { return false };
+        // Taking the next snapshot meets the same trouble, and reports it.
+        self.on_store(move |store| Ok(store.is_unchanged_since(&name)?)).await.unwrap_or(false)
+    }
+
+    /// Writes dirty pages out, which a snapshot would otherwise have to do.
+    pub(super) async fn sync(&self) -> Result<()> {
+        self.on_store(|store| Ok(store.sync()?)).await
+    }
+
+    /// Takes a snapshot, which counts only after [`Self::accept`].
+    pub(super) async fn snapshot(&self, id: u128) -> Result<u128> {
+        self.on_store(move |store| Ok(store.snapshot(&wire::name(id))?)).await.map(|()| id)
+    }
+
+    /// Makes a snapshot the newest, or reports why it could not be taken.
+    pub(super) fn accept(&mut self, taken: Result<u128>) {
+        self.newest = taken.inspect_err(|err| self.report(err)).ok();
+        if let Some(id) = self.newest {
+            self.pins.insert(0, Arc::new(wire::name(id)));
+        }
+    }
+
+    /// What its lanes are to send.
+    pub(super) fn snapshots(&self) -> Option<Snapshots> {
+        Some(Snapshots {
+            newest: self.newest?,
+            all: self.pins.iter().map(Arc::downgrade).collect(),
+        })
+    }
+
+    /// Its part in a new lane.
+    pub(super) fn track(&self) -> Option<Track> {
+        Some(Track {
+            ctx: self.ctx.clone(),
+            store: self.store.clone()?,
+            used_until: Arc::clone(&self.used_until),
+            pins: self.pins.clone(),
+            needs_all: false,
+        })
+    }
+
+    /// Removes the snapshots that no lane holds, but the newest. One that is still busy goes at a later step.
+    pub(super) async fn prune(&mut self) {
+        if self.newest.is_none() {
+            return;
+        }
+        let older: Vec<_> = self.pins.drain(1..).map(|pin| Arc::downgrade(&pin)).collect();
+        self.pins.extend(older.iter().filter_map(Weak::upgrade));
+        let names: Vec<_> = self.pins.iter().map(|pin| String::clone(pin)).collect();
+        if let Err(err) = self.on_store(move |store| Ok(store.keep_only(&names)?)).await {
+            tracing::debug!(err = chain(&err), "an old snapshot is left");
+        }
+    }
+
+    /// A snapshot that is being sent can't be removed. Its lane ends with this step, so the next one removes it.
+    async fn give_up_snapshots(&mut self) -> Result<()> {
+        self.pins.clear();
+        self.newest = None;
+        self.on_store(|store| Ok(store.keep_only(&[])?)).await
+    }
+
+    fn report(&self, err: &VolumeError) {
+        let problems = self.standbys().into_iter().map(|id| (id, chain(err))).collect();
+        self.ctx.report_held(|held| held.copy_problems = problems);
+    }
+
+    async fn on_store<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Store) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let store =
+            self.store.clone().ok_or_else(|| VolumeError::missing(&self.ctx.volume().name))?;
+        blocking(move || work(&store)).await
+    }
+}
