@@ -121,6 +121,8 @@ kinds! {
     FailoverNotArmed = "failover_not_armed",
     /// A failover has left writes behind, and nobody has acknowledged that.
     WritesSetAside = "writes_set_aside",
+    /// The rehearsal of a backup has failed or is overdue.
+    RehearsalFailed = "rehearsal_failed",
 }
 
 impl ConditionKind {

@@ -67,6 +67,8 @@ pub enum Method {
     Events = 70,
     /// What the listed tasks use ([`crate::automation::TaskLoad`]).
     TaskLoads = 90,
+    /// One file of a backup ([`crate::volume::restore::FileQuery`]).
+    ReadBackup = 68,
 }
 
 /// The rights that a method needs, or that a caller has. Each level includes those before it.
@@ -87,7 +89,7 @@ pub enum Access {
 
 impl Method {
     /// All methods.
-    pub const ALL: [Self; 31] = [
+    pub const ALL: [Self; 32] = [
         Self::Join,
         Self::Readmit,
         Self::RenewCertificate,
@@ -119,6 +121,7 @@ impl Method {
         Self::VolumeFiles,
         Self::VolumeSnapshot,
         Self::ListBackups,
+        Self::ReadBackup,
     ];
 
     /// The one table of who may call what.
@@ -154,6 +157,7 @@ impl Method {
             | Self::Resources
             | Self::TakeImage
             | Self::ListBackups
+            | Self::ReadBackup
             | Self::Reach => Access::Manager,
         }
     }

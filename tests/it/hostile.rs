@@ -64,6 +64,7 @@ fn false_report() -> VolumeReport {
         operation: None,
         former: vec![(1, None); 10_000],
         copy_snapshots: vec![7; 10_000],
+        rehearsal: None,
     }
 }
 
@@ -134,7 +135,9 @@ fn harmful(method: Method, own: &Identity, victim: NodeId) -> Vec<Vec<u8>> {
         Method::VolumeFiles | Method::VolumeSnapshot => {
             vec![frames!((false_report().volume_id, 1u64))]
         }
-        Method::ListBackups => vec![frames!(("/etc", "backup", none, none, none))],
+        Method::ListBackups | Method::ReadBackup => {
+            vec![frames!(("/etc", "backup", none, none, none))]
+        }
         Method::Reach => {
             vec![frames!(ReachRequest {
                 task_id: TaskId::from_bits(1),

@@ -74,6 +74,7 @@ mod recreate;
 mod redis;
 mod registry;
 mod releases;
+mod restores;
 mod rollouts;
 mod scenes;
 mod service_hardware;

@@ -55,7 +55,14 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("shoal-agent", &["shoal-engine", "shoal-image", "shoal-transport", "shoal-model"]),
     (
         "shoal-volumes",
-        &["shoal-engine", "shoal-tree", "shoal-transport", "shoal-model", "shoal-units"],
+        &[
+            "shoal-agent",
+            "shoal-engine",
+            "shoal-tree",
+            "shoal-transport",
+            "shoal-model",
+            "shoal-units",
+        ],
     ),
     (
         "shoal-build",

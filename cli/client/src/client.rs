@@ -286,8 +286,14 @@ impl Call {
         value.ok_or_else(|| CliError::Protocol(format!("the header `{name}` is missing")))
     }
 
+    /// Sends the request, and returns the headers and the body of its response.
+    pub(crate) async fn headers_and_chunks(self) -> Result<(header::HeaderMap, Chunks)> {
+        let (head, body) = self.response().await?.into_parts();
+        Ok((head.headers, body.into_data_stream().map_err(io::Error::other).boxed()))
+    }
+
     pub(crate) async fn chunks(self) -> Result<Chunks> {
-        Ok(self.response().await?.into_data_stream().map_err(io::Error::other).boxed())
+        Ok(self.headers_and_chunks().await?.1)
     }
 
     /// Sends the request and takes over its connection, for `attach` and `exec`.

@@ -165,12 +165,12 @@ fn generic(all: &GenericResources) -> GenericResources {
     kept
 }
 
-/// What a node says about btrfs only decides whether it is offered copies, and constraints still limit that.
-fn volume_support(VolumeSupport { btrfs, plugins }: &VolumeSupport) -> VolumeSupport {
+/// What a node says about btrfs and programs only decides whether it is offered data, and constraints still limit that.
+fn volume_support(VolumeSupport { btrfs, plugins, programs }: &VolumeSupport) -> VolumeSupport {
     let is_plain =
         |VolumePlugin { name, is_global: _ }: &&VolumePlugin| is_printable(name, WORD_BYTES_MAX);
     let plugins = plugins.iter().filter(is_plain).take(VOLUME_PLUGINS_MAX).cloned().collect();
-    VolumeSupport { btrfs: *btrfs, plugins }
+    VolumeSupport { btrfs: *btrfs, plugins, programs: *programs }
 }
 
 /// Roots that are too large become empty ones, which are as outdated as any other wrong root.

@@ -5,6 +5,7 @@
 use super::text::printable;
 use crate::store::State;
 use shoal_model::volume::feed::{Held, Progress, VolumeReport};
+use shoal_model::volume::rehearsal::Verdict;
 use shoal_model::volume::status::{MadeBackup, StandbyCopy};
 use shoal_model::{NodeId, OperationId, Timestamp, Volume, VolumeId, level};
 use std::collections::BTreeMap;
@@ -39,6 +40,7 @@ pub(crate) struct Heard {
     pub(crate) copy: Option<StandbyCopy>,
     pub(crate) operation: Option<(OperationId, Progress)>,
     pub(crate) former: Vec<(u64, Option<String>)>,
+    pub(crate) rehearsal: Option<(OperationId, Verdict)>,
 }
 
 /// All that one node has last said.
@@ -75,6 +77,7 @@ fn heard(
         operation,
         former,
         copy_snapshots,
+        rehearsal,
     } = report;
     let status = &volume.status;
     let copy = status.copies.iter().find(|it| it.node_id == sender).map(|stored| {
@@ -102,7 +105,17 @@ fn heard(
         Some((*epoch, name.as_ref().map(|name| printable(name, NAME_BYTES_MAX))))
     });
     let held = held.filter(|_| volume.node_id == sender).map(|it| holding(volume, it));
-    Heard { epoch, held, copy, operation, former: own_former.collect() }
+    let rehearsal = rehearsal.and_then(|(id, said)| Some((id, verdict(volume, sender, id, said)?)));
+    Heard { epoch, held, copy, operation, former: own_former.collect(), rehearsal }
+}
+
+fn verdict(volume: &Volume, sender: NodeId, id: OperationId, said: Verdict) -> Option<Verdict> {
+    let running = volume.status.rehearsals.running.as_ref()?;
+    ((running.id, running.node_id) == (id, Some(sender))).then(|| match said {
+        Verdict::Passed(snapshot) => Verdict::Passed(printable(&snapshot, NAME_BYTES_MAX)),
+        Verdict::Failed(reason) => Verdict::Failed(text(&reason)),
+        Verdict::Unfit(reason) => Verdict::Unfit(text(&reason)),
+    })
 }
 
 fn holding(volume: &Volume, reported: Held) -> Held {

@@ -10,6 +10,7 @@ mod cluster;
 mod failover;
 mod jobs;
 pub(crate) mod lost_quorum;
+mod rehearsals;
 mod replicas;
 mod scene;
 mod services;
@@ -28,7 +29,11 @@ pub(crate) fn derive(scene: &Scene<'_>, subject: Subject) -> Vec<Finding> {
         Subject::Cluster => state.cluster().map(|it| cluster::of_cluster(scene, it)),
         Subject::Node(id) => state.node(id).map(|it| cluster::of_node(scene, it)),
         Subject::Service(id) => state.service(id).map(|it| services::of(scene, it)),
-        Subject::Volume(id) => state.volume(id).map(|it| volumes::of(scene, it)),
+        Subject::Volume(id) => state.volume(id).map(|volume| {
+            let mut found = volumes::of(scene, volume);
+            found.push(rehearsals::of(scene, volume));
+            found
+        }),
         Subject::Certificate(id) => {
             state.certificate(id).map(|it| vec![cluster::of_certificate(scene, it)])
         }

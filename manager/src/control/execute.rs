@@ -62,6 +62,8 @@ impl Context {
             ControlRequest::CancelVolumeOperation(it) => it.handle(call).await?.into_frames(),
             ControlRequest::AcknowledgeFailover(it) => it.handle(call).await?.into_frames(),
             ControlRequest::RestoreNewVolume(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::RestoreVolumes(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::RehearseVolume(it) => it.handle(call).await?.into_frames(),
             ControlRequest::UpdateVolume(it) => it.handle(call).await?.into_frames(),
             ControlRequest::BackUpVolume(it) => it.handle(call).await?.into_frames(),
             ControlRequest::GetBackupCredentials(it) => it.handle(call).await?.into_frames(),

@@ -215,7 +215,7 @@ impl ControlApi {
 /// Refuses requests and settings that some node does not support. The leader may be that node, and could not read the request.
 fn check_level(state: &State, request: &ControlRequest) -> Result<(), RpcError> {
     let agreed = state.feature_level();
-    if agreed < request.feature_level() {
+    if agreed.max(managers_level(state, request)) < request.feature_level() {
         return Err(level_refusal(state, "this command", request.feature_level()));
     }
     if agreed < FEATURE_LEVEL
@@ -224,6 +224,16 @@ fn check_level(state: &State, request: &ControlRequest) -> Result<(), RpcError> 
         return Err(level_refusal(state, "a setting", level));
     }
     Ok(())
+}
+
+/// A restore stores nothing new, so it needs only a leader that can read it. It must not wait for the upgrade of a
+/// node that is lost. For other requests this is zero.
+fn managers_level(state: &State, request: &ControlRequest) -> u32 {
+    if !matches!(request, ControlRequest::RestoreVolumes(_)) {
+        return 0;
+    }
+    let managers = state.nodes().filter(|node| node.manager.is_some() && !node.is_down());
+    managers.map(|node| shoal_model::level::of_node(node)).min().unwrap_or(0)
 }
 
 /// Requests that any node may make, about itself only ([`Method::Attach`]).

@@ -37,6 +37,7 @@ mod tests;
 pub mod validate;
 pub(crate) mod volume;
 pub(crate) mod volume_data;
+mod volume_restore;
 mod watch;
 
 pub use answer::Answer;

@@ -10,8 +10,9 @@ use crate::store::State;
 use crate::volumes::changes::{end_operation, operation, operation_name, update};
 use crate::volumes::failover;
 use crate::volumes::placement::{
-    check_apart, check_storage, check_tasks, company, mates, rank, summary,
+    check_apart, check_storage, check_tasks, company, lacks_programs, mates, rank, summary,
 };
+use crate::volumes::restore::check_alone;
 use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::control::request::{
     AcknowledgeFailover, CancelVolumeOperation, ReplaceVolumeData, RestoreNewVolume,
@@ -46,7 +47,7 @@ impl Handler for ReplaceVolumeData {
     }
 }
 
-async fn await_silence(context: &Context, id: VolumeId) {
+pub(super) async fn await_silence(context: &Context, id: VolumeId) {
     let answers = || {
         let state = context.store.view();
         state.volume(id).is_some_and(|volume| state.ready_node(volume.node_id).is_some())
@@ -83,6 +84,9 @@ pub(crate) fn replacement(
     let refusal =
         |why| Failure::precondition(format!("can't {verb} volume `{}`: {why}", volume.name));
     let is_holder_off = check_holder(state, volume, request, is_missing).map_err(refusal)?;
+    if matches!(source, Source::Backup { .. }) && !request.force {
+        check_alone(state, volume).map_err(refusal)?;
+    }
     let mut others = mates(state, volume);
     let target = choose_target(state, volume, request, &others).map_err(refusal)?;
     let id_of = |member: &Volume| {
@@ -231,13 +235,16 @@ fn choose_target(
     let best = nodes.iter().filter(|node| check(node).is_ok()).min_by_key(|node| {
         let youth = copy_on(node).filter(|_| request.source == Source::Copy);
         let is_whole = request.source == Source::Copy && check_whole(node).is_ok();
+        let lacks_programs = lacks_programs(volume, &request.source, node);
+        let can_get_data = !(lacks_programs && matches!(request.source, Source::Backup { .. }));
         let fit = (
+            can_get_data,
             is_whole,
             check_tasks(state, volume, node).is_ok(),
             company(companions, node.id),
             youth,
         );
-        (Reverse(fit), rank(state, companions, node))
+        (Reverse(fit), lacks_programs, rank(state, companions, node))
     });
     best.map(|node| node.id).ok_or_else(|| {
         format!(

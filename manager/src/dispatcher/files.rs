@@ -33,7 +33,7 @@ pub(super) fn of_tasks<'a>(
 }
 
 /// `templated_bytes` counts the cost of the templates of the task's service.
-fn of_task(state: &State, task: &Task, templated_bytes: &mut u64) -> TaskFiles {
+pub(crate) fn of_task(state: &State, task: &Task, templated_bytes: &mut u64) -> TaskFiles {
     // A template can only read files that the task has anyway.
     let values = FileValues::new(&task.spec.container, |used| {
         Some(&state.secret(used.id)?.revision(used.revision).data.0)

@@ -18,7 +18,7 @@
 
 pub mod assignments;
 mod backlog;
-mod files;
+pub(crate) mod files;
 mod gate;
 mod leases;
 mod live;

@@ -1,6 +1,7 @@
 //! The images that the nodes have announced.
 
 use crate::store::{State, role_now};
+use crate::volumes::rehearsal;
 use shoal_model::digest::Digest;
 use shoal_model::images::{BUILDER_LABEL, HeldImage};
 use shoal_model::reference::Reference;
@@ -77,9 +78,10 @@ pub(super) fn architecture(state: &State, node: NodeId) -> &str {
     description.map_or("", |description| &description.architecture)
 }
 
-/// The images of the node's tasks that have not ended.
+/// The images of the node's tasks that have not ended, and of its rehearsals.
 pub(super) fn task_images(state: &State, node: NodeId) -> impl Iterator<Item = Reference> {
     let tasks = state.tasks_by_node(node).filter(|task| !task.status.state.is_terminal());
+    let tasks = tasks.map(|task| &**task).chain(rehearsal::tasks_on(state, node));
     let images = tasks.flat_map(|task| task.spec.container.images());
     images.filter_map(|image| Reference::parse(image).ok())
 }

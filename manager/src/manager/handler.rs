@@ -107,7 +107,11 @@ impl ManagerHandle {
             (Method::TaskLogs | Method::NetCheck | Method::Usage | Method::Reach, _)
             | (Method::Pieces | Method::TakeImage | Method::Resources | Method::ListBackups, _)
             | (
-                Method::TaskLoads | Method::VolumeFiles | Method::VolumeSnapshot | Method::Events,
+                Method::ReadBackup
+                | Method::TaskLoads
+                | Method::VolumeFiles
+                | Method::VolumeSnapshot
+                | Method::Events,
                 _,
             ) => {
                 let reason = "logs, reports, images and volumes are served at a node's bulk port";

@@ -249,7 +249,8 @@ fn check_homes(state: &State, task: &Task, node_id: NodeId) -> Result<(), String
     Ok(())
 }
 
-fn check_properties(task: &Task, node: &Node) -> Result<(), String> {
+/// Checks the platform and the constraints.
+pub(crate) fn check_properties(task: &Task, node: &Node) -> Result<(), String> {
     let placement = &task.spec.placement;
     if !platform_matches(&placement.platforms, node) {
         return Err("its image is for another platform".to_owned());

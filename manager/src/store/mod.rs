@@ -35,7 +35,8 @@ mod volumes;
 
 pub use change::{Change, ChangeKind, Entity};
 pub(crate) use fit::{
-    check_affinities, check_fit, check_relation, check_room, is_followed, last_node, predecessor,
+    check_affinities, check_fit, check_properties, check_relation, check_room, is_followed,
+    last_node, predecessor,
 };
 pub use handle::{Batch, ChangeBatch, Store, WatchItem, Watcher};
 pub use indexes::NodeUsage;

@@ -2,6 +2,7 @@
 
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::spec::MountKind;
+use shoal_model::volume::rehearsal::Rehearsals;
 use shoal_model::volume::status::{Backups, Failure, Outcome};
 use shoal_model::volume::{Operation, Source, Step, VolumePolicy};
 use shoal_model::{NodeId, OperationId, Service, Task, Timestamp, Volume};
@@ -86,6 +87,12 @@ pub(crate) fn set_policy(volume: &mut Volume, policy: VolumePolicy, now: Timesta
     } else if before.map(|it| &it.schedule) != after.map(|it| &it.schedule) {
         // The past times of a new schedule were not missed.
         status.backups.handled_until = now;
+    }
+    // A proof holds only for its command and its repository.
+    let [proved, to_prove] =
+        [before, after].map(|it| it.map(|it| (&it.repository.location, &it.verify)));
+    if proved != to_prove {
+        status.rehearsals = Rehearsals::default();
     }
     if old.copies != new.copies {
         status.problem = None;

@@ -4,16 +4,22 @@
 //! * `group`: which volumes are useful only as of one instant, pure.
 //! * `failover`: what a failover would do, and whether the leader may make it, pure.
 //! * `placement`: which nodes can have a volume, pure.
+//! * `choice`, `restore`, `restore_target`: which backups a restore takes, and where it goes, pure.
+//! * `rehearsal`: what a rehearsal consists of, and which node does it, pure.
 //! * `orders`: what a node is told, pure.
 //! * `feeds`: the open streams, and what they have last reported. Nothing of it is durable.
 //! * `stream`: serves the streams, and wakes those that a change concerns.
 
 pub(crate) mod changes;
+mod choice;
 pub(crate) mod failover;
 mod feeds;
 pub(crate) mod group;
 pub(crate) mod orders;
 pub(crate) mod placement;
+pub(crate) mod rehearsal;
+pub(crate) mod restore;
+pub(crate) mod restore_target;
 pub(crate) mod stream;
 #[cfg(test)]
 mod tests;

@@ -1,5 +1,6 @@
 //! What a node is told about volumes. Credentials go only to the node that needs them, and only for that long.
 
+use super::rehearsal;
 use crate::store::State;
 use shoal_model::volume::feed::{Peer, VolumeOrder, VolumeOrders};
 use shoal_model::volume::place::{Place, is_same_place};
@@ -38,7 +39,11 @@ fn order(state: &State, volume: &Volume, node_id: NodeId) -> VolumeOrder {
     // The commands of a backup may hold passwords.
     let mut told = Volume { declared: VolumePolicy::default(), ..volume.clone() };
     told.policy.backup.take_if(|_| volume.node_id != node_id);
+    // Only the leader needs these, and the reason of a failure may quote the command's output.
+    told.status.history = Default::default();
+    told.status.rehearsals = Default::default();
     VolumeOrder {
+        rehearsal: rehearsal::order(state, volume, node_id).map(Box::new),
         volume: told,
         peers: parties(volume).into_iter().filter_map(peer).collect(),
         backup_credentials: written.and_then(|it| state.volume_credentials(it).ok()),

@@ -1,7 +1,8 @@
 //! Which nodes can have a volume's data, and run its tasks. Each refusal names the node and says what would help.
 
 use crate::store::{State, check_relation, check_room, slot_of};
-use shoal_model::volume::BtrfsSupport;
+use shoal_model::volume::programs::lacking_package;
+use shoal_model::volume::{BtrfsSupport, Source};
 use shoal_model::{Node, NodeId, Volume};
 use std::collections::BTreeSet;
 
@@ -115,6 +116,19 @@ pub(crate) fn company(companions: &[&Volume], node: NodeId) -> usize {
             || it.status.operation.as_ref().is_some_and(|operation| operation.target == node)
     };
     companions.iter().filter(|it| is_there(it)).count()
+}
+
+/// Whether the node is known to lack a program that it needs to get the data from `source`, or to back the volume up.
+pub(crate) fn lacks_programs(volume: &Volume, source: &Source, node: &Node) -> bool {
+    let written = volume.policy.backup.as_ref().map(|policy| &policy.repository);
+    let read = match source {
+        Source::Backup { repository, .. } => Some(repository),
+        Source::Holder | Source::Copy | Source::Empty => None,
+    };
+    written
+        .into_iter()
+        .chain(read)
+        .any(|repository| lacking_package(node, &repository.location).is_some())
 }
 
 /// Orders nodes by how well they suit more data: the least is the best.

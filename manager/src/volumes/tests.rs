@@ -135,6 +135,7 @@ fn report(size_bytes: u64) -> VolumeReport {
         operation: None,
         former: Vec::new(),
         copy_snapshots: Vec::new(),
+        rehearsal: None,
     }
 }
 

@@ -15,6 +15,7 @@ use crate::secret::{SecretKind, SecretSpec};
 use crate::stack::{DeployOptions, Item};
 use crate::volume::credentials::Credentials;
 use crate::volume::policy::ClusterBackupPolicy;
+use crate::volume::restore::{BackupList, Goal, Pick, RestoreAnswer};
 use crate::volume::status::{BackupChoice, MadeBackup};
 use crate::volume::{Repository, Source, VolumePolicy};
 use crate::{
@@ -384,6 +385,33 @@ requests! {
     RemoveSilence(String) -> ();
     /// Says that somebody has seen the last failover of this volume, and of those that failed over with it.
     AcknowledgeFailover(VolumeId) -> ();
+    /// Choose backups, and begin to restore them. The caller follows that in the status of each volume.
+    RestoreVolumes {
+        /// The caller chooses the id, so that a repeated request starts each restore once.
+        id: OperationId,
+        goal: Goal,
+        /// That of the named volume. The others of its group may have their own.
+        repository: Repository,
+        pick: Pick,
+        /// Later backups are left out. A whole second includes its fractions.
+        until: Option<Timestamp>,
+        /// `None`: the leader chooses.
+        node_id: Option<NodeId>,
+        /// The operator's word that the holders are switched off, which is needed while they are silent.
+        holder_is_off: bool,
+        /// The operator accepts that the volumes of a task are not of one instant afterwards.
+        force: bool,
+        /// Those that earlier answers have asked for.
+        lists: Vec<BackupList>,
+        /// The time in the first of those answers. The lists may lack the backups that ended after it.
+        listed_at: Timestamp,
+    } -> RestoreAnswer;
+    /// Rehearse the newest backup of a volume now. The caller follows that in the volume's status.
+    RehearseVolume {
+        volume_id: VolumeId,
+        /// The caller chooses the id, so that a repeated request makes one rehearsal.
+        id: OperationId,
+    } -> ();
 }
 
 impl ControlRequest {

@@ -10,6 +10,7 @@ use crate::codec;
 use crate::rpc::{ErrorCode, RpcError};
 use crate::stack::Item;
 use crate::volume::credentials::Credentials;
+use crate::volume::restore::RestoreAnswer;
 use crate::{Attachment, Cluster, NetworkId, Secret, SecretId, ServiceId, Task, Volume};
 use serde::{Deserialize, Serialize};
 
@@ -69,6 +70,7 @@ pub enum ControlResponse {
     Receivers(Vec<Receiver>),
     /// Part of a list of silences.
     Silences(Vec<Silence>),
+    Restores(Box<RestoreAnswer>),
 }
 
 /// A value that answers a request.
@@ -161,6 +163,7 @@ impl Response for Cluster {
 }
 
 response!(BackupCredentials(Box<Credentials>));
+response!(Restores(Box<RestoreAnswer>));
 response!(Receivers(Vec<Receiver>));
 response!(Silences(Vec<Silence>));
 response!(Routes(Vec<RouteView>));

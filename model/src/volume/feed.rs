@@ -3,13 +3,16 @@
 //! Both sides send their whole state, at the start and after each change, so a lost message or a new leader needs no
 //! repair. A node works out what to do from the [`Volume`]s alone.
 
+pub use super::listed::ListedBackup;
+
 use super::Volume;
 use super::credentials::Credentials;
 use super::policy::Repository;
+use super::rehearsal::{RehearsalOrder, Verdict};
 use super::status::{Layout, MadeBackup};
 use crate::codec::Added;
 use crate::node::KeyDigest;
-use crate::{NodeId, OperationId, Timestamp, Version, VolumeId};
+use crate::{NodeId, OperationId, Version, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -35,6 +38,9 @@ pub struct VolumeOrder {
     pub may_create_repository: bool,
     /// Only for the target while it stages a backup.
     pub restore_credentials: Option<Credentials>,
+    /// Only for the node that rehearses a backup of the volume.
+    #[serde(default, with = "Added::<9, 44>")]
+    pub rehearsal: Option<Box<RehearsalOrder>>,
 }
 
 /// Another node.
@@ -68,6 +74,9 @@ pub struct VolumeReport {
     /// From a node with a standby copy: the ids of its snapshots, the newest first. There are two at most.
     #[serde(default, with = "Added::<9, 8>")]
     pub copy_snapshots: Vec<u128>,
+    /// From the node that rehearses a backup, once it has removed the spare volumes again.
+    #[serde(default, with = "Added::<9, 45>")]
+    pub rehearsal: Option<(OperationId, Verdict)>,
 }
 
 /// The holder's part of a [`VolumeReport`].
@@ -105,16 +114,4 @@ pub struct BackupQuery {
     pub credentials: Credentials,
     /// The name of a volume. `None`: all volumes.
     pub volume: Option<String>,
-}
-
-/// A backup of a volume, as its repository describes it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ListedBackup {
-    /// The id of restic's snapshot.
-    pub snapshot: String,
-    pub at: Timestamp,
-    pub volume: String,
-    pub volume_id: Option<VolumeId>,
-    /// The host name of the node that made it.
-    pub host: String,
 }

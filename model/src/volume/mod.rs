@@ -2,8 +2,13 @@
 
 pub mod credentials;
 pub mod feed;
+pub mod history;
+mod listed;
 pub mod place;
 pub mod policy;
+pub mod programs;
+pub mod rehearsal;
+pub mod restore;
 pub mod sharing;
 pub mod status;
 
@@ -11,6 +16,7 @@ pub use policy::{BackupPolicy, CopyPolicy, Repository, Retention, VolumePolicy};
 pub use sharing::VolumePlugin;
 pub use status::{Fate, Layout, Operation, Source, Step, VolumeStatus};
 
+use crate::codec::Added;
 use crate::spec::MountKind;
 use crate::{Labels, Meta, NodeId, ServiceId, TaskSpec, Timestamp, VolumeId};
 use serde::{Deserialize, Serialize};
@@ -73,6 +79,16 @@ pub struct VolumeSupport {
     pub btrfs: BtrfsSupport,
     /// The volume plugins that it has found, sorted by name.
     pub plugins: Vec<VolumePlugin>,
+    /// `None`: the node does not say.
+    #[serde(default, with = "Added::<9, 40>")]
+    pub programs: Option<Programs>,
+}
+
+/// Which of the programs for backups a node has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Programs {
+    pub has_restic: bool,
+    pub has_ssh: bool,
 }
 
 /// Whether a node can have volumes with [`Layout::Btrfs`].
@@ -163,11 +179,29 @@ impl Volume {
         self.status.awaits_data || self.status.operation.as_ref().is_some_and(closes)
     }
 
-    /// The nodes that have a copy or former data, or are the target of the operation. The holder may be among them.
+    /// The nodes that have a copy or former data, are the target of the operation, or rehearse a backup. The holder may
+    /// be among them.
     pub fn guests(&self) -> BTreeSet<NodeId> {
         let copies = self.status.copies.iter().map(|it| it.node_id);
         let former = self.status.former.iter().map(|it| it.node_id);
-        copies.chain(former).chain(self.status.operation.as_ref().map(|it| it.target)).collect()
+        let target = self.status.operation.as_ref().map(|it| it.target);
+        copies.chain(former).chain(target).chain(self.status.rehearsals.node_id()).collect()
+    }
+
+    /// The backups that the cluster knows it to have made. That includes a last one from before histories were kept.
+    pub fn backup_history(&self) -> history::BackupHistory {
+        let mut history = self.status.history.clone();
+        if let Some(last) = &self.status.backups.last_success {
+            history.is_partial |= history.known.is_empty();
+            history.add(history::KnownBackup::new(&last.made.snapshot, last.at));
+        }
+        history
+    }
+
+    /// The time between two rehearsals of its backups. `None`: it has none.
+    pub fn rehearsal_period(&self) -> Option<Duration> {
+        let policy = self.policy.backup.as_ref().filter(|policy| policy.verify.is_some())?;
+        Some(policy.verify_every.unwrap_or(rehearsal::VERIFY_EVERY_DEFAULT))
     }
 
     /// The nodes with a whole copy, each with the time of that copy.

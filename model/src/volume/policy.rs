@@ -49,6 +49,12 @@ pub struct BackupPolicy {
     pub before: Option<String>,
     /// A shell command that runs in the task once the files have been read, whether that worked or not.
     pub after: Option<String>,
+    /// A shell command that proves a restored backup to be good, in the image of a service that mounts the volume.
+    #[serde(default, with = "Setting::<9, 48>")]
+    pub verify: Option<String>,
+    /// The time between two such rehearsals. `None`: a day.
+    #[serde(default, with = "Setting::<9, 49>")]
+    pub verify_every: Option<Duration>,
 }
 
 /// Where and when the cluster's own state is backed up, with the images that no registry has.

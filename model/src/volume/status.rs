@@ -1,6 +1,8 @@
 //! What is known about a volume's data, and what is being done to it.
 
+use super::history::BackupHistory;
 use super::policy::Repository;
+use super::rehearsal::Rehearsals;
 use crate::codec::{Added, Setting};
 use crate::{NodeId, OperationId, Timestamp, VolumeId};
 use serde::{Deserialize, Serialize};
@@ -42,6 +44,10 @@ pub struct VolumeStatus {
     /// The last failover, until somebody has acknowledged it.
     #[serde(default, with = "Added::<9, 5>")]
     pub unseen_failover: Option<PastFailover>,
+    #[serde(default, with = "Added::<9, 46>")]
+    pub history: BackupHistory,
+    #[serde(default, with = "Added::<9, 47>")]
+    pub rehearsals: Rehearsals,
 }
 
 /// A failover that has been made. What the old holder wrote after the copy is not in the volume.

@@ -321,6 +321,13 @@ impl AgentHandle {
             .send_if_modified(|old| std::mem::replace(&mut old.volumes.btrfs, support) != support);
     }
 
+    /// Tells the managers which programs for backups this node has.
+    pub fn describe_programs(&self, programs: Option<shoal_model::volume::Programs>) {
+        self.description.send_if_modified(|old| {
+            std::mem::replace(&mut old.volumes.programs, programs) != programs
+        });
+    }
+
     /// Tells the managers which root certificates this node has on its disk.
     pub fn describe_trust(&self, trust: &Trust) {
         self.description

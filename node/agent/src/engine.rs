@@ -70,6 +70,27 @@ impl EngineRuntime {
         Self { spread: Some(spread), ..self }
     }
 
+    /// Makes a container that is like the task's, but is no task and has no network. It gets the files that
+    /// [`TaskRuntime::put_files`] has kept for the task.
+    ///
+    /// # Errors
+    /// The engine refuses the container.
+    pub async fn create_for_rehearsal(
+        &self,
+        name: String,
+        task: &Task,
+    ) -> Result<ContainerId, RuntimeError> {
+        let mut config = config(task, None)?;
+        crate::hardware::grant(task, &mut config);
+        // The labels of a task would make other tools take it for one.
+        config.labels.clear();
+        config.owner = Owner::Rehearsal;
+        config.host.network_mode = shoal_engine::NetworkMode::None;
+        let files = FileDir::new(&self.files_root, task.id).mounts(&task.spec.container.secrets);
+        config.host.mounts.extend(files.into_iter().map(Into::into));
+        Ok(self.engine.create(Some(name), config).await.map_err(error)?.id)
+    }
+
     async fn with_files<T: Send + 'static>(
         &self,
         task_id: TaskId,

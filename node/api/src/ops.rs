@@ -222,6 +222,9 @@ pub trait ClusterOps: Send + Sync + 'static {
         query: &BackupQuery,
     ) -> Result<Vec<ListedBackup>, RpcError>;
 
+    /// Begins a call of `Method::ReadBackup` to the node at `addr` (its bulk port).
+    async fn read_backup(&self, node_id: NodeId, addr: SocketAddr) -> Result<RpcStream, RpcError>;
+
     /// The image that a service with this name would run. `None`: only the registry can tell.
     async fn resolve_image(
         &self,

@@ -17,6 +17,9 @@ const ANSWER_ENTRIES_MAX: usize = 4_096;
 /// Warnings about the firewall in one network check.
 const ANSWER_WARNINGS_MAX: usize = 32;
 
+/// The other volumes that one backup names.
+const GROUP_NAMES_MAX: usize = 64;
+
 /// Bytes of one reading of a node's counters: about 3,000 containers.
 const USAGE_BYTES_MAX: usize = 1 << 20;
 
@@ -42,7 +45,9 @@ pub(crate) fn net_check(check: NodeNetCheck) -> NodeNetCheck {
 /// The size of a frame bounds their number. None is left out, because it may be the one that is needed.
 pub(crate) fn backups(mut listed: Vec<ListedBackup>) -> Vec<ListedBackup> {
     for backup in &mut listed {
-        for text in [&mut backup.snapshot, &mut backup.volume, &mut backup.host] {
+        backup.with.truncate(GROUP_NAMES_MAX);
+        let texts = [&mut backup.snapshot, &mut backup.volume, &mut backup.host];
+        for text in texts.into_iter().chain(&mut backup.with) {
             *text = printable(text, ANSWER_TEXT_BYTES_MAX);
         }
     }

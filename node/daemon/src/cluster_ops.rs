@@ -214,6 +214,17 @@ impl ClusterOps for Daemon {
         listed.await.map(answers::backups)
     }
 
+    async fn read_backup(&self, node_id: NodeId, addr: SocketAddr) -> Result<RpcStream, RpcError> {
+        let member = self.lifecycle.state().require_member()?;
+        if node_id != member.node_id {
+            return self.open(member.ports.long_calls(), node_id, addr, Method::ReadBackup).await;
+        }
+        let [ours, served] = calls::pair();
+        // The result is dropped, because the caller sees a failure on its own end of the stream.
+        shoal_spawn::spawn(async move { drop(shoal_volumes::serve_file(served).await) });
+        Ok(ours)
+    }
+
     async fn resolve_image(
         &self,
         name: Reference,

@@ -10,7 +10,7 @@ use shoal_manager::manager::{RandomIds, SystemClock};
 use shoal_manager::raft::{Disk, Placement, RealDisk};
 use shoal_model::node::DiskShortage;
 use shoal_model::session::ManagerPeer;
-use shoal_model::volume::BtrfsSupport;
+use shoal_model::volume::{BtrfsSupport, Programs};
 use shoal_model::{ClusterId, NodeDescription, NodeId, Resources};
 use shoal_transport::endpoint::BindError;
 use shoal_transport::join::AnonymousConnector;
@@ -71,6 +71,11 @@ pub trait Machine: Send + Sync + 'static {
     /// Whether the machine can have volumes with standby copies.
     fn btrfs_support(&self) -> BtrfsSupport {
         BtrfsSupport::default()
+    }
+
+    /// The programs for backups that the machine has now. `None`: it does not say.
+    fn programs(&self) -> Option<Programs> {
+        None
     }
 
     /// The capacity that the node offers to tasks.

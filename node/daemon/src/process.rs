@@ -204,6 +204,10 @@ async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), 
     let disk = DiskWatch::new(data_root, options.min_free_disk_percent).await;
     let proxy = proxy_handle(&options.engine, &engine);
     let (resource_calls, usage) = (ResourceCalls::default(), Recorder::new(data_root));
+    let rehearsals = shoal_agent::EngineRuntime::new(
+        engine.clone(),
+        &options.engine.run_root.join("rehearsals"),
+    );
     let machine = LinuxMachine {
         usage: usage.clone(),
         proxy: proxy.clone(),
@@ -211,7 +215,7 @@ async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), 
         journal: journal.clone(),
         engine: engine.clone(),
         spread: spread.clone(),
-        keeper: shoal_volumes::Keeper::new(engine.clone()),
+        keeper: shoal_volumes::Keeper::new(engine.clone(), rehearsals.with_spread(spread.clone())),
         tunnels: tunnels.clone(),
         resource_calls: resource_calls.clone(),
         overlay,

@@ -1,20 +1,16 @@
-//! Backups of volumes: making, listing and restoring them. See docs/guides/backups.md.
+//! Backups of volumes: making them. See docs/guides/backups.md.
 
 use crate::context::{Context, REASON_CHARS_MAX};
 use crate::error::{Result, VolumeError};
-use crate::restic::{Content, Restic, Snapshot, warn};
+use crate::restic::{Content, Restic, warn};
 use crate::still::{self, Still, StillError};
-use futures_util::future::BoxFuture;
 use shoal_engine::EngineHandle;
 use shoal_model::Timestamp;
 use shoal_model::error::{chain, printable};
-use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::volume::credentials::Credentials;
-use shoal_model::volume::feed::{BackupQuery, ListedBackup};
-use shoal_model::volume::status::{BackupChoice, MadeBackup};
+use shoal_model::volume::status::MadeBackup;
 use shoal_model::volume::{BackupPolicy, Repository, Volume, VolumeStatus};
 use shoal_spawn::JoinHandle;
-use shoal_transport::{RpcStream, StreamError};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 use tokio::sync::oneshot;
@@ -23,21 +19,16 @@ use tokio::time::{sleep, timeout};
 /// The directory in the data root with the copies that are being backed up.
 const SCRATCH: &str = "backups";
 /// The tag of every backup of a volume.
-const TAG: &str = "shoal-volume";
+pub(crate) const TAG: &str = "shoal-volume";
 /// The keys of the tags with the volume's name and its id.
-const NAME: &str = "volume";
-const ID: &str = "volume-id";
+pub(crate) const NAME: &str = "volume";
+pub(crate) const ID: &str = "volume-id";
 /// The longest time for a command before or after a backup. It may write the dump of a large database.
 const COMMAND_TIME_MAX: Duration = Duration::from_secs(6 * 3600);
 /// The time in which the node that might create a repository until now has heard that it must stop.
 const HANDOVER: Duration = Duration::from_secs(2);
 /// How often a node looks whether another has created the repository.
 const CREATION_PERIOD: Duration = Duration::from_secs(3);
-/// A restore leaves a fortieth of the disk free, but this is enough on any disk.
-const RESERVE_BYTES_MAX: u64 = 5 << 30;
-const SPACE_WATCH_PERIOD: Duration = Duration::from_millis(100);
-/// The most backups in a list, which travels in one frame.
-const LISTED_MAX: usize = 20_000;
 
 /// Backs the volume up by its policy, and removes the backups that it does not keep.
 pub(crate) async fn make(context: &Context) -> Result<MadeBackup> {
@@ -99,77 +90,7 @@ pub(crate) fn clear_scratch(data_root: &Path) {
     }
 }
 
-/// Fills the empty `dir` with the chosen backup.
-pub(crate) async fn stage(
-    context: &Context,
-    repository: &Repository,
-    choice: &BackupChoice,
-    dir: &Path,
-) -> Result<()> {
-    let restic = open(repository, context.order.borrow().restore_credentials.clone())?;
-    let snapshots =
-        restic.snapshots(&format!("{NAME}={}", choice.volume), choice.snapshot.is_none()).await?;
-    let chosen = choose(&snapshots, choice).map_err(|why| {
-        VolumeError::Failed(format!("repository `{}` has {why}", repository.location))
-    })?;
-    tokio::select! {
-        restored = restic.restore(chosen, dir) => restored,
-        () = crowded(context.data_root()) => Err(VolumeError::Failed(
-            "the node has no space left for the backup: free some, or choose another with `--node`".to_owned(),
-        )),
-    }
-}
-
-/// Returns when the disk is about to be full. The size of a backup is only its repository's word, and running
-/// databases need the rest of the room more.
-async fn crowded(data_root: &Path) {
-    let space = || {
-        let disk = nix::sys::statvfs::statvfs(data_root).ok()?;
-        Some(
-            [disk.blocks_available(), disk.blocks()]
-                .map(|it| it.saturating_mul(disk.fragment_size())),
-        )
-    };
-    let reserve =
-        space().map_or(0, |[free, total]| (total / 40).min(RESERVE_BYTES_MAX).min(free / 2));
-    while space().is_none_or(|[free, _]| free >= reserve) {
-        sleep(SPACE_WATCH_PERIOD).await;
-    }
-}
-
-/// The backups in a repository, as this node reads them.
-pub fn list_backups(query: BackupQuery) -> BoxFuture<'static, Result<Vec<ListedBackup>, RpcError>> {
-    let refusal = |err| RpcError::new(ErrorCode::FailedPrecondition, chain(&err));
-    Box::pin(async move { list(query).await.map_err(refusal) })
-}
-
-/// Serves [`shoal_model::rpc::Method::ListBackups`].
-pub fn serve_backups(mut stream: RpcStream) -> BoxFuture<'static, Result<(), StreamError>> {
-    Box::pin(async move {
-        let Some(query) = stream.recv::<BackupQuery>().await? else { return Ok(()) };
-        stream.reply(&list_backups(query).await).await
-    })
-}
-
-/// The backups of volumes in a repository, the oldest first.
-async fn list(query: BackupQuery) -> Result<Vec<ListedBackup>> {
-    let tag = query.volume.as_ref().map_or(TAG.to_owned(), |name| format!("{NAME}={name}"));
-    let snapshots =
-        Restic::new(&query.repository.location, &query.credentials)?.snapshots(&tag, false).await?;
-    if snapshots.len() > LISTED_MAX {
-        return Err(VolumeError::Failed(format!(
-            "repository `{}` has more than {LISTED_MAX} backups: name a volume, or keep fewer",
-            query.repository.location
-        )));
-    }
-    let listed = |it: Snapshot| {
-        let (volume, volume_id) = (it.tag(NAME)?, it.tag(ID).and_then(|id| id.parse().ok()));
-        Some(ListedBackup { volume, volume_id, snapshot: it.id, at: it.at, host: it.host })
-    };
-    Ok(snapshots.into_iter().filter_map(listed).collect())
-}
-
-fn open(repository: &Repository, credentials: Option<Credentials>) -> Result<Restic> {
+pub(crate) fn open(repository: &Repository, credentials: Option<Credentials>) -> Result<Restic> {
     let missing =
         || VolumeError::Unavailable(format!("secret `{}` has not arrived", repository.secret));
     Restic::new(&repository.location, &credentials.ok_or_else(missing)?)
@@ -199,25 +120,6 @@ async fn prepare(context: &Context, restic: &Restic) -> Result<Option<String>> {
         }
     }
     Ok(None)
-}
-
-/// The newest of the snapshots that fit, or what the repository has instead.
-fn choose<'a>(snapshots: &'a [Snapshot], choice: &BackupChoice) -> Result<&'a Snapshot, String> {
-    let (name, id) = (&choice.volume, choice.volume_id.map(|id| id.to_string()));
-    let fits = |it: &&Snapshot| match &choice.snapshot {
-        Some(start) => it.id.starts_with(start),
-        None => choice.at.is_none_or(|at| it.at <= at) && (id.is_none() || it.tag(ID) == id),
-    };
-    let mut fitting = snapshots.iter().rev().filter(fits);
-    let newest = fitting
-        .next()
-        .ok_or_else(|| format!("no such backup of volume `{name}`: see `shoal volume backups`"))?;
-    match fitting.any(|other| choice.snapshot.is_some() || other.tag(ID) != newest.tag(ID)) {
-        true => Err(format!(
-            "several backups of volumes named `{name}` that fit: choose one with `--snapshot`"
-        )),
-        false => Ok(newest),
-    }
 }
 
 /// The time between a policy's two commands. The second one also runs if the first has failed, or this is dropped.

@@ -4,9 +4,11 @@ use crate::context::{Context, Hello, Noted, Reports};
 use crate::copies;
 use crate::feed::{Feed, Leaders, Orders, Received};
 use crate::holdings::Holdings;
+use crate::rehearsal::Rehearser;
 use crate::tidy::Tidy;
 use crate::worker::{self, Inbox};
 use futures_util::future::BoxFuture;
+use shoal_agent::EngineRuntime;
 use shoal_engine::{EngineHandle, Stamp};
 use shoal_model::error::chain;
 use shoal_model::rpc::Method;
@@ -27,6 +29,7 @@ const STREAMS_WAITING_MAX: usize = 2;
 #[derive(Clone)]
 pub struct Keeper {
     engine: EngineHandle,
+    rehearser: Rehearser,
     entrances: Arc<Mutex<BTreeMap<VolumeId, Entrance>>>,
 }
 
@@ -58,10 +61,16 @@ struct Worker {
 
 impl Keeper {
     /// A keeper that only removes leftovers before [`Self::run`].
-    pub fn new(engine: EngineHandle) -> Self {
+    ///
+    /// `runtime` makes the containers of rehearsals. It must not share its directory of secrets with that of the agent.
+    pub fn new(engine: EngineHandle, runtime: EngineRuntime) -> Self {
         let data_root = engine.options().data_root.clone();
         shoal_spawn::spawn_blocking(move || crate::backup::clear_scratch(&data_root));
-        Self { engine, entrances: Arc::default() }
+        Self {
+            rehearser: Rehearser::start(engine.clone(), runtime),
+            engine,
+            entrances: Arc::default(),
+        }
     }
 
     /// Follows the leader's orders, until dropped. All data stays as it is then.
@@ -199,6 +208,7 @@ impl Crew {
             operation: None,
             former: Vec::new(),
             copy_snapshots: Vec::new(),
+            rehearsal: None,
         };
         let noted = Noted {
             report,
@@ -221,7 +231,9 @@ impl Crew {
             reports: self.reports.clone(),
         };
         let inbox = Inbox { files: files_in.into(), snapshots: snapshots_in.into() };
-        let task = shoal_spawn::spawn(worker::run(context, inbox, self.holdings.clone()));
+        let rehearser = self.keeper.rehearser.clone();
+        let task =
+            shoal_spawn::spawn(worker::run(context, inbox, self.holdings.clone(), rehearser));
         Worker { order: sender, _task: AbortOnDropHandle::new(task) }
     }
 }

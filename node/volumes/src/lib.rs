@@ -17,14 +17,17 @@ mod jobs;
 mod keeper;
 mod moving;
 mod pipe;
+mod rehearsal;
 mod restic;
+mod restore;
 mod still;
 mod target;
 mod tidy;
 mod worker;
 
-pub use backup::{list_backups, serve_backups};
 pub use context::Context;
 pub use error::{Result, VolumeError};
 pub use feed::Leaders;
 pub use keeper::{Keeper, Link};
+pub use restic::installed_programs;
+pub use restore::{list_backups, serve_backups, serve_file};

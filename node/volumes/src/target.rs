@@ -3,7 +3,7 @@
 use crate::context::Context;
 use crate::error::{Result, VolumeError};
 use crate::jobs::Retries;
-use crate::{backup, copies};
+use crate::{copies, restore};
 use shoal_model::OperationId;
 use shoal_model::volume::Source;
 use shoal_model::volume::feed::Progress;
@@ -34,7 +34,7 @@ async fn attempt(context: &Context, operation: OperationId, source: &Source) -> 
         Source::Backup { repository, choice } => {
             context.until(|order| order.restore_credentials.is_some()).await;
             let staged = context.stage(operation).await?;
-            backup::stage(context, repository, choice, &staged.data).await?;
+            restore::stage(context, repository, choice, &staged.data).await?;
         }
         Source::Empty => drop(context.stage(operation).await?),
         Source::Holder => {

@@ -2,6 +2,7 @@
 
 use crate::context::Context;
 use crate::holdings::Holdings;
+use crate::rehearsal::Rehearser;
 use crate::{copies, former, holder, moving, target};
 use futures_util::FutureExt as _;
 use shoal_model::error::chain;
@@ -29,7 +30,7 @@ pub(crate) fn expects(order: &VolumeOrder, own: NodeId, method: Method) -> bool 
 }
 
 /// Runs until the order ends.
-pub(crate) async fn run(context: Context, inbox: Inbox, holdings: Holdings) {
+pub(crate) async fn run(context: Context, inbox: Inbox, holdings: Holdings, rehearser: Rehearser) {
     let (context, inbox, own) = (&context, &inbox, context.node_id);
     let is_holder = context.volume().node_id == own;
     let data = async {
@@ -47,8 +48,10 @@ pub(crate) async fn run(context: Context, inbox: Inbox, holdings: Holdings) {
     };
     let copied = |order: &VolumeOrder| Some(has_copy(order, own));
     let sent = |order: &VolumeOrder| expects(order, own, Method::VolumeSnapshot).then_some(());
+    let rehearsed = |order: &VolumeOrder| order.rehearsal.as_ref().map(|rehearsal| rehearsal.id);
     tokio::join!(
         data,
+        context.follow(rehearsed, |_| rehearser.rehearse(context).boxed()),
         context.follow(sent, |()| receive_snapshots(context, inbox).boxed()),
         context.follow(copied, |has_copy| keep_copy(context, has_copy).boxed()),
         context.follow(staged, |(id, source)| stage(context, inbox, id, source).boxed()),

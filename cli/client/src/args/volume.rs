@@ -1,7 +1,8 @@
 //! Commands on volumes.
 
 use crate::args::output::{FormatArgs, ListArgs, PruneArgs};
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
+use std::path::PathBuf;
 
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
@@ -76,8 +77,12 @@ pub(crate) enum VolumeCommand {
     Backup(BackupArgs),
     /// List the backups of a volume, or all in a repository
     Backups(BackupsArgs),
-    /// Bring a volume back from a backup; its present data is set aside
+    /// Bring a volume back from a backup, with the other volumes of its task; the present data is set aside
     Restore(RestoreArgs),
+    /// Get one file from a backup, without restoring the volume
+    Fetch(FetchArgs),
+    /// Rehearse a restore now: run the command of `backup --verify` on the newest backup
+    Verify(VolumeArg),
     /// Set a volume's standby copies on other nodes, its failover, and how its tasks use it
     Update(UpdateArgs),
     /// Go on with a standby copy, after the volume's node is lost
@@ -175,6 +180,12 @@ pub(crate) struct BackupFlags {
     /// Shell command that runs in the task once the files have been read
     #[arg(long, value_name = "COMMAND")]
     pub(crate) after: Option<String>,
+    /// Shell command that proves a restored backup to be good. It runs on spare volumes, in the service's image, without a network
+    #[arg(long, value_name = "COMMAND")]
+    pub(crate) verify: Option<String>,
+    /// Time between two such rehearsals (default 24h)
+    #[arg(long, value_name = "DURATION")]
+    pub(crate) verify_every: Option<String>,
 }
 
 #[derive(Debug, Args)]
@@ -182,7 +193,7 @@ pub(crate) struct RepositoryFlags {
     /// The repository (default: the one that the volume is backed up to)
     #[arg(long, value_name = "URL")]
     pub(crate) from: Option<String>,
-    /// The secret with its credentials (default: the volume's, or backup)
+    /// The secret with its credentials (default: the one that the cluster knows for it, or backup)
     #[arg(long)]
     pub(crate) secret: Option<String>,
 }
@@ -206,15 +217,51 @@ pub(crate) struct BackupsArgs {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct RestoreArgs {
-    #[command(flatten)]
-    pub(crate) repository: RepositoryFlags,
-    /// Take the last backup up to this time: 2026-03-01T14:00, or a span such as 2h (default: the newest)
+pub(crate) struct ChoiceFlags {
+    /// Take the last backup up to this time: 2026-03-01T14:00, or a span such as 2h (default: the last that the cluster knows)
     #[arg(long, value_name = "TIME")]
     pub(crate) at: Option<String>,
     /// Take this backup, as `volume backups` lists it
-    #[arg(long, value_name = "ID", conflicts_with = "at")]
+    #[arg(long, value_name = "ID", conflicts_with_all = ["at", "prefer"])]
     pub(crate) snapshot: Option<String>,
+    /// Do not ask if the repository has newer backups than the cluster knows, but take this one
+    #[arg(long, value_enum, value_name = "WHICH")]
+    pub(crate) prefer: Option<Prefer>,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub(crate) enum Prefer {
+    Known,
+    Newest,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct FetchArgs {
+    #[command(flatten)]
+    pub(crate) repository: RepositoryFlags,
+    #[command(flatten)]
+    pub(crate) choice: ChoiceFlags,
+    /// The node that reads the repository (default: the volume's, or a manager)
+    #[arg(long)]
+    pub(crate) node: Option<String>,
+    /// Write to this file, instead of standard output. It appears only once it is whole
+    #[arg(short, long, value_name = "FILE")]
+    pub(crate) output: Option<PathBuf>,
+    /// NAME, NAME@NODE or ID
+    pub(crate) volume: String,
+    /// The file's path inside the volume. A directory comes as a tar archive
+    pub(crate) path: String,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct RestoreArgs {
+    #[command(flatten)]
+    pub(crate) repository: RepositoryFlags,
+    #[command(flatten)]
+    pub(crate) choice: ChoiceFlags,
+    /// Leave the other volumes of its task as they are; needs --force if there are any
+    #[arg(long, conflicts_with_all = ["all", "new_name"])]
+    pub(crate) only: bool,
     /// Restore into a volume of this name, and leave the original as it is
     #[arg(long = "as", value_name = "NAME")]
     pub(crate) new_name: Option<String>,

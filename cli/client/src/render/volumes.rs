@@ -41,7 +41,20 @@ fn backup(volume: &Volume, now: Timestamp) -> Vec<String> {
     let last = last.map(|at| format!("{} ago", age(now.since(at).as_secs())));
     let failed = volume.failed_backup.as_ref().map(|_| "last try failed");
     let news = volume.running_backup.as_ref().map(|_| "running").or(failed);
-    last.into_iter().chain(news.map(str::to_owned)).collect()
+    last.into_iter().chain(news.map(str::to_owned)).chain(rehearsal(volume, now)).collect()
+}
+
+/// The age of the last proof that a backup comes back, and what has happened since.
+fn rehearsal(volume: &Volume, now: Timestamp) -> Vec<String> {
+    if volume.policy.backup.as_ref().is_none_or(|policy| policy.verify.is_none()) {
+        return Vec::new();
+    }
+    let proved_at = volume.last_rehearsal.as_ref().and_then(|proof| human::parse(&proof.at));
+    let proof = proved_at.map(|at| format!("verified {} ago", age(now.since(at).as_secs())));
+    let failed = volume.failed_rehearsal.as_ref().map(|_| "rehearsal failed");
+    let news = failed.or(volume.running_rehearsal.as_ref().map(|_| "rehearsing"));
+    let news = news.or(proof.is_none().then_some("not verified yet"));
+    proof.into_iter().chain(news.map(str::to_owned)).collect()
 }
 
 fn copies(volume: &Volume) -> Vec<String> {
@@ -92,8 +105,11 @@ pub(crate) fn notes(volume: &Volume) -> Vec<String> {
         volume.failed_backup.iter().map(|it| format!("its last backup failed: {}", it.reason));
     let warned = volume.last_backup.iter().filter_map(|it| it.warning.clone());
     let empty = failed_to_make(volume).map(|why| format!("it has no data: {why}"));
-    let troubles =
-        failed.chain(warned).chain(empty).chain(problems(volume)).chain(not_armed(volume));
+    let rehearsal = volume.failed_rehearsal.iter();
+    let unproved =
+        rehearsal.map(|failure| format!("its last rehearsal failed: {}", failure.reason));
+    let troubles = failed.chain(warned).chain(unproved).chain(empty);
+    let troubles = troubles.chain(problems(volume)).chain(not_armed(volume));
     let troubles = troubles.map(|text| format!("WARNING: volume `{}`: {text}", volume.name));
     let kept = volume.former.iter().filter(|it| it.kept);
     troubles.chain(kept.map(|it| set_aside(volume, it))).collect()

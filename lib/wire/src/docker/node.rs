@@ -50,6 +50,9 @@ objects! {
         manager_status: Option<ManagerStatus>,
         /// Shoal's own. The node takes no new tasks while it is set.
         disk_shortage: Option<DiskShortage>,
+        /// Shoal's own. Those of `restic`, `ssh` and `btrfs` that the node is known to lack. Only backups and standby
+        /// copies need them.
+        missing_programs: Vec<String>,
     }
 
     /// What a node reports about its machine.

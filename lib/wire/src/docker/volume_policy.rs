@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 /// The labels of a service are `shoal.volume.NAME.backup.KEY` and `shoal.volume.NAME.copies.KEY`.
 const LABEL_PREFIX: &str = "shoal.volume.";
 const BACKUP_KEYS: &str = "to, secret, schedule, keep-last, keep-hourly, keep-daily, keep-weekly, \
-                           keep-monthly, keep-yearly, max-pause, before or after";
+                           keep-monthly, keep-yearly, max-pause, before, after, verify or verify-every";
 const COPY_KEYS: &str = "count, every, size, bandwidth or failover-within";
 
 const NUMBER: Form<u32> = Form::plain("a number");
@@ -49,6 +49,10 @@ objects! {
         before: Option<String>,
         /// A shell command that runs in the task once the files have been read.
         after: Option<String>,
+        /// A shell command that proves a restored backup to be good, in the service's image and without a network.
+        verify: Option<String>,
+        /// The time between two such rehearsals. The default is a day.
+        verify_every_ms: Option<u64>,
     }
 
     /// The standby copies of a volume.
@@ -111,6 +115,7 @@ impl BackupPolicy {
             ("schedule", &mut self.schedule),
             ("before", &mut self.before),
             ("after", &mut self.after),
+            ("verify", &mut self.verify),
         ] {
             to.optional(&label(key), text, TEXT)?;
             text.take_if(|text| text.is_empty());
@@ -125,6 +130,7 @@ impl BackupPolicy {
         ] {
             to.plain(&label(key), number, NUMBER)?;
         }
+        to.optional(&label("verify-every"), &mut self.verify_every_ms, MILLISECONDS)?;
         to.optional(&label("max-pause"), &mut self.max_pause_ms, MILLISECONDS_OR_ZERO)
     }
 }

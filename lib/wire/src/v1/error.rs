@@ -52,6 +52,8 @@ pub enum ErrorCode {
     NotImplemented,
     /// A fault of the daemon or its machine.
     Internal,
+    /// It is in doubt which backup is meant. The message lists the candidates: repeat the request with a choice.
+    ChoiceNeeded,
     /// A code of a later version, or an answer without a code.
     #[serde(other)]
     Unknown,

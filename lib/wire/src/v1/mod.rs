@@ -21,6 +21,7 @@ pub mod mesh;
 pub mod placement;
 pub mod plan;
 pub mod progress;
+pub mod restore;
 pub mod route;
 pub mod service;
 pub mod stack;

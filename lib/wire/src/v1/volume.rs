@@ -3,6 +3,7 @@
 //! In a path, `{name}` is a volume's id, its name, or `NAME@NODE`.
 
 use super::endpoint::{Endpoint, Method};
+use super::restore::{BackupStanding, FailedRehearsal, PassedRehearsal};
 use crate::define::objects;
 use crate::docker::volume_policy::VolumePolicy;
 use schemars::JsonSchema;
@@ -105,6 +106,15 @@ pub struct Volume {
     pub last_backup: Option<FinishedBackup>,
     /// The last backup, if it has failed.
     pub failed_backup: Option<FailedBackup>,
+    /// The id of the rehearsal that is due or running.
+    #[serde(default)]
+    pub running_rehearsal: Option<String>,
+    /// The last rehearsal that has passed.
+    #[serde(default)]
+    pub last_rehearsal: Option<PassedRehearsal>,
+    /// The last rehearsal, if it has failed.
+    #[serde(default)]
+    pub failed_rehearsal: Option<FailedRehearsal>,
     pub operation: Option<VolumeOperation>,
     pub last_operation: Option<EndedOperation>,
     /// Data of earlier epochs that is still on a node.
@@ -265,13 +275,16 @@ objects! {
         /// The name or id of the holder. Without it, the leader chooses.
         node: Option<String>,
         backup: BackupSource,
+    } omitempty {
+        /// Accepts that it is restored without the volumes that a task writes together with it.
+        force: bool,
     }
 
     /// One backup of a repository.
     pub struct BackupSource {
         /// The repository.
         from: String,
-        /// The name of the secret with its credentials. The default is `backup`.
+        /// The name of the secret with its credentials. The default is the one that the cluster knows for it, or `backup`.
         secret: Option<String>,
         /// The name of the volume that was backed up.
         volume: String,
@@ -289,6 +302,12 @@ objects! {
         volume_id: Option<String>,
         /// The name of the node that made it.
         host: String,
+        /// What the cluster knows about it.
+        standing: BackupStanding,
+        /// The names of the volumes that a task wrote together with this one.
+        with: Vec<String>,
+        /// All backups with the same text here are of one instant.
+        instant: Option<String>,
     }
 }
 
@@ -320,7 +339,7 @@ pub struct NewOperation {
 pub struct BackupsQuery {
     /// The repository.
     pub from: String,
-    /// The name of the secret with its credentials. The default is `backup`.
+    /// The name of the secret with its credentials. The default is the one that the cluster knows for it, or `backup`.
     pub secret: Option<String>,
     /// Only the backups of volumes with this name.
     pub volume: Option<String>,

@@ -132,8 +132,16 @@ fn change(before: VolumePolicy, policy: VolumePolicy) -> UpdateVolume {
 fn backup(location: &str, secret: &str) -> VolumePolicy {
     let repository = Repository { location: location.to_owned(), secret: secret.to_owned() };
     let (keep, pause_max) = (Retention::default(), Duration::ZERO);
-    let backup =
-        BackupPolicy { repository, schedule: None, keep, pause_max, before: None, after: None };
+    let backup = BackupPolicy {
+        repository,
+        schedule: None,
+        keep,
+        pause_max,
+        before: None,
+        after: None,
+        verify: None,
+        verify_every: None,
+    };
     VolumePolicy { backup: Some(backup), ..VolumePolicy::default() }
 }
 

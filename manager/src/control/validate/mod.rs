@@ -26,7 +26,9 @@ pub(crate) use placement::near_rules;
 pub(crate) use route::{routes, traefik_labels};
 pub(crate) use secret::{secret, task_files};
 pub use service::service;
-pub(crate) use volume::{backup_choice, declared_repositories, repository, volume_policy};
+pub(crate) use volume::{
+    backup_choice, declared_repositories, repository, snapshot, volume_policy,
+};
 
 use shoal_model::Labels;
 use shoal_model::rpc::{ErrorCode, RpcError};

@@ -19,6 +19,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(600);
 
 const COPY_PERIODS: RangeInclusive<Duration> =
     Duration::from_millis(100)..=Duration::from_secs(24 * 3_600);
+const VERIFY_PERIODS: RangeInclusive<Duration> =
+    Duration::from_secs(1)..=Duration::from_secs(365 * 24 * 3_600);
 const FAILOVER_WITHIN_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
 const SIZES_BYTES: RangeInclusive<u64> = 16 << 20..=1 << 50;
 const BYTES_PER_SECOND_MIN: u64 = 1 << 10;
@@ -64,7 +66,16 @@ fn field_of(name: &str) -> String {
 }
 
 fn backup_policy(field: &str, policy: &BackupPolicy) -> Result<(), Invalid> {
-    let BackupPolicy { repository, schedule, keep: _, pause_max, before, after } = policy;
+    let BackupPolicy {
+        repository,
+        schedule,
+        keep: _,
+        pause_max,
+        before,
+        after,
+        verify,
+        verify_every,
+    } = policy;
     Place::parse(&repository.location).map_err(|why| Invalid::new(format!("{field}.To"), why))?;
     if let Some(schedule) = schedule {
         let field = format!("{field}.Schedule");
@@ -76,6 +87,9 @@ fn backup_policy(field: &str, policy: &BackupPolicy) -> Result<(), Invalid> {
     ensure(*pause_max <= PAUSE_MAX, &format!("{field}.MaxPause"), || {
         format!("{pause_max:?}: at most {PAUSE_MAX:?} is allowed")
     })?;
+    verify.iter().try_for_each(|command| short(&format!("{field}.Verify"), command))?;
+    let is_period = verify_every.is_none_or(|every| VERIFY_PERIODS.contains(&every));
+    ensure(is_period, &format!("{field}.VerifyEvery"), || "use 1s to 8760h".to_owned())?;
     before.iter().try_for_each(|command| short(&format!("{field}.Before"), command))?;
     after.iter().try_for_each(|command| short(&format!("{field}.After"), command))
 }
@@ -117,10 +131,14 @@ fn copy_policy(field: &str, policy: &CopyPolicy) -> Result<(), Invalid> {
 pub(crate) fn backup_choice(choice: &BackupChoice) -> Result<(), Invalid> {
     let BackupChoice { volume, volume_id: _, snapshot, at: _ } = choice;
     names::volume_name("Volume", volume)?;
-    let is_id = |it: &String| {
-        SNAPSHOT_DIGITS.contains(&it.len()) && it.bytes().all(|it| it.is_ascii_hexdigit())
-    };
-    ensure(snapshot.as_ref().is_none_or(is_id), "Snapshot", || {
+    snapshot.iter().try_for_each(|start| self::snapshot(start))
+}
+
+/// Checks the id of a snapshot, or its start.
+pub(crate) fn snapshot(start: &str) -> Result<(), Invalid> {
+    let is_id = SNAPSHOT_DIGITS.contains(&start.len())
+        && start.bytes().all(|byte| byte.is_ascii_hexdigit());
+    ensure(is_id, "Snapshot", || {
         "expected an id from `shoal volume backups`, or its beginning".to_owned()
     })
 }

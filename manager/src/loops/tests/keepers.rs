@@ -123,6 +123,7 @@ impl World {
             copy_age,
             copy_problem: None,
             operation: progress,
+            rehearsal: None,
             former,
             copy_snapshots,
         }

@@ -211,6 +211,8 @@ fn backup_policy(seconds: &str) -> BackupPolicy {
         pause_max,
         before: None,
         after: None,
+        verify: None,
+        verify_every: None,
     }
 }
 

@@ -6,7 +6,9 @@
 mod backups;
 mod copies;
 mod failover;
+mod history;
 mod operation;
+mod rehearsals;
 mod scene;
 mod status;
 
@@ -94,6 +96,8 @@ fn plan_volume(scene: &Scene<'_>, stored: &Volume, failover: Option<Operation>) 
         copies::plan(scene, &mut volume, &mut pass);
     }
     backups::plan(scene, &mut volume, &mut pass);
+    history::record(scene, stored, &mut volume);
+    rehearsals::plan(scene, &mut volume, &mut pass);
     if volume != *stored {
         log_operation(stored, &volume);
         pass.actions.push(update(volume));

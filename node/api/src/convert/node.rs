@@ -11,6 +11,7 @@ use shoal_model::NodeSpec;
 use shoal_model::control::NodeView;
 use shoal_model::node::NodeDescription;
 use shoal_model::platform::kernel_architecture;
+use shoal_model::volume::BtrfsSupport;
 use shoal_wire::docker::node::{self as wire, Reachability};
 use shoal_wire::docker::task_spec::Platform;
 
@@ -60,7 +61,22 @@ pub(crate) fn write(view: &NodeView) -> wire::Node {
             leader: view.leader,
         }),
         disk_shortage: node.disk_shortage().map(|it| it.mirror()),
+        missing_programs: node.description.as_ref().map(missing_programs).unwrap_or_default(),
     }
+}
+
+fn missing_programs(description: &NodeDescription) -> Vec<String> {
+    let programs = description.volumes.programs;
+    let lacks = [
+        ("restic", programs.is_some_and(|programs| !programs.has_restic)),
+        ("ssh", programs.is_some_and(|programs| !programs.has_ssh)),
+        ("btrfs", description.volumes.btrfs == BtrfsSupport::NoPrograms),
+    ];
+    lacks
+        .into_iter()
+        .filter(|(_, is_missing)| *is_missing)
+        .map(|(name, _)| name.to_owned())
+        .collect()
 }
 
 fn description(description: &NodeDescription) -> wire::NodeDescription {

@@ -6,6 +6,7 @@ use crate::time::rfc3339;
 use shoal_model::control::{NodeView, ServiceView};
 use shoal_model::schedule::{Overlap, Schedule};
 use shoal_model::volume::policy::{COPY_EVERY_DEFAULT, PAUSE_MAX_DEFAULT, SECRET_DEFAULT};
+use shoal_model::volume::rehearsal::{FailedRehearsal, Proof};
 use shoal_model::volume::status::{BackupRecord, Failure, FormerData, Outcome, StandbyCopy};
 use shoal_model::volume::{
     BackupPolicy, CopyPolicy, Fate, Layout, Operation, Repository, Retention, SlotKey, Source,
@@ -17,6 +18,7 @@ use shoal_model::{
 };
 use shoal_wire::docker::volume_policy as settings;
 use shoal_wire::go::non_empty;
+use shoal_wire::v1::restore;
 use shoal_wire::v1::volume::{self as wire, HolderState, OperationKind, OperationStep};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -88,6 +90,7 @@ pub(crate) fn write(volume: Volume, around: Option<&Surroundings>, now: Timestam
         name: it.aside_as.clone(),
     };
     let status = &volume.status;
+    let rehearsals = &status.rehearsals;
     wire::Volume {
         id: volume.id.to_string(),
         node_id: volume.node_id.to_string(),
@@ -114,6 +117,12 @@ pub(crate) fn write(volume: Volume, around: Option<&Surroundings>, now: Timestam
         running_backup: status.backups.wanted.map(|id| id.to_string()),
         last_backup: status.backups.last_success.as_ref().map(write_backup),
         failed_backup: status.backups.last_failure.as_ref().map(write_failure),
+        running_rehearsal: rehearsals.running.as_ref().map(|running| running.id.to_string()),
+        last_rehearsal: rehearsals
+            .last_success
+            .as_ref()
+            .map(|it| write_proof(it, name(it.node_id))),
+        failed_rehearsal: rehearsals.last_failure.as_ref().map(write_failed_rehearsal),
         operation: status
             .operation
             .as_ref()
@@ -142,6 +151,22 @@ pub(crate) fn write_backup(record: &BackupRecord) -> wire::FinishedBackup {
         pause_ms: millis(record.made.pause),
         warning: record.made.warning.clone(),
     }
+}
+
+fn write_proof(proof: &Proof, node: String) -> restore::PassedRehearsal {
+    restore::PassedRehearsal {
+        id: proof.id.to_string(),
+        at: rfc3339(proof.at),
+        snapshot: proof.snapshot.clone(),
+        node_id: proof.node_id.to_string(),
+        node,
+        took_ms: millis(proof.took),
+    }
+}
+
+fn write_failed_rehearsal(failure: &FailedRehearsal) -> restore::FailedRehearsal {
+    let FailedRehearsal { id, at, reason } = failure;
+    restore::FailedRehearsal { id: id.to_string(), at: rfc3339(*at), reason: reason.clone() }
 }
 
 fn write_operation(volume: &Volume, operation: &Operation, node: String) -> wire::VolumeOperation {
@@ -215,6 +240,8 @@ pub(crate) fn read_policy(policy: settings::VolumePolicy, at: &Place) -> ApiResu
         pause_max: it.max_pause_ms.map_or(PAUSE_MAX_DEFAULT, Duration::from_millis),
         before: it.before,
         after: it.after,
+        verify: it.verify,
+        verify_every: it.verify_every_ms.map(Duration::from_millis),
     });
     let copies = policy.copies.map(|it| CopyPolicy {
         count: it.count,
@@ -240,6 +267,8 @@ pub(crate) fn write_policy(policy: &VolumePolicy) -> settings::VolumePolicy {
         max_pause_ms: Some(millis(it.pause_max)),
         before: it.before,
         after: it.after,
+        verify: it.verify,
+        verify_every_ms: it.verify_every.map(millis),
     });
     let copies = policy.copies.as_ref().map(|it| settings::CopyPolicy {
         count: it.count,

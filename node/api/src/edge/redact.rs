@@ -17,6 +17,7 @@ use shoal_model::service::UpdateStatus;
 use shoal_model::spec::{ContainerSpec, LogDriver, Mount, MountKind};
 use shoal_model::task::ExitRecord;
 use shoal_model::volume::policy::ClusterBackupPolicy;
+use shoal_model::volume::rehearsal::Rehearsals;
 use shoal_model::volume::status::Backups;
 use shoal_model::volume::{BackupPolicy, Repository, VolumePolicy, VolumeStatus};
 use shoal_model::{
@@ -337,6 +338,8 @@ impl Redact for VolumePolicy {
             pause_max: it.pause_max,
             before: it.before.as_deref().map(hidden),
             after: it.after.as_deref().map(hidden),
+            verify: it.verify.as_deref().map(hidden),
+            verify_every: it.verify_every,
         });
         Self { backup, copies: self.copies, apart: self.apart }
     }
@@ -349,7 +352,18 @@ impl Redact for VolumeStatus {
             .chain(self.problem.as_mut())
             .chain(self.last_operation.iter_mut().filter_map(|it| it.error.as_mut()));
         texts.for_each(|text| *text = hidden(text));
-        Self { backups: self.backups.redacted(), ..self }
+        Self { backups: self.backups.redacted(), rehearsals: self.rehearsals.redacted(), ..self }
+    }
+}
+
+impl Redact for Rehearsals {
+    fn redacted(mut self) -> Self {
+        // These quote restic, and the output of the user's command.
+        let unfit =
+            self.running.iter_mut().flat_map(|running| &mut running.unfit).map(|(_, why)| why);
+        let reasons = self.last_failure.iter_mut().map(|failure| &mut failure.reason);
+        unfit.chain(reasons).for_each(|text| *text = hidden(text));
+        self
     }
 }
 

@@ -1,5 +1,6 @@
 //! The volumes of the cluster. The leader decides everything: this only finds, converts and asks.
 
+use super::repositories;
 use crate::body::{Dialect, Place};
 use crate::cluster::{self, ask};
 use crate::convert::volume::{self, Surroundings};
@@ -11,34 +12,27 @@ use crate::state::Api;
 use crate::time;
 use http::StatusCode;
 use shoal_model::control::request::{
-    AcknowledgeFailover, BackUpVolume, CancelVolumeOperation, FindVolume, GetBackupCredentials,
-    RemoveVolume, ReplaceVolumeData, RestoreNewVolume, UpdateVolume,
+    AcknowledgeFailover, BackUpVolume, CancelVolumeOperation, FindVolume, RemoveVolume,
+    ReplaceVolumeData, UpdateVolume,
 };
-use shoal_model::rpc::{ErrorCode, RpcError};
-use shoal_model::volume::feed::{BackupQuery, ListedBackup};
 use shoal_model::volume::status::BackupChoice;
 use shoal_model::volume::{Repository, Source};
-use shoal_model::{Node, NodeId, NodeState, OperationId, Volume, VolumeId};
+use shoal_model::{NodeId, OperationId, Volume};
 use shoal_wire::v1::volume::{self as wire, OperationKind};
 
 /// A shorter start of an id could be taken for a name, and then another volume's data would be replaced.
 const ID_PREFIX_CHARS_MIN: usize = 12;
-/// Nodes that are asked for the backups in a repository, one after the other.
-const READERS_MAX: usize = 3;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
         v1(&wire::LIST, Read, list),
         v1(&wire::INSPECT, Read, inspect),
         v1(&wire::REMOVE, Write, remove),
-        v1(&wire::RESTORE_NEW, Write, restore_new),
         v1(&wire::SET_POLICY, Write, set_policy),
         v1(&wire::START, Write, start),
         v1(&wire::CANCEL, Write, cancel),
         v1(&wire::ACKNOWLEDGE, Write, acknowledge),
         v1(&wire::BACK_UP, Write, back_up),
-        // The caller chooses the server that a secret's credentials go to.
-        v1(&wire::BACKUPS, Write, backups),
     ]
 }
 
@@ -75,7 +69,7 @@ async fn start(api: Api, call: V1<(), wire::NewOperation>) -> ApiResult<()> {
         (OperationKind::Failover, None) => Source::Copy,
         (OperationKind::Reset, None) => Source::Empty,
         (OperationKind::Restore, Some(backup)) => {
-            let (repository, choice) = read_backup(backup)?;
+            let (repository, choice) = read_backup(&api, backup).await?;
             Source::Backup { repository, choice }
         }
         (OperationKind::Conversion, _) => {
@@ -94,13 +88,6 @@ async fn start(api: Api, call: V1<(), wire::NewOperation>) -> ApiResult<()> {
     ask(&api, request).await
 }
 
-async fn restore_new(api: Api, call: V1<(), wire::NewVolume>) -> ApiResult<()> {
-    let wire::NewVolume { id, name, node, backup } = call.body;
-    let (id, (repository, choice)) = (operation_id(&id)?, read_backup(backup)?);
-    let (volume_id, node_id) = (VolumeId::from_bits(id.bits()), node_id(&api, node).await?);
-    ask(&api, RestoreNewVolume { volume_id, id, name, node_id, repository, choice }).await
-}
-
 async fn cancel(api: Api, call: V1) -> ApiResult<()> {
     ask(&api, CancelVolumeOperation(find(&api, &call.name).await?.id)).await
 }
@@ -114,80 +101,30 @@ async fn back_up(api: Api, call: V1<(), wire::NewBackup>) -> ApiResult<()> {
     ask(&api, BackUpVolume { volume_id, id: operation_id(&call.body.id)? }).await
 }
 
-async fn backups(api: Api, call: V1<wire::BackupsQuery>) -> ApiResult<Vec<wire::ListedBackup>> {
-    let wire::BackupsQuery { from, secret, volume, node } = call.query;
-    let repository = volume::repository(from, secret);
-    let credentials = ask(&api, GetBackupCredentials(repository.clone())).await?;
-    let query = BackupQuery { repository, credentials, volume };
-    let readers = match node {
-        Some(name) => vec![cluster::node(&api, &name).await?.node],
-        None => readers(&api, &query).await?,
-    };
-    let mut failure = None;
-    for node in readers {
-        let Some(addr) = node.description.as_ref().and_then(|it| it.bulk_addr) else { continue };
-        match api.cluster.list_backups(node.id, addr, &query).await {
-            Ok(listed) => return Ok(listed.into_iter().map(write_listed).collect()),
-            Err(RpcError { code, message }) => {
-                let message = format!("on node `{}`: {message}", node.display_name());
-                failure.get_or_insert(RpcError::new(code, message));
-            }
-        }
-    }
-    let none = || RpcError::new(ErrorCode::Unavailable, "no node is ready to read the repository");
-    Err(failure.unwrap_or_else(none).into())
-}
-
-/// The nodes to ask, the likeliest first: one that backs up to the repository has restic, and has the folder.
-///
-/// A reader gets the credentials, and its list is believed. So no other worker is asked unless the user names it.
-async fn readers(api: &Api, query: &BackupQuery) -> ApiResult<Vec<Node>> {
-    let volumes = cluster::volumes(api).await?;
-    let is_named = |it: &Volume| query.volume.as_ref() == Some(&it.name);
-    let writes =
-        |it: &Volume| it.policy.backup.as_ref().is_some_and(|it| it.repository == query.repository);
-    let own = api.cluster.local().node_id;
-    let mut nodes: Vec<_> = cluster::nodes(api).await?.into_iter().map(|it| it.node).collect();
-    let writers = Vec::from_iter(volumes.iter().filter(|it| writes(it)));
-    let written = |id: NodeId| writers.iter().filter(move |it| it.node_id == id);
-    nodes.retain(|node| {
-        node.status.state == NodeState::Ready
-            && (node.manager.is_some() || written(node.id).next().is_some())
-    });
-    nodes.sort_by_cached_key(|node| {
-        let has_named = written(node.id).any(|it| is_named(it));
-        (!has_named, written(node.id).next().is_none(), Some(node.id) != own)
-    });
-    nodes.truncate(READERS_MAX);
-    Ok(nodes)
-}
-
-fn write_listed(backup: ListedBackup) -> wire::ListedBackup {
-    let ListedBackup { snapshot, at, volume, volume_id, host } = backup;
-    let volume_id = volume_id.map(|id| id.to_string());
-    wire::ListedBackup { snapshot, at: time::rfc3339(at), volume, volume_id, host }
-}
-
-fn read_backup(backup: wire::BackupSource) -> ApiResult<(Repository, BackupChoice)> {
+async fn read_backup(
+    api: &Api,
+    backup: wire::BackupSource,
+) -> ApiResult<(Repository, BackupChoice)> {
     let wire::BackupSource { from, secret, volume, snapshot } = backup;
     if snapshot.is_empty() {
         return Err(ApiError::field("Backup.Snapshot", "choose one from `GET /backups`"));
     }
+    let repository = repositories::named(api, from, secret, Some(&volume)).await?;
     let choice = BackupChoice { volume, volume_id: None, snapshot: Some(snapshot), at: None };
-    Ok((volume::repository(from, secret), choice))
+    Ok((repository, choice))
 }
 
-fn operation_id(text: &str) -> ApiResult<OperationId> {
+pub(super) fn operation_id(text: &str) -> ApiResult<OperationId> {
     text.parse().map_err(|err| ApiError::field("ID", err))
 }
 
-async fn node_id(api: &Api, text: Option<String>) -> ApiResult<Option<NodeId>> {
+pub(super) async fn node_id(api: &Api, text: Option<String>) -> ApiResult<Option<NodeId>> {
     let Some(text) = text else { return Ok(None) };
     Ok(Some(cluster::node(api, &text).await?.node.id))
 }
 
 /// A volume by its id, its name, or `NAME@NODE`.
-async fn find(api: &Api, text: &str) -> ApiResult<Volume> {
+pub(super) async fn find(api: &Api, text: &str) -> ApiResult<Volume> {
     match ask(api, FindVolume(text.to_owned())).await {
         Ok(found) if found.name == text || text.len() >= ID_PREFIX_CHARS_MIN => return Ok(found),
         Err(err) if err.status().is_server_error() => return Err(err),

@@ -30,7 +30,9 @@ mod peers;
 mod placement;
 mod reach;
 mod recovery;
+mod repositories;
 mod resources;
+mod restores;
 mod rollouts;
 mod secrets;
 mod services;
@@ -63,6 +65,7 @@ pub(crate) fn table() -> Vec<Route> {
         certificates::routes,
         cluster_backup::routes,
         cluster_volumes::routes,
+        restores::routes,
         container_io::routes,
         container_list::routes,
         containers::routes,

@@ -452,6 +452,14 @@ impl ClusterOps for FakeCluster {
         Err(error(ErrorCode::Unavailable, "not reachable"))
     }
 
+    async fn read_backup(
+        &self,
+        _: NodeId,
+        _: SocketAddr,
+    ) -> Result<shoal_transport::RpcStream, RpcError> {
+        Err(error(ErrorCode::Unavailable, "not reachable"))
+    }
+
     async fn resolve_image(
         &self,
         _: shoal_image::Reference,

@@ -55,6 +55,7 @@ impl RpcHandler for ControlHandler {
             | Method::VolumeFiles
             | Method::VolumeSnapshot
             | Method::ListBackups
+            | Method::ReadBackup
             | Method::Reach => {
                 let work = async move { manager.handle(peer, method, stream).await };
                 if shoal_spawn::spawn_on(&self.ordinary, work).await.is_err() {

@@ -32,6 +32,9 @@ const HAND_OVER_MAX: Duration = Duration::from_secs(1);
 /// How often a node without btrfs looks for it.
 const BTRFS_PROBE_PERIOD: Duration = Duration::from_secs(30);
 
+/// How often a node looks for the programs that backups need.
+const PROGRAMS_PROBE_PERIOD: Duration = Duration::from_secs(5);
+
 /// Enters [`State::Starting`].
 pub(super) fn open_ports(
     node: &Context,
@@ -109,9 +112,10 @@ pub(super) async fn start(
 fn spawn_loops(node: &Arc<Context>, member: &Arc<Member>, description: NodeDescription) {
     let renewal = RenewalHandle::new();
     let (overlay, agent) = (member.overlay.clone(), member.agent.clone());
-    let loops: [BoxFuture<'static, ()>; 9] = [
+    let loops: [BoxFuture<'static, ()>; 10] = [
         node.machine.keep_volumes(member.node_id, &*member.ports, &member.agent),
         Box::pin(follow_btrfs(node.clone(), member.clone())),
+        Box::pin(follow_programs(node.clone(), member.clone())),
         Box::pin(follow_disk(node.clone(), member.clone())),
         Box::pin(follow_bulk_port(member.clone())),
         Box::pin(certificate::keep_renewed(node.clone(), member.clone(), renewal.clone())),
@@ -145,6 +149,14 @@ async fn follow_btrfs(node: Arc<Context>, member: Arc<Member>) {
     }
 }
 
+/// Notices when the user has installed or removed a program for backups.
+async fn follow_programs(node: Arc<Context>, member: Arc<Member>) {
+    while let Some(programs) = node.machine.programs() {
+        member.agent.describe_programs(Some(programs));
+        tokio::time::sleep(PROGRAMS_PROBE_PERIOD).await;
+    }
+}
+
 async fn follow_bulk_port(member: Arc<Member>) {
     let Some(mut port) = member.ports.bulk_port() else { return };
     while port.changed().await.is_ok() {
@@ -175,7 +187,11 @@ async fn describe(node: &Context, record: &NodeRecord, identity: &Identity) -> N
         is_shutting_down: false,
         trust: Some(identity.trust().clone()),
         corrections: Vec::new(),
-        volumes: VolumeSupport { btrfs: node.machine.btrfs_support(), plugins: Vec::new() },
+        volumes: VolumeSupport {
+            btrfs: node.machine.btrfs_support(),
+            plugins: Vec::new(),
+            programs: node.machine.programs(),
+        },
     }
 }
 

@@ -119,6 +119,7 @@ impl RpcHandler for BulkHandler {
                 self.spread.serve(caller, method, stream).await
             }
             Method::ListBackups => shoal_volumes::serve_backups(stream).await,
+            Method::ReadBackup => shoal_volumes::serve_file(stream).await,
             Method::VolumeFiles | Method::VolumeSnapshot => {
                 let Some(caller) = &peer.identity else { return };
                 self.keeper.serve(caller, method, stream).await

@@ -15,7 +15,7 @@ use shoal_engine::EngineHandle;
 use shoal_manager::ManagerHandle;
 use shoal_model::error::chain;
 use shoal_model::node::DiskShortage;
-use shoal_model::volume::BtrfsSupport;
+use shoal_model::volume::{BtrfsSupport, Programs};
 use shoal_model::{NodeId, Resources};
 use shoal_transport::join::AnonymousConnector;
 use shoal_transport::{Connector, Endpoint, EndpointOptions, IdentityHandle};
@@ -113,6 +113,10 @@ impl Machine for LinuxMachine {
 
     fn btrfs_support(&self) -> BtrfsSupport {
         shoal_engine::btrfs::support(&self.engine.options().data_root)
+    }
+
+    fn programs(&self) -> Option<Programs> {
+        Some(shoal_volumes::installed_programs())
     }
 
     fn announce_changes(&self, manager: &ManagerHandle) {

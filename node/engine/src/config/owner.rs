@@ -11,6 +11,8 @@ pub enum Owner {
     User,
     /// The agent, for this task.
     Task(TaskId),
+    /// The daemon, to rehearse a backup.
+    Rehearsal,
 }
 
 impl Owner {
@@ -18,7 +20,7 @@ impl Owner {
     pub const fn task(self) -> Option<TaskId> {
         match self {
             Self::Task(id) => Some(id),
-            Self::User => None,
+            Self::User | Self::Rehearsal => None,
         }
     }
 }

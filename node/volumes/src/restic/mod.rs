@@ -3,6 +3,7 @@
 //! Credentials are never on a command line or a disk. Reading takes no lock, so it changes nothing in a repository.
 
 mod jail;
+mod reading;
 mod said;
 
 use crate::error::{Result, VolumeError, blocking};
@@ -12,10 +13,10 @@ use futures_util::stream::BoxStream;
 use jail::{Bind, CHILD_LOG, Ended, Jail};
 pub(crate) use said::Snapshot;
 use said::{Summary, Trouble, gist};
-use shoal_model::volume::Retention;
 use shoal_model::volume::credentials::{Credentials, PASSWORD, SSH_KNOWN_HOSTS};
 use shoal_model::volume::place::Place;
 use shoal_model::volume::status::{Backups, MadeBackup};
+use shoal_model::volume::{Programs, Retention};
 use shoal_model::{NodeId, Timestamp};
 use std::fs::{self, File};
 use std::io;
@@ -441,7 +442,7 @@ impl Restic {
         });
         jail.binds.extend(folder.into_iter().chain(call.bind.clone()));
         // Somebody waits for a list or a restore, and other nodes wait for the short calls that hold a lock.
-        jail.gives_way =
+        jail.gives_way |=
             call.args.first().is_some_and(|command| command == "backup" || command == "prune");
         jail.args.extend(call.args.iter().cloned());
         jail
@@ -473,6 +474,12 @@ impl Restic {
 pub(crate) fn warn(made: &mut MadeBackup, text: String) {
     made.warning =
         Some(made.warning.take().map_or(text.clone(), |earlier| format!("{earlier}; {text}")));
+}
+
+/// Which of the programs that it may need this machine has now.
+pub fn installed_programs() -> Programs {
+    let is_installed = |inside| program(inside, "").is_ok();
+    Programs { has_restic: is_installed(PROGRAM), has_ssh: is_installed("/ssh") }
 }
 
 /// Finds the program that is to be `inside` a jail.

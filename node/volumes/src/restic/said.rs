@@ -126,8 +126,14 @@ impl Snapshot {
 
     /// The value of its tag `KEY=VALUE`.
     pub(crate) fn tag(&self, key: &str) -> Option<String> {
-        let value = self.tags.iter().find_map(|tag| tag.strip_prefix(key)?.strip_prefix('='));
-        value.map(|it| printable(it, NAME_CHARS_MAX))
+        self.tags(key).next()
+    }
+
+    /// The values of all its tags `KEY=VALUE`.
+    pub(crate) fn tags(&self, key: &str) -> impl Iterator<Item = String> {
+        let values =
+            self.tags.iter().filter_map(move |tag| tag.strip_prefix(key)?.strip_prefix('='));
+        values.map(|value| printable(value, NAME_CHARS_MAX))
     }
 }
 

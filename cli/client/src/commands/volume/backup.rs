@@ -60,6 +60,8 @@ fn set(policy: &mut VolumePolicy, flags: &BackupFlags, name: &str) -> Result<()>
         ("max-pause", &flags.max_pause),
         ("before", &flags.before),
         ("after", &flags.after),
+        ("verify", &flags.verify),
+        ("verify-every", &flags.verify_every),
     ];
     apply(backup, &given.map(|(key, text)| (key, key, text)))?;
     if backup.to.is_empty() {

@@ -6,6 +6,7 @@ pub(super) mod drain;
 mod follow;
 mod replace;
 mod restore;
+mod verify;
 
 pub(super) use follow::new_id;
 
@@ -71,6 +72,8 @@ pub(crate) async fn dispatch(client: &Client, command: VolumeCommand) -> Result<
         VolumeCommand::Backup(args) => backup::back_up(client, &args).await,
         VolumeCommand::Backups(args) => restore::list_backups(client, &args).await,
         VolumeCommand::Restore(args) => restore::restore(client, &args).await,
+        VolumeCommand::Fetch(args) => restore::fetch(client, &args).await,
+        VolumeCommand::Verify(args) => verify::verify(client, &args).await,
         VolumeCommand::Update(args) => copies::update(client, &args).await,
         VolumeCommand::Failover(args) => replace::fail_over(client, &args).await,
         VolumeCommand::Acknowledge { volume } => replace::acknowledge(client, &volume).await,

@@ -8,22 +8,20 @@ use crate::commands::print;
 use crate::error::{CliError, Result};
 use crate::render::volumes;
 use shoal_wire::v1::volume::{
-    ACKNOWLEDGE, BackupSource, CANCEL, LIST, NewOperation, OperationKind, START, StandbyCopy,
-    Volume,
+    ACKNOWLEDGE, CANCEL, LIST, NewOperation, OperationKind, START, StandbyCopy, Volume,
 };
 use shoal_wire::v1::word;
 
 /// Starts an operation, and returns its id.
-pub(super) async fn start(
+async fn start(
     client: &Client,
     volume: &Volume,
     kind: OperationKind,
     place: &PlaceFlags,
-    backup: Option<BackupSource>,
 ) -> Result<String> {
     let PlaceFlags { ref node, node_is_off, force } = *place;
     let request =
-        NewOperation { id: new_id()?, kind, node: node.clone(), node_is_off, force, backup };
+        NewOperation { id: new_id()?, kind, node: node.clone(), node_is_off, force, backup: None };
     patiently(|| client.v1(&START, &[&volume.id]).body(&request).send()).await?;
     Ok(request.id)
 }
@@ -46,7 +44,7 @@ pub(super) async fn move_to(
 ) -> Result<()> {
     let place = PlaceFlags { node, node_is_off: false, force: false };
     let before = patiently(|| client.v1(&LIST, &[]).send()).await?;
-    let id = start(client, volume, OperationKind::Move, &place, None).await?;
+    let id = start(client, volume, OperationKind::Move, &place).await?;
     follow_all(client, (volume, &id), &before, detach).await
 }
 
@@ -112,7 +110,7 @@ async fn replace(
     args: &ReplaceArgs,
 ) -> Result<()> {
     let before = patiently(|| client.v1(&LIST, &[]).send()).await?;
-    let id = start(client, volume, kind, &args.place, None).await?;
+    let id = start(client, volume, kind, &args.place).await?;
     let following = follow_all(client, (volume, &id), &before, args.target.detach);
     interruptible(following, &how_to_cancel(&args.target.volume)).await
 }

@@ -1,0 +1,47 @@
+//! `volume verify`
+
+use super::follow::{Watch, find, interruptible, new_id};
+use crate::args::volume::VolumeArg;
+use crate::client::Client;
+use crate::commands::converge::patiently;
+use crate::commands::print;
+use crate::error::{CliError, Result};
+use crate::render::volumes::{snapshot_id, span};
+use shoal_wire::v1::restore::{NewRehearsal, REHEARSE};
+
+pub(super) async fn verify(client: &Client, args: &VolumeArg) -> Result<()> {
+    let volume = find(client, &args.volume).await?;
+    let request = NewRehearsal { id: new_id()? };
+    patiently(|| client.v1(&REHEARSE, &[&volume.id]).body(&request).send()).await?;
+    if args.detach {
+        return Ok(());
+    }
+    interruptible(await_end(client, &volume.id, &request.id), "It disturbs no task.").await
+}
+
+async fn await_end(client: &Client, volume_id: &str, id: &str) -> Result<()> {
+    let mut watch = Watch::new(client, volume_id);
+    loop {
+        let volume = watch.next().await?;
+        let name = &volume.name;
+        if let Some(proof) = volume.last_rehearsal.as_ref().filter(|proof| proof.id == id) {
+            return print(&format!(
+                "Snapshot {} of volume `{name}` was restored on {} and has passed, in {}.\n",
+                snapshot_id(&proof.snapshot),
+                proof.node,
+                span(proof.took_ms)
+            ));
+        }
+        let why = match volume.failed_rehearsal.as_ref().filter(|failure| failure.id == id) {
+            Some(failure) => failure.reason.as_str(),
+            None if volume.running_rehearsal.as_deref() != Some(id) => {
+                "another has taken its place, or the settings have changed"
+            }
+            None => {
+                watch.say(&volume, "rehearsing a restore".to_owned());
+                continue;
+            }
+        };
+        return Err(CliError::Refused(format!("the rehearsal of `{name}` failed: {why}")));
+    }
+}

@@ -1,0 +1,36 @@
+//! Keeps the record of the backups that a volume has made, against which a restore checks a repository.
+
+use super::scene::Scene;
+use shoal_model::volume::Source;
+use shoal_model::volume::history::{BackupHistory, KnownBackup, Origin};
+use shoal_model::{Volume, level};
+
+/// `stored` is the volume as it was before this pass.
+pub(super) fn record(scene: &Scene<'_>, stored: &Volume, volume: &mut Volume) {
+    if scene.state.feature_level() < level::V0_2 {
+        return;
+    }
+    let mut history = stored.backup_history();
+    if history.known.is_empty()
+        && let Some(origin) = origin(volume)
+    {
+        history = BackupHistory {
+            known: vec![origin.backup.clone()],
+            is_partial: true,
+            origin: Some(origin),
+        };
+    }
+    if let Some(last) = &volume.status.backups.last_success {
+        history.add(KnownBackup::new(&last.made.snapshot, last.at));
+    }
+    volume.status.history = history;
+}
+
+/// The backup that the volume's last operation has restored, if the leader has chosen it.
+fn origin(volume: &Volume) -> Option<Origin> {
+    let outcome =
+        volume.status.last_operation.as_ref().filter(|outcome| outcome.error.is_none())?;
+    let Source::Backup { choice, .. } = &outcome.source else { return None };
+    let backup = KnownBackup::new(choice.snapshot.as_ref()?, choice.at?.min(outcome.at));
+    Some(Origin { volume: choice.volume.clone(), volume_id: choice.volume_id, backup })
+}

@@ -1,0 +1,115 @@
+//! When a rehearsal is due, which node does it, and how it has ended.
+
+use super::scene::Scene;
+use crate::loops::runner::Pass;
+use crate::volumes::group;
+use crate::volumes::rehearsal::Setup;
+use shoal_model::volume::rehearsal::{FailedRehearsal, Proof, Rehearsal, Rehearsals, Verdict};
+use shoal_model::{NodeState, Timestamp, Volume};
+use std::time::Duration;
+
+/// The command that sets `--verify` also makes a backup. The first rehearsal waits this long for that to be asked for.
+const FIRST_DELAY: Duration = Duration::from_secs(3);
+
+/// The shortest wait after a failure. The wait is as long as the proof is overdue, and so doubles, up to the period.
+const RETRY_MIN: Duration = Duration::from_secs(60);
+
+/// How often a rehearsal that waits for a backup or for a node looks again.
+const WAIT_PERIOD: Duration = Duration::from_secs(2);
+
+/// For how long a rehearsal without a node waits for those whose state a new leader does not know yet.
+const NODES_WAIT_MAX: Duration = Duration::from_secs(60);
+
+pub(super) fn plan(scene: &Scene<'_>, volume: &mut Volume, pass: &mut Pass) {
+    let Some(period) = volume.rehearsal_period() else {
+        volume.status.rehearsals = Rehearsals::default();
+        return;
+    };
+    if volume.status.backups.last_success.is_some() {
+        volume.status.rehearsals.since.get_or_insert(scene.now);
+    }
+    if volume.status.rehearsals.running.is_none() && is_due(scene, volume, period, pass) {
+        volume.status.rehearsals.running = Some(Rehearsal::new(scene.new_id(), scene.now));
+    }
+    let Some(mut running) = volume.status.rehearsals.running.clone() else { return };
+    let outcome = advance(scene, volume, &mut running, pass).transpose();
+    let id = running.id;
+    let rehearsals = &mut volume.status.rehearsals;
+    rehearsals.running = outcome.is_none().then_some(running);
+    match outcome {
+        Some(Ok(proof)) => {
+            rehearsals.last_success = Some(proof);
+            rehearsals.last_failure = None;
+        }
+        Some(Err(reason)) => {
+            rehearsals.last_failure = Some(FailedRehearsal { id, at: scene.now, reason })
+        }
+        None => {}
+    }
+}
+
+fn is_due(scene: &Scene<'_>, volume: &Volume, period: Duration, pass: &mut Pass) -> bool {
+    let rehearsals = &volume.status.rehearsals;
+    let Some(next) = next_time(rehearsals, period) else { return false };
+    // A time that is further ahead than any wait is from a clock that was wrong.
+    let wait = next.since(scene.now);
+    if !wait.is_zero() && wait <= period + FIRST_DELAY {
+        pass.wake_after(wait);
+        return false;
+    }
+    let is_first = rehearsals.last_success.is_none() && rehearsals.last_failure.is_none();
+    let is_busy = |member: &Volume| member.status.backups.wanted.is_some();
+    let waits = is_first
+        && (is_busy(volume) || group::others(scene.state, volume).into_iter().any(is_busy));
+    if waits {
+        pass.wake_after(WAIT_PERIOD);
+    }
+    !waits && volume.status.operation.is_none()
+}
+
+fn next_time(rehearsals: &Rehearsals, period: Duration) -> Option<Timestamp> {
+    let due = rehearsals.due(period)?;
+    Some(match (&rehearsals.last_failure, &rehearsals.last_success) {
+        (Some(failure), _) => failure.at.plus(failure.at.since(due).max(RETRY_MIN).min(period)),
+        (None, Some(_)) => due,
+        (None, None) => due.plus(FIRST_DELAY),
+    })
+}
+
+/// The proof once there is one, or why the rehearsal has failed.
+fn advance(
+    scene: &Scene<'_>,
+    volume: &Volume,
+    running: &mut Rehearsal,
+    pass: &mut Pass,
+) -> Result<Option<Proof>, String> {
+    let state = scene.state;
+    if let Some(node_id) = running.node_id {
+        let reported = scene.heard(volume, node_id).and_then(|heard| heard.rehearsal.as_ref());
+        let unfit = match reported.filter(|(id, _)| *id == running.id).map(|(_, verdict)| verdict) {
+            Some(Verdict::Passed(snapshot)) => {
+                let took = scene.now.since(running.started_at);
+                let snapshot = snapshot.clone();
+                return Ok(Some(Proof { id: running.id, at: scene.now, snapshot, node_id, took }));
+            }
+            Some(Verdict::Failed(why)) => {
+                return Err(format!("on node `{}`: {why}", state.node_name(node_id)));
+            }
+            Some(Verdict::Unfit(why)) => why.clone(),
+            None if state.node(node_id).is_none_or(|node| node.is_down()) => {
+                "it does not answer".to_owned()
+            }
+            None => return Setup::of(state, volume).map(|_| None),
+        };
+        running.unfit.push((node_id, unfit));
+        running.node_id = None;
+    }
+    let is_unsettled = state.nodes().any(|node| node.status.state == NodeState::Unknown)
+        && scene.now.since(running.started_at) < NODES_WAIT_MAX;
+    match Setup::of(state, volume)?.next_node(state, running) {
+        Ok(node_id) => running.node_id = Some(node_id),
+        Err(_) if is_unsettled => pass.wake_after(WAIT_PERIOD),
+        Err(why) => return Err(why),
+    }
+    Ok(None)
+}

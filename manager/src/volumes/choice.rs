@@ -1,0 +1,233 @@
+//! Which of one volume's backups a restore may take. Pure.
+//!
+//! A repository's list is hostile. Without the user's word, only a backup from the cluster's own record is taken.
+
+use shoal_model::volume::feed::ListedBackup;
+use shoal_model::volume::history::{BackupHistory, Judged, KnownBackup, Standing};
+use shoal_model::volume::restore::Pick;
+use shoal_model::{OperationId, Timestamp, Volume};
+use std::cmp::Reverse;
+use std::time::Duration;
+
+/// How far the clock of a node that made a backup may be ahead.
+const CLOCK_ERROR_MAX: Duration = Duration::from_secs(5 * 60);
+
+/// The most backups that a refusal lists.
+const SHOWN_MAX: usize = 10;
+
+/// What the user has asked for, and when.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Criteria<'a> {
+    pub(crate) pick: &'a Pick,
+    pub(crate) until: Option<Timestamp>,
+    /// The lists may lack the backups that ended after this time.
+    pub(crate) listed_at: Timestamp,
+    pub(crate) now: Timestamp,
+}
+
+/// Why no backup is taken.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Objection {
+    /// The user has to choose. The text lists the candidates.
+    InDoubt(String),
+    NoBackup(String),
+}
+
+/// The snapshots that have a volume's name.
+#[derive(Debug)]
+pub(crate) struct Candidates<'a> {
+    /// The newest first.
+    judged: Vec<Judged<'a>>,
+    /// `None`: the cluster has never had this volume's data.
+    history: Option<BackupHistory>,
+    /// The backup that is being made, whose snapshot may be there before the leader hears of it.
+    running: Option<OperationId>,
+}
+
+impl Criteria<'_> {
+    /// Lists show whole seconds, and a time that is copied from one must choose that backup.
+    pub(crate) fn includes(&self, at: Timestamp) -> bool {
+        self.until.is_none_or(|until| {
+            let is_whole_second = until == Timestamp::from_seconds(until.seconds());
+            at <= until || (is_whole_second && at.seconds() == until.seconds())
+        })
+    }
+
+    fn is_future(&self, entry: &Judged<'_>) -> bool {
+        entry.at > self.now.plus(CLOCK_ERROR_MAX)
+    }
+}
+
+impl<'a> Candidates<'a> {
+    /// Compares the snapshots with what the cluster knows about the volume.
+    pub(crate) fn new(volume: Option<&Volume>, listed: &[&'a ListedBackup]) -> Self {
+        let volume = volume.filter(|volume| volume.epoch > 1 || !volume.status.awaits_data);
+        let history = volume.map(Volume::backup_history);
+        let mut judged = match volume.zip(history.as_ref()) {
+            Some((volume, history)) => history.judge(volume.id, listed),
+            None => listed.iter().map(|backup| Judged::foreign(backup)).collect(),
+        };
+        judged.sort_by_key(|entry| Reverse(entry.at));
+        Self { judged, history, running: volume.and_then(|volume| volume.status.backups.wanted) }
+    }
+
+    /// Whether any of the snapshots claims to be of this very volume.
+    pub(crate) fn has_own(&self) -> bool {
+        self.judged.iter().any(|entry| entry.standing != Standing::Foreign)
+    }
+
+    /// The backups that may be taken, the best first. There is at least one.
+    pub(crate) fn ranked(&self, criteria: &Criteria<'_>) -> Result<Vec<Judged<'a>>, Objection> {
+        let Some(oldest) = self.judged.last() else {
+            return Err(Objection::NoBackup("the repository has no backup of it".to_owned()));
+        };
+        if let Pick::Snapshot(start) = criteria.pick {
+            return self.named(start).map(|entry| vec![entry]).map_err(Objection::NoBackup);
+        }
+        let in_range = self.in_range(criteria);
+        if in_range.is_empty() {
+            return Err(Objection::NoBackup(format!(
+                "its oldest backup is of {}",
+                time(oldest.at)
+            )));
+        }
+        if let Some(doubt) = self.doubt(criteria) {
+            return Err(Objection::InDoubt(doubt));
+        }
+        let ranked = self.acceptable(criteria);
+        if ranked.is_empty() {
+            let reason = "the cluster knows none of these backups to be of this volume";
+            return Err(Objection::InDoubt(self.listing(reason, &in_range, criteria)));
+        }
+        Ok(ranked)
+    }
+
+    /// Why the best backup can't be taken without asking.
+    pub(crate) fn doubt(&self, criteria: &Criteria<'_>) -> Option<String> {
+        if matches!(criteria.pick, Pick::Snapshot(_) | Pick::Newest) {
+            return None;
+        }
+        let mut shown = self.in_range(criteria);
+        let Some(history) = &self.history else {
+            let newest = shown.first()?;
+            let is_mixed =
+                shown.iter().any(|entry| entry.backup.volume_id != newest.backup.volume_id);
+            let reason = if is_mixed {
+                "several volumes of this name have backups in the repository"
+            } else {
+                criteria.is_future(newest).then_some("its newest backup is from the future")?
+            };
+            return Some(self.listing(reason, &shown, criteria));
+        };
+        let best = *self.acceptable(criteria).first().filter(|_| *criteria.pick != Pick::Known)?;
+        shown.retain(|entry| entry.standing == Standing::Unrecorded && entry.at > best.at);
+        let reason = if shown.is_empty() {
+            let lost = lost_backup(history, &best, criteria)?;
+            let id = short(&lost.snapshot);
+            format!("the repository lacks its last backup, {id} of {}", time(lost.at))
+        } else {
+            "the repository has newer backups with its id than the cluster knows it to have made"
+                .to_owned()
+        };
+        shown.truncate(SHOWN_MAX - 1);
+        shown.push(best);
+        Some(self.listing(&reason, &shown, criteria))
+    }
+
+    /// This volume's backup of the same instant as another volume's. It may not be trusted less than that one.
+    pub(crate) fn beside(&self, other: &Judged<'_>, criteria: &Criteria<'_>) -> Option<Judged<'a>> {
+        let instant = other.backup.instant?;
+        let worst = match (&self.history, criteria.pick) {
+            (None, _) => Standing::Foreign,
+            (Some(_), Pick::Newest) => other.standing.max(Standing::Unrecorded),
+            (Some(_), _) => other.standing.max(Standing::Older),
+        };
+        let same = self.judged.iter().filter(|entry| entry.backup.instant == Some(instant));
+        let standing =
+            same.clone().map(|entry| entry.standing).min().filter(|best| *best <= worst)?;
+        only(same.filter(|entry| entry.standing == standing)).copied()
+    }
+
+    fn named(&self, start: &str) -> Result<Judged<'a>, String> {
+        let matches = self.judged.iter().filter(|entry| entry.backup.snapshot.starts_with(start));
+        if matches.clone().next().is_none() {
+            return Err(format!("it has no snapshot `{start}`"));
+        }
+        only(matches).copied().ok_or_else(|| format!("several snapshots begin with `{start}`"))
+    }
+
+    fn in_range(&self, criteria: &Criteria<'_>) -> Vec<Judged<'a>> {
+        let is_running = |entry: &Judged<'_>| {
+            entry.index.is_none()
+                && self.running.is_some()
+                && entry.backup.backup_id == self.running
+        };
+        let finished = self.judged.iter().filter(|entry| !is_running(entry));
+        finished.filter(|entry| criteria.includes(entry.at)).copied().collect()
+    }
+
+    fn acceptable(&self, criteria: &Criteria<'_>) -> Vec<Judged<'a>> {
+        let mut found = self.in_range(criteria);
+        found.retain(|entry| entry.standing == Standing::Known || !criteria.is_future(entry));
+        if self.history.is_none() {
+            let newest = found.first().map(|entry| entry.backup.volume_id);
+            found.retain(|entry| Some(entry.backup.volume_id) == newest);
+        } else if *criteria.pick == Pick::Newest {
+            found.retain(|entry| entry.standing <= Standing::Unrecorded);
+        } else {
+            found.retain(|entry| entry.standing <= Standing::Older);
+            // The leader's order holds even if the clock of a holder was wrong.
+            found.sort_by_key(|entry| Reverse(entry.index));
+        }
+        found
+    }
+
+    fn listing(&self, reason: &str, entries: &[Judged<'_>], criteria: &Criteria<'_>) -> String {
+        let mut text = format!("{reason}:");
+        for entry in entries.iter().take(SHOWN_MAX) {
+            let ListedBackup { snapshot, host, volume_id, .. } = entry.backup;
+            let id = volume_id.map_or("no id".to_owned(), |id| id.to_string());
+            let remark = match entry.standing {
+                Standing::Known => "known to the cluster".to_owned(),
+                Standing::Older => "from before the cluster's record".to_owned(),
+                Standing::Unrecorded => "not in the cluster's record".to_owned(),
+                Standing::Foreign if self.history.is_some() => format!("of another volume ({id})"),
+                Standing::Foreign => format!("of volume {id}"),
+            };
+            let future = if criteria.is_future(entry) { ", from the future" } else { "" };
+            text += &format!(
+                "\n  {}  {}  made on {host}, {remark}{future}",
+                short(snapshot),
+                time(entry.at)
+            );
+        }
+        text
+    }
+}
+
+/// The last backup in the history, if it is later than the `best` that the repository has. Before a given time, retention
+/// has removed backups on purpose.
+fn lost_backup<'a>(
+    history: &'a BackupHistory,
+    best: &Judged<'_>,
+    criteria: &Criteria<'_>,
+) -> Option<&'a KnownBackup> {
+    let last = history.known.iter().rposition(|known| known.at <= criteria.listed_at)?;
+    history.known.get(last).filter(|_| criteria.until.is_none() && best.index < Some(last))
+}
+
+fn only<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
+    items.next().filter(|_| items.next().is_none())
+}
+
+/// The id of a snapshot, as short as restic shows it.
+pub(crate) fn short(snapshot: &str) -> String {
+    snapshot.chars().take(8).collect()
+}
+
+pub(crate) fn time(at: Timestamp) -> String {
+    at.format("%F %T UTC")
+}
+
+#[cfg(test)]
+mod tests;

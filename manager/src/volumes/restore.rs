@@ -1,0 +1,397 @@
+//! Which volumes a restore takes together, and from which backups. Pure.
+
+use super::choice::{Candidates, Criteria, Objection, short, time};
+use super::group::{self, OTHERS_MAX};
+use crate::store::State;
+use shoal_model::control::request::RestoreVolumes;
+use shoal_model::volume::Repository;
+use shoal_model::volume::feed::ListedBackup;
+use shoal_model::volume::history::{Judged, Standing};
+use shoal_model::volume::place::is_same_place;
+use shoal_model::volume::restore::{Goal, ListKey};
+use shoal_model::{Timestamp, Volume};
+use std::collections::BTreeSet;
+
+/// Plans the restores of one request.
+#[derive(Clone, Copy)]
+pub(crate) struct Planner<'a> {
+    pub(crate) state: &'a State,
+    pub(crate) request: &'a RestoreVolumes,
+    pub(crate) now: Timestamp,
+}
+
+/// A volume that the cluster has, or the name of one that it is to get.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Member<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) volume: Option<&'a Volume>,
+}
+
+/// Volumes that are restored onto one node, and switch together.
+#[derive(Debug)]
+pub(crate) struct Plan<'a> {
+    /// The first is the one that was asked for.
+    pub(crate) parts: Vec<Part<'a>>,
+    /// The others of its group, if they are not restored with it.
+    pub(crate) left_out: Vec<Member<'a>>,
+    pub(crate) notes: Vec<String>,
+}
+
+/// One volume of a [`Plan`].
+#[derive(Debug)]
+pub(crate) struct Part<'a> {
+    pub(crate) member: Member<'a>,
+    pub(crate) repository: &'a Repository,
+    pub(crate) backup: &'a ListedBackup,
+}
+
+/// Why there is no [`Plan`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Obstacle {
+    Needs(Vec<ListKey>),
+    InDoubt(String),
+    Refused(String),
+}
+
+/// Another volume of the group, with its backups.
+struct Fellow<'a> {
+    member: Member<'a>,
+    repository: &'a Repository,
+    candidates: Candidates<'a>,
+}
+
+impl<'a> Member<'a> {
+    pub(crate) fn of(volume: &'a Volume) -> Self {
+        Self { name: &volume.name, volume: Some(volume) }
+    }
+
+    /// Whether a restore would replace no data that the cluster can reach.
+    pub(crate) fn is_lost(&self, state: &State) -> bool {
+        self.volume.is_none_or(|volume| {
+            volume.status.awaits_data || state.ready_node(volume.node_id).is_none()
+        })
+    }
+
+    /// Whether no task has shown yet which volumes belong with it.
+    fn is_unused(&self, state: &State) -> bool {
+        self.volume.is_none_or(|volume| {
+            volume.used_by.is_empty() && state.volume_claimants(volume).is_empty()
+        })
+    }
+}
+
+impl<'a> Planner<'a> {
+    /// The volumes that [`Goal::All`] is about: those that have backups in the repository.
+    pub(crate) fn all(&self) -> Result<Vec<Member<'a>>, Obstacle> {
+        let repository = &self.request.repository;
+        let key = ListKey { repository: repository.clone(), volume: None };
+        let list = self.request.lists.iter().find(|list| list.key == key);
+        let listed = list.ok_or_else(|| Obstacle::Needs(vec![key]))?.backups.iter();
+        let criteria = self.criteria();
+        let in_range = listed.filter(|backup| criteria.includes(backup.at));
+        let names: BTreeSet<&str> = in_range.map(|backup| backup.volume.as_str()).collect();
+        let mut members = Vec::new();
+        for name in names {
+            let named = self.volumes_named(name);
+            members.extend(named.is_empty().then_some(Member { name, volume: None }));
+            for member in named.into_iter().filter(|volume| volume.has_local_data()).map(Member::of)
+            {
+                let goes_elsewhere = own_repository(member)
+                    .is_some_and(|own| !is_same_place(&own.location, &repository.location));
+                if !goes_elsewhere || self.candidates(member, repository)?.has_own() {
+                    members.push(member);
+                }
+            }
+        }
+        Ok(members)
+    }
+
+    /// Restores the volume with the others of its group, from the newest instant that has all of them.
+    pub(crate) fn group(&self, member: Member<'a>) -> Result<Plan<'a>, Obstacle> {
+        let ranked = self.ranked(member)?;
+        let Some(best) = ranked.first() else { return Err(no_backup()) };
+        let others = self.others(member, best.backup);
+        if others.is_empty() {
+            return Ok(self.single(member, best, others));
+        }
+        let in_use = others.iter().find(|other| !self.may_replace(member, other));
+        let why = if matches!(self.request.goal, Goal::Only(_)) {
+            "they would be of different instants".to_owned()
+        } else if let Some(other) = in_use {
+            format!("volume `{}` has data, which this would not replace", other.name)
+        } else {
+            match self.whole(member, &ranked, &self.fellows(member, &others)?) {
+                Ok(plan) => return Ok(plan),
+                Err(why) => why,
+            }
+        };
+        self.forced(member, best, others, &why)
+    }
+
+    /// Restores a backup of `source` into `target` alone.
+    pub(crate) fn copy(
+        &self,
+        source: Member<'a>,
+        target: Member<'a>,
+    ) -> Result<Plan<'a>, Obstacle> {
+        let ranked = self.ranked(source)?;
+        let Some(best) = ranked.first() else { return Err(no_backup()) };
+        let others = target.volume.map(|volume| group::others(self.state, volume));
+        let others: Vec<_> = others.into_iter().flatten().map(Member::of).collect();
+        if others.is_empty() {
+            return Ok(self.single(target, best, others));
+        }
+        self.forced(target, best, others, "they would be of different instants")
+    }
+
+    fn criteria(&self) -> Criteria<'a> {
+        let RestoreVolumes { pick, until, listed_at, .. } = self.request;
+        Criteria { pick, until: *until, listed_at: *listed_at, now: self.now }
+    }
+
+    fn volumes_named(&self, name: &str) -> Vec<&'a Volume> {
+        self.state.volumes().map(|volume| &**volume).filter(|volume| volume.name == name).collect()
+    }
+
+    fn candidates(
+        &self,
+        member: Member<'a>,
+        repository: &Repository,
+    ) -> Result<Candidates<'a>, Obstacle> {
+        let origin = member.volume.and_then(|volume| volume.status.history.origin.as_ref());
+        let names: BTreeSet<&str> =
+            origin.map(|origin| origin.volume.as_str()).into_iter().chain([member.name]).collect();
+        let mut listed = Vec::new();
+        let mut needed = Vec::new();
+        for name in names {
+            let covers = |key: &ListKey| {
+                key.repository == *repository && key.volume.as_ref().is_none_or(|only| only == name)
+            };
+            match self.request.lists.iter().find(|list| covers(&list.key)) {
+                Some(list) => {
+                    listed.extend(list.backups.iter().filter(|backup| backup.volume == name))
+                }
+                None => needed.push(ListKey {
+                    repository: repository.clone(),
+                    volume: Some(name.to_owned()),
+                }),
+            }
+        }
+        if !needed.is_empty() {
+            return Err(Obstacle::Needs(needed));
+        }
+        Ok(Candidates::new(member.volume, &listed))
+    }
+
+    fn ranked(&self, member: Member<'a>) -> Result<Vec<Judged<'a>>, Obstacle> {
+        let repository = &self.request.repository;
+        let candidates = self.candidates(member, repository)?;
+        candidates.ranked(&self.criteria()).map_err(|objection| match objection {
+            Objection::InDoubt(reason) => Obstacle::InDoubt(reason),
+            Objection::NoBackup(reason) => Obstacle::Refused(format!(
+                "{reason}; see `shoal volume backups --from {} {}`",
+                repository.location, member.name
+            )),
+        })
+    }
+
+    /// The other volumes of the group. Until a task has used the volume, its backup and the services' specs name them.
+    fn others(&self, member: Member<'a>, backup: &'a ListedBackup) -> Vec<Member<'a>> {
+        let known = member.volume.map(|volume| group::others(self.state, volume));
+        let mut others: Vec<_> = known.into_iter().flatten().map(Member::of).collect();
+        let stands_apart =
+            |member: Member<'_>| member.volume.is_some_and(|volume| volume.policy.apart);
+        if !member.is_unused(self.state) || stands_apart(member) || backup.volume != member.name {
+            return others;
+        }
+        let mut names = written_beside(self.state, member.name);
+        names.extend(backup.with.iter().map(String::as_str));
+        for name in names.into_iter().filter(|name| *name != member.name).take(OTHERS_MAX) {
+            let holder = member.volume.map(|volume| volume.node_id);
+            let named = self.volumes_named(name).into_iter();
+            let volume = named.max_by_key(|volume| Some(volume.node_id) == holder);
+            let other = Member { name, volume };
+            let is_member = !stands_apart(other) && volume.is_none_or(Volume::has_local_data);
+            if is_member && others.iter().all(|known| known.name != name) {
+                others.push(other);
+            }
+        }
+        others
+    }
+
+    /// A repository's word is no reason to replace data that tasks use, and [`Goal::All`] replaces none at all.
+    fn may_replace(&self, member: Member<'a>, other: &Member<'a>) -> bool {
+        if other.is_lost(self.state) {
+            return true;
+        }
+        self.request.goal != Goal::All
+            && member.volume.is_some()
+            && (!member.is_unused(self.state) || other.is_unused(self.state))
+    }
+
+    fn fellows(
+        &self,
+        member: Member<'a>,
+        others: &[Member<'a>],
+    ) -> Result<Vec<Fellow<'a>>, Obstacle> {
+        let asked = &self.request.repository;
+        // A repository that is named in place of the volume's own stands in for it in the whole group.
+        let is_replaced = |own: &Repository| {
+            let places = [Some(asked), own_repository(member)];
+            places.into_iter().flatten().any(|place| is_same_place(&place.location, &own.location))
+        };
+        let mut fellows = Vec::new();
+        let mut needed = Vec::new();
+        for other in others {
+            let repository =
+                own_repository(*other).filter(|own| !is_replaced(own)).unwrap_or(asked);
+            match self.candidates(*other, repository) {
+                Ok(candidates) => fellows.push(Fellow { member: *other, repository, candidates }),
+                Err(Obstacle::Needs(lists)) => needed.extend(lists),
+                Err(obstacle) => return Err(obstacle),
+            }
+        }
+        if !needed.is_empty() {
+            return Err(Obstacle::Needs(needed));
+        }
+        for fellow in fellows.iter().filter(|fellow| fellow.member.volume.is_some()) {
+            if let Some(doubt) = fellow.candidates.doubt(&self.criteria()) {
+                let name = fellow.member.name;
+                return Err(Obstacle::InDoubt(format!(
+                    "it goes with volume `{name}`, and {doubt}"
+                )));
+            }
+        }
+        Ok(fellows)
+    }
+
+    /// The plan for the first of the `ranked` backups whose instant has all fellows, or what the best one lacks.
+    fn whole(
+        &self,
+        member: Member<'a>,
+        ranked: &[Judged<'a>],
+        fellows: &[Fellow<'a>],
+    ) -> Result<Plan<'a>, String> {
+        let criteria = self.criteria();
+        let mut lack = None;
+        for entry in ranked {
+            let beside = fellows.iter().map(|fellow| {
+                let backup =
+                    fellow.candidates.beside(entry, &criteria).ok_or(fellow.member.name)?.backup;
+                Ok(Part { member: fellow.member, repository: fellow.repository, backup })
+            });
+            match beside.collect::<Result<Vec<_>, &str>>() {
+                Ok(parts) => {
+                    let mut plan = self.single(member, entry, Vec::new());
+                    let names = quoted(fellows.iter().map(|fellow| fellow.member.name));
+                    plan.notes.push(format!(
+                        "Volume `{}` is restored together with {names}, as of one instant, because a task writes them together.",
+                        member.name
+                    ));
+                    plan.notes
+                        .extend(lack.map(|lack| format!("A newer backup is passed over: {lack}.")));
+                    plan.parts.extend(parts);
+                    return Ok(plan);
+                }
+                Err(name) => drop(lack.get_or_insert_with(|| {
+                    let id = short(&entry.backup.snapshot);
+                    format!(
+                        "`{name}` has no backup of the same instant as {id} of {}",
+                        time(entry.at)
+                    )
+                })),
+            }
+        }
+        Err(lack.unwrap_or_default())
+    }
+
+    fn forced(
+        &self,
+        member: Member<'a>,
+        entry: &Judged<'a>,
+        others: Vec<Member<'a>>,
+        why: &str,
+    ) -> Result<Plan<'a>, Obstacle> {
+        let names = quoted(others.iter().map(|other| other.name));
+        if !self.request.force {
+            return Err(Obstacle::Refused(needs_force(&names, why)));
+        }
+        let mut plan = self.single(member, entry, others);
+        let name = member.name;
+        plan.notes.push(format!(
+            "Volume `{name}` will not be of one instant with {names}: check the data."
+        ));
+        Ok(plan)
+    }
+
+    fn single(
+        &self,
+        member: Member<'a>,
+        entry: &Judged<'a>,
+        left_out: Vec<Member<'a>>,
+    ) -> Plan<'a> {
+        let doubt = match entry.standing {
+            Standing::Known => None,
+            Standing::Older => Some("is from before the cluster's record of backups"),
+            Standing::Unrecorded | Standing::Foreign => {
+                Some("is not in the cluster's record of backups")
+            }
+        };
+        let id = short(&entry.backup.snapshot);
+        let note = doubt
+            .map(|doubt| format!("Snapshot {id} {doubt}: only the repository says what it is."));
+        let part = Part { member, repository: &self.request.repository, backup: entry.backup };
+        Plan { parts: vec![part], left_out, notes: Vec::from_iter(note) }
+    }
+}
+
+/// Refuses to restore a volume without the others of its group.
+pub(crate) fn check_alone(state: &State, volume: &Volume) -> Result<(), String> {
+    let others = group::others(state, volume);
+    if others.is_empty() {
+        return Ok(());
+    }
+    let names = quoted(others.iter().map(|other| other.name.as_str()));
+    Err(needs_force(&names, "this request restores it alone"))
+}
+
+fn needs_force(names: &str, why: &str) -> String {
+    format!(
+        "a task writes it together with {names}, and {why}. That may corrupt a database: add `--force` to restore it \
+         all the same, or `--as NAME` to look at the backup"
+    )
+}
+
+fn no_backup() -> Obstacle {
+    Obstacle::Refused("the repository has no backup of it".to_owned())
+}
+
+fn own_repository(member: Member<'_>) -> Option<&Repository> {
+    member.volume?.policy.backup.as_ref().map(|policy| &policy.repository)
+}
+
+/// The names of the volumes that services are to write together with the one of this name.
+fn written_beside<'a>(state: &'a State, name: &str) -> BTreeSet<&'a str> {
+    let mut names = BTreeSet::new();
+    for spec in
+        state.services().filter(|service| !service.pending_delete).map(|service| &service.spec)
+    {
+        let is_member = |name: &str| {
+            let is_local = |mount: &shoal_model::spec::Mount| {
+                mount.plugin().is_none() && !mount.is_shared(&[])
+            };
+            spec.task.writes(name)
+                && spec.task.mount_of(name).is_some_and(is_local)
+                && spec.volumes.get(name).is_none_or(|policy| !policy.apart)
+                && !name.contains("{{")
+        };
+        if is_member(name) {
+            names.extend(spec.task.named_volumes().filter(|other| is_member(other)));
+        }
+    }
+    names
+}
+
+fn quoted<'a>(names: impl Iterator<Item = &'a str>) -> String {
+    Vec::from_iter(names.map(|name| format!("`{name}`"))).join(", ")
+}

@@ -1,0 +1,131 @@
+//! The backups that the cluster knows a volume to have made.
+//!
+//! A repository is no witness: other clusters may share it, and each node that has its credentials can write any tags
+//! and any time into it. So a restore compares the repository's list with this record.
+
+use super::listed::ListedBackup;
+use crate::{Timestamp, VolumeId};
+use serde::{Deserialize, Serialize};
+
+/// The most backups in a [`BackupHistory`].
+pub const KNOWN_BACKUPS_MAX: usize = 128;
+
+/// The digits of a snapshot's id that are kept. Old versions of restic report only [`SNAPSHOT_DIGITS_MIN`].
+const SNAPSHOT_DIGITS_MAX: usize = 16;
+const SNAPSHOT_DIGITS_MIN: usize = 8;
+
+/// The last backups of a volume, in any repository. It outlives the volume's settings.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct BackupHistory {
+    /// In the order in which they were made.
+    pub known: Vec<KnownBackup>,
+    /// There may be backups from before the first of `known`.
+    pub is_partial: bool,
+    /// The volume whose backup this one has got before it made any. That backup counts as its first.
+    pub origin: Option<Origin>,
+}
+
+/// A backup that the leader has ordered, or has restored.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KnownBackup {
+    /// The start of the id of restic's snapshot.
+    pub snapshot: String,
+    /// Its data is not newer than this, by the leader's clock.
+    pub at: Timestamp,
+}
+
+/// The backup from which a volume has begun.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Origin {
+    /// The name of the volume that was backed up.
+    pub volume: String,
+    pub volume_id: Option<VolumeId>,
+    pub backup: KnownBackup,
+}
+
+/// What a snapshot is to a volume, the most trusted first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Standing {
+    /// It is in the history.
+    Known,
+    /// It has the volume's id, and is from before a partial history.
+    Older,
+    /// It has the volume's id, but the history would have it if the cluster had seen it being made.
+    Unrecorded,
+    /// It is another volume's.
+    Foreign,
+}
+
+/// A snapshot of a repository, compared with a volume's history.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Judged<'a> {
+    pub backup: &'a ListedBackup,
+    pub standing: Standing,
+    /// Its index in [`BackupHistory::known`].
+    pub index: Option<usize>,
+    /// The snapshot's own time, unless the cluster knows that to be too late.
+    pub at: Timestamp,
+}
+
+impl KnownBackup {
+    /// Shortens the id of the snapshot.
+    pub fn new(snapshot: &str, at: Timestamp) -> Self {
+        Self { snapshot: snapshot.chars().take(SNAPSHOT_DIGITS_MAX).collect(), at }
+    }
+
+    /// Whether it is the snapshot with this whole id.
+    pub fn is(&self, snapshot: &str) -> bool {
+        self.snapshot.len() >= SNAPSHOT_DIGITS_MIN && snapshot.starts_with(&self.snapshot)
+    }
+}
+
+impl BackupHistory {
+    /// Appends a backup, unless it is there already.
+    pub fn add(&mut self, backup: KnownBackup) {
+        if self.known.contains(&backup) {
+            return;
+        }
+        self.known.push(backup);
+        if self.known.len() > KNOWN_BACKUPS_MAX {
+            self.known.remove(0);
+            self.is_partial = true;
+        }
+    }
+
+    /// Compares snapshots with the history of the volume `id`, and keeps their order.
+    pub fn judge<'a>(&self, id: VolumeId, listed: &[&'a ListedBackup]) -> Vec<Judged<'a>> {
+        let origin_id = self.origin.as_ref().and_then(|origin| origin.volume_id);
+        let is_inherited =
+            |backup: &ListedBackup| origin_id.is_some() && backup.volume_id == origin_id;
+        let mut judged: Vec<_> = listed.iter().map(|backup| Judged::foreign(backup)).collect();
+        for (index, known) in self.known.iter().enumerate() {
+            let mut matches = judged.iter_mut().filter(|entry| known.is(&entry.backup.snapshot));
+            // A short id can be matched on purpose, and then neither snapshot is believed.
+            if let (Some(entry), None) = (matches.next(), matches.next()) {
+                entry.standing = Standing::Known;
+                entry.index = Some(index);
+                entry.at = entry.at.min(known.at);
+            }
+        }
+        let first = judged.iter().find(|entry| entry.index == Some(0)).map(|entry| entry.at);
+        let start = first.or(self.known.first().map(|known| known.at)).filter(|_| self.is_partial);
+        let has_made_none = self.origin.as_ref().map(|origin| &origin.backup) == self.known.last();
+        for entry in judged.iter_mut().filter(|entry| entry.index.is_none()) {
+            let is_own = entry.backup.volume_id == Some(id);
+            let is_older = start.is_some_and(|start| entry.at < start);
+            if is_older && (is_own || is_inherited(entry.backup)) {
+                entry.standing = Standing::Older;
+            } else if is_own || (has_made_none && is_inherited(entry.backup)) {
+                entry.standing = Standing::Unrecorded;
+            }
+        }
+        judged
+    }
+}
+
+impl<'a> Judged<'a> {
+    /// A snapshot that nothing is known about.
+    pub const fn foreign(backup: &'a ListedBackup) -> Self {
+        Self { backup, standing: Standing::Foreign, index: None, at: backup.at }
+    }
+}

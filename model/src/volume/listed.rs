@@ -1,0 +1,26 @@
+//! An entry of a repository's list of backups.
+
+use crate::codec::Added;
+use crate::{OperationId, Timestamp, VolumeId};
+use serde::{Deserialize, Serialize};
+
+/// A backup of a volume, as its repository describes it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListedBackup {
+    /// The id of restic's snapshot.
+    pub snapshot: String,
+    pub at: Timestamp,
+    pub volume: String,
+    pub volume_id: Option<VolumeId>,
+    /// The host name of the node that made it.
+    pub host: String,
+    /// The id under which the leader has ordered it.
+    #[serde(default, with = "Added::<9, 41>")]
+    pub backup_id: Option<OperationId>,
+    /// The names of the other volumes of its group at that time.
+    #[serde(default, with = "Added::<9, 42>")]
+    pub with: Vec<String>,
+    /// All snapshots that have this same id are of one instant.
+    #[serde(default, with = "Added::<9, 43>")]
+    pub instant: Option<OperationId>,
+}

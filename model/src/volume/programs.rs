@@ -1,0 +1,24 @@
+//! The programs that backups need on a node.
+
+use super::place::Place;
+use crate::Node;
+
+/// The Debian package that the node lacks to open the repository at `location`. A node that reports no programs, as
+/// those of 0.1.0 do, is not known to lack any.
+pub fn lacking_package(node: &Node, location: &str) -> Option<&'static str> {
+    let programs = node.description.as_ref()?.volumes.programs?;
+    if !programs.has_restic {
+        return Some("restic");
+    }
+    let needs_ssh = matches!(Place::parse(location), Ok(Place::Sftp { .. }));
+    (needs_ssh && !programs.has_ssh).then_some("openssh-client")
+}
+
+/// Checks that the node is not known to lack a program for the repository at `location`.
+///
+/// # Errors
+/// Names the node and the package, for the user.
+pub fn check_programs(node: &Node, location: &str) -> Result<(), String> {
+    let Some(package) = lacking_package(node, location) else { return Ok(()) };
+    Err(format!("node `{}` lacks {package} (`apt install {package}`)", node.display_name()))
+}

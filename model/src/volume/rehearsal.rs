@@ -1,0 +1,114 @@
+//! Rehearsals: a backup is restored into spare volumes, and the user's command proves that the data is good.
+
+use super::credentials::Credentials;
+use super::policy::Repository;
+use crate::cluster::Redacted;
+use crate::secret::TaskFiles;
+use crate::{NodeId, OperationId, Task, Timestamp};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// The default of [`super::BackupPolicy::verify_every`].
+pub const VERIFY_EVERY_DEFAULT: Duration = Duration::from_secs(24 * 3_600);
+
+/// The rehearsals of a volume with its present command and repository. All times are by the leader's clock.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Rehearsals {
+    /// When the leader first had both the command and a backup.
+    pub since: Option<Timestamp>,
+    pub running: Option<Rehearsal>,
+    pub last_success: Option<Proof>,
+    /// The last attempt, if it failed.
+    pub last_failure: Option<FailedRehearsal>,
+}
+
+/// A rehearsal that is due or running.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rehearsal {
+    pub id: OperationId,
+    pub started_at: Timestamp,
+    /// `None`: the leader has yet to choose.
+    pub node_id: Option<NodeId>,
+    /// The nodes that were asked and could not do it, each with its reason.
+    pub unfit: Vec<(NodeId, String)>,
+}
+
+/// A rehearsal that has passed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Proof {
+    pub id: OperationId,
+    /// When it ended.
+    pub at: Timestamp,
+    /// The start of the id of restic's snapshot.
+    pub snapshot: String,
+    pub node_id: NodeId,
+    /// The time for the restore and the command together.
+    pub took: Duration,
+}
+
+/// A rehearsal that has failed, or that no node could do.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailedRehearsal {
+    pub id: OperationId,
+    pub at: Timestamp,
+    /// It may quote the command's output.
+    pub reason: String,
+}
+
+/// What a node needs for a rehearsal.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RehearsalOrder {
+    pub id: OperationId,
+    /// A shell command.
+    pub command: String,
+    /// A task of the service, which shows what the container is like.
+    pub task: Task,
+    pub registry_auth: Option<Redacted<String>>,
+    pub files: TaskFiles,
+    /// The volume itself, and then the others of its group that the task mounts.
+    pub parts: Vec<RehearsalPart>,
+    /// The room that the backups of the node's own volumes need for their temporary copies.
+    pub backup_room_bytes: u64,
+}
+
+/// A volume that a rehearsal restores.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RehearsalPart {
+    pub volume: String,
+    pub repository: Repository,
+    pub credentials: Credentials,
+    /// The starts of the ids of its last backups, the newest first.
+    pub snapshots: Vec<String>,
+    /// The size of the newest.
+    pub size_bytes: u64,
+}
+
+/// How a rehearsal has ended on one node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Verdict {
+    /// The command has succeeded on this snapshot of the volume.
+    Passed(String),
+    /// The backup did not come back, or the command has failed on it.
+    Failed(String),
+    /// The node lacks something, such as room or a way to the repository. That says nothing about the backup.
+    Unfit(String),
+}
+
+impl Rehearsal {
+    /// A rehearsal without a node.
+    pub const fn new(id: OperationId, started_at: Timestamp) -> Self {
+        Self { id, started_at, node_id: None, unfit: Vec::new() }
+    }
+}
+
+impl Rehearsals {
+    /// When a new proof is due. `None`: there is no backup yet.
+    pub fn due(&self, every: Duration) -> Option<Timestamp> {
+        self.last_success.as_ref().map(|proof| proof.at.plus(every)).or(self.since)
+    }
+
+    /// The node that is rehearsing now.
+    pub fn node_id(&self) -> Option<NodeId> {
+        self.running.as_ref()?.node_id
+    }
+}

@@ -1,0 +1,135 @@
+//! Finds the secret of a repository, and a node that reads it.
+
+use crate::cluster::{self, ask};
+use crate::convert::volume;
+use crate::error::ApiResult;
+use crate::state::Api;
+use shoal_model::control::request::GetBackupCredentials;
+use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_model::volume::Repository;
+use shoal_model::volume::feed::{BackupQuery, ListedBackup};
+use shoal_model::volume::place::is_same_place;
+use shoal_model::volume::programs::check_programs;
+use shoal_model::volume::restore::ListKey;
+use shoal_model::volume::{Source, VolumePolicy};
+use shoal_model::{Node, NodeId, NodeState, Volume};
+use std::net::SocketAddr;
+
+/// Nodes that are asked to read a repository, one after the other.
+const READERS_MAX: usize = 3;
+
+/// The repository at `location`. Without a `secret` it has the one that the cluster opens it with, if there is one, and
+/// preferably that of the volume with this `name`.
+pub(super) async fn named(
+    api: &Api,
+    location: String,
+    secret: Option<String>,
+    name: Option<&str>,
+) -> ApiResult<Repository> {
+    if secret.is_some() {
+        return Ok(volume::repository(location, secret));
+    }
+    let mut volumes = cluster::volumes(api).await?;
+    volumes.sort_by_key(|volume| {
+        (Some(volume.name.as_str()) != name, volume.status.backups.last_success.is_none())
+    });
+    let services = cluster::services(api).await?;
+    let declared = services.iter().flat_map(|view| view.service.spec.volumes.values());
+    let policies = volumes.iter().map(|volume| &volume.policy).chain(declared);
+    let mut known = policies.filter_map(written).chain(volumes.iter().filter_map(restored_from));
+    let secret = known.find(|known| is_same_place(&known.location, &location));
+    let secret = secret.map(|known| known.secret.clone());
+    Ok(volume::repository(location, secret))
+}
+
+/// The repository that the volume is backed up to, or else the one that it was last restored from.
+pub(super) fn of_volume(volume: &Volume) -> Option<&Repository> {
+    written(&volume.policy).or_else(|| restored_from(volume))
+}
+
+fn written(policy: &VolumePolicy) -> Option<&Repository> {
+    policy.backup.as_ref().map(|policy| &policy.repository)
+}
+
+fn restored_from(volume: &Volume) -> Option<&Repository> {
+    match &volume.status.last_operation.as_ref().filter(|outcome| outcome.error.is_none())?.source {
+        Source::Backup { repository, .. } => Some(repository),
+        Source::Holder | Source::Copy | Source::Empty => None,
+    }
+}
+
+/// The backups in a part of a repository, the oldest first. `reader` is the node that the user has named.
+pub(super) async fn list(
+    api: &Api,
+    key: &ListKey,
+    reader: Option<NodeId>,
+) -> ApiResult<Vec<ListedBackup>> {
+    let credentials = ask(api, GetBackupCredentials(key.repository.clone())).await?;
+    let query =
+        BackupQuery { repository: key.repository.clone(), credentials, volume: key.volume.clone() };
+    on_a_reader(api, key, reader, |node_id, addr| api.cluster.list_backups(node_id, addr, &query))
+        .await
+}
+
+/// Lets one node after the other try to `read` the repository. If all fail, the error is that of the likeliest.
+pub(super) async fn on_a_reader<T, F: Future<Output = Result<T, RpcError>>>(
+    api: &Api,
+    key: &ListKey,
+    reader: Option<NodeId>,
+    read: impl Fn(NodeId, SocketAddr) -> F,
+) -> ApiResult<T> {
+    let mut nodes: Vec<Node> =
+        cluster::nodes(api).await?.into_iter().map(|view| view.node).collect();
+    match reader {
+        Some(id) => nodes.retain(|node| node.id == id),
+        None => keep_readers(
+            &mut nodes,
+            key,
+            &cluster::volumes(api).await?,
+            api.cluster.local().node_id,
+        ),
+    }
+    let mut failure = None;
+    for node in nodes {
+        let Some(addr) = node.description.as_ref().and_then(|description| description.bulk_addr)
+        else {
+            continue;
+        };
+        match read(node.id, addr).await {
+            Ok(value) => return Ok(value),
+            Err(RpcError { code, message }) => {
+                let message = format!("on node `{}`: {message}", node.display_name());
+                failure.get_or_insert(RpcError::new(code, message));
+            }
+        }
+    }
+    let none = || RpcError::new(ErrorCode::Unavailable, "no node is ready to read the repository");
+    Err(failure.unwrap_or_else(none).into())
+}
+
+/// Keeps the nodes to ask, the likeliest first: one that backs up to the repository has the folder.
+///
+/// A reader gets the credentials. So another worker is asked only if none of those nodes and no manager has the programs.
+fn keep_readers(nodes: &mut Vec<Node>, key: &ListKey, volumes: &[Volume], own: Option<NodeId>) {
+    let location = &key.repository.location;
+    let uses = |volume: &&Volume| {
+        of_volume(volume).is_some_and(|used| is_same_place(&used.location, location))
+    };
+    let users: Vec<&Volume> = volumes.iter().filter(uses).collect();
+    let held = |id: NodeId| users.iter().filter(move |volume| volume.node_id == id);
+    let is_trusted = |node: &Node| node.manager.is_some() || held(node.id).next().is_some();
+    let is_able = |node: &Node| check_programs(node, location).is_ok();
+    nodes.retain(|node| node.status.state == NodeState::Ready);
+    let needs_others = !nodes.iter().any(|node| is_trusted(node) && is_able(node));
+    nodes.retain(|node| is_trusted(node) || (needs_others && is_able(node)));
+    nodes.sort_by_cached_key(|node| {
+        // A node that reports no programs is of a version that does not list the instants of backups.
+        let is_old = node
+            .description
+            .as_ref()
+            .is_none_or(|description| description.volumes.programs.is_none());
+        let has_named = held(node.id).any(|volume| key.volume.as_ref() == Some(&volume.name));
+        (!is_able(node), is_old, !has_named, held(node.id).next().is_none(), Some(node.id) != own)
+    });
+    nodes.truncate(READERS_MAX);
+}

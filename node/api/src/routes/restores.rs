@@ -1,0 +1,338 @@
+//! Getting data back from backups. The leader chooses: this only brings it the lists that it asks for.
+
+use super::cluster_volumes::{find, node_id, operation_id};
+use super::repositories;
+use crate::cluster::{self, ask};
+use crate::edge::caller::Permission::Write;
+use crate::edge::table::Route;
+use crate::edge::v1::{self, V1, v1, v1_raw};
+use crate::error::{ApiError, ApiResult, chain};
+use crate::state::Api;
+use crate::time;
+use axum::body::Body;
+use axum::extract::State;
+use axum::response::IntoResponse as _;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use http::{StatusCode, Uri};
+use shoal_model::control::request::{GetBackupCredentials, RehearseVolume, RestoreVolumes};
+use shoal_model::error::printable;
+use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_model::volume::feed::ListedBackup;
+use shoal_model::volume::history::Standing;
+use shoal_model::volume::restore::{
+    BackupList, Decision, FilePart, FileQuery, Goal, ListKey, NamedVolume, Pick, RestoreAnswer,
+};
+use shoal_model::{NodeId, OperationId, Timestamp, Volume};
+use shoal_transport::RpcStream;
+use shoal_wire::v1::restore::{self as wire, BackupStanding, Preference};
+use shoal_wire::v1::{ErrorCode as Code, volume};
+use std::io;
+
+/// The leader asks for the list of the named volume, and then for those of its group.
+const ROUNDS_MAX: usize = 4;
+/// Each list is a run of restic.
+const LISTS_AT_ONCE_MAX: usize = 4;
+const PATH_BYTES_MAX: usize = 4_096;
+/// The most that is repeated of a node's words.
+const REASON_CHARS_MAX: usize = 1_000;
+
+/// All of these need the right to write, because the caller chooses the server that a secret's credentials go to.
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        v1(&wire::RESTORE, Write, restore),
+        v1(&volume::RESTORE_NEW, Write, restore_new),
+        v1(&volume::BACKUPS, Write, backups),
+        v1_raw(&wire::FILE, Write, file),
+        v1(&wire::REHEARSE, Write, rehearse),
+    ]
+}
+
+async fn restore(api: Api, call: V1<(), wire::NewRestore>) -> ApiResult<wire::Restores> {
+    let body = call.body;
+    let source = match (&body.volume, body.all) {
+        (Some(text), false) => Some(find_if_known(&api, text).await?),
+        (None, true) if body.snapshot.is_none() && body.new_name.is_none() && !body.only => None,
+        (None, true) => {
+            return Err(ApiError::field("All", "it goes without `Snapshot`, `As` and `Only`"));
+        }
+        _ => return Err(ApiError::field("Volume", "give either a volume or `All`")),
+    };
+    let goal = match (source.as_ref().map(|(named, _)| named.clone()), &body.new_name) {
+        (None, _) => Goal::All,
+        (Some(source), Some(text)) => {
+            Goal::Into { source, target: find_if_known(&api, text).await?.0 }
+        }
+        (Some(named), None) if body.only => Goal::Only(named),
+        (Some(named), None) => Goal::Group(named),
+    };
+    let is_all = goal == Goal::All;
+    let id = operation_id(&body.id)?;
+    let request = request(&api, id, goal, source.as_ref(), body).await?;
+    let (decisions, notes) = decide(&api, request).await?;
+    let mut restores = wire::Restores { notes, ..wire::Restores::default() };
+    for decision in decisions {
+        match (refusal(&decision), decision) {
+            (Some(error), _) if is_all => restores.refused.push(error.to_v1()),
+            (Some(error), _) => return Err(error),
+            (None, Decision::Begun { volume, volume_id, id, backup }) => {
+                restores.begun.push(wire::BegunRestore {
+                    id: id.to_string(),
+                    volume,
+                    volume_id: volume_id.to_string(),
+                    backup: backup.map(|backup| write_chosen(backup, Vec::new())),
+                })
+            }
+            (None, _) => {}
+        }
+    }
+    Ok(restores)
+}
+
+async fn restore_new(api: Api, call: V1<(), volume::NewVolume>) -> ApiResult<()> {
+    let volume::NewVolume { id, name, node, backup, force } = call.body;
+    let target = NamedVolume { name, id: None };
+    let source = (NamedVolume { name: backup.volume, id: None }, None);
+    let goal = if source.0 == target {
+        Goal::Only(target)
+    } else {
+        Goal::Into { source: source.0.clone(), target }
+    };
+    let body = wire::NewRestore {
+        from: Some(backup.from),
+        secret: backup.secret,
+        snapshot: Some(backup.snapshot),
+        node,
+        force,
+        ..wire::NewRestore::default()
+    };
+    let request = request(&api, operation_id(&id)?, goal, Some(&source), body).await?;
+    decide(&api, request).await?.0.iter().find_map(refusal).map_or(Ok(()), Err)
+}
+
+/// A volume as the user has named it, with its record if the cluster has one.
+type Found = (NamedVolume, Option<Volume>);
+
+async fn find_if_known(api: &Api, text: &str) -> ApiResult<Found> {
+    match find(api, text).await {
+        Ok(volume) => {
+            Ok((NamedVolume { name: volume.name.clone(), id: Some(volume.id) }, Some(volume)))
+        }
+        Err(err) if err.status() == StatusCode::NOT_FOUND && !text.contains('@') => {
+            Ok((NamedVolume { name: text.to_owned(), id: None }, None))
+        }
+        Err(err) => Err(err),
+    }
+}
+
+/// The request for the leader, without any list.
+async fn request(
+    api: &Api,
+    id: OperationId,
+    goal: Goal,
+    source: Option<&Found>,
+    body: wire::NewRestore,
+) -> ApiResult<RestoreVolumes> {
+    let name = source.map(|(named, _)| named.name.as_str());
+    let volume = source.and_then(|(_, volume)| volume.as_ref());
+    let own = volume.and_then(repositories::of_volume).map(|own| own.location.clone());
+    let location = body.from.or(own).ok_or_else(|| {
+        let lack = match (name, volume) {
+            (Some(name), Some(_)) => format!("volume `{name}` has no settings for backups"),
+            (Some(name), None) => format!("the cluster has no volume `{name}`"),
+            (None, _) => "no volume is named".to_owned(),
+        };
+        ApiError::bad_request(format!("{lack}: name the repository with --from"))
+    })?;
+    let until = time::parse_time("At", body.at.as_deref().unwrap_or_default(), time::now())?;
+    let pick = match (body.snapshot, body.prefer) {
+        (Some(start), None) if until.is_none() => Pick::Snapshot(start),
+        (Some(_), _) => {
+            return Err(ApiError::field("Snapshot", "it goes without `At` and `Prefer`"));
+        }
+        (None, Some(Preference::Known)) => Pick::Known,
+        (None, Some(Preference::Newest)) => Pick::Newest,
+        (None, None) => Pick::Undisputed,
+    };
+    Ok(RestoreVolumes {
+        id,
+        goal,
+        repository: repositories::named(api, location, body.secret, name).await?,
+        pick,
+        until,
+        node_id: node_id(api, body.node).await?,
+        holder_is_off: body.node_is_off,
+        force: body.force,
+        lists: Vec::new(),
+        listed_at: Timestamp::default(),
+    })
+}
+
+/// Asks the leader until it has all lists. Returns its decisions and its notes.
+async fn decide(api: &Api, mut request: RestoreVolumes) -> ApiResult<(Vec<Decision>, Vec<String>)> {
+    for _ in 0..ROUNDS_MAX {
+        let (keys, now) = match ask(api, request.clone()).await? {
+            RestoreAnswer::Decided { decisions, notes } => return Ok((decisions, notes)),
+            RestoreAnswer::Needs { lists, now } => (lists, now),
+        };
+        if request.lists.is_empty() {
+            request.listed_at = now;
+        }
+        let reader = request.node_id;
+        let reads = keys.into_iter().map(move |key| read_list(api, key, reader));
+        let lists: Vec<_> = stream::iter(reads).buffered(LISTS_AT_ONCE_MAX).try_collect().await?;
+        request.lists.extend(lists);
+    }
+    Err(ApiError::unavailable("the volumes keep changing: try again"))
+}
+
+async fn read_list(api: &Api, key: ListKey, reader: Option<NodeId>) -> ApiResult<BackupList> {
+    Ok(BackupList { backups: repositories::list(api, &key, reader).await?, key })
+}
+
+fn refusal(decision: &Decision) -> Option<ApiError> {
+    match decision {
+        Decision::Begun { .. } | Decision::Chosen(_) => None,
+        Decision::InDoubt { reason, .. } => {
+            Some(ApiError::new(StatusCode::CONFLICT, reason).with_code(Code::ChoiceNeeded))
+        }
+        Decision::Refused { error, .. } => Some(error.clone().into()),
+    }
+}
+
+fn write_chosen(backup: ListedBackup, notes: Vec<String>) -> wire::ChosenBackup {
+    wire::ChosenBackup {
+        snapshot: backup.snapshot,
+        at: time::rfc3339(backup.at),
+        host: backup.host,
+        notes,
+    }
+}
+
+async fn backups(api: Api, call: V1<volume::BackupsQuery>) -> ApiResult<Vec<volume::ListedBackup>> {
+    let volume::BackupsQuery { from, secret, volume, node } = call.query;
+    let repository = repositories::named(&api, from, secret, volume.as_deref()).await?;
+    let reader = node_id(&api, node).await?;
+    let listed = repositories::list(&api, &ListKey { repository, volume }, reader).await?;
+    let mut standings = vec![Standing::Foreign; listed.len()];
+    for volume in cluster::volumes(&api).await? {
+        let named = listed.iter().enumerate().filter(|(_, backup)| backup.volume == volume.name);
+        let (indexes, named): (Vec<usize>, Vec<&ListedBackup>) = named.unzip();
+        for (index, entry) in
+            indexes.into_iter().zip(volume.backup_history().judge(volume.id, &named))
+        {
+            standings[index] = standings[index].min(entry.standing);
+        }
+    }
+    Ok(listed
+        .into_iter()
+        .zip(standings)
+        .map(|(backup, standing)| write_listed(backup, standing))
+        .collect())
+}
+
+fn write_listed(backup: ListedBackup, standing: Standing) -> volume::ListedBackup {
+    volume::ListedBackup {
+        snapshot: backup.snapshot,
+        at: time::rfc3339(backup.at),
+        volume: backup.volume,
+        volume_id: backup.volume_id.map(|id| id.to_string()),
+        host: backup.host,
+        standing: match standing {
+            Standing::Known => BackupStanding::Known,
+            Standing::Older => BackupStanding::Older,
+            Standing::Unrecorded => BackupStanding::Unrecorded,
+            Standing::Foreign => BackupStanding::Foreign,
+        },
+        with: backup.with,
+        instant: backup.instant.map(|id| id.to_string()),
+    }
+}
+
+async fn file(State(api): State<Api>, uri: Uri) -> ApiResult {
+    let wire::FileQuery { volume, path, from, secret, at, snapshot, prefer, node } =
+        v1::query(&uri)?;
+    if path.len() > PATH_BYTES_MAX
+        || path.contains('\0')
+        || path.split('/').any(|part| part == "..")
+    {
+        return Err(ApiError::field("path", "expected a path inside the volume, without `..`"));
+    }
+    let source = find_if_known(&api, &volume).await?;
+    let body = wire::NewRestore {
+        from,
+        secret,
+        at,
+        snapshot,
+        prefer,
+        node,
+        ..wire::NewRestore::default()
+    };
+    let goal = Goal::Choice(source.0.clone());
+    let request = request(&api, OperationId::from_bits(0), goal, Some(&source), body).await?;
+    let reader = request.node_id;
+    let repository = request.repository.clone();
+    let (mut decisions, notes) = decide(&api, request).await?;
+    let backup = match decisions.pop() {
+        Some(Decision::Chosen(backup)) => backup,
+        other => {
+            let error = other.as_ref().and_then(refusal);
+            return Err(
+                error.unwrap_or_else(|| ApiError::internal("the leader has chosen no backup"))
+            );
+        }
+    };
+    let key = ListKey { repository: repository.clone(), volume: Some(source.0.name) };
+    let credentials = ask(&api, GetBackupCredentials(repository.clone())).await?;
+    let query = FileQuery { repository, credentials, snapshot: backup.snapshot.clone(), path };
+    // The first chunk is awaited, so that a missing file is an ordinary error.
+    let open = async |node_id, addr| {
+        let mut parts = api.cluster.read_backup(node_id, addr).await?;
+        parts.send(&query).await.map_err(|err| broken(&chain(&err)))?;
+        Ok((next_chunk(&mut parts).await?, parts))
+    };
+    let (first, parts) =
+        repositories::on_a_reader(&api, &key, reader, |node_id, addr| open(node_id, addr)).await?;
+    let chosen = serde_json::to_vec(&write_chosen(backup, notes)).unwrap_or_default();
+    let headers = [
+        ("content-type", "application/octet-stream".to_owned()),
+        (wire::BACKUP_HEADER, BASE64_STANDARD.encode(chosen)),
+    ];
+    Ok((headers, file_body(first, parts)).into_response())
+}
+
+/// A failure breaks the body off, so that no client takes a part of the file for all of it.
+fn file_body(first: Option<Vec<u8>>, parts: RpcStream) -> Body {
+    let Some(first) = first else { return Body::empty() };
+    let rest = stream::try_unfold(parts, |mut parts| async move {
+        let chunk = next_chunk(&mut parts).await.map_err(|err| {
+            tracing::warn!(err = err.message, "failed to read a file of a backup to its end");
+            io::Error::other(err.message)
+        })?;
+        Ok::<_, io::Error>(chunk.map(|chunk| (chunk, parts)))
+    });
+    Body::from_stream(stream::iter([Ok(first)]).chain(rest))
+}
+
+/// `None` once the node has said that the file is whole.
+async fn next_chunk(parts: &mut RpcStream) -> Result<Option<Vec<u8>>, RpcError> {
+    match parts.recv::<Result<FilePart, RpcError>>().await {
+        Ok(Some(Ok(FilePart::Bytes(chunk)))) => Ok(Some(chunk)),
+        Ok(Some(Ok(FilePart::End))) => Ok(None),
+        Ok(Some(Err(err))) => {
+            Err(RpcError::new(err.code, printable(&err.message, REASON_CHARS_MAX)))
+        }
+        Ok(None) => Err(broken("it has ended early")),
+        Err(err) => Err(broken(&chain(&err))),
+    }
+}
+
+fn broken(why: &str) -> RpcError {
+    let why = printable(why, REASON_CHARS_MAX);
+    RpcError::new(ErrorCode::Unavailable, format!("the stream of the file broke: {why}"))
+}
+
+async fn rehearse(api: Api, call: V1<(), wire::NewRehearsal>) -> ApiResult<()> {
+    let volume_id = find(&api, &call.name).await?.id;
+    ask(&api, RehearseVolume { volume_id, id: operation_id(&call.body.id)? }).await
+}

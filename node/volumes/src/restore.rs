@@ -1,0 +1,158 @@
+//! Reads backups of volumes: their list, a whole one for a restore, or one file. The leader says which.
+
+use crate::backup::{ID, NAME, TAG, open};
+use crate::context::Context;
+use crate::error::{Result, VolumeError};
+use crate::restic::{Restic, Snapshot};
+use futures_util::future::BoxFuture;
+use shoal_model::error::chain;
+use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_model::volume::Repository;
+use shoal_model::volume::feed::{BackupQuery, ListedBackup};
+use shoal_model::volume::restore::{FilePart, FileQuery};
+use shoal_model::volume::status::BackupChoice;
+use shoal_transport::{RpcStream, StreamError};
+use std::path::Path;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::time::sleep;
+
+/// A restore leaves a fortieth of the disk free, but this is enough on any disk.
+const RESERVE_BYTES_MAX: u64 = 5 << 30;
+const SPACE_WATCH_PERIOD: Duration = Duration::from_millis(100);
+/// The most backups in a list, which travels in one frame.
+const LISTED_MAX: usize = 20_000;
+/// The keys of the tags with the backup's id, the name of another volume of its group, and its instant.
+const BACKUP: &str = "backup";
+const WITH: &str = "with";
+pub(crate) const INSTANT: &str = "instant";
+
+/// Fills the empty `dir` with the chosen backup.
+pub(crate) async fn stage(
+    context: &Context,
+    repository: &Repository,
+    choice: &BackupChoice,
+    dir: &Path,
+) -> Result<()> {
+    let restic = open(repository, context.order.borrow().restore_credentials.clone())?;
+    let snapshots =
+        restic.snapshots(&format!("{NAME}={}", choice.volume), choice.snapshot.is_none()).await?;
+    let chosen = choose(&snapshots, choice).map_err(|why| {
+        VolumeError::Failed(format!("repository `{}` has {why}", repository.location))
+    })?;
+    let disk = Space::of(context.data_root()).unwrap_or_default();
+    let reserve_bytes = (disk.total_bytes / 40).min(RESERVE_BYTES_MAX).min(disk.free_bytes / 2);
+    tokio::select! {
+        restored = restic.restore(chosen, dir) => restored,
+        () = crowded(context.data_root(), reserve_bytes) => Err(VolumeError::Failed(
+            "the node has no space left for the backup: free some, or choose another with `--node`".to_owned(),
+        )),
+    }
+}
+
+/// The size of a file system, and what is left of it.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Space {
+    pub(crate) free_bytes: u64,
+    pub(crate) total_bytes: u64,
+}
+
+impl Space {
+    pub(crate) fn of(path: &Path) -> Option<Self> {
+        let disk = nix::sys::statvfs::statvfs(path).ok()?;
+        Some(Self {
+            free_bytes: disk.blocks_available().saturating_mul(disk.fragment_size()),
+            total_bytes: disk.blocks().saturating_mul(disk.fragment_size()),
+        })
+    }
+}
+
+/// Returns when less than `reserve_bytes` are free. The size of a backup is only its repository's word, and running
+/// databases need the rest of the room more.
+pub(crate) async fn crowded(data_root: &Path, reserve_bytes: u64) {
+    while Space::of(data_root).is_none_or(|disk| disk.free_bytes >= reserve_bytes) {
+        sleep(SPACE_WATCH_PERIOD).await;
+    }
+}
+
+/// The backups in a repository, as this node reads them.
+pub fn list_backups(query: BackupQuery) -> BoxFuture<'static, Result<Vec<ListedBackup>, RpcError>> {
+    Box::pin(async move { list(query).await.map_err(|err| refusal(&err)) })
+}
+
+/// Serves [`shoal_model::rpc::Method::ListBackups`].
+pub fn serve_backups(mut stream: RpcStream) -> BoxFuture<'static, Result<(), StreamError>> {
+    Box::pin(async move {
+        let Some(query) = stream.recv::<BackupQuery>().await? else { return Ok(()) };
+        stream.reply(&list_backups(query).await).await
+    })
+}
+
+/// Serves [`shoal_model::rpc::Method::ReadBackup`].
+pub fn serve_file(mut stream: RpcStream) -> BoxFuture<'static, Result<(), StreamError>> {
+    Box::pin(async move {
+        let Some(query) = stream.recv::<FileQuery>().await? else { return Ok(()) };
+        let (sender, mut chunks) = mpsc::channel(1);
+        let read = async {
+            let restic = Restic::new(&query.repository.location, &query.credentials)?;
+            restic.dump(&query.snapshot, &query.path, sender).await
+        };
+        let send = async {
+            while let Some(chunk) = chunks.recv().await {
+                stream.send(&Ok::<_, RpcError>(FilePart::Bytes(chunk))).await?;
+            }
+            Ok(())
+        };
+        let (read, ()) = tokio::try_join!(async { Ok::<_, StreamError>(read.await) }, send)?;
+        stream.reply(&read.map(|()| FilePart::End).map_err(|err| refusal(&err))).await
+    })
+}
+
+fn refusal(err: &VolumeError) -> RpcError {
+    RpcError::new(ErrorCode::FailedPrecondition, chain(err))
+}
+
+/// The backups of volumes in a repository, the oldest first.
+async fn list(query: BackupQuery) -> Result<Vec<ListedBackup>> {
+    let tag = query.volume.as_ref().map_or(TAG.to_owned(), |name| format!("{NAME}={name}"));
+    let snapshots =
+        Restic::new(&query.repository.location, &query.credentials)?.snapshots(&tag, false).await?;
+    if snapshots.len() > LISTED_MAX {
+        return Err(VolumeError::Failed(format!(
+            "repository `{}` has more than {LISTED_MAX} backups: name a volume, or keep fewer",
+            query.repository.location
+        )));
+    }
+    let listed = |snapshot: Snapshot| {
+        Some(ListedBackup {
+            volume: snapshot.tag(NAME)?,
+            volume_id: snapshot.tag(ID).and_then(|id| id.parse().ok()),
+            backup_id: snapshot.tag(BACKUP).and_then(|id| id.parse().ok()),
+            with: snapshot.tags(WITH).collect(),
+            instant: snapshot.tag(INSTANT).and_then(|id| id.parse().ok()),
+            snapshot: snapshot.id,
+            at: snapshot.at,
+            host: snapshot.host,
+        })
+    };
+    Ok(snapshots.into_iter().filter_map(listed).collect())
+}
+
+/// The newest of the snapshots that fit, or what the repository has instead.
+fn choose<'a>(snapshots: &'a [Snapshot], choice: &BackupChoice) -> Result<&'a Snapshot, String> {
+    let (name, id) = (&choice.volume, choice.volume_id.map(|id| id.to_string()));
+    let fits = |it: &&Snapshot| match &choice.snapshot {
+        Some(start) => it.id.starts_with(start),
+        None => choice.at.is_none_or(|at| it.at <= at) && (id.is_none() || it.tag(ID) == id),
+    };
+    let mut fitting = snapshots.iter().rev().filter(fits);
+    let newest = fitting
+        .next()
+        .ok_or_else(|| format!("no such backup of volume `{name}`: see `shoal volume backups`"))?;
+    match fitting.any(|other| choice.snapshot.is_some() || other.tag(ID) != newest.tag(ID)) {
+        true => Err(format!(
+            "several backups of volumes named `{name}` that fit: choose one with `--snapshot`"
+        )),
+        false => Ok(newest),
+    }
+}
