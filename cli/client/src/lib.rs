@@ -25,6 +25,7 @@ mod repository;
 mod spec;
 mod terminal;
 mod ui;
+mod volume_programs;
 
 pub use doctor::{DaemonSetup, ReadSetup};
 pub use error::usage;

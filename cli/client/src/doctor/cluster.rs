@@ -2,6 +2,7 @@
 
 use super::report::{Check, Finding, Status, quoted};
 use crate::local_time;
+use crate::volume_programs::Needs;
 use shoal_model::Timestamp;
 use shoal_wire::docker::node::{Availability, Node, NodeState, Reachability};
 use shoal_wire::docker::swarm::Swarm;
@@ -54,6 +55,26 @@ pub(super) fn nodes(nodes: &[Node]) -> Vec<Finding> {
         Finding { status: if is_harmless { Status::Warning } else { Status::Error }, ..finding }
     });
     Check::Nodes.ok_unless(away.collect(), format!("{0} of {0} are ready", nodes.len()))
+}
+
+/// Whether all nodes have the programs that the cluster's backups and copies need. Any node may get a volume.
+pub(super) fn programs(nodes: &[Node], needs: Needs) -> Vec<Finding> {
+    if needs == Needs::default() {
+        return Vec::new();
+    }
+    let lacks = nodes.iter().flat_map(|node| {
+        let needed = needs.programs(node.manager_status.is_some()).into_iter();
+        let missing =
+            needed.filter(|program| node.missing_programs.iter().any(|name| name == program.name));
+        missing.map(|program| {
+            Check::Programs.warning(
+                format!("`{}` lacks {}, which {} need", name(node), program.name, program.purpose),
+                format!("run `apt install {}` there", program.package),
+            )
+        })
+    });
+    Check::Programs
+        .ok_unless(lacks.collect(), "no node lacks a program for the cluster's backups and copies")
 }
 
 pub(super) fn versions(nodes: &[Node]) -> Finding {

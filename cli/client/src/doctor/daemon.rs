@@ -5,6 +5,7 @@ use super::setup::DaemonSetup;
 use super::{cluster, paths};
 use crate::client::Client;
 use crate::error::{CliError, Result};
+use crate::volume_programs::Needs;
 use shoal_model::Timestamp;
 use shoal_wire::docker::node::Node;
 use shoal_wire::docker::system::{Info, SwarmInfo};
@@ -94,6 +95,10 @@ async fn of_cluster(client: &Client, swarm: &SwarmInfo, now: Timestamp) -> Vec<F
     };
     let mut found = vec![cluster::quorum(&nodes), cluster::versions(&nodes)];
     found.extend(cluster::nodes(&nodes));
+    found.extend(match in_time(Needs::of_cluster(client)).await {
+        Ok(needs) => cluster::programs(&nodes, needs),
+        Err(error) => vec![Check::Programs.skipped(text(&error))],
+    });
     found.extend(swarm.cluster.as_ref().and_then(|it| cluster::root_certificate(it, now)));
     match in_time(client.v1(&CHECK, &[]).send()).await {
         Ok(mesh) => found.extend(paths::paths(&mesh)),

@@ -10,6 +10,7 @@ use crate::args::cluster::Role;
 use crate::args::machine::AddArgs;
 use crate::commands::print;
 use crate::error::{CliError, Result};
+use crate::volume_programs::Needs;
 use futures_util::{StreamExt as _, stream};
 use shoal_model::node::FULL_MESH_LABEL;
 use shoal_wire::docker::node::{Node, NodeRole};
@@ -83,6 +84,11 @@ async fn add_one(
     // A member keeps its binary: changing that is the job of `machine upgrade`, with its checks.
     if !(machine.facts.is_daemon_running && member(cluster, machine).await?.is_some()) {
         machine.install(binaries).await?;
+    }
+    // Before the join, so that the node reports them from the start.
+    let needs = retry(async || Needs::of_cluster(&cluster.client).await).await?;
+    for program in needs.programs(args.role == Role::Manager) {
+        machine.provide(program).await;
     }
     if member(cluster, machine).await?.is_none() {
         machine.say("joining");

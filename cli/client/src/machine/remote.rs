@@ -9,6 +9,7 @@ use crate::connection::destination::Destination;
 use crate::doctor::Report;
 use crate::error::{CliError, Result};
 use crate::install::{LOCAL_BINARY, PACKAGE_BINARY, PACKAGE_UNITS};
+use crate::volume_programs::Program;
 use shoal_wire::docker::swarm::UnlockKey;
 use shoal_wire::docker::system::SwarmInfo;
 use std::time::Duration;
@@ -161,6 +162,27 @@ impl Machine {
             self.say(&output.stderr);
         }
         succeeded("install Shoal", output).map(drop)
+    }
+
+    /// Installs a program that the machine lacks. The node is useful without it, so a failure is only a warning.
+    pub(super) async fn provide(&self, program: Program) {
+        let Program { name, package, purpose } = program;
+        let is_there = format!("command -v {name} >/dev/null");
+        if self.run("look for a program", &is_there).await.is_ok() {
+            return;
+        }
+        self.say(&format!("installing {package}, which {purpose} need"));
+        // NEEDRESTART_SUSPEND keeps Ubuntu from restarting services, and so this daemon.
+        let script = format!(
+            "export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1; \
+             get() {{ apt-get install -qy --no-install-recommends --no-remove -o DPkg::Lock::Timeout=60 {package}; }}; \
+             {{ get || {{ apt-get update -q && get; }}; }} >/dev/null && {is_there}"
+        );
+        if let Err(error) = self.run(&format!("install {package}"), &script).await {
+            self.say(&format!(
+                "WARNING: {purpose} need the program `{name}`: install it by hand\n{error}"
+            ));
+        }
     }
 
     /// Whether `binary` is installed, and is what the daemon runs.
