@@ -1,6 +1,6 @@
 //! The node that a restore goes to, and what it leaves behind on another. Pure.
 
-use super::placement::{check_storage, check_tasks, companions, rank, summary};
+use super::placement::{check_storage, check_tasks, mates, rank, summary};
 use super::restore::{Part, Plan};
 use crate::store::State;
 use shoal_model::volume::programs::check_programs;
@@ -20,7 +20,7 @@ pub(crate) fn choose(state: &State, plan: &Plan<'_>) -> Result<NodeId, String> {
     let volumes: Vec<&Volume> = members.filter_map(|member| member.volume).collect();
     let mut others: Vec<&Volume> =
         plan.left_out.iter().filter_map(|member| member.volume).collect();
-    others.extend(volumes.iter().flat_map(|volume| companions(state, volume)));
+    others.extend(volumes.iter().flat_map(|volume| mates(state, volume)));
     others.retain(|other| volumes.iter().all(|volume| volume.id != other.id));
     let check = |node: &Node| plan.parts.iter().try_for_each(|part| check_part(state, part, node));
     let ready: Vec<&Node> = state.nodes().filter_map(|node| state.ready_node(node.id)).collect();
@@ -76,7 +76,7 @@ pub(crate) fn stranded(state: &State, volume: &Volume) -> Vec<String> {
             "Volume `{name}` is still on {holder}, and no task that mounts it can start on {node}: run {way_out}."
         )
     };
-    let left = companions(state, volume).into_iter();
+    let left = mates(state, volume).into_iter();
     left.filter(|other| other.has_local_data() && destination(other) != target)
         .map(advice)
         .collect()

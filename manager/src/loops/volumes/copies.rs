@@ -6,7 +6,9 @@ use crate::loops::enforcer::placement_admits;
 use crate::loops::runner::Pass;
 use crate::volumes::changes::operation;
 use crate::volumes::group;
-use crate::volumes::placement::{check_layout, check_storage, companions, rank, summary};
+use crate::volumes::placement::{
+    check_layout, check_storage, companions, lacks_programs, rank, summary,
+};
 use shoal_model::volume::status::StandbyCopy;
 use shoal_model::volume::{Layout, Source};
 use shoal_model::{Availability, Node, NodeId, Service, Volume};
@@ -95,7 +97,10 @@ fn choose(
             free.map(|node| (node, check_new(scene, volume, node))).partition(|it| it.1.is_ok());
         let others = companions(scene.state, volume);
         able.sort_by_cached_key(|(node, _)| {
-            (!meeting.contains(&node.id), rank(scene.state, &others, node))
+            // After a failover the backups have to go on there.
+            let mut all = others.iter().copied().chain([&*volume]);
+            let ends_backups = all.any(|member| lacks_programs(member, &Source::Copy, node));
+            (!meeting.contains(&node.id), ends_backups, rank(scene.state, &others, node))
         });
         let new = able.iter().map(|(node, _)| StandbyCopy {
             node_id: node.id,
