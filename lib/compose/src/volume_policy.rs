@@ -1,15 +1,33 @@
-//! The keys `x-backup`, `x-copies` and `x-shared` of a volume.
+//! The keys `x-backup`, `x-copies`, `x-snapshots` and `x-shared` of a volume.
 
 use crate::error::Result;
 use crate::fields::Fields;
 use crate::node::Node;
-use shoal_wire::docker::volume_policy::{BackupPolicy, CopyPolicy, Settings, VolumePolicy};
+use shoal_wire::docker::volume_policy::{
+    BackupPolicy, CopyPolicy, Settings, SnapshotPolicy, VolumePolicy,
+};
 
 /// Reads these keys from those of a volume.
 pub(crate) fn policy(fields: &mut Fields<'_>) -> VolumePolicy {
     let backup = fields.with("x-backup", |node| settings::<BackupPolicy>(node, "to"));
     let copies = fields.with("x-copies", |node| settings::<CopyPolicy>(node, "count"));
-    VolumePolicy { backup, copies: copies.filter(|it| it.count > 0), ..VolumePolicy::default() }
+    let snapshots = fields.with("x-snapshots", snapshots);
+    VolumePolicy {
+        backup,
+        copies: copies.filter(|it| it.count > 0),
+        snapshots,
+        ..VolumePolicy::default()
+    }
+}
+
+/// Reads `true`, `false`, a size, or a mapping with the size.
+fn snapshots(node: &Node) -> Result<SnapshotPolicy> {
+    let enabled = match node.as_text() {
+        Some("true" | "on") => true,
+        Some("false" | "off") => false,
+        _ => return settings(node, "size"),
+    };
+    Ok(SnapshotPolicy { enabled: Some(enabled), size_bytes: 0 })
 }
 
 /// Reads a mapping, or a single value that stands for its `main` key.

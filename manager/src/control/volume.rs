@@ -4,7 +4,7 @@ use super::error::Failure;
 use super::handler::{Call, Handler};
 use super::validate;
 use crate::store::State;
-use crate::volumes::changes::{fail_backup, operation_name, set_policy, update};
+use crate::volumes::changes::{fail_backup, keep_snapshots, operation_name, set_policy, update};
 use crate::volumes::failover::with_verdict;
 use crate::volumes::placement::check_layout;
 use shoal_model::command::{ObjectKey, StoreAction};
@@ -96,16 +96,24 @@ pub(crate) fn policy_change(
         )));
     }
     let mut volume = stored.clone();
-    set_policy(&mut volume, policy.clone(), now);
+    let mut policy = policy.clone();
+    keep_snapshots(state, stored, &mut policy);
+    set_policy(&mut volume, policy, now);
     // The target of an operation has staged the data in the layout and the size of the old policy.
-    let shape = |it: &Volume| it.policy.copies.as_ref().map(|copies| copies.size_bytes);
+    let shape = |it: &Volume| {
+        (it.policy.copies.is_some(), it.wanted_layout(), it.policy.image_size_bytes())
+    };
     if shape(stored) != shape(&volume) {
         refuse_operation(stored)?;
         if let Some(holder) =
             state.node(volume.node_id).filter(|_| volume.status.layout == Layout::Directory)
         {
             let refusal = |why| {
-                Failure::precondition(format!("volume `{}` can't have copies: {why}", stored.name))
+                let wanted = if volume.policy.copies.is_some() { "copies" } else { "snapshots" };
+                Failure::precondition(format!(
+                    "volume `{}` can't have {wanted}: {why}",
+                    stored.name
+                ))
             };
             check_layout(&volume, holder).map_err(refusal)?;
         }

@@ -201,7 +201,7 @@ fn choose_target(
                 })
             }
             Source::Holder
-                if volume.status.layout == Layout::Btrfs || volume.policy.copies.is_none() =>
+                if volume.status.layout == Layout::Btrfs || !volume.policy.needs_snapshots() =>
             {
                 Err(format!("it is on node `{name}` already"))
             }

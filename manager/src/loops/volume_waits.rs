@@ -150,7 +150,7 @@ fn second_writer(state: &State, task: &Task) -> Option<Refusal> {
     ))
 }
 
-/// The new volumes of these placements that need an image for their copies. Each gets it before its first task: a
+/// The new volumes of these placements that need an image for their snapshots. Each gets it before its first task: a
 /// conversion afterwards would stop a database in the middle of its first start.
 pub(super) fn to_prepare(
     state: &State,
@@ -172,7 +172,7 @@ pub(super) fn to_prepare(
                 || state.name_rival(node.id, name).is_some()
                 || prepared.iter().any(|it| it.node_id == node.id && it.name == name);
             let declared = declaration(&service.spec.volumes, service, task, name);
-            let Some(declared) = declared.filter(|it| it.copies.is_some() && !is_taken) else {
+            let Some(declared) = declared.filter(|it| it.needs_snapshots() && !is_taken) else {
                 continue;
             };
             let id = VolumeId::from_bits(ids.bits());

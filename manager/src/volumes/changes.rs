@@ -1,11 +1,12 @@
 //! The changes of a volume that both the user and the leader's loop make.
 
+use crate::store::State;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::spec::MountKind;
 use shoal_model::volume::rehearsal::Rehearsals;
 use shoal_model::volume::status::{Backups, Failure, Outcome};
-use shoal_model::volume::{Operation, Source, Step, VolumePolicy};
-use shoal_model::{NodeId, OperationId, Service, Task, Timestamp, Volume};
+use shoal_model::volume::{Layout, Operation, Snapshots, Source, Step, VolumePolicy};
+use shoal_model::{NodeId, OperationId, Service, Task, Timestamp, Volume, level};
 use std::collections::BTreeMap;
 
 pub(crate) fn update(volume: Volume) -> StoreAction {
@@ -75,6 +76,20 @@ pub(crate) fn fail_backup(backups: &mut Backups, reason: String, at: Timestamp) 
     }
 }
 
+/// Lets a volume whose copies end keep its snapshots, unless `policy` turns those off too. Otherwise its next move would
+/// make it a directory again, and its backups would begin to pause its tasks.
+pub(crate) fn keep_snapshots(state: &State, volume: &Volume, policy: &mut VolumePolicy) {
+    let ends_copies = volume.policy.copies.is_some() && policy.copies.is_none();
+    if ends_copies
+        && volume.status.layout == Layout::Btrfs
+        && policy.snapshots != Snapshots::Off
+        && state.feature_level() >= level::V0_2
+    {
+        let size_bytes = policy.image_size_bytes().max(volume.policy.image_size_bytes());
+        policy.snapshots = Snapshots::On { size_bytes };
+    }
+}
+
 /// Gives the volume a policy, and takes from its status what was true only of the old one.
 pub(crate) fn set_policy(volume: &mut Volume, policy: VolumePolicy, now: Timestamp) {
     let old = std::mem::replace(&mut volume.policy, policy);
@@ -94,7 +109,7 @@ pub(crate) fn set_policy(volume: &mut Volume, policy: VolumePolicy, now: Timesta
     if proved != to_prove {
         status.rehearsals = Rehearsals::default();
     }
-    if old.copies != new.copies {
+    if old.copies != new.copies || old.snapshots != new.snapshots {
         status.problem = None;
         // A conversion waits after the last one, but need not wait with other settings.
         status.last_operation.take_if(|it| it.source == Source::Holder);

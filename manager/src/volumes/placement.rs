@@ -11,19 +11,21 @@ const COMPANIONS_MAX: usize = 64;
 
 /// Checks that the node can store the volume in the layout that its policy needs.
 pub(crate) fn check_layout(volume: &Volume, node: &Node) -> Result<(), String> {
-    let Some(copies) = &volume.policy.copies else { return Ok(()) };
+    if !volume.policy.needs_snapshots() {
+        return Ok(());
+    }
     let support = node.description.as_ref().map(|it| it.volumes.btrfs).unwrap_or_default();
     let lack = match support {
         BtrfsSupport::Native => return Ok(()),
-        BtrfsSupport::Image if copies.size_bytes.is_some() => return Ok(()),
+        BtrfsSupport::Image if volume.policy.image_size_bytes().is_some() => return Ok(()),
         BtrfsSupport::Image => {
-            "keeps volumes with copies in an image, as its data root is not btrfs: set `--size`"
+            "keeps volumes with copies or snapshots in an image, as its data root is not btrfs: set `--size`"
         }
         BtrfsSupport::NoPrograms => {
-            "lacks the programs for volumes with copies: install btrfs-progs there"
+            "lacks the programs for volumes with copies or snapshots: install btrfs-progs there"
         }
         BtrfsSupport::NoKernel => {
-            "lacks btrfs or loop devices, which volumes with copies need: run `modprobe -a btrfs loop` there"
+            "lacks btrfs or loop devices, which volumes with copies or snapshots need: run `modprobe -a btrfs loop` there"
         }
     };
     Err(format!("node `{}` {lack}", node.display_name()))

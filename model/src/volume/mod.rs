@@ -12,7 +12,7 @@ pub mod restore;
 pub mod sharing;
 pub mod status;
 
-pub use policy::{BackupPolicy, CopyPolicy, Repository, Retention, VolumePolicy};
+pub use policy::{BackupPolicy, CopyPolicy, Repository, Retention, Snapshots, VolumePolicy};
 pub use sharing::VolumePlugin;
 pub use status::{Fate, Layout, Operation, Source, Step, VolumeStatus};
 
@@ -99,7 +99,7 @@ pub enum BtrfsSupport {
     NoPrograms,
     /// The kernel has no btrfs, or no loop devices.
     NoKernel,
-    /// In an image on a loop device, which needs [`CopyPolicy::size_bytes`].
+    /// In an image on a loop device, which needs [`VolumePolicy::image_size_bytes`].
     Image,
     /// The data root is btrfs.
     Native,
@@ -227,7 +227,7 @@ impl Volume {
 
     /// The layout that the target of an operation gives the data.
     pub fn wanted_layout(&self) -> Layout {
-        if self.policy.copies.is_some() { Layout::Btrfs } else { Layout::Directory }
+        if self.policy.needs_snapshots() { Layout::Btrfs } else { Layout::Directory }
     }
 
     /// Whether a slot of this service is bound to it.

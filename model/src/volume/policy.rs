@@ -24,6 +24,37 @@ pub struct VolumePolicy {
     /// The volume stands apart: its data need not be of the same instant as that of the other volumes of its tasks.
     #[serde(default, with = "Setting::<9, 1>")]
     pub apart: bool,
+    #[serde(default, with = "Setting::<9, 80>")]
+    pub snapshots: Snapshots,
+}
+
+impl VolumePolicy {
+    /// Whether the volume must be stored on btrfs, for copies or for its own sake.
+    pub const fn needs_snapshots(&self) -> bool {
+        self.copies.is_some() || matches!(self.snapshots, Snapshots::On { .. })
+    }
+
+    /// The data that the volume's images must hold. If copies and snapshots both name a size, the greater counts.
+    pub fn image_size_bytes(&self) -> Option<u64> {
+        let for_snapshots = match self.snapshots {
+            Snapshots::On { size_bytes } => size_bytes,
+            Snapshots::Unset | Snapshots::Off => None,
+        };
+        self.copies.as_ref().and_then(|copies| copies.size_bytes).max(for_snapshots)
+    }
+}
+
+/// Whether a volume is stored on btrfs even without copies, so that backups and moves can use snapshots.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum Snapshots {
+    /// Nothing was said. A declaration leaves the volume as it is, and the end of copies turns snapshots on.
+    #[default]
+    Unset,
+    Off,
+    On {
+        /// As [`CopyPolicy::size_bytes`].
+        size_bytes: Option<u64>,
+    },
 }
 
 /// A repository of restic, and the secret that opens it.
@@ -85,7 +116,7 @@ pub struct CopyPolicy {
     pub count: u8,
     /// The time between two snapshots.
     pub every: Duration,
-    /// The size of the btrfs image on nodes whose data root is not btrfs. Without it such nodes can't have the volume.
+    /// The data that a btrfs image must hold, on nodes whose data root is not btrfs. Without it such nodes can't have the volume.
     pub size_bytes: Option<u64>,
     /// The most that the holder sends for this volume, to all copies together.
     pub bytes_per_second_max: Option<u64>,

@@ -113,7 +113,7 @@ impl Context {
             operation,
             stamp: Stamp { epoch: self.stamp.epoch.saturating_add(1), ..self.stamp },
             layout: volume.wanted_layout(),
-            size_bytes: volume.policy.copies.and_then(|copies| copies.size_bytes),
+            size_bytes: volume.policy.image_size_bytes(),
             name: volume.name,
             labels: volume.labels,
             options: volume.options,

@@ -83,7 +83,7 @@ pub(crate) enum VolumeCommand {
     Fetch(FetchArgs),
     /// Rehearse a restore now: run the command of `backup --verify` on the newest backup
     Verify(VolumeArg),
-    /// Set a volume's standby copies on other nodes, its failover, and how its tasks use it
+    /// Set a volume's snapshots, its standby copies on other nodes, its failover, and how its tasks use it
     Update(UpdateArgs),
     /// Go on with a standby copy, after the volume's node is lost
     Failover(ReplaceArgs),
@@ -295,7 +295,10 @@ pub(crate) struct CopyFlags {
     /// Time between two copies; a failover loses about this much (default 1m)
     #[arg(long, value_name = "DURATION")]
     pub(crate) copy_every: Option<String>,
-    /// Size of the volume, such as 20g; needed where the data root is not btrfs
+    /// Keep the volume on btrfs even without copies: backups then need no long pause, and moves no long stop
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) snapshots: Option<bool>,
+    /// Most data in the volume, such as 20g; needed where the data root is not btrfs, and takes 2.5 times as much disk there
     #[arg(long)]
     pub(crate) size: Option<String>,
     /// Most bytes per second that are sent to the copies, such as 50m; 0: no limit
@@ -312,8 +315,13 @@ pub(crate) struct CopyFlags {
 impl CopyFlags {
     /// Whether any of the settings of standby copies is given.
     pub(crate) fn is_about_copies(&self) -> bool {
-        [&self.copies, &self.copy_every, &self.size, &self.bandwidth, &self.failover_within]
+        [&self.copies, &self.copy_every, &self.bandwidth, &self.failover_within]
             .iter()
             .any(|flag| flag.is_some())
+    }
+
+    /// Whether any setting is given that decides how the volume is stored.
+    pub(crate) fn is_about_storage(&self) -> bool {
+        self.is_about_copies() || self.snapshots.is_some() || self.size.is_some()
     }
 }

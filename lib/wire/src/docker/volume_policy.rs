@@ -8,11 +8,12 @@ use crate::define::objects;
 use crate::go::is_default;
 use std::collections::BTreeMap;
 
-/// The labels of a service are `shoal.volume.NAME.backup.KEY` and `shoal.volume.NAME.copies.KEY`.
+/// The labels of a service are `shoal.volume.NAME.GROUP.KEY`, such as `shoal.volume.data.backup.to`.
 const LABEL_PREFIX: &str = "shoal.volume.";
 const BACKUP_KEYS: &str = "to, secret, schedule, keep-last, keep-hourly, keep-daily, keep-weekly, \
                            keep-monthly, keep-yearly, max-pause, before, after, verify or verify-every";
 const COPY_KEYS: &str = "count, every, size, bandwidth or failover-within";
+const SNAPSHOT_KEYS: &str = "enabled or size";
 
 const NUMBER: Form<u32> = Form::plain("a number");
 const SIZE: Form<u64> = Form::parsed("a size such as 20g", shoal_units::parse_size);
@@ -26,6 +27,16 @@ objects! {
     } omitempty {
         /// Its data need not be of the same instant as that of the other volumes of its tasks.
         apart: bool,
+        snapshots: Option<SnapshotPolicy>,
+    }
+
+    /// Keeps a volume on btrfs even without copies, so that backups and moves can use snapshots.
+    pub struct SnapshotPolicy {
+    } omitempty {
+        /// The default is true.
+        enabled: Option<bool>,
+        /// The data that the btrfs image must hold, on nodes whose data root is not btrfs; zero: there is no image.
+        size_bytes: u64,
     }
 
     /// Where, when and how a volume is backed up. Without any `Keep…`, no backup is ever removed.
@@ -62,7 +73,7 @@ objects! {
     } omitempty {
         /// The time between two snapshots. The default is a minute.
         every_ms: Option<u64>,
-        /// The size of the btrfs image on nodes whose data root is not btrfs; zero: there is none.
+        /// The data that the btrfs image must hold, on nodes whose data root is not btrfs; zero: there is no image.
         size_bytes: u64,
         /// The most that is sent to all copies together; zero: no limit.
         bytes_per_second: u64,
@@ -91,6 +102,12 @@ impl Settings for BackupPolicy {
 impl Settings for CopyPolicy {
     fn set(&mut self, key: &str, text: &str) -> Result<(), String> {
         set_one(key, text, COPY_KEYS, |to| self.transfer("", to))
+    }
+}
+
+impl Settings for SnapshotPolicy {
+    fn set(&mut self, key: &str, text: &str) -> Result<(), String> {
+        set_one(key, text, SNAPSHOT_KEYS, |to| self.transfer("", to))
     }
 }
 
@@ -146,6 +163,18 @@ impl CopyPolicy {
     }
 }
 
+impl SnapshotPolicy {
+    /// Whether it asks for snapshots, and does not turn them off.
+    pub fn is_enabled(&self) -> bool {
+        self.enabled.unwrap_or(true)
+    }
+
+    fn transfer(&mut self, prefix: &str, to: &mut Transfer<'_>) -> Moved {
+        to.optional(&format!("{prefix}enabled"), &mut self.enabled, Form::plain("true or false"))?;
+        to.plain(&format!("{prefix}size"), &mut self.size_bytes, SIZE)
+    }
+}
+
 /// Moves the settings of all volumes of a service.
 pub(crate) fn transfer(all: &mut BTreeMap<String, VolumePolicy>, to: &mut Transfer<'_>) -> Moved {
     if to.direction == Direction::ToSettings {
@@ -161,12 +190,16 @@ pub(crate) fn transfer(all: &mut BTreeMap<String, VolumePolicy>, to: &mut Transf
         backup.transfer(&format!("{LABEL_PREFIX}{name}.backup."), to)?;
         let copies = policy.copies.get_or_insert_default();
         copies.transfer(&format!("{LABEL_PREFIX}{name}.copies."), to)?;
+        let snapshots = policy.snapshots.get_or_insert_default();
+        snapshots.transfer(&format!("{LABEL_PREFIX}{name}.snapshots."), to)?;
+        policy.snapshots.take_if(|snapshots| is_default(snapshots));
         policy.backup.take_if(|it| is_default(it));
         policy.copies.take_if(|it| is_default(it));
     }
     all.retain(|_, policy| !is_default(policy));
-    let reason =
-        format!("expected NAME.backup.KEY with {BACKUP_KEYS}; or NAME.copies.KEY with {COPY_KEYS}");
+    let reason = format!(
+        "expected NAME.backup.KEY with {BACKUP_KEYS}; NAME.copies.KEY with {COPY_KEYS}; or NAME.snapshots.KEY with {SNAPSHOT_KEYS}"
+    );
     to.refuse_rest(LABEL_PREFIX, &reason)
 }
 

@@ -7,7 +7,7 @@ use shoal_model::spec::MountKind;
 use shoal_model::volume::place::Place;
 use shoal_model::volume::policy::COPIES_MAX;
 use shoal_model::volume::status::BackupChoice;
-use shoal_model::volume::{BackupPolicy, CopyPolicy, VolumePolicy};
+use shoal_model::volume::{BackupPolicy, CopyPolicy, Snapshots, VolumePolicy};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -30,7 +30,10 @@ const SNAPSHOT_DIGITS: RangeInclusive<usize> = 1..=64;
 
 /// Checks a policy by itself.
 pub(crate) fn volume_policy(field: &str, policy: &VolumePolicy) -> Result<(), Invalid> {
-    let VolumePolicy { backup, copies, apart: _ } = policy;
+    let VolumePolicy { backup, copies, apart: _, snapshots } = policy;
+    if let Snapshots::On { size_bytes } = snapshots {
+        image_size(&format!("{field}.Snapshots"), *size_bytes)?;
+    }
     backup.iter().try_for_each(|it| backup_policy(&format!("{field}.Backup"), it))?;
     copies.iter().try_for_each(|it| copy_policy(&format!("{field}.Copies"), it))
 }
@@ -109,11 +112,7 @@ fn copy_policy(field: &str, policy: &CopyPolicy) -> Result<(), Invalid> {
     ensure(COPY_PERIODS.contains(every), &format!("{field}.Every"), || {
         format!("{every:?}: use 100ms to 24h")
     })?;
-    ensure(
-        size_bytes.is_none_or(|it| SIZES_BYTES.contains(&it)),
-        &format!("{field}.Size"),
-        || "use 16 MiB to 1 PiB".to_owned(),
-    )?;
+    image_size(field, *size_bytes)?;
     ensure(
         bytes_per_second_max.is_none_or(|it| it >= BYTES_PER_SECOND_MIN),
         &format!("{field}.Bandwidth"),
@@ -125,6 +124,11 @@ fn copy_policy(field: &str, policy: &CopyPolicy) -> Result<(), Invalid> {
             "it must be longer than the {every:?} between two copies (`--copy-every`), and at most 30 days"
         )
     })
+}
+
+fn image_size(field: &str, size_bytes: Option<u64>) -> Result<(), Invalid> {
+    let is_possible = size_bytes.is_none_or(|bytes| SIZES_BYTES.contains(&bytes));
+    ensure(is_possible, &format!("{field}.Size"), || "use 16 MiB to 1 PiB".to_owned())
 }
 
 /// These texts become arguments of restic.

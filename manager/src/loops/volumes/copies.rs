@@ -1,5 +1,5 @@
-//! Converts a volume that is to have copies, and chooses their nodes. A whole copy is given up only when enough others are
-//! whole.
+//! Converts a volume that is to have snapshots, and chooses the nodes of its copies. A whole copy is given up only when
+//! enough others are whole.
 
 use super::scene::Scene;
 use crate::loops::enforcer::placement_admits;
@@ -24,10 +24,11 @@ const CONVERSION_RETRY_AFTER_STOP: Duration = Duration::from_secs(3_600);
 
 /// Acts only while the holder says that it has the data: without a holder, the copies are all that there is.
 pub(super) fn plan(scene: &Scene<'_>, volume: &mut Volume, pass: &mut Pass) {
-    let Some(count) = volume.policy.copies.as_ref().map(|it| usize::from(it.count)) else {
+    if !volume.policy.needs_snapshots() {
         volume.status.problem = None;
         return;
-    };
+    }
+    let count = volume.policy.copies.as_ref().map_or(0, |it| usize::from(it.count));
     let is_held = scene.held(volume).is_some() && !volume.status.awaits_data;
     let Some(holder) = scene.state.ready_node(volume.node_id).filter(|_| is_held) else { return };
     let done = match volume.status.layout {
@@ -57,7 +58,7 @@ fn convert(
             pass.wake_after(left);
             let why = last.error.as_deref().unwrap_or("its data is still a plain directory");
             return Err(format!(
-                "its conversion for copies has failed ({why}): `shoal volume move {} {}` tries again now",
+                "its conversion for snapshots has failed ({why}): `shoal volume move {} {}` tries again now",
                 volume.name,
                 holder.display_name()
             ));

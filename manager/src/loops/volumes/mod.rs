@@ -37,7 +37,7 @@ pub(super) struct VolumeLoop {
     dirty: BTreeSet<VolumeId>,
     /// The volumes with an operation. They wait for each other, so each pass looks at all of them.
     busy: BTreeSet<VolumeId>,
-    /// The volumes that ask for copies. A change of any node may matter to them.
+    /// The volumes that ask for copies or snapshots. A change of any node may matter to them.
     copied: BTreeSet<VolumeId>,
     /// When volumes must be looked at again.
     alarms: BTreeMap<VolumeId, Duration>,
@@ -184,7 +184,7 @@ impl Reconciler for VolumeLoop {
             actions.extend(own.actions);
             set_alarm(&mut self.alarms, volume.id, now, own.wake_after);
             self.busy.extend(volume.status.operation.as_ref().map(|_| volume.id));
-            self.copied.extend(volume.policy.copies.as_ref().map(|_| volume.id));
+            self.copied.extend(volume.policy.needs_snapshots().then_some(volume.id));
         }
         // A task is written whole, and so before any action that changes its version.
         let refenced =

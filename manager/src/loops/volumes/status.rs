@@ -3,9 +3,9 @@
 use super::scene::Scene;
 use crate::loops::runner::Pass;
 use crate::netfeed::in_rotation;
-use crate::volumes::changes::{declaration, set_policy};
+use crate::volumes::changes::{declaration, keep_snapshots, set_policy};
 use crate::volumes::group;
-use shoal_model::volume::{Fate, VolumePolicy};
+use shoal_model::volume::{Fate, Snapshots, VolumePolicy};
 use shoal_model::{Volume, level};
 use std::time::Duration;
 
@@ -119,6 +119,10 @@ pub(super) fn follow_declaration(scene: &Scene<'_>, volume: &mut Volume) {
     if declared.copies != volume.declared.copies {
         policy.copies.clone_from(&declared.copies);
     }
+    if ![Snapshots::Unset, volume.declared.snapshots].contains(&declared.snapshots) {
+        policy.snapshots = declared.snapshots;
+    }
+    keep_snapshots(scene.state, volume, &mut policy);
     volume.declared = declared;
     set_policy(volume, policy, scene.now);
 }

@@ -9,8 +9,8 @@ use shoal_model::volume::policy::{COPY_EVERY_DEFAULT, PAUSE_MAX_DEFAULT, SECRET_
 use shoal_model::volume::rehearsal::{FailedRehearsal, Proof};
 use shoal_model::volume::status::{BackupRecord, Failure, FormerData, Outcome, StandbyCopy};
 use shoal_model::volume::{
-    BackupPolicy, CopyPolicy, Fate, Layout, Operation, Repository, Retention, SlotKey, Source,
-    Step, VolumePolicy,
+    BackupPolicy, CopyPolicy, Fate, Layout, Operation, Repository, Retention, SlotKey, Snapshots,
+    Source, Step, VolumePolicy,
 };
 use shoal_model::zone::Zone;
 use shoal_model::{
@@ -250,7 +250,14 @@ pub(crate) fn read_policy(policy: settings::VolumePolicy, at: &Place) -> ApiResu
         bytes_per_second_max: non_empty(it.bytes_per_second),
         failover_within: non_empty(it.failover_within_ms).map(Duration::from_millis),
     });
-    Ok(VolumePolicy { backup, copies, apart: policy.apart })
+    let snapshots = match policy.snapshots {
+        None => Snapshots::Unset,
+        Some(given) if given.is_enabled() => {
+            Snapshots::On { size_bytes: non_empty(given.size_bytes) }
+        }
+        Some(_) => Snapshots::Off,
+    };
+    Ok(VolumePolicy { backup, copies, apart: policy.apart, snapshots })
 }
 
 pub(crate) fn write_policy(policy: &VolumePolicy) -> settings::VolumePolicy {
@@ -277,7 +284,16 @@ pub(crate) fn write_policy(policy: &VolumePolicy) -> settings::VolumePolicy {
         bytes_per_second: it.bytes_per_second_max.unwrap_or(0),
         failover_within_ms: it.failover_within.map_or(0, millis),
     });
-    settings::VolumePolicy { backup, copies, apart: policy.apart }
+    let snapshots = match policy.snapshots {
+        Snapshots::Unset => None,
+        Snapshots::Off => Some((false, 0)),
+        Snapshots::On { size_bytes } => Some((true, size_bytes.unwrap_or(0))),
+    };
+    let snapshots = snapshots.map(|(enabled, size_bytes)| settings::SnapshotPolicy {
+        enabled: Some(enabled),
+        size_bytes,
+    });
+    settings::VolumePolicy { backup, copies, apart: policy.apart, snapshots }
 }
 
 fn millis(span: Duration) -> u64 {

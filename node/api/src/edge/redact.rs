@@ -341,7 +341,7 @@ impl Redact for VolumePolicy {
             verify: it.verify.as_deref().map(hidden),
             verify_every: it.verify_every,
         });
-        Self { backup, copies: self.copies, apart: self.apart }
+        Self { backup, copies: self.copies, apart: self.apart, snapshots: self.snapshots }
     }
 }
 

@@ -101,7 +101,7 @@ async fn exchange(ctx: &Context, stream: &mut RpcStream) -> Result<()> {
     {
         return Err(VolumeError::Unavailable("the copy is being promoted".to_owned()));
     }
-    let size_bytes = volume.policy.copies.and_then(|it| it.size_bytes);
+    let size_bytes = volume.policy.image_size_bytes();
     let mut offered = offer(ctx, size_bytes).await?;
     let clocks = Clocks::now();
     stream.send(&Offer(offered.clone())).await?;

@@ -1,12 +1,12 @@
 //! `volume update`
 
-use super::follow::{Watch, apply, change_policy, interruptible, stopped};
+use super::follow::{Watch, apply, change_policy, find, interruptible, stopped};
 use crate::args::volume::{CopyFlags, UpdateArgs};
 use crate::client::Client;
 use crate::commands::print;
 use crate::error::{CliError, Result};
 use crate::render::volumes;
-use shoal_wire::docker::volume_policy::{CopyPolicy, VolumePolicy};
+use shoal_wire::docker::volume_policy::{CopyPolicy, SnapshotPolicy, VolumePolicy};
 use shoal_wire::v1::volume::{HolderState, Layout, Volume};
 use std::time::{Duration, Instant};
 
@@ -24,19 +24,23 @@ pub(super) async fn update(client: &Client, args: &UpdateArgs) -> Result<()> {
         let stands = if apart { "stands apart from" } else { "is taken at one instant with" };
         print(&format!("Volume `{name}` {stands} the other volumes of its tasks.\n"))?;
     }
-    if !args.settings.is_about_copies() {
+    if !args.settings.is_about_storage() {
         return Ok(());
     }
-    let Some(copies) = &policy.copies else {
-        return print(&format!("Volume `{name}` has no standby copies any more.\n"));
-    };
+    if policy.copies.is_none() && args.settings.is_about_copies() {
+        print(&format!("Volume `{name}` has no standby copies any more.\n"))?;
+    }
+    if !needs_snapshots(&policy) {
+        return tell_layout(&find(client, &before.id).await?);
+    }
     if before.layout == Layout::Directory {
         eprintln!(
-            "Copies need btrfs, so `{name}` is converted first. Its tasks run while the data is \
-             copied, and then stop once, briefly."
+            "Snapshots and copies need btrfs, so `{name}` is converted first. Its tasks run while \
+             the data is copied, and then stop once, briefly."
         );
     }
-    if args.settings.failover_within.is_some() && copies.failover_within_ms > 0 {
+    let fails_over = policy.copies.as_ref().is_some_and(|copies| copies.failover_within_ms > 0);
+    if args.settings.failover_within.is_some() && fails_over {
         eprintln!(
             "WARNING: from now on the tasks of `{name}` are stopped when their node loses contact \
              with the managers. That includes the managers losing their quorum, even if the node \
@@ -46,19 +50,43 @@ pub(super) async fn update(client: &Client, args: &UpdateArgs) -> Result<()> {
     if args.target.detach {
         return Ok(());
     }
+    let off = if policy.copies.is_some() { "--copies 0" } else { "--snapshots=false" };
     let hint = format!(
-        "To give it up, use `shoal volume update --copies 0 {given}`; during the conversion, first `shoal volume cancel {given}`."
+        "To give it up, use `shoal volume update {off} {given}`; during the conversion, first `shoal volume cancel {given}`."
     );
-    interruptible(wait(client, &before), &hint).await
+    interruptible(wait(client, &before, policy.copies.is_some()), &hint).await
+}
+
+fn needs_snapshots(policy: &VolumePolicy) -> bool {
+    policy.copies.is_some() || policy.snapshots.as_ref().is_some_and(SnapshotPolicy::is_enabled)
+}
+
+/// Says what becomes of the snapshots of a volume whose settings were turned off. The leader may have kept them.
+fn tell_layout(volume: &Volume) -> Result<()> {
+    let name = &volume.name;
+    if needs_snapshots(&volume.policy) {
+        print(&format!(
+            "Volume `{name}` keeps its snapshots. `shoal volume update --snapshots=false {name}` ends that.\n"
+        ))
+    } else if volume.layout == Layout::Btrfs {
+        print(&format!(
+            "Volume `{name}` has snapshots only until its next move or restore, unless the data root there is btrfs.\n"
+        ))
+    } else {
+        print(&format!("Volume `{name}` has no snapshots.\n"))
+    }
 }
 
 fn set(policy: &mut VolumePolicy, flags: &CopyFlags, name: &str) -> Result<()> {
     policy.apart = flags.apart.unwrap_or(policy.apart);
     let others = [
         ("copy-every", "every", &flags.copy_every),
-        ("size", "size", &flags.size),
         ("bandwidth", "bandwidth", &flags.bandwidth),
         ("failover-within", "failover-within", &flags.failover_within),
+    ];
+    let sizes = [
+        policy.copies.as_ref().map(|copies| copies.size_bytes),
+        policy.snapshots.as_ref().map(|snapshots| snapshots.size_bytes),
     ];
     let copies = policy.copies.get_or_insert_default();
     apply(copies, &[("copies", "count", &flags.copies)])?;
@@ -71,30 +99,64 @@ fn set(policy: &mut VolumePolicy, flags: &CopyFlags, name: &str) -> Result<()> {
             "these settings are for standby copies, and volume `{name}` would have none: add --copies 1"
         )));
     }
+    if flags.is_about_storage() {
+        set_snapshots(policy, flags, sizes.into_iter().flatten().max().unwrap_or(0));
+        set_size(policy, flags, name)?;
+    }
     Ok(())
 }
 
+/// Copies and snapshots share one image, so whichever is on gets the size that the volume has had.
+fn set_snapshots(policy: &mut VolumePolicy, flags: &CopyFlags, size_bytes: u64) {
+    if let Some(enabled) = flags.snapshots {
+        policy.snapshots = Some(SnapshotPolicy { enabled: Some(enabled), size_bytes: 0 });
+    }
+    if let Some(snapshots) = policy.snapshots.as_mut().filter(|snapshots| snapshots.is_enabled()) {
+        snapshots.size_bytes = size_bytes;
+    }
+    if let Some(copies) = &mut policy.copies {
+        copies.size_bytes = size_bytes;
+    }
+}
+
+fn set_size(policy: &mut VolumePolicy, flags: &CopyFlags, name: &str) -> Result<()> {
+    if flags.size.is_some() && !needs_snapshots(policy) {
+        return Err(CliError::Refused(format!(
+            "a size is for snapshots and standby copies, and volume `{name}` would have neither: add --snapshots or --copies 1"
+        )));
+    }
+    let size = [("size", "size", &flags.size)];
+    if let Some(snapshots) = policy.snapshots.as_mut().filter(|snapshots| snapshots.is_enabled()) {
+        apply(snapshots, &size)?;
+    }
+    policy.copies.as_mut().map_or(Ok(()), |copies| apply(copies, &size))
+}
+
 /// Waits until the volume is as safe as its policy asks.
-async fn wait(client: &Client, before: &Volume) -> Result<()> {
+async fn wait(client: &Client, before: &Volume, has_copies: bool) -> Result<()> {
     let (mut watch, mut fine_at) = (Watch::new(client, &before.id), Instant::now());
     loop {
         let now = watch.next().await?;
         let name = &now.name;
-        let Some(policy) = &now.policy.copies else {
-            return Err(CliError::Refused(format!("the copies of `{name}` were turned off")));
-        };
+        let what = if has_copies { "copies" } else { "snapshots" };
+        if !needs_snapshots(&now.policy) || (has_copies && now.policy.copies.is_none()) {
+            return Err(CliError::Refused(format!("the {what} of `{name}` were turned off")));
+        }
         let ended =
             now.last_operation.as_ref().filter(|_| now.last_operation != before.last_operation);
         if let Some(why) = ended.and_then(|it| it.error.as_ref()) {
             return Err(CliError::Refused(format!(
-                "the conversion of `{name}` failed: {why}\nThe data is as it was, and has no copies."
+                "the conversion of `{name}` failed: {why}\nThe data is as it was, and has no {what}."
             )));
         }
-        let Some(step) = awaited(&now, policy) else {
+        let Some(step) = awaited(&now) else {
             let stop = ended.filter(|_| !now.used_by.is_empty()).map(|it| stopped(it.stopped_ms));
             let nodes = Vec::from_iter(now.copies.iter().map(|it| it.node.as_str())).join(", ");
             let armed = if now.failover_armed { " Failover is armed." } else { "" };
             let stop = stop.unwrap_or_default();
+            if !has_copies {
+                return print(&format!("Volume `{name}` has snapshots.{stop}\n"));
+            }
             return print(&format!("Volume `{name}` is copied to {nodes}.{armed}{stop}\n"));
         };
         watch.say(&now, step);
@@ -111,18 +173,20 @@ async fn wait(client: &Client, before: &Volume) -> Result<()> {
     }
 }
 
-fn awaited(volume: &Volume, policy: &CopyPolicy) -> Option<String> {
+fn awaited(volume: &Volume) -> Option<String> {
     if let Some(operation) = &volume.operation {
         return Some(volumes::step(volume, operation));
     }
     let unfinished = volume.copies.iter().find(|it| it.as_of.is_none());
+    let fails_over =
+        volume.policy.copies.as_ref().is_some_and(|copies| copies.failover_within_ms > 0);
     if volume.layout == Layout::Directory {
         Some("waiting for the conversion".to_owned())
     } else if let Some(copy) = unfinished {
         Some(format!("sending the first copy to {}", copy.node))
     } else if volumes::missing_copies(volume) > 0 {
         Some("looking for a node for a copy".to_owned())
-    } else if policy.failover_within_ms > 0 && !volume.failover_armed {
+    } else if fails_over && !volume.failover_armed {
         Some("waiting until failover is armed".to_owned())
     } else {
         volume.problem.as_ref().map(|_| "checking the settings".to_owned())
