@@ -123,6 +123,8 @@ kinds! {
     WritesSetAside = "writes_set_aside",
     /// The rehearsal of a backup has failed or is overdue.
     RehearsalFailed = "rehearsal_failed",
+    /// A btrfs image of a volume is nearly full, or can't grow to what the volume's size needs.
+    VolumeRoomLow = "volume_room_low",
 }
 
 impl ConditionKind {

@@ -65,6 +65,7 @@ fn false_report() -> VolumeReport {
         former: vec![(1, None); 10_000],
         copy_snapshots: vec![7; 10_000],
         rehearsal: None,
+        shortage: None,
     }
 }
 

@@ -6,7 +6,7 @@ use super::text::printable;
 use crate::store::State;
 use shoal_model::volume::feed::{Held, Progress, VolumeReport};
 use shoal_model::volume::rehearsal::Verdict;
-use shoal_model::volume::status::{MadeBackup, StandbyCopy};
+use shoal_model::volume::status::{MadeBackup, Shortage, StandbyCopy};
 use shoal_model::{NodeId, OperationId, Timestamp, Volume, VolumeId, level};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -41,6 +41,7 @@ pub(crate) struct Heard {
     pub(crate) operation: Option<(OperationId, Progress)>,
     pub(crate) former: Vec<(u64, Option<String>)>,
     pub(crate) rehearsal: Option<(OperationId, Verdict)>,
+    pub(crate) shortage: Option<Shortage>,
 }
 
 /// All that one node has last said.
@@ -78,6 +79,7 @@ fn heard(
         former,
         copy_snapshots,
         rehearsal,
+        shortage,
     } = report;
     let status = &volume.status;
     let copy = status.copies.iter().find(|it| it.node_id == sender).map(|stored| {
@@ -106,7 +108,8 @@ fn heard(
     });
     let held = held.filter(|_| volume.node_id == sender).map(|it| holding(volume, it));
     let rehearsal = rehearsal.and_then(|(id, said)| Some((id, verdict(volume, sender, id, said)?)));
-    Heard { epoch, held, copy, operation, former: own_former.collect(), rehearsal }
+    let shortage = shortage.filter(|_| held.is_some() || copy.is_some());
+    Heard { epoch, held, copy, operation, former: own_former.collect(), rehearsal, shortage }
 }
 
 fn verdict(volume: &Volume, sender: NodeId, id: OperationId, said: Verdict) -> Option<Verdict> {

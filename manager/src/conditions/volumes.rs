@@ -17,7 +17,8 @@ const COPY_AGE_MIN: Duration = Duration::from_secs(30);
 pub(super) fn of(scene: &Scene<'_>, volume: &Volume) -> Vec<Option<Finding>> {
     let has_policy = volume.policy.backup.is_some() || volume.policy.copies.is_some();
     // A volume that no task has made yet has nothing to lose.
-    if (!has_policy && volume.status.unseen_failover.is_none()) || !volume.materialized {
+    let has_news = volume.status.unseen_failover.is_some() || !volume.status.shortages.is_empty();
+    if !(has_policy || has_news) || !volume.materialized {
         return Vec::new();
     }
     let about = scene.about(Subject::Volume(volume.id), &volume.name, Some(&volume.labels));
@@ -35,7 +36,16 @@ pub(super) fn of(scene: &Scene<'_>, volume: &Volume) -> Vec<Option<Finding>> {
     let command = format!("shoal volume inspect --cluster {argument}");
     let mut findings = vec![backup, late_copies(scene, &about, volume, (&what, &command))];
     findings.extend(super::failover::of(scene, &about, volume, &argument));
+    findings.push(low_room(scene, &about, volume, &command));
     findings
+}
+
+/// Names the first image that lacks room. The holder's comes before those of the standbys.
+fn low_room(scene: &Scene<'_>, about: &About, volume: &Volume, command: &str) -> Option<Finding> {
+    let (node_id, shortage) = volume.status.shortages.first()?;
+    let trouble = shortage.describe(&scene.state.node_name(*node_id));
+    let reason = format!("volume `{}` is short of room, as {trouble}", volume.name);
+    Some(about.warning(Kind::VolumeRoomLow, &reason, command).after(PATIENCE))
 }
 
 /// Why `what` lacks a backup that it should have.

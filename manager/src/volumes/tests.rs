@@ -136,6 +136,7 @@ fn report(size_bytes: u64) -> VolumeReport {
         former: Vec::new(),
         copy_snapshots: Vec::new(),
         rehearsal: None,
+        shortage: None,
     }
 }
 

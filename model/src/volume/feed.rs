@@ -9,7 +9,7 @@ use super::Volume;
 use super::credentials::Credentials;
 use super::policy::Repository;
 use super::rehearsal::{RehearsalOrder, Verdict};
-use super::status::{Layout, MadeBackup};
+use super::status::{Layout, MadeBackup, Shortage};
 use crate::codec::Added;
 use crate::node::KeyDigest;
 use crate::{NodeId, OperationId, Version, VolumeId};
@@ -77,6 +77,9 @@ pub struct VolumeReport {
     /// From the node that rehearses a backup, once it has removed the spare volumes again.
     #[serde(default, with = "Added::<9, 45>")]
     pub rehearsal: Option<(OperationId, Verdict)>,
+    /// From the holder or a node with a standby copy.
+    #[serde(default, with = "Added::<9, 82>")]
+    pub shortage: Option<Shortage>,
 }
 
 /// The holder's part of a [`VolumeReport`].

@@ -48,6 +48,9 @@ pub struct VolumeStatus {
     pub history: BackupHistory,
     #[serde(default, with = "Added::<9, 47>")]
     pub rehearsals: Rehearsals,
+    /// The holder and the standbys whose image of the volume lacks room.
+    #[serde(default, with = "Added::<9, 81>")]
+    pub shortages: Vec<(NodeId, Shortage)>,
 }
 
 /// A failover that has been made. What the old holder wrote after the copy is not in the volume.
@@ -58,6 +61,31 @@ pub struct PastFailover {
     pub from: NodeId,
     /// The time of the copy that the volume went on with. `None`: it stands apart, had no copy, and went on empty.
     pub as_of: Option<Timestamp>,
+}
+
+/// How a node's btrfs image of a volume lacks room.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Shortage {
+    /// It is smaller than the volume's size needs, and the disk can't spare the rest.
+    TooSmall { missing_bytes: u64 },
+    /// Less than its reserve is free, and it does not grow.
+    NearlyFull,
+}
+
+impl Shortage {
+    /// What is wrong with the image on this node, and the way out.
+    pub fn describe(self, node: &str) -> String {
+        match self {
+            Self::TooSmall { missing_bytes } => format!(
+                "its image on `{node}` must grow by {} MiB to hold `--size` under random writes, and that disk has no room; \
+                 free some space there, or lower `--size`",
+                missing_bytes.div_ceil(1 << 20)
+            ),
+            Self::NearlyFull => format!(
+                "its image on `{node}` is nearly full; remove files, or raise `--size` and leave room on that disk"
+            ),
+        }
+    }
 }
 
 /// How a node stores a volume.

@@ -4,7 +4,7 @@ use crate::context::Context;
 use crate::error::{Result, VolumeError};
 use crate::holdings::Holdings;
 use crate::jobs::Retries;
-use crate::{backup, moving};
+use crate::{backup, images, moving};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use shoal_engine::{Gate, LocalVolume};
@@ -134,6 +134,7 @@ async fn work_on(context: &Context, holdings: &Holdings, local: LocalVolume) {
         context.follow(|order| Some(Guard::of(order)), |it| guard(context, it).boxed()),
         context.follow(backup_wanted, |id| back_up(context, id).boxed()),
         context.follow(moving::wanted, |it| moving::send(context, it).boxed()),
+        images::tend(context, &local).boxed(),
         measure(context, &local),
     );
 }

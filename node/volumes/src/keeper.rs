@@ -209,6 +209,7 @@ impl Crew {
             former: Vec::new(),
             copy_snapshots: Vec::new(),
             rehearsal: None,
+            shortage: None,
         };
         let noted = Noted {
             report,

@@ -13,6 +13,7 @@ mod feed;
 mod former;
 mod holder;
 mod holdings;
+mod images;
 mod jobs;
 mod keeper;
 mod moving;

@@ -77,6 +77,9 @@ async fn keep_copy(context: &Context, has_copy: bool) {
         match copies::keep(context).await {}
     }
     context.report_copy(None, Vec::new());
+    if context.volume().node_id != context.node_id {
+        context.report(|report| report.shortage = None);
+    }
 }
 
 async fn stage(context: &Context, inbox: &Inbox, operation: OperationId, source: Source) {

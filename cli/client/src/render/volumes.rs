@@ -87,6 +87,7 @@ fn status(volume: &Volume) -> Vec<String> {
         volume.shared.then(|| "shared".to_owned()),
         volume.problem.as_ref().map(|_| "problem".to_owned()),
         volume.policy.apart.then(|| "apart".to_owned()),
+        volume.shortages.first().map(|_| "short of room".to_owned()),
         fails_over.then(|| armed.to_owned()),
         volume.former.iter().any(|it| it.kept).then(|| "data set aside".to_owned()),
     ];
@@ -120,7 +121,8 @@ pub(crate) fn problems(volume: &Volume) -> impl Iterator<Item = String> {
     let one = |copy: &StandbyCopy| {
         Some(format!("the copy on {} does not advance: {}", copy.node, copy.problem.as_ref()?))
     };
-    volume.problem.clone().into_iter().chain(volume.copies.iter().filter_map(one))
+    let own = volume.problem.iter().chain(&volume.shortages).cloned();
+    own.chain(volume.copies.iter().filter_map(one))
 }
 
 /// Why a volume that asks for automatic failover would not get it.

@@ -122,6 +122,9 @@ pub struct Volume {
     /// The ids of the other volumes that tasks write together with this one. They are taken at one instant.
     #[serde(default)]
     pub together: Vec<String>,
+    /// A sentence for each btrfs image of the volume that is nearly full, or can't grow to what its size needs.
+    #[serde(default)]
+    pub shortages: Vec<String>,
 }
 
 /// Whether a volume's holder answers. `silent` means that it does not, and does not count as down yet.

@@ -126,6 +126,7 @@ impl World {
             rehearsal: None,
             former,
             copy_snapshots,
+            shortage: None,
         }
     }
 

@@ -6,7 +6,7 @@ use crate::netfeed::in_rotation;
 use crate::volumes::changes::{declaration, keep_snapshots, set_policy};
 use crate::volumes::group;
 use shoal_model::volume::{Fate, Snapshots, VolumePolicy};
-use shoal_model::{Volume, level};
+use shoal_model::{NodeId, Volume, level};
 use std::time::Duration;
 
 /// A task has run on moved data once it has served for this long. Most programs that can't use their files exit sooner.
@@ -40,6 +40,21 @@ pub(super) fn take_reports(scene: &Scene<'_>, volume: &mut Volume) {
         }
     }
     volume.status.copies = copies;
+    if scene.state.feature_level() >= level::V0_2 {
+        take_shortages(scene, volume);
+    }
+}
+
+/// A node that has not reported to this leader keeps its last word.
+fn take_shortages(scene: &Scene<'_>, volume: &mut Volume) {
+    let shortage_of = |node_id: NodeId| match scene.heard(volume, node_id) {
+        Some(heard) => Some((node_id, heard.shortage?)),
+        None => volume.status.shortages.iter().find(|(known, _)| *known == node_id).copied(),
+    };
+    let standbys = volume.status.copies.iter().map(|copy| copy.node_id);
+    let shortages =
+        std::iter::once(volume.node_id).chain(standbys).filter_map(shortage_of).collect();
+    volume.status.shortages = shortages;
 }
 
 /// Notes the volume's group, for its holder and for the time after its services.

@@ -114,6 +114,11 @@ pub(crate) fn write(volume: Volume, around: Option<&Surroundings>, now: Timestam
         failover_armed: status.failover_verdict == Some(Ok(())),
         failover_obstacle: status.failover_verdict.clone().and_then(Result::err),
         unseen_failover_at: status.unseen_failover.as_ref().map(|failover| rfc3339(failover.at)),
+        shortages: status
+            .shortages
+            .iter()
+            .map(|(node_id, shortage)| shortage.describe(&name(*node_id)))
+            .collect(),
         running_backup: status.backups.wanted.map(|id| id.to_string()),
         last_backup: status.backups.last_success.as_ref().map(write_backup),
         failed_backup: status.backups.last_failure.as_ref().map(write_failure),

@@ -52,8 +52,6 @@ impl Member {
     async fn try_tend(&mut self) -> Result<Option<Duration>> {
         let volume = self.ctx.volume();
         self.open(&volume.name).await?;
-        let size_bytes = volume.policy.copies.as_ref().and_then(|copies| copies.size_bytes);
-        let grown = self.on_store(move |store| Ok(store.grow(size_bytes)?)).await;
         let Some(policy) = volume.policy.copies.filter(|_| !volume.status.copies.is_empty()) else {
             return self.give_up_snapshots().await.map(|()| None);
         };
@@ -61,7 +59,6 @@ impl Member {
         if room.free_bytes < room.reserve_bytes {
             self.give_up_snapshots().await?;
             self.sync().await?;
-            grown?;
             let text = "the volume is too full for snapshots; free space, or raise `--size`";
             return Err(VolumeError::Failed(text.to_owned()));
         }
@@ -69,8 +66,6 @@ impl Member {
             // Once a copy exists, the volume may fail over while this machine is off.
             self.ctx.engine.volume_confirm(&volume.name).await?;
         }
-        // Copies go on in an image that could not grow.
-        grown.unwrap_or_else(|err| self.report(&err));
         Ok(Some(policy.every))
     }
 

@@ -5,6 +5,7 @@ use super::shelf::{Record, Shelf};
 use super::wire::{self, Checksum, Offer, Piece, Plan, next};
 use crate::context::Context;
 use crate::error::{Result, VolumeError, blocking};
+use crate::images;
 use shoal_engine::VolumeStage;
 use shoal_engine::btrfs::Store;
 use shoal_model::OperationId;
@@ -137,7 +138,8 @@ async fn offer(ctx: &Context, size_bytes: Option<u64>) -> Result<Vec<String>> {
     let reporter = ctx.clone();
     on_shelf(ctx, move |shelf| match shelf.open() {
         Ok(Some((store, record))) if !record.needs_all && !store.is_shared() => {
-            store.grow(size_bytes)?;
+            let shortage = images::enlarge(&store, size_bytes, true)?;
+            reporter.report(|report| report.shortage = shortage);
             Ok(record.snapshots)
         }
         Ok(Some(_)) => Ok(Vec::new()),

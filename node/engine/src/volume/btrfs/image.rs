@@ -21,6 +21,11 @@ const MIB: u64 = 1 << 20;
 /// btrfs keeps some of every file system for its own trees.
 const OVERHEAD_BYTES: u64 = 256 * MIB;
 const RESERVE_BYTES_MAX: u64 = 2048 * MIB;
+/// Growth that is not urgent leaves a tenth of the disk, or this, so that the node does not become short of disk by it.
+const AMPLE_BYTES_MAX: u64 = 20 << 30;
+/// An image that runs short grows by a quarter of its data's size at a time, up to this many times that size.
+const GROWN_FACTOR_MAX: u64 = 5;
+const GROWTH_BYTES_MIN: u64 = 64 * MIB;
 const BLOCK_BYTES: u32 = 4096;
 
 /// Another process may take a free device first, and an old device may be on its way out.
@@ -73,10 +78,21 @@ pub struct Room {
     pub reserve_bytes: u64,
 }
 
+/// What an image leaves free on its disk when it takes more blocks.
+#[derive(Clone, Copy)]
+enum Leave {
+    Reserve,
+    Ample,
+}
+
 impl Room {
     pub(super) fn at(path: &Path) -> io::Result<Self> {
+        Self::with_reserve(path, RESERVE_BYTES_MAX)
+    }
+
+    fn with_reserve(path: &Path, reserve_bytes_max: u64) -> io::Result<Self> {
         let disk = nix::sys::statvfs::statvfs(path)?;
-        let reserve_bytes = (disk.blocks() * disk.fragment_size() / 10).min(RESERVE_BYTES_MAX);
+        let reserve_bytes = (disk.blocks() * disk.fragment_size() / 10).min(reserve_bytes_max);
         Ok(Self { free_bytes: disk.blocks_available() * disk.fragment_size(), reserve_bytes })
     }
 }
@@ -84,7 +100,7 @@ impl Room {
 /// Makes an empty file system for `data_bytes` of data.
 pub(super) fn create(image: &Path, data_bytes: u64) -> io::Result<()> {
     let file = File::options().write(true).create_new(true).mode(0o600).open(image)?;
-    allocate(image, &file, image_bytes(data_bytes))?;
+    allocate(image, &file, image_bytes(data_bytes), Leave::Reserve)?;
     programs::format(image)?;
     file.sync_all()
 }
@@ -118,12 +134,28 @@ pub(super) fn mount(image: &Path, top: &Path) -> io::Result<()> {
 
 /// Makes room for `data_bytes` in the image that is mounted at `top`. An image never shrinks.
 pub(super) fn grow(image: &Path, top: &Path, data_bytes: u64) -> io::Result<()> {
+    resize(image, top, image_bytes(data_bytes), Leave::Ample)
+}
+
+/// Adds a step to an image that has run short although it has no more than `data_bytes` of data.
+pub(super) fn grow_further(image: &Path, top: &Path, data_bytes: u64) -> io::Result<()> {
+    let wanted = fs::metadata(image)?.len() + (data_bytes / 4).max(GROWTH_BYTES_MIN);
+    let most = data_bytes.saturating_mul(GROWN_FACTOR_MAX).saturating_add(OVERHEAD_BYTES);
+    resize(image, top, wanted.min(most) / MIB * MIB, Leave::Reserve)
+}
+
+/// By how much the image is smaller than a new one for `data_bytes`.
+pub(super) fn missing_bytes(image: &Path, data_bytes: u64) -> io::Result<u64> {
+    Ok(image_bytes(data_bytes).saturating_sub(fs::metadata(image)?.len()))
+}
+
+fn resize(image: &Path, top: &Path, bytes: u64, leave: Leave) -> io::Result<()> {
     let file = File::options().write(true).open(image)?;
     let now = file.metadata()?;
-    let bytes = image_bytes(data_bytes).max(now.len());
+    let bytes = bytes.max(now.len());
     // This also fills the holes that `fstrim` makes.
     if now.len() < bytes || now.blocks() * 512 < bytes {
-        allocate(image, &file, bytes)?;
+        allocate(image, &file, bytes, if now.len() < bytes { leave } else { Leave::Reserve })?;
     }
     let inside = nix::sys::statvfs::statvfs(top)?;
     if inside.blocks() * inside.fragment_size() + MIB <= bytes {
@@ -135,17 +167,27 @@ pub(super) fn grow(image: &Path, top: &Path, data_bytes: u64) -> io::Result<()> 
     Ok(())
 }
 
-/// A quarter more is for the blocks that only snapshots still have.
+/// btrfs frees an extent only when all of it is overwritten, so a file under random writes takes twice its size. The
+/// last half is for the trees that describe so many small extents, and for the blocks that only snapshots still have.
 fn image_bytes(data_bytes: u64) -> u64 {
-    (data_bytes.saturating_add(data_bytes / 4).saturating_add(OVERHEAD_BYTES) / MIB) * MIB
+    ((data_bytes.saturating_mul(5) / 2).saturating_add(OVERHEAD_BYTES) / MIB) * MIB
 }
 
-fn allocate(path: &Path, file: &File, bytes: u64) -> io::Result<()> {
-    let (room, needed) = (Room::at(path)?, bytes.saturating_sub(file.metadata()?.blocks() * 512));
+fn allocate(path: &Path, file: &File, bytes: u64, leave: Leave) -> io::Result<()> {
+    let needed = bytes.saturating_sub(file.metadata()?.blocks() * 512);
+    let room = Room::with_reserve(
+        path,
+        match leave {
+            Leave::Reserve => RESERVE_BYTES_MAX,
+            Leave::Ample => AMPLE_BYTES_MAX,
+        },
+    )?;
     let spare = room.free_bytes.saturating_sub(room.reserve_bytes);
     if needed > spare {
         let (needed, spare) = (needed.div_ceil(MIB), spare / MIB);
-        let text = format!("it needs {needed} MiB, and the disk can spare {spare} MiB; free some");
+        let text = format!(
+            "it needs {needed} MiB, and the disk can spare {spare} MiB; free some, or lower `--size`"
+        );
         return Err(io::Error::new(io::ErrorKind::StorageFull, text));
     }
     let length = i64::try_from(bytes).map_err(|_| Errno::EFBIG)?;

@@ -158,11 +158,29 @@ impl Store {
     /// Makes an image large enough for this much data. If it is, nothing is written.
     ///
     /// # Errors
-    /// When the disk has no room.
-    pub fn grow(&self, size_bytes: Option<u64>) -> Result<()> {
-        let Some(bytes) = size_bytes.filter(|_| self.is_image()) else { return Ok(()) };
+    /// When the disk has no room, or the store is no image.
+    pub fn grow(&self, size_bytes: u64) -> Result<()> {
         let image = self.home.join(IMAGE);
-        image::grow(&image, &self.top, bytes).map_err(EngineError::disk("enlarge", &image))
+        image::grow(&image, &self.top, size_bytes).map_err(EngineError::disk("enlarge", &image))
+    }
+
+    /// Adds a step to an image that has run short, up to five times `size_bytes`.
+    ///
+    /// # Errors
+    /// When the disk has no room, or the store is no image.
+    pub fn grow_further(&self, size_bytes: u64) -> Result<()> {
+        let image = self.home.join(IMAGE);
+        image::grow_further(&image, &self.top, size_bytes)
+            .map_err(EngineError::disk("enlarge", &image))
+    }
+
+    /// What [`Self::grow`] has yet to add to the image.
+    ///
+    /// # Errors
+    /// When the store is gone, or is no image.
+    pub fn missing_bytes(&self, size_bytes: u64) -> Result<u64> {
+        let image = self.home.join(IMAGE);
+        image::missing_bytes(&image, size_bytes).map_err(EngineError::disk("measure", &image))
     }
 
     /// The free space.
