@@ -5,7 +5,7 @@ use crate::store::State;
 use shoal_model::volume::feed::{Peer, VolumeOrder, VolumeOrders};
 use shoal_model::volume::place::{Place, is_same_place};
 use shoal_model::volume::{Repository, Source, Step, VolumePolicy};
-use shoal_model::{NodeId, Volume};
+use shoal_model::{NodeId, Volume, level};
 use std::collections::BTreeSet;
 
 pub(crate) fn orders(state: &State, node_id: NodeId) -> VolumeOrders {
@@ -48,6 +48,7 @@ fn order(state: &State, volume: &Volume, node_id: NodeId) -> VolumeOrder {
         peers: parties(volume).into_iter().filter_map(peer).collect(),
         backup_credentials: written.and_then(|it| state.volume_credentials(it).ok()),
         may_create_repository: written.is_some_and(|it| is_first_at(state, volume, &it.location)),
+        may_move_snapshots: state.feature_level() >= level::V0_2,
         restore_credentials: read.and_then(|it| state.volume_credentials(it).ok()),
     }
 }

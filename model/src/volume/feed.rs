@@ -41,6 +41,9 @@ pub struct VolumeOrder {
     /// Only for the node that rehearses a backup of the volume.
     #[serde(default, with = "Added::<9, 44>")]
     pub rehearsal: Option<Box<RehearsalOrder>>,
+    /// Every node understands a move that sends snapshots instead of files.
+    #[serde(default, with = "Added::<9, 83>")]
+    pub may_move_snapshots: bool,
 }
 
 /// Another node.

@@ -133,7 +133,7 @@ async fn work_on(context: &Context, holdings: &Holdings, local: LocalVolume) {
     tokio::join!(
         context.follow(|order| Some(Guard::of(order)), |it| guard(context, it).boxed()),
         context.follow(backup_wanted, |id| back_up(context, id).boxed()),
-        context.follow(moving::wanted, |it| moving::send(context, it).boxed()),
+        moving::follow(context, &local).boxed(),
         images::tend(context, &local).boxed(),
         measure(context, &local),
     );

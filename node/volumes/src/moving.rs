@@ -3,17 +3,24 @@
 //! The holder makes passes while the tasks run, and a last one after they have stopped. Each pass has its own stream and
 //! sends only differences, so a break costs no more than a comparison. The holder keeps offering until its order ends,
 //! so neither side has to remember anything.
+//!
+//! Between two volumes on btrfs a pass sends a snapshot ([`crate::copies::moves`]). Otherwise it compares the files, which
+//! reads all of each file that has changed. A move that can't go on with snapshots starts again with files, unless the
+//! tasks may be stopping already: then it fails, because they would wait for all of the data.
 
 use crate::context::{Context, REASON_CHARS_MAX};
+use crate::copies::moves::{self, Outgoing};
 use crate::error::{Result, VolumeError, blocking};
 use crate::jobs::Retries;
 use crate::pipe::Pipe;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
-use shoal_engine::{Gate, StagedVolume};
-use shoal_model::error::printable;
+use shoal_engine::{Gate, LocalVolume, StagedVolume};
+use shoal_model::error::{chain, printable};
 use shoal_model::rpc::Method;
 use shoal_model::volume::feed::{Progress, VolumeOrder};
-use shoal_model::volume::{Source, Step};
+use shoal_model::volume::{Layout, Source, Step};
 use shoal_model::{NodeId, OperationId};
 use shoal_transport::{RpcStream, StreamError};
 use shoal_tree::mirror::{Limits, Local, Pass, Receiver, Sender, Summary};
@@ -26,6 +33,9 @@ use tokio::time::Instant;
 
 /// The tasks are stopped after this many passes, even if they write faster than the files travel.
 const EARLY_PASSES_MAX: u32 = 8;
+
+/// After a pass with a snapshot that was this short, another one would gain nothing.
+const SETTLED_PASS: Duration = Duration::from_millis(200);
 
 /// The time between two offers while the holder waits for the leader.
 const OFFER_PERIOD: Duration = Duration::from_secs(2);
@@ -54,17 +64,51 @@ enum Offer {
     Settled,
     /// No container runs on the volume, and none can start.
     Last,
+    /// As `Early` and `Last`, with a snapshot. Sent only if [`VolumeOrder::may_move_snapshots`].
+    EarlySnapshot,
+    LastSnapshot,
+}
+
+impl Offer {
+    const fn pass(self) -> Pass {
+        match self {
+            Self::Last | Self::LastSnapshot => Pass::Last,
+            Self::Early | Self::EarlySnapshot | Self::Settled => Pass::Early,
+        }
+    }
 }
 
 /// The operation that takes the holder's data, and its target.
-pub(crate) fn wanted(order: &VolumeOrder) -> Option<(OperationId, NodeId)> {
+fn wanted(order: &VolumeOrder) -> Option<(OperationId, NodeId)> {
     let operation = order.volume.status.operation.as_ref()?;
     (operation.source == Source::Holder && operation.step != Step::Activating)
         .then_some((operation.id, operation.target))
 }
 
-/// The holder's side.
-pub(crate) async fn send(context: &Context, (operation, target): (OperationId, NodeId)) {
+/// The holder's side of all moves of this epoch. It keeps no snapshots between them.
+pub(crate) async fn follow(context: &Context, local: &LocalVolume) {
+    let outgoing = (local.layout == Layout::Btrfs).then(|| Outgoing::new(local.home.clone()));
+    let outgoing = outgoing.as_ref();
+    let job = |wanted: Option<(OperationId, NodeId)>| {
+        Box::pin(async move {
+            if let Some((operation, target)) = wanted {
+                send(context, operation, target, outgoing).await;
+            }
+            if let Some(outgoing) = outgoing {
+                context.insist(|| outgoing.clear().boxed()).await;
+            }
+        }) as BoxFuture<'_, ()>
+    };
+    context.follow(|order| Some(wanted(order)), job).await;
+}
+
+async fn send(
+    context: &Context,
+    operation: OperationId,
+    target: NodeId,
+    outgoing: Option<&Outgoing>,
+) {
+    let may_send_snapshots = context.order.borrow().may_move_snapshots && target != context.node_id;
     let mut sending = Sending {
         context,
         operation,
@@ -73,6 +117,9 @@ pub(crate) async fn send(context: &Context, (operation, target): (OperationId, N
         local: Memory::default(),
         passes: 0,
         previous: None,
+        outgoing: outgoing.filter(|_| may_send_snapshots),
+        previous_time: None,
+        is_settled: false,
     };
     let mut attempts = Attempts::default();
     loop {
@@ -93,8 +140,9 @@ pub(crate) async fn receive(
     streams: &mut mpsc::Receiver<RpcStream>,
 ) {
     let (receiver, mut attempts) = (Memory::default(), Attempts::default());
+    let mut refusal = None;
     while let Some(stream) = streams.recv().await {
-        let served = match serve(context, operation, stream, receiver.clone()).await {
+        let served = match serve(context, operation, stream, receiver.clone(), &mut refusal).await {
             // It is the holder that waits and tries again.
             Err(err) if !err.is_lasting() => continue,
             served => served,
@@ -169,6 +217,12 @@ struct Sending<'a> {
     local: Memory<Local>,
     passes: u32,
     previous: Option<Summary>,
+    /// `None` while the passes send files.
+    outgoing: Option<&'a Outgoing>,
+    /// How long the last pass with a snapshot took.
+    previous_time: Option<Duration>,
+    /// The target was told that the tasks may stop.
+    is_settled: bool,
 }
 
 impl Sending<'_> {
@@ -181,20 +235,83 @@ impl Sending<'_> {
         context.until(|order| step(order) != Some(Step::Stopping)).await;
         if is_finishing(&context.order.borrow()) {
             self.vacate().await?;
-            self.offer(Offer::Last, data).await?;
+            self.pass(Pass::Last, data).await?;
             tokio::time::sleep(OFFER_PERIOD).await;
             return Ok(());
         }
-        let Some(summary) = self.offer(Offer::Early, data.clone()).await? else { return Ok(()) };
+        let gains_little = self.pass(Pass::Early, data).await?;
         self.passes += 1;
-        let is_settled = self.previous.is_some_and(|previous| summary.is_settled(&previous));
-        self.previous = Some(summary);
-        if is_settled || self.passes >= EARLY_PASSES_MAX {
-            self.offer(Offer::Settled, data).await?;
+        if self.is_settled || gains_little || self.passes >= EARLY_PASSES_MAX {
+            self.is_settled = true;
+            self.offer_settled().await?;
             // The tasks may stop much later, if they wait for another volume. The difference stays small meanwhile.
             drop(tokio::time::timeout(OFFER_PERIOD, context.until(is_finishing)).await);
         }
         Ok(())
+    }
+
+    /// Returns whether another early pass would gain little.
+    async fn pass(&mut self, pass: Pass, data: PathBuf) -> Result<bool> {
+        if let Some(outgoing) = self.outgoing {
+            let has_begun = !outgoing.is_empty().await?;
+            // An earlier daemon may have sent files.
+            if has_begun || pass == Pass::Early {
+                match self.send_snapshot(outgoing, pass).await {
+                    Err(err) if err.is_lasting() => self.fall_back(has_begun, &err)?,
+                    sent => return sent,
+                }
+            }
+            self.outgoing = None;
+            self.context.insist(|| outgoing.clear().boxed()).await;
+        }
+        let Some(summary) = self.send_files(pass, data).await? else { return Ok(false) };
+        Ok(self.previous.replace(summary).is_some_and(|previous| summary.is_settled(&previous)))
+    }
+
+    /// Starts again with files, if no task has to wait for that.
+    fn fall_back(&mut self, has_begun: bool, err: &VolumeError) -> Result<()> {
+        let why = chain(err);
+        let may_be_stopping =
+            self.is_settled || step(&self.context.order.borrow()) != Some(Step::Staging);
+        if has_begun && may_be_stopping {
+            return Err(VolumeError::Failed(format!("{why}; repeat the move")));
+        }
+        tracing::info!(
+            volume = self.context.volume().name,
+            why,
+            "a move sends files instead of snapshots"
+        );
+        self.passes = 0;
+        Ok(())
+    }
+
+    /// The next pass carries what was written during this one, so the passes are settled once they stop getting shorter.
+    async fn send_snapshot(&mut self, outgoing: &Outgoing, pass: Pass) -> Result<bool> {
+        let began = Instant::now();
+        let offer = if pass == Pass::Last { Offer::LastSnapshot } else { Offer::EarlySnapshot };
+        let Some(stream) = self.open(offer).await? else { return Ok(false) };
+        outgoing.send(stream, pass).await?;
+        let time = began.elapsed();
+        let previous = self.previous_time.replace(time);
+        Ok(time < SETTLED_PASS || previous.is_some_and(|previous| time > previous / 4 * 3))
+    }
+
+    async fn offer_settled(&self) -> Result<()> {
+        if self.target == self.context.node_id {
+            accept(self.context, self.operation, Offer::Settled).await.map(drop)
+        } else {
+            self.open(Offer::Settled).await.map(drop)
+        }
+    }
+
+    /// Makes an offer to another node. Returns the stream if a pass follows.
+    async fn open(&self, offer: Offer) -> Result<Option<RpcStream>> {
+        let mut stream = self.context.open(self.target, Method::VolumeFiles).await?;
+        stream.send(&(self.operation, offer)).await?;
+        let answer = stream.recv::<Result<bool, String>>().await?.ok_or(StreamError::Truncated)?;
+        let follows =
+            answer.map_err(|why| VolumeError::Unavailable(printable(&why, REASON_CHARS_MAX)))?;
+        Ok(follows.then_some(stream))
     }
 
     async fn source(&self) -> Result<PathBuf> {
@@ -223,11 +340,12 @@ impl Sending<'_> {
     }
 
     /// Returns what the pass did, if there was one.
-    async fn offer(&self, offer: Offer, data: PathBuf) -> Result<Option<Summary>> {
+    async fn send_files(&self, pass: Pass, data: PathBuf) -> Result<Option<Summary>> {
         let (context, operation) = (self.context, self.operation);
-        let pass = if offer == Offer::Last { Pass::Last } else { Pass::Early };
+        let offer = if pass == Pass::Last { Offer::Last } else { Offer::Early };
         if self.target == context.node_id {
-            let Some(to) = accept(context, operation, offer).await? else { return Ok(None) };
+            let Some(staged) = accept(context, operation, offer).await? else { return Ok(None) };
+            let to = staged.data;
             let (local, limits) = (self.local.clone(), Limits::default());
             let _cancel = limits.cancel.clone().drop_guard();
             let work = move || {
@@ -240,12 +358,7 @@ impl Sending<'_> {
             conclude(context, operation, offer).await?;
             return Ok(Some(summary));
         }
-        let mut stream = context.open(self.target, Method::VolumeFiles).await?;
-        stream.send(&(operation, offer)).await?;
-        let answer = stream.recv::<Result<bool, String>>().await?.ok_or(StreamError::Truncated)?;
-        if !answer.map_err(|why| VolumeError::Unavailable(printable(&why, REASON_CHARS_MAX)))? {
-            return Ok(None);
-        }
+        let Some(stream) = self.open(offer).await? else { return Ok(None) };
         let sender = self.sender.clone();
         let work = move |pipe: &mut Pipe, limits: Limits| {
             let mut sender = sender.lock();
@@ -256,11 +369,13 @@ impl Sending<'_> {
     }
 }
 
+/// `refusal` is why a snapshot could not be received, after which the target takes only files.
 async fn serve(
     context: &Context,
     operation: OperationId,
     mut stream: RpcStream,
     receiver: Memory<Receiver>,
+    refusal: &mut Option<String>,
 ) -> Result<()> {
     let (named, offer): (OperationId, Offer) =
         stream.recv().await?.ok_or(StreamError::Truncated)?;
@@ -268,12 +383,20 @@ async fn serve(
         true => accept(context, operation, offer).await,
         false => Err(VolumeError::Unavailable("the target has another order".to_owned())),
     };
-    let Ok(Some(data)) = accepted else {
+    let Ok(Some(mut staged)) = accepted else {
         let answer = accepted.as_ref().map(|_| false).map_err(ToString::to_string);
         let told = async { stream.send(&answer).await.and(stream.finish().await) }.await;
         return accepted.and(told.map_err(VolumeError::from));
     };
     stream.send(&Ok::<bool, String>(true)).await?;
+    if matches!(offer, Offer::EarlySnapshot | Offer::LastSnapshot) {
+        return serve_snapshot(context, staged, stream, offer, refusal).await;
+    }
+    if moves::has_snapshots(&staged).await? {
+        *receiver.lock() = None;
+        staged = moves::stage_anew(context, operation).await?;
+    }
+    let data = staged.data;
     let work = move |pipe: &mut Pipe, limits: Limits| {
         let limits = with_reserve(limits, &data);
         let mut receiver = receiver.lock();
@@ -287,29 +410,56 @@ async fn serve(
     conclude(context, operation, offer).await
 }
 
-/// Returns the directory for the pass that is offered, unless none is needed.
-async fn accept(context: &Context, id: OperationId, offer: Offer) -> Result<Option<PathBuf>> {
+async fn serve_snapshot(
+    context: &Context,
+    staged: StagedVolume,
+    mut stream: RpcStream,
+    offer: Offer,
+    refusal: &mut Option<String>,
+) -> Result<()> {
+    let operation = staged.operation;
+    match moves::receive(context, staged, &mut stream, offer.pass(), refusal.clone()).await {
+        Ok(true) => {
+            conclude(context, operation, offer).await?;
+            stream.send(&()).await?;
+        }
+        Ok(false) => {}
+        Err(err @ VolumeError::Stream(_)) => return Err(err),
+        // The holder hears of it at its next offer.
+        Err(err) => {
+            *refusal = Some(format!("the target can't receive a snapshot: {}", chain(&err)))
+        }
+    }
+    Ok(stream.finish().await?)
+}
+
+/// Returns the staged volume for the pass that is offered, unless none is needed.
+async fn accept(context: &Context, id: OperationId, offer: Offer) -> Result<Option<StagedVolume>> {
     context.refuse_other_containers()?;
-    if offer == Offer::Last {
+    if offer.pass() == Pass::Last {
         let agreed = tokio::time::timeout(ORDER_LAG_MAX, context.until(is_finishing)).await;
         let lagging = |_| VolumeError::Unavailable("the target has an older order".to_owned());
         agreed.map_err(lagging)?;
     }
-    let StagedVolume { is_sealed, data, .. } = context.stage(id).await?;
+    let staged = context.stage(id).await?;
     match offer {
-        Offer::Last if is_sealed => context.report_progress(id, Progress::Finished),
+        Offer::Last | Offer::LastSnapshot if staged.is_sealed => {
+            context.report_progress(id, Progress::Finished)
+        }
         // Only a cluster that was restored from a backup takes a step back. The tasks may have run since.
-        Offer::Early | Offer::Settled if is_sealed => {
+        Offer::Early | Offer::EarlySnapshot | Offer::Settled if staged.is_sealed => {
             return Err(VolumeError::Failed("the cluster was restored during the move".to_owned()));
         }
         Offer::Settled => context.report_progress(id, Progress::Staged),
-        Offer::Early | Offer::Last => return Ok(Some(data)),
+        Offer::Early | Offer::EarlySnapshot | Offer::Last | Offer::LastSnapshot => {
+            return Ok(Some(staged));
+        }
     }
     Ok(None)
 }
 
 async fn conclude(context: &Context, operation: OperationId, offer: Offer) -> Result<()> {
-    if offer == Offer::Last {
+    if offer.pass() == Pass::Last {
         context.engine.volume_seal(operation).await?;
         context.report_progress(operation, Progress::Finished);
     }

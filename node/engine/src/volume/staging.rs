@@ -47,6 +47,8 @@ pub struct StagedVolume {
     /// It is whole and on the disk, and must not be written any more.
     pub is_sealed: bool,
     pub data: PathBuf,
+    /// As [`LocalVolume::home`].
+    pub home: PathBuf,
 }
 
 /// A volume of this node, as the cluster knows it.
@@ -114,7 +116,7 @@ impl VolumeDir {
         let place = place(operation);
         let volume = self.path(&place);
         let (stamp, is_sealed) = (Stamp::read(&volume)?, Mark::Sealed.is_on(&volume)?);
-        Ok(StagedVolume { operation, stamp, is_sealed, data: self.real_data(&place) })
+        Ok(StagedVolume { operation, stamp, is_sealed, data: self.real_data(&place), home: volume })
     }
 
     pub(crate) fn staged(&self) -> Result<Vec<StagedVolume>> {

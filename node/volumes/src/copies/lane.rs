@@ -7,7 +7,6 @@
 use super::wire::{self, Checksum, Offer, Piece, Plan, next};
 use crate::context::Context;
 use crate::error::{Result, VolumeError};
-use bytes::BytesMut;
 use futures_util::future::join_all;
 use shoal_engine::btrfs::Store;
 use shoal_model::error::chain;
@@ -17,13 +16,9 @@ use shoal_transport::RpcStream;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
-use tokio::io::AsyncReadExt as _;
 use tokio::process::ChildStdout;
 use tokio::sync::watch;
 use tokio::time::Instant;
-
-/// What a pipe holds.
-const PIECE_BYTES_MAX: usize = 64 << 10;
 
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(100);
 /// The longest pause after a standby could not be reached.
@@ -209,20 +204,19 @@ impl Track {
     }
 
     /// Returns the checksum of what it has sent.
-    async fn pump(&self, stream: &mut RpcStream, output: Option<ChildStdout>) -> Result<Checksum> {
-        let broken = || VolumeError::Unavailable("`btrfs send` can't be read".to_owned());
-        let (mut output, mut checksum) = (output.ok_or_else(broken)?, Checksum::default());
-        loop {
-            let mut data = BytesMut::with_capacity(PIECE_BYTES_MAX);
-            if output.read_buf(&mut data).await.map_err(|_| broken())? == 0 {
-                return Ok(checksum);
-            }
-            checksum.add(&data);
+    async fn pump(
+        &self,
+        stream: &mut RpcStream,
+        mut output: Option<ChildStdout>,
+    ) -> Result<Checksum> {
+        let mut checksum = Checksum::default();
+        while let Some(data) = wire::read_piece(&mut output, &mut checksum).await? {
             if let Some(turn) = self.take_turn(data.len()) {
                 tokio::time::sleep_until(turn).await;
             }
-            patiently(stream.send(&Piece::Data(data.freeze()))).await?;
+            patiently(stream.send(&Piece::Data(data))).await?;
         }
+        Ok(checksum)
     }
 
     /// When this many bytes may be sent. `None`: there is no limit.

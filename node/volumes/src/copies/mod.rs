@@ -6,6 +6,7 @@ mod holder;
 mod lane;
 mod member;
 mod moment;
+pub(crate) mod moves;
 mod shelf;
 mod standby;
 mod wire;

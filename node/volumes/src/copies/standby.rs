@@ -152,7 +152,7 @@ async fn offer(ctx: &Context, size_bytes: Option<u64>) -> Result<Vec<String>> {
 }
 
 /// Feeds `btrfs receive`. Only a failure of that program is [`VolumeError::Failed`].
-async fn unpack(stream: &mut RpcStream, store: &Store) -> Result<()> {
+pub(super) async fn unpack(stream: &mut RpcStream, store: &Store) -> Result<()> {
     let mut child = wire::start(store.receiver()?)?;
     let input = child.stdin.take();
     tokio::try_join!(feed(stream, store, input), wire::outcome(child, "receive")).map(drop)

@@ -5,7 +5,7 @@
 
 use crate::context::REASON_CHARS_MAX;
 use crate::error::{Result, VolumeError};
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use shoal_model::error::printable;
@@ -13,7 +13,10 @@ use shoal_transport::{RpcStream, StreamError};
 use std::process::Stdio;
 use std::time::Duration;
 use tokio::io::AsyncReadExt as _;
-use tokio::process::{Child, Command};
+use tokio::process::{Child, ChildStdout, Command};
+
+/// What a pipe holds.
+const PIECE_BYTES_MAX: usize = 64 << 10;
 
 /// The snapshots that a standby can take a difference to, the newest first.
 #[derive(Debug, Serialize, Deserialize)]
@@ -66,6 +69,18 @@ pub(super) fn id(name: &str) -> Option<u128> {
 
 pub(super) async fn next<T: DeserializeOwned>(stream: &mut RpcStream) -> Result<T> {
     Ok(stream.recv().await?.ok_or(StreamError::Truncated)?)
+}
+
+/// The next part of the output of `btrfs send`, which is added to `checksum`. `None` at its end.
+pub(super) async fn read_piece(
+    output: &mut Option<ChildStdout>,
+    checksum: &mut Checksum,
+) -> Result<Option<Bytes>> {
+    let broken = || VolumeError::Unavailable("`btrfs send` can't be read".to_owned());
+    let mut data = BytesMut::with_capacity(PIECE_BYTES_MAX);
+    output.as_mut().ok_or_else(broken)?.read_buf(&mut data).await.map_err(|_| broken())?;
+    checksum.add(&data);
+    Ok((!data.is_empty()).then(|| data.freeze()))
 }
 
 /// Starts a program with pipes for all three streams. It is killed when it is dropped.

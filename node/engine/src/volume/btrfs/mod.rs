@@ -6,7 +6,7 @@
 //! |---|---|---|
 //! | `btrfs.img`, `fs` | absent | the image, and its mount point |
 //! | `_data` | a subvolume | a link to a subvolume in `fs`, so that it is never an empty directory |
-//! | `snapshots`, `stills` | for standby copies and for backups | in `fs` |
+//! | `snapshots`, `stills`, `outgoing` | for standby copies, for backups and for a move | in `fs` |
 
 mod image;
 mod programs;
@@ -30,6 +30,7 @@ const MOUNT_POINT: &str = "fs";
 const DATA: &str = "_data";
 const SNAPSHOTS: &str = "snapshots";
 const STILLS: &str = "stills";
+const OUTGOING: &str = "outgoing";
 
 /// Whether this machine can have volumes with standby copies. It is cheap enough to be asked again and again.
 pub fn support(data_root: &Path) -> BtrfsSupport {
@@ -102,6 +103,7 @@ pub fn remove(home: &Path) -> Result<()> {
     unmount(home)?;
     remove_all_in(&home.join(SNAPSHOTS), &[])?;
     remove_all_in(&home.join(STILLS), &[])?;
+    remove_all_in(&home.join(OUTGOING), &[])?;
     if layout(home) == Layout::Btrfs {
         remove_entry(&home.join(DATA))?;
     }
@@ -114,6 +116,8 @@ pub struct Store {
     home: PathBuf,
     /// The directory with the subvolumes.
     top: PathBuf,
+    /// The name of the directory in `top` that has its snapshots.
+    series: &'static str,
 }
 
 impl Store {
@@ -142,7 +146,13 @@ impl Store {
             top.push(MOUNT_POINT);
             image::mount(&image, &top).map_err(EngineError::disk("mount", &image))?;
         }
-        Ok(Self { home: home.to_owned(), top })
+        Ok(Self { home: home.to_owned(), top, series: SNAPSHOTS })
+    }
+
+    /// The same store with the snapshots that a move sends, which those of standby copies don't disturb.
+    #[must_use]
+    pub fn outgoing(self) -> Self {
+        Self { series: OUTGOING, ..self }
     }
 
     /// Whether the store has a file system of its own.
@@ -193,7 +203,7 @@ impl Store {
 
     /// The names of the snapshots, the newest first.
     pub fn snapshots(&self) -> Vec<String> {
-        let entries = fs::read_dir(self.top.join(SNAPSHOTS)).into_iter().flatten().flatten();
+        let entries = fs::read_dir(self.top.join(self.series)).into_iter().flatten().flatten();
         let mut found: Vec<_> = entries
             .filter_map(|it| {
                 Some((subvolume::changed_in(&it.path()).ok()?, it.file_name().into_string().ok()?))
@@ -238,7 +248,7 @@ impl Store {
     /// # Errors
     /// When something is left, such as a snapshot that is being sent.
     pub fn keep_only(&self, names: &[String]) -> Result<()> {
-        remove_all_in(&self.top.join(SNAPSHOTS), names)
+        remove_all_in(&self.top.join(self.series), names)
     }
 
     /// The command that prints a snapshot, or its difference to `parent`.
@@ -294,6 +304,22 @@ impl Store {
         branch.link_data(&data)
     }
 
+    /// Whether a [`Self::receiver`] was ever made for this store.
+    pub fn has_received(&self) -> bool {
+        self.top.join(self.series).exists()
+    }
+
+    /// Replaces the data of a staged volume by a writable snapshot of a received one. Nothing is copied.
+    ///
+    /// # Errors
+    /// When the disk fails. The store may be left without data, until this is repeated.
+    pub fn use_as_data(&self, name: &str) -> Result<()> {
+        let data = self.top.join(DATA);
+        remove_entry(&data)?;
+        subvolume::snapshot(&self.path(name), &data, Access::Writable)
+            .map_err(EngineError::disk("create", &data))
+    }
+
     /// Removes the data of branches that were given up, from the store of a standby copy.
     ///
     /// # Errors
@@ -325,12 +351,12 @@ impl Store {
     }
 
     fn path(&self, snapshot: &str) -> PathBuf {
-        self.top.join(SNAPSHOTS).join(snapshot)
+        self.top.join(self.series).join(snapshot)
     }
 
     /// It is a subvolume, because `btrfs receive` finds a parent by its path from the subvolume that it sees as its mount.
     fn snapshot_dir(&self) -> io::Result<PathBuf> {
-        let dir = self.top.join(SNAPSHOTS);
+        let dir = self.top.join(self.series);
         if !dir.exists() {
             subvolume::create(&dir)?;
         }

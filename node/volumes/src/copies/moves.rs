@@ -1,0 +1,198 @@
+//! A pass of a move that sends a snapshot, or its difference to the last one. It costs what has changed, whatever the
+//! volume's size.
+//!
+//! The target sends a `Result<Offer, String>`: its one whole snapshot if it has any, or why it takes none. The rest is
+//! the exchange of a standby copy, as in [`super::wire`].
+
+use super::standby::unpack;
+use super::wire::{self, Checksum, Offer, Piece, Plan, next};
+use crate::context::{Context, REASON_CHARS_MAX};
+use crate::error::{Result, VolumeError, blocking};
+use shoal_atomic_file::Durability;
+use shoal_engine::StagedVolume;
+use shoal_engine::btrfs::{self, Store};
+use shoal_model::OperationId;
+use shoal_model::error::printable;
+use shoal_model::volume::{BtrfsSupport, Layout};
+use shoal_transport::RpcStream;
+use shoal_tree::mirror::Pass;
+use std::fs;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+/// The file in a staged volume's home that names its whole snapshot. After a power cut, btrfs may call a snapshot
+/// received whose data has never reached the disk.
+const RECEIVED: &str = "received";
+
+/// How often the holder's free space is looked at during a pass.
+const ROOM_PERIOD: Duration = Duration::from_millis(500);
+
+/// The holder's snapshots for a move. They outlast its daemon, so that a restart costs only a difference.
+pub(crate) struct Outgoing {
+    home: PathBuf,
+    /// The blocking work of a cancelled pass goes on, and must not leave a snapshot behind the clean-up.
+    turn: Arc<Mutex<()>>,
+}
+
+impl Outgoing {
+    pub(crate) fn new(home: PathBuf) -> Self {
+        Self { home, turn: Arc::default() }
+    }
+
+    pub(crate) async fn is_empty(&self) -> Result<bool> {
+        self.on_store(|store| Ok(store.snapshots().is_empty())).await
+    }
+
+    pub(crate) async fn clear(&self) -> Result<()> {
+        self.on_store(|store| Ok(store.keep_only(&[])?)).await
+    }
+
+    /// Makes a pass.
+    ///
+    /// # Errors
+    /// A lasting one means that this move can't go on with snapshots.
+    pub(crate) async fn send(&self, mut stream: RpcStream, pass: Pass) -> Result<()> {
+        let answer: Result<Offer, String> = next(&mut stream).await?;
+        let Offer(offered) =
+            answer.map_err(|why| VolumeError::Failed(printable(&why, REASON_CHARS_MAX)))?;
+        tokio::select! {
+            biased;
+            // At the last pass no task is left that could need the room.
+            err = self.until_crowded(), if pass != Pass::Last => Err(err),
+            sent = self.send_difference(&mut stream, offered, pass) => sent,
+        }
+    }
+
+    async fn send_difference(
+        &self,
+        stream: &mut RpcStream,
+        offered: Vec<String>,
+        pass: Pass,
+    ) -> Result<()> {
+        let snapshot = rand::random();
+        let (parent, sender) = self
+            .on_store(move |store| {
+                let parent = store.snapshots().into_iter().find(|own| offered.contains(own));
+                if parent.is_none() && pass == Pass::Last {
+                    return Err(VolumeError::Failed(
+                        "the target has lost what it was sent".to_owned(),
+                    ));
+                }
+                let name = wire::name(snapshot);
+                // One that a killed `btrfs send` still has open goes at the next pass.
+                drop(store.keep_only(parent.as_slice()));
+                store.snapshot(&name)?;
+                let sender = store.sender(&name, parent.as_deref())?;
+                Ok((parent, sender))
+            })
+            .await?;
+        stream.send(&Plan { snapshot, parent, age: Duration::ZERO }).await?;
+        let mut child = wire::start(sender)?;
+        let mut output = child.stdout.take();
+        let mut checksum = Checksum::default();
+        let pumping = async {
+            while let Some(data) = wire::read_piece(&mut output, &mut checksum).await? {
+                stream.send(&Piece::Data(data)).await?;
+            }
+            Ok(())
+        };
+        tokio::try_join!(pumping, wire::outcome(child, "send"))?;
+        stream.send(&Piece::End(checksum)).await?;
+        next(stream).await
+    }
+
+    /// Returns once the tasks need the room that the snapshots take.
+    async fn until_crowded(&self) -> VolumeError {
+        loop {
+            let room = self.on_store(|store| Ok(store.room()?)).await;
+            if room.is_ok_and(|room| room.free_bytes < room.reserve_bytes) {
+                return VolumeError::Failed("the volume is too full for snapshots".to_owned());
+            }
+            tokio::time::sleep(ROOM_PERIOD).await;
+        }
+    }
+
+    async fn on_store<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Store) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let home = self.home.clone();
+        let turn = Arc::clone(&self.turn);
+        blocking(move || {
+            let _turn = turn.lock().unwrap_or_else(PoisonError::into_inner);
+            work(&Store::open(&home)?.outgoing())
+        })
+        .await
+    }
+}
+
+/// Whether a pass has begun to put snapshots into the staged volume.
+pub(crate) async fn has_snapshots(staged: &StagedVolume) -> Result<bool> {
+    let home = staged.home.clone();
+    blocking(move || Ok(Store::open(&home)?.has_received())).await
+}
+
+/// The target's part of a pass. After the last one, the staged volume's data is the snapshot. The caller answers `()`.
+///
+/// `refusal` is why an earlier pass has failed here. Returns false if the holder was told to send files instead.
+pub(crate) async fn receive(
+    context: &Context,
+    mut staged: StagedVolume,
+    stream: &mut RpcStream,
+    pass: Pass,
+    refusal: Option<String>,
+) -> Result<bool> {
+    let has_begun = has_snapshots(&staged).await?;
+    if let Some(why) = refusal.or_else(|| obstacle(context, &staged, has_begun)) {
+        stream.send(&Err::<Offer, _>(why)).await?;
+        return Ok(false);
+    }
+    let whole = fs::read_to_string(staged.home.join(RECEIVED)).ok();
+    stream.send(&Ok::<_, String>(Offer(Vec::from_iter(whole.clone())))).await?;
+    let Plan { snapshot, parent, age: _ } = next(stream).await?;
+    let name = wire::name(snapshot);
+    if whole.as_ref() == Some(&name) || (parent.is_some() && parent != whole) {
+        return Err(VolumeError::Unavailable("the holder has ignored the offer".to_owned()));
+    }
+    if parent.is_none() && has_begun {
+        staged = stage_anew(context, staged.operation).await?;
+    }
+    let home = staged.home.clone();
+    let store = blocking(move || {
+        let store = Store::open(&home)?;
+        store.keep_only(parent.as_slice())?;
+        Ok(store)
+    })
+    .await?;
+    unpack(stream, &store).await?;
+    blocking(move || {
+        store.confirm(&name)?;
+        let record = staged.home.join(RECEIVED);
+        shoal_atomic_file::replace(&record, name.as_bytes(), 0o600, Durability::Synced)
+            .map_err(VolumeError::disk("write", record))?;
+        if pass == Pass::Last {
+            store.use_as_data(&name)?;
+        }
+        Ok(true)
+    })
+    .await
+}
+
+/// Empties the staged volume. An image has no room for two unrelated states of the data.
+pub(crate) async fn stage_anew(context: &Context, operation: OperationId) -> Result<StagedVolume> {
+    context.report(|report| report.operation = None);
+    context.engine.volume_unstage(operation).await?;
+    context.stage(operation).await
+}
+
+/// Why the staged volume can't take snapshots.
+fn obstacle(context: &Context, staged: &StagedVolume, has_begun: bool) -> Option<String> {
+    let has_programs = btrfs::support(context.data_root()) != BtrfsSupport::NoPrograms;
+    let has_files = || fs::read_dir(&staged.data).is_ok_and(|mut files| files.next().is_some());
+    if !has_programs || (!has_begun && btrfs::layout(&staged.home) != Layout::Btrfs) {
+        Some("the target does not keep the volume on btrfs, or lacks btrfs-progs".to_owned())
+    } else {
+        (!has_begun && has_files()).then(|| "the target has begun with files".to_owned())
+    }
+}
