@@ -89,6 +89,7 @@ mod spreading;
 mod stacks;
 mod standbys;
 mod status;
+mod storage;
 mod stories;
 mod stubborn;
 mod systemd;

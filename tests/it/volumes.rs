@@ -26,6 +26,22 @@ fn root_a_move_outlives_a_power_cut_at_each_step() {
 }
 
 #[test]
+fn root_the_last_step_of_a_move_with_snapshots_reads_only_what_has_changed() {
+    moves_on_disks(1, "with_snapshots differences power_after");
+}
+
+#[test]
+fn root_a_move_between_btrfs_data_roots_uses_snapshots_unasked() {
+    moves(1, "on_btrfs differences");
+}
+
+#[test]
+#[ignore = "long: eight moves"]
+fn root_a_move_with_snapshots_outlives_a_power_cut_at_each_step() {
+    moves_on_disks(1, "with_snapshots power");
+}
+
+#[test]
 #[ignore = "long: waits for the down limit in eight moves"]
 fn root_a_move_outlives_a_cut_cable_at_each_step() {
     moves(1, "cables");

@@ -22,7 +22,7 @@ pub(crate) fn check_layout(volume: &Volume, node: &Node) -> Result<(), String> {
             "keeps volumes with copies or snapshots in an image, as its data root is not btrfs: set `--size`"
         }
         BtrfsSupport::NoPrograms => {
-            "lacks the programs for volumes with copies or snapshots: install btrfs-progs there"
+            "lacks the programs for snapshots and copies: install btrfs-progs there"
         }
         BtrfsSupport::NoKernel => {
             "lacks btrfs or loop devices, which volumes with copies or snapshots need: run `modprobe -a btrfs loop` there"

@@ -10,8 +10,11 @@ writer='trap "while test -e /log/hold; do sleep 0.05; done; test ! -e /log/last 
 start() {
     shoal svc create --name db --constraint node.role==worker --stop-grace-period 5m --restart-delay 100ms \
         --mount type=volume,src=data,dst=/data --mount type=bind,src=$PWD/log,dst=/log busybox sh -c "$writer"
+    if [ $has_snapshots ]; then has 'has snapshots' shoal volume update data --snapshots --size 256m; writes; fi
     find_holder
 }
+has_snapshots=
+with_snapshots() { has_snapshots=1; }
 volume() { shoal volume inspect --cluster -f "$1" data; }
 step() { volume '{{with .Operation}}{{.Step}}{{end}}'; }
 find_holder() { from=$(volume '{{.Node}}'); to=$(printf '%s\n' worker1 worker2 | grep -vx $from); }
@@ -150,6 +153,59 @@ disks() {
     shoal volume move data $to
     host clear $from
     shoal svc scale db=1
+    arrived
+}
+
+# Moves the volume while one large file is written all the time, and sets `read_mib` to what the holder's daemon has
+# read since the task was told to stop. The arguments are a command for that moment.
+move_and_count() {
+    read_so_far() { inside $from sh -c 'cat /proc/$(pgrep -of "[d]aemon --data-root")/io' | awk '$1 == "rchar:" { print $2 }'; }
+    local change='dd if=/dev/urandom of=large bs=4k count=1 seek=$((RANDOM % 12000)) conv=notrunc'
+    on $from eval 'docker exec -d -w /data $(containers db) sh -c "until test -e /log/calm; do $change; sleep 0.02; done; touch /log/calmed"'
+    reach stopping
+    touch log/calm; soon rm log/calmed; rm log/calm
+    "$@"
+    in_data $from "${change/RANDOM/7}"
+    local sum=$(in_data $from 'cksum large') before=$(read_so_far)
+    rm log/hold
+    soon is $to volume '{{.Node}}'
+    read_mib=$((($(read_so_far) - before) >> 20))
+    arrived
+    is "$sum" in_data $from 'cksum large'
+}
+leftovers() { inside $1 find $(volumes $1)/data/ -regex '.*/\(snapshots\|outgoing\)/[0-9a-f]*' -prune -print; }
+differences() {
+    start
+    make_files 1M
+    in_data $from 'head -c 48M /dev/urandom >large'
+    move_and_count true
+    ((read_mib < 8))
+    soon is '' leftovers $from
+
+    # A move that is given up leaves no snapshot.
+    reach stopping
+    has outgoing leftovers $from
+    shoal volume cancel data
+    rm log/hold
+    soon is '' leftovers $from
+    soon is '' staged $to
+    writes
+
+    # The snapshots outlast the holder's daemon.
+    move_and_count host crash $from
+    ((read_mib < 8))
+
+    # A snapshot would leave out a subvolume of the task's, so the files are compared.
+    in_data $from 'btrfs subvolume create inner; echo kept >inner/file'
+    move_and_count true
+    ((read_mib >= 48))
+    is kept in_data $from 'cat inner/file'
+}
+# Goes on from `differences`. The old data is gone, so the new holder must have synced all of it.
+power_after() {
+    shoal volume move data $to
+    soon is '' volume '{{range .Former}}{{.Name}}{{end}}'
+    host reboot $to
     arrived
 }
 

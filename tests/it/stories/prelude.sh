@@ -44,3 +44,14 @@ containers() { docker ps -qf label=com.docker.swarm.service.name=$1; }
 within() { local id; for id in $(containers $1); do docker exec $id "${@:2}" || return; echo; done; }
 # `page NODE PORT[/PATH]` asks a published port from that node itself.
 page() { nsenter --net=$NETNS/$1 curl -fsS --noproxy '*' -m 10 http://127.0.0.1:$2; }
+# Gives each worker a small data root on btrfs, until it is switched off.
+on_btrfs() {
+    local node root
+    for node in $(docker node ls -f role=worker --format '{{.Hostname}}'); do
+        root=$HOSTS/$node/data
+        truncate -s 400m $node.btrfs; mkfs.btrfs -q --mixed $node.btrfs; mkdir $root.new
+        inside $node sh -ec "mount -o loop $PWD/$node.btrfs $root.new; cp -a $root/. $root.new/; mount --move $root.new $root"
+        host crash $node
+        soon is Ready docker node ls -f name=$node --format '{{.Status}}'
+    done
+}

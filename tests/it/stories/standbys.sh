@@ -227,12 +227,12 @@ bandwidth() {
 room() {
     local holder=$(holder)
     mib() { inside $holder df --output=$1 -BM $(data_root $holder)/volumes/data/_data/ | tail -1 | tr -dc 0-9; }
-    is 416 mib size
+    is 576 mib size
     in_task fallocate -l $(($(mib avail) - 25))m /data/ballast
     soon has 'too full for snapshots' problems
     is '' snapshots $holder
     shoal volume update -d data --size 512m
-    soon is 896 mib size
+    soon is 1536 mib size
     copied
     shoal volume update data --copies 0
     soon is '' snapshots $holder
@@ -308,16 +308,6 @@ damaged_image() {
     has_rows_until $(now)
     host crash $holder
     is 1 lines inside $holder losetup -j $image
-}
-
-on_btrfs() {
-    for node in $(docker node ls -f role=worker --format '{{.Hostname}}'); do
-        local root=$(data_root $node)
-        truncate -s 400m $node.btrfs; mkfs.btrfs -q --mixed $node.btrfs; mkdir $root.new
-        inside $node sh -ec "mount -o loop $PWD/$node.btrfs $root.new; cp -a $root/. $root.new/; mount --move $root.new $root"
-        host crash $node
-        soon is_ready $node
-    done
 }
 
 native() {

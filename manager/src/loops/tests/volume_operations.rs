@@ -164,7 +164,7 @@ fn a_whole_copy_goes_only_when_its_successor_is_whole() {
          volume data = a/2 +c
          node d
          copies data 2
-         problem data node `d` lacks the programs for volumes with copies: install btrfs-progs
+         problem data node `d` lacks the programs for snapshots and copies: install btrfs-progs
          btrfs d
          problem data none
          copies data 0
