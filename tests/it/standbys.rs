@@ -58,13 +58,6 @@ fn root_postgresql_and_sqlite_keep_every_row_of_the_copy_in_random_failovers() {
     story(1, 3, "databases");
 }
 
-/// `PGBENCH_SCALE` sets the size; 68 is 1 GiB. `--nocapture` shows the figures.
-#[test]
-#[ignore = "long: a benchmark"]
-fn root_copies_of_postgresql_are_measured_beside_rsync() {
-    story_without_disks(1, 2, "measure");
-}
-
 fn story(managers: u8, workers: u8, parts: &str) {
     with_disks(managers, workers, async |test| play_and_switch_off(test, parts).await);
 }

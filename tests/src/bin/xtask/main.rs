@@ -54,6 +54,8 @@ usage: cargo xtask COMMAND
   bench dashboard  the dashboard in Chromium, with 10,000 tasks and with 5,000 lines of log a second
   bench proxy [ROUNDS]
                    the HTTPS proxy beside Caddy, Traefik and HAProxy (installs them)
+  bench volumes [PERCENT] [PART…]
+                   the table of volumes: pauses, moves and copies, at this share of its sizes (installs rsync)
   bench build [COMMIT…]
                    time the first build and rebuilds of these commits and of HEAD
   bench report     run the benchmarks of docs/reference/measurements.md, and write its table and chart
@@ -179,6 +181,7 @@ fn main() -> ExitCode {
         ["bench", "build", commits @ ..] => build_times::measure(commits),
         ["bench", "dashboard"] => web::bench(),
         ["bench", "proxy", rounds @ ..] => proxy::bench(rounds),
+        ["bench", "volumes", args @ ..] => bench_volumes(args),
         ["bench", "report"] => report::measure_and_write(),
         ["bench", "redraw"] => report::write(),
         ["bench", name, args @ ..] => bench(name, args),
@@ -467,6 +470,15 @@ fn bench(name: &str, further: &[&str]) -> Result<()> {
         command.arg("--").args(further);
     }
     run(&mut command)
+}
+
+/// Runs `tests/benches/volumes.sh` with the `dist` profile.
+fn bench_volumes(args: &[&str]) -> Result<()> {
+    require_root()?;
+    install_packages(&[("rsync", "rsync")])?;
+    run(&mut cargo(&["build", "--profile", "dist", "--package", "shoal-cli", "--bin", "shoal"]))?;
+    let shoal = example("", "dist")?.with_file_name("shoal");
+    run(Command::new(root().join("tests/benches/volumes.sh")).arg(shoal).args(args))
 }
 
 /// Builds the product and the program that makes the guest, and runs that.
