@@ -125,6 +125,8 @@ kinds! {
     RehearsalFailed = "rehearsal_failed",
     /// A btrfs image of a volume is nearly full, or can't grow to what the volume's size needs.
     VolumeRoomLow = "volume_room_low",
+    /// A disk has newer data of a volume than the cluster's record, or may have.
+    VolumeInDoubt = "volume_in_doubt",
 }
 
 impl ConditionKind {

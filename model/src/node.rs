@@ -189,6 +189,9 @@ pub struct Node {
     pub mesh: Option<MeshAddress>,
     /// Planned restart: until then the node is not declared down.
     pub hold_until: Option<Timestamp>,
+    /// What its disk has beyond the records of volumes.
+    #[serde(default, with = "crate::codec::Added::<9, 14>")]
+    pub data: crate::volume::found::NodeData,
 }
 
 impl Node {

@@ -145,6 +145,9 @@ pub struct AssignmentsMessage {
     pub changes: Vec<AssignmentChange>,
     /// More messages of the same set follow; unlisted tasks may only be removed after the last.
     pub more: bool,
+    /// Each message of a complete set has it, and it holds until the next set.
+    #[serde(default, with = "crate::codec::Added::<9, 16>")]
+    pub standstill: crate::volume::found::Standstill,
 }
 
 /// Kind of an assignments message.

@@ -52,6 +52,7 @@ pub fn node(id: NodeId) -> Node {
         public_key_digest: [0; 32],
         mesh: None,
         hold_until: None,
+        data: Default::default(),
     }
 }
 

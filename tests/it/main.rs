@@ -103,4 +103,5 @@ mod updates;
 mod upgrade;
 mod usage;
 mod usage_history;
+mod volume_groups;
 mod volumes;

@@ -82,6 +82,7 @@ fn calls<'a>(image: &'a str, task: &'a str) -> Vec<(&'a str, &'a str, &'a str, &
         ("post /stacks/{name}/rollback", "shop", "", r#"{"To":1}"#),
         ("get /volumes", "", "", ""),
         ("get /volumes/{name}", "data", "", ""),
+        ("get /set-aside", "", "", ""),
         ("get /routes", "", "", ""),
         ("get /certificates", "", "", ""),
         ("get /acme", "", "", ""),

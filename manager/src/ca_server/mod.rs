@@ -348,6 +348,7 @@ pub(crate) fn new_node(
         manager: None,
         public_key_digest,
         hold_until: None,
+        data: Default::default(),
         mesh: None,
     }
 }

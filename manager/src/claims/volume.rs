@@ -5,6 +5,7 @@
 use super::text::printable;
 use crate::store::State;
 use shoal_model::volume::feed::{Held, Progress, VolumeReport};
+use shoal_model::volume::found::{FOUND_MAX, FoundData};
 use shoal_model::volume::rehearsal::Verdict;
 use shoal_model::volume::status::{MadeBackup, Shortage, StandbyCopy};
 use shoal_model::{NodeId, OperationId, Timestamp, Volume, VolumeId, level};
@@ -28,6 +29,9 @@ const REPORT_DELAY: Duration = Duration::from_millis(250);
 
 /// The most by which two reports of one copy are taken to differ.
 const COPY_JITTER: Duration = Duration::from_secs(1);
+
+/// A record may catch up with a stamp, and must still be able to count on from there.
+const EPOCH_MAX: u64 = 1 << 48;
 
 /// A standby keeps its copy and the parent of that.
 const SNAPSHOTS_MAX: usize = 2;
@@ -60,6 +64,18 @@ pub(crate) fn volume_reports(
         is_concerned.then(|| (volume.id, heard(state, volume, sender, report, now)))
     };
     reports.into_iter().filter_map(check).collect()
+}
+
+/// Checks what a node says about its disk. The names are shown in commands that people paste into a shell.
+pub(crate) fn found_data(reported: Vec<FoundData>) -> Vec<FoundData> {
+    let is_plausible = |FoundData { name, stamp, is_aside: _ }: &FoundData| {
+        let is_plain = name.starts_with(|first: char| first.is_ascii_alphanumeric())
+            && name.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter));
+        is_plain
+            && name.len() <= NAME_BYTES_MAX
+            && stamp.is_none_or(|(_, epoch)| (1..=EPOCH_MAX).contains(&epoch))
+    };
+    reported.into_iter().take(FOUND_MAX).filter(is_plausible).collect()
 }
 
 fn heard(

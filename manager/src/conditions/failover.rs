@@ -1,9 +1,10 @@
-//! The rules for the failover of volumes.
+//! The rules for the failover of volumes, and for data that the cluster has lost track of.
 
 use super::scene::{About, Finding, MINUTE, PATIENCE, Scene, listed};
-use crate::volumes::{failover, group};
+use crate::volumes::{failover, group, stamps};
 use shoal_model::Volume;
 use shoal_model::condition::{ConditionKind as Kind, Severity};
+use std::time::Duration;
 
 /// `argument` names the volume in a command.
 pub(super) fn of(
@@ -11,13 +12,26 @@ pub(super) fn of(
     about: &About,
     volume: &Volume,
     argument: &str,
-) -> [Option<Finding>; 3] {
+) -> [Option<Finding>; 4] {
     let look = format!("shoal volume inspect --cluster {argument}");
     [
         split_copies(scene, about, volume, &look),
         not_armed(scene, about, volume, &look),
         writes_set_aside(scene, about, volume, argument),
+        in_doubt(scene, about, volume),
     ]
+}
+
+fn in_doubt(scene: &Scene<'_>, about: &About, volume: &Volume) -> Option<Finding> {
+    let warning =
+        stamps::warning(scene.state, volume).filter(|_| volume.status.operation.is_none())?;
+    let is_held = volume.status.doubt.is_some();
+    let effect = if is_held { ", so its tasks are neither started nor stopped" } else { "" };
+    let reason = format!("{}{effect}; {}", warning.reason, warning.fix);
+    let finding = about.warning(Kind::VolumeInDoubt, &reason, "shoal volume ls --cluster");
+    // The nodes of a recovered cluster need a moment to find their manager.
+    let patience = if warning.is_conflict && is_held { Duration::ZERO } else { PATIENCE };
+    Some(finding.graded(Severity::Critical, is_held && warning.is_conflict).after(patience))
 }
 
 /// The first volume of a group that has copies speaks for all.

@@ -1,6 +1,7 @@
 //! The rules for backups and standby copies.
 
 use super::scene::{About, DAY, Finding, PATIENCE, Scene, with_cause};
+use crate::volumes::stamps;
 use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
 use shoal_model::schedule::Schedule;
 use shoal_model::volume::status::Backups;
@@ -17,8 +18,10 @@ const COPY_AGE_MIN: Duration = Duration::from_secs(30);
 pub(super) fn of(scene: &Scene<'_>, volume: &Volume) -> Vec<Option<Finding>> {
     let has_policy = volume.policy.backup.is_some() || volume.policy.copies.is_some();
     // A volume that no task has made yet has nothing to lose.
-    let has_news = volume.status.unseen_failover.is_some() || !volume.status.shortages.is_empty();
-    if !(has_policy || has_news) || !volume.materialized {
+    let has_news = volume.status.unseen_failover.is_some()
+        || !volume.status.shortages.is_empty()
+        || stamps::warning(scene.state, volume).is_some();
+    if !has_news && (!has_policy || !volume.materialized) {
         return Vec::new();
     }
     let about = scene.about(Subject::Volume(volume.id), &volume.name, Some(&volume.labels));

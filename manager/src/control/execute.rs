@@ -61,6 +61,8 @@ impl Context {
             ControlRequest::ReplaceVolumeData(it) => it.handle(call).await?.into_frames(),
             ControlRequest::CancelVolumeOperation(it) => it.handle(call).await?.into_frames(),
             ControlRequest::AcknowledgeFailover(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::AdoptVolume(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::DeclareNodeOff(it) => it.handle(call).await?.into_frames(),
             ControlRequest::RestoreNewVolume(it) => it.handle(call).await?.into_frames(),
             ControlRequest::RestoreVolumes(it) => it.handle(call).await?.into_frames(),
             ControlRequest::RehearseVolume(it) => it.handle(call).await?.into_frames(),

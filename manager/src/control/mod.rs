@@ -36,6 +36,7 @@ mod task;
 mod tests;
 pub mod validate;
 pub(crate) mod volume;
+pub(crate) mod volume_adoption;
 pub(crate) mod volume_data;
 mod volume_restore;
 mod watch;

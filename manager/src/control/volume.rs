@@ -146,6 +146,8 @@ pub(crate) fn backup(
     refuse_operation(&volume)?;
     let obstacle = if volume.policy.backup.is_none() {
         Some(format!("it has no repository: name one with `shoal volume backup {name} --to URL`"))
+    } else if volume.status.doubt.is_some() {
+        Some("the cluster was recovered, and its node may not have the newest data: see `shoal status`".to_owned())
     } else if volume.status.awaits_data {
         Some("it has no data".to_owned())
     } else {

@@ -8,11 +8,11 @@ use crate::consensus::IdSource;
 use crate::context::Context;
 use crate::store::State;
 use crate::volumes::changes::{end_operation, operation, operation_name, update};
-use crate::volumes::failover;
 use crate::volumes::placement::{
     check_apart, check_storage, check_tasks, company, lacks_programs, mates, rank, summary,
 };
 use crate::volumes::restore::check_alone;
+use crate::volumes::{failover, stamps};
 use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::control::request::{
     AcknowledgeFailover, CancelVolumeOperation, ReplaceVolumeData, RestoreNewVolume,
@@ -80,6 +80,7 @@ pub(crate) fn replacement(
         Source::Copy => "fail over",
         Source::Backup { .. } => "restore",
         Source::Empty => "reset",
+        Source::Local(_) => return Err(Failure::invalid("an adoption has a request of its own")),
     };
     let refusal =
         |why| Failure::precondition(format!("can't {verb} volume `{}`: {why}", volume.name));
@@ -93,11 +94,8 @@ pub(crate) fn replacement(
         if member.id == volume.id { *id } else { OperationId::from_bits(ids.bits()) }
     };
     let begun = |member: &Volume, operation: Operation| {
-        check_free(state, member)?;
-        let mut member = member.clone();
-        member.status.operation = Some(Operation { is_holder_off, ..operation });
-        member.status.problem = None;
-        Ok(update(member))
+        check_stamps(state, member, request).map_err(refusal)?;
+        begin(state, member, Operation { is_holder_off, ..operation })
     };
     if let Some(node) = state.node(target).filter(|_| *source == Source::Copy) {
         let failover = failover::plan(state, volume, node, is_holder_off);
@@ -113,6 +111,50 @@ pub(crate) fn replacement(
     all.map(|member| begun(member, operation(id_of(member), source.clone(), target, now))).collect()
 }
 
+/// The action that begins an operation on a volume that is free for it.
+pub(super) fn begin(
+    state: &State,
+    volume: &Volume,
+    operation: Operation,
+) -> Result<StoreAction, Failure> {
+    check_free(state, volume)?;
+    let next_epoch =
+        stamps::next_epoch(state, volume).filter(|_| operation.source != Source::Holder);
+    let mut volume = volume.clone();
+    volume.status.operation = Some(Operation { next_epoch, ..operation });
+    volume.status.problem = None;
+    Ok(update(volume))
+}
+
+/// Checks that the operation hides no data that is newer than the volume's record.
+pub(super) fn check_stamps(
+    state: &State,
+    volume: &Volume,
+    request: &ReplaceVolumeData,
+) -> Result<(), String> {
+    let Some(warning) = stamps::warning(state, volume) else { return Ok(()) };
+    let is_accepted = match request.source {
+        // A move loses nothing, but needs a holder that the leader can trust.
+        Source::Holder => volume.status.doubt.is_none(),
+        Source::Local(_) => {
+            request.force || request.holder_is_off || stamps::awaited(state).next().is_none()
+        }
+        _ => request.force || (request.holder_is_off && !warning.is_conflict),
+    };
+    if is_accepted {
+        return Ok(());
+    }
+    if let (Source::Local(_), Some(node)) = (&request.source, stamps::awaited(state).next()) {
+        let name = node.display_name();
+        return Err(format!(
+            "node `{name}` has not reported its data since the cluster was recovered: wait for it, or make sure \
+             that it is off and add `--node-is-off`"
+        ));
+    }
+    let or = if request.source == Source::Holder { "" } else { "; `--force` goes on all the same" };
+    Err(format!("{}: {}{or}", warning.reason, warning.fix))
+}
+
 /// Checks that an operation can begin on the volume. A switch can't be taken back, so one that never ends must give way.
 pub(super) fn check_free(state: &State, volume: &Volume) -> Result<(), Failure> {
     let is_stuck = volume.status.problem.is_some() || state.ready_node(volume.node_id).is_none();
@@ -121,7 +163,7 @@ pub(super) fn check_free(state: &State, volume: &Volume) -> Result<(), Failure> 
     if is_stuck && has_switched { Ok(()) } else { refuse_operation(volume) }
 }
 
-fn has_begun(volume: &Volume, id: OperationId) -> bool {
+pub(super) fn has_begun(volume: &Volume, id: OperationId) -> bool {
     let status = &volume.status;
     status.operation.as_ref().is_some_and(|it| it.id == id)
         || status.last_operation.as_ref().is_some_and(|it| it.id == id)
@@ -137,7 +179,7 @@ fn check_backup(
 }
 
 /// Returns whether the holder is off.
-fn check_holder(
+pub(super) fn check_holder(
     state: &State,
     volume: &Volume,
     request: &ReplaceVolumeData,
@@ -145,6 +187,11 @@ fn check_holder(
 ) -> Result<bool, String> {
     let (node, name) = (state.node_name(volume.node_id), &volume.name);
     let lacks_data = is_missing || volume.status.awaits_data;
+    if let Some(warning) = stamps::warning(state, volume)
+        .filter(|_| request.source == Source::Holder && volume.is_closed())
+    {
+        return Err(format!("{}: {}", warning.reason, warning.fix));
+    }
     if state.ready_node(volume.node_id).is_some() {
         return match request.source {
             Source::Holder if lacks_data || !volume.materialized => {
@@ -227,7 +274,7 @@ fn choose_target(
     let nodes = state.nodes().map(|node| &**node).filter(|node| match request.source {
         Source::Holder => node.id != volume.node_id,
         Source::Copy => copy_on(node).is_some(),
-        Source::Backup { .. } | Source::Empty => {
+        Source::Backup { .. } | Source::Empty | Source::Local(_) => {
             node.id == volume.node_id || state.ready_node(volume.node_id).is_none()
         }
     });
@@ -369,6 +416,6 @@ fn restored_from(volume: &Volume) -> Option<VolumeId> {
     let last = volume.status.last_operation.as_ref().map(|it| &it.source);
     match volume.status.operation.as_ref().map(|it| &it.source).or(last)? {
         Source::Backup { choice, .. } => choice.volume_id,
-        Source::Holder | Source::Copy | Source::Empty => None,
+        Source::Holder | Source::Copy | Source::Empty | Source::Local(_) => None,
     }
 }

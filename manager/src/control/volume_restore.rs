@@ -4,7 +4,7 @@ use super::error::Failure;
 use super::handler::{Call, Handler};
 use super::validate;
 use super::volume::local_volume;
-use super::volume_data::{await_silence, creation, replacement};
+use super::volume_data::{await_silence, check_stamps, creation, replacement};
 use crate::context::Context;
 use crate::store::State;
 use crate::volumes::changes::update;
@@ -269,9 +269,13 @@ fn begin(
             source: Source::Backup { repository, choice },
             target: Some(node_id),
             holder_is_off: request.holder_is_off,
-            // The plan has the whole group, or the user's word.
-            force: true,
+            force: request.force,
         };
+        let refusal =
+            |why| Failure::precondition(format!("can't restore volume `{}`: {why}", volume.name));
+        check_stamps(state, volume, &restore).map_err(refusal)?;
+        // The plan has the whole group, or the user's word.
+        let restore = ReplaceVolumeData { force: true, ..restore };
         let is_missing = context.volume_feeds.is_missing(volume);
         return replacement(state, &restore, is_missing, now, &*context.ids);
     }

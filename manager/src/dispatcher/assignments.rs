@@ -2,10 +2,12 @@
 
 use super::files;
 use crate::store::{Change, Entity, State};
+use crate::volumes::stamps::standstill;
 use shoal_model::command::ObjectKey;
 use shoal_model::session::{
     AssignmentChange, AssignmentsKind, AssignmentsMessage, CHANGES_PER_MESSAGE_MAX,
 };
+use shoal_model::volume::found::Standstill;
 use shoal_model::{NodeId, Task, TaskId, TaskSpec, TaskState, codec};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -42,6 +44,31 @@ pub fn node_concerned(change: &Change) -> Option<(NodeId, TaskId)> {
         },
     };
     differs.then_some((node_id, id))
+}
+
+/// The nodes whose [`Standstill`] a change may have altered. Only a complete set tells them.
+pub fn standstill_concerned(state: &State, change: &Change) -> Vec<NodeId> {
+    let versions = || [&change.before, &change.after].map(Option::as_ref);
+    match change.key {
+        ObjectKey::Node(id) => {
+            let [before, after] =
+                versions().map(|it| it.and_then(Entity::as_node).map(|node| &node.data));
+            let is_owing = before.is_some_and(|data| data.owes_report);
+            let matters =
+                before != after && (is_owing || standstill(state, id) != Standstill::default());
+            Vec::from_iter(matters.then_some(id))
+        }
+        ObjectKey::Volume(_) => {
+            let volumes = versions().map(|it| it.and_then(Entity::as_volume));
+            let [before, after] = volumes.map(|it| it.is_some_and(|volume| volume.stands_still()));
+            if before == after {
+                return Vec::new();
+            }
+            let holders = volumes.into_iter().flatten().map(|volume| volume.node_id);
+            holders.chain(state.nodes_with_data().map(|node| node.id)).collect()
+        }
+        _ => Vec::new(),
+    }
 }
 
 fn same_for_node(before: &Task, after: &Task) -> bool {
@@ -98,7 +125,11 @@ pub fn complete(
     let tasks = || state.tasks_by_node(node_id).map(|it| &**it).filter(|it| belongs(it, node_id));
     let files = files::of_tasks(state, tasks());
     let changes = files.into_iter().chain(tasks().flat_map(|task| told(state, task, holds)));
-    messages(AssignmentsKind::Complete, changes, sequence)
+    let standstill = standstill(state, node_id);
+    let messages = messages(AssignmentsKind::Complete, changes, sequence).into_iter();
+    messages
+        .map(|message| AssignmentsMessage { standstill: standstill.clone(), ..message })
+        .collect()
 }
 
 /// The updates to `tasks` that the node needs.
@@ -151,6 +182,7 @@ fn messages(
                 results_in: sequence,
                 changes,
                 more: place != last,
+                standstill: Standstill::default(),
             }
         })
         .collect()

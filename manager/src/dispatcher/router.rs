@@ -1,6 +1,6 @@
 //! Follows the store and notifies the affected sessions; the work per change does not grow with the number of nodes.
 
-use super::assignments::node_concerned;
+use super::assignments::{node_concerned, standstill_concerned};
 use super::live::resend_drained;
 use super::lock::lock;
 use super::outbox::Outbox;
@@ -37,6 +37,10 @@ fn route(term: &Term, batch: &ChangeBatch, known: &mut Vec<ManagerPeer>) {
     for change in &batch.changes {
         // Whether the list has keys depends on the cluster.
         list_may_differ |= change.key == ObjectKey::Cluster;
+        let concerned = standstill_concerned(&state, change).into_iter();
+        concerned
+            .filter_map(|id| live.sessions.get(&id))
+            .for_each(|session| session.outbox.complete());
         match change.key {
             ObjectKey::Task(_) => {
                 let task = change.newest().and_then(Entity::as_task);

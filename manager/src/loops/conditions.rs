@@ -122,6 +122,10 @@ impl Reconciler for ConditionLoop {
         }
         if let ObjectKey::Node(id) = change.key {
             self.dirty.insert(Subject::Node(id));
+            let nodes =
+                [&change.before, &change.after].into_iter().flatten().filter_map(Entity::as_node);
+            let stamps = nodes.flat_map(|node| &node.data.strays).filter_map(|found| found.stamp);
+            self.dirty.extend(stamps.map(|(id, _)| Subject::Volume(id)));
             let standing = |it: &Option<Entity>| {
                 it.as_ref()?.as_node().map(|node| (node.is_down(), node.takes_tasks()))
             };

@@ -6,6 +6,7 @@ use crate::consensus::IdSource;
 use crate::store::{State, holds_node, slot_of};
 use crate::volumes::changes::{declaration, operation, operation_name, set_policy};
 use crate::volumes::placement::check_layout;
+use crate::volumes::stamps;
 use shoal_model::spec::OnPartition;
 use shoal_model::task::{Refusal, RefusalKind};
 use shoal_model::volume::{BtrfsSupport, Source, Step};
@@ -67,9 +68,18 @@ pub(super) fn before_placement(
     removed: &RemovedWriters<'_>,
     task: &Task,
 ) -> Option<Refusal> {
-    let mut bound = state.volumes_bound_to(slot_of(task));
-    let closed = bound.find(|it| it.is_closed() && task.spec.mount_of(&it.name).is_some());
-    let closed = closed.map(|volume| kept_closed(state, volume));
+    let bound = state.volumes_bound_to(slot_of(task));
+    let closed = bound.filter(|it| task.spec.mount_of(&it.name).is_some()).find_map(|volume| {
+        if volume.is_closed() {
+            return Some(kept_closed(state, volume));
+        }
+        // The advice for a lost node would be a restore, which hides the newer data.
+        let warning = state
+            .ready_node(volume.node_id)
+            .is_none()
+            .then(|| stamps::warning(state, volume))??;
+        Some(refusal(warning.reason, warning.fix))
+    });
     closed.or_else(|| second_writer(state, task)).or_else(|| removed.refusal(state, task))
 }
 
@@ -102,6 +112,15 @@ fn kept_closed(state: &State, volume: &Volume) -> Refusal {
         shoal_scheduler::way_out(volume, holder, is_ambiguous)
     };
     let Some(operation) = &volume.status.operation else {
+        if let Some(warning) = stamps::warning(state, volume) {
+            return refusal(warning.reason, warning.fix);
+        }
+        if volume.status.doubt.is_some() {
+            return refusal(
+                format!("the stamps of volume `{name}` are being compared"),
+                "wait".to_owned(),
+            );
+        }
         let error = volume.status.last_operation.as_ref().and_then(|it| it.error.as_deref());
         let reason = format!(
             "volume `{name}` has no data: {}",

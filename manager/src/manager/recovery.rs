@@ -15,7 +15,7 @@ use shoal_model::command::{Command, Object, Outcome, Rejection, StoreAction};
 use shoal_model::control::CertificateResponse;
 use shoal_model::node::ManagerStatus;
 use shoal_model::session::ManagerPeer;
-use shoal_model::{Availability, Cluster, Node, NodeId, NodeRole, RaftNodeId, Timestamp};
+use shoal_model::{Availability, Cluster, Node, NodeId, NodeRole, RaftNodeId, Timestamp, level};
 use shoal_transport::Identity;
 use shoal_transport::ca::{Authority, CaError, SigningRequest, Subject};
 use std::io;
@@ -100,7 +100,7 @@ pub fn read_backup(backup: &[u8], key: &UnlockKey) -> Result<State, RecoveryErro
 }
 
 /// Withdraws what a backup would otherwise bring back: join tokens that were rotated since, and keys in the clear on a
-/// node that `is_sealed`.
+/// node that `is_sealed`. A backup of 0.1.0 that has volumes gets the feature level at which their stamps are compared.
 ///
 /// # Errors
 /// See [`RecoveryError`].
@@ -114,7 +114,17 @@ pub fn renew_backup(
     cluster.worker_secret.secret = ids.secret();
     cluster.manager_secret.secret = ids.secret();
     cluster.spec.autolock |= is_sealed;
-    let actions = vec![StoreAction::Update(Object::Cluster(Box::new(cluster)))];
+    let mut actions = vec![StoreAction::Update(Object::Cluster(Box::new(cluster)))];
+    // Only nodes of this level report their stamps, and only they leave the tasks of volumes alone until then.
+    let is_held = state.nodes().any(|node| node.spec.labels.contains_key(level::HOLD_LABEL));
+    let must_rise = !is_held && state.volumes().any(|volume| volume.has_local_data());
+    if must_rise || state.feature_level() >= level::V0_2 {
+        actions.push(StoreAction::RaiseFeatureLevel(level::V0_2));
+        // A lost manager may have been given a volume since, so managers owe their reports too.
+        let managers = state.nodes().filter(|node| node.manager.is_some());
+        actions
+            .extend(managers.map(|node| StoreAction::Update(Object::Node(Box::new(owing(node))))));
+    }
     match state.apply(state.version().0 + 1, &Command { time: clock.now(), author: None, actions })
     {
         (Outcome::Rejected(why), _) => Err(RecoveryError::Rejected(why)),
@@ -159,12 +169,15 @@ impl Recovery {
         let known = state.nodes().find(|node| node.public_key_digest == digest);
         let node_id = known.map_or_else(|| NodeId::from_bits(ids.bits()), |node| node.id);
         let role = NodeRole::Manager;
-        let mut actions: Vec<_> = state.nodes().filter_map(|node| recast(node, node_id)).collect();
+        let level = state.feature_level();
+        let mut actions: Vec<_> =
+            state.nodes().filter_map(|node| recast(node, node_id, level)).collect();
         if known.is_none() {
-            let node = new_node(node_id, digest, role, availability);
+            let mut node = new_node(node_id, digest, role, availability);
+            node.data.owes_report = level >= level::V0_2;
             actions.push(StoreAction::Create(Object::Node(Box::new(node))));
         }
-        actions.extend(state.volumes().filter_map(|volume| after_recovery(volume, now)));
+        actions.extend(state.volumes().filter_map(|volume| after_recovery(volume, level, now)));
         let mut next = Cluster::clone(&cluster);
         if cluster.spec.autolock && cluster.unlock_key != sealed_with {
             // The operator may have thrown the stored key away since.
@@ -229,10 +242,20 @@ impl Recovery {
     }
 }
 
-/// Gives `node` its role in a cluster whose only manager is `own`.
-fn recast(node: &Node, own: NodeId) -> Option<StoreAction> {
+/// The node, as one whose stamps the volumes wait for. A node that has never had a session has no data.
+fn owing(node: &Node) -> Node {
+    let mut node = node.clone();
+    node.data.owes_report = node.description.is_some();
+    node
+}
+
+/// Gives `node` its role in a cluster whose only manager is `own`. The other managers are gone by the operator's word, so
+/// nothing waits for them.
+fn recast(node: &Node, own: NodeId, level: u32) -> Option<StoreAction> {
     let role = if node.id == own { NodeRole::Manager } else { NodeRole::Worker };
-    let mut next = Node { role, manager: None, ..node.clone() };
+    let is_awaited = level >= level::V0_2 && (node.id == own || node.manager.is_none());
+    let next = if is_awaited { owing(node) } else { node.clone() };
+    let mut next = Node { role, manager: None, ..next };
     next.spec.role = role;
     (next != *node).then(|| StoreAction::Update(Object::Node(Box::new(next))))
 }

@@ -83,6 +83,8 @@ pub(super) struct Indexes {
     /// Nodes that have had a session, and are not down.
     pub(super) nodes_present: OrdSet<NodeId>,
     pub(super) nodes_in_raft: OrdSet<NodeId>,
+    /// The nodes that have stray data, or owe their report about it.
+    pub(super) nodes_with_data: OrdSet<NodeId>,
     pub(super) nodes_by_key: OrdSet<(KeyDigest, NodeId)>,
     /// Host names and the names that users gave, in lower case.
     pub(super) nodes_by_any_name: OrdSet<(String, NodeId)>,

@@ -49,7 +49,7 @@ impl State {
         let restored =
             self.volumes().filter_map(|it| match &it.status.operation.as_ref()?.source {
                 Source::Backup { repository, .. } => Some(repository),
-                Source::Holder | Source::Copy | Source::Empty => None,
+                Source::Holder | Source::Copy | Source::Empty | Source::Local(_) => None,
             });
         let written = policies.filter_map(|it| Some(&it.backup.as_ref()?.repository));
         written.chain(restored).try_for_each(|other| self.keep_apart(own, other))

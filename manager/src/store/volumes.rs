@@ -56,6 +56,11 @@ impl State {
         self.node(id).map(|it| &**it).filter(|node| node.status.state == NodeState::Ready)
     }
 
+    /// The nodes that have data which no record accounts for, or owe their report about it.
+    pub(crate) fn nodes_with_data(&self) -> impl Iterator<Item = &Node> {
+        self.indexes.nodes_with_data.iter().filter_map(|id| self.node(*id)).map(|node| &**node)
+    }
+
     /// The volumes that the node holds, or of which it is [a guest](Volume::guests).
     pub(crate) fn volumes_concerning(&self, node: NodeId) -> impl Iterator<Item = &Arc<Volume>> {
         self.volumes_by_node(node).chain(self.volumes_visiting(node))

@@ -3,6 +3,7 @@
 use crate::store::State;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::spec::MountKind;
+use shoal_model::volume::found::Doubt;
 use shoal_model::volume::rehearsal::Rehearsals;
 use shoal_model::volume::status::{Backups, Failure, Outcome};
 use shoal_model::volume::{Layout, Operation, Snapshots, Source, Step, VolumePolicy};
@@ -30,6 +31,7 @@ pub(crate) const fn operation(
         stopped_at: None,
         is_holder_off: false,
         snapshot: None,
+        next_epoch: None,
     }
 }
 
@@ -44,6 +46,7 @@ pub(crate) fn operation_name(volume: &Volume, operation: &Operation) -> &'static
         Source::Copy => "failover",
         Source::Backup { .. } => "restore",
         Source::Empty => "reset",
+        Source::Local(_) => "adoption",
     }
 }
 
@@ -59,14 +62,27 @@ pub(crate) fn end_operation(volume: &mut Volume, error: Option<String>, now: Tim
 }
 
 /// The change of a volume in a state that may be weeks old. Its operation may have ended or been cancelled since, and its
-/// holder may no longer be fenced.
-pub(crate) fn after_recovery(stored: &Volume, now: Timestamp) -> Option<StoreAction> {
+/// holder may no longer be fenced, or no longer be the holder. Below its `level` 9 no node could say so.
+pub(crate) fn after_recovery(stored: &Volume, level: u32, now: Timestamp) -> Option<StoreAction> {
     let mut volume = stored.clone();
     if volume.status.operation.as_ref().is_some_and(|it| it.step < Step::Activating) {
         end_operation(&mut volume, Some("the cluster was recovered".to_owned()), now);
     }
     volume.status.is_failover_armed = false;
+    if level >= shoal_model::level::V0_2 && volume.has_local_data() {
+        volume.status.doubt.get_or_insert(Doubt::Recovered);
+    }
     (volume != *stored).then(|| update(volume))
+}
+
+/// Lets no copy from before `now` count, because the volume has other data since.
+pub(crate) fn forget_history(volume: &mut Volume, now: Timestamp) {
+    let status = &mut volume.status;
+    (status.history_began_at, status.size_bytes) = (now, None);
+    for copy in &mut status.copies {
+        copy.as_of = None;
+        copy.snapshots.clear();
+    }
 }
 
 /// Ends the backup that is wanted, if there is one.

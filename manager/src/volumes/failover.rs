@@ -4,8 +4,8 @@
 //! can't disagree.
 
 use super::changes::operation;
-use super::group;
 use super::placement::{check_storage, check_tasks, mates, summary};
+use super::{group, stamps};
 use crate::store::State;
 use shoal_model::cluster::Heartbeats;
 use shoal_model::spec::OnPartition;
@@ -181,11 +181,16 @@ pub(crate) fn automatic<'a>(
     })
 }
 
-/// The volume as users are shown it, with the verdict of [`automatic`].
+/// The volume as users are shown it: with the verdict of [`automatic`], and with what the disks say against its record.
 pub(crate) fn with_verdict(state: &State, volume: &Volume, now: Timestamp) -> Volume {
     let mut shown = volume.clone();
     shown.status.failover_verdict =
         volume.failover_within().map(|_| automatic(state, volume, now).map(drop));
+    if let Some(warning) =
+        stamps::warning(state, volume).filter(|_| volume.status.operation.is_none())
+    {
+        shown.status.problem = Some(format!("{}: {}", warning.reason, warning.fix));
+    }
     shown
 }
 

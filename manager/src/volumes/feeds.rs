@@ -1,6 +1,7 @@
 //! The open streams about volumes, one for each node, and what each has last reported.
 
 use crate::claims::NodeReports;
+use shoal_model::volume::found::FoundData;
 use shoal_model::{NodeId, Opaque, Volume};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -24,6 +25,8 @@ struct Term {
     feeds: BTreeMap<NodeId, (Arc<Feed>, Arc<NodeReports>)>,
     /// The nodes whose reports the loop has not taken yet.
     news: BTreeSet<NodeId>,
+    /// What nodes have found on their disks, until the loop takes it.
+    found: BTreeMap<NodeId, Vec<FoundData>>,
 }
 
 /// One stream.
@@ -42,8 +45,12 @@ impl VolumeFeeds {
 
     /// This manager leads until `cancel`, which ends all streams. `None`: it leads no more.
     pub(super) fn set_term(&self, cancel: Option<CancellationToken>) {
-        *self.term() =
-            cancel.map(|cancel| Term { cancel, feeds: BTreeMap::new(), news: BTreeSet::new() });
+        *self.term() = cancel.map(|cancel| Term {
+            cancel,
+            feeds: BTreeMap::new(),
+            news: BTreeSet::new(),
+            found: BTreeMap::new(),
+        });
     }
 
     /// Opens a feed, and ends the node's earlier one. `None`: this manager does not lead.
@@ -74,6 +81,21 @@ impl VolumeFeeds {
             term.news.insert(feed.node_id);
             self.0.bell.notify_one();
         }
+    }
+
+    /// Passes on what the feed's node has found on its disk, unless that node has a newer feed.
+    pub(super) fn report_found(&self, feed: &Arc<Feed>, found: Vec<FoundData>) {
+        let mut guard = self.term();
+        let Some(term) = guard.as_mut() else { return };
+        if term.feeds.get(&feed.node_id).is_some_and(|(open, _)| Arc::ptr_eq(open, feed)) {
+            term.found.insert(feed.node_id, found);
+            self.0.bell.notify_one();
+        }
+    }
+
+    /// What nodes have found on their disks since the last call.
+    pub(crate) fn take_found(&self) -> BTreeMap<NodeId, Vec<FoundData>> {
+        self.term().as_mut().map(|term| std::mem::take(&mut term.found)).unwrap_or_default()
     }
 
     /// Has the orders of these nodes looked at again.

@@ -6,6 +6,7 @@
 //! * `placement`: which nodes can have a volume, pure.
 //! * `choice`, `restore`, `restore_target`: which backups a restore takes, and where it goes, pure.
 //! * `rehearsal`: what a rehearsal consists of, and which node does it, pure.
+//! * `stamps`: where the disks know more than the records, pure.
 //! * `orders`: what a node is told, pure.
 //! * `feeds`: the open streams, and what they have last reported. Nothing of it is durable.
 //! * `stream`: serves the streams, and wakes those that a change concerns.
@@ -20,6 +21,7 @@ pub(crate) mod placement;
 pub(crate) mod rehearsal;
 pub(crate) mod restore;
 pub(crate) mod restore_target;
+pub(crate) mod stamps;
 pub(crate) mod stream;
 #[cfg(test)]
 mod tests;

@@ -34,7 +34,7 @@ fn order(state: &State, volume: &Volume, node_id: NodeId) -> VolumeOrder {
         .map(|it| &it.source)
     {
         Some(Source::Backup { repository, .. }) => Some(repository),
-        Some(Source::Holder | Source::Copy | Source::Empty) | None => None,
+        Some(Source::Holder | Source::Copy | Source::Empty | Source::Local(_)) | None => None,
     };
     // The commands of a backup may hold passwords.
     let mut told = Volume { declared: VolumePolicy::default(), ..volume.clone() };

@@ -125,7 +125,7 @@ pub(crate) fn lacks_programs(volume: &Volume, source: &Source, node: &Node) -> b
     let written = volume.policy.backup.as_ref().map(|policy| &policy.repository);
     let read = match source {
         Source::Backup { repository, .. } => Some(repository),
-        Source::Holder | Source::Copy | Source::Empty => None,
+        Source::Holder | Source::Copy | Source::Empty | Source::Local(_) => None,
     };
     written
         .into_iter()

@@ -2,10 +2,13 @@
 
 use super::feeds::Feed;
 use super::orders::{orders, parties};
-use crate::claims::{Lane, NodeReports, volume_reports};
+use super::stamps::take_report;
+use crate::claims::{Lane, NodeReports, found_data, volume_reports};
 use crate::context::Context;
 use crate::store::{Change, Entity, State, WatchItem};
 use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_model::volume::feed::VolumeReports;
+use shoal_model::volume::found::FoundData;
 use shoal_model::{NodeId, Volume};
 use shoal_transport::{RpcReceiver, RpcSender, RpcStream, StreamError};
 use std::collections::BTreeSet;
@@ -109,14 +112,19 @@ async fn receive(
 ) -> Result<(), StreamError> {
     let mut passed = Arc::new(NodeReports::new());
     let mut newest = Arc::clone(&passed);
+    let mut unpaid = None;
     loop {
         tokio::select! {
             frame = receiver.recv() => {
-                let Some(reports) = frame? else { return Ok(()) };
+                let Some(VolumeReports { reports, found }) = frame? else { return Ok(()) };
+                unpaid = found.map(found_data).or(unpaid);
                 let now = context.clock.now();
                 newest = Arc::new(volume_reports(&context.store.view(), feed.node_id, reports, now));
             }
-            () = tokio::time::sleep(BUDGET_PERIOD), if newest != passed => {}
+            () = tokio::time::sleep(BUDGET_PERIOD), if newest != passed || unpaid.is_some() => {}
+        }
+        if let Some(found) = unpaid.take_if(|found| is_found_paid(context, feed.node_id, found)) {
+            context.volume_feeds.report_found(feed, found);
         }
         if newest != passed && is_paid(context, feed.node_id, &passed, &newest) {
             passed = Arc::clone(&newest);
@@ -132,4 +140,12 @@ fn is_paid(context: &Context, node_id: NodeId, before: &NodeReports, after: &Nod
     let volumes: Vec<&Volume> =
         news.filter_map(|(id, _)| state.volume(*id).map(|it| &**it)).collect();
     context.budgets.admit(node_id, Lane::Volumes, &volumes).is_ok()
+}
+
+/// Charges the node for its whole record, if what it has found changes that.
+fn is_found_paid(context: &Context, node_id: NodeId, found: &[FoundData]) -> bool {
+    let state = context.store.view();
+    let Some(node) = state.node(node_id) else { return true };
+    let actions = take_report(&state, node, found, &mut BTreeSet::new());
+    actions.is_empty() || context.budgets.admit(node_id, Lane::Volumes, &actions).is_ok()
 }

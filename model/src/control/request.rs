@@ -171,7 +171,7 @@ requests! {
         target: Option<NodeId>,
         /// The operator's word that the holder is switched off, which is needed while it is silent.
         holder_is_off: bool,
-        /// The operator accepts that the volumes of a task are not of one instant afterwards.
+        /// The operator accepts that the volumes of a task are not of one instant afterwards, and that a disk has newer data.
         #[serde(default, with = "Added::<9, 3>")]
         force: bool,
     } -> ();
@@ -412,6 +412,23 @@ requests! {
         /// The caller chooses the id, so that a repeated request makes one rehearsal.
         id: OperationId,
     } -> ();
+    /// Makes data on a node's disk the volume's. The caller follows that in the volume's status.
+    AdoptVolume {
+        /// If the cluster has no volume with this id, it gets one.
+        volume_id: VolumeId,
+        name: String,
+        /// The caller chooses the id, so that a repeated request starts one operation.
+        id: OperationId,
+        /// `None`: the one node that has set this data aside, or else the holder.
+        node_id: Option<NodeId>,
+        data: crate::volume::found::LocalData,
+        /// As in [`ReplaceVolumeData`].
+        holder_is_off: bool,
+        /// As in [`ReplaceVolumeData`].
+        force: bool,
+    } -> ();
+    /// The operator's word that this silent node is switched off, so that no volume waits for its stamps.
+    DeclareNodeOff(NodeId) -> ();
 }
 
 impl ControlRequest {

@@ -7,6 +7,7 @@ pub use super::listed::ListedBackup;
 
 use super::Volume;
 use super::credentials::Credentials;
+use super::found::FoundData;
 use super::policy::Repository;
 use super::rehearsal::{RehearsalOrder, Verdict};
 use super::status::{Layout, MadeBackup, Shortage};
@@ -54,6 +55,15 @@ pub struct Peer {
     pub addr: SocketAddr,
     /// The key that it must show.
     pub key: Option<KeyDigest>,
+}
+
+/// One frame from a node.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct VolumeReports {
+    pub reports: Vec<VolumeReport>,
+    /// All data on its disk that has a stamp or was set aside. `None`: as in the last frame that had it.
+    #[serde(default, with = "Added::<9, 15>")]
+    pub found: Option<Vec<FoundData>>,
 }
 
 /// What a node has done about one of its orders. A node sends a list of these, one for each order.

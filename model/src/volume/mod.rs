@@ -2,6 +2,7 @@
 
 pub mod credentials;
 pub mod feed;
+pub mod found;
 pub mod history;
 mod listed;
 pub mod place;
@@ -50,7 +51,7 @@ pub struct Volume {
     pub name: String,
     /// The holder: the only node whose tasks may write the data.
     pub node_id: NodeId,
-    /// Starts at 1, and grows by one with each [`Operation`] that replaces the data or its holder.
+    /// Starts at 1, and grows with each [`Operation`] that replaces the data or its holder.
     pub epoch: u64,
     /// `local`, or the name of a plugin.
     pub driver: String,
@@ -172,11 +173,27 @@ impl Volume {
             && !self.options.contains_key("device")
     }
 
-    /// Whether an operation keeps all tasks from the volume.
+    /// Whether an operation or a doubt keeps all new tasks from the volume.
     pub fn is_closed(&self) -> bool {
         let closes =
             |it: &Operation| it.step > Step::Staging || it.is_holder_off || !self.materialized;
-        self.status.awaits_data || self.status.operation.as_ref().is_some_and(closes)
+        self.status.awaits_data
+            || self.status.doubt.is_some()
+            || self.status.operation.as_ref().is_some_and(closes)
+    }
+
+    /// Whether its tasks are left as they are, because its record is in doubt. The operator's operation ends that once
+    /// it has to stop them.
+    pub fn stands_still(&self) -> bool {
+        let is_stopping =
+            self.status.operation.as_ref().is_some_and(|it| it.step == Step::Stopping);
+        self.status.doubt.is_some() && !is_stopping
+    }
+
+    /// The epoch that the switch of its operation starts.
+    pub fn next_epoch(&self) -> u64 {
+        let named = self.status.operation.as_ref().and_then(|operation| operation.next_epoch);
+        named.unwrap_or(0).max(self.epoch.saturating_add(1))
     }
 
     /// The nodes that have a copy or former data, are the target of the operation, or rehearse a backup. The holder may

@@ -1,5 +1,6 @@
 //! What is known about a volume's data, and what is being done to it.
 
+use super::found::{Doubt, LocalData};
 use super::history::BackupHistory;
 use super::policy::Repository;
 use super::rehearsal::Rehearsals;
@@ -51,6 +52,9 @@ pub struct VolumeStatus {
     /// The holder and the standbys whose image of the volume lacks room.
     #[serde(default, with = "Added::<9, 81>")]
     pub shortages: Vec<(NodeId, Shortage)>,
+    /// The record may be older than what the disks have.
+    #[serde(default, with = "Setting::<9, 11>")]
+    pub doubt: Option<Doubt>,
 }
 
 /// A failover that has been made. What the old holder wrote after the copy is not in the volume.
@@ -154,7 +158,7 @@ pub struct Failure {
     pub reason: String,
 }
 
-/// A replacement of a volume's data: a move, a conversion, a restore, a failover or a reset.
+/// A replacement of a volume's data: a move, a conversion, a restore, a failover, a reset or an adoption.
 ///
 /// All of them *stage* the new data on the target beside whatever is there, and then *switch* to it by one entry of the
 /// log, which names the new holder and raises the epoch. Before the switch an operation can end without a trace. After
@@ -174,6 +178,9 @@ pub struct Operation {
     /// For [`Source::Copy`]: the snapshot that the volumes of a group have in common. `None`: the newest.
     #[serde(default, with = "Setting::<9, 7>")]
     pub snapshot: Option<u128>,
+    /// The epoch after the switch, if that must skip some that a disk has and the record does not know.
+    #[serde(default, with = "Setting::<9, 12>")]
+    pub next_epoch: Option<u64>,
 }
 
 /// Where the data of an [`Operation`] comes from.
@@ -189,6 +196,8 @@ pub enum Source {
     },
     /// No data at all.
     Empty,
+    /// Data that is on the target's disk already. This needs feature level 9.
+    Local(LocalData),
 }
 
 /// Which backup of a repository is meant.
@@ -240,6 +249,9 @@ pub struct FormerData {
     pub fate: Fate,
     /// The local volume as which the node has set it aside. `None`: the node has not done so yet.
     pub aside_as: Option<String>,
+    /// The start of the operation that replaced it. The data of several volumes with the same time is of one instant.
+    #[serde(default, with = "Added::<9, 13>")]
+    pub replaced_at: Option<Timestamp>,
 }
 
 /// What becomes of [`FormerData`].

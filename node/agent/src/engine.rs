@@ -178,7 +178,8 @@ impl EngineRuntime {
                     let name = &volume.name;
                     let reason = format!(
                         "volume `{name}` has data on record but is missing on this node; it is \
-                         not recreated automatically: use `shoal volume restore {name}`, or \
+                         not recreated automatically: use `shoal volume adopt {name}` for data that \
+                         `shoal volume ls --cluster` lists, `shoal volume restore {name}`, or \
                          `shoal volume reset {name}` for an empty one"
                     );
                     return Err(RuntimeError::Rejected { reason });

@@ -38,6 +38,7 @@ pub mod runtime;
 mod saved_network;
 mod session;
 mod shared_volumes;
+mod standstill;
 pub mod step;
 mod task;
 mod tasks;

@@ -40,7 +40,7 @@ pub struct Situation {
     pub phase: Phase,
     /// Containers from before a restart are still kept.
     pub has_previous: bool,
-    /// Whether the task may run: the lease is alive, or the task does not stop on a partition.
+    /// Whether a container may start: the lease is alive or the task is not fenced, and its volumes are free for it.
     pub has_lease: bool,
 }
 

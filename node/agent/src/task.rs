@@ -58,6 +58,8 @@ pub(crate) struct Assignment {
     pub(crate) registry_auth: Option<Redacted<String>>,
     /// The task's secrets and configs, if this daemon has received them.
     pub(crate) files: Option<Arc<TaskFiles>>,
+    /// No container of the task may start for now: see [`crate::standstill`].
+    pub(crate) must_wait: bool,
 }
 
 impl Assignment {
@@ -259,7 +261,7 @@ impl Driver {
                 },
             },
             has_previous: !self.previous.is_empty(),
-            has_lease: self.has_lease(&assignment.task),
+            has_lease: self.has_lease(&assignment.task) && !assignment.must_wait,
         }
     }
 

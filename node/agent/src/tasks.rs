@@ -3,6 +3,7 @@
 use crate::disk::{AgentDisk, AgentRecord, TaskRecord, keeps_configs};
 use crate::managers::{Known, Managers};
 use crate::runtime::{ContainerPhase, Found, RuntimeError};
+use crate::standstill;
 use crate::task::{Assignment, Driver, Shared, first_status};
 use futures_util::FutureExt as _;
 use shoal_model::cluster::Redacted;
@@ -11,6 +12,7 @@ use shoal_model::session::{
     AssignmentChange, AssignmentsKind, AssignmentsMessage, HELD_LEASE, NodeVolumes,
 };
 use shoal_model::spec::{OnPartition, RestartCondition};
+use shoal_model::volume::found::Standstill;
 use shoal_model::{ContainerId, Task, TaskId, TaskState, TaskStatus};
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -101,6 +103,8 @@ struct State {
     sequence: u64,
     /// The tasks received so far of a complete set that spans several messages.
     gathering: Option<BTreeSet<TaskId>>,
+    /// As the last complete set had it.
+    standstill: Standstill,
 }
 
 impl Tasks {
@@ -143,6 +147,7 @@ impl Tasks {
             let found = by_task.remove(&kept.task.id).unwrap_or_default();
             info!(task_id = %kept.task.id, containers = found.len(), "task resumed");
             let assignment = Assignment {
+                must_wait: !kept.task.volumes.is_empty(),
                 task: Arc::new(kept.task),
                 forgotten: kept.forgotten,
                 registry_auth: None,
@@ -151,7 +156,15 @@ impl Tasks {
             self.spawn(&mut state, assignment, Some(kept.status), found);
         }
         state.unclaimed = by_task;
+        self.arrange(&state);
         Ok(())
+    }
+
+    /// Lets the tasks with volumes start that may. Only a whole set tells which tasks are unknown to the leader.
+    fn arrange(&self, state: &State) {
+        if state.gathering.is_none() {
+            standstill::arrange(&state.standstill, &state.tasks, &self.0.shared.reports);
+        }
     }
 
     pub(crate) fn has_inherited_deadlines(&self) -> bool {
@@ -280,6 +293,7 @@ impl Tasks {
             state.tasks.remove(&id);
             state.credentials.remove(&id);
             self.0.shared.reports.forget(id);
+            self.arrange(&state);
             self.0.shared.dirty.notify_one();
         }
         forgotten
@@ -295,7 +309,8 @@ impl Tasks {
     /// Applies a message. Returns true if it was the last one of a complete set.
     pub(crate) fn apply(&self, message: AssignmentsMessage) -> Result<bool, OutOfSync> {
         let mut state = self.lock();
-        let AssignmentsMessage { kind, applies_to, results_in, changes, more } = message;
+        let AssignmentsMessage { kind, applies_to, results_in, changes, more, standstill } =
+            message;
         let continues = kind == AssignmentsKind::Incremental || state.gathering.is_some();
         if continues && applies_to != state.sequence {
             let at = state.sequence;
@@ -304,6 +319,7 @@ impl Tasks {
         state.sequence = results_in;
         if kind == AssignmentsKind::Complete && state.gathering.is_none() {
             state.gathering = Some(BTreeSet::new());
+            state.standstill = standstill;
         }
         for change in changes {
             match change {
@@ -333,6 +349,7 @@ impl Tasks {
                 false
             }
         };
+        self.arrange(&state);
         drop(state);
         self.0.shared.dirty.notify_one();
         Ok(completed)
@@ -340,13 +357,20 @@ impl Tasks {
 
     fn update(&self, state: &mut State, mut task: Task) {
         let id = task.id;
+        let known = state.tasks.get(&id).map(|sender| sender.borrow().clone());
+        if standstill::holds(&state.standstill, &task) {
+            // A task that runs goes on as it is, and gets only the files that a reboot may have taken from it.
+            let Some(known) = known.as_ref().filter(|known| !known.forgotten) else { return };
+            task = Task::clone(&known.task);
+        }
         let volumes = task.volumes.iter().map(|used| used.name.clone());
         state.volumes_seen.extend(volumes);
         // A stop request is never undone: a new leader may not know yet that its predecessor sent it.
-        if let Some(sender) = state.tasks.get(&id) {
-            task.desired = task.desired.max(sender.borrow().task.desired);
+        if let Some(known) = &known {
+            task.desired = task.desired.max(known.task.desired);
         }
         let assignment = Assignment {
+            must_wait: known.map_or(!task.volumes.is_empty(), |known| known.must_wait),
             task: Arc::new(task),
             forgotten: false,
             registry_auth: state.credentials.get(&id).cloned(),
@@ -365,8 +389,12 @@ impl Tasks {
 
     /// Drops the tasks that a complete set does not list.
     fn drop_others(&self, state: &mut State, wanted: &BTreeSet<TaskId>) {
-        let unwanted: Vec<_> =
-            state.tasks.keys().filter(|id| !wanted.contains(id)).copied().collect();
+        let is_kept = |sender: &watch::Sender<Assignment>| {
+            standstill::keeps(&state.standstill, &sender.borrow().task)
+        };
+        let others =
+            state.tasks.iter().filter(|(id, sender)| !wanted.contains(id) && !is_kept(sender));
+        let unwanted: Vec<_> = others.map(|(id, _)| *id).collect();
         for id in unwanted {
             forget(state, id);
         }
@@ -384,6 +412,7 @@ impl Tasks {
     pub(crate) fn drop_all(&self) {
         let mut state = self.lock();
         state.gathering = None;
+        state.standstill = Standstill::default();
         self.drop_others(&mut state, &BTreeSet::new());
         drop(state);
         self.0.shared.dirty.notify_one();
@@ -511,6 +540,7 @@ fn is_always_replaced(task: &Task) -> bool {
 
 fn forget(state: &State, id: TaskId) {
     if let Some(sender) = state.tasks.get(&id) {
-        sender.send_modify(|assignment| assignment.forgotten = true);
+        let is_held = standstill::holds(&state.standstill, &sender.borrow().task);
+        sender.send_modify(|assignment| assignment.forgotten |= !is_held);
     }
 }

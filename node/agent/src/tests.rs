@@ -2,6 +2,7 @@
 
 mod feed;
 mod search;
+mod standstill;
 
 use crate::agent::{Agent, AgentHandle, AgentOptions};
 use crate::clock::AgentClock;
@@ -358,6 +359,7 @@ struct Manager {
     statuses: BTreeMap<TaskId, TaskStatus>,
     sequence: u64,
     answers: bool,
+    standstill: shoal_model::volume::found::Standstill,
 }
 
 impl Fixture {
@@ -381,7 +383,13 @@ impl Manager {
             slowdown,
         };
         stream.send(&welcome).await.unwrap();
-        let mut manager = Self { stream, statuses: BTreeMap::new(), sequence: 0, answers: true };
+        let mut manager = Self {
+            stream,
+            statuses: BTreeMap::new(),
+            sequence: 0,
+            answers: true,
+            standstill: Default::default(),
+        };
         manager.assign(AssignmentsKind::Complete, tasks).await;
         manager
     }
@@ -400,6 +408,7 @@ impl Manager {
             results_in: self.sequence,
             changes,
             more: false,
+            standstill: self.standstill.clone(),
         };
         let message = ManagerMessage::Assignments(message);
         self.stream.send(&message).await.unwrap();

@@ -111,7 +111,7 @@ impl Context {
         let volume = self.volume();
         VolumeStage {
             operation,
-            stamp: Stamp { epoch: self.stamp.epoch.saturating_add(1), ..self.stamp },
+            stamp: Stamp { epoch: volume.next_epoch(), ..self.stamp },
             layout: volume.wanted_layout(),
             size_bytes: volume.policy.image_size_bytes(),
             name: volume.name,

@@ -4,10 +4,12 @@ use crate::context::{Noted, Reports};
 use crate::error::Result;
 use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
+use shoal_engine::EngineHandle;
 use shoal_model::error::chain;
 use shoal_model::rpc::Method;
-use shoal_model::volume::feed::{VolumeOrder, VolumeOrders, VolumeReport};
-use shoal_transport::{Connector, Expect, StreamError};
+use shoal_model::volume::feed::{VolumeOrder, VolumeOrders, VolumeReport, VolumeReports};
+use shoal_model::volume::found::{FOUND_MAX, FoundData};
+use shoal_transport::{Connector, Expect, RpcSender, StreamError};
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -31,6 +33,7 @@ pub(crate) struct Received {
 pub type Leaders = BoxStream<'static, Option<(SocketAddr, Expect)>>;
 
 pub(crate) struct Feed {
+    pub(crate) engine: EngineHandle,
     pub(crate) calls: Arc<dyn Connector>,
     pub(crate) orders: watch::Sender<Orders>,
     pub(crate) reports: Reports,
@@ -67,18 +70,7 @@ impl Feed {
     ) -> Result<Infallible> {
         let stream = self.calls.open(addr, expect, Method::VolumeFeed).await?;
         let (mut sender, mut receiver) = stream.split();
-        let mut reports = self.reports.subscribe();
-        let sending = async {
-            loop {
-                let list: Vec<_> =
-                    reports.borrow_and_update().values().filter_map(as_of_now).collect();
-                if let Err(err) = sender.send(&list).await {
-                    return err;
-                }
-                // `self` has the sender, so this can't fail.
-                drop(reports.changed().await);
-            }
-        };
+        let sending = self.send(&mut sender);
         let number = self.orders.borrow().as_ref().map_or(0, |last| last.stream + 1);
         let receiving = async {
             loop {
@@ -98,6 +90,40 @@ impl Feed {
             err = sending => Err(err.into()),
             err = receiving => Err(err.into()),
         }
+    }
+
+    /// Sends the reports after each change, and with them what is on the disk if that has changed.
+    async fn send(&self, sender: &mut RpcSender) -> StreamError {
+        let (mut reports, mut disk) =
+            (self.reports.subscribe(), self.engine.volume_found_changes());
+        let mut is_found_due = true;
+        loop {
+            let list = reports.borrow_and_update().values().filter_map(as_of_now).collect();
+            is_found_due |= disk.borrow_and_update().has_changed();
+            // A disk that can't be read must not count as empty, so the leader goes on waiting for it.
+            let found = if is_found_due { self.found().await } else { None };
+            is_found_due &= found.is_none();
+            if let Err(err) = sender.send(&VolumeReports { reports: list, found }).await {
+                return err;
+            }
+            tokio::select! {
+                // `self` has both senders, so neither can fail.
+                _ = reports.changed() => {}
+                _ = disk.changed() => is_found_due = true,
+                () = tokio::time::sleep(REOPEN_MAX), if is_found_due => {}
+            }
+        }
+    }
+
+    async fn found(&self) -> Option<Vec<FoundData>> {
+        let found = self.engine.volume_found().await;
+        let mut found = found
+            .inspect_err(|err| {
+                tracing::warn!(err = chain(err), "failed to read the stamps of volumes")
+            })
+            .ok()?;
+        found.truncate(FOUND_MAX);
+        Some(found)
     }
 }
 

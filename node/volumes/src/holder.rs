@@ -11,6 +11,7 @@ use shoal_engine::{Gate, LocalVolume};
 use shoal_model::OperationId;
 use shoal_model::error::chain;
 use shoal_model::volume::feed::{Held, Progress, VolumeOrder};
+use shoal_model::volume::found::LocalData;
 use shoal_model::volume::{Layout, Source, Step};
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -55,6 +56,12 @@ impl Guard {
 
 /// Puts the staged data of this epoch in place, if there is any.
 async fn try_activate(context: &Context) -> Result<()> {
+    let volume = context.volume();
+    if let Some(operation) = volume.status.operation.filter(|it| it.step == Step::Activating)
+        && let Source::Local(LocalData::Volume(from)) = operation.source
+    {
+        return Ok(context.engine.volume_adopt(&from, &volume.name, context.stamp).await?);
+    }
     let staged = context.engine.volume_staged().await?;
     // The operation may have been replaced by another meanwhile, so the stamp decides.
     if let Some(staged) = staged.iter().find(|it| it.is_sealed && it.stamp == Some(context.stamp)) {
@@ -67,16 +74,18 @@ async fn try_activate(context: &Context) -> Result<()> {
 
 /// Puts the new data in place, however long that takes. The user hears what is in the way.
 pub(crate) async fn activate(context: &Context) {
-    let mut retries = Retries::default();
+    let (mut retries, mut failed) = (Retries::default(), None);
     while let Err(err) = try_activate(context).await {
         let volume = context.volume();
         if let Some(operation) = volume.status.operation.filter(|it| it.step == Step::Activating) {
+            failed = Some(operation.id);
             context.report_progress(operation.id, Progress::Failed(chain(&err)));
             context.note_looked_at_data();
         }
         retries.after(&volume.name, &err).await;
     }
-    context.report(|report| report.operation = None);
+    // The target's part of a later operation may have reported already.
+    context.report(|report| drop(report.operation.take_if(|(id, _)| Some(*id) == failed)));
 }
 
 /// Does all that a holder does after [`activate`], whenever it has the data.

@@ -14,7 +14,7 @@ use shoal_model::error::chain;
 use shoal_model::rpc::Method;
 use shoal_model::volume::feed::{VolumeOrder, VolumeReport};
 use shoal_model::volume::status::FormerData;
-use shoal_model::{NodeId, VolumeId};
+use shoal_model::{NodeId, Volume, VolumeId};
 use shoal_spawn::AbortOnDropHandle;
 use shoal_transport::{Connector, Expect, PeerIdentity, RpcStream, StreamError};
 use std::collections::{BTreeMap, BTreeSet};
@@ -80,6 +80,7 @@ impl Keeper {
             let Link { node_id, leaders, calls, peers, transfers } = link;
             let (orders, reports) = (watch::Sender::default(), Reports::default());
             let tidying = Tidy::new(keeper.engine.clone(), node_id, orders.subscribe()).run();
+            let engine = keeper.engine.clone();
             let holdings = Holdings::default();
             let copying = copies::send(holdings.clone());
             let crew = Crew {
@@ -96,12 +97,13 @@ impl Keeper {
                 shoal_spawn::spawn_on(&transfers, copying),
             ]
             .map(AbortOnDropHandle::new);
-            Feed { calls, orders, reports }.run(leaders).await;
+            Feed { engine, calls, orders, reports }.run(leaders).await;
         })
     }
 
     /// Makes all volumes ordinary local ones, because the node has left its cluster. No data is deleted.
     pub async fn release(&self) {
+        self.engine.volume_confirm_stamps(BTreeSet::new());
         if let Err(err) = self.engine.volume_release(BTreeSet::new()).await {
             tracing::warn!(err = chain(&err), "failed to open the volumes of the former cluster");
         }
@@ -160,17 +162,42 @@ struct Crew {
 
 impl Crew {
     async fn run(mut self, mut orders: watch::Receiver<Orders>) {
-        let mut guarded = None;
+        let (mut guarded, mut last) = (None, None::<Arc<Received>>);
         while orders.changed().await.is_ok() {
             let Some(newest) = orders.borrow_and_update().clone() else { continue };
             let names = guarded_names(&newest, self.node_id);
             self.assign(&newest);
             self.holdings.touch();
+            let trusted =
+                held(&newest, self.node_id).filter(|volume| volume.status.doubt.is_none());
+            self.keeper.engine.volume_confirm_stamps(trusted.map(stamp_of).collect());
+            if let Some(last) =
+                last.replace(Arc::clone(&newest)).filter(|last| last.stream == newest.stream)
+            {
+                self.unstamp_forgotten(&last, &newest).await;
+            }
             if guarded.as_ref() != Some(&names) {
                 match self.keeper.engine.volume_release(names.clone()).await {
                     Ok(()) => guarded = Some(names),
                     Err(err) => tracing::warn!(err = chain(&err), "failed to open a volume"),
                 }
+            }
+        }
+    }
+
+    /// Makes the data of removed records ordinary local volumes. Both orders must be from one leader: another one may
+    /// never have known the volume.
+    async fn unstamp_forgotten(&self, before: &Received, after: &Received) {
+        let known: BTreeSet<VolumeId> = after.volumes.iter().map(|order| order.volume.id).collect();
+        for volume in held(before, self.node_id).filter(|volume| !known.contains(&volume.id)) {
+            if let Err(err) =
+                self.keeper.engine.volume_unstamp(&volume.name, stamp_of(volume)).await
+            {
+                tracing::warn!(
+                    volume = volume.name,
+                    err = chain(&err),
+                    "a removed volume keeps its stamp"
+                );
             }
         }
     }
@@ -181,7 +208,8 @@ impl Crew {
             let volume = &order.volume;
             let fits = |worker: &Worker| {
                 let known = &worker.order.borrow().volume;
-                (known.epoch, known.node_id) == (volume.epoch, volume.node_id)
+                (known.epoch, known.node_id, known.status.doubt)
+                    == (volume.epoch, volume.node_id, volume.status.doubt)
             };
             let worker = old.remove(&volume.id).filter(fits).unwrap_or_else(|| self.start(order));
             worker.order.send_if_modified(|known| {
@@ -243,6 +271,15 @@ impl Drop for Crew {
     fn drop(&mut self) {
         self.keeper.entrances().retain(|id, _| !self.workers.contains_key(id));
     }
+}
+
+/// The volumes of which the node `own` is the holder.
+fn held(orders: &Received, own: NodeId) -> impl Iterator<Item = &Volume> {
+    orders.volumes.iter().map(|order| &order.volume).filter(move |volume| volume.node_id == own)
+}
+
+fn stamp_of(volume: &Volume) -> Stamp {
+    Stamp { volume_id: volume.id, epoch: volume.epoch }
 }
 
 /// The names of the local volumes whose gates belong to a worker.

@@ -4,6 +4,7 @@
 //! with the disk and does what is missing, so any step may be cut short and repeated. The node decides nothing: it never
 //! picks a holder, and deletes only data that it has staged itself or that an order names.
 
+mod adoption;
 mod backup;
 pub mod cluster_backup;
 mod context;

@@ -474,7 +474,8 @@ fn step(order: &VolumeOrder) -> Option<Step> {
     order.volume.status.operation.as_ref().map(|it| it.step)
 }
 
-fn with_reserve(limits: Limits, dir: &Path) -> Limits {
+/// Leaves the tasks on the disk of `dir` their room.
+pub(crate) fn with_reserve(limits: Limits, dir: &Path) -> Limits {
     let disk = nix::sys::statvfs::statvfs(dir);
     let bytes = disk.map_or(0, |disk| disk.blocks().saturating_mul(disk.fragment_size()));
     Limits { free_bytes_min: (bytes / RESERVE_DIVISOR).min(RESERVE_BYTES_MAX), ..limits }

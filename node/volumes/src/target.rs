@@ -3,10 +3,11 @@
 use crate::context::Context;
 use crate::error::{Result, VolumeError};
 use crate::jobs::Retries;
-use crate::{copies, restore};
+use crate::{adoption, copies, restore};
 use shoal_model::OperationId;
 use shoal_model::volume::Source;
 use shoal_model::volume::feed::Progress;
+use shoal_model::volume::found::LocalData;
 
 /// Stages and seals the data, and reports how that went.
 pub(crate) async fn stage(context: &Context, operation: OperationId, source: Source) {
@@ -37,6 +38,12 @@ async fn attempt(context: &Context, operation: OperationId, source: &Source) -> 
             restore::stage(context, repository, choice, &staged.data).await?;
         }
         Source::Empty => drop(context.stage(operation).await?),
+        Source::Local(LocalData::Volume(name)) => {
+            return adoption::check_volume(context, name).await;
+        }
+        Source::Local(LocalData::Folder(path)) => {
+            adoption::copy_folder(context, operation, path.as_ref()).await?
+        }
         Source::Holder => {
             return Err(VolumeError::Failed("only the holder has the data".to_owned()));
         }

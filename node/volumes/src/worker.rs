@@ -25,7 +25,7 @@ pub(crate) fn expects(order: &VolumeOrder, own: NodeId, method: Method) -> bool 
     if method == Method::VolumeFiles {
         source == Some(&Source::Holder)
     } else {
-        has_copy(order, own) && source != Some(&Source::Copy)
+        has_copy(order, own) && source != Some(&Source::Copy) && order.volume.status.doubt.is_none()
     }
 }
 
@@ -34,7 +34,10 @@ pub(crate) async fn run(context: Context, inbox: Inbox, holdings: Holdings, rehe
     let (context, inbox, own) = (&context, &inbox, context.node_id);
     let is_holder = context.volume().node_id == own;
     let data = async {
-        if is_holder {
+        if context.volume().status.doubt.is_some() {
+            // The record may be wrong, so the data is not stamped, opened, copied or removed on its word.
+            context.note_looked_at_data();
+        } else if is_holder {
             holder::activate(context).await;
             tokio::join!(holder::hold(context, &holdings).boxed(), former::tend(context).boxed());
         } else {

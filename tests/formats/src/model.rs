@@ -40,6 +40,7 @@ const MESSAGES: &[Message] = &[
     message::<Vec<(images::Piece, images::PieceHash)>>("Pieces"),
     message::<feed::VolumeOrders>("VolumeOrders"),
     message::<feed::VolumeReport>("VolumeReport"),
+    message::<feed::VolumeReports>("VolumeReports"),
     message::<feed::BackupQuery>("BackupQuery"),
     message::<feed::ListedBackup>("ListedBackup"),
 ];

@@ -64,6 +64,12 @@ pub(crate) enum NodeCommand {
         #[arg(required = true, value_name = "NODE")]
         nodes: Vec<String>,
     },
+    /// Confirm that silent nodes are switched off, so that after a recovery no volume waits for them
+    DeclareOff {
+        /// Names or IDs
+        #[arg(required = true, value_name = "NODE")]
+        nodes: Vec<String>,
+    },
     /// Promote workers to managers
     Promote {
         /// Names or IDs

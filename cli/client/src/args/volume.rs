@@ -29,7 +29,7 @@ pub(crate) enum VolumeCommand {
     Ls {
         #[command(flatten)]
         list: ListArgs,
-        /// List the volumes of the whole cluster, with their nodes, backups and copies
+        /// List the volumes of the whole cluster, with their nodes, backups and copies, and the data that is set aside
         #[arg(long)]
         cluster: bool,
     },
@@ -87,6 +87,8 @@ pub(crate) enum VolumeCommand {
     Update(UpdateArgs),
     /// Go on with a standby copy, after the volume's node is lost
     Failover(ReplaceArgs),
+    /// Make data on a node's disk the volume; its present data is set aside
+    Adopt(AdoptArgs),
     /// Say that you have seen a volume's failover, so that `status` no longer shows it
     Acknowledge {
         /// NAME, NAME@NODE or ID
@@ -118,7 +120,7 @@ pub(crate) struct PlaceFlags {
     /// Confirm that the volume's present node, which does not answer, is switched off
     #[arg(long)]
     pub(crate) node_is_off: bool,
-    /// Go on although the volumes of a task will not be of one instant, which may corrupt a database
+    /// Go on although the volumes of a task will not be of one instant, which may corrupt a database, or a disk has newer data
     #[arg(long)]
     pub(crate) force: bool,
 }
@@ -127,6 +129,24 @@ pub(crate) struct PlaceFlags {
 pub(crate) struct ReplaceArgs {
     #[command(flatten)]
     pub(crate) place: PlaceFlags,
+    #[command(flatten)]
+    pub(crate) target: VolumeArg,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct AdoptArgs {
+    /// A local volume, such as data that was set aside, or the absolute path of a folder, which is copied (default: the local volume of the same name)
+    #[arg(long, value_name = "VOLUME|PATH")]
+    pub(crate) from: Option<String>,
+    /// The node that has the data (default: the one that has set it aside, or else the volume's)
+    #[arg(long)]
+    pub(crate) node: Option<String>,
+    /// Confirm that the volume's present node, which does not answer, is switched off
+    #[arg(long)]
+    pub(crate) node_is_off: bool,
+    /// Go on although the volumes of a task will not be of one instant, which may corrupt a database
+    #[arg(long)]
+    pub(crate) force: bool,
     #[command(flatten)]
     pub(crate) target: VolumeArg,
 }

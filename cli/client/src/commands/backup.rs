@@ -80,6 +80,10 @@ pub(super) async fn restore(client: &Client, args: RestoreArgs) -> Result<()> {
         return Ok(());
     }
     print("\nSwarm restored: this node is now its only manager.\n")?;
+    print(
+        "No task with a volume is started or stopped until every node has reported its data, was removed, or was\n\
+         declared off with `shoal node declare-off`. `shoal status` shows what is waiting.\n",
+    )?;
     if is_paused {
         print(
             "It is paused, so that no service starts on an empty volume. If the other machines are lost too:\n\

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use shoal_wire::docker::node::{Node, NodeRole, NodeSpec, NodeState};
 use shoal_wire::docker::system::SwarmInfo;
 use shoal_wire::docker::value::Updated;
+use shoal_wire::v1::volume::DECLARE_OFF;
 
 const COLUMNS: &[Column] = &[
     ("ID", "Marked"),
@@ -68,6 +69,13 @@ pub(crate) async fn dispatch(client: &Client, command: NodeCommand) -> Result<()
         NodeCommand::Activate { nodes } => {
             for_each(&nodes, async |name| {
                 set_availability(client, name, Availability::Active).await
+            })
+            .await
+        }
+        NodeCommand::DeclareOff { nodes } => {
+            for_each(&nodes, async |name| {
+                client.v1(&DECLARE_OFF, &[name]).send().await?;
+                print(&format!("{name}\n"))
             })
             .await
         }

@@ -5,7 +5,8 @@ use super::list::Column;
 use serde_json::{Value, json};
 use shoal_model::Timestamp;
 use shoal_wire::v1::volume::{
-    FormerData, HolderState, OperationKind, OperationStep, StandbyCopy, Volume, VolumeOperation,
+    FormerData, HolderState, OperationKind, OperationStep, SetAsideData, StandbyCopy, Volume,
+    VolumeOperation,
 };
 use shoal_wire::v1::word;
 
@@ -18,6 +19,30 @@ pub(crate) const COLUMNS: &[Column] = &[
     ("COPIES", "Copies"),
     ("STATUS", "Status"),
 ];
+
+pub(crate) const SET_ASIDE_COLUMNS: &[Column] = &[
+    ("SET ASIDE", "Name"),
+    ("NODE", "Node"),
+    ("DATA OF", "Volume"),
+    ("EPOCH", "Epoch"),
+    ("STATUS", "Status"),
+];
+
+pub(crate) fn set_aside_row(data: &SetAsideData) -> Value {
+    let status = match (&data.replaced_at, &data.volume) {
+        _ if data.is_newer => "not older than the volume".to_owned(),
+        (Some(at), _) => format!("replaced at {}", local(at)),
+        (None, Some(_)) => "replaced".to_owned(),
+        (None, None) => "of no volume of this cluster".to_owned(),
+    };
+    json!({
+        "Name": data.name,
+        "Node": data.node,
+        "Volume": data.volume.as_deref().unwrap_or("-"),
+        "Epoch": data.epoch.map_or_else(|| "-".to_owned(), |epoch| epoch.to_string()),
+        "Status": status,
+    })
+}
 
 pub(crate) fn row(volume: &Volume, now: Timestamp) -> Value {
     let or = |parts: Vec<String>, none: &str| {
@@ -85,7 +110,8 @@ fn status(volume: &Volume) -> Vec<String> {
         operation,
         failed_to_make(volume).map(|_| "no data".to_owned()),
         volume.shared.then(|| "shared".to_owned()),
-        volume.problem.as_ref().map(|_| "problem".to_owned()),
+        volume.in_doubt.then(|| "in doubt".to_owned()),
+        volume.problem.as_ref().filter(|_| !volume.in_doubt).map(|_| "problem".to_owned()),
         volume.policy.apart.then(|| "apart".to_owned()),
         volume.shortages.first().map(|_| "short of room".to_owned()),
         fails_over.then(|| armed.to_owned()),
@@ -112,7 +138,7 @@ pub(crate) fn notes(volume: &Volume) -> Vec<String> {
     let troubles = failed.chain(warned).chain(unproved).chain(empty);
     let troubles = troubles.chain(problems(volume)).chain(not_armed(volume));
     let troubles = troubles.map(|text| format!("WARNING: volume `{}`: {text}", volume.name));
-    let kept = volume.former.iter().filter(|it| it.kept);
+    let kept = volume.former.iter().filter(|it| it.kept && it.name.is_none());
     troubles.chain(kept.map(|it| set_aside(volume, it))).collect()
 }
 
@@ -162,6 +188,9 @@ pub(crate) fn step(volume: &Volume, operation: &VolumeOperation) -> String {
         }
         (OperationStep::Staging, OperationKind::Reset) => {
             format!("making an empty volume on {node}")
+        }
+        (OperationStep::Staging, OperationKind::Adoption) => {
+            format!("preparing the data on {node}")
         }
         (OperationStep::Stopping, _) => "waiting for its tasks to stop".to_owned(),
         (OperationStep::Finishing, _) => "sending the last changes, and verifying".to_owned(),

@@ -39,6 +39,21 @@ pub const CANCEL: Endpoint = Endpoint::new(
     "/volumes/{name}/operation",
     "Gives up the operation on a volume, unless it has switched to the new data.",
 );
+pub const ADOPT: Endpoint<(), (), Adoption> = Endpoint::new(
+    Method::Post,
+    "/volumes/{name}/adopt",
+    "Begins to make data on a node's disk the volume, which may be a new one. The volume shows how it goes on.",
+);
+pub const SET_ASIDE: Endpoint<Vec<SetAsideData>> = Endpoint::new(
+    Method::Get,
+    "/set-aside",
+    "Lists the data on the nodes' disks that has been a volume's, and that no task gets.",
+);
+pub const DECLARE_OFF: Endpoint = Endpoint::new(
+    Method::Post,
+    "/nodes/{name}/declare-off",
+    "Says that a silent node is switched off, so that after a recovery no volume waits for its stamps.",
+);
 pub const ACKNOWLEDGE: Endpoint = Endpoint::new(
     Method::Post,
     "/volumes/{name}/acknowledge",
@@ -69,7 +84,7 @@ pub struct Volume {
     /// The holder's name, or its id once it is removed.
     pub node: String,
     pub node_state: Option<HolderState>,
-    /// Grows by one whenever the data or its holder is replaced.
+    /// Grows whenever the data or its holder is replaced.
     pub epoch: u64,
     pub created_at: String,
     pub driver: String,
@@ -83,6 +98,9 @@ pub struct Volume {
     pub materialized: bool,
     /// The volume has no data yet, and no task gets it. A restore that has failed leaves it so.
     pub awaits_data: bool,
+    /// The cluster was recovered, and a disk may have newer data than this record. No task is started or stopped.
+    #[serde(default)]
+    pub in_doubt: bool,
     /// The data is on storage that all nodes reach, and this object stands for one node's way to it.
     pub shared: bool,
     /// Why the volume is not as its policy or its operation asks, and what would help.
@@ -156,6 +174,7 @@ pub enum OperationKind {
     Failover,
     Restore,
     Reset,
+    Adoption,
 }
 
 /// The steps of an operation. Tasks run only during `staging`, and only `activating` can't be cancelled.
@@ -253,6 +272,39 @@ objects! {
         kept: bool,
         /// The local volume as which the node has set it aside. Null until the node has done so.
         name: Option<String>,
+    }
+
+    /// A local volume with data that has been a cluster volume's. It is never pruned, and can be adopted.
+    pub struct SetAsideData {
+        #[serde(rename = "NodeID")]
+        node_id: String,
+        node: String,
+        /// The name of the local volume.
+        name: String,
+        /// The name of the volume whose stamp it has, if the cluster knows that volume.
+        volume: Option<String>,
+        /// The epoch in its stamp.
+        epoch: Option<u64>,
+        /// Its epoch is not older than that of the volume's record.
+        is_newer: bool,
+        /// When other data took its place, if the cluster knows that.
+        replaced_at: Option<String>,
+    }
+
+    /// The body of [`ADOPT`].
+    pub struct Adoption {
+        /// The id of the operation, and of the volume if that is new: 25 random digits of base 36, beginning with a digit.
+        #[serde(rename = "ID")]
+        id: String,
+        /// The name or id of the node that has the data. Without it, the one that has set it aside, or else the holder.
+        node: Option<String>,
+        /// The name of a local volume, which is renamed, or the absolute path of a folder, which is copied. Without it,
+        /// the local volume that has the volume's name.
+        from: Option<String>,
+        /// Confirms that the holder is switched off. This is required while it does not answer.
+        node_is_off: bool,
+        /// Accepts that the volumes of a task are not of one instant afterwards.
+        force: bool,
     }
 
     /// The body of [`SET_POLICY`].

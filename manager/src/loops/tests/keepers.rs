@@ -164,6 +164,7 @@ impl World {
             }
             Source::Backup { .. } => self.keepers.backups.last().copied(),
             Source::Empty => Some(0),
+            Source::Local(_) => None,
         };
         let Some(row) = row else { return Some(Progress::Failed("it is broken".to_owned())) };
         disk.staged = Some((operation.id, row));

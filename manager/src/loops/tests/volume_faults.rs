@@ -82,6 +82,7 @@ fn simulate(seed: u64, seen: &mut BTreeSet<&'static str>) {
             Source::Copy => "failover",
             Source::Backup { .. } => "restore",
             Source::Empty => "reset",
+            Source::Local(_) => "adoption",
         }));
     }
     NODES.iter().for_each(|node| attempt(&mut world, &format!("heal {node}")));

@@ -5,6 +5,7 @@
 
 mod backups;
 mod copies;
+mod disks;
 mod failover;
 mod history;
 mod operation;
@@ -20,9 +21,11 @@ use crate::store::{Change, Entity, State, slot_of};
 use crate::volumes::VolumeFeeds;
 use crate::volumes::changes::update;
 use crate::volumes::placement::companions;
+use disks::Disks;
 use scene::Scene;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::volume::Operation;
+use shoal_model::volume::found::FoundData;
 use shoal_model::{NodeId, Task, Volume, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -37,8 +40,9 @@ pub(super) struct VolumeLoop {
     dirty: BTreeSet<VolumeId>,
     /// The volumes with an operation. They wait for each other, so each pass looks at all of them.
     busy: BTreeSet<VolumeId>,
-    /// The volumes that ask for copies or snapshots. A change of any node may matter to them.
+    /// The volumes that ask for copies or snapshots, or are in doubt. A change of any node may matter to them.
     copied: BTreeSet<VolumeId>,
+    disks: Disks,
     /// When volumes must be looked at again.
     alarms: BTreeMap<VolumeId, Duration>,
     silence: Silence,
@@ -59,6 +63,11 @@ impl VolumeLoop {
         }
     }
 
+    /// Takes all that a node has found on its disk.
+    pub(super) fn hear_found(&mut self, node_id: NodeId, found: Vec<FoundData>) {
+        self.disks.hear(node_id, found);
+    }
+
     fn note_task(&mut self, task: &Task, state: &State) {
         self.dirty.extend(task.volumes.iter().map(|used| used.volume_id));
         self.dirty.extend(state.volumes_bound_to(slot_of(task)).map(|volume| volume.id));
@@ -68,6 +77,9 @@ impl VolumeLoop {
     fn take_due(&mut self, now: Duration) -> BTreeSet<VolumeId> {
         for (node_id, reports) in self.feeds.take_news() {
             self.hear(node_id, reports);
+        }
+        for (node_id, found) in self.feeds.take_found() {
+            self.hear_found(node_id, found);
         }
         let mut due = std::mem::take(&mut self.dirty);
         due.append(&mut self.busy);
@@ -84,6 +96,7 @@ impl VolumeLoop {
 fn plan_volume(scene: &Scene<'_>, stored: &Volume, failover: Option<Operation>) -> Pass {
     let (mut volume, mut pass) = (stored.clone(), Pass::default());
     status::take_reports(scene, &mut volume);
+    status::settle_doubt(scene, &mut volume);
     status::note_group(scene, &mut volume);
     status::settle_former(scene, &mut volume, &mut pass);
     failover::arm(scene, &mut volume);
@@ -95,9 +108,11 @@ fn plan_volume(scene: &Scene<'_>, stored: &Volume, failover: Option<Operation>) 
         status::follow_declaration(scene, &mut volume);
         copies::plan(scene, &mut volume, &mut pass);
     }
-    backups::plan(scene, &mut volume, &mut pass);
-    history::record(scene, stored, &mut volume);
-    rehearsals::plan(scene, &mut volume, &mut pass);
+    if stored.status.doubt.is_none() {
+        backups::plan(scene, &mut volume, &mut pass);
+        history::record(scene, stored, &mut volume);
+        rehearsals::plan(scene, &mut volume, &mut pass);
+    }
     if volume != *stored {
         log_operation(stored, &volume);
         pass.actions.push(update(volume));
@@ -135,10 +150,12 @@ impl Reconciler for VolumeLoop {
     }
 
     fn reset(&mut self, state: &State) {
+        self.disks.reset(state);
         self.dirty = state.volumes().map(|volume| volume.id).collect();
     }
 
     fn note(&mut self, change: &Change, state: &State) {
+        self.disks.note(change);
         match change.newest() {
             Some(Entity::Volume(volume)) => {
                 self.dirty.insert(volume.id);
@@ -184,8 +201,11 @@ impl Reconciler for VolumeLoop {
             actions.extend(own.actions);
             set_alarm(&mut self.alarms, volume.id, now, own.wake_after);
             self.busy.extend(volume.status.operation.as_ref().map(|_| volume.id));
-            self.copied.extend(volume.policy.needs_snapshots().then_some(volume.id));
+            if volume.policy.needs_snapshots() || volume.status.doubt.is_some() {
+                self.copied.insert(volume.id);
+            }
         }
+        actions.extend(self.disks.plan(state));
         // A task is written whole, and so before any action that changes its version.
         let refenced =
             refenced.into_values().map(|it| StoreAction::Update(Object::Task(Box::new(it))));

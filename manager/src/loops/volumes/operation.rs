@@ -4,9 +4,10 @@
 use super::scene::Scene;
 use crate::control::orphan;
 use crate::loops::runner::Pass;
-use crate::volumes::changes::end_operation;
+use crate::volumes::changes::{end_operation, forget_history};
 use crate::volumes::failover::instant;
 use crate::volumes::placement::{check_tasks, mates};
+use crate::volumes::stamps;
 use shoal_model::command::StoreAction;
 use shoal_model::volume::feed::Progress;
 use shoal_model::volume::status::{FormerData, PastFailover};
@@ -229,7 +230,7 @@ fn may_switch(scene: &Scene<'_>, volume: &Volume) -> bool {
         Source::Holder => {
             operation.step == Step::Finishing && progress == Some(&Progress::Finished)
         }
-        Source::Copy | Source::Backup { .. } | Source::Empty => {
+        Source::Copy | Source::Backup { .. } | Source::Empty | Source::Local(_) => {
             operation.step == Step::Stopping
                 && matches!(progress, Some(Progress::Staged | Progress::Finished))
                 && (operation.is_holder_off || scene.state.volume_user(volume).is_none())
@@ -254,6 +255,10 @@ fn switch(scene: &Scene<'_>, volume: &mut Volume, operation: Operation, pass: &m
     let reason = "its node is off, and its volume has gone to another";
     let tasks = scene.state.volume_tasks(volume.id);
     pass.actions.extend(tasks.flat_map(|task| orphan(task, scene.now, reason)));
+    if !matches!(operation.source, Source::Holder | Source::Copy) {
+        forget_history(volume, scene.now);
+    }
+    let (next_epoch, rivals) = (volume.next_epoch(), rivals(scene, volume, &operation));
     let status = &mut volume.status;
     let is_same_data = operation.source == Source::Holder;
     let fate = if is_same_data { Fate::KeepUntilRun } else { Fate::Keep };
@@ -268,16 +273,26 @@ fn switch(scene: &Scene<'_>, volume: &mut Volume, operation: Operation, pass: &m
         epoch: volume.epoch,
         fate,
         aside_as: None,
+        replaced_at: Some(operation.started_at),
     });
+    status.former.extend(rivals);
+    status.doubt = None;
+    status.unseen_failover.take_if(|_| matches!(operation.source, Source::Local(_)));
     status.copies.retain(|copy| copy.node_id != operation.target);
-    if matches!(operation.source, Source::Backup { .. } | Source::Empty) {
-        (status.history_began_at, status.size_bytes) = (scene.now, None);
-        for copy in &mut status.copies {
-            copy.as_of = None;
-            copy.snapshots.clear();
-        }
-    }
     (status.awaits_data, status.is_failover_armed) = (true, false);
-    (volume.node_id, volume.epoch) = (operation.target, volume.epoch + 1);
+    (volume.node_id, volume.epoch) = (operation.target, next_epoch);
     status.operation = Some(Operation { step: Step::Activating, ..operation });
+}
+
+/// The newer data that the operator has decided against, where it still has the volume's name. Its nodes set it aside.
+fn rivals(scene: &Scene<'_>, volume: &Volume, operation: &Operation) -> Vec<FormerData> {
+    let in_use = stamps::conflicts(scene.state, volume).into_iter().filter(|(node, found)| {
+        node.id != operation.target && !found.is_aside && found.name == volume.name
+    });
+    let former = in_use.filter_map(|(node, found)| {
+        let epoch = stamps::epoch_of(volume, found).filter(|epoch| *epoch < volume.next_epoch())?;
+        let replaced_at = Some(operation.started_at);
+        Some(FormerData { node_id: node.id, epoch, fate: Fate::Keep, aside_as: None, replaced_at })
+    });
+    former.filter(|_| !matches!(operation.source, Source::Holder)).collect()
 }

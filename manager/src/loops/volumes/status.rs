@@ -3,9 +3,10 @@
 use super::scene::Scene;
 use crate::loops::runner::Pass;
 use crate::netfeed::in_rotation;
-use crate::volumes::changes::{declaration, keep_snapshots, set_policy};
+use crate::volumes::changes::{declaration, forget_history, keep_snapshots, set_policy};
 use crate::volumes::group;
-use shoal_model::volume::{Fate, Snapshots, VolumePolicy};
+use crate::volumes::stamps::confirmed_epoch;
+use shoal_model::volume::{Fate, Snapshots, Step, VolumePolicy};
 use shoal_model::{NodeId, Volume, level};
 use std::time::Duration;
 
@@ -55,6 +56,17 @@ fn take_shortages(scene: &Scene<'_>, volume: &mut Volume) {
     let shortages =
         std::iter::once(volume.node_id).chain(standbys).filter_map(shortage_of).collect();
     volume.status.shortages = shortages;
+}
+
+/// Ends the doubt about a recovered record, once the disks agree with it.
+pub(super) fn settle_doubt(scene: &Scene<'_>, volume: &mut Volume) {
+    let is_replaced = volume.status.operation.as_ref().is_some_and(|it| it.step < Step::Activating);
+    let Some(epoch) = confirmed_epoch(scene.state, volume).filter(|_| !is_replaced) else { return };
+    volume.status.doubt = None;
+    if std::mem::replace(&mut volume.epoch, epoch) != epoch {
+        // The data may have been replaced in the epochs between.
+        forget_history(volume, scene.now);
+    }
 }
 
 /// Notes the volume's group, for its holder and for the time after its services.

@@ -32,6 +32,9 @@ impl Indexed for Node {
         if self.manager.is_some() {
             indexes.nodes_in_raft.insert(self.id);
         }
+        if has_data(self) {
+            indexes.nodes_with_data.insert(self.id);
+        }
         indexes.nodes_by_key.insert((self.public_key_digest, self.id));
         for name in names_of(self) {
             indexes.nodes_by_any_name.insert((name.to_ascii_lowercase(), self.id));
@@ -47,6 +50,7 @@ impl Indexed for Node {
         indexes.nodes_down.remove(&self.id);
         indexes.nodes_present.remove(&self.id);
         indexes.nodes_in_raft.remove(&self.id);
+        indexes.nodes_with_data.remove(&self.id);
         indexes.nodes_by_key.remove(&(self.public_key_digest, self.id));
         for name in names_of(self) {
             indexes.nodes_by_any_name.remove(&(name.to_ascii_lowercase(), self.id));
@@ -61,10 +65,15 @@ impl Indexed for Node {
             && self.is_down() == before.is_down()
             && self.description.is_some() == before.description.is_some()
             && self.manager.is_some() == before.manager.is_some()
+            && has_data(self) == has_data(before)
             && self.public_key_digest == before.public_key_digest
             && names_of(self).eq(names_of(before))
             && wireguard_keys_of(self).eq(wireguard_keys_of(before))
     }
+}
+
+fn has_data(node: &Node) -> bool {
+    node.data.owes_report || !node.data.strays.is_empty()
 }
 
 fn names_of(node: &Node) -> impl Iterator<Item = &String> {

@@ -43,7 +43,10 @@ impl Rules for Volume {
         let is_activating = |it: &Volume| {
             it.status.operation.as_ref().filter(|it| it.step == Step::Activating).map(|it| it.id)
         };
-        let stays = (self.node_id, self.epoch) == (before.node_id, before.epoch)
+        // A recovered record catches up with the data on its own holder.
+        let catches_up = before.status.doubt.is_some() && self.epoch > before.epoch;
+        let stays = self.node_id == before.node_id
+            && (self.epoch == before.epoch || catches_up)
             && is_activating(self).is_none_or(|id| is_activating(before) == Some(id));
         if self.name != before.name {
             Some("its name can't change")
@@ -85,7 +88,8 @@ fn is_switch(before: &Volume, after: &Volume) -> bool {
     let mut former = after.status.former.iter();
     (earlier.id, earlier.step, later.step) == (later.id, last, Step::Activating)
         && after.node_id == earlier.target
-        && Some(after.epoch) == before.epoch.checked_add(1)
+        && after.epoch > before.epoch
+        && after.epoch == before.next_epoch()
         && after.status.awaits_data
         && former.any(|it| (it.node_id, it.epoch) == (before.node_id, before.epoch))
 }

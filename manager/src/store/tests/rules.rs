@@ -317,8 +317,13 @@ fn a_volume_changes_its_holder_only_by_a_switch_after_its_tasks_have_ended() {
         volume.status.operation = Some(operation);
         if step == Step::Activating {
             volume.status.awaits_data = true;
-            volume.status.former =
-                vec![FormerData { node_id: old, epoch: 1, fate: Fate::Keep, aside_as: None }];
+            volume.status.former = vec![FormerData {
+                node_id: old,
+                epoch: 1,
+                fate: Fate::Keep,
+                aside_as: None,
+                replaced_at: None,
+            }];
         }
         vec![StoreAction::Update(Object::Volume(Box::new(volume)))]
     };

@@ -15,12 +15,13 @@ use shoal_model::volume::{
 use shoal_model::zone::Zone;
 use shoal_model::{
     Node, NodeId, NodeState, Service, ServiceId, ServiceMode, ServiceSpec, Timestamp, Volume,
+    VolumeId,
 };
 use shoal_wire::docker::volume_policy as settings;
 use shoal_wire::go::non_empty;
 use shoal_wire::v1::restore;
 use shoal_wire::v1::volume::{self as wire, HolderState, OperationKind, OperationStep};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The objects that volumes name by their ids.
@@ -102,6 +103,7 @@ pub(crate) fn write(volume: Volume, around: Option<&Surroundings>, now: Timestam
         used_by: around.map(|it| it.users(&volume)).unwrap_or_default(),
         materialized: volume.materialized,
         awaits_data: status.awaits_data,
+        in_doubt: status.doubt.is_some(),
         shared: volume.is_shared(),
         problem: status.problem.clone(),
         layout: match status.layout {
@@ -140,6 +142,44 @@ pub(crate) fn write(volume: Volume, around: Option<&Surroundings>, now: Timestam
         labels: volume.labels,
         options: volume.options,
     }
+}
+
+/// The data that the volumes have set aside for good, and what the nodes have found beyond that.
+pub(crate) fn write_set_aside(volumes: &[Volume], nodes: &[NodeView]) -> Vec<wire::SetAsideData> {
+    let by_id: BTreeMap<_, _> = volumes.iter().map(|volume| (volume.id, volume)).collect();
+    let names: BTreeMap<_, _> =
+        nodes.iter().map(|view| (view.node.id, view.node.display_name())).collect();
+    let mut all = BTreeMap::new();
+    let mut add =
+        |node_id: NodeId, name: &String, stamp: Option<(VolumeId, u64)>, at: Option<Timestamp>| {
+            let volume = stamp.and_then(|(id, _)| by_id.get(&id));
+            let epoch = stamp.map(|(_, epoch)| epoch);
+            let data = wire::SetAsideData {
+                node_id: node_id.to_string(),
+                node: names.get(&node_id).cloned().unwrap_or_else(|| node_id.to_string()),
+                name: name.clone(),
+                volume: volume.map(|volume| volume.name.clone()),
+                epoch,
+                is_newer: volume.is_some_and(|volume| epoch >= Some(volume.epoch)),
+                replaced_at: at.map(rfc3339),
+            };
+            all.insert((node_id, name.clone()), data);
+        };
+    let in_use: BTreeSet<_> = volumes.iter().map(|volume| (volume.node_id, &volume.name)).collect();
+    for node in nodes.iter().map(|view| &view.node) {
+        for found in
+            node.data.strays.iter().filter(|found| !in_use.contains(&(node.id, &found.name)))
+        {
+            add(node.id, &found.name, found.stamp, None);
+        }
+    }
+    for volume in volumes {
+        for former in volume.status.former.iter().filter(|former| former.fate == Fate::Keep) {
+            let Some(name) = &former.aside_as else { continue };
+            add(former.node_id, name, Some((volume.id, former.epoch)), former.replaced_at);
+        }
+    }
+    all.into_values().collect()
 }
 
 pub(crate) fn write_failure(it: &Failure) -> wire::FailedBackup {
@@ -215,6 +255,7 @@ const fn kind(source: &Source) -> OperationKind {
         Source::Copy => OperationKind::Failover,
         Source::Backup { .. } => OperationKind::Restore,
         Source::Empty => OperationKind::Reset,
+        Source::Local(_) => OperationKind::Adoption,
     }
 }
 

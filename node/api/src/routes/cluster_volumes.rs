@@ -12,12 +12,13 @@ use crate::state::Api;
 use crate::time;
 use http::StatusCode;
 use shoal_model::control::request::{
-    AcknowledgeFailover, BackUpVolume, CancelVolumeOperation, FindVolume, RemoveVolume,
-    ReplaceVolumeData, UpdateVolume,
+    AcknowledgeFailover, AdoptVolume, BackUpVolume, CancelVolumeOperation, DeclareNodeOff,
+    FindVolume, RemoveVolume, ReplaceVolumeData, UpdateVolume,
 };
+use shoal_model::volume::found::LocalData;
 use shoal_model::volume::status::BackupChoice;
 use shoal_model::volume::{Repository, Source};
-use shoal_model::{NodeId, OperationId, Volume};
+use shoal_model::{NodeId, OperationId, Volume, VolumeId};
 use shoal_wire::v1::volume::{self as wire, OperationKind};
 
 /// A shorter start of an id could be taken for a name, and then another volume's data would be replaced.
@@ -31,6 +32,9 @@ pub(super) fn routes() -> Vec<Route> {
         v1(&wire::SET_POLICY, Write, set_policy),
         v1(&wire::START, Write, start),
         v1(&wire::CANCEL, Write, cancel),
+        v1(&wire::ADOPT, Write, adopt),
+        v1(&wire::SET_ASIDE, Read, set_aside),
+        v1(&wire::DECLARE_OFF, Write, declare_off),
         v1(&wire::ACKNOWLEDGE, Write, acknowledge),
         v1(&wire::BACK_UP, Write, back_up),
     ]
@@ -75,6 +79,9 @@ async fn start(api: Api, call: V1<(), wire::NewOperation>) -> ApiResult<()> {
         (OperationKind::Conversion, _) => {
             return Err(ApiError::field("Kind", "a volume is converted by giving it copies"));
         }
+        (OperationKind::Adoption, _) => {
+            return Err(ApiError::field("Kind", "use `POST /volumes/{name}/adopt`"));
+        }
         _ => return Err(ApiError::field("Backup", "a restore needs it, and nothing else has it")),
     };
     let request = ReplaceVolumeData {
@@ -90,6 +97,33 @@ async fn start(api: Api, call: V1<(), wire::NewOperation>) -> ApiResult<()> {
 
 async fn cancel(api: Api, call: V1) -> ApiResult<()> {
     ask(&api, CancelVolumeOperation(find(&api, &call.name).await?.id)).await
+}
+
+async fn adopt(api: Api, call: V1<(), wire::Adoption>) -> ApiResult<()> {
+    let wire::Adoption { id, node, from, node_is_off, force } = call.body;
+    let id = operation_id(&id)?;
+    let (volume_id, name) = match find(&api, &call.name).await {
+        Ok(volume) => (volume.id, volume.name),
+        Err(err) if err.status() == StatusCode::NOT_FOUND => {
+            (VolumeId::from_bits(id.bits()), call.name)
+        }
+        Err(err) => return Err(err),
+    };
+    let data = match from.unwrap_or_else(|| name.clone()) {
+        path if path.contains('/') => LocalData::Folder(path),
+        local => LocalData::Volume(local),
+    };
+    let node_id = node_id(&api, node).await?;
+    ask(&api, AdoptVolume { volume_id, name, id, node_id, data, holder_is_off: node_is_off, force })
+        .await
+}
+
+async fn set_aside(api: Api, _: V1) -> ApiResult<Vec<wire::SetAsideData>> {
+    Ok(volume::write_set_aside(&cluster::volumes(&api).await?, &cluster::nodes(&api).await?))
+}
+
+async fn declare_off(api: Api, call: V1) -> ApiResult<()> {
+    ask(&api, DeclareNodeOff(cluster::node(&api, &call.name).await?.node.id)).await
 }
 
 async fn acknowledge(api: Api, call: V1) -> ApiResult<()> {
@@ -156,8 +190,8 @@ pub(super) async fn find(api: &Api, text: &str) -> ApiResult<Volume> {
 async fn unknown(api: &Api, name: &str) -> ApiError {
     let message = if api.engine.volume_inspect(name).await.is_ok() {
         format!(
-            "volume `{name}` is only a local volume of this node: the cluster knows a volume once \
-             a task has used it, so mount it in a service with `--constraint node.hostname==THIS-NODE`"
+            "volume `{name}` is only a local volume of this node: make it the cluster's with \
+             `shoal volume adopt {name} --node THIS-NODE`"
         )
     } else {
         format!(

@@ -54,7 +54,7 @@ fn written(policy: &VolumePolicy) -> Option<&Repository> {
 fn restored_from(volume: &Volume) -> Option<&Repository> {
     match &volume.status.last_operation.as_ref().filter(|outcome| outcome.error.is_none())?.source {
         Source::Backup { repository, .. } => Some(repository),
-        Source::Holder | Source::Copy | Source::Empty => None,
+        Source::Holder | Source::Copy | Source::Empty | Source::Local(_) => None,
     }
 }
 

@@ -11,6 +11,7 @@ use crate::volume::{GetVolume, VolumeDir, btrfs};
 use futures_util::future::BoxFuture;
 use shoal_model::OperationId;
 use shoal_model::volume::Layout;
+use shoal_model::volume::found::FoundData;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -59,6 +60,58 @@ impl EngineHandle {
             }
             dir.activate(records, operation)
         })
+        .await
+    }
+
+    /// Makes the local volume `from` the data with this stamp, under `name`. Another volume with that name is set aside.
+    ///
+    /// # Errors
+    /// There is no such volume, or a container runs on one that would be renamed.
+    pub async fn volume_adopt(&self, from: &str, name: &str, stamp: Stamp) -> Result<()> {
+        crate::volume::mounts::check_volume_name(name)?;
+        let (from, name) = (from.to_owned(), name.to_owned());
+        self.rearrange(move |env, dir, records| {
+            let is_there = records.contains_key(&name);
+            if is_there && (from == name || Stamp::read(&dir.path(&name))? == Some(stamp)) {
+                return dir.stamp(&name, stamp);
+            }
+            for renamed in [&from, &name].into_iter().filter(|it| records.contains_key(*it)) {
+                vacate(env, renamed)?;
+            }
+            dir.adopt(records, &from, &name, stamp)
+        })
+        .await
+    }
+
+    /// All volumes that have a stamp, or were set aside.
+    ///
+    /// # Errors
+    /// The disk can't be read.
+    pub async fn volume_found(&self) -> Result<Vec<FoundData>> {
+        self.on_volumes(|dir| dir.found()).await
+    }
+
+    /// Is marked as changed whenever [`Self::volume_found`] may have another answer.
+    pub fn volume_found_changes(&self) -> tokio::sync::watch::Receiver<()> {
+        self.engine.env.volume_dir.2.changes.subscribe()
+    }
+
+    /// Says which stamps a leader has as the present data of its volumes. No other data with a stamp is ever pruned.
+    pub fn volume_confirm_stamps(&self, stamps: BTreeSet<Stamp>) {
+        self.engine.env.volume_dir.2.confirmed.send_replace(stamps);
+    }
+
+    /// Makes a volume an ordinary local one, if it has this stamp.
+    ///
+    /// # Errors
+    /// The disk fails.
+    pub async fn volume_unstamp(&self, name: &str, stamp: Stamp) -> Result<()> {
+        let name = name.to_owned();
+        self.rearrange(
+            move |_, dir, records| {
+                if records.contains_key(&name) { dir.unstamp(&name, stamp) } else { Ok(()) }
+            },
+        )
         .await
     }
 

@@ -6,15 +6,26 @@
 use crate::disk;
 use crate::error::{EngineError, Result};
 use shoal_model::VolumeId;
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
+use tokio::sync::watch;
 
 /// Says whose data this is: that of one epoch of a volume of the cluster. No two volumes of a node have the same.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Stamp {
     pub volume_id: VolumeId,
     pub epoch: u64,
+}
+
+/// What this daemon knows about the stamps on its disk. Clones share it.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Stamps {
+    /// Is touched after each change of a stamp, and of the name of a volume that has one.
+    pub(crate) changes: watch::Sender<()>,
+    /// Those that a leader has confirmed as the present data of its volumes.
+    pub(crate) confirmed: watch::Sender<BTreeSet<Stamp>>,
 }
 
 /// A fact about a volume.

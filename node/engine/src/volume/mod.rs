@@ -64,6 +64,7 @@ pub(crate) struct VolumeDir(
     PathBuf,
     /// Gets the name of each volume that is created or removed.
     pub(crate) broadcast::Sender<String>,
+    pub(crate) marks::Stamps,
 );
 
 impl VolumeDir {
@@ -88,7 +89,7 @@ impl VolumeDir {
                 tracing::error!(err = chain(&err), "a staged volume can't be opened");
             }
         }
-        Ok(Self(root, broadcast::Sender::new(CHANGES_WAITING_MAX)))
+        Ok(Self(root, broadcast::Sender::new(CHANGES_WAITING_MAX), marks::Stamps::default()))
     }
 
     /// Where the data of a volume is.
@@ -180,8 +181,10 @@ impl VolumeDir {
             )));
         }
         let half = self.0.join(format!(".old-{}", crate::clock::hex_id()));
+        let was_found = !matches!(self.found_in(name), Ok(None));
         match fs::rename(&path, &half) {
             Ok(()) => {
+                self.2.changes.send_if_modified(|()| was_found);
                 discard(&half);
                 Ok(())
             }

@@ -11,6 +11,7 @@ use crate::disk::{self, blocking};
 use crate::error::{EngineError, Result};
 use actix::{ActorFutureExt as _, AtomicResponse, Handler, WrapFuture as _};
 use shoal_model::volume::Layout;
+use shoal_model::volume::found::FoundData;
 use shoal_model::{Labels, OperationId};
 use std::collections::BTreeMap;
 use std::fs;
@@ -81,10 +82,32 @@ impl VolumeDir {
         self.data(name).canonicalize().unwrap_or_else(|_| self.data(name))
     }
 
-    /// Whether only a removal by name may delete the volume.
+    /// Whether only a removal by name may delete the volume. Data with a stamp that no leader has confirmed may be newer
+    /// than all that the cluster knows.
     pub(crate) fn is_precious(&self, name: &str) -> Result<bool> {
         let has = |mark: Mark| mark.is_on(&self.path(name));
-        Ok(has(Mark::Aside)? || has(Mark::Copied)? || has(Mark::Closed)?)
+        let is_unknown = Stamp::read(&self.path(name))?
+            .is_some_and(|stamp| !self.2.confirmed.borrow().contains(&stamp));
+        Ok(is_unknown || has(Mark::Aside)? || has(Mark::Copied)? || has(Mark::Closed)?)
+    }
+
+    /// All volumes that have a stamp, or were set aside.
+    pub(crate) fn found(&self) -> Result<Vec<FoundData>> {
+        let mut names = names(&self.0)?;
+        names.retain(|name| !name.starts_with('.') && self.path(name).is_dir());
+        names.sort();
+        names.iter().filter_map(|name| self.found_in(name).transpose()).collect()
+    }
+
+    pub(super) fn found_in(&self, name: &str) -> Result<Option<FoundData>> {
+        let volume = self.path(name);
+        let stamp = Stamp::read(&volume)?.map(|stamp| (stamp.volume_id, stamp.epoch));
+        let is_aside = Mark::Aside.is_on(&volume)?;
+        Ok((stamp.is_some() || is_aside).then(|| FoundData {
+            name: name.to_owned(),
+            stamp,
+            is_aside,
+        }))
     }
 
     /// Runs in the actor, because all creations use the same temporary directory.
@@ -154,8 +177,43 @@ impl VolumeDir {
         Mark::Aside.set(&volume, false)?;
         if Stamp::read(&volume)? != Some(stamp) {
             self.free_stamp(stamp)?;
+            Stamp::write(&volume, Some(stamp))?;
+            self.2.changes.send_replace(());
         }
-        Stamp::write(&volume, Some(stamp))
+        Ok(())
+    }
+
+    /// Makes a volume an ordinary local one, if it has this stamp.
+    pub(crate) fn unstamp(&self, name: &str, stamp: Stamp) -> Result<()> {
+        if Stamp::read(&self.path(name))? == Some(stamp) {
+            Stamp::write(&self.path(name), None)?;
+            self.2.changes.send_replace(());
+        }
+        Ok(())
+    }
+
+    /// Gives the volume `from` a stamp and another name. Both must be closed, and have no runs.
+    pub(crate) fn adopt(
+        &self,
+        records: &mut Records,
+        from: &str,
+        name: &str,
+        stamp: Stamp,
+    ) -> Result<()> {
+        let missing = || EngineError::NoSuch { object: "volume", name: from.to_owned() };
+        let record = records.get(from).ok_or_else(missing)?;
+        let record = VolumeRecord { name: name.to_owned(), anonymous: false, ..record.clone() };
+        let (old, new) = (self.path(from), self.path(name));
+        if new.exists() {
+            self.set_aside(records, name, Stamp::read(&new)?.map_or(0, |present| present.epoch))?;
+        }
+        disk::write_record(&old.join(RECORD_FILE), &record, disk::Durability::Synced)?;
+        self.stamp(from, stamp)?;
+        fs::rename(&old, &new).map_err(EngineError::disk("rename", old))?;
+        records.remove(from);
+        records.insert(name.to_owned(), record);
+        self.2.changes.send_replace(());
+        disk::sync_dir(&self.0)
     }
 
     /// A cluster that was restored from a backup counts some epochs a second time. The data from the first time must
@@ -182,6 +240,7 @@ impl VolumeDir {
             let record = VolumeRecord { name: aside.clone(), anonymous: false, ..record };
             records.insert(aside.clone(), record);
         }
+        self.2.changes.send_replace(());
         disk::sync_dir(&self.0)?;
         for mark in [Mark::Copied, Mark::Fenced, Mark::Closed] {
             mark.set(&to, false)?;
@@ -201,6 +260,7 @@ impl VolumeDir {
         Mark::Aside.set(&from, true)?;
         fs::rename(&from, self.path(&aside)).map_err(EngineError::disk("rename", from))?;
         records.insert(aside.clone(), VolumeRecord { name: aside.clone(), ..record });
+        self.2.changes.send_replace(());
         disk::sync_dir(&self.path(STAGED))?;
         disk::sync_dir(&self.0)?;
         Ok(aside)
@@ -238,6 +298,7 @@ impl VolumeDir {
         self.free_stamp(stamp)?;
         fs::rename(&from, &to).map_err(EngineError::disk("rename", from))?;
         records.insert(record.name.clone(), record);
+        self.2.changes.send_replace(());
         disk::sync_dir(&self.path(STAGED))?;
         disk::sync_dir(&self.0)
     }

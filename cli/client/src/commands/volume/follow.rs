@@ -160,6 +160,7 @@ pub(super) async fn operation(client: &Client, before: &Volume, id: &str) -> Res
         OperationKind::Move | OperationKind::Conversion | OperationKind::Failover => "is now on",
         OperationKind::Restore => "is restored on",
         OperationKind::Reset => "is now empty, on",
+        OperationKind::Adoption => "has the adopted data, on",
     };
     let had_tasks = !before.used_by.is_empty() && before.node_state == Some(HolderState::Ready);
     let stop = if had_tasks { stopped(ended.stopped_ms) } else { String::new() };

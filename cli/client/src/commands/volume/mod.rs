@@ -20,7 +20,7 @@ use crate::render::list::{self, Column};
 use crate::render::{disk_usage, human, volumes};
 use crate::spec::parse;
 use shoal_wire::docker::volume::{Volume, VolumeCreate, VolumeList};
-use shoal_wire::v1::volume::{INSPECT, LIST, REMOVE};
+use shoal_wire::v1::volume::{INSPECT, LIST, REMOVE, SET_ASIDE};
 use std::time::{Duration, SystemTime};
 
 /// A local command does not wait for managers that have no leader.
@@ -77,6 +77,7 @@ pub(crate) async fn dispatch(client: &Client, command: VolumeCommand) -> Result<
         VolumeCommand::Update(args) => copies::update(client, &args).await,
         VolumeCommand::Failover(args) => replace::fail_over(client, &args).await,
         VolumeCommand::Acknowledge { volume } => replace::acknowledge(client, &volume).await,
+        VolumeCommand::Adopt(args) => replace::adopt(client, args).await,
         VolumeCommand::Reset(args) => replace::reset(client, &args).await,
         VolumeCommand::Cancel { volume } => replace::cancel(client, &volume).await,
     }
@@ -134,7 +135,28 @@ async fn ls_cluster(client: &Client, args: ListArgs) -> Result<()> {
     let style = style(&args, "clusterVolumesFormat", "Name");
     print(&list::render(&rows, volumes::COLUMNS, &[("ID", "ID")], &style)?)?;
     if style.format.is_none() && !args.quiet {
+        if args.filters.is_empty() {
+            ls_set_aside(client).await?;
+        }
         all.iter().flat_map(volumes::notes).for_each(|note| eprintln!("{note}"));
     }
+    Ok(())
+}
+
+async fn ls_set_aside(client: &Client) -> Result<()> {
+    let all = match client.v1(&SET_ASIDE, &[]).send().await {
+        // A manager of 0.1.0 has no such list.
+        Err(CliError::Daemon { status: 404, .. }) => Vec::new(),
+        answer => answer?,
+    };
+    if all.is_empty() {
+        return Ok(());
+    }
+    let rows = list::rows(all.iter().map(volumes::set_aside_row));
+    print(&format!("\n{}", list::table(&rows, volumes::SET_ASIDE_COLUMNS)))?;
+    eprintln!(
+        "Data that is set aside stays until you remove it on its node with `shoal volume rm`. `shoal volume adopt \
+         VOLUME --from NAME --node NODE` goes on with it."
+    );
     Ok(())
 }

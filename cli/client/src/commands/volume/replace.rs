@@ -1,14 +1,15 @@
-//! `volume move`, `failover`, `reset` and `cancel`.
+//! `volume move`, `failover`, `reset`, `adopt`, `acknowledge` and `cancel`.
 
 use super::follow::{self, find, how_to_cancel, interruptible, new_id};
-use crate::args::volume::{PlaceFlags, ReplaceArgs, VolumeArg};
+use crate::args::volume::{AdoptArgs, PlaceFlags, ReplaceArgs, VolumeArg};
 use crate::client::Client;
 use crate::commands::converge::patiently;
 use crate::commands::print;
 use crate::error::{CliError, Result};
 use crate::render::volumes;
 use shoal_wire::v1::volume::{
-    ACKNOWLEDGE, CANCEL, LIST, NewOperation, OperationKind, START, StandbyCopy, Volume,
+    ACKNOWLEDGE, ADOPT, Adoption, CANCEL, LIST, NewOperation, OperationKind, START, StandbyCopy,
+    Volume,
 };
 use shoal_wire::v1::word;
 
@@ -113,6 +114,22 @@ async fn replace(
     let id = start(client, volume, kind, &args.place).await?;
     let following = follow_all(client, (volume, &id), &before, args.target.detach);
     interruptible(following, &how_to_cancel(&args.target.volume)).await
+}
+
+pub(super) async fn adopt(client: &Client, args: AdoptArgs) -> Result<()> {
+    let AdoptArgs { from, node, node_is_off, force, target } = args;
+    let before = patiently(|| client.v1(&LIST, &[]).send()).await?;
+    let request = Adoption { id: new_id()?, node, from, node_is_off, force };
+    let (volume, name) = match find(client, &target.volume).await {
+        Ok(volume) => (volume.clone(), volume.id),
+        Err(CliError::Daemon { status: 404, .. }) => {
+            (Volume { id: request.id.clone(), ..Volume::default() }, target.volume.clone())
+        }
+        Err(error) => return Err(error),
+    };
+    patiently(|| client.v1(&ADOPT, &[&name]).body(&request).send()).await?;
+    let following = follow_all(client, (&volume, &request.id), &before, target.detach);
+    interruptible(following, &how_to_cancel(&target.volume)).await
 }
 
 pub(super) async fn acknowledge(client: &Client, name: &str) -> Result<()> {

@@ -1,0 +1,58 @@
+//! What the disks know about volumes, which may be more than the leader's record.
+//!
+//! A node stamps the data of each volume with its id and its epoch. The record can fall behind the stamps: the cluster's
+//! state was restored from a backup, or a machine has left and joined as a new node. See docs/explanations/volumes.md.
+
+use crate::VolumeId;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// The most entries of one node's report about its disk.
+pub const FOUND_MAX: usize = 20_000;
+
+/// A local volume that has a stamp, or was set aside. This is only its node's claim.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FoundData {
+    /// The name of the local volume.
+    pub name: String,
+    /// The volume and the epoch whose data it is.
+    pub stamp: Option<(VolumeId, u64)>,
+    /// It was renamed to make way for other data.
+    pub is_aside: bool,
+}
+
+/// What the leader keeps of a node's reports about its disk.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct NodeData {
+    /// The cluster was recovered, and the node has not reported its stamps since, nor was it declared off.
+    pub owes_report: bool,
+    /// The data that no volume's record accounts for.
+    pub strays: Vec<FoundData>,
+}
+
+/// Why the leader does not trust its record of a volume. It then starts and stops none of the volume's tasks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Doubt {
+    /// The record is from a recovered state. It counts again once all nodes have reported, if none has newer data.
+    Recovered,
+    /// The recovered state did not have the volume, and the record was made from a stamp. Only the operator confirms it.
+    Unknown,
+}
+
+/// The tasks that a node neither starts nor stops for the leader, whether its assignments list them or not.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Standstill {
+    /// Those that mount a volume with one of these names.
+    pub volumes: BTreeSet<String>,
+    /// Also each task with a named volume that the assignments don't list, because the node owes its report.
+    pub keeps_unlisted: bool,
+}
+
+/// Data on a node's disk that is to become a volume.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LocalData {
+    /// The local volume with this name. It is renamed, and nothing is copied.
+    Volume(String),
+    /// The folder with this absolute path. It is copied, and stays as it is.
+    Folder(String),
+}

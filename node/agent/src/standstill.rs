@@ -1,0 +1,50 @@
+//! Keeps tasks from starting and stopping while it is not certain which of them has the right to a volume.
+//!
+//! After the cluster was recovered from a backup, the assignments are those of the past. They may list a task that has long
+//! been replaced, and lack the one that runs now.
+
+use crate::reports::Reports;
+use crate::task::Assignment;
+use shoal_model::spec::OnPartition;
+use shoal_model::volume::found::Standstill;
+use shoal_model::{Task, TaskId};
+use std::collections::{BTreeMap, BTreeSet};
+use tokio::sync::watch;
+
+/// Whether the leader's word about this task is ignored for now.
+pub(crate) fn holds(standstill: &Standstill, task: &Task) -> bool {
+    task.volumes.iter().any(|used| standstill.volumes.contains(&used.name))
+}
+
+/// Whether the task stays although a complete set does not list it.
+pub(crate) fn keeps(standstill: &Standstill, task: &Task) -> bool {
+    holds(standstill, task) || (standstill.keeps_unlisted && !task.volumes.is_empty())
+}
+
+/// Tells each task with volumes whether it must wait before it starts a container.
+///
+/// A fenced task waits during a standstill, because its volume may have failed over while it was stopped. And any task
+/// waits for one on the same volume that the leader does not know, because no leader waits for that one's end.
+pub(crate) fn arrange(
+    standstill: &Standstill,
+    tasks: &BTreeMap<TaskId, watch::Sender<Assignment>>,
+    reports: &Reports,
+) {
+    let mut open = BTreeSet::new();
+    for (id, sender) in tasks {
+        let assignment = sender.borrow();
+        if assignment.forgotten
+            && reports.get(*id).is_some_and(|status| !status.state.is_terminal())
+        {
+            open.extend(assignment.task.volumes.iter().map(|used| used.name.clone()));
+        }
+    }
+    for sender in tasks.values() {
+        sender.send_if_modified(|assignment| {
+            let task = &assignment.task;
+            let must_wait = (task.on_partition == OnPartition::Stop && holds(standstill, task))
+                || task.volumes.iter().any(|used| open.contains(&used.name));
+            std::mem::replace(&mut assignment.must_wait, must_wait) != must_wait
+        });
+    }
+}

@@ -1,0 +1,72 @@
+//! Prepares data on this node's disk to become a volume.
+
+use crate::context::Context;
+use crate::error::{Result, VolumeError, blocking};
+use crate::moving::with_reserve;
+use shoal_model::OperationId;
+use shoal_tree::mirror::{Limits, Local, Pass};
+use std::path::Path;
+
+/// Checks that the local volume can be renamed after the switch. Until then it stays as it is.
+pub(crate) async fn check_volume(context: &Context, name: &str) -> Result<()> {
+    let failed = |why: &str| Err(VolumeError::Failed(format!("the local volume `{name}` {why}")));
+    let is_renamed = name != context.volume().name;
+    match context.engine.volume_local(name).await? {
+        None => failed(
+            "does not exist; `shoal volume ls --cluster` lists what is set aside, and on which node",
+        ),
+        Some(local) if !local.is_on_disk => {
+            failed("is on a device or with a plugin, and not in the data root")
+        }
+        Some(local) if !local.is_readable => failed("can't be read"),
+        Some(_) if is_renamed && !context.engine.volume_runs(name).is_empty() => {
+            failed("is in use by a container; stop that first")
+        }
+        Some(_) => Ok(()),
+    }
+}
+
+/// Copies a folder into the staged volume. A folder that changes meanwhile would give a torn copy, and is refused.
+pub(crate) async fn copy_folder(
+    context: &Context,
+    operation: OperationId,
+    folder: &Path,
+) -> Result<()> {
+    let (given, data_root) = (folder.to_owned(), context.data_root().to_owned());
+    let from = blocking(move || check_folder(&given, &data_root)).await?;
+    let (to, limits) = (context.stage(operation).await?.data, Limits::default());
+    let _cancel = limits.cancel.clone().drop_guard();
+    blocking(move || {
+        let limits = with_reserve(limits, &to);
+        let mut mirror = Local::new(from.clone(), to);
+        let first = mirror.pass(Pass::Early, &limits).map_err(VolumeError::disk("copy", &from))?;
+        let last = mirror.pass(Pass::Last, &limits).map_err(VolumeError::disk("copy", &from))?;
+        if last.sent_bytes > 0 || last.entries != first.entries {
+            let text = format!(
+                "`{}` has changed while it was copied; stop the program that writes there",
+                from.display()
+            );
+            return Err(VolumeError::Failed(text));
+        }
+        Ok(())
+    })
+    .await
+}
+
+/// Returns the folder without links in its path. The usual wrong paths would give a database an empty volume. Blocks.
+fn check_folder(given: &Path, data_root: &Path) -> Result<std::path::PathBuf> {
+    let folder = given.canonicalize().map_err(VolumeError::disk("find", given))?;
+    let entries = std::fs::read_dir(&folder).map_err(VolumeError::disk("read", &folder))?;
+    let names: Vec<_> = entries.flatten().take(3).map(|entry| entry.file_name()).collect();
+    let why =
+        if data_root.canonicalize().is_ok_and(|root| root.join("volumes").starts_with(&folder)) {
+            "contains this node's own volumes"
+        } else if names.is_empty() {
+            "is empty; `shoal volume reset` gives a task an empty volume"
+        } else if names.iter().all(|name| name == "_data" || name == "opts.json") {
+            "is the folder of a Docker volume; its files are in `_data` there"
+        } else {
+            return Ok(folder);
+        };
+    Err(VolumeError::Failed(format!("`{}` {why}", given.display())))
+}

@@ -1,0 +1,28 @@
+//! The volumes of one task at one instant, and disks that know more than the cluster. The scripts are `stories/groups.sh`
+//! and `stories/stamps.sh`.
+
+use crate::harness::{with_cluster, with_disks};
+use crate::stories::{play, tell};
+
+#[test]
+fn root_postgresql_with_data_and_wal_on_two_volumes_fails_over_at_one_instant() {
+    with_disks(1, 2, async |test| {
+        test.fence_quickly().await;
+        play(test, "groups", &[]).await;
+    });
+}
+
+#[test]
+fn root_a_state_from_before_a_failover_starts_no_task_on_stale_data() {
+    with_cluster(1, 2, async |test| play(test, "stamps failed_over", &[]).await);
+}
+
+#[test]
+fn root_a_state_from_before_a_move_prunes_no_data_and_waits_for_a_silent_node() {
+    with_cluster(1, 2, async |test| play(test, "stamps moved", &[]).await);
+}
+
+#[test]
+fn root_data_is_adopted_from_a_folder_from_aside_and_after_a_node_has_joined_again() {
+    with_cluster(1, 1, async |test| tell(test, "stamps adopted", &[]).await);
+}
