@@ -1,6 +1,8 @@
 //! The cluster object: settings, certificate authority, join tokens.
 
+use crate::codec::Added;
 use crate::route::ProxySettings;
+use crate::volume::checks::StateRehearsals;
 use crate::volume::policy::ClusterBackupPolicy;
 use crate::volume::status::Backups;
 use crate::{ClusterId, Labels, Meta, NodeId, NodeRole, Timestamp, fence};
@@ -288,6 +290,8 @@ pub struct Cluster {
     pub single_use_tokens: Vec<SingleUseToken>,
     pub backup_policy: Option<ClusterBackupPolicy>,
     pub backups: Backups,
+    #[serde(default, with = "Added::<9, 31>")]
+    pub rehearsals: StateRehearsals,
     /// The factor by which the cluster's size stretches its [`Heartbeats`]: a power of two up to [`SLOWDOWN_MAX`]. The
     /// leader chooses it.
     pub slowdown: u32,

@@ -127,6 +127,20 @@ kinds! {
     VolumeRoomLow = "volume_room_low",
     /// A disk has newer data of a volume than the cluster's record, or may have.
     VolumeInDoubt = "volume_in_doubt",
+    /// A check has found damage in the repository of a volume, or of the cluster's state.
+    RepositoryDamaged = "repository_damaged",
+    /// The checks of a repository keep failing before they come to a verdict.
+    RepositoryUnchecked = "repository_unchecked",
+    /// The last backup of a volume is empty, or has collapsed.
+    BackupTooSmall = "backup_too_small",
+    /// The volumes that a task writes are not backed up at one instant.
+    BackupSplit = "backup_split",
+    /// The pause of a backup comes near its limit.
+    BackupPauseLong = "backup_pause_long",
+    /// A service writes a volume that has no backups.
+    NotBackedUp = "not_backed_up",
+    /// The rehearsal of a restore of the cluster's state has failed, or is overdue.
+    ClusterRehearsalFailed = "cluster_rehearsal_failed",
 }
 
 impl ConditionKind {

@@ -32,6 +32,7 @@ pub fn cluster(spec: ClusterSpec) -> Cluster {
         single_use_tokens: Vec::new(),
         backup_policy: None,
         backups: Default::default(),
+        rehearsals: Default::default(),
         unlock_key: None,
         next_unlock_key: None,
         version_before_key: None,

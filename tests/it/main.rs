@@ -8,6 +8,7 @@ mod alerts;
 mod attachments;
 mod authority;
 mod automation;
+mod backup_making;
 mod backups;
 mod bridges;
 mod builds;

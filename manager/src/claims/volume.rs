@@ -4,6 +4,7 @@
 
 use super::text::printable;
 use crate::store::State;
+use shoal_model::volume::checks::CheckVerdict;
 use shoal_model::volume::feed::{Held, Progress, VolumeReport};
 use shoal_model::volume::found::{FOUND_MAX, FoundData};
 use shoal_model::volume::rehearsal::Verdict;
@@ -138,7 +139,8 @@ fn verdict(volume: &Volume, sender: NodeId, id: OperationId, said: Verdict) -> O
 }
 
 fn holding(volume: &Volume, reported: Held) -> Held {
-    let Held { layout, size_bytes, is_fenced, backup, copy_problems, freeze_problem } = reported;
+    let Held { layout, size_bytes, is_fenced, backup, copy_problems, freeze_problem, check } =
+        reported;
     let status = &volume.status;
     let size_bytes = size_bytes.map(|size| {
         let is_near = |stored: &u64| stored.abs_diff(size) < SIZE_STEP_BYTES.max(stored / 16);
@@ -146,6 +148,9 @@ fn holding(volume: &Volume, reported: Held) -> Held {
     });
     let backup = backup.filter(|(id, _)| status.backups.wanted == Some(*id));
     let backup = backup.map(|(id, outcome)| (id, outcome.map(made).map_err(|why| text(&why))));
+    let check = check.filter(|(id, _)| status.backups.checks.wanted == Some(*id));
+    let check =
+        check.map(|(id, outcome)| (id, outcome.map(check_verdict).map_err(|why| text(&why))));
     let problems = status.copies.iter().filter_map(|copy| {
         let (node_id, problem) = copy_problems.iter().find(|(id, _)| *id == copy.node_id)?;
         Some((*node_id, text(problem)))
@@ -156,19 +161,25 @@ fn holding(volume: &Volume, reported: Held) -> Held {
         is_fenced,
         backup,
         copy_problems: problems.collect(),
+        check,
         freeze_problem: freeze_problem.as_deref().map(text),
     }
 }
 
 fn made(reported: MadeBackup) -> MadeBackup {
-    let MadeBackup { snapshot, size_bytes, added_bytes, pause, warning } = reported;
+    let MadeBackup { snapshot, size_bytes, added_bytes, pause, warning, split } = reported;
     MadeBackup {
         snapshot: printable(&snapshot, NAME_BYTES_MAX),
         size_bytes: size_bytes.min(BYTES_MAX),
         added_bytes: added_bytes.min(BYTES_MAX),
         pause: pause.min(Duration::from_nanos(BYTES_MAX)),
         warning: warning.as_deref().map(text),
+        split: split.as_deref().map(text),
     }
+}
+
+fn check_verdict(CheckVerdict { share, damage }: CheckVerdict) -> CheckVerdict {
+    CheckVerdict { share: share.bounded(), damage: damage.as_deref().map(text) }
 }
 
 /// The moment of a copy of this age, by the leader's clock. `None`: it holds data that has been replaced since.

@@ -1,7 +1,7 @@
 //! The rules for the cluster as a whole, its nodes and its certificates.
 
+use super::backups;
 use super::scene::{About, Finding, MINUTE, PATIENCE, Scene, listed};
-use super::volumes::late_backup;
 use shoal_model::certificate::Certificate;
 use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
 use shoal_model::{Availability, Cluster, Node, NodeId, NodeState, NodeStatus};
@@ -19,17 +19,13 @@ const ORDER_PATIENCE: Duration = Duration::from_secs(600);
 
 pub(super) fn of_cluster(scene: &Scene<'_>, cluster: &Cluster) -> Vec<Option<Finding>> {
     let about = scene.about(Subject::Cluster, "cluster", None);
-    let backup = cluster.backup_policy.as_ref().and_then(|policy| {
-        let what = "the cluster's state";
-        let reason = late_backup(what, &cluster.backups, policy.schedule.as_ref(), scene.now)?;
-        Some(about.warning(Kind::BackupLate, &reason, "shoal swarm backup"))
-    });
-    vec![
+    let mut findings = backups::of_cluster(scene, &about, cluster);
+    findings.extend([
         fragile_quorum(scene, &about),
         broken_paths(scene, &about, cluster),
-        backup,
         undelivered(scene, &about),
-    ]
+    ]);
+    findings
 }
 
 fn undelivered(scene: &Scene<'_>, about: &About) -> Option<Finding> {

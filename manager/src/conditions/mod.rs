@@ -6,6 +6,7 @@
 //! A reason holds no age and no counter that keeps growing, because each new text is a write. What it quotes from a node
 //! or a program comes after its first colon, where the read-only socket cuts it off.
 
+mod backups;
 mod cluster;
 mod failover;
 mod jobs;

@@ -1,15 +1,11 @@
-//! The rules for backups and standby copies.
+//! The rules for volumes and their standby copies.
 
-use super::scene::{About, DAY, Finding, PATIENCE, Scene, with_cause};
+use super::backups::{self, Protected};
+use super::scene::{About, Finding, PATIENCE, Scene, with_cause};
 use crate::volumes::stamps;
+use shoal_model::Volume;
 use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
-use shoal_model::schedule::Schedule;
-use shoal_model::volume::status::Backups;
-use shoal_model::{Timestamp, Volume};
 use std::time::Duration;
-
-/// A backup may begin this long after its time.
-const BACKUP_DELAY_MAX: Duration = Duration::from_secs(600);
 
 /// A copy is late once it is this many periods old, and at least [`COPY_AGE_MIN`].
 const COPY_PERIODS_MAX: u32 = 5;
@@ -17,27 +13,26 @@ const COPY_AGE_MIN: Duration = Duration::from_secs(30);
 
 pub(super) fn of(scene: &Scene<'_>, volume: &Volume) -> Vec<Option<Finding>> {
     let has_policy = volume.policy.backup.is_some() || volume.policy.copies.is_some();
-    // A volume that no task has made yet has nothing to lose.
     let has_news = volume.status.unseen_failover.is_some()
         || !volume.status.shortages.is_empty()
         || stamps::warning(scene.state, volume).is_some();
-    if !has_news && (!has_policy || !volume.materialized) {
-        return Vec::new();
-    }
     let about = scene.about(Subject::Volume(volume.id), &volume.name, Some(&volume.labels));
+    let mut findings = vec![backups::not_backed_up(scene, &about, volume)];
+    // A volume that no task has made yet has nothing to lose.
+    if !has_news && (!has_policy || !volume.materialized) {
+        return findings;
+    }
     // A name is unique only on its node.
     let mut namesakes =
         scene.state.nodes().filter_map(|node| scene.state.volume_by_name(node.id, &volume.name));
     let is_unique = namesakes.all(|it| it.id == volume.id);
     let argument = if is_unique { about.argument() } else { volume.id.to_string() };
     let what = format!("volume `{}` on `{}`", volume.name, scene.state.node_name(volume.node_id));
-    let backup = volume.policy.backup.as_ref().and_then(|policy| {
-        let reason =
-            late_backup(&what, &volume.status.backups, policy.schedule.as_ref(), scene.now)?;
-        Some(about.warning(Kind::BackupLate, &reason, &format!("shoal volume backup {argument}")))
-    });
+    let command = format!("shoal volume backup {argument}");
+    let protected = Protected { about: &about, what: &what, command: &command };
+    findings.extend(backups::of_volume(scene, &protected, volume, &argument));
     let command = format!("shoal volume inspect --cluster {argument}");
-    let mut findings = vec![backup, late_copies(scene, &about, volume, (&what, &command))];
+    findings.push(late_copies(scene, &about, volume, (&what, &command)));
     findings.extend(super::failover::of(scene, &about, volume, &argument));
     findings.push(low_room(scene, &about, volume, &command));
     findings
@@ -49,25 +44,6 @@ fn low_room(scene: &Scene<'_>, about: &About, volume: &Volume, command: &str) ->
     let trouble = shortage.describe(&scene.state.node_name(*node_id));
     let reason = format!("volume `{}` is short of room, as {trouble}", volume.name);
     Some(about.warning(Kind::VolumeRoomLow, &reason, command).after(PATIENCE))
-}
-
-/// Why `what` lacks a backup that it should have.
-pub(super) fn late_backup(
-    what: &str,
-    backups: &Backups,
-    schedule: Option<&Schedule>,
-    now: Timestamp,
-) -> Option<String> {
-    let due = schedule.and_then(|it| it.next_after(backups.handled_until));
-    // Without a schedule no later backup would ever end the condition.
-    let failure =
-        backups.last_failure.as_ref().filter(|it| due.is_some() || now.since(it.at) < DAY);
-    if let Some(failure) = failure {
-        return Some(format!("the last backup of {what} has failed: {}", failure.reason));
-    }
-    let due = due.filter(|due| now.since(*due) > BACKUP_DELAY_MAX)?.format("%F %R UTC");
-    let busy = if backups.wanted.is_some() { ", as the one before still runs" } else { "" };
-    Some(format!("the backup of {what} that was due at {due} has not begun{busy}"))
 }
 
 fn late_copies(

@@ -2,10 +2,15 @@
 
 use super::error::{Failure, no_cluster};
 use super::handler::{Call, Handler};
+use super::validate;
 use crate::store::State;
 use shoal_model::Cluster;
 use shoal_model::command::{Object, StoreAction};
-use shoal_model::control::request::{BackUpCluster, EndClusterBackup, SetClusterBackup};
+use shoal_model::control::request::{
+    BackUpCluster, CheckClusterBackup, EndClusterBackup, EndClusterCheck, EndClusterRehearsal,
+    SetClusterBackup,
+};
+use shoal_model::volume::checks::{Attempt, StateRehearsals};
 use shoal_model::volume::status::{self, BackupRecord, Backups};
 
 /// Maximum bytes of a schedule's times.
@@ -21,6 +26,10 @@ impl Handler for SetClusterBackup {
             };
             checked.map_err(|why| Failure::invalid(format!("`Schedule`: {why}")))?;
         }
+        if let Some(policy) = &policy {
+            validate::check_period("CheckEvery", policy.check_every)?;
+            validate::check_period("VerifyEvery", policy.verify_every)?;
+        }
         change(call, |state, cluster| {
             let before = std::mem::replace(&mut cluster.backup_policy, policy.clone());
             let own = policy.as_ref().map(|it| &it.repository);
@@ -29,6 +38,7 @@ impl Handler for SetClusterBackup {
             // The records are about one repository.
             if before.map(|it| it.repository.location).as_ref() != own.map(|it| &it.location) {
                 cluster.backups = Backups { handled_until: now, ..Backups::default() };
+                cluster.rehearsals = StateRehearsals::default();
             }
             Ok(())
         })
@@ -64,16 +74,67 @@ impl Handler for EndClusterBackup {
                 return Ok(());
             }
             match outcome.clone() {
-                Ok(made) => {
-                    (backups.last_success, backups.last_failure) =
-                        (Some(BackupRecord { id, at, made }), None)
-                }
+                Ok(made) => backups.succeed(BackupRecord { id, at, made }),
                 Err(reason) => backups.last_failure = Some(status::Failure { id, at, reason }),
             }
             Ok(())
         })
         .await
     }
+}
+
+impl Handler for CheckClusterBackup {
+    async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+        let Self(id) = self;
+        change(call, |_, cluster| {
+            if cluster.backups.last_success.is_none() {
+                return Err(Failure::precondition(
+                    "the cluster's state has no backup to check: make one with `shoal swarm backup`",
+                ));
+            }
+            if !cluster.backups.checks.knows(id) {
+                cluster.backups.checks.wanted = Some(id);
+                cluster.rehearsals.wanted = Some(id);
+            }
+            Ok(())
+        })
+        .await
+    }
+}
+
+impl Handler for EndClusterCheck {
+    async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+        let now = call.context.clock.now();
+        change(call, |_, cluster| {
+            if is_backed_up_to(cluster, &self.location) {
+                cluster.backups.checks.end(self.id, self.outcome.clone(), now);
+            }
+            Ok(())
+        })
+        .await
+    }
+}
+
+impl Handler for EndClusterRehearsal {
+    async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+        let Self { id, location, outcome } = self;
+        let at = call.context.clock.now();
+        change(call, |_, cluster| {
+            if is_backed_up_to(cluster, &location) {
+                let rehearsals = &mut cluster.rehearsals;
+                rehearsals.wanted.take_if(|wanted| *wanted == id);
+                rehearsals.proved_at = outcome.is_ok().then_some(at).or(rehearsals.proved_at);
+                rehearsals.last_failure =
+                    outcome.clone().err().map(|reason| Attempt { id, at, reason });
+            }
+            Ok(())
+        })
+        .await
+    }
+}
+
+fn is_backed_up_to(cluster: &Cluster, location: &str) -> bool {
+    cluster.backup_policy.as_ref().is_some_and(|policy| policy.repository.location == location)
 }
 
 async fn change(

@@ -4,12 +4,14 @@ use super::error::Failure;
 use super::handler::{Call, Handler};
 use super::validate;
 use crate::store::State;
-use crate::volumes::changes::{fail_backup, keep_snapshots, operation_name, set_policy, update};
+use crate::volumes::changes::{
+    backed_up_with, fail_backup, keep_snapshots, operation_name, set_policy, update, want_backup,
+};
 use crate::volumes::failover::with_verdict;
 use crate::volumes::placement::check_layout;
 use shoal_model::command::{ObjectKey, StoreAction};
 use shoal_model::control::request::{
-    BackUpVolume, GetBackupCredentials, ListVolumes, RemoveVolume, UpdateVolume,
+    BackUpVolume, CheckRepository, GetBackupCredentials, ListVolumes, RemoveVolume, UpdateVolume,
 };
 use shoal_model::volume::credentials::Credentials;
 use shoal_model::volume::{Layout, Step};
@@ -128,14 +130,15 @@ impl Handler for BackUpVolume {
     }
 }
 
-/// A backup that is running gives way: it may be stuck, and it would lack what was written since its start.
+/// Asks for the backup of the volume's whole group. A backup that is running gives way: it may be stuck, and it would
+/// lack what was written since its start.
 pub(crate) fn backup(
     state: &State,
     request: &BackUpVolume,
     now: Timestamp,
 ) -> Result<Vec<StoreAction>, Failure> {
-    let mut volume = local_volume(state, request.volume_id)?.clone();
-    let (name, backups) = (&volume.name, &volume.status.backups);
+    let volume = local_volume(state, request.volume_id)?;
+    let backups = &volume.status.backups;
     let ended = [
         backups.last_success.as_ref().map(|it| it.id),
         backups.last_failure.as_ref().map(|it| it.id),
@@ -143,26 +146,82 @@ pub(crate) fn backup(
     if backups.wanted == Some(request.id) || ended.contains(&Some(request.id)) {
         return Ok(Vec::new());
     }
-    refuse_operation(&volume)?;
-    let obstacle = if volume.policy.backup.is_none() {
+    refuse_operation(volume)?;
+    if let Some(why) = backup_obstacle(state, volume) {
+        return Err(Failure::precondition(format!(
+            "can't back up volume `{}`: {why}",
+            volume.name
+        )));
+    }
+    let members = backed_up_with(state, volume).into_iter().chain([volume]);
+    let wanted = members.cloned().map(|mut member| {
+        want_backup(&mut member.status.backups, request.id, now);
+        member.status.backups.handled_until = now;
+        update(member)
+    });
+    Ok(wanted.collect())
+}
+
+/// Why the holder can't work with the volume's repository now.
+fn backup_obstacle(state: &State, volume: &Volume) -> Option<String> {
+    let name = &volume.name;
+    if volume.policy.backup.is_none() {
         Some(format!("it has no repository: name one with `shoal volume backup {name} --to URL`"))
     } else if volume.status.doubt.is_some() {
         Some("the cluster was recovered, and its node may not have the newest data: see `shoal status`".to_owned())
     } else if volume.status.awaits_data {
         Some("it has no data".to_owned())
     } else {
-        let holder = state.node(volume.node_id).filter(|it| !it.is_down());
+        let holder = state.node(volume.node_id).filter(|node| !node.is_down());
         holder
             .is_none()
             .then(|| format!("its node `{}` does not answer", state.node_name(volume.node_id)))
-    };
-    if let Some(why) = obstacle {
-        return Err(Failure::precondition(format!("can't back up volume `{name}`: {why}")));
     }
-    let backups = &mut volume.status.backups;
-    fail_backup(backups, "a newer request has taken its place".to_owned(), now);
-    (backups.wanted, backups.handled_until) = (Some(request.id), now);
-    Ok(vec![update(volume)])
+}
+
+/// The actions that give up the volume's check, and its backup together with those that were begun with it.
+pub(crate) fn backup_cancellation(
+    state: &State,
+    volume: &Volume,
+    now: Timestamp,
+) -> Vec<StoreAction> {
+    const REASON: &str = "it was cancelled";
+    let wanted = volume.status.backups.wanted;
+    let others = volume.status.together.iter().filter_map(|id| state.volume(*id));
+    let along = others.map(|other| &**other).filter(|other| other.status.backups.wanted == wanted);
+    let cancel = |stored: &Volume| {
+        let mut member = stored.clone();
+        let backups = &mut member.status.backups;
+        if wanted.is_some() && backups.fault().is_none() {
+            backups.cancelled = wanted;
+        }
+        fail_backup(backups, REASON.to_owned(), now);
+        if let Some(id) = backups.checks.wanted.filter(|_| stored.id == volume.id) {
+            backups.checks.end(id, Err(REASON.to_owned()), now);
+        }
+        (member != *stored).then(|| update(member))
+    };
+    along.chain([volume]).filter_map(cancel).collect()
+}
+
+impl Handler for CheckRepository {
+    async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+        let decide = |state: &State| {
+            let mut volume = local_volume(state, self.volume_id)?.clone();
+            if volume.status.backups.checks.knows(self.id) {
+                return Ok((Vec::new(), ()));
+            }
+            if let Some(why) = backup_obstacle(state, &volume) {
+                return Err(Failure::precondition(format!(
+                    "can't check the repository of volume `{}`: {why}",
+                    volume.name
+                )));
+            }
+            volume.status.backups.checks.wanted = Some(self.id);
+            Ok((vec![update(volume)], ()))
+        };
+        call.context.propose_decided(call.state, decide).await
+    }
 }
 
 impl Handler for GetBackupCredentials {

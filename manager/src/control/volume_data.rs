@@ -3,7 +3,7 @@
 use super::error::Failure;
 use super::handler::{Call, Handler};
 use super::validate;
-use super::volume::{local_volume, refuse_operation};
+use super::volume::{backup_cancellation, local_volume, refuse_operation};
 use crate::consensus::IdSource;
 use crate::context::Context;
 use crate::store::State;
@@ -305,8 +305,11 @@ impl Handler for CancelVolumeOperation {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
         let decide = |state: &State| {
             let volume = local_volume(state, self.0)?;
-            if call.repeated && volume.status.operation.is_none() {
-                return Ok((Vec::new(), ()));
+            if volume.status.operation.is_none() {
+                let actions = backup_cancellation(state, volume, call.context.clock.now());
+                if call.repeated || !actions.is_empty() {
+                    return Ok((actions, ()));
+                }
             }
             Ok((vec![cancellation(volume, call.context.clock.now())?], ()))
         };
@@ -317,7 +320,9 @@ impl Handler for CancelVolumeOperation {
 pub(crate) fn cancellation(volume: &Volume, now: Timestamp) -> Result<StoreAction, Failure> {
     let name = &volume.name;
     let Some(operation) = &volume.status.operation else {
-        return Err(Failure::precondition(format!("volume `{name}` has no operation to cancel")));
+        return Err(Failure::precondition(format!(
+            "volume `{name}` has no operation or backup to cancel"
+        )));
     };
     if operation.step == Step::Activating {
         return Err(Failure::precondition(format!(

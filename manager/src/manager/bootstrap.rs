@@ -116,6 +116,7 @@ pub fn found(
         next_unlock_key: request.spec.autolock.then(|| ids.unlock_key()),
         version_before_key: None,
         root_rotation: None,
+        rehearsals: Default::default(),
     };
     // The level comes first: the settings, and a request right after `init`, may need it.
     let first = vec![

@@ -106,6 +106,25 @@ pub(crate) fn keep_snapshots(state: &State, volume: &Volume, policy: &mut Volume
     }
 }
 
+/// Asks for a backup, in place of one that is running.
+pub(crate) fn want_backup(backups: &mut Backups, id: OperationId, now: Timestamp) {
+    fail_backup(backups, "a newer request has taken its place".to_owned(), now);
+    backups.wanted = Some(id);
+}
+
+/// The other volumes of the group whose backups can be made together with this one's.
+pub(crate) fn backed_up_with<'a>(state: &'a State, volume: &Volume) -> Vec<&'a Volume> {
+    let others = volume.status.together.iter().filter_map(|id| state.volume(*id));
+    let able = others.filter(|other| {
+        other.policy.backup.is_some()
+            && other.node_id == volume.node_id
+            && other.materialized
+            && !other.is_closed()
+            && other.status.doubt.is_none()
+    });
+    able.map(|other| &**other).collect()
+}
+
 /// Gives the volume a policy, and takes from its status what was true only of the old one.
 pub(crate) fn set_policy(volume: &mut Volume, policy: VolumePolicy, now: Timestamp) {
     let old = std::mem::replace(&mut volume.policy, policy);

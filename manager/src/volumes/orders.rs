@@ -2,7 +2,7 @@
 
 use super::rehearsal;
 use crate::store::State;
-use shoal_model::volume::feed::{Peer, VolumeOrder, VolumeOrders};
+use shoal_model::volume::feed::{GroupMember, Peer, VolumeOrder, VolumeOrders};
 use shoal_model::volume::place::{Place, is_same_place};
 use shoal_model::volume::{Repository, Source, Step, VolumePolicy};
 use shoal_model::{NodeId, Volume, level};
@@ -28,6 +28,8 @@ fn order(state: &State, volume: &Volume, node_id: NodeId) -> VolumeOrder {
         Some(Peer { node_id: id, addr, key: Some(node.public_key_digest) })
     };
     let written = repository_in_use(volume).filter(|_| volume.node_id == node_id);
+    let checked = volume.status.backups.checks.wanted.filter(|_| volume.node_id == node_id);
+    let checked = checked.and(volume.policy.backup.as_ref()).map(|policy| &policy.repository);
     let staged = volume.status.operation.as_ref();
     let read = match staged
         .filter(|it| it.target == node_id && it.step == Step::Staging)
@@ -46,11 +48,24 @@ fn order(state: &State, volume: &Volume, node_id: NodeId) -> VolumeOrder {
         rehearsal: rehearsal::order(state, volume, node_id).map(Box::new),
         volume: told,
         peers: parties(volume).into_iter().filter_map(peer).collect(),
-        backup_credentials: written.and_then(|it| state.volume_credentials(it).ok()),
+        backup_credentials: written.or(checked).and_then(|it| state.volume_credentials(it).ok()),
         may_create_repository: written.is_some_and(|it| is_first_at(state, volume, &it.location)),
         may_move_snapshots: state.feature_level() >= level::V0_2,
         restore_credentials: read.and_then(|it| state.volume_credentials(it).ok()),
+        backup_group: written.map(|_| backup_group(state, volume)).unwrap_or_default(),
     }
+}
+
+fn backup_group(state: &State, volume: &Volume) -> Vec<GroupMember> {
+    let others = volume.status.together.iter().filter_map(|id| state.volume(*id));
+    let members = others.map(|other| GroupMember {
+        id: other.id,
+        name: other.name.clone(),
+        has_backups: other.policy.backup.is_some(),
+        takes_part: other.node_id == volume.node_id
+            && other.status.backups.wanted == volume.status.backups.wanted,
+    });
+    members.collect()
 }
 
 fn repository_in_use(volume: &Volume) -> Option<&Repository> {

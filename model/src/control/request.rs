@@ -13,6 +13,7 @@ use crate::network::{Attachment, AttachmentRequest, NetworkSpec};
 use crate::node::NodeSpec;
 use crate::secret::{SecretKind, SecretSpec};
 use crate::stack::{DeployOptions, Item};
+use crate::volume::checks::CheckVerdict;
 use crate::volume::credentials::Credentials;
 use crate::volume::policy::ClusterBackupPolicy;
 use crate::volume::restore::{BackupList, Goal, Pick, RestoreAnswer};
@@ -314,7 +315,7 @@ requests! {
         /// Made by the caller, so that a repeated request makes one token.
         secret: Redacted<String>,
     } -> ();
-    /// Give up the operation on a volume, unless it has made its switch.
+    /// Give up the operation on a volume, unless it has made its switch. Without one, give up its backup and its check.
     CancelVolumeOperation(VolumeId) -> ();
     UpdateVolume {
         id: VolumeId,
@@ -429,6 +430,28 @@ requests! {
     } -> ();
     /// The operator's word that this silent node is switched off, so that no volume waits for its stamps.
     DeclareNodeOff(NodeId) -> ();
+    /// Check the repository of a volume now. The caller follows that in the volume's status.
+    CheckRepository {
+        volume_id: VolumeId,
+        /// The caller chooses the id, so that a repeated request makes one check.
+        id: OperationId,
+    } -> ();
+    /// Make a check of the cluster's repository and a rehearsal of its backup due now. The leader's daemon makes them.
+    CheckClusterBackup(OperationId) -> ();
+    /// The leader's daemon says how a check of the cluster's repository has ended.
+    EndClusterCheck {
+        id: OperationId,
+        /// The repository that was checked.
+        location: String,
+        outcome: Result<CheckVerdict, String>,
+    } -> ();
+    /// The leader's daemon says how a rehearsal of the cluster's backup has ended.
+    EndClusterRehearsal {
+        id: OperationId,
+        /// The repository that was read.
+        location: String,
+        outcome: Result<(), String>,
+    } -> ();
 }
 
 impl ControlRequest {

@@ -6,6 +6,7 @@
 pub use super::listed::ListedBackup;
 
 use super::Volume;
+use super::checks::CheckVerdict;
 use super::credentials::Credentials;
 use super::found::FoundData;
 use super::policy::Repository;
@@ -32,7 +33,7 @@ pub struct VolumeOrder {
     pub volume: Volume,
     /// The other nodes that the volume names.
     pub peers: Vec<Peer>,
-    /// Only for the holder while a backup is wanted.
+    /// Only for the holder while a backup or a check is wanted.
     pub backup_credentials: Option<Credentials>,
     /// This backup may create its repository. Of those that are wanted for one location only one may, because two
     /// runs of `restic init` at once leave a repository with keys that don't open it.
@@ -45,6 +46,19 @@ pub struct VolumeOrder {
     /// Every node understands a move that sends snapshots instead of files.
     #[serde(default, with = "Added::<9, 83>")]
     pub may_move_snapshots: bool,
+    /// Only for the holder while a backup is wanted: the other volumes of the group.
+    #[serde(default, with = "Added::<9, 32>")]
+    pub backup_group: Vec<GroupMember>,
+}
+
+/// Another volume of the group of one that is being backed up.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupMember {
+    pub id: VolumeId,
+    pub name: String,
+    pub has_backups: bool,
+    /// The same backup is wanted of it, on the same node.
+    pub takes_part: bool,
 }
 
 /// Another node.
@@ -109,6 +123,9 @@ pub struct Held {
     /// Why the last snapshots for the copies of the volume's group were not taken at one instant.
     #[serde(default, with = "Added::<9, 9>")]
     pub freeze_problem: Option<String>,
+    /// The end of the check of the repository that is wanted, or why it has come to no verdict.
+    #[serde(default, with = "Added::<9, 30>")]
+    pub check: Option<(OperationId, Result<CheckVerdict, String>)>,
 }
 
 /// How far the target of an operation is.

@@ -1,5 +1,6 @@
 //! Volumes: where data lives.
 
+pub mod checks;
 pub mod credentials;
 pub mod feed;
 pub mod found;

@@ -11,6 +11,12 @@ pub const SECRET_DEFAULT: &str = "backup";
 pub const CLUSTER_SECRET_DEFAULT: &str = "cluster-backup";
 /// The default of [`BackupPolicy::pause_max`].
 pub const PAUSE_MAX_DEFAULT: Duration = Duration::from_secs(10);
+/// The default of [`Retention::all_for`].
+pub const KEEP_ALL_FOR_DEFAULT: Duration = Duration::from_secs(24 * 3_600);
+/// The default of [`BackupPolicy::check_every`] and [`ClusterBackupPolicy::check_every`].
+pub const CHECK_EVERY_DEFAULT: Duration = Duration::from_secs(7 * 24 * 3_600);
+/// The default of [`ClusterBackupPolicy::verify_every`].
+pub const CLUSTER_VERIFY_EVERY_DEFAULT: Duration = Duration::from_secs(24 * 3_600);
 /// The default of [`CopyPolicy::every`].
 pub const COPY_EVERY_DEFAULT: Duration = Duration::from_secs(60);
 /// The most standby copies that a volume can have.
@@ -86,6 +92,12 @@ pub struct BackupPolicy {
     /// The time between two such rehearsals. `None`: a day.
     #[serde(default, with = "Setting::<9, 49>")]
     pub verify_every: Option<Duration>,
+    /// The time between two checks of the repository. Zero: only on request.
+    #[serde(default, with = "Setting::<9, 21>")]
+    pub check_every: Option<Duration>,
+    /// A smaller backup is too small to be trusted. `None`: one that is empty, or far smaller than the one before.
+    #[serde(default, with = "Setting::<9, 22>")]
+    pub size_bytes_min: Option<u64>,
 }
 
 /// Where and when the cluster's own state is backed up, with the images that no registry has.
@@ -96,9 +108,15 @@ pub struct ClusterBackupPolicy {
     /// `None`: only when the user asks.
     pub schedule: Option<Schedule>,
     pub keep: Retention,
+    /// The time between two checks of the repository. Zero: only on request.
+    #[serde(default, with = "Setting::<9, 23>")]
+    pub check_every: Option<Duration>,
+    /// The time between two rehearsals of a restore. Zero: only on request.
+    #[serde(default, with = "Setting::<9, 24>")]
+    pub verify_every: Option<Duration>,
 }
 
-/// How many backups are kept, as with `restic forget`. If all are zero, none is ever removed.
+/// How many backups are kept, as with `restic forget`. If all counts are zero, none is ever removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Retention {
     pub last: u32,
@@ -107,6 +125,16 @@ pub struct Retention {
     pub weekly: u32,
     pub monthly: u32,
     pub yearly: u32,
+    /// All backups that are younger than this are kept too.
+    #[serde(default, with = "Setting::<9, 20>")]
+    pub all_for: Option<Duration>,
+}
+
+impl Retention {
+    /// Whether no backup is ever removed.
+    pub fn keeps_all(self) -> bool {
+        self == Self { all_for: self.all_for, ..Self::default() }
+    }
 }
 
 /// Standby copies on other nodes, made of btrfs snapshots.

@@ -1,5 +1,6 @@
 //! What is known about a volume's data, and what is being done to it.
 
+use super::checks::Checks;
 use super::found::{Doubt, LocalData};
 use super::history::BackupHistory;
 use super::policy::Repository;
@@ -125,6 +126,82 @@ pub struct Backups {
     pub last_success: Option<BackupRecord>,
     /// The last attempt, if it failed.
     pub last_failure: Option<Failure>,
+    /// The checks of the repository.
+    #[serde(default, with = "Added::<9, 25>")]
+    pub checks: Checks,
+    /// Present while the last backup is too small to be trusted.
+    #[serde(default, with = "Added::<9, 26>")]
+    pub shrinkage: Option<Shrinkage>,
+    /// When the leader began the first backup of a volume whose backups a service has declared.
+    #[serde(default, with = "Added::<9, 27>")]
+    pub first_tried_at: Option<Timestamp>,
+    /// The backup that the user has last cancelled, unless the one before it had failed. It is not tried again.
+    #[serde(default, with = "Added::<9, 28>")]
+    pub cancelled: Option<OperationId>,
+}
+
+/// What came before the backups that are too small.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Shrinkage {
+    /// The last backup that was large enough, which is not removed meanwhile. `None`: there was none.
+    pub good_snapshot: Option<String>,
+    pub good_size_bytes: u64,
+}
+
+/// A backup has collapsed if the one before was more than this many times as large.
+const COLLAPSE_FACTOR: u64 = 4;
+/// Below this size, a few lines more or less are no collapse.
+const COLLAPSIBLE_BYTES_MIN: u64 = 4 << 10;
+
+impl Shrinkage {
+    /// Completes "the backup …" for one of this size, with the way out. `size_bytes_min` is that of the policy.
+    pub fn describe(&self, size_bytes: u64, size_bytes_min: Option<u64>) -> String {
+        let trouble = match size_bytes_min {
+            _ if size_bytes == 0 => "is empty",
+            Some(_) => "is smaller than `--min-size`",
+            None => "has collapsed to less than a quarter of the last good one",
+        };
+        let advice = match &self.good_snapshot {
+            Some(snapshot) => format!("snapshot {snapshot:.8} is kept meanwhile"),
+            None => "see whether the task writes its data elsewhere".to_owned(),
+        };
+        format!("{trouble}; {advice}, and if this size is right, say so with `--min-size`")
+    }
+}
+
+impl Backups {
+    /// What [`Self::shrinkage`] is after a backup of this size. `size_bytes_min` is that of the policy.
+    pub fn shrinkage_after(
+        &self,
+        size_bytes: u64,
+        size_bytes_min: Option<u64>,
+    ) -> Option<Shrinkage> {
+        let last = self.last_success.as_ref().map(|record| Shrinkage {
+            good_snapshot: Some(record.made.snapshot.clone()),
+            good_size_bytes: record.made.size_bytes,
+        });
+        let before = self.shrinkage.clone().or(last).unwrap_or_default();
+        let has_collapsed = before.good_size_bytes >= COLLAPSIBLE_BYTES_MIN
+            && size_bytes < before.good_size_bytes / COLLAPSE_FACTOR;
+        let is_too_small =
+            size_bytes_min.map_or(size_bytes == 0 || has_collapsed, |min| size_bytes < min);
+        is_too_small.then_some(before)
+    }
+
+    /// The last attempt, if it has failed by itself and not by the user's wish.
+    pub fn fault(&self) -> Option<&Failure> {
+        self.last_failure.as_ref().filter(|failure| self.cancelled != Some(failure.id))
+    }
+
+    /// Ends the backup that is wanted, which has worked.
+    pub fn succeed(&mut self, record: BackupRecord) {
+        if self.last_success.is_none() {
+            self.checks.began_at = record.at;
+        }
+        self.last_success = Some(record);
+        self.last_failure = None;
+        self.wanted = None;
+    }
 }
 
 /// A backup that is in its repository.
@@ -137,7 +214,7 @@ pub struct BackupRecord {
 }
 
 /// What a node says about a backup that it has made.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct MadeBackup {
     /// The id of restic's snapshot.
     pub snapshot: String,
@@ -148,6 +225,18 @@ pub struct MadeBackup {
     pub pause: Duration,
     /// Trouble that left the backup good, such as a failure to remove old ones.
     pub warning: Option<String>,
+    /// Why it is not of one instant with the backups of the other volumes of its group, although their settings allow that.
+    #[serde(default, with = "Added::<9, 29>")]
+    pub split: Option<String>,
+}
+
+impl MadeBackup {
+    /// Adds trouble that leaves the backup good.
+    pub fn warn(&mut self, text: &str) {
+        let earlier = self.warning.take();
+        self.warning =
+            Some(earlier.map_or(text.to_owned(), |earlier| format!("{earlier}; {text}")));
+    }
 }
 
 /// An attempt that failed.
@@ -263,4 +352,31 @@ pub enum Fate {
     KeepUntilRun,
     /// A task has run on the new data. The node removes it.
     Discard,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// For each backup, the size of the last good one if it is too small.
+    fn check(size_bytes_min: Option<u64>, sizes: &[u64], expected: &[Option<u64>]) {
+        let mut backups = Backups::default();
+        let mut found = Vec::new();
+        for &size_bytes in sizes {
+            backups.shrinkage = backups.shrinkage_after(size_bytes, size_bytes_min);
+            let made = MadeBackup { size_bytes, ..MadeBackup::default() };
+            backups.succeed(BackupRecord { id: OperationId::from_bits(1), at: Timestamp(0), made });
+            found.push(backups.shrinkage.as_ref().map(|before| before.good_size_bytes));
+        }
+        assert_eq!(found, expected);
+    }
+
+    #[test]
+    fn a_backup_is_too_small_until_it_has_grown_back_or_the_user_names_a_size() {
+        check(None, &[0, 0, 5, 0], &[Some(0), Some(0), None, Some(5)]);
+        check(None, &[80_000, 900, 900, 30_000], &[None, Some(80_000), Some(80_000), None]);
+        check(None, &[900, 20], &[None, None]);
+        check(Some(0), &[80_000, 0], &[None, None]);
+        check(Some(500), &[80_000, 900, 499], &[None, None, Some(900)]);
+    }
 }

@@ -1,4 +1,4 @@
-//! Backs the cluster's own state up while this node leads, and restores it from a repository.
+//! Backs the cluster's own state up while this node leads, checks and rehearses those backups, and restores it from a repository.
 
 use crate::lifecycle::Lifecycle;
 use shoal_agent::images::Spread;
@@ -9,12 +9,16 @@ use shoal_manager::consensus::IdSource as _;
 use shoal_manager::manager::{RandomIds, write_backup};
 use shoal_manager::store::State;
 use shoal_model::control::ControlRequest;
-use shoal_model::control::request::{BackUpCluster, EndClusterBackup};
+use shoal_model::control::request::{
+    BackUpCluster, EndClusterBackup, EndClusterCheck, EndClusterRehearsal,
+};
 use shoal_model::error::{chain, printable};
 use shoal_model::reference::Reference;
 use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_model::volume::Repository;
+use shoal_model::volume::checks::CheckVerdict;
 use shoal_model::volume::status::MadeBackup;
-use shoal_model::{NodeId, OperationId, Timestamp};
+use shoal_model::{Cluster, NodeId, OperationId, Timestamp, level};
 use shoal_volumes::VolumeError;
 use shoal_volumes::cluster_backup::{self, Contents, Found, SealedState};
 use shoal_wire::v1::cluster::StateSummary;
@@ -27,6 +31,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 const PERIOD: Duration = Duration::from_millis(500);
 /// How long a backup waits for images from other nodes. The next one finds those that have arrived.
 const GATHERING_MAX: Duration = Duration::from_secs(30 * 60);
+/// The rehearsals in a row that new backups may spoil.
+const REHEARSAL_ATTEMPTS_MAX: u32 = 3;
 /// The most that the store keeps of a failure or a warning.
 const TEXT_CHARS_MAX: usize = 1000;
 
@@ -37,9 +43,119 @@ pub(crate) struct ClusterBackups<'a> {
     pub(crate) spread: &'a Spread,
 }
 
+/// A way to find out whether the backups come back.
+#[derive(Debug, Clone, Copy)]
+enum Trial {
+    /// restic checks the repository.
+    Check,
+    /// The last backup is read as a restore would read it.
+    Rehearsal,
+}
+
+impl Trial {
+    /// The id of the one that the user has asked for.
+    const fn wanted(self, cluster: &Cluster) -> Option<OperationId> {
+        match self {
+            Self::Check => cluster.backups.checks.wanted,
+            Self::Rehearsal => cluster.rehearsals.wanted,
+        }
+    }
+
+    /// The repository, if the trial is due or wanted.
+    fn due_in(self, state: &State) -> Option<&Repository> {
+        let cluster = state.cluster().filter(|_| state.feature_level() >= level::V0_2)?;
+        let policy = cluster.backup_policy.as_ref()?;
+        let backed_up_at = cluster.backups.last_success.as_ref()?.at;
+        let now = SystemTime::now().into();
+        let due = match self {
+            Self::Check => cluster.backups.checks.due_at(policy.check_every, now),
+            Self::Rehearsal => cluster.rehearsals.due_at(policy.verify_every, backed_up_at, now),
+        };
+        let is_due = self.wanted(cluster).is_some() || due.is_some_and(|due| due <= now);
+        is_due.then_some(&policy.repository)
+    }
+}
+
 impl ClusterBackups<'_> {
-    /// Never returns. A backup stays wanted in the store until its end is recorded, so a new leader makes it again.
+    /// Never returns. No backup waits for a check or a rehearsal.
     pub(crate) async fn run(&self) {
+        tokio::join!(self.back_up(), self.try_out(Trial::Check), self.try_out(Trial::Rehearsal));
+    }
+
+    /// A trial stays due until its end is recorded, so a new leader makes it again.
+    async fn try_out(&self, trial: Trial) {
+        loop {
+            sleep(PERIOD).await;
+            let Some((manager, node_id)) = self.leader() else { continue };
+            let state = manager.store().view();
+            let Some(repository) = trial.due_in(&state) else { continue };
+            let wanted = state.cluster().and_then(|cluster| trial.wanted(cluster));
+            let id = wanted.unwrap_or_else(|| OperationId::from_bits(RandomIds.bits()));
+            let location = repository.location.clone();
+            let bounded = |why: String| printable(&why, TEXT_CHARS_MAX);
+            let work = async {
+                match trial {
+                    Trial::Check => {
+                        let outcome = check(&state, repository).await.map_err(bounded);
+                        ControlRequest::from(EndClusterCheck { id, location, outcome })
+                    }
+                    Trial::Rehearsal => {
+                        let outcome = self.rehearse(&manager, repository).await.map_err(bounded);
+                        EndClusterRehearsal { id, location, outcome }.into()
+                    }
+                }
+            };
+            let is_current = |(manager, _): (ManagerHandle, NodeId)| {
+                let state = manager.store().view();
+                trial.due_in(&state) == Some(repository)
+                    && state.cluster().and_then(|cluster| trial.wanted(cluster)) == wanted
+            };
+            let outdated = async {
+                while self.leader().is_some_and(is_current) {
+                    sleep(PERIOD).await;
+                }
+            };
+            let request = tokio::select! {
+                request = work => request,
+                () = outdated => continue,
+            };
+            if let Err(err) = manager.control().answer(node_id, request).await {
+                tracing::debug!(%err, ?trial, "failed to record a trial of the cluster's backup");
+            }
+        }
+    }
+
+    /// Reads the last backup that the cluster knows of, as `swarm restore --dry-run` does.
+    async fn rehearse(
+        &self,
+        manager: &ManagerHandle,
+        repository: &Repository,
+    ) -> Result<(), String> {
+        let last =
+            |state: &State| Some(state.cluster()?.backups.last_success.clone()?.made.snapshot);
+        let mut attempts = 0;
+        loop {
+            let state = manager.store().view();
+            let from = StateRepository {
+                location: repository.location.clone(),
+                credentials: state.credentials_of(repository)?,
+                snapshot: last(&state),
+            };
+            let Err(err) = Box::pin(self.restore(from, None)).await else { return Ok(()) };
+            attempts += 1;
+            // A backup at the same time may have removed this one, or have moved its data.
+            let running = wanted(&manager.store().view());
+            while running.is_some() && wanted(&manager.store().view()) == running {
+                sleep(PERIOD).await;
+            }
+            if attempts == REHEARSAL_ATTEMPTS_MAX || last(&manager.store().view()) == last(&state) {
+                return Err(err.message);
+            }
+        }
+    }
+
+    /// A backup stays wanted in the store until its end is recorded, so a new leader makes it again.
+    async fn back_up(&self) {
         loop {
             sleep(PERIOD).await;
             let Some((manager, node_id)) = self.leader() else { continue };
@@ -144,6 +260,13 @@ impl ClusterBackups<'_> {
         found.load_images(self.engine).await.map_err(failed)?;
         self.lifecycle.restore(bytes, key, options).await
     }
+}
+
+async fn check(state: &State, repository: &Repository) -> Result<CheckVerdict, String> {
+    let earlier = &state.cluster().ok_or("the state holds no cluster")?.backups.checks;
+    let credentials = state.credentials_of(repository)?;
+    let verdict = cluster_backup::check(&repository.location, &credentials, earlier).await;
+    verdict.map_err(|err| chain(&err))
 }
 
 fn wanted(state: &State) -> Option<OperationId> {

@@ -1,19 +1,21 @@
 //! Backups of volumes: making them. See docs/guides/backups.md.
 
-use crate::context::{Context, REASON_CHARS_MAX};
+use crate::context::Context;
 use crate::error::{Result, VolumeError};
-use crate::restic::{Content, Restic, warn};
-use crate::still::{self, Still, StillError};
-use shoal_engine::EngineHandle;
-use shoal_model::Timestamp;
-use shoal_model::error::{chain, printable};
+use crate::restic::{Content, Restic};
+use crate::retention::{INSTANT, WITH};
+use crate::round::{Member, Taken};
+use crate::still::{self, Still};
+use shoal_model::error::chain;
+use shoal_model::volume::checks::CheckVerdict;
 use shoal_model::volume::credentials::Credentials;
+use shoal_model::volume::feed::VolumeOrder;
 use shoal_model::volume::status::MadeBackup;
-use shoal_model::volume::{BackupPolicy, Repository, Volume, VolumeStatus};
-use shoal_spawn::JoinHandle;
+use shoal_model::volume::{BackupPolicy, Repository, VolumeStatus};
+use shoal_model::{OperationId, Timestamp};
 use std::path::Path;
-use std::time::{Duration, SystemTime};
-use tokio::sync::oneshot;
+use std::sync::Arc;
+use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 /// The directory in the data root with the copies that are being backed up.
@@ -23,54 +25,90 @@ pub(crate) const TAG: &str = "shoal-volume";
 /// The keys of the tags with the volume's name and its id.
 pub(crate) const NAME: &str = "volume";
 pub(crate) const ID: &str = "volume-id";
-/// The longest time for a command before or after a backup. It may write the dump of a large database.
-const COMMAND_TIME_MAX: Duration = Duration::from_secs(6 * 3600);
+/// The key of the tag with the id of the backup, which the volumes of a group share.
+pub(crate) const BACKUP: &str = "backup";
 /// The time in which the node that might create a repository until now has heard that it must stop.
 const HANDOVER: Duration = Duration::from_secs(2);
 /// How often a node looks whether another has created the repository.
 const CREATION_PERIOD: Duration = Duration::from_secs(3);
 
-/// Backs the volume up by its policy, and removes the backups that it does not keep.
-pub(crate) async fn make(context: &Context) -> Result<MadeBackup> {
-    let (volume, credentials) =
-        (context.volume(), context.order.borrow().backup_credentials.clone());
-    let turned_off = || VolumeError::Failed("the backups were turned off".to_owned());
-    let policy = volume.policy.backup.as_ref().ok_or_else(turned_off)?;
-    let restic = open(&policy.repository, credentials)?.on_node(context.node_id);
+/// Backs the volume up by its policy, together with its group, and removes the backups that it does not keep.
+pub(crate) async fn make(context: &Context, id: OperationId) -> Result<MadeBackup> {
+    let order = context.order.borrow().clone();
+    let VolumeOrder { volume, backup_group: others, .. } = &order;
+    let mut seat = context.rounds.join(id, volume, others);
+    let (policy, restic) = open_own(context, &order)?;
     restic.keep_out_of(context.data_root()).await?;
-    // No task is disturbed for a repository that does not open.
+    // No task is disturbed, and no room is taken from it, for a repository that does not open or is locked.
     let begun = prepare(context, &restic).await?;
-    let tags = [TAG.to_owned(), format!("{NAME}={}", volume.name), format!("{ID}={}", volume.id)];
-    let commands = Commands::begin(&context.engine, &volume, policy).await?;
-    let scratch = context.data_root().join(SCRATCH).join(volume.id.to_string());
-    let still = still::take(&context.engine, &volume.name, &scratch, policy.pause_max).await;
-    let (at, is_live) = (SystemTime::now().into(), policy.pause_max.is_zero());
-    let (made, after) = if is_live {
-        (upload(&restic, still, is_live, (&tags, at)).await, commands.end().await)
-    } else {
-        let after = commands.end().await;
-        (upload(&restic, still, is_live, (&tags, at)).await, after)
+    restic.await_locks().await?;
+    let id_tag = format!("{ID}={}", volume.id);
+    let backup_tag = format!("{BACKUP}={id}");
+    let is_repeated = others.iter().any(|other| other.has_backups)
+        && !restic.snapshots(&format!("{id_tag},{backup_tag}"), false).await?.is_empty();
+    let restic = Arc::new(restic);
+    let member = Member {
+        volume: volume.clone(),
+        policy: policy.clone(),
+        restic: Arc::clone(&restic),
+        tag: id_tag.clone(),
+        scratch: context.data_root().join(SCRATCH).join(volume.id.to_string()),
+        commands_turn: Arc::clone(&context.commands_turn),
+        is_repeated,
     };
-    let mut made = made?;
-    for warning in [begun, after.err().map(|err| chain(&err))].into_iter().flatten() {
-        warn(&mut made, warning);
+    let Taken { still, commands, at, split, receipt } = seat.take(member).await?;
+    let still = match still {
+        Ok(still) => still,
+        Err(err) => {
+            drop(commands.end().await);
+            return Err(err);
+        }
+    };
+    // A snapshot without a freeze is of one instant only with itself.
+    let is_frozen = !policy.pause_max.is_zero();
+    let is_instant = split.is_none() && (is_frozen || (others.is_empty() && !still.is_live()));
+    let mut tags = vec![TAG.to_owned(), format!("{NAME}={}", volume.name), id_tag, backup_tag];
+    tags.extend(others.iter().map(|other| format!("{WITH}={}", other.name)));
+    tags.extend(is_instant.then(|| format!("{INSTANT}={id}")));
+    let (made, after) = if is_frozen {
+        tokio::join!(upload(&restic, still, &tags, at), commands.end())
+    } else {
+        (upload(&restic, still, &tags, at).await, commands.end().await)
+    };
+    let removal = receipt.hand_in(made.as_ref().ok().cloned()).await;
+    let mut made = MadeBackup { split, ..made? };
+    for warning in begun.into_iter().chain(after.err().map(|err| chain(&err))).chain(removal) {
+        made.warn(&warning);
     }
-    restic.thin(&tags[2], policy.keep, &volume.status.backups, &mut made).await;
     Ok(made)
 }
 
+/// Checks the volume's repository.
+pub(crate) async fn check(context: &Context) -> Result<CheckVerdict> {
+    let order = context.order.borrow().clone();
+    let (_, restic) = open_own(context, &order)?;
+    restic.examine(&order.volume.status.backups.checks).await
+}
+
+fn open_own<'a>(context: &Context, order: &'a VolumeOrder) -> Result<(&'a BackupPolicy, Restic)> {
+    let turned_off = || VolumeError::Failed("the backups were turned off".to_owned());
+    let policy = order.volume.policy.backup.as_ref().ok_or_else(turned_off)?;
+    let restic = open(&policy.repository, order.backup_credentials.clone())?;
+    Ok((policy, restic.on_node(context.node_id)))
+}
+
+/// Gives up as soon as the volume's tasks need the room that `still` takes.
 async fn upload(
     restic: &Restic,
-    still: Result<Still, StillError>,
-    is_live: bool,
-    (tags, at): (&[String], Timestamp),
+    still: Still,
+    tags: &[String],
+    at: Timestamp,
 ) -> Result<MadeBackup> {
-    let failed = |err: StillError| VolumeError::Failed(chain(&err));
-    let still = still.map_err(failed)?;
-    let content = if is_live { Content::Live(still.path()) } else { Content::Still(still.path()) };
+    let path = still.path();
+    let content = if still.is_live() { Content::Live(path) } else { Content::Still(path) };
     let made = tokio::select! {
         made = restic.back_up(content, tags, at) => made,
-        err = still.crowded() => Err(failed(err)),
+        err = still.crowded() => Err(VolumeError::Failed(chain(&err))),
     };
     let pause = still.pause();
     still.remove().await;
@@ -120,74 +158,4 @@ async fn prepare(context: &Context, restic: &Restic) -> Result<Option<String>> {
         }
     }
     Ok(None)
-}
-
-/// The time between a policy's two commands. The second one also runs if the first has failed, or this is dropped.
-struct Commands {
-    reading: oneshot::Sender<()>,
-    after: JoinHandle<Result<()>>,
-}
-
-impl Commands {
-    async fn begin(engine: &EngineHandle, volume: &Volume, policy: &BackupPolicy) -> Result<Self> {
-        let (engine, name, policy) = (engine.clone(), volume.name.clone(), policy.clone());
-        let ((reading, read), (began, before)) = (oneshot::channel(), oneshot::channel());
-        let after = shoal_spawn::spawn(async move {
-            drop(began.send(run(&engine, &name, "before", policy.before).await));
-            // The sender only ever closes.
-            read.await.unwrap_or(());
-            run(&engine, &name, "after", policy.after).await
-        });
-        let commands = Self { reading, after };
-        match before.await.unwrap_or_else(|_| Err(stopping())) {
-            Ok(()) => Ok(commands),
-            Err(err) => {
-                drop(commands.end().await);
-                Err(err)
-            }
-        }
-    }
-
-    async fn end(self) -> Result<()> {
-        drop(self.reading);
-        self.after.await.map_err(|_| stopping())?
-    }
-}
-
-/// Runs a shell command in a task that mounts the volume.
-async fn run(
-    engine: &EngineHandle,
-    volume: &str,
-    when: &str,
-    command: Option<String>,
-) -> Result<()> {
-    let Some(command) = command else { return Ok(()) };
-    let failed = |why: String| {
-        tracing::warn!(volume, when, why, "the command of a backup has failed");
-        VolumeError::Failed(format!("the command {when} the backup has failed: {why}"))
-    };
-    let mut tasks = Vec::new();
-    for run in engine.volume_runs(volume).into_iter().filter(|it| it.is_task) {
-        tasks.extend(engine.inspect(&run.container.to_string()).await);
-    }
-    // A task that only reads the volume is hardly the one with the database.
-    let task = tasks
-        .iter()
-        .max_by_key(|it| it.mounts.iter().any(|mount| mount.name == volume && mount.writable));
-    let task = task.ok_or_else(|| failed(format!("no running task mounts volume `{volume}`")))?;
-    let shell = vec!["/bin/sh".to_owned(), "-c".to_owned(), command];
-    let ran = engine
-        .probe(&task.id.to_string(), shell, COMMAND_TIME_MAX)
-        .await
-        .map_err(|err| failed(chain(&err)))?;
-    match (ran.exit_code, printable(&ran.output, REASON_CHARS_MAX)) {
-        (0, _) => Ok(()),
-        (-1, output) => Err(failed(output.replace("Health check", "it"))),
-        (code, output) if output.is_empty() => Err(failed(format!("exit code {code}"))),
-        (code, output) => Err(failed(format!("exit code {code}: {output}"))),
-    }
-}
-
-fn stopping() -> VolumeError {
-    VolumeError::Unavailable("the daemon is stopping".to_owned())
 }

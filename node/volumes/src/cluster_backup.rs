@@ -5,7 +5,8 @@
 //! leaves nothing there that autolock would have to seal.
 
 use crate::error::{Result, VolumeError};
-use crate::restic::{Content, Restic, Snapshot, warn};
+use crate::restic::{Content, Restic, Snapshot};
+use crate::retention::{self, Series};
 use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine as _};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -15,6 +16,7 @@ use shoal_model::cluster::{Redacted, UnlockKey};
 use shoal_model::digest::Digest;
 use shoal_model::error::chain;
 use shoal_model::reference::Reference;
+use shoal_model::volume::checks::{CheckVerdict, Checks};
 use shoal_model::volume::credentials::Credentials;
 use shoal_model::volume::policy::ClusterBackupPolicy;
 use shoal_model::volume::status::MadeBackup;
@@ -77,12 +79,30 @@ pub fn write<'a>(
         let tags =
             [TAG.to_owned(), format!("{ID}={}", cluster.id), format!("{IMAGES}={}", images.len())];
         let mut made = restic.back_up(Content::File(FILE, &feed), &tags, at).await?;
-        for warning in [begun, warning].into_iter().flatten() {
-            warn(&mut made, warning);
+        let series = Series {
+            restic: &restic,
+            tag: &tags[1],
+            keep: policy.keep,
+            earlier: &cluster.backups,
+            spared: vec![made.snapshot.clone()],
+            is_live: false,
+        };
+        let mut warnings: Vec<_> = begun.into_iter().chain(warning).collect();
+        for removal in retention::choose(&[series], true, at).await {
+            warnings.extend(removal.carry_out(&restic).await);
         }
-        restic.thin(&tags[1], policy.keep, &cluster.backups, &mut made).await;
+        warnings.iter().for_each(|text| made.warn(text));
         Ok(made)
     })
+}
+
+/// Checks the repository at `location`, after the `earlier` checks.
+pub fn check<'a>(
+    location: &'a str,
+    credentials: &'a Credentials,
+    earlier: &'a Checks,
+) -> BoxFuture<'a, Result<CheckVerdict>> {
+    Box::pin(async move { Restic::new(location, credentials)?.examine(earlier).await })
 }
 
 /// One backup in a repository.

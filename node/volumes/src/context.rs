@@ -1,6 +1,8 @@
 //! What the jobs for one volume work with.
 
+use crate::commands::Turn;
 use crate::error::{Result, VolumeError};
+use crate::round::Rounds;
 use serde::{Deserialize, Serialize};
 use shoal_engine::{EngineHandle, Stamp, VolumeStage};
 use shoal_model::error::printable;
@@ -47,6 +49,9 @@ pub struct Context {
     pub order: watch::Receiver<VolumeOrder>,
     pub(crate) peers: Arc<dyn Connector>,
     pub(crate) reports: Reports,
+    /// Where the backups of a group meet.
+    pub(crate) rounds: Rounds,
+    pub(crate) commands_turn: Turn,
 }
 
 /// The first frame of a stream from a holder. The answer is a `Result<(), String>`.

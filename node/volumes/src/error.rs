@@ -52,6 +52,11 @@ impl VolumeError {
         ))
     }
 
+    /// The task or the thread that did the work is gone.
+    pub(crate) fn stopping() -> Self {
+        Self::Unavailable("the daemon is stopping".to_owned())
+    }
+
     /// Adapter for `map_err` on file operations.
     pub fn disk(action: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {
         let path = path.into();
@@ -63,6 +68,5 @@ impl VolumeError {
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    let stopping = |_| VolumeError::Unavailable("the daemon is stopping".to_owned());
-    shoal_spawn::spawn_blocking(work).await.map_err(stopping)?
+    shoal_spawn::spawn_blocking(work).await.map_err(|_| VolumeError::stopping())?
 }

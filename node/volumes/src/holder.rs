@@ -139,11 +139,15 @@ async fn work_on(context: &Context, holdings: &Holdings, local: LocalVolume) {
     let backup_wanted = |order: &VolumeOrder| {
         order.volume.status.backups.wanted.filter(|_| order.backup_credentials.is_some())
     };
+    let check_wanted = |order: &VolumeOrder| {
+        order.volume.status.backups.checks.wanted.filter(|_| order.backup_credentials.is_some())
+    };
     tokio::join!(
         context.follow(|order| Some(Guard::of(order)), |it| guard(context, it).boxed()),
         context.follow(backup_wanted, |id| back_up(context, id).boxed()),
         moving::follow(context, &local).boxed(),
         images::tend(context, &local).boxed(),
+        context.follow(check_wanted, |id| check_repository(context, id).boxed()),
         measure(context, &local),
     );
 }
@@ -242,8 +246,13 @@ async fn guard(context: &Context, guard: Guard) {
 }
 
 async fn back_up(context: &Context, id: OperationId) {
-    let made = backup::make(context).await.map_err(|err| chain(&err));
+    let made = backup::make(context, id).await.map_err(|err| chain(&err));
     context.report_held(|held| held.backup = Some((id, made)));
+}
+
+async fn check_repository(context: &Context, id: OperationId) {
+    let verdict = backup::check(context).await.map_err(|err| chain(&err));
+    context.report_held(|held| held.check = Some((id, verdict)));
 }
 
 /// Measures the volume ever less often while containers run on it, and not at all while none does.

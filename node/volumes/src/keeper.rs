@@ -1,10 +1,12 @@
 //! Keeps one worker for each order, and hands them the streams of other nodes.
 
+use crate::commands::Turn;
 use crate::context::{Context, Hello, Noted, Reports};
 use crate::copies;
 use crate::feed::{Feed, Leaders, Orders, Received};
 use crate::holdings::Holdings;
 use crate::rehearsal::Rehearser;
+use crate::round::Rounds;
 use crate::tidy::Tidy;
 use crate::worker::{self, Inbox};
 use futures_util::future::BoxFuture;
@@ -31,6 +33,7 @@ pub struct Keeper {
     engine: EngineHandle,
     rehearser: Rehearser,
     entrances: Arc<Mutex<BTreeMap<VolumeId, Entrance>>>,
+    rounds: Rounds,
 }
 
 /// A node's connections while it is in a cluster.
@@ -68,6 +71,7 @@ impl Keeper {
         shoal_spawn::spawn_blocking(move || crate::backup::clear_scratch(&data_root));
         Self {
             rehearser: Rehearser::start(engine.clone(), runtime),
+            rounds: Rounds::new(engine.clone()),
             engine,
             entrances: Arc::default(),
         }
@@ -258,6 +262,8 @@ impl Crew {
             order,
             peers: Arc::clone(&self.peers),
             reports: self.reports.clone(),
+            rounds: self.keeper.rounds.clone(),
+            commands_turn: Turn::default(),
         };
         let inbox = Inbox { files: files_in.into(), snapshots: snapshots_in.into() };
         let rehearser = self.keeper.rehearser.clone();

@@ -7,6 +7,7 @@
 mod adoption;
 mod backup;
 pub mod cluster_backup;
+mod commands;
 mod context;
 mod copies;
 mod error;
@@ -22,6 +23,8 @@ mod pipe;
 mod rehearsal;
 mod restic;
 mod restore;
+mod retention;
+mod round;
 mod still;
 mod target;
 mod tidy;

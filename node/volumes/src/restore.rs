@@ -1,9 +1,10 @@
 //! Reads backups of volumes: their list, a whole one for a restore, or one file. The leader says which.
 
-use crate::backup::{ID, NAME, TAG, open};
+use crate::backup::{BACKUP, ID, NAME, TAG, open};
 use crate::context::Context;
 use crate::error::{Result, VolumeError};
 use crate::restic::{Restic, Snapshot};
+use crate::retention::{INSTANT, WITH};
 use futures_util::future::BoxFuture;
 use shoal_model::error::chain;
 use shoal_model::rpc::{ErrorCode, RpcError};
@@ -22,10 +23,6 @@ const RESERVE_BYTES_MAX: u64 = 5 << 30;
 const SPACE_WATCH_PERIOD: Duration = Duration::from_millis(100);
 /// The most backups in a list, which travels in one frame.
 const LISTED_MAX: usize = 20_000;
-/// The keys of the tags with the backup's id, the name of another volume of its group, and its instant.
-const BACKUP: &str = "backup";
-const WITH: &str = "with";
-pub(crate) const INSTANT: &str = "instant";
 
 /// Fills the empty `dir` with the chosen backup.
 pub(crate) async fn stage(

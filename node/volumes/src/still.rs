@@ -1,14 +1,16 @@
 //! A directory that has a volume's files as after a power cut, for a program that takes its time to read them.
 //!
 //! It is a btrfs snapshot, or else a copy for whose last difference the containers are frozen. Its path is the same for
-//! every backup, and no task can redirect a path below it.
+//! every backup, and no task can redirect a path below it. Several volumes are taken under one freeze.
 
 use futures_util::FutureExt as _;
+use futures_util::future::{join_all, pending, select_all, try_join_all};
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::statfs::{BTRFS_SUPER_MAGIC, XFS_SUPER_MAGIC, statfs};
-use shoal_engine::btrfs::Snapshot;
+use shoal_engine::btrfs::{Snapshot, Store};
 use shoal_engine::{EngineError, EngineHandle, FreezeError, LocalVolume};
+use shoal_model::error::chain;
 use shoal_tree::mirror::{Limits, Local, Pass, Summary};
 use std::fs::{DirBuilder, File};
 use std::io;
@@ -25,12 +27,12 @@ const EARLY_PASSES_MAX: u32 = 6;
 const FREEZES_MAX: u32 = 3;
 /// A copy leaves a twentieth of the disk free, but this is enough on any disk.
 const RESERVE_BYTES_MAX: u64 = 10 << 30;
-const SPACE_WATCH_PERIOD: Duration = Duration::from_millis(250);
+const SPACE_WATCH_PERIOD: Duration = Duration::from_millis(50);
 /// Links on a mount with this flag can be read, but not followed.
 const MS_NOSYMFOLLOW: MsFlags = MsFlags::from_bits_retain(256);
 
 const WITHOUT_A_COPY: &str = "write a dump with `--before` and set `--max-pause 0`, or give the volume snapshots with \
-                              `shoal volume update --copies` or a data root on btrfs";
+                              `shoal volume update --snapshots` or a data root on btrfs";
 
 /// Why there is no [`Still`]. The volume is unchanged, and its containers run.
 #[derive(Debug, thiserror::Error)]
@@ -38,7 +40,7 @@ pub(crate) enum StillError {
     #[error("volume `{0}` has no data on this node's disk")]
     Missing(String),
     #[error(
-        "volume `{name}` changes too much to be copied within a pause of {pause_max:?}: raise `--max-pause`, \
+        "volume `{name}` changes too much to be taken within a pause of {pause_max:?}: raise `--max-pause`, \
          {WITHOUT_A_COPY}"
     )]
     PauseTooLong { name: String, pause_max: Duration },
@@ -46,6 +48,11 @@ pub(crate) enum StillError {
         "the disk has no room for a temporary copy of volume `{name}`, as {reason}: free some space, {WITHOUT_A_COPY}"
     )]
     NoRoom { name: String, reason: String },
+    #[error(
+        "the backup of volume `{0}` has given way, because its tasks need the room that its snapshot takes: free some \
+         space, or raise `--size`"
+    )]
+    SnapshotInTheWay(String),
     #[error("failed to freeze the containers of volume `{name}`")]
     Freeze {
         name: String,
@@ -62,16 +69,45 @@ pub(crate) enum StillError {
     Engine(#[from] EngineError),
 }
 
+/// A volume whose files are wanted.
+pub(crate) struct Request {
+    pub(crate) name: String,
+    /// The volume's own directory, which is made if it is missing.
+    pub(crate) scratch: PathBuf,
+    /// The longest freeze. With zero there is none, and without snapshots the files are then the live ones.
+    pub(crate) pause_max: Duration,
+}
+
+/// The answers to some [`Request`]s.
+pub(crate) struct Stills {
+    /// In the order of the requests.
+    pub(crate) each: Vec<Result<Still, String>>,
+    /// Why those that allow a freeze are not of one instant.
+    pub(crate) split: Option<String>,
+}
+
 /// The files of a volume. They are removed in the background when this is dropped.
-#[derive(Debug)]
 pub(crate) struct Still {
     name: String,
     path: PathBuf,
+    way: Way,
+    pause_max: Duration,
     pause: Duration,
-    /// The free space that a copy has left alone. Zero if there is no copy.
+    /// The free space that it leaves to the tasks.
     reserve_bytes: u64,
     /// Blocking work outlives a cancelled caller, so it holds this too.
     scratch: Arc<Scratch>,
+}
+
+/// How the files are kept from changing.
+enum Way {
+    /// Not at all. This is the volume's data.
+    Live(PathBuf),
+    Snapshot {
+        home: PathBuf,
+        store: Store,
+    },
+    Copy(Arc<Mutex<Local>>),
 }
 
 /// The use of a scratch directory. The next use waits until this one has been cleaned up.
@@ -86,35 +122,84 @@ struct Leavings {
     _lock: File,
 }
 
-/// Freezes the volume's containers for at most `pause_max`, unless it has snapshots. With zero the files are the live
-/// ones. `scratch` is the volume's own directory, and is made if it is missing.
-pub(crate) async fn take(
-    engine: &EngineHandle,
-    name: &str,
-    scratch: &Path,
-    pause_max: Duration,
-) -> Result<Still, StillError> {
-    let volume = engine.volume_local(name).await?.filter(|volume| volume.is_on_disk);
-    let LocalVolume { data, home, .. } =
-        volume.ok_or_else(|| StillError::Missing(name.to_owned()))?;
-    let dir = scratch.to_owned();
-    let mut still = Still {
-        name: name.to_owned(),
-        path: scratch.join(DATA),
-        pause: Duration::ZERO,
-        reserve_bytes: 0,
-        scratch: Arc::new(on_disk(name, move || Scratch::open(&dir)).await?),
-    };
-    let scratch = Arc::clone(&still.scratch);
-    let snapshot = still.blocking(move || Ok(scratch.snapshot(&home))).await??;
-    if snapshot.is_some() || pause_max.is_zero() {
-        let (from, to) = (snapshot.unwrap_or(data), still.path.clone());
-        still.blocking(move || show(&from, &to)).await?;
-    } else {
-        still.reserve_bytes = still.check_room(&data).await?;
-        still.pause = still.copy(engine, data, pause_max).await?;
+/// Takes the files of all volumes at one instant, or else each by itself.
+pub(crate) async fn take(engine: &EngineHandle, requests: &[Request]) -> Stills {
+    let mut opened = Vec::new();
+    for request in requests {
+        opened.push(Still::open(engine, request).await.map_err(|err| chain(&err)));
     }
-    Ok(still)
+    let stills: Vec<_> = opened.iter().flatten().collect();
+    let mut watches = vec![pending().boxed()];
+    watches.extend(stills.iter().map(|still| still.crowded().boxed()));
+    let (pauses, split) = tokio::select! {
+        settled = settle(engine, &stills) => settled,
+        (err, ..) = select_all(watches) => (vec![Err(chain(&err)); stills.len()], None),
+    };
+    let mut pauses = pauses.into_iter();
+    let mut each = Vec::new();
+    for still in opened {
+        each.push(match still {
+            Ok(still) => still.show(pauses.next().unwrap_or(Ok(Duration::ZERO))).await,
+            Err(why) => Err(why),
+        });
+    }
+    let failure = each.iter().find_map(|still| still.as_ref().err().cloned());
+    Stills { each, split: split.or(failure) }
+}
+
+/// Returns the pause of each volume, and why they are not of one instant.
+async fn settle(
+    engine: &EngineHandle,
+    stills: &[&Still],
+) -> (Vec<Result<Duration, String>>, Option<String>) {
+    let frozen: Vec<_> =
+        stills.iter().copied().filter(|still| !still.pause_max.is_zero()).collect();
+    match freeze(engine, &frozen).await {
+        Ok(pause) => (vec![Ok(pause); stills.len()], None),
+        Err(err) if stills.len() == 1 => (vec![Err(chain(&err))], None),
+        Err(err) => {
+            let mut separate = Vec::new();
+            for &still in stills {
+                separate
+                    .push(async move { freeze(engine, &[still]).await.map_err(|err| chain(&err)) });
+            }
+            (join_all(separate).await, Some(chain(&err)))
+        }
+    }
+}
+
+/// Brings the files to one instant, and returns the time for which containers were frozen.
+async fn freeze(engine: &EngineHandle, stills: &[&Still]) -> Result<Duration, StillError> {
+    let Some(pause_max) = stills.iter().map(|still| still.pause_max).min() else {
+        return Ok(Duration::ZERO);
+    };
+    // One snapshot is of one instant by itself.
+    if matches!(stills, [Still { way: Way::Snapshot { .. } | Way::Live(_), .. }]) {
+        return Ok(Duration::ZERO);
+    }
+    let names: Vec<_> = stills.iter().map(|still| still.name.as_str()).collect();
+    let name = names.join("` with `");
+    let mut freezes = 0;
+    loop {
+        for still in stills {
+            still.catch_up().await?;
+        }
+        freezes += 1;
+        let last = try_join_all(Vec::from_iter(stills.iter().map(|still| still.finish().boxed())));
+        match engine.while_frozen(&names, pause_max, last.boxed()).await {
+            Ok((snapshots, pause)) => {
+                for (still, snapshot) in stills.iter().zip(snapshots?) {
+                    still.keep(snapshot).await?;
+                }
+                return Ok(pause);
+            }
+            Err(FreezeError::Broken { .. }) if freezes < FREEZES_MAX => {}
+            Err(FreezeError::Overrun { .. }) => {
+                return Err(StillError::PauseTooLong { name, pause_max });
+            }
+            Err(err) => return Err(StillError::Freeze { name, err }),
+        }
+    }
 }
 
 /// Removes a scratch directory that an earlier daemon has left. Blocks.
@@ -133,14 +218,31 @@ impl Still {
         self.pause
     }
 
-    /// Returns only if the disk fills up while it has the copy. The volume's tasks then need the room more.
+    /// Whether the files are those that the tasks are changing.
+    pub(crate) const fn is_live(&self) -> bool {
+        matches!(self.way, Way::Live(_))
+    }
+
+    /// Returns only if the disk fills up while it has the copy or the snapshot. The volume's tasks then need the room more.
     pub(crate) async fn crowded(&self) -> StillError {
         loop {
             tokio::time::sleep(SPACE_WATCH_PERIOD).await;
-            let path = self.path.clone();
-            let space = self.blocking(move || Space::of(&path)).await;
-            if space.is_ok_and(|space| space.free_bytes < self.reserve_bytes / 2) {
-                return self.no_room("it has filled up meanwhile".to_owned());
+            match &self.way {
+                Way::Live(_) => return pending().await,
+                Way::Snapshot { store, .. } => {
+                    let store = store.clone();
+                    let free = self.blocking(move || Ok(unpromised_bytes(&store))).await;
+                    if matches!(free, Ok(Ok(free)) if free < self.reserve_bytes) {
+                        return StillError::SnapshotInTheWay(self.name.clone());
+                    }
+                }
+                Way::Copy(_) => {
+                    let path = self.path.clone();
+                    let space = self.blocking(move || Space::of(&path)).await;
+                    if space.is_ok_and(|space| space.free_bytes < self.reserve_bytes / 2) {
+                        return self.no_room("it has filled up meanwhile".to_owned());
+                    }
+                }
             }
         }
     }
@@ -148,8 +250,68 @@ impl Still {
     /// Like dropping it, but returns when the space is free again.
     pub(crate) async fn remove(self) {
         let leavings = self.scratch.take();
+        let way = self.way;
+        let work = move || {
+            drop(leavings);
+            if let Way::Snapshot { store, .. } = way
+                && let Err(err) = store.reclaim()
+            {
+                tracing::debug!(err = chain(&err), "the space of a snapshot is freed later");
+            }
+        };
         // If the daemon is stopping, its next start cleans up.
-        shoal_spawn::spawn_blocking(move || drop(leavings)).await.ok();
+        shoal_spawn::spawn_blocking(work).await.ok();
+    }
+
+    /// Chooses the way. A volume with snapshots gets one at once, which also shortens the freeze for a later one.
+    async fn open(engine: &EngineHandle, request: &Request) -> Result<Self, StillError> {
+        let Request { name, scratch, pause_max } = request;
+        let volume = engine.volume_local(name).await?.filter(|volume| volume.is_on_disk);
+        let LocalVolume { data, home, .. } =
+            volume.ok_or_else(|| StillError::Missing(name.clone()))?;
+        let dir = scratch.clone();
+        let mut still = Self {
+            name: name.clone(),
+            path: scratch.join(DATA),
+            way: Way::Live(data.clone()),
+            pause_max: *pause_max,
+            pause: Duration::ZERO,
+            reserve_bytes: 0,
+            scratch: Arc::new(on_disk(name, move || Scratch::open(&dir)).await?),
+        };
+        if let Some(snapshot) = still.snapshot(&home).await? {
+            still.keep(Some(snapshot)).await?;
+            let dir = home.clone();
+            let (store, reserve_bytes) =
+                still.blocking(move || Ok(snapshot_reserve(&dir))).await??;
+            still.reserve_bytes = reserve_bytes;
+            still.way = Way::Snapshot { home, store };
+        } else if !pause_max.is_zero() {
+            still.reserve_bytes = still.check_room(&data).await?;
+            still.way = Way::Copy(Arc::new(Mutex::new(Local::scratch(data, still.path.clone()))));
+        }
+        Ok(still)
+    }
+
+    /// Puts the files at their path, after a freeze that has taken `pause` or has failed.
+    async fn show(mut self, pause: Result<Duration, String>) -> Result<Self, String> {
+        match pause {
+            Ok(pause) => self.pause = pause,
+            Err(why) => {
+                self.remove().await;
+                return Err(why);
+            }
+        }
+        let from = match &self.way {
+            Way::Live(data) => Some(data.clone()),
+            Way::Snapshot { .. } => self.scratch.snapshot_path(),
+            Way::Copy(_) => None,
+        };
+        if let Some(from) = from {
+            let to = self.path.clone();
+            self.blocking(move || show(&from, &to)).await.map_err(|err| chain(&err))?;
+        }
+        Ok(self)
     }
 
     /// Returns the space that must stay free.
@@ -169,34 +331,48 @@ impl Still {
         Ok(reserve)
     }
 
-    /// Returns the time for which containers were frozen.
-    async fn copy(
-        &self,
-        engine: &EngineHandle,
-        data: PathBuf,
-        pause_max: Duration,
-    ) -> Result<Duration, StillError> {
-        let mirror = Arc::new(Mutex::new(Local::scratch(data, self.path.clone())));
-        let (name, mut freezes) = (self.name.clone(), 0);
-        loop {
-            let mut previous = self.pass(&mirror, Pass::Early).await?;
-            for _ in 1..EARLY_PASSES_MAX {
-                let summary = self.pass(&mirror, Pass::Early).await?;
-                if summary.is_settled(&std::mem::replace(&mut previous, summary)) {
-                    break;
-                }
-            }
-            freezes += 1;
-            let last = self.pass(&mirror, Pass::Last).boxed();
-            match engine.while_frozen(&[&self.name], pause_max, last).await {
-                Ok((passed, pause)) => return passed.map(|_| pause),
-                Err(FreezeError::Broken { .. }) if freezes < FREEZES_MAX => {}
-                Err(FreezeError::Overrun { .. }) => {
-                    return Err(StillError::PauseTooLong { name, pause_max });
-                }
-                Err(err) => return Err(StillError::Freeze { name, err }),
+    /// Does all that can be done before the freeze.
+    async fn catch_up(&self) -> Result<(), StillError> {
+        let Way::Copy(mirror) = &self.way else { return Ok(()) };
+        let mut previous = self.pass(mirror, Pass::Early).await?;
+        for _ in 1..EARLY_PASSES_MAX {
+            let summary = self.pass(mirror, Pass::Early).await?;
+            if summary.is_settled(&std::mem::replace(&mut previous, summary)) {
+                break;
             }
         }
+        Ok(())
+    }
+
+    /// Does what needs the freeze. A snapshot counts only once the freeze is known to have held.
+    async fn finish(&self) -> Result<Option<Snapshot>, StillError> {
+        match &self.way {
+            Way::Live(_) => Ok(None),
+            Way::Copy(mirror) => self.pass(mirror, Pass::Last).await.map(|_| None),
+            Way::Snapshot { home, .. } => {
+                let nested = || StillError::Disk {
+                    name: self.name.clone(),
+                    err: io::Error::other("it has got subvolumes inside"),
+                };
+                self.snapshot(home).await?.ok_or_else(nested).map(Some)
+            }
+        }
+    }
+
+    /// `None`: the volume can't have snapshots.
+    async fn snapshot(&self, home: &Path) -> Result<Option<Snapshot>, StillError> {
+        let home = home.to_owned();
+        Ok(self.blocking(move || Ok(Snapshot::take(&home))).await??)
+    }
+
+    /// Removes the snapshot that it had before.
+    async fn keep(&self, snapshot: Option<Snapshot>) -> Result<(), StillError> {
+        let scratch = Arc::clone(&self.scratch);
+        self.blocking(move || {
+            scratch.keep(snapshot);
+            Ok(())
+        })
+        .await
     }
 
     /// Dropping this cancels the pass.
@@ -243,14 +419,16 @@ impl Scratch {
         Ok(Self(Mutex::new(Some(Leavings { path, snapshot: None, _lock: lock }))))
     }
 
-    /// The path of a new snapshot, if the volume in `home` can have one. Blocks.
-    fn snapshot(&self, home: &Path) -> Result<Option<PathBuf>, EngineError> {
-        let snapshot = Snapshot::take(home)?;
-        let path = snapshot.as_ref().map(|snapshot| snapshot.path().to_owned());
+    /// Blocks.
+    fn keep(&self, snapshot: Option<Snapshot>) {
         if let Some(leavings) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner) {
             leavings.snapshot = snapshot;
         }
-        Ok(path)
+    }
+
+    fn snapshot_path(&self) -> Option<PathBuf> {
+        let leavings = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        Some(leavings.as_ref()?.snapshot.as_ref()?.path().to_owned())
     }
 
     fn take(&self) -> Option<Leavings> {
@@ -293,6 +471,19 @@ impl Space {
             may_share: [BTRFS_SUPER_MAGIC, XFS_SUPER_MAGIC].contains(&found.filesystem_type()),
         })
     }
+}
+
+/// The store of a volume, and the free space below which a snapshot must go. Blocks.
+fn snapshot_reserve(home: &Path) -> Result<(Store, u64), EngineError> {
+    let store = Store::open(home)?;
+    // Freeing the space takes a moment, so it begins early. But a disk that is nearly full already needs its backups too.
+    let reserve_bytes = (store.room()?.reserve_bytes * 2).min(unpromised_bytes(&store)? / 2);
+    Ok((store, reserve_bytes))
+}
+
+/// The space that further writes can have. Blocks.
+fn unpromised_bytes(store: &Store) -> Result<u64, EngineError> {
+    Ok(store.room()?.free_bytes.saturating_sub(store.promised_bytes()))
 }
 
 async fn on_disk<T: Send + 'static>(

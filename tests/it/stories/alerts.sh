@@ -107,7 +107,7 @@ nodes() {
     create web --constraint node.role==worker busybox sleep 9999
     soon is true shoal volume inspect --cluster -f '{{.Materialized}}' data
     shoal volume update data --copies 1 --copy-every 1s --size 128m
-    soon has 'Nothing is wrong' shoal status
+    soon is not_backed_up shoal status --format '{{range .Conditions}}{{.Kind}} {{end}}'
     : >team.alerts
     host unplug worker1
     began node_down worker1
@@ -182,7 +182,7 @@ services() {
     openssl req -x509 -nodes -subj /CN=shop -days 30 -newkey ec -pkeyopt ec_paramgen_curve:P-256 \
         -addext subjectAltName=DNS:shop.example.com -keyout shop.key -out shop.crt 2>/dev/null
     cat shop.crt shop.key | shoal secret create --label shoal.certificate=true tls -
-    shoal volume backup data --before true
+    shoal volume backup data --before true --min-size 0
 
     ended job_failed bad
     ended job_missed slow

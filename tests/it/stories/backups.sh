@@ -68,8 +68,8 @@ remote() {
     holding two worker2
     todays worker2
     truncate -s 64M $(data worker2 two)/holes
-    shoal volume backup one --to $1 --keep-last 2 &
-    shoal volume backup two --to $1 --keep-last 1
+    shoal volume backup one --to $1 --keep-last 2 --keep-all-for 0 &
+    shoal volume backup two --to $1 --keep-last 1 --keep-all-for 0
     wait $!
     is 1 lines ls store/bucket/volumes/keys
     for _ in 1 2; do
@@ -159,7 +159,7 @@ HOSTILE
     is ours cat $(data worker1 jailed)/reached victim
 
     restic -r repository backup --time '2099-01-01 00:00:00' --tag volume-id=$(volume db '{{.ID}}') victim
-    has 'from the future' shoal volume backup db --keep-last 1
+    has 'from the future' shoal volume backup db --keep-last 1 --keep-all-for 0
     restic -r repository forget --path $PWD/victim latest
     shoal volume backup db
 
@@ -204,7 +204,7 @@ faults() {
     secret backup RESTIC_PASSWORD=$RESTIC_PASSWORD
     holding db worker1
     local fault last sum epoch=1
-    shoal volume backup db --to $PWD/repository --keep-last 1
+    shoal volume backup db --to $PWD/repository --keep-last 1 --keep-all-for 0
     for fault in crash power leader; do
         head -c 40M /dev/urandom >$(data worker1 db)/noise
         sync -f $(data worker1 db)

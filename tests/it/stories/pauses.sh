@@ -111,7 +111,7 @@ postgres() {
     # It ends with its server, at the restore or with the hosts.
     client pgbench -n -c 2 -T 1800 2>load &
     for round in 1 2 3; do
-        slowly volume backup data --to $PWD/repository --keep-last 1 --max-pause 1m
+        slowly volume backup data --to $PWD/repository --keep-last 1 --keep-all-for 0 --max-pause 1m
         echo "$(du -sm $dir | cut -f 1) MiB: paused for $(volume '{{.LastBackup.PauseMs}}') ms" >&2
     done
     # No client has noticed more than the wait.

@@ -18,6 +18,8 @@ shoal node activate manager1
 shoal svc exec shop_db sh -c 'echo kept | tee /data/file /wal/file'
 declared() { is 'shop_backup 7 sync; true' "$@" '{{with .Policy.Backup}}{{.Secret}} {{.KeepDaily}} {{.Before}}{{end}}'; }
 soon declared volume
+soon is made volume '{{with .LastBackup}}made{{end}}'
+soon is '' volume '{{with .RunningBackup}}running{{end}}'
 
 # Docker's client keeps the settings as labels, and changing one replaces no task.
 task=$(shoal svc ps -q shop_db)

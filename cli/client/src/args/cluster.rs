@@ -2,6 +2,7 @@
 
 use crate::args::output::{FormatArgs, ListArgs};
 use clap::{Args, Subcommand, ValueEnum};
+use shoal_wire::docker::labels::MILLISECONDS_OR_ZERO;
 use std::path::PathBuf;
 
 #[derive(Debug, Subcommand)]
@@ -257,6 +258,9 @@ pub(crate) struct BackupArgs {
     /// Make no more backups to the repository; those in it stay
     #[arg(long, conflicts_with = "StateBackupFlags")]
     pub(crate) off: bool,
+    /// Check the repository and rehearse a restore now, instead of making a backup
+    #[arg(long, conflicts_with_all = ["off", "key_file", "force", "file"])]
+    pub(crate) check: bool,
     /// File with the key that encrypts FILE; created if it does not exist
     #[arg(long, value_name = "FILE", requires = "file", conflicts_with_all = ["StateBackupFlags", "off"])]
     pub(crate) key_file: Option<PathBuf>,
@@ -297,6 +301,15 @@ pub(crate) struct StateBackupFlags {
     /// Keep one backup of each of the last N years
     #[arg(long, value_name = "N")]
     pub(crate) keep_yearly: Option<u32>,
+    /// Beside those, keep all backups that are younger than this (default 24h)
+    #[arg(long, value_name = "DURATION", value_parser = milliseconds_or_zero)]
+    pub(crate) keep_all_for: Option<u64>,
+    /// Time between two checks of the repository; 0: never (default 168h, a week)
+    #[arg(long, value_name = "DURATION", value_parser = milliseconds_or_zero)]
+    pub(crate) check_every: Option<u64>,
+    /// Time between two rehearsals of a restore; 0: never (default 24h)
+    #[arg(long, value_name = "DURATION", value_parser = milliseconds_or_zero)]
+    pub(crate) verify_every: Option<u64>,
 }
 
 #[derive(Debug, Args)]
@@ -371,4 +384,9 @@ pub(crate) struct LeaveArgs {
     /// Force a manager to leave, even if the cluster loses its quorum
     #[arg(short, long)]
     pub(crate) force: bool,
+}
+
+fn milliseconds_or_zero(text: &str) -> Result<u64, String> {
+    let form = MILLISECONDS_OR_ZERO;
+    (form.parse)(text).ok_or_else(|| format!("expected {}", form.expected))
 }

@@ -96,7 +96,7 @@ pub(crate) enum VolumeCommand {
     },
     /// Give the tasks an empty volume; its present data is set aside
     Reset(ReplaceArgs),
-    /// Give up a move, a restore or another operation that is under way
+    /// Give up a move, a restore, a backup or another operation that is under way
     Cancel {
         /// NAME, NAME@NODE or ID
         volume: String,
@@ -158,6 +158,9 @@ pub(crate) struct BackupArgs {
     /// Make no more backups; those in the repository stay
     #[arg(long, conflicts_with_all = ["BackupFlags", "detach"])]
     pub(crate) off: bool,
+    /// Check the repository now, instead of making a backup
+    #[arg(long, conflicts_with = "off")]
+    pub(crate) check: bool,
     #[command(flatten)]
     pub(crate) target: VolumeArg,
 }
@@ -191,6 +194,15 @@ pub(crate) struct BackupFlags {
     /// Keep one backup of each of the last N years
     #[arg(long, value_name = "N")]
     pub(crate) keep_yearly: Option<String>,
+    /// Beside those, keep all backups that are younger than this (default 24h)
+    #[arg(long, value_name = "DURATION")]
+    pub(crate) keep_all_for: Option<String>,
+    /// Time between two checks of the repository; 0: never (default 168h, a week)
+    #[arg(long, value_name = "DURATION")]
+    pub(crate) check_every: Option<String>,
+    /// Warn of a backup below this size; 0: never (default auto: if it is empty, or has lost three quarters)
+    #[arg(long, value_name = "SIZE")]
+    pub(crate) min_size: Option<String>,
     /// Longest time for which tasks are frozen; 0 reads the files as they are (default 10s)
     #[arg(long, value_name = "DURATION")]
     pub(crate) max_pause: Option<String>,

@@ -19,11 +19,11 @@ use std::io::{self, Read as _};
 use std::path::Path;
 
 pub(super) async fn write(client: &Client, args: BackupArgs) -> Result<()> {
-    let BackupArgs { settings, off, key_file, force, file } = args;
+    let BackupArgs { settings, off, check, key_file, force, file } = args;
     let Some((key_file, file)) = key_file.zip(file) else {
         return match off {
             true => cluster_backup::turn_off(client).await,
-            false => cluster_backup::back_up(client, settings).await,
+            false => cluster_backup::back_up(client, settings, check).await,
         };
     };
     let is_new = !key_file.exists();

@@ -6,9 +6,9 @@ use crate::commands::converge::patiently;
 use crate::commands::volume::new_id;
 use crate::commands::{print, short_id};
 use crate::error::{CliError, Result};
-use crate::render::volumes::size;
+use crate::render::volumes::{size, verdict};
 use shoal_wire::v1::cluster_backup::{
-    BACK_UP, ClusterBackupPolicy, ClusterBackups, INSPECT, SET_POLICY, TURN_OFF,
+    BACK_UP, CHECK, ClusterBackupPolicy, ClusterBackups, INSPECT, SET_POLICY, TURN_OFF,
 };
 use shoal_wire::v1::volume::NewBackup;
 use std::time::Duration;
@@ -20,8 +20,12 @@ pub(super) async fn turn_off(client: &Client) -> Result<()> {
     print("The cluster's state is no longer backed up. Its backups stay.\n")
 }
 
-/// Stores the flags that were given, backs up, and waits.
-pub(super) async fn back_up(client: &Client, flags: StateBackupFlags) -> Result<()> {
+/// Stores the flags that were given, backs up or only checks, and waits.
+pub(super) async fn back_up(
+    client: &Client,
+    flags: StateBackupFlags,
+    only_checks: bool,
+) -> Result<()> {
     let before = inspect(client).await?.policy.unwrap_or_default();
     let policy = changed(before.clone(), flags);
     if policy.to.is_empty() {
@@ -36,6 +40,9 @@ pub(super) async fn back_up(client: &Client, flags: StateBackupFlags) -> Result<
         eprintln!("The cluster's state is backed up to {} from now on, {when}.", policy.to);
     }
     let request = NewBackup { id: new_id()? };
+    if only_checks {
+        return check(client, &request).await;
+    }
     patiently(|| client.v1(&BACK_UP, &[]).body(&request).send()).await?;
     loop {
         let now = inspect(client).await?;
@@ -61,6 +68,24 @@ pub(super) async fn back_up(client: &Client, flags: StateBackupFlags) -> Result<
     }
 }
 
+async fn check(client: &Client, request: &NewBackup) -> Result<()> {
+    patiently(|| client.v1(&CHECK, &[]).body(request).send()).await?;
+    let mut now = inspect(client).await?;
+    while now.checks.running.is_some() || now.running_rehearsal.is_some() {
+        tokio::time::sleep(LOOK_PERIOD).await;
+        now = inspect(client).await?;
+    }
+    let checked = verdict(&now.checks, "the cluster's state").map_err(CliError::Refused)?;
+    print(&checked)?;
+    match now.failed_rehearsal {
+        None => print("The last backup was read back, and the state in it is sound.\n"),
+        Some(failed) => Err(CliError::Refused(format!(
+            "the rehearsal of a restore has failed: {}",
+            failed.reason
+        ))),
+    }
+}
+
 async fn inspect(client: &Client) -> Result<ClusterBackups> {
     patiently(|| client.v1(&INSPECT, &[]).send()).await
 }
@@ -76,5 +101,8 @@ fn changed(old: ClusterBackupPolicy, flags: StateBackupFlags) -> ClusterBackupPo
         keep_weekly: flags.keep_weekly.unwrap_or(old.keep_weekly),
         keep_monthly: flags.keep_monthly.unwrap_or(old.keep_monthly),
         keep_yearly: flags.keep_yearly.unwrap_or(old.keep_yearly),
+        keep_all_for_ms: flags.keep_all_for.or(old.keep_all_for_ms),
+        check_every_ms: flags.check_every.or(old.check_every_ms),
+        verify_every_ms: flags.verify_every.or(old.verify_every_ms),
     }
 }

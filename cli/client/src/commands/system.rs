@@ -152,6 +152,7 @@ fn info_text(info: &Info) -> String {
             " Last Backup",
             swarm.last_backup.as_deref().map(crate::render::volumes::local).unwrap_or_default(),
         ),
+        (" Last Rehearsal", swarm.last_rehearsal.as_deref().map(with_age).unwrap_or_default()),
         (" Node Address", swarm.node_addr.clone()),
         ("Runtimes", runtimes.join(" ")),
         ("Default Runtime", info.default_runtime.clone()),
@@ -173,4 +174,11 @@ fn info_text(info: &Info) -> String {
         .iter()
         .filter(|(_, value)| !value.is_empty())
         .fold(String::new(), |text, (name, value)| text + name + ": " + value + "\n")
+}
+
+/// A time of the API in the user's zone, and how long ago it was.
+fn with_age(time: &str) -> String {
+    let now = std::time::SystemTime::now().into();
+    let age = human::since(human::parse(time).unwrap_or(now), now).to_lowercase();
+    format!("{}, {age} ago", crate::render::volumes::local(time))
 }

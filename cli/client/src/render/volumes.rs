@@ -4,9 +4,10 @@ use super::human;
 use super::list::Column;
 use serde_json::{Value, json};
 use shoal_model::Timestamp;
+use shoal_model::volume::checks::REPAIR_ADVICE;
 use shoal_wire::v1::volume::{
-    FormerData, HolderState, OperationKind, OperationStep, SetAsideData, StandbyCopy, Volume,
-    VolumeOperation,
+    FormerData, HolderState, OperationKind, OperationStep, RepositoryChecks, SetAsideData,
+    StandbyCopy, Volume, VolumeOperation,
 };
 use shoal_wire::v1::word;
 
@@ -66,7 +67,9 @@ fn backup(volume: &Volume, now: Timestamp) -> Vec<String> {
     let last = last.map(|at| format!("{} ago", age(now.since(at).as_secs())));
     let failed = volume.failed_backup.as_ref().map(|_| "last try failed");
     let news = volume.running_backup.as_ref().map(|_| "running").or(failed);
-    last.into_iter().chain(news.map(str::to_owned)).chain(rehearsal(volume, now)).collect()
+    let damage = volume.checks.last.as_ref().and_then(|check| check.damage.as_ref());
+    let words = news.into_iter().chain(damage.map(|_| "repository damaged"));
+    last.into_iter().chain(words.map(str::to_owned)).chain(rehearsal(volume, now)).collect()
 }
 
 /// The age of the last proof that a backup comes back, and what has happened since.
@@ -80,6 +83,25 @@ fn rehearsal(volume: &Volume, now: Timestamp) -> Vec<String> {
     let news = failed.or(volume.running_rehearsal.as_ref().map(|_| "rehearsing"));
     let news = news.or(proof.is_none().then_some("not verified yet"));
     proof.into_iter().chain(news.map(str::to_owned)).collect()
+}
+
+/// How the last check of the repository of `what` has ended: a line of output, or an error.
+pub(crate) fn verdict(checks: &RepositoryChecks, what: &str) -> Result<String, String> {
+    if let Some(failed) = &checks.failed {
+        return Err(format!("the check of the repository of {what} failed: {}", failed.reason));
+    }
+    let given_up =
+        || format!("the check was given up, because the settings of {what} have changed");
+    let check = checks.last.as_ref().ok_or_else(given_up)?;
+    match &check.damage {
+        Some(damage) => {
+            Err(format!("the repository of {what} is damaged; {REPAIR_ADVICE}: {damage}"))
+        }
+        None => Ok(format!(
+            "The repository of {what} is sound: all of its data is there, and part {} of {} was read.\n",
+            check.part, check.parts
+        )),
+    }
 }
 
 fn copies(volume: &Volume) -> Vec<String> {

@@ -165,6 +165,8 @@ objects! {
         feature_level: Option<u32>,
         /// When the cluster's state was last backed up to its repository.
         last_backup: Option<String>,
+        /// When a backup of the cluster's state was last read back and found sound.
+        last_rehearsal: Option<String>,
         cluster: Option<Swarm>,
     }
 

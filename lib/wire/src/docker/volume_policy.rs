@@ -11,12 +11,21 @@ use std::collections::BTreeMap;
 /// The labels of a service are `shoal.volume.NAME.GROUP.KEY`, such as `shoal.volume.data.backup.to`.
 const LABEL_PREFIX: &str = "shoal.volume.";
 const BACKUP_KEYS: &str = "to, secret, schedule, keep-last, keep-hourly, keep-daily, keep-weekly, \
-                           keep-monthly, keep-yearly, max-pause, before, after, verify or verify-every";
+                           keep-monthly, keep-yearly, keep-all-for, check-every, min-size, max-pause, \
+                           before, after, verify or verify-every";
 const COPY_KEYS: &str = "count, every, size, bandwidth or failover-within";
 const SNAPSHOT_KEYS: &str = "enabled or size";
 
 const NUMBER: Form<u32> = Form::plain("a number");
 const SIZE: Form<u64> = Form::parsed("a size such as 20g", shoal_units::parse_size);
+const SIZE_OR_AUTO: Form<Option<u64>> = Form {
+    expected: "a size such as 20m, or auto",
+    parse: |text| match text {
+        "" | "auto" => Some(None),
+        size => shoal_units::parse_size(size).map(Some),
+    },
+    show: |size| size.map_or("auto".to_owned(), |bytes| bytes.to_string()),
+};
 const RATE: Form<u64> = Form::parsed("bytes per second, such as 50m", shoal_units::parse_size);
 
 objects! {
@@ -54,6 +63,12 @@ objects! {
         keep_weekly: u32,
         keep_monthly: u32,
         keep_yearly: u32,
+        /// All backups that are younger than this are kept too. The default is 24 hours.
+        keep_all_for_ms: Option<u64>,
+        /// The time between two checks of the repository; zero: only on request. The default is a week.
+        check_every_ms: Option<u64>,
+        /// A smaller backup is too small. Without it, that is one which is empty, or below a quarter of the last good one.
+        min_size_bytes: Option<u64>,
         /// The longest time for which containers are frozen; zero: never. The default is 10 s.
         max_pause_ms: Option<u64>,
         /// A shell command that runs in the task first.
@@ -148,6 +163,9 @@ impl BackupPolicy {
             to.plain(&label(key), number, NUMBER)?;
         }
         to.optional(&label("verify-every"), &mut self.verify_every_ms, MILLISECONDS)?;
+        to.optional(&label("keep-all-for"), &mut self.keep_all_for_ms, MILLISECONDS_OR_ZERO)?;
+        to.optional(&label("check-every"), &mut self.check_every_ms, MILLISECONDS_OR_ZERO)?;
+        to.plain(&label("min-size"), &mut self.min_size_bytes, SIZE_OR_AUTO)?;
         to.optional(&label("max-pause"), &mut self.max_pause_ms, MILLISECONDS_OR_ZERO)
     }
 }
@@ -210,9 +228,14 @@ mod tests {
     #[test]
     fn the_settings_of_a_volume_with_dots_in_its_name_go_to_labels_and_back() {
         let (mut backup, mut copies) = (BackupPolicy::default(), CopyPolicy::default());
-        for (key, text) in
-            [("to", "/b"), ("keep-daily", "7"), ("max-pause", "0"), ("before", "a; b")]
-        {
+        for (key, text) in [
+            ("to", "/b"),
+            ("keep-daily", "7"),
+            ("max-pause", "0"),
+            ("before", "a; b"),
+            ("keep-all-for", "0"),
+            ("min-size", "0"),
+        ] {
             backup.set(key, text).unwrap();
         }
         for (key, text) in [("count", "2"), ("size", "1g"), ("failover-within", "1m")] {

@@ -2,7 +2,7 @@
 
 use super::cluster::{RestoreQuery, StateSummary};
 use super::endpoint::{Endpoint, Method};
-use super::volume::{FailedBackup, FinishedBackup, NewBackup};
+use super::volume::{FailedBackup, FinishedBackup, NewBackup, RepositoryChecks};
 use crate::define::objects;
 use crate::docker::value::Sensitive;
 
@@ -26,6 +26,11 @@ pub const BACK_UP: Endpoint<(), (), NewBackup> = Endpoint::new(
     "/swarm/backups",
     "Begins a backup of the cluster's state by its settings.",
 );
+pub const CHECK: Endpoint<(), (), NewBackup> = Endpoint::new(
+    Method::Post,
+    "/swarm/backups/checks",
+    "Begins a check of the repository with the cluster's state, and a rehearsal of its last backup.",
+);
 pub const RESTORE: Endpoint<StateSummary, RestoreQuery, StateSource> = Endpoint::new(
     Method::Post,
     "/swarm/backups/restore",
@@ -42,6 +47,14 @@ objects! {
         last_backup: Option<FinishedBackup>,
         /// The last backup, if it has failed.
         failed_backup: Option<FailedBackup>,
+        /// The checks of the repository.
+        checks: RepositoryChecks,
+        /// The id of the rehearsal that was asked for, until it ends.
+        running_rehearsal: Option<String>,
+        /// When a backup was last read back and found sound.
+        proved_at: Option<String>,
+        /// The last rehearsal, if it has failed.
+        failed_rehearsal: Option<FailedBackup>,
     }
 
     /// Where and when the cluster's state is backed up. Without any `Keep…`, no backup is ever removed.
@@ -59,6 +72,12 @@ objects! {
         keep_weekly: u32,
         keep_monthly: u32,
         keep_yearly: u32,
+        /// All backups that are younger than this are kept too. The default is 24 hours.
+        keep_all_for_ms: Option<u64>,
+        /// The time between two checks of the repository; zero: only on request. The default is a week.
+        check_every_ms: Option<u64>,
+        /// The time between two rehearsals of a restore; zero: only on request. The default is a day.
+        verify_every_ms: Option<u64>,
     }
 
     /// The body of [`RESTORE`].

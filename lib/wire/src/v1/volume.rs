@@ -37,7 +37,7 @@ pub const START: Endpoint<(), (), NewOperation> = Endpoint::new(
 pub const CANCEL: Endpoint = Endpoint::new(
     Method::Delete,
     "/volumes/{name}/operation",
-    "Gives up the operation on a volume, unless it has switched to the new data.",
+    "Gives up the operation on a volume, unless it has switched to the new data. Without one, gives up its backup and its check.",
 );
 pub const ADOPT: Endpoint<(), (), Adoption> = Endpoint::new(
     Method::Post,
@@ -62,7 +62,12 @@ pub const ACKNOWLEDGE: Endpoint = Endpoint::new(
 pub const BACK_UP: Endpoint<(), (), NewBackup> = Endpoint::new(
     Method::Post,
     "/volumes/{name}/backups",
-    "Begins a backup by the volume's settings. The volume shows how it ends.",
+    "Begins a backup of a volume, and of those that its tasks write with it. The volumes show how it ends.",
+);
+pub const CHECK: Endpoint<(), (), NewBackup> = Endpoint::new(
+    Method::Post,
+    "/volumes/{name}/checks",
+    "Begins a check of the volume's repository. The volume shows how it ends.",
 );
 pub const BACKUPS: Endpoint<Vec<ListedBackup>, BackupsQuery> = Endpoint::new(
     Method::Get,
@@ -133,6 +138,9 @@ pub struct Volume {
     /// The last rehearsal, if it has failed.
     #[serde(default)]
     pub failed_rehearsal: Option<FailedRehearsal>,
+    /// The checks of its repository.
+    #[serde(default)]
+    pub checks: RepositoryChecks,
     pub operation: Option<VolumeOperation>,
     pub last_operation: Option<EndedOperation>,
     /// Data of earlier epochs that is still on a node.
@@ -223,9 +231,33 @@ objects! {
         pause_ms: u64,
         /// Trouble that left the backup good.
         warning: Option<String>,
+        /// Why it is not of one instant with the backups of the other volumes of its tasks, although their settings allow that.
+        split: Option<String>,
     }
 
-    /// A backup that has failed.
+    /// The checks of a repository.
+    pub struct RepositoryChecks {
+        /// The id of the check that is due or running.
+        running: Option<String>,
+        /// The last check that has come to a verdict.
+        last: Option<FinishedCheck>,
+        /// A later check that has come to none.
+        failed: Option<FailedBackup>,
+    }
+
+    /// A check of a repository. It has looked at all of its structure, and has read one part of its data.
+    pub struct FinishedCheck {
+        #[serde(rename = "ID")]
+        id: String,
+        at: String,
+        /// The number of the part that it has read, from 1.
+        part: u16,
+        parts: u16,
+        /// What restic says about the damage. Null if it has found none.
+        damage: Option<String>,
+    }
+
+    /// A backup, a check or a rehearsal that has failed.
     pub struct FailedBackup {
         #[serde(rename = "ID")]
         id: String,
@@ -314,7 +346,7 @@ objects! {
         policy: VolumePolicy,
     }
 
-    /// The body of [`BACK_UP`].
+    /// The body of [`BACK_UP`] and [`CHECK`].
     pub struct NewBackup {
         /// 25 random digits of base 36, beginning with a digit. A repeated request with one id makes one backup.
         #[serde(rename = "ID")]

@@ -141,6 +141,8 @@ fn backup(location: &str, secret: &str) -> VolumePolicy {
         after: None,
         verify: None,
         verify_every: None,
+        check_every: None,
+        size_bytes_min: None,
     };
     VolumePolicy { backup: Some(backup), ..VolumePolicy::default() }
 }

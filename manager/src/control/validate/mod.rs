@@ -27,7 +27,7 @@ pub(crate) use route::{routes, traefik_labels};
 pub(crate) use secret::{secret, task_files};
 pub use service::service;
 pub(crate) use volume::{
-    backup_choice, declared_repositories, repository, snapshot, volume_policy,
+    backup_choice, check_period, declared_repositories, repository, snapshot, volume_policy,
 };
 
 use shoal_model::Labels;

@@ -17,6 +17,8 @@ const TEXT_BYTES_MAX: usize = 4 << 10;
 /// A longer freeze is an outage.
 const PAUSE_MAX: Duration = Duration::from_secs(600);
 
+const CHECK_PERIOD_MIN: Duration = Duration::from_secs(1);
+
 const COPY_PERIODS: RangeInclusive<Duration> =
     Duration::from_millis(100)..=Duration::from_secs(24 * 3_600);
 const VERIFY_PERIODS: RangeInclusive<Duration> =
@@ -78,7 +80,10 @@ fn backup_policy(field: &str, policy: &BackupPolicy) -> Result<(), Invalid> {
         after,
         verify,
         verify_every,
+        check_every,
+        size_bytes_min: _,
     } = policy;
+    check_period(&format!("{field}.CheckEvery"), *check_every)?;
     Place::parse(&repository.location).map_err(|why| Invalid::new(format!("{field}.To"), why))?;
     if let Some(schedule) = schedule {
         let field = format!("{field}.Schedule");
@@ -95,6 +100,13 @@ fn backup_policy(field: &str, policy: &BackupPolicy) -> Result<(), Invalid> {
     ensure(is_period, &format!("{field}.VerifyEvery"), || "use 1s to 8760h".to_owned())?;
     before.iter().try_for_each(|command| short(&format!("{field}.Before"), command))?;
     after.iter().try_for_each(|command| short(&format!("{field}.After"), command))
+}
+
+/// Checks the time between two checks or rehearsals.
+pub(crate) fn check_period(field: &str, every: Option<Duration>) -> Result<(), Invalid> {
+    ensure(every.is_none_or(|every| every.is_zero() || every >= CHECK_PERIOD_MIN), field, || {
+        format!("use at least {CHECK_PERIOD_MIN:?}, or 0 for never")
+    })
 }
 
 fn short(field: &str, text: &str) -> Result<(), Invalid> {

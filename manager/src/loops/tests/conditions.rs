@@ -8,7 +8,7 @@ use crate::loops::conditions::ConditionLoop;
 use crate::loops::runner::Reconciler as _;
 use shoal_model::certificate::{Certificate, Source, Trouble};
 use shoal_model::command::{Object, StoreAction};
-use shoal_model::condition::Condition;
+use shoal_model::condition::{Condition, ConditionKind};
 use shoal_model::task::{ExitCause, ExitRecord};
 use shoal_model::{CertificateId, Meta, RaftNodeId, TaskStatus};
 use std::sync::{Arc, Mutex};
@@ -54,8 +54,10 @@ fn check(script: &str) -> World {
     world
 }
 
+/// All but the notice that nearly every volume of these scripts has.
 fn conditions(world: &World) -> Vec<Condition> {
     let mut all: Vec<_> = world.state.conditions().map(|it| Condition::clone(it)).collect();
+    all.retain(|condition| condition.kind != ConditionKind::NotBackedUp);
     Condition::sort(&mut all);
     all
 }

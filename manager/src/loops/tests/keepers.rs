@@ -6,6 +6,7 @@
 use super::world::{Host, World};
 use crate::claims::volume_reports;
 use crate::volumes::orders::orders;
+use shoal_model::volume::checks::{CheckVerdict, Share};
 use shoal_model::volume::feed::{Held, Progress, VolumeReport};
 use shoal_model::volume::status::MadeBackup;
 use shoal_model::volume::{Fate, Layout, Operation, Source, Step};
@@ -179,14 +180,29 @@ impl World {
             if disk.backed_up.replace(id) != Some(id) {
                 self.keepers.backups.push(row);
             }
-            let (snapshot, pause) = (row.to_string(), Duration::ZERO);
-            (id, Ok(MadeBackup { snapshot, size_bytes: 1, added_bytes: 1, pause, warning: None }))
+            (
+                id,
+                Ok(MadeBackup {
+                    snapshot: row.to_string(),
+                    size_bytes: 1,
+                    ..MadeBackup::default()
+                }),
+            )
         });
+        let sound = CheckVerdict { share: Share::after(None, 1), damage: None };
+        let check = volume.status.backups.checks.wanted.map(|id| (id, Ok(sound)));
         let mut running =
             self.state.volume_tasks(volume.id).filter(|it| self.containers.contains_key(&it.id));
         let is_fenced =
             volume.failover_within().is_some() && running.all(|it| self.fenced.contains(&it.id));
-        Held { layout: disk.layout, size_bytes: Some(row), is_fenced, backup, ..Held::default() }
+        Held {
+            layout: disk.layout,
+            size_bytes: Some(row),
+            is_fenced,
+            backup,
+            check,
+            ..Held::default()
+        }
     }
 }
 

@@ -1,5 +1,6 @@
 //! The loops against a small world: a state, real reconcilers, and agents that follow their assignments.
 
+mod backups;
 mod canary;
 mod conditions;
 mod convergence;

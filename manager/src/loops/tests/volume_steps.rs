@@ -213,6 +213,8 @@ fn backup_policy(seconds: &str) -> BackupPolicy {
         after: None,
         verify: None,
         verify_every: None,
+        check_every: None,
+        size_bytes_min: None,
     }
 }
 

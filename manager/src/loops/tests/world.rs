@@ -15,6 +15,7 @@ use crate::loops::scheduler::SchedulerLoop;
 use crate::loops::volumes::VolumeLoop;
 use crate::store::{State, check_invariants, holds_node};
 use shoal_model::command::{Command, Object, ObjectKey, Outcome, StoreAction};
+use shoal_model::condition::ConditionKind;
 use shoal_model::network::{
     Attachment, IpamConfig, NetworkAttachment, NetworkSpec, WireGuardBackend, WireGuardDescription,
 };
@@ -142,7 +143,7 @@ impl World {
             self.allocator.note(change, &self.state);
             self.volumes.note(change, &self.state);
             self.conditions.iter_mut().for_each(|it| it.note(change, &self.state));
-            let is_condition = matches!(change.key, ObjectKey::Condition(..));
+            let is_condition = matches!(change.key, ObjectKey::Condition(kind, _) if kind != ConditionKind::NotBackedUp);
             self.conditions_begun += usize::from(is_condition && change.before.is_none());
         }
         assert_eq!(check_invariants(&self.state), []);

@@ -4,6 +4,7 @@
 //! tasks, and never makes or places one: the orchestrator replaces them, and the scheduler waits for the volume to open.
 
 mod backups;
+mod checks;
 mod copies;
 mod disks;
 mod failover;
@@ -111,6 +112,7 @@ fn plan_volume(scene: &Scene<'_>, stored: &Volume, failover: Option<Operation>) 
     if stored.status.doubt.is_none() {
         backups::plan(scene, &mut volume, &mut pass);
         history::record(scene, stored, &mut volume);
+        checks::plan(scene, &mut volume, &mut pass);
         rehearsals::plan(scene, &mut volume, &mut pass);
     }
     if volume != *stored {
@@ -159,6 +161,12 @@ impl Reconciler for VolumeLoop {
         match change.newest() {
             Some(Entity::Volume(volume)) => {
                 self.dirty.insert(volume.id);
+                let before = change.before.as_ref().and_then(Entity::as_volume);
+                if before
+                    .is_some_and(|old| old.status.backups.checks != volume.status.backups.checks)
+                {
+                    self.dirty.extend(checks::sharers(state, volume).iter().map(|other| other.id));
+                }
                 self.dirty.extend(&volume.status.together);
                 self.dirty.extend(companions(state, volume).iter().map(|other| other.id));
             }
@@ -205,6 +213,7 @@ impl Reconciler for VolumeLoop {
                 self.copied.insert(volume.id);
             }
         }
+        backups::take_groups_along(&scene, &mut actions);
         actions.extend(self.disks.plan(state));
         // A task is written whole, and so before any action that changes its version.
         let refenced =

@@ -95,7 +95,7 @@ fn a_cluster_without_the_volume_asks_unless_the_name_is_clear() {
 #[test]
 fn backups_from_before_the_record_are_taken_by_their_time() {
     let (mut volume, listed) = world("u1 f2 u3");
-    let made = MadeBackup { snapshot: "u3------".to_owned(), ..made() };
+    let made = MadeBackup { snapshot: "u3------".to_owned(), ..MadeBackup::default() };
     let at = Timestamp::from_seconds(4);
     volume.status.backups.last_success =
         Some(BackupRecord { id: OperationId::from_bits(1), at, made });
@@ -106,11 +106,6 @@ fn backups_from_before_the_record_are_taken_by_their_time() {
     let (volume, listed) = world(&words.join(" "));
     assert_eq!(volume.status.history.known.len(), KNOWN_BACKUPS_MAX);
     assert_eq!(choose(Some(&volume), &listed, &Pick::Undisputed, Some(2)), "k2");
-}
-
-fn made() -> MadeBackup {
-    let pause = Duration::ZERO;
-    MadeBackup { snapshot: String::new(), size_bytes: 0, added_bytes: 0, pause, warning: None }
 }
 
 #[test]

@@ -5,6 +5,7 @@ use crate::error::ApiResult;
 use crate::time::rfc3339;
 use shoal_model::control::{NodeView, ServiceView};
 use shoal_model::schedule::{Overlap, Schedule};
+use shoal_model::volume::checks::{Attempt, Checks};
 use shoal_model::volume::policy::{COPY_EVERY_DEFAULT, PAUSE_MAX_DEFAULT, SECRET_DEFAULT};
 use shoal_model::volume::rehearsal::{FailedRehearsal, Proof};
 use shoal_model::volume::status::{BackupRecord, Failure, FormerData, Outcome, StandbyCopy};
@@ -130,6 +131,7 @@ pub(crate) fn write(volume: Volume, around: Option<&Surroundings>, now: Timestam
             .as_ref()
             .map(|it| write_proof(it, name(it.node_id))),
         failed_rehearsal: rehearsals.last_failure.as_ref().map(write_failed_rehearsal),
+        checks: write_checks(&status.backups.checks),
         operation: status
             .operation
             .as_ref()
@@ -186,6 +188,22 @@ pub(crate) fn write_failure(it: &Failure) -> wire::FailedBackup {
     wire::FailedBackup { id: it.id.to_string(), at: rfc3339(it.at), reason: it.reason.clone() }
 }
 
+pub(crate) fn write_attempt(Attempt { id, at, reason }: &Attempt) -> wire::FailedBackup {
+    wire::FailedBackup { id: id.to_string(), at: rfc3339(*at), reason: reason.clone() }
+}
+
+pub(crate) fn write_checks(checks: &Checks) -> wire::RepositoryChecks {
+    let last = checks.last.as_ref().map(|record| wire::FinishedCheck {
+        id: record.id.to_string(),
+        at: rfc3339(record.at),
+        part: record.verdict.share.number,
+        parts: record.verdict.share.of,
+        damage: record.verdict.damage.clone(),
+    });
+    let failed = checks.last_failure.as_ref().map(write_attempt);
+    wire::RepositoryChecks { running: checks.wanted.map(|id| id.to_string()), last, failed }
+}
+
 pub(crate) fn write_backup(record: &BackupRecord) -> wire::FinishedBackup {
     wire::FinishedBackup {
         id: record.id.to_string(),
@@ -195,6 +213,7 @@ pub(crate) fn write_backup(record: &BackupRecord) -> wire::FinishedBackup {
         added_bytes: record.made.added_bytes,
         pause_ms: millis(record.made.pause),
         warning: record.made.warning.clone(),
+        split: record.made.split.clone(),
     }
 }
 
@@ -282,12 +301,15 @@ pub(crate) fn read_policy(policy: settings::VolumePolicy, at: &Place) -> ApiResu
             weekly: it.keep_weekly,
             monthly: it.keep_monthly,
             yearly: it.keep_yearly,
+            all_for: it.keep_all_for_ms.map(Duration::from_millis),
         },
         pause_max: it.max_pause_ms.map_or(PAUSE_MAX_DEFAULT, Duration::from_millis),
         before: it.before,
         after: it.after,
         verify: it.verify,
         verify_every: it.verify_every_ms.map(Duration::from_millis),
+        check_every: it.check_every_ms.map(Duration::from_millis),
+        size_bytes_min: it.min_size_bytes,
     });
     let copies = policy.copies.map(|it| CopyPolicy {
         count: it.count,
@@ -317,6 +339,9 @@ pub(crate) fn write_policy(policy: &VolumePolicy) -> settings::VolumePolicy {
         keep_weekly: it.keep.weekly,
         keep_monthly: it.keep.monthly,
         keep_yearly: it.keep.yearly,
+        keep_all_for_ms: it.keep.all_for.map(millis),
+        check_every_ms: it.check_every.map(millis),
+        min_size_bytes: it.size_bytes_min,
         max_pause_ms: Some(millis(it.pause_max)),
         before: it.before,
         after: it.after,
@@ -342,6 +367,6 @@ pub(crate) fn write_policy(policy: &VolumePolicy) -> settings::VolumePolicy {
     settings::VolumePolicy { backup, copies, apart: policy.apart, snapshots }
 }
 
-fn millis(span: Duration) -> u64 {
+pub(crate) fn millis(span: Duration) -> u64 {
     span.as_millis().try_into().unwrap_or(u64::MAX)
 }

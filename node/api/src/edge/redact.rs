@@ -16,6 +16,7 @@ use shoal_model::secret::Revision;
 use shoal_model::service::UpdateStatus;
 use shoal_model::spec::{ContainerSpec, LogDriver, Mount, MountKind};
 use shoal_model::task::ExitRecord;
+use shoal_model::volume::checks::StateRehearsals;
 use shoal_model::volume::policy::ClusterBackupPolicy;
 use shoal_model::volume::rehearsal::Rehearsals;
 use shoal_model::volume::status::Backups;
@@ -127,6 +128,7 @@ impl Redact for Cluster {
                 .backup_policy
                 .map(|it| ClusterBackupPolicy { repository: it.repository.redacted(), ..it }),
             backups: self.backups.redacted(),
+            rehearsals: self.rehearsals.redacted(),
         }
     }
 }
@@ -340,6 +342,8 @@ impl Redact for VolumePolicy {
             after: it.after.as_deref().map(hidden),
             verify: it.verify.as_deref().map(hidden),
             verify_every: it.verify_every,
+            check_every: it.check_every,
+            size_bytes_min: it.size_bytes_min,
         });
         Self { backup, copies: self.copies, apart: self.apart, snapshots: self.snapshots }
     }
@@ -376,9 +380,19 @@ impl Redact for Repository {
 impl Redact for Backups {
     fn redacted(mut self) -> Self {
         // These quote the output of restic, of ssh and of the user's commands.
-        let warnings = self.last_success.iter_mut().filter_map(|it| it.made.warning.as_mut());
-        let reasons = self.last_failure.iter_mut().map(|it| &mut it.reason);
-        warnings.chain(reasons).for_each(|text| *text = hidden(text));
+        let made = self.last_success.iter_mut().map(|record| &mut record.made);
+        let texts = (made.flat_map(|made| made.warning.iter_mut().chain(&mut made.split)))
+            .chain(self.last_failure.iter_mut().map(|failure| &mut failure.reason))
+            .chain(self.checks.last.iter_mut().filter_map(|check| check.verdict.damage.as_mut()))
+            .chain(self.checks.last_failure.iter_mut().map(|attempt| &mut attempt.reason));
+        texts.for_each(|text| *text = hidden(text));
+        self
+    }
+}
+
+impl Redact for StateRehearsals {
+    fn redacted(mut self) -> Self {
+        self.last_failure.iter_mut().for_each(|attempt| attempt.reason = hidden(&attempt.reason));
         self
     }
 }

@@ -1,15 +1,16 @@
 //! The backups of the cluster's own state in a repository.
 
 use crate::cluster::{self, ask};
-use crate::convert::volume::{write_backup, write_failure};
+use crate::convert::volume::{millis, write_attempt, write_backup, write_checks, write_failure};
 use crate::edge::caller::Permission::{Read, Write};
 use crate::edge::table::Route;
 use crate::edge::v1::{V1, v1};
 use crate::error::{ApiError, ApiResult};
 use crate::ops::{InitOptions, StateRepository};
 use crate::state::Api;
+use crate::time::rfc3339;
 use shoal_model::Availability;
-use shoal_model::control::request::{BackUpCluster, SetClusterBackup};
+use shoal_model::control::request::{BackUpCluster, CheckClusterBackup, SetClusterBackup};
 use shoal_model::schedule::{Overlap, Schedule};
 use shoal_model::volume::credentials::Credentials;
 use shoal_model::volume::policy::{CLUSTER_SECRET_DEFAULT, ClusterBackupPolicy};
@@ -18,6 +19,7 @@ use shoal_model::zone::Zone;
 use shoal_wire::v1::cluster::{RestoreQuery, StateSummary};
 use shoal_wire::v1::cluster_backup as wire;
 use shoal_wire::v1::volume::NewBackup;
+use std::time::Duration;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -25,6 +27,7 @@ pub(super) fn routes() -> Vec<Route> {
         v1(&wire::SET_POLICY, Write, set_policy),
         v1(&wire::TURN_OFF, Write, turn_off),
         v1(&wire::BACK_UP, Write, back_up),
+        v1(&wire::CHECK, Write, check),
         v1(&wire::RESTORE, Write, restore),
     ]
 }
@@ -41,12 +44,19 @@ async fn inspect(api: Api, _: V1) -> ApiResult<wire::ClusterBackups> {
         keep_weekly: it.keep.weekly,
         keep_monthly: it.keep.monthly,
         keep_yearly: it.keep.yearly,
+        keep_all_for_ms: it.keep.all_for.map(millis),
+        check_every_ms: it.check_every.map(millis),
+        verify_every_ms: it.verify_every.map(millis),
     });
     Ok(wire::ClusterBackups {
         policy,
         running_backup: cluster.backups.wanted.map(|id| id.to_string()),
         last_backup: cluster.backups.last_success.as_ref().map(write_backup),
         failed_backup: cluster.backups.last_failure.as_ref().map(write_failure),
+        checks: write_checks(&cluster.backups.checks),
+        running_rehearsal: cluster.rehearsals.wanted.map(|id| id.to_string()),
+        proved_at: cluster.rehearsals.proved_at.map(rfc3339),
+        failed_rehearsal: cluster.rehearsals.last_failure.as_ref().map(write_attempt),
     })
 }
 
@@ -67,7 +77,10 @@ async fn set_policy(api: Api, call: V1<(), wire::ClusterBackupPolicy>) -> ApiRes
             weekly: it.keep_weekly,
             monthly: it.keep_monthly,
             yearly: it.keep_yearly,
+            all_for: it.keep_all_for_ms.map(Duration::from_millis),
         },
+        check_every: it.check_every_ms.map(Duration::from_millis),
+        verify_every: it.verify_every_ms.map(Duration::from_millis),
     };
     ask(&api, SetClusterBackup(Some(Box::new(policy)))).await
 }
@@ -79,6 +92,11 @@ async fn turn_off(api: Api, _: V1) -> ApiResult<()> {
 async fn back_up(api: Api, call: V1<(), NewBackup>) -> ApiResult<()> {
     let id = call.body.id.parse().map_err(|err| ApiError::field("ID", err))?;
     ask(&api, BackUpCluster(id)).await
+}
+
+async fn check(api: Api, call: V1<(), NewBackup>) -> ApiResult<()> {
+    let id = call.body.id.parse().map_err(|err| ApiError::field("ID", err))?;
+    ask(&api, CheckClusterBackup(id)).await
 }
 
 async fn restore(api: Api, call: V1<RestoreQuery, wire::StateSource>) -> ApiResult<StateSummary> {

@@ -12,8 +12,8 @@ use crate::state::Api;
 use crate::time;
 use http::StatusCode;
 use shoal_model::control::request::{
-    AcknowledgeFailover, AdoptVolume, BackUpVolume, CancelVolumeOperation, DeclareNodeOff,
-    FindVolume, RemoveVolume, ReplaceVolumeData, UpdateVolume,
+    AcknowledgeFailover, AdoptVolume, BackUpVolume, CancelVolumeOperation, CheckRepository,
+    DeclareNodeOff, FindVolume, RemoveVolume, ReplaceVolumeData, UpdateVolume,
 };
 use shoal_model::volume::found::LocalData;
 use shoal_model::volume::status::BackupChoice;
@@ -37,6 +37,7 @@ pub(super) fn routes() -> Vec<Route> {
         v1(&wire::DECLARE_OFF, Write, declare_off),
         v1(&wire::ACKNOWLEDGE, Write, acknowledge),
         v1(&wire::BACK_UP, Write, back_up),
+        v1(&wire::CHECK, Write, check),
     ]
 }
 
@@ -128,6 +129,11 @@ async fn declare_off(api: Api, call: V1) -> ApiResult<()> {
 
 async fn acknowledge(api: Api, call: V1) -> ApiResult<()> {
     ask(&api, AcknowledgeFailover(find(&api, &call.name).await?.id)).await
+}
+
+async fn check(api: Api, call: V1<(), wire::NewBackup>) -> ApiResult<()> {
+    let volume_id = find(&api, &call.name).await?.id;
+    ask(&api, CheckRepository { volume_id, id: operation_id(&call.body.id)? }).await
 }
 
 async fn back_up(api: Api, call: V1<(), wire::NewBackup>) -> ApiResult<()> {

@@ -164,6 +164,7 @@ fn add_nodes(info: &mut wire::Info, views: &[NodeView], cluster: &shoal_model::C
         unheard.map(|(names, node)| format!("no contact with {names}: {}", node.status.message));
     let (failure, success) = (&cluster.backups.last_failure, cluster.backups.last_success.as_ref());
     info.swarm.last_backup = success.map(|it| crate::time::rfc3339(it.at));
+    info.swarm.last_rehearsal = cluster.rehearsals.proved_at.map(crate::time::rfc3339);
     let failed = failure.as_ref().map(|it| format!("has failed: {}", it.reason));
     let backup =
         failed.or_else(|| Some(format!("had trouble: {}", success?.made.warning.as_ref()?)));

@@ -167,4 +167,8 @@ fn write_volumes(state: &State, out: &mut Scrape) {
         let help = "When the last backup of the cluster's state was finished.";
         out.gauge("shoal_cluster_backup_timestamp_seconds", help, seconds(backup.at));
     }
+    if let Some(at) = state.cluster().and_then(|cluster| cluster.rehearsals.proved_at) {
+        let help = "When a backup of the cluster's state was last read back and found sound.";
+        out.gauge("shoal_cluster_rehearsal_timestamp_seconds", help, seconds(at));
+    }
 }

@@ -9,6 +9,7 @@ use crate::info::{Health, HealthProbe, HealthStatus};
 use crate::oci::user::Identity;
 use crate::requests::ExecConfig;
 use actix::Recipient;
+use futures_util::future::BoxFuture;
 use shoal_model::Timestamp;
 use shoal_model::spec::Healthcheck;
 use shoal_runtime::{ExecSpec, ExecStdio, ShimHandle};
@@ -145,7 +146,11 @@ pub(crate) async fn run_probe(
 ) -> Option<HealthProbe> {
     let start = crate::clock::now();
     let (fault, began) = (site.shim.fault(), Instant::now());
-    let (exit_code, output) = match probe_process(site, cmd, limit).await {
+    let timeout = async move {
+        tokio::time::sleep(limit).await;
+        format!("Health check exceeded timeout ({limit:?})")
+    };
+    let (exit_code, output) = match probe_process(site, cmd, Box::pin(timeout)).await {
         Ok(result) => result,
         Err(reason) => {
             let is_faulty = fault.has_changed().unwrap_or(false) || fault.borrow().is_some();
@@ -161,10 +166,11 @@ pub(crate) async fn run_probe(
     Some(HealthProbe { start, end: crate::clock::now(), exit_code, output })
 }
 
-async fn probe_process(
+/// Returns the exit code and the output. The process is killed when `give_up` yields the reason for that.
+pub(crate) async fn probe_process(
     site: &ProbeSite,
     cmd: Vec<String>,
-    limit: Duration,
+    give_up: BoxFuture<'_, String>,
 ) -> Result<(i32, String), String> {
     let exec = ExecConfig { cmd, ..ExecConfig::default() };
     let mut process = crate::oci::exec_process(&site.config, &exec, &site.identity)
@@ -174,23 +180,27 @@ async fn probe_process(
     let mut handle = site.shim.probe(spec).await.map_err(|err| crate::error::chain(&err))?;
     let stdio = handle.stdio.take();
     let mut output = Vec::new();
-    let finished = tokio::time::timeout(limit, async {
+    let finishing = async {
         let (running, exited) = Exited::new();
         let waiting = async {
             let _running = running;
             handle.wait().await
         };
         tokio::join!(read_both(stdio, &exited, &mut output), waiting).1
-    })
-    .await;
+    };
+    let finished = tokio::select! {
+        biased;
+        exit = finishing => Ok(exit),
+        reason = give_up => Err(reason),
+    };
     match finished {
         Ok(Ok(exit)) => Ok((exit.code, String::from_utf8_lossy(&output).into_owned())),
         Ok(Err(err)) => Err(crate::error::chain(&err)),
-        Err(_) => {
+        Err(reason) => {
             handle.kill(libc::SIGKILL).await.map_err(|err| crate::error::chain(&err))?;
             let (colon, output) =
                 (if output.is_empty() { "" } else { ": " }, String::from_utf8_lossy(&output));
-            Err(format!("Health check exceeded timeout ({limit:?}){colon}{output}"))
+            Err(format!("{reason}{colon}{output}"))
         }
     }
 }

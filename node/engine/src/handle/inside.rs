@@ -1,10 +1,11 @@
 //! Looks at a running container from within: a connection to one of its ports, a command that probes it.
 
 use crate::config::NetworkMode;
-use crate::container::health::{GetProbeSite, run_probe};
+use crate::container::health::{GetProbeSite, probe_process, run_probe};
 use crate::error::{EngineError, Result};
 use crate::handle::EngineHandle;
 use crate::info::{ContainerStatus, HealthProbe};
+use futures_util::future::BoxFuture;
 use shoal_overlay_net::netns;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -95,5 +96,22 @@ impl EngineHandle {
         let idle = || EngineError::conflict(format!("container {} is not running", entry.id));
         let site = entry.ask(GetProbeSite).await?.ok_or_else(idle)?;
         run_probe(&site, cmd, limit).await.ok_or_else(idle)
+    }
+
+    /// Runs a command without events, and returns its exit code and the start of its output. It is killed when `give_up`
+    /// yields the reason for that. Unlike a probe, it also counts if the container was frozen meanwhile.
+    ///
+    /// # Errors
+    /// The container does not run, or the command could not start or was given up.
+    pub async fn run_command(
+        &self,
+        name: &str,
+        cmd: Vec<String>,
+        give_up: BoxFuture<'_, String>,
+    ) -> Result<(i32, String)> {
+        let entry = self.controllable(name, "run a command in").await?;
+        let idle = || EngineError::conflict(format!("container {} is not running", entry.id));
+        let site = entry.ask(GetProbeSite).await?.ok_or_else(idle)?;
+        probe_process(&site, cmd, give_up).await.map_err(EngineError::conflict)
     }
 }

@@ -58,7 +58,7 @@ impl Member {
         let room = self.on_store(|store| Ok(store.room()?)).await?;
         if room.free_bytes < room.reserve_bytes {
             self.give_up_snapshots().await?;
-            self.sync().await?;
+            self.on_store(|store| Ok(store.reclaim()?)).await?;
             let text = "the volume is too full for snapshots; free space, or raise `--size`";
             return Err(VolumeError::Failed(text.to_owned()));
         }

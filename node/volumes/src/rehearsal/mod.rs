@@ -9,7 +9,8 @@ use crate::backup::NAME;
 use crate::context::Context;
 use crate::error::{VolumeError, blocking};
 use crate::restic::{Restic, Snapshot};
-use crate::restore::{INSTANT, Space, crowded};
+use crate::restore::{Space, crowded};
+use crate::retention::INSTANT;
 use container::{LABEL, NAME_PREFIX, spare_name};
 use futures_util::StreamExt as _;
 use shoal_agent::{EngineRuntime, TaskRuntime as _};
@@ -130,7 +131,7 @@ impl Rehearser {
             Some(order.task.spec.resources.limits.memory_bytes).filter(|bytes| *bytes > 0);
         let spare_bytes = available_memory_bytes().map(|bytes| bytes / 2);
         let memory_bytes = own_bytes.into_iter().chain(spare_bytes).min();
-        let command = vec!["/bin/sh".to_owned(), "-c".to_owned(), order.command.clone()];
+        let command = crate::commands::shell(&order.command);
         let task = container::task(
             order,
             command,

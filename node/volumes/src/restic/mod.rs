@@ -2,6 +2,7 @@
 //!
 //! Credentials are never on a command line or a disk. Reading takes no lock, so it changes nothing in a repository.
 
+mod check;
 mod jail;
 mod reading;
 mod said;
@@ -22,7 +23,7 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::ChildStdout;
 use tokio::time::{Instant, sleep};
@@ -50,9 +51,8 @@ const LOCK_PAUSE_MAX: Duration = Duration::from_secs(15);
 const OUTPUT_BYTES_MAX: u64 = 64 << 20;
 /// The exit code of a backup that has left out files which it could not read.
 const INCOMPLETE: i32 = 3;
-/// How far the clock of the node that made an earlier backup may be ahead.
-const CLOCK_ERROR_MAX: Duration = Duration::from_secs(5 * 60);
-const DAY_SECONDS: i64 = 24 * 3600;
+/// The most snapshots that are removed at a time. Each is an argument, and the next backup goes on with the rest.
+const FORGOTTEN_MAX: usize = 5_000;
 
 /// Makes the content of a backup, once for each attempt.
 pub(crate) type Feed<'a> = &'a (dyn Fn() -> Result<BoxStream<'static, io::Result<Bytes>>> + Sync);
@@ -142,6 +142,10 @@ impl Restic {
         self
     }
 
+    pub(crate) fn location(&self) -> &str {
+        &self.location
+    }
+
     pub(crate) const fn is_folder(&self) -> bool {
         self.folder.is_some()
     }
@@ -204,6 +208,13 @@ impl Restic {
         Ok(backups.last_success.is_some().then_some(warning))
     }
 
+    /// Returns once no other run of restic keeps backups out.
+    pub(crate) async fn await_locks(&self) -> Result<()> {
+        // Unless it is told not to, even this takes the same kind of lock as a backup.
+        let call = Call::writing(&["cat", "config"]);
+        self.check("back up to", &self.run_locking(&call, BACKUP_LOCK_WAIT_MAX).await?.0)
+    }
+
     /// Makes a snapshot that shows the data as it was `at` that time.
     pub(crate) async fn back_up(
         &self,
@@ -249,8 +260,8 @@ impl Restic {
             snapshot: summary.snapshot_id,
             size_bytes: summary.total_bytes_processed,
             added_bytes: summary.data_added_packed.unwrap_or(summary.data_added),
-            pause: Duration::ZERO,
             warning,
+            ..MadeBackup::default()
         })
     }
 
@@ -266,53 +277,16 @@ impl Restic {
         }
     }
 
-    /// Removes those snapshots with `tag` that are not to be kept. A failure leaves the new backup good.
-    pub(crate) async fn thin(
-        &self,
-        tag: &str,
-        keep: Retention,
-        earlier: &Backups,
-        made: &mut MadeBackup,
-    ) {
-        if keep == Retention::default() {
-            return;
+    /// Removes snapshots by their ids. If it `prunes`, it also frees the space that no snapshot needs any more.
+    pub(crate) async fn remove(&self, snapshots: &[String], prunes: bool) -> Result<()> {
+        let mut forget = Call::writing(&["forget"]);
+        forget.args.extend(snapshots.iter().take(FORGOTTEN_MAX).cloned());
+        let forget = (!snapshots.is_empty()).then_some(forget);
+        for call in [forget, prunes.then(|| Call::writing(&["prune"]))].iter().flatten() {
+            let (ended, _) = self.run_locking(call, THINNING_LOCK_WAIT_MAX).await?;
+            self.check("remove old backups from", &ended)?;
         }
-        // Backups from a wrong clock, or forged ones, would push out the real ones.
-        let soon = Timestamp::from(SystemTime::now()).plus(CLOCK_ERROR_MAX);
-        let obstacle = match self.snapshots(tag, true).await {
-            Ok(all) => all.last().filter(|it| it.at > soon).map(|it| {
-                format!("snapshot `{}` is from the future: remove it with `restic forget`", it.id)
-            }),
-            Err(err) => Some(shoal_model::error::chain(&err)),
-        };
-        if let Some(why) = obstacle {
-            return warn(made, format!("old backups are not removed: {why}"));
-        }
-        // By default each host's snapshots would be counted apart, and a volume moves.
-        let mut call = Call::writing(&["forget", "--tag", tag, "--group-by="]);
-        let Retention { last, hourly, daily, weekly, monthly, yearly } = keep;
-        let counts = [("last", last), ("hourly", hourly), ("daily", daily)];
-        let counts = counts.into_iter().chain([
-            ("weekly", weekly),
-            ("monthly", monthly),
-            ("yearly", yearly),
-        ]);
-        call.args.extend(counts.map(|(period, count)| format!("--keep-{period}={count}")));
-        // Pruning reads all trees and locks all writers out, so it is done once a day, and again after trouble.
-        let day = |time: Timestamp| time.seconds().div_euclid(DAY_SECONDS);
-        let today = day(SystemTime::now().into());
-        let is_due = earlier
-            .last_success
-            .as_ref()
-            .is_some_and(|it| day(it.at) != today || it.made.warning.is_some());
-        for call in [Some(call), is_due.then(|| Call::writing(&["prune"]))].iter().flatten() {
-            let ran = self.run_locking(call, THINNING_LOCK_WAIT_MAX).await;
-            if let Err(err) =
-                ran.and_then(|(ended, _)| self.check("remove old backups from", &ended))
-            {
-                return warn(made, shoal_model::error::chain(&err));
-            }
-        }
+        Ok(())
     }
 
     /// The snapshots with `tag`, the oldest first. A damaged one may have any tag. It is an error if the caller
@@ -442,8 +416,9 @@ impl Restic {
         });
         jail.binds.extend(folder.into_iter().chain(call.bind.clone()));
         // Somebody waits for a list or a restore, and other nodes wait for the short calls that hold a lock.
+        let command = call.args.iter().find(|arg| !arg.starts_with('-'));
         jail.gives_way |=
-            call.args.first().is_some_and(|command| command == "backup" || command == "prune");
+            command.is_some_and(|command| ["backup", "prune", "check"].contains(&command.as_str()));
         jail.args.extend(call.args.iter().cloned());
         jail
     }
@@ -468,12 +443,6 @@ impl Restic {
     fn failure(&self, action: &str, why: &str) -> VolumeError {
         VolumeError::Failed(format!("failed to {action} repository `{}`: {why}", self.location))
     }
-}
-
-/// Adds trouble that leaves a backup good.
-pub(crate) fn warn(made: &mut MadeBackup, text: String) {
-    made.warning =
-        Some(made.warning.take().map_or(text.clone(), |earlier| format!("{earlier}; {text}")));
 }
 
 /// Which of the programs that it may need this machine has now.

@@ -1,14 +1,14 @@
 //! `volume backup`
 
-use super::follow::{Watch, apply, change_policy, interruptible, new_id};
+use super::follow::{Watch, apply, change_policy, find, how_to_cancel, interruptible, new_id};
 use crate::args::volume::{BackupArgs, BackupFlags};
 use crate::client::Client;
 use crate::commands::converge::patiently;
 use crate::commands::print;
 use crate::error::{CliError, Result};
-use crate::render::volumes::{size, snapshot_id, span};
+use crate::render::volumes::{size, snapshot_id, span, verdict};
 use shoal_wire::docker::volume_policy::VolumePolicy;
-use shoal_wire::v1::volume::{BACK_UP, FinishedBackup, HolderState, NewBackup, Volume};
+use shoal_wire::v1::volume::{BACK_UP, CHECK, FinishedBackup, HolderState, NewBackup, Volume};
 
 pub(super) async fn back_up(client: &Client, args: &BackupArgs) -> Result<()> {
     let (before, policy) = change_policy(client, &args.target.volume, |policy| {
@@ -30,19 +30,11 @@ pub(super) async fn back_up(client: &Client, args: &BackupArgs) -> Result<()> {
         let when = when.unwrap_or_else(|| "only on request: there is no --schedule".to_owned());
         eprintln!("Volume `{name}` is backed up to {} from now on, {when}.", settings.to);
     }
-    let keeps_older =
-        [settings.keep_daily, settings.keep_weekly, settings.keep_monthly, settings.keep_yearly]
-            != [0; 4];
-    if policy != before.policy
-        && keeps_older
-        && (settings.keep_last, settings.keep_hourly) == (0, 0)
-    {
-        eprintln!(
-            "WARNING: each backup takes the place of the earlier ones of its day, also if the data \
-             was damaged meanwhile: --keep-hourly or --keep-last keeps them"
-        );
+    let hint = how_to_cancel(&args.target.volume);
+    if args.check {
+        return interruptible(check(client, &before, args.target.detach), &hint).await;
     }
-    interruptible(make(client, &before, args.target.detach), "A backup can't be cancelled.").await
+    interruptible(make(client, &before, args.target.detach), &hint).await
 }
 
 fn set(policy: &mut VolumePolicy, flags: &BackupFlags, name: &str) -> Result<()> {
@@ -57,6 +49,9 @@ fn set(policy: &mut VolumePolicy, flags: &BackupFlags, name: &str) -> Result<()>
         ("keep-weekly", &flags.keep_weekly),
         ("keep-monthly", &flags.keep_monthly),
         ("keep-yearly", &flags.keep_yearly),
+        ("keep-all-for", &flags.keep_all_for),
+        ("check-every", &flags.check_every),
+        ("min-size", &flags.min_size),
         ("max-pause", &flags.max_pause),
         ("before", &flags.before),
         ("after", &flags.after),
@@ -73,12 +68,26 @@ fn set(policy: &mut VolumePolicy, flags: &BackupFlags, name: &str) -> Result<()>
     Ok(())
 }
 
+async fn check(client: &Client, volume: &Volume, detach: bool) -> Result<()> {
+    let request = NewBackup { id: new_id()? };
+    patiently(|| client.v1(&CHECK, &[&volume.id]).body(&request).send()).await?;
+    if detach {
+        return Ok(());
+    }
+    let mut watch = Watch::new(client, &volume.id);
+    loop {
+        let now = watch.next().await?;
+        let last = now.checks.last.as_ref().map(|check| &check.id);
+        if now.checks.running.is_none() || last == Some(&request.id) {
+            let what = format!("volume `{}`", now.name);
+            return print(&verdict(&now.checks, &what).map_err(CliError::Refused)?);
+        }
+        watch.say(&now, held_up(&now, &format!("checking the repository on {}", now.node)));
+    }
+}
+
 async fn make(client: &Client, volume: &Volume, detach: bool) -> Result<()> {
     let mut watch = Watch::new(client, &volume.id);
-    let held_up = |now: &Volume, text: &str| match now.node_state {
-        Some(HolderState::Ready) => text.to_owned(),
-        _ => format!("waiting for {}, which does not answer", now.node),
-    };
     // The request would replace a backup that is running, and that one may lack the latest writes.
     let mut now = watch.next().await?;
     while now.running_backup.is_some() && !detach {
@@ -87,17 +96,57 @@ async fn make(client: &Client, volume: &Volume, detach: bool) -> Result<()> {
     }
     let request = NewBackup { id: new_id()? };
     patiently(|| client.v1(&BACK_UP, &[&volume.id]).body(&request).send()).await?;
+    let along = taken_along(client, &now, &request.id).await?;
     if detach {
         return Ok(());
     }
+    let mut outcome = follow(client, volume, &request.id).await;
+    for other in &along {
+        let next = follow(client, other, &request.id).await;
+        // The last failure ends the command, and the earlier ones are only shown.
+        if next.is_err()
+            && let Err(earlier) = std::mem::replace(&mut outcome, next)
+        {
+            earlier.report();
+        }
+    }
+    outcome
+}
+
+/// Says what becomes of the other volumes of the group, and returns those that the backup `id` takes along.
+async fn taken_along(client: &Client, volume: &Volume, id: &String) -> Result<Vec<Volume>> {
+    let mut along = Vec::new();
+    for other in &volume.together {
+        let other = find(client, other).await?;
+        let ended = [
+            other.last_backup.as_ref().map(|made| &made.id),
+            other.failed_backup.as_ref().map(|failed| &failed.id),
+        ];
+        let name = &other.name;
+        if other.running_backup.as_ref() == Some(id) || ended.contains(&Some(id)) {
+            eprintln!("{name}: it is backed up too, because a task writes both");
+            along.push(other);
+        } else if other.policy.backup.is_none() {
+            eprintln!(
+                "WARNING: a task also writes volume `{name}`, which has no backups: back it up too, or say that \
+                 the two don't belong together with `shoal volume update --apart`"
+            );
+        }
+    }
+    Ok(along)
+}
+
+/// Waits for the end of the backup `id`, and shows it.
+async fn follow(client: &Client, volume: &Volume, id: &String) -> Result<()> {
+    let mut watch = Watch::new(client, &volume.id);
     loop {
         let now = watch.next().await?;
-        if let Some(made) = now.last_backup.as_ref().filter(|it| it.id == request.id) {
+        if let Some(made) = now.last_backup.as_ref().filter(|made| made.id == *id) {
             return report(&now, made);
         }
-        let why = match now.failed_backup.as_ref().filter(|it| it.id == request.id) {
+        let why = match now.failed_backup.as_ref().filter(|failed| failed.id == *id) {
             Some(failed) => failed.reason.as_str(),
-            None if now.running_backup.as_ref() != Some(&request.id) => {
+            None if now.running_backup.as_ref() != Some(id) => {
                 "it was given up, because the volume or its settings have changed"
             }
             None => {
@@ -109,15 +158,27 @@ async fn make(client: &Client, volume: &Volume, detach: bool) -> Result<()> {
     }
 }
 
+fn held_up(volume: &Volume, text: &str) -> String {
+    match volume.node_state {
+        Some(HolderState::Ready) => text.to_owned(),
+        _ => format!("waiting for {}, which does not answer", volume.node),
+    }
+}
+
 fn report(volume: &Volume, made: &FinishedBackup) -> Result<()> {
-    made.warning.iter().for_each(|text| eprintln!("WARNING: {text}"));
+    let name = &volume.name;
+    made.warning.iter().for_each(|text| eprintln!("WARNING: volume `{name}`: {text}"));
+    if let Some(why) = &made.split {
+        eprintln!(
+            "WARNING: volume `{name}`: the backup is not of one instant with the other volumes of its task: {why}"
+        );
+    }
     let pause = match made.pause_ms {
         0 => "No task was paused".to_owned(),
         ms => format!("Its tasks were paused for {}", span(ms)),
     };
     print(&format!(
-        "Volume `{}` is backed up as snapshot {}: {} of data, {} added to the repository. {pause}.\n",
-        volume.name,
+        "Volume `{name}` is backed up as snapshot {}: {} of data, {} added to the repository. {pause}.\n",
         snapshot_id(&made.snapshot),
         size(made.size_bytes),
         size(made.added_bytes)

@@ -149,9 +149,12 @@ pub(super) async fn acknowledge(client: &Client, name: &str) -> Result<()> {
 
 pub(super) async fn cancel(client: &Client, name: &str) -> Result<()> {
     let volume = find(client, name).await?;
-    let Some(operation) = &volume.operation else {
+    let operation = volume.operation.as_ref().map(|operation| word(&operation.kind));
+    let backup = volume.running_backup.as_ref().map(|_| "backup".to_owned());
+    let check = volume.checks.running.as_ref().map(|_| "check".to_owned());
+    let Some(what) = operation.or(backup).or(check) else {
         return Err(CliError::Refused(format!("no operation on volume `{name}` is under way")));
     };
     patiently(|| client.v1(&CANCEL, &[&volume.id]).send()).await?;
-    print(&format!("The {} of `{}` is cancelled.\n", word(&operation.kind), volume.name))
+    print(&format!("The {what} of `{}` is cancelled.\n", volume.name))
 }

@@ -201,6 +201,11 @@ impl Store {
         Room::at(&self.top).map_err(EngineError::disk("measure", &self.top))
     }
 
+    /// The part of the free space that writes which are under way are going to take. Zero if the kernel does not tell.
+    pub fn promised_bytes(&self) -> u64 {
+        subvolume::promised_bytes(&self.top).unwrap_or(0)
+    }
+
     /// The names of the snapshots, the newest first.
     pub fn snapshots(&self) -> Vec<String> {
         let entries = fs::read_dir(self.top.join(self.series)).into_iter().flatten().flatten();
@@ -331,13 +336,21 @@ impl Store {
         Ok(())
     }
 
-    /// Makes all changes survive a power cut. This also begins to free the space of removed snapshots.
+    /// Makes all changes survive a power cut.
     ///
     /// # Errors
     /// When the disk fails.
     pub fn sync(&self) -> Result<()> {
         let synced = fs::File::open(&self.top).and_then(|top| Ok(nix::unistd::syncfs(top)?));
         synced.map_err(EngineError::disk("sync", &self.top))
+    }
+
+    /// Begins to free the space of removed snapshots at once.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn reclaim(&self) -> Result<()> {
+        subvolume::reclaim(&self.top).map_err(EngineError::disk("sync", &self.top))
     }
 
     fn link_data(&self, subvolume: &str) -> Result<()> {

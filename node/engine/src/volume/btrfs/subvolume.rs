@@ -2,7 +2,7 @@
 
 use nix::errno::Errno;
 use nix::sys::statfs::{BTRFS_SUPER_MAGIC, statfs};
-use nix::{request_code_read, request_code_readwrite, request_code_write};
+use nix::{request_code_none, request_code_read, request_code_readwrite, request_code_write};
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::AsRawFd as _;
@@ -57,6 +57,15 @@ struct Children {
     count: u8,
 }
 
+/// `struct btrfs_ioctl_fs_info_args`.
+#[repr(C)]
+struct FileSystem {
+    devices: [u64; 2],
+    uuid: [u8; 16],
+    rest: [u64; 124],
+}
+
+const _: () = assert!(size_of::<FileSystem>() == 1024);
 const _: () = assert!(size_of::<Info>() == 504 && size_of::<Children>() == ARGUMENT_BYTES);
 
 pub(super) fn is_on_btrfs(path: &Path) -> bool {
@@ -124,6 +133,28 @@ pub(super) fn has_children(path: &Path) -> io::Result<bool> {
         Err(err) if err.raw_os_error() == Some(libc::EOVERFLOW) => Ok(true),
         other => other.map(|()| children.count > 0),
     }
+}
+
+/// The space that the file system of `path` has promised to writes, and still counts as free.
+pub(super) fn promised_bytes(path: &Path) -> io::Result<u64> {
+    let mut found = FileSystem { devices: [0; 2], uuid: [0; 16], rest: [0; 124] };
+    let request = request_code_read!(MAGIC, 31, size_of::<FileSystem>());
+    // SAFETY: the request reads and fills a `btrfs_ioctl_fs_info_args`.
+    unsafe { call(&open(path)?, request, &mut found) }?;
+    let hex = format!("{:032x}", u128::from_be_bytes(found.uuid));
+    let uuid = [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-");
+    let counter = |name: &str| -> io::Result<u64> {
+        let text = fs::read_to_string(format!("/sys/fs/btrfs/{uuid}/allocation/data/{name}"))?;
+        text.trim().parse().map_err(io::Error::other)
+    };
+    // Those in the page cache, and those that are written and not committed.
+    Ok(counter("bytes_may_use")?.saturating_add(counter("bytes_reserved")?))
+}
+
+/// Commits, and wakes the thread that frees the space of removed subvolumes. `syncfs` lets it sleep for up to 30 s.
+pub(super) fn reclaim(dir: &Path) -> io::Result<()> {
+    // SAFETY: the request takes no argument.
+    unsafe { call(&open(dir)?, request_code_none!(MAGIC, 8), &mut ()) }
 }
 
 fn info(path: &Path) -> io::Result<Info> {

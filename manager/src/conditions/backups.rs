@@ -1,0 +1,231 @@
+//! The rules for backups, their repositories and the rehearsals of the cluster's state.
+
+use super::scene::{About, DAY, Finding, HOUR, PATIENCE, Scene, listed};
+use shoal_model::condition::{ConditionKind as Kind, Severity};
+use shoal_model::schedule::Schedule;
+use shoal_model::volume::checks::{Checks, REPAIR_ADVICE};
+use shoal_model::volume::policy::ClusterBackupPolicy;
+use shoal_model::volume::status::Backups;
+use shoal_model::volume::{BackupPolicy, Layout};
+use shoal_model::{Cluster, Timestamp, Volume};
+use std::time::Duration;
+
+/// A backup may begin this long after its time.
+const BACKUP_DELAY_MAX: Duration = Duration::from_secs(600);
+
+/// For this long a new database may be too busy with its start for the command before its first backup.
+const FIRST_BACKUP_GRACE: Duration = Duration::from_secs(300);
+
+/// What is backed up, for the texts of its conditions.
+pub(super) struct Protected<'a> {
+    pub(super) about: &'a About,
+    /// Such as "volume `data` on `node`".
+    pub(super) what: &'a str,
+    /// The command that backs it up.
+    pub(super) command: &'a str,
+}
+
+pub(super) fn of_cluster(
+    scene: &Scene<'_>,
+    about: &About,
+    cluster: &Cluster,
+) -> Vec<Option<Finding>> {
+    let Some(policy) = &cluster.backup_policy else { return Vec::new() };
+    let state = Protected { about, what: "the cluster's state", command: "shoal swarm backup" };
+    let checks = &cluster.backups.checks;
+    vec![
+        state.late(&cluster.backups, policy.schedule.as_ref(), scene.now),
+        state.damaged(checks),
+        state.unchecked(checks, policy.check_every, scene.now),
+        state.unrehearsed(cluster, policy, scene.now),
+    ]
+}
+
+/// `argument` names the volume in a command.
+pub(super) fn of_volume(
+    scene: &Scene<'_>,
+    subject: &Protected<'_>,
+    volume: &Volume,
+    argument: &str,
+) -> Vec<Option<Finding>> {
+    let Some(policy) = &volume.policy.backup else { return Vec::new() };
+    let backups = &volume.status.backups;
+    let is_starting = policy.before.is_some()
+        && backups.last_success.is_none()
+        && backups.first_tried_at.is_some_and(|at| scene.now.since(at) < FIRST_BACKUP_GRACE);
+    let late = subject.late(backups, policy.schedule.as_ref(), scene.now);
+    vec![
+        late.map(|finding| finding.graded(Severity::Notice, is_starting)),
+        subject.damaged(&backups.checks),
+        subject.unchecked(&backups.checks, policy.check_every, scene.now),
+        subject.too_small(backups, policy, argument),
+        subject.split(scene, volume, policy),
+        subject.long_pause(volume, policy, argument),
+    ]
+}
+
+/// The notice about a volume that a service writes and nothing backs up. Of several with one name only the first has it,
+/// as a global service has one on every node.
+pub(super) fn not_backed_up(scene: &Scene<'_>, about: &About, volume: &Volume) -> Option<Finding> {
+    let state = scene.state;
+    let writer = |volume: &Volume| {
+        let is_in_memory = volume.options.get("type").is_some_and(|kind| kind == "tmpfs");
+        let is_bare = volume.policy.backup.is_none() && volume.materialized;
+        if !is_bare || !volume.has_local_data() || is_in_memory {
+            return None;
+        }
+        let mut claimants = state.volume_claimants(volume).into_iter();
+        let (service, _) = claimants.find(|(_, task)| task.spec.writes(&volume.name))?;
+        Some(service.spec.name.clone())
+    };
+    let service = writer(volume)?;
+    let mut namesakes =
+        state.nodes().filter_map(|node| state.volume_by_name(node.id, &volume.name));
+    namesakes.find(|other| writer(other).is_some()).filter(|first| first.id == volume.id)?;
+    let reason = format!(
+        "service `{service}` writes volume `{}` on `{}`, and nothing backs that up; use `x-backup` in its stack, or \
+         `shoal volume backup --to`",
+        volume.name,
+        state.node_name(volume.node_id)
+    );
+    let finding = about.warning(Kind::NotBackedUp, &reason, "shoal volume ls --cluster");
+    Some(finding.graded(Severity::Notice, true).after(PATIENCE))
+}
+
+impl Protected<'_> {
+    fn late(
+        &self,
+        backups: &Backups,
+        schedule: Option<&Schedule>,
+        now: Timestamp,
+    ) -> Option<Finding> {
+        let what = self.what;
+        let warning = |reason: String| self.about.warning(Kind::BackupLate, &reason, self.command);
+        let due = schedule.and_then(|schedule| schedule.next_after(backups.handled_until));
+        // Without a schedule no later backup would ever end the condition.
+        let failure = backups.last_failure.as_ref();
+        let failure = failure.filter(|failure| due.is_some() || now.since(failure.at) < DAY);
+        if let Some(failure) = failure.and(backups.fault()) {
+            return Some(warning(format!(
+                "the last backup of {what} has failed: {}",
+                failure.reason
+            )));
+        }
+        if let Some(due) = due.filter(|due| now.since(*due) > BACKUP_DELAY_MAX) {
+            let due = due.format("%F %R UTC");
+            let busy = if backups.wanted.is_some() { ", as the one before still runs" } else { "" };
+            return Some(warning(format!(
+                "the backup of {what} that was due at {due} has not begun{busy}"
+            )));
+        }
+        let cancelled =
+            failure.map(|_| warning(format!("the last backup of {what} was cancelled")));
+        cancelled.map(|finding| finding.graded(Severity::Notice, true))
+    }
+
+    fn damaged(&self, checks: &Checks) -> Option<Finding> {
+        let reason = format!(
+            "the repository of {} is damaged, so its backups may not come back; {REPAIR_ADVICE}: {}",
+            self.what,
+            checks.damage()?
+        );
+        Some(self.with_check(Kind::RepositoryDamaged, &reason))
+    }
+
+    fn unchecked(
+        &self,
+        checks: &Checks,
+        every: Option<Duration>,
+        now: Timestamp,
+    ) -> Option<Finding> {
+        let why = &checks.lasting_failure(every, now)?.reason;
+        let reason = format!("the repository of {} can't be checked: {why}", self.what);
+        Some(self.with_check(Kind::RepositoryUnchecked, &reason))
+    }
+
+    fn unrehearsed(
+        &self,
+        cluster: &Cluster,
+        policy: &ClusterBackupPolicy,
+        now: Timestamp,
+    ) -> Option<Finding> {
+        let backed_up_at = cluster.backups.last_success.as_ref()?.at;
+        let due = cluster.rehearsals.due_at(policy.verify_every, backed_up_at, now);
+        let what = format!("the rehearsal of a restore of {}", self.what);
+        if let Some(failure) = &cluster.rehearsals.last_failure {
+            // Without a schedule no later rehearsal would ever end the condition.
+            let lasts = due.is_some() || now.since(failure.at) < DAY;
+            let reason = format!("{what} has failed: {}", failure.reason);
+            return lasts.then(|| self.with_check(Kind::ClusterRehearsalFailed, &reason));
+        }
+        // The wait is a patience and not an age, so that a cluster which was off, or was just upgraded, can catch up.
+        let overdue = self.with_check(Kind::ClusterRehearsalFailed, &format!("{what} is overdue"));
+        (due? <= now).then(|| overdue.after(HOUR))
+    }
+
+    fn too_small(
+        &self,
+        backups: &Backups,
+        policy: &BackupPolicy,
+        argument: &str,
+    ) -> Option<Finding> {
+        let size_bytes = backups.last_success.as_ref()?.made.size_bytes;
+        let trouble = backups.shrinkage.as_ref()?.describe(size_bytes, policy.size_bytes_min);
+        let reason = format!("the last backup of {} {trouble}", self.what);
+        let command = format!("shoal volume backups {argument}");
+        Some(self.about.warning(Kind::BackupTooSmall, &reason, &command))
+    }
+
+    fn split(&self, scene: &Scene<'_>, volume: &Volume, policy: &BackupPolicy) -> Option<Finding> {
+        const APART: &str =
+            "if they don't belong together, say so with `shoal volume update --apart`";
+        let others = volume.status.together.iter().filter_map(|id| scene.state.volume(*id));
+        let all = listed(others.clone().map(|other| format!("`{}`", other.name)));
+        let bare = others.filter(|other| other.policy.backup.is_none());
+        let bare = listed(bare.map(|other| format!("`{}`", other.name)));
+        let what = self.what;
+        let reason = if all.is_empty() {
+            return None;
+        } else if !bare.is_empty() {
+            format!(
+                "{what} is backed up without {bare}, which its task writes too; back that up as well, or {APART}"
+            )
+        } else if policy.pause_max.is_zero() {
+            format!(
+                "{what} is not backed up at one instant with {all}, as it has `--max-pause 0`; allow a pause, or {APART}"
+            )
+        } else {
+            let why = volume.status.backups.last_success.as_ref()?.made.split.as_ref()?;
+            format!(
+                "the last backup of {what} is not of one instant with {all}; repeat it, or {APART}: {why}"
+            )
+        };
+        Some(self.about.warning(Kind::BackupSplit, &reason, self.command).after(PATIENCE))
+    }
+
+    /// Without snapshots the pause grows with the data, and the backups fail once it reaches its limit.
+    fn long_pause(
+        &self,
+        volume: &Volume,
+        policy: &BackupPolicy,
+        argument: &str,
+    ) -> Option<Finding> {
+        let pause = volume.status.backups.last_success.as_ref()?.made.pause;
+        let limit = policy.pause_max;
+        if volume.status.layout == Layout::Btrfs || limit.is_zero() || pause < limit / 2 {
+            return None;
+        }
+        let reason = format!(
+            "the last backup of {} has paused its tasks for more than half of `--max-pause` ({limit:?}), beyond which \
+             backups fail; give it snapshots with `shoal volume update {argument} --snapshots --size SIZE`",
+            self.what
+        );
+        let command = format!("shoal volume inspect --cluster {argument}");
+        let finding = self.about.warning(Kind::BackupPauseLong, &reason, &command);
+        Some(finding.graded(Severity::Notice, pause < limit / 5 * 4))
+    }
+
+    fn with_check(&self, kind: Kind, reason: &str) -> Finding {
+        self.about.warning(kind, reason, &format!("{} --check", self.command))
+    }
+}

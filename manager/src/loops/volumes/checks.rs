@@ -1,0 +1,82 @@
+//! When a repository is checked. One of the volumes that are backed up to it has its holder do that, and the others take
+//! the verdict over.
+
+use super::backups::{is_possible, outcome};
+use super::scene::Scene;
+use crate::loops::runner::Pass;
+use crate::store::State;
+use shoal_model::volume::checks::{CheckRecord, Checks};
+use shoal_model::volume::place::{Place, is_same_place};
+use shoal_model::{Timestamp, Volume, level};
+use std::time::Duration;
+
+/// How often a volume looks whether the check that it has left to another volume is made.
+const TURN_PERIOD: Duration = Duration::from_secs(60);
+
+/// A verdict that is further ahead is from a clock that was wrong.
+const CLOCK_ERROR_MAX: Duration = Duration::from_secs(3_600);
+
+pub(super) fn plan(scene: &Scene<'_>, volume: &mut Volume, pass: &mut Pass) {
+    let policy = volume.policy.backup.as_ref();
+    let Some(policy) = policy.filter(|_| scene.state.feature_level() >= level::V0_2) else {
+        return;
+    };
+    if let Some(id) = checks(volume).wanted {
+        let reported = scene.held(volume).and_then(|held| held.check.as_ref());
+        if let Some(outcome) = outcome(scene, volume, (id, reported), &policy.repository, pass) {
+            volume.status.backups.checks.end(id, outcome, scene.now);
+        }
+        return;
+    }
+    let others = sharers(scene.state, volume);
+    take_newest_verdict(volume, &others, scene.now);
+    let Some(due) = due_at(scene, volume) else { return };
+    if due > scene.now {
+        return pass.wake_after(due.since(scene.now));
+    }
+    let goes_first = |other: &&Volume| {
+        let is_due = due_at(scene, other).is_some_and(|due| due <= scene.now);
+        checks(other).wanted.is_some() || (is_due && other.id < volume.id)
+    };
+    if others.iter().any(goes_first) {
+        return pass.wake_after(TURN_PERIOD);
+    }
+    volume.status.backups.checks.wanted = Some(scene.new_id());
+}
+
+/// The other volumes that are backed up to the same repository. Each node may have a folder of its own at one path.
+pub(super) fn sharers<'a>(state: &'a State, volume: &Volume) -> Vec<&'a Volume> {
+    let Some(own) = location(volume) else { return Vec::new() };
+    let is_folder = matches!(Place::parse(own), Ok(Place::Folder(_)));
+    let sharing = state.volumes().filter(|other| {
+        other.id != volume.id
+            && (!is_folder || other.node_id == volume.node_id)
+            && location(other).is_some_and(|theirs| is_same_place(theirs, own))
+    });
+    sharing.map(|other| &**other).collect()
+}
+
+fn take_newest_verdict(volume: &mut Volume, others: &[&Volume], now: Timestamp) {
+    let is_plausible = |record: &&CheckRecord| record.at.since(now) < CLOCK_ERROR_MAX;
+    let theirs = others.iter().filter_map(|other| checks(other).last.as_ref());
+    let Some(newest) = theirs.filter(is_plausible).max_by_key(|record| record.at) else { return };
+    let own = &mut volume.status.backups.checks;
+    if own.last.as_ref().filter(is_plausible).is_none_or(|last| last.at < newest.at) {
+        own.last = Some(newest.clone());
+        own.last_failure.take_if(|failure| failure.at < newest.at);
+    }
+}
+
+fn due_at(scene: &Scene<'_>, volume: &Volume) -> Option<Timestamp> {
+    let policy = volume.policy.backup.as_ref()?;
+    let is_ready = volume.status.backups.last_success.is_some() && is_possible(scene, volume);
+    checks(volume).due_at(policy.check_every, scene.now).filter(|_| is_ready)
+}
+
+fn location(volume: &Volume) -> Option<&str> {
+    Some(&volume.policy.backup.as_ref()?.repository.location)
+}
+
+const fn checks(volume: &Volume) -> &Checks {
+    &volume.status.backups.checks
+}

@@ -1,0 +1,218 @@
+//! The checks of a repository, and the rehearsals of the cluster's own backup.
+
+use super::policy::{CHECK_EVERY_DEFAULT, CLUSTER_VERIFY_EVERY_DEFAULT};
+use crate::{OperationId, Timestamp};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+const HOUR: Duration = Duration::from_secs(3_600);
+const DAY: Duration = Duration::from_secs(24 * 3_600);
+
+/// What the user can do about a damaged repository.
+pub const REPAIR_ADVICE: &str = "repair it as the guide on backups says and check it again with `--check`, or begin \
+                                 another with `--to`";
+
+/// The checks of one repository. All volumes that are backed up to it get the same results.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Checks {
+    /// When the first backup was finished. Zero if that was before there were checks.
+    pub began_at: Timestamp,
+    /// The check that is due or running.
+    pub wanted: Option<OperationId>,
+    /// The last check that has come to a verdict.
+    pub last: Option<CheckRecord>,
+    /// A later check that has come to none.
+    pub last_failure: Option<Attempt>,
+}
+
+/// A check that has come to a verdict.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckRecord {
+    pub id: OperationId,
+    pub at: Timestamp,
+    pub verdict: CheckVerdict,
+}
+
+/// What a node has found in a repository.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckVerdict {
+    /// The share of the data that it has read.
+    pub share: Share,
+    /// What restic says about the damage. `None`: it has found none.
+    pub damage: Option<String>,
+}
+
+/// One of the equal parts into which restic divides the data of a repository.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Share {
+    /// From 1 to `of`.
+    pub number: u16,
+    /// From 1 to [`Self::PARTS_MAX`].
+    pub of: u16,
+}
+
+/// A check or a rehearsal that has not worked.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Attempt {
+    pub id: OperationId,
+    pub at: Timestamp,
+    pub reason: String,
+}
+
+/// The rehearsals of a restore of the cluster's state.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct StateRehearsals {
+    /// The rehearsal that the user has asked for.
+    pub wanted: Option<OperationId>,
+    /// When a backup was last read back and found sound.
+    pub proved_at: Option<Timestamp>,
+    /// A later rehearsal that has failed.
+    pub last_failure: Option<Attempt>,
+}
+
+impl Share {
+    /// restic knows no smaller parts.
+    pub const PARTS_MAX: u16 = 256;
+    const PARTS_MIN: u16 = 20;
+    /// A pack has about 16 MiB, so this is about 1 GiB.
+    const PACKS_MAX: usize = 64;
+
+    /// The share to read in a repository with this many packs. Only the share that was damaged can show that it is mended.
+    pub fn after(last: Option<&CheckVerdict>, packs: usize) -> Self {
+        let parts = u16::try_from(packs.div_ceil(Self::PACKS_MAX)).unwrap_or(u16::MAX);
+        let of = parts.clamp(Self::PARTS_MIN, Self::PARTS_MAX);
+        match last {
+            Some(CheckVerdict { share, damage: Some(_) }) => *share,
+            Some(CheckVerdict { share, damage: None }) => {
+                Self { number: share.number % of + 1, of }
+            }
+            None => Self { number: 1, of },
+        }
+    }
+
+    /// The nearest share that exists.
+    #[must_use]
+    pub fn bounded(self) -> Self {
+        let of = self.of.clamp(Self::PARTS_MIN, Self::PARTS_MAX);
+        Self { number: self.number.clamp(1, of), of }
+    }
+}
+
+impl Checks {
+    /// What the last verdict says about damage.
+    pub fn damage(&self) -> Option<&str> {
+        self.last.as_ref()?.verdict.damage.as_deref()
+    }
+
+    /// When the next check is due, if they are made this often. `None`: they are turned off.
+    pub fn due_at(&self, every: Option<Duration>, now: Timestamp) -> Option<Timestamp> {
+        let every = period(every, CHECK_EVERY_DEFAULT)?;
+        let retry =
+            self.last_failure.as_ref().map(|failure| after(failure.at, every.min(HOUR), now));
+        Some(self.regular_time(every, now)).max(retry)
+    }
+
+    /// The last attempt, if attempts have been failing for too long to be a passing outage.
+    pub fn lasting_failure(&self, every: Option<Duration>, now: Timestamp) -> Option<&Attempt> {
+        let every = period(every, CHECK_EVERY_DEFAULT)?;
+        let is_overdue = now.since(self.regular_time(every, now)) > every.min(DAY);
+        self.last_failure.as_ref().filter(|_| is_overdue)
+    }
+
+    /// Whether this check is wanted, or is one of the last.
+    pub fn knows(&self, id: OperationId) -> bool {
+        let last = self.last.as_ref().map(|record| record.id);
+        let failed = self.last_failure.as_ref().map(|attempt| attempt.id);
+        [self.wanted, last, failed].contains(&Some(id))
+    }
+
+    /// Notes the end of a check.
+    pub fn end(&mut self, id: OperationId, outcome: Result<CheckVerdict, String>, at: Timestamp) {
+        self.wanted.take_if(|wanted| *wanted == id);
+        self.last_failure = None;
+        match outcome {
+            Ok(verdict) => self.last = Some(CheckRecord { id, at, verdict }),
+            Err(reason) => self.last_failure = Some(Attempt { id, at, reason }),
+        }
+    }
+
+    fn regular_time(&self, every: Duration, now: Timestamp) -> Timestamp {
+        match &self.last {
+            None => after(self.began_at, every.min(HOUR), now),
+            // The condition should end soon after a repair.
+            Some(last) if last.verdict.damage.is_some() => after(last.at, every.min(DAY), now),
+            Some(last) => after(last.at, every, now),
+        }
+    }
+}
+
+impl StateRehearsals {
+    /// When the next rehearsal is due, if the last backup was finished at `backed_up_at`. `None`: they are turned off.
+    pub fn due_at(
+        &self,
+        every: Option<Duration>,
+        backed_up_at: Timestamp,
+        now: Timestamp,
+    ) -> Option<Timestamp> {
+        let every = period(every, CLUSTER_VERIFY_EVERY_DEFAULT)?;
+        Some(match (&self.last_failure, self.proved_at) {
+            (Some(failure), _) if failure.at >= backed_up_at => {
+                after(failure.at, every.min(HOUR), now)
+            }
+            (None, Some(proved_at)) => after(proved_at, every, now),
+            _ => backed_up_at,
+        })
+    }
+}
+
+fn period(every: Option<Duration>, default: Duration) -> Option<Duration> {
+    Some(every.unwrap_or(default)).filter(|period| !period.is_zero())
+}
+
+/// The end of a wait that has begun at `start`. A start far ahead is from a clock that was wrong, and causes no wait.
+fn after(start: Timestamp, wait: Duration, now: Timestamp) -> Timestamp {
+    if start.since(now) > HOUR { now } else { start.plus(wait) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ID: OperationId = OperationId::from_bits(1);
+
+    fn hour(number: i64) -> Timestamp {
+        Timestamp::from_seconds(number * 3_600)
+    }
+
+    fn verdict(number: u16, damage: Option<&str>) -> CheckVerdict {
+        CheckVerdict { share: Share { number, of: 20 }, damage: damage.map(str::to_owned) }
+    }
+
+    #[test]
+    fn checks_are_weekly_and_sooner_after_trouble() {
+        let mut checks = Checks { began_at: hour(10), ..Checks::default() };
+        assert_eq!(checks.due_at(None, hour(10)), Some(hour(11)));
+        assert_eq!(checks.due_at(Some(Duration::ZERO), hour(10)), None);
+        checks.end(ID, Ok(verdict(1, None)), hour(11));
+        assert_eq!(checks.due_at(None, hour(11)), Some(hour(179)));
+        assert_eq!(checks.due_at(None, hour(2)), Some(hour(2)));
+        checks.end(ID, Ok(verdict(2, Some("a pack is missing"))), hour(179));
+        assert_eq!(checks.due_at(None, hour(179)), Some(hour(203)));
+        checks.end(ID, Err("no answer".to_owned()), hour(203));
+        assert_eq!(checks.due_at(None, hour(203)), Some(hour(204)));
+        assert!(checks.damage().is_some() && checks.lasting_failure(None, hour(204)).is_none());
+        assert!(checks.lasting_failure(None, hour(228)).is_some());
+    }
+
+    #[test]
+    fn shares_are_small_and_take_turns_but_a_damaged_one_is_read_again() {
+        assert_eq!(Share::after(None, 3), Share { number: 1, of: 20 });
+        assert_eq!(Share::after(Some(&verdict(20, None)), 3), Share { number: 1, of: 20 });
+        assert_eq!(Share::after(Some(&verdict(20, None)), 6_400), Share { number: 21, of: 100 });
+        assert_eq!(Share::after(None, usize::MAX).of, 256);
+        assert_eq!(
+            Share::after(Some(&verdict(7, Some("bad"))), 6_400),
+            Share { number: 7, of: 20 }
+        );
+    }
+}

@@ -1,0 +1,52 @@
+//! Checks a repository without locking it.
+//!
+//! The lock of `restic check` would keep every backup out, and for half an hour more after a crash. Without it, a removal
+//! of old backups at the same time looks like damage. So damage counts only if it is found again while nothing is removed.
+
+use super::said::{Trouble, gist};
+use super::{Call, Restic, WORK_SILENCE_MAX};
+use crate::error::Result;
+use shoal_model::volume::checks::{CheckVerdict, Checks, Share};
+use std::collections::BTreeSet;
+
+/// The runs that removals may spoil.
+const ATTEMPTS_MAX: u32 = 3;
+/// The characters by which restic names a snapshot in its errors.
+const SHORT_ID_CHARS: usize = 8;
+
+impl Restic {
+    /// Looks at all snapshots and at the presence of all data, and reads the share of the data whose turn it is.
+    pub(crate) async fn examine(&self, earlier: &Checks) -> Result<CheckVerdict> {
+        let last = earlier.last.as_ref().map(|record| &record.verdict);
+        let share = Share::after(last, self.files("packs").await?.len());
+        let subset = format!("--read-data-subset={}/{}", share.number, share.of);
+        let call = Call::reading(&["check", &subset], WORK_SILENCE_MAX);
+        if self.run(&call).await?.0.code == Some(0) {
+            return Ok(CheckVerdict { share, damage: None });
+        }
+        for _ in 0..ATTEMPTS_MAX {
+            let indexes = self.files("index").await?;
+            let snapshots = self.files("snapshots").await?;
+            let (ended, _) = self.run(&call).await?;
+            if ended.code != Some(1) || Trouble::of(&ended) != Trouble::Other {
+                return self.check("check", &ended).map(|()| CheckVerdict { share, damage: None });
+            }
+            // These lists also fail if the server has gone away.
+            let was_pruned = !indexes.is_subset(&self.files("index").await?);
+            let remaining = self.files("snapshots").await?;
+            let mut forgotten =
+                snapshots.difference(&remaining).filter_map(|id| id.get(..SHORT_ID_CHARS));
+            if !was_pruned && !forgotten.any(|id| ended.said.contains(id)) {
+                return Ok(CheckVerdict { share, damage: Some(gist(&ended.said)) });
+            }
+        }
+        Err(self.failure("check", "old backups were removed during each attempt"))
+    }
+
+    /// The ids of the repository's files of one kind.
+    async fn files(&self, kind: &str) -> Result<BTreeSet<String>> {
+        let (ended, output) = self.run(&Call::reading(&["list", kind], WORK_SILENCE_MAX)).await?;
+        self.check("check", &ended)?;
+        Ok(String::from_utf8_lossy(&output).lines().map(str::to_owned).collect())
+    }
+}

@@ -1,0 +1,302 @@
+//! Which old backups are removed.
+//!
+//! The counts mean what they mean to `restic forget`. But that judges each volume by itself, and by the time of its newest
+//! snapshot. It would split the instants of a group, and let a wrong date push good backups out.
+
+use crate::restic::{Restic, Snapshot};
+use futures_util::future::try_join_all;
+use shoal_model::Timestamp;
+use shoal_model::error::chain;
+use shoal_model::volume::Retention;
+use shoal_model::volume::checks::REPAIR_ADVICE;
+use shoal_model::volume::policy::KEEP_ALL_FOR_DEFAULT;
+use shoal_model::volume::status::Backups;
+use std::collections::BTreeSet;
+use std::time::{Duration, SystemTime};
+
+/// The key of the tag with the id of the backup, on snapshots that are of one instant with all others that have it.
+pub(crate) const INSTANT: &str = "instant";
+/// The key of the tags with the names of the other volumes of the group.
+pub(crate) const WITH: &str = "with";
+
+/// How far the clock of the node that made an earlier backup may be ahead.
+const CLOCK_ERROR_MAX: Duration = Duration::from_secs(5 * 60);
+const DAY_SECONDS: i64 = 24 * 3600;
+
+/// The backups of one volume, or of the cluster's state.
+pub(crate) struct Series<'a> {
+    pub(crate) restic: &'a Restic,
+    /// The tag that all of its snapshots have.
+    pub(crate) tag: &'a str,
+    pub(crate) keep: Retention,
+    /// What was known before the newest backup.
+    pub(crate) earlier: &'a Backups,
+    /// The ids of snapshots that stay in any case, or their starts.
+    pub(crate) spared: Vec<String>,
+    /// It is read without a freeze, and so is no part of its group's instants.
+    pub(crate) is_live: bool,
+}
+
+/// What is to be done in a repository.
+#[derive(Default)]
+pub(crate) struct Removal {
+    snapshots: Vec<String>,
+    /// The space is freed too.
+    prunes: bool,
+    warnings: Vec<String>,
+}
+
+/// A [`Series`] as its repository lists it.
+struct History<'a> {
+    /// The oldest first.
+    entries: Vec<Entry>,
+    keep: Retention,
+    spared: &'a [String],
+    is_live: bool,
+}
+
+struct Entry {
+    id: String,
+    at: Timestamp,
+    /// The instant that it shares with other volumes.
+    instant: Option<String>,
+}
+
+/// Decides for each series of a group. `leader_time` is a recent time by another clock than this node's.
+pub(crate) async fn choose(
+    group: &[Series<'_>],
+    is_whole_group: bool,
+    leader_time: Timestamp,
+) -> Vec<Removal> {
+    let mut removals: Vec<_> = group.iter().map(|_| Removal::default()).collect();
+    for (series, removal) in group.iter().zip(&mut removals) {
+        removal.warnings.extend(series.earlier.checks.damage().map(|_| {
+            format!(
+                "the repository is damaged, so this backup may not come back, and no old one is removed; {REPAIR_ADVICE}"
+            )
+        }));
+    }
+    if group.iter().all(|series| series.rules().keeps_all()) {
+        return removals;
+    }
+    let listing: Vec<_> = group.iter().map(Series::history).collect();
+    let histories = match try_join_all(listing).await {
+        Ok(histories) => histories,
+        Err(why) => {
+            let warning = format!("old backups are not removed: {why}");
+            removals.iter_mut().for_each(|removal| removal.warnings.push(warning.clone()));
+            return removals;
+        }
+    };
+    let now = Timestamp::from(SystemTime::now());
+    let unkept = unkept(&histories, is_whole_group, now, leader_time.min(now));
+    for (index, (removal, snapshots)) in removals.iter_mut().zip(unkept).enumerate() {
+        let future = histories[index].entries.last().filter(|entry| entry.is_from_future(now));
+        removal.warnings.extend(future.map(|entry| {
+            format!("snapshot `{}` is from the future: remove it with `restic forget`", entry.id)
+        }));
+        removal.prunes = group[index].is_pruning_due(now);
+        removal.snapshots = snapshots;
+    }
+    removals
+}
+
+impl Removal {
+    /// Adds another removal from the same repository.
+    pub(crate) fn add(&mut self, other: Self) {
+        self.snapshots.extend(other.snapshots);
+        self.prunes |= other.prunes;
+        self.warnings.extend(other.warnings);
+        self.warnings.dedup();
+    }
+
+    /// Returns the trouble, which leaves the new backup good.
+    pub(crate) async fn carry_out(mut self, restic: &Restic) -> Vec<String> {
+        let removed = restic.remove(&self.snapshots, self.prunes).await;
+        self.warnings.extend(removed.err().map(|err| chain(&err)));
+        self.warnings
+    }
+}
+
+impl Series<'_> {
+    /// In a damaged repository any old backup may be the last one that is whole.
+    fn rules(&self) -> Retention {
+        if self.earlier.checks.damage().is_some() { Retention::default() } else { self.keep }
+    }
+
+    async fn history(&self) -> Result<History<'_>, String> {
+        let snapshots = self.restic.snapshots(self.tag, true).await.map_err(|err| chain(&err))?;
+        let entry = |snapshot: Snapshot| Entry {
+            instant: snapshot.tag(WITH).and(snapshot.tag(INSTANT)),
+            at: snapshot.at,
+            id: snapshot.id,
+        };
+        let entries = snapshots.into_iter().map(entry).collect();
+        Ok(History { entries, keep: self.rules(), spared: &self.spared, is_live: self.is_live })
+    }
+
+    /// Pruning reads all trees and locks all writers out, so it is done once a day, and again after trouble.
+    fn is_pruning_due(&self, now: Timestamp) -> bool {
+        let Some(last) = &self.earlier.last_success else { return false };
+        let had_trouble = last.made.warning.is_some() && self.earlier.shrinkage.is_none();
+        !self.rules().keeps_all() && (day(last.at) != day(now) || had_trouble)
+    }
+}
+
+impl Entry {
+    fn is_from_future(&self, now: Timestamp) -> bool {
+        self.at > now.plus(CLOCK_ERROR_MAX)
+    }
+}
+
+/// The ids of the snapshots to remove, for each history. Ages count up to `recently`.
+///
+/// An instant stays in all volumes if one of them keeps it. The counts are also applied to the whole instants alone, so
+/// that backups which have worked for only some volumes don't push those out.
+fn unkept(
+    group: &[History<'_>],
+    is_whole_group: bool,
+    now: Timestamp,
+    recently: Timestamp,
+) -> Vec<Vec<String>> {
+    let frozen = group.iter().filter(|history| !history.is_live);
+    let instants: Vec<BTreeSet<_>> = frozen
+        .map(|history| history.entries.iter().filter_map(|entry| entry.instant.as_ref()).collect())
+        .collect();
+    let is_whole = |entry: &&Entry| {
+        let instant = entry.instant.as_ref().filter(|_| instants.len() > 1);
+        instant.is_some_and(|instant| instants.iter().all(|known| known.contains(instant)))
+    };
+    let mut kept: Vec<&Entry> = Vec::new();
+    for History { entries, keep, spared, .. } in group {
+        let all_for = keep.all_for.unwrap_or(KEEP_ALL_FOR_DEFAULT);
+        kept.extend(entries.iter().filter(|entry| {
+            keep.keeps_all()
+                || entry.is_from_future(now)
+                || recently.since(entry.at) < all_for
+                || spared.iter().any(|start| entry.id.starts_with(start))
+                // Nobody knows which instants the missing volume keeps.
+                || (!is_whole_group && entry.instant.is_some())
+        }));
+        let real = entries.iter().rev().filter(|entry| !entry.is_from_future(now));
+        kept.extend(counted(&Vec::from_iter(real.clone()), *keep));
+        kept.extend(counted(&Vec::from_iter(real.filter(is_whole)), *keep));
+    }
+    let kept_ids: BTreeSet<_> = kept.iter().map(|entry| &entry.id).collect();
+    let kept_instants: BTreeSet<_> =
+        kept.iter().filter_map(|entry| entry.instant.as_ref()).collect();
+    let is_kept = |entry: &Entry| {
+        kept_ids.contains(&entry.id)
+            || entry.instant.as_ref().is_some_and(|instant| kept_instants.contains(instant))
+    };
+    let of_history = |history: &History<'_>| {
+        let unkept = history.entries.iter().filter(|entry| !is_kept(entry));
+        unkept.map(|entry| entry.id.clone()).collect()
+    };
+    group.iter().map(of_history).collect()
+}
+
+/// The entries that the counts keep: the newest of each of the last periods that have any, in UTC.
+fn counted<'a>(newest_first: &[&'a Entry], keep: Retention) -> Vec<&'a Entry> {
+    type Period = fn(&Entry) -> String;
+    let periods: [(u32, Period); 6] = [
+        (keep.last, |entry| entry.id.clone()),
+        (keep.hourly, |entry| entry.at.format("%F %H")),
+        (keep.daily, |entry| entry.at.format("%F")),
+        // 1970 began on a Thursday, and weeks begin on Mondays.
+        (keep.weekly, |entry| (day(entry.at) + 3).div_euclid(7).to_string()),
+        (keep.monthly, |entry| entry.at.format("%Y-%m")),
+        (keep.yearly, |entry| entry.at.format("%Y")),
+    ];
+    let mut kept = Vec::new();
+    for (count, period) in periods {
+        let runs = newest_first.chunk_by(|newer, older| period(newer) == period(older));
+        kept.extend(runs.take(count as usize).map(|run| run[0]));
+    }
+    kept
+}
+
+fn day(time: Timestamp) -> i64 {
+    time.seconds().div_euclid(DAY_SECONDS)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const COUNTS_ONLY: Retention = Retention {
+        last: 0,
+        hourly: 0,
+        daily: 0,
+        weekly: 0,
+        monthly: 0,
+        yearly: 0,
+        all_for: Some(Duration::ZERO),
+    };
+
+    /// Each volume's backups are their ages in minutes, the oldest first. `*` marks an instant, and `!` one that is spared.
+    /// It is noon on a Thursday. Returns those that are removed.
+    fn removed(group: &[(Retention, &str)], is_whole_group: bool) -> Vec<String> {
+        let now = Timestamp::from_seconds(700 * DAY_SECONDS + DAY_SECONDS / 2);
+        let id = |volume: usize, word: &str| format!("{volume}:{word}");
+        let mut spared = Vec::new();
+        for (volume, (_, words)) in group.iter().enumerate() {
+            spared.extend(
+                words.split(' ').filter(|word| word.ends_with('!')).map(|word| id(volume, word)),
+            );
+        }
+        let mut histories = Vec::new();
+        for (volume, (keep, words)) in group.iter().enumerate() {
+            let entry = |word: &str| {
+                let minutes: i64 = word.trim_end_matches(['*', '!']).parse().unwrap();
+                let at = Timestamp::from_seconds(now.seconds() - minutes * 60);
+                Entry {
+                    id: id(volume, word),
+                    at,
+                    instant: word.contains('*').then(|| minutes.to_string()),
+                }
+            };
+            let entries = words.split(' ').map(entry).collect();
+            histories.push(History { entries, keep: *keep, spared: &spared, is_live: false });
+        }
+        let words = |ids: Vec<String>| Vec::from_iter(ids.iter().map(|id| &id[2..])).join(" ");
+        unkept(&histories, is_whole_group, now, now).into_iter().map(words).collect()
+    }
+
+    #[test]
+    fn the_last_day_is_kept_beside_the_counts() {
+        let hourly = Retention { hourly: 24, ..Retention::default() };
+        assert_eq!(removed(&[(hourly, "1490 1450 50 20 10")], true), ["1490"]);
+        let hourly = Retention { hourly: 24, ..COUNTS_ONLY };
+        assert_eq!(removed(&[(hourly, "1490 1450 50 20 10")], true), ["1490 50 20"]);
+        assert_eq!(removed(&[(COUNTS_ONLY, "9000 10")], true), [""]);
+    }
+
+    #[test]
+    fn a_week_begins_on_monday() {
+        let weekly = Retention { weekly: 2, ..COUNTS_ONLY };
+        assert_eq!(removed(&[(weekly, "20000 6000 5041 5039 10")], true), ["20000 6000 5039"]);
+    }
+
+    #[test]
+    fn neither_a_wrong_date_nor_a_collapse_pushes_a_good_backup_out() {
+        let last = Retention { last: 1, ..Retention::default() };
+        assert_eq!(removed(&[(last, "2000 600 10 -9000000")], true), ["2000"]);
+        let last = Retention { last: 1, ..COUNTS_ONLY };
+        assert_eq!(removed(&[(last, "40 30! 20 10 -9000000")], true), ["40 20"]);
+    }
+
+    #[test]
+    fn instants_stay_whole_and_older_backups_are_counted_with_them() {
+        let one = Retention { last: 1, ..COUNTS_ONLY };
+        let two = Retention { last: 2, ..COUNTS_ONLY };
+        assert_eq!(
+            removed(&[(one, "50 30* 20* 10*"), (two, "51 30* 20* 10*")], true),
+            ["50 30*", "51 30*"]
+        );
+        // The last two backups of the second volume have failed.
+        assert_eq!(removed(&[(one, "40* 30* 20* 10"), (one, "40* 30*")], true), ["40* 20*", "40*"]);
+        assert_eq!(removed(&[(one, "40* 30* 20 10")], false), ["20"]);
+        assert_eq!(removed(&[(one, "40* 30* 20 10")], true), ["40* 30* 20"]);
+    }
+}

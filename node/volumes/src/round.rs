@@ -1,0 +1,285 @@
+//! Backs the volumes of a group up at one instant.
+//!
+//! The worker of each volume opens its own repository and uploads its own files. What the volumes must do together is done
+//! by a *round*, a task that lives as long as any of their backups: it runs the first commands, takes all files under one
+//! freeze, and removes old backups at the end. It waits only briefly for a volume whose repository hangs.
+
+use crate::commands::{Commands, Turn};
+use crate::error::{Result, VolumeError};
+use crate::restic::Restic;
+use crate::retention::{self, Series};
+use crate::still::{self, Still};
+use futures_util::StreamExt as _;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use shoal_engine::EngineHandle;
+use shoal_model::volume::BackupPolicy;
+use shoal_model::volume::feed::GroupMember;
+use shoal_model::volume::place::is_same_place;
+use shoal_model::volume::status::MadeBackup;
+use shoal_model::{OperationId, Timestamp, Volume, VolumeId};
+use shoal_spawn::AbortOnDropHandle;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::{Duration, SystemTime};
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+/// How long the volumes whose repositories are ready wait for another. That one is then backed up by itself.
+const ARRIVAL_WAIT_MAX: Duration = Duration::from_secs(30);
+/// How long the report of a finished backup waits for the other uploads, and so for the removal of old backups.
+const UPLOAD_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// The rounds on one node.
+#[derive(Clone)]
+pub(crate) struct Rounds {
+    engine: EngineHandle,
+    running: Arc<Mutex<BTreeMap<OperationId, Weak<Round>>>>,
+}
+
+/// A volume's place in a round. The others don't wait for a volume that has dropped it.
+pub(crate) struct Seat {
+    engine: EngineHandle,
+    /// The names of all volumes of the group that have backups.
+    group: Vec<String>,
+    round: Arc<Round>,
+    arrival: Option<oneshot::Sender<Arrival>>,
+}
+
+/// A volume whose repository is ready.
+pub(crate) struct Member {
+    pub(crate) volume: Volume,
+    pub(crate) policy: BackupPolicy,
+    pub(crate) restic: Arc<Restic>,
+    /// The tag that all of its snapshots have.
+    pub(crate) tag: String,
+    pub(crate) scratch: PathBuf,
+    pub(crate) commands_turn: Turn,
+    /// An attempt that was cut short has left a snapshot with this backup's id, of another instant.
+    pub(crate) is_repeated: bool,
+}
+
+/// A volume's files, ready for the upload.
+pub(crate) struct Taken {
+    pub(crate) still: Result<Still>,
+    pub(crate) commands: Commands,
+    /// The same for all volumes of a round.
+    pub(crate) at: Timestamp,
+    /// Why the files are not of one instant with those of the group's other volumes.
+    pub(crate) split: Option<String>,
+    pub(crate) receipt: Receipt,
+}
+
+/// Tells a round how an upload has ended.
+pub(crate) struct Receipt(oneshot::Sender<Upload>);
+
+struct Round {
+    seats: Mutex<BTreeMap<VolumeId, oneshot::Sender<Arrival>>>,
+    _task: AbortOnDropHandle<()>,
+}
+
+struct Arrival {
+    member: Member,
+    taken: oneshot::Sender<Result<Taken>>,
+}
+
+#[derive(Default)]
+struct Upload {
+    /// `None`: it has failed.
+    made: Option<MadeBackup>,
+    /// Takes the trouble with removing old backups. The report of the backup waits until this is used or dropped.
+    warnings: Option<oneshot::Sender<Vec<String>>>,
+}
+
+impl Rounds {
+    pub(crate) fn new(engine: EngineHandle) -> Self {
+        Self { engine, running: Arc::default() }
+    }
+
+    /// Takes the volume's seat in the round of the backup `id`, which begins with the first such call.
+    pub(crate) fn join(&self, id: OperationId, volume: &Volume, others: &[GroupMember]) -> Seat {
+        let backed_up = others.iter().filter(|other| other.has_backups);
+        let group: Vec<_> =
+            backed_up.map(|other| other.name.clone()).chain([volume.name.clone()]).collect();
+        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        running.retain(|_, round| round.strong_count() > 0);
+        let round = running.get(&id).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let along = others.iter().filter(|other| other.takes_part).map(|other| other.id);
+            Round::start(&self.engine, along.chain([volume.id]), group.clone())
+        });
+        running.insert(id, Arc::downgrade(&round));
+        Seat { engine: self.engine.clone(), group, arrival: round.seat(volume.id), round }
+    }
+}
+
+impl Seat {
+    /// Returns when the first commands have run and the files are taken. The seat must be kept until the backup ends.
+    pub(crate) async fn take(&mut self, member: Member) -> Result<Taken> {
+        let volume_id = member.volume.id;
+        let (taken, taking) = oneshot::channel();
+        let arrival = Arrival { member, taken };
+        let late = match self.arrival.take() {
+            Some(sender) => sender.send(arrival).err(),
+            None => Some(arrival),
+        };
+        if let Some(arrival) = late {
+            self.round = Round::start(&self.engine, [volume_id], self.group.clone());
+            drop(self.round.seat(volume_id).map(|sender| sender.send(arrival)));
+        }
+        taking.await.map_err(|_| VolumeError::stopping())?
+    }
+}
+
+impl Receipt {
+    /// Waits for the removal of old backups unless the other uploads take long, and returns the trouble with that.
+    pub(crate) async fn hand_in(self, made: Option<MadeBackup>) -> Vec<String> {
+        let (warnings, removal) = oneshot::channel();
+        drop(self.0.send(Upload { made, warnings: Some(warnings) }));
+        removal.await.unwrap_or_default()
+    }
+}
+
+impl Round {
+    fn start(
+        engine: &EngineHandle,
+        volumes: impl IntoIterator<Item = VolumeId>,
+        group: Vec<String>,
+    ) -> Arc<Self> {
+        let mut seats = BTreeMap::new();
+        let arrivals = FuturesUnordered::new();
+        for id in volumes {
+            let (seat, arrival) = oneshot::channel();
+            seats.insert(id, seat);
+            arrivals.push(arrival);
+        }
+        let engine = engine.clone();
+        let task = shoal_spawn::spawn(async move {
+            let arrived = gather(arrivals).await;
+            let is_whole_group = arrived.len() >= group.len();
+            let uploads = take(&engine, arrived, &group).await;
+            remove_old(await_uploads(uploads).await, is_whole_group).await;
+        });
+        Arc::new(Self { seats: Mutex::new(seats), _task: AbortOnDropHandle::new(task) })
+    }
+
+    fn seat(&self, id: VolumeId) -> Option<oneshot::Sender<Arrival>> {
+        self.seats.lock().unwrap_or_else(PoisonError::into_inner).remove(&id)
+    }
+}
+
+/// The volumes whose repositories are ready in time, by their names.
+async fn gather(mut arrivals: FuturesUnordered<oneshot::Receiver<Arrival>>) -> Vec<Arrival> {
+    let mut arrived = Vec::new();
+    loop {
+        let wait = if arrived.is_empty() { Duration::MAX } else { ARRIVAL_WAIT_MAX };
+        let Ok(Some(next)) = timeout(wait, arrivals.next()).await else { break };
+        arrived.extend(next);
+    }
+    arrived.sort_by(|one, other| one.member.volume.name.cmp(&other.member.volume.name));
+    arrived
+}
+
+/// Runs the first commands, and hands each volume its files.
+async fn take(
+    engine: &EngineHandle,
+    arrived: Vec<Arrival>,
+    group: &[String],
+) -> Vec<(Member, oneshot::Receiver<Upload>)> {
+    let mut members = Vec::new();
+    let mut ready = Vec::new();
+    let mut requests = Vec::new();
+    for Arrival { member, taken } in arrived {
+        let Member { volume, policy, scratch, commands_turn, .. } = &member;
+        let (receipt, upload) = oneshot::channel();
+        match Commands::begin(engine, &volume.name, policy, commands_turn).await {
+            Ok(commands) => {
+                ready.push((taken, commands, Receipt(receipt)));
+                requests.push(still::Request {
+                    name: volume.name.clone(),
+                    scratch: scratch.clone(),
+                    pause_max: policy.pause_max,
+                });
+            }
+            Err(err) => drop(taken.send(Err(err))),
+        }
+        members.push((member, upload));
+    }
+    let still::Stills { each, split } = still::take(engine, &requests).await;
+    let at = SystemTime::now().into();
+    let absent = group.iter().find(|name| requests.iter().all(|request| request.name != **name));
+    let absent = absent.map(|name| format!("volume `{name}` was not ready for its backup"));
+    let is_repeated = members.iter().any(|(member, _)| member.is_repeated);
+    let repeated = is_repeated.then(|| "the backup was cut short, and was made again".to_owned());
+    let split = absent.or(repeated).or(split);
+    for ((taken, commands, receipt), still) in ready.into_iter().zip(each) {
+        let still = still.map_err(VolumeError::Failed);
+        drop(taken.send(Ok(Taken { still, commands, at, split: split.clone(), receipt })));
+    }
+    members
+}
+
+async fn await_uploads(members: Vec<(Member, oneshot::Receiver<Upload>)>) -> Vec<(Member, Upload)> {
+    let mut running = FuturesUnordered::new();
+    for (member, upload) in members {
+        running.push(async move { (member, upload.await.unwrap_or_default()) });
+    }
+    let mut ended: Vec<(Member, Upload)> = Vec::new();
+    loop {
+        match timeout(UPLOAD_WAIT_MAX, running.next()).await {
+            Ok(Some(upload)) => ended.push(upload),
+            Ok(None) => return ended,
+            Err(_) => ended.iter_mut().for_each(|(_, upload)| upload.warnings = None),
+        }
+    }
+}
+
+async fn remove_old(ended: Vec<(Member, Upload)>, is_whole_group: bool) {
+    let mut all = Vec::new();
+    let mut replies = Vec::new();
+    let mut leader_time = Timestamp::default();
+    let (members, uploads): (Vec<_>, Vec<_>) = ended.into_iter().unzip();
+    if uploads.iter().all(|upload| upload.made.is_none()) {
+        return;
+    }
+    for (Member { volume, policy, restic, tag, .. }, upload) in members.iter().zip(uploads) {
+        let earlier = &volume.status.backups;
+        let shrinkage = upload.made.as_ref().map_or(earlier.shrinkage.clone(), |made| {
+            earlier.shrinkage_after(made.size_bytes, policy.size_bytes_min)
+        });
+        let newest = upload.made.or(earlier.last_success.clone().map(|record| record.made));
+        let good = shrinkage.and_then(|shrinkage| shrinkage.good_snapshot);
+        all.push(Series {
+            restic,
+            tag,
+            keep: policy.keep,
+            earlier,
+            spared: newest.map(|made| made.snapshot).into_iter().chain(good).collect(),
+            is_live: policy.pause_max.is_zero(),
+        });
+        replies.push(upload.warnings);
+        leader_time = leader_time.max(earlier.handled_until);
+    }
+    let removals = retention::choose(&all, is_whole_group, leader_time).await;
+    // A removal locks its repository, so there is one for each. None waits for that of another repository.
+    let mut repositories: Vec<(&Restic, retention::Removal, Vec<_>)> = Vec::new();
+    for ((series, removal), reply) in all.iter().zip(removals).zip(replies) {
+        let location = series.restic.location();
+        match repositories.iter_mut().find(|(known, ..)| is_same_place(known.location(), location))
+        {
+            Some((_, joint, replies)) => {
+                joint.add(removal);
+                replies.extend(reply);
+            }
+            None => repositories.push((series.restic, removal, Vec::from_iter(reply))),
+        }
+    }
+    let mut work = Vec::new();
+    for (restic, removal, replies) in repositories {
+        work.push(async move {
+            let warnings = removal.carry_out(restic).await;
+            replies.into_iter().for_each(|reply| drop(reply.send(warnings.clone())));
+        });
+    }
+    join_all(work).await;
+}
