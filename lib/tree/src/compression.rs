@@ -1,14 +1,19 @@
 //! Recognises and undoes the compression of an archive.
 
 use super::filter::Filter;
+use flate2::bufread::GzDecoder;
 use std::io::{self, BufRead, Cursor, Read};
 
 /// The largest zstd window that is accepted, as a power of two: 128 MiB, the format's own recommendation.
 const ZSTD_WINDOW_LOG_MAX: u32 = 27;
 /// How many bytes at the start of a stream tell its compression.
 pub const MAGIC_BYTES: u64 = 6;
+/// The most bytes that are decompressed only to reach a checksum. A few bytes can expand without end.
+const REST_BYTES_MAX: u64 = 1 << 30;
 
 /// The content of an archive in any compression that Docker knows.
+///
+/// The checksum comes last, so the content is known to be sound only once it was read to its end: see [`read_rest`].
 pub fn decompressed<'a>(mut source: impl BufRead + 'a) -> io::Result<Box<dyn Read + 'a>> {
     let magic = magic(&mut source)?;
     let compression = Compression::of(&magic);
@@ -17,6 +22,23 @@ pub fn decompressed<'a>(mut source: impl BufRead + 'a) -> io::Result<Box<dyn Rea
         Ok(compression) => compression.decoder(whole),
         Err(program) => Ok(Box::new(Filter::start(program, whole)?)),
     }
+}
+
+/// Reads what follows the end of an archive, so that the decompressor compares its checksum.
+///
+/// # Errors
+/// The stream is damaged or cut short, or it goes on for more than 1 GiB.
+pub fn read_rest(content: &mut dyn Read) -> io::Result<()> {
+    if !reaches_end(content)? {
+        let text = format!("more than {REST_BYTES_MAX} bytes follow the end of the archive");
+        return Err(io::Error::new(io::ErrorKind::InvalidData, text));
+    }
+    Ok(())
+}
+
+/// Reads on for [`REST_BYTES_MAX`], and tells whether the content has ended.
+pub(crate) fn reaches_end(content: &mut dyn Read) -> io::Result<bool> {
+    Ok(io::copy(&mut content.take(REST_BYTES_MAX + 1), &mut io::sink())? <= REST_BYTES_MAX)
 }
 
 /// Takes the bytes by which [`Compression::of`] decides.
@@ -50,7 +72,7 @@ impl Compression {
     pub fn decoder<'a>(self, source: impl BufRead + 'a) -> io::Result<Box<dyn Read + 'a>> {
         Ok(match self {
             Self::None => Box::new(source),
-            Self::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(source)),
+            Self::Gzip => Box::new(Gzip { member: Some(GzDecoder::new(source)) }),
             Self::Zstd => {
                 let mut decoder = zstd::stream::read::Decoder::with_buffer(source)?;
                 decoder.window_log_max(ZSTD_WINDOW_LOG_MAX)?;
@@ -66,5 +88,39 @@ impl Compression {
             Self::Gzip => "application/vnd.oci.image.layer.v1.tar+gzip",
             Self::Zstd => "application/vnd.oci.image.layer.v1.tar+zstd",
         }
+    }
+}
+
+/// The members of a gzip stream, one after the other. Like the program `gzip`, it ignores zeros behind the last member:
+/// some tar programs pad their output to whole blocks.
+struct Gzip<R> {
+    /// `None` at the end of the stream.
+    member: Option<GzDecoder<R>>,
+}
+
+impl<R: BufRead> Read for Gzip<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while let Some(member) = &mut self.member {
+            let count = member.read(buffer)?;
+            if count > 0 || buffer.is_empty() {
+                return Ok(count);
+            }
+            let has_next = skip_zeros(member.get_mut())?;
+            let ended = self.member.take().filter(|_| has_next);
+            self.member = ended.map(|member| GzDecoder::new(member.into_inner()));
+        }
+        Ok(0)
+    }
+}
+
+/// Returns whether another byte follows the zeros.
+fn skip_zeros(source: &mut impl BufRead) -> io::Result<bool> {
+    loop {
+        let available = source.fill_buf()?;
+        let zeros = available.iter().take_while(|byte| **byte == 0).count();
+        if zeros == 0 {
+            return Ok(!available.is_empty());
+        }
+        source.consume(zeros);
     }
 }

@@ -26,7 +26,7 @@ mod xattr;
 pub use compare::{Change, Comparison};
 pub use extract::{Clash, Extractor, copy_attributes, copy_into, copy_tree};
 pub use pattern::{Glob, IgnoreRules};
-pub use read::{is_archive, read_archive};
+pub use read::{check_compressed, is_archive, read_archive};
 pub use remove::remove_tree;
 pub use root::{Root, normal, path_of};
 pub use tarball::{Entry, Kind, Sink, TarError, TarReader};

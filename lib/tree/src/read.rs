@@ -1,15 +1,18 @@
 //! Reads a plain or compressed archive with the same bounds as a layer. The caller decides where its entries go.
 
-use super::compression::decompressed;
+use super::compression::{Compression, decompressed, magic, reaches_end, read_rest};
 use super::tarball::{Sink, TarReader};
 use super::unpack::{LAYER_BYTES_MAX, LAYER_ENTRIES_MAX, LAYER_FILE_BYTES_MAX};
 use crate::disk::READ_BYTES;
 use shoal_model::error::chain;
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{self, BufRead, BufReader, Cursor, Read};
 
 /// Passes each entry to `sink`. A bad archive is reported as [`io::ErrorKind::InvalidData`].
+///
+/// A compressed archive is read to its checksum. If that is wrong, `sink` has already got the damaged entries.
 pub fn read_archive(source: &mut dyn BufRead, sink: &mut Sink<'_>) -> io::Result<()> {
-    let mut tar = open(source)?;
+    let (is_compressed, mut source) = peek(source)?;
+    let mut tar = open(&mut source)?;
     let (mut entries, mut bytes) = (0, 0_u64);
     while let Some(entry) = tar.next_entry().map_err(|err| malformed(chain(&err)))? {
         entries += 1;
@@ -27,7 +30,34 @@ pub fn read_archive(source: &mut dyn BufRead, sink: &mut Sink<'_>) -> io::Result
         }
         sink(entry, &mut tar)?;
     }
+    // A plain archive has no checksum at its end, and its sender may keep the stream open.
+    if is_compressed {
+        read_rest(tar.source()).map_err(damaged)?;
+    }
     Ok(())
+}
+
+/// Checks a whole file that [`is_archive`] has turned down: damage to its first bytes may be the reason.
+///
+/// # Errors
+/// The file is compressed, and its first GiB of content can't be read or has a wrong checksum.
+pub fn check_compressed(source: &mut dyn BufRead) -> io::Result<()> {
+    let (is_compressed, source) = peek(source)?;
+    if is_compressed {
+        reaches_end(&mut decompressed(source)?).map_err(damaged)?;
+    }
+    Ok(())
+}
+
+/// Tells whether the stream is compressed, and gives all of it back.
+fn peek(mut source: impl BufRead) -> io::Result<(bool, impl BufRead)> {
+    let magic = magic(&mut source)?;
+    let is_compressed = Compression::of(&magic) != Ok(Compression::None);
+    Ok((is_compressed, Cursor::new(magic).chain(source)))
+}
+
+fn damaged(err: io::Error) -> io::Error {
+    malformed(format!("the compressed data is damaged: {err}"))
 }
 
 /// Whether `source` starts with an entry that [`read_archive`] can read.
@@ -53,6 +83,46 @@ pub(crate) fn malformed(text: String) -> io::Error {
 mod tests {
     use super::*;
     use crate::Kind;
+
+    /// An archive of one file, in a gzip stream that stores its bytes as they are.
+    fn stored_gzip() -> Vec<u8> {
+        let encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::none());
+        let mut archive = tar::Builder::new(encoder);
+        let mut header = tar::Header::new_ustar();
+        header.set_size(4_000);
+        archive.append_data(&mut header, "file", &[b'x'; 4_000][..]).unwrap();
+        archive.into_inner().unwrap().finish().unwrap()
+    }
+
+    fn read(bytes: &[u8]) -> io::Result<()> {
+        read_archive(&mut &bytes[..], &mut |_, _| Ok(()))
+    }
+
+    #[test]
+    fn a_changed_byte_or_a_missing_checksum_fails_a_compressed_archive() {
+        let sound = stored_gzip();
+        read(&sound).unwrap();
+        let mut changed = sound.clone();
+        changed[2_000] ^= 1;
+        assert!(read(&changed).unwrap_err().to_string().contains("damaged"));
+        assert!(read(&sound[..sound.len() - 4]).is_err());
+    }
+
+    #[test]
+    fn only_zeros_may_follow_a_gzip_stream() {
+        read(&[stored_gzip(), vec![0; 10_000]].concat()).unwrap();
+        assert!(read(&[stored_gzip(), vec![0; 10], vec![7; 20]].concat()).is_err());
+    }
+
+    #[test]
+    fn an_archive_with_a_damaged_first_header_is_not_taken_for_another_file() {
+        let mut changed = stored_gzip();
+        check_compressed(&mut &changed[..]).unwrap();
+        changed[20] ^= 1;
+        assert!(!is_archive(&mut &changed[..]).unwrap());
+        assert!(check_compressed(&mut &changed[..]).is_err());
+        check_compressed(&mut &b"plain text"[..]).unwrap();
+    }
 
     #[test]
     fn a_directory_with_the_type_of_a_file_has_no_data() {

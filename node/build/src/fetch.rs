@@ -17,7 +17,7 @@ use shoal_http::{Download, mask_credentials};
 use shoal_image::{Algorithm, Digest, Hasher};
 use shoal_spawn::AbortOnDropHandle;
 use shoal_tree::unpack::LAYER_FILE_BYTES_MAX;
-use shoal_tree::{Node, Root, is_archive, path_of, remove_tree};
+use shoal_tree::{Node, Root, check_compressed, is_archive, path_of, remove_tree};
 use std::io::{self, BufReader};
 use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
@@ -310,6 +310,15 @@ impl Drop for Group {
 }
 
 /// Whether a file is a tar archive in any compression that Docker knows. Blocks.
+///
+/// # Errors
+/// The file is compressed, and too damaged to tell.
 pub(crate) fn holds_archive(file: &Node) -> io::Result<bool> {
-    Ok(file.is_file() && is_archive(&mut BufReader::new(file.open()?))?)
+    if !file.is_file() {
+        return Ok(false);
+    }
+    if is_archive(&mut BufReader::new(file.open()?))? {
+        return Ok(true);
+    }
+    check_compressed(&mut BufReader::new(file.open()?)).map(|()| false)
 }

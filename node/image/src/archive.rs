@@ -22,7 +22,7 @@ use shoal_model::digest::{Algorithm, Digest};
 use shoal_model::hash::{Hasher, sha256};
 use shoal_model::reference::{Reference, ReferenceError};
 use shoal_model::spec::Platform;
-use shoal_tree::compression::{Compression, decompressed, magic};
+use shoal_tree::compression::{Compression, decompressed, magic, read_rest};
 use shoal_tree::unpack::clean;
 use shoal_tree::{Kind, TarError, TarReader};
 use std::collections::BTreeMap;
@@ -262,6 +262,7 @@ impl Spool {
                 return Err(LoadError::TooManyFiles);
             }
         }
+        read_rest(tar.source()).map_err(TarError::Read)?;
         Ok(Self { content: Arc::clone(content), parts, published: BTreeMap::new() })
     }
 
