@@ -157,6 +157,9 @@ pub enum EngineError {
     /// The cluster keeps containers from a volume, for now.
     #[error("volume `{name}` is not available: {reason}")]
     VolumeWithheld { name: String, reason: &'static str },
+    /// A volume plugin is not there or does not answer. It may be about to start.
+    #[error("{message}")]
+    PluginAbsent { kind: ErrorKind, message: String },
     /// A listener was too slow for the bounded queue.
     #[error(
         "{missed} events were lost because the listener was too slow; list again and resubscribe"
@@ -196,9 +199,10 @@ impl EngineError {
                     ErrorKind::Internal
                 }
             }
-            Self::Image { kind, .. } | Self::Setting { kind, .. } | Self::Attach { kind, .. } => {
-                *kind
-            }
+            Self::Image { kind, .. }
+            | Self::Setting { kind, .. }
+            | Self::Attach { kind, .. }
+            | Self::PluginAbsent { kind, .. } => *kind,
             Self::OverlayRefused { .. } => ErrorKind::Forbidden,
             Self::NoOverlay { .. } | Self::ShuttingDown | Self::EventsMissed { .. } => {
                 ErrorKind::Unavailable

@@ -1,8 +1,8 @@
 //! Containers that their restart policy wants when the engine starts.
 //!
-//! After a reboot the machine may be up long before its cluster is. A start that fails only for lack of the cluster is
-//! retried until it succeeds or a user intervenes. Meanwhile the container is *restarting*, and can be stopped or
-//! removed like any other that awaits a restart.
+//! After a reboot the machine may be up long before its cluster or a volume plugin is. A start that fails only for lack
+//! of these is retried until it succeeds or a user intervenes. Meanwhile the container is *restarting*, and can be
+//! stopped or removed like any other that awaits a restart.
 
 use super::actor::ContainerActor;
 use super::connect::linked_container;
@@ -37,12 +37,12 @@ impl Handler<StartAtBoot> for ContainerActor {
 }
 
 impl ContainerActor {
-    /// Whether a start failed only because the cluster is not available yet.
+    /// Whether a start failed only because the cluster or a plugin is not available yet.
     fn is_temporary(&self, err: &EngineError) -> bool {
         match err {
             EngineError::Attach { kind, .. } => *kind == ErrorKind::Unavailable,
             EngineError::NoOverlay { .. } => self.env.overlay.is_expected(),
-            EngineError::VolumeWithheld { .. } => true,
+            EngineError::VolumeWithheld { .. } | EngineError::PluginAbsent { .. } => true,
             _ => false,
         }
     }
@@ -74,7 +74,7 @@ impl ContainerActor {
             actor.failed_start(&err);
             let id = actor.record.id;
             if actor.is_temporary(&err) {
-                tracing::info!(container_id = %id, err = chain(&err), "a container is waiting for its cluster");
+                tracing::info!(container_id = %id, err = chain(&err), "a container is waiting for its cluster or a plugin");
                 let pause = actor.backoff.after(Duration::ZERO);
                 return actor.start_after(pause, ctx);
             }

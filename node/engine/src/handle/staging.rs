@@ -243,9 +243,15 @@ impl EngineHandle {
     /// Tells whether a container's volumes would let it start, provided that it is fenced.
     ///
     /// # Errors
-    /// [`EngineError::VolumeWithheld`], or an unknown container.
+    /// [`EngineError::VolumeWithheld`], [`EngineError::PluginAbsent`], or an unknown container.
     pub async fn check_volume_gates(&self, container: &str) -> Result<()> {
-        self.engine.env.gates.check(&self.entry(container).await?.info().mounts, true)
+        let env = &self.engine.env;
+        let info = self.entry(container).await?.info();
+        env.gates.check(&info.mounts, true)?;
+        for plugin in info.mounts.iter().filter_map(|point| point.plugin.as_deref()) {
+            env.drivers.plugins.check_known(plugin)?;
+        }
+        Ok(())
     }
 
     /// A name that comes from elsewhere becomes part of a path only if it is a volume's.

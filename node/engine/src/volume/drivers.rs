@@ -95,7 +95,7 @@ impl Drivers {
         if is_local_driver(&driver) {
             return blocking("volume mount", move || super::mount_device(&options, &path)).await;
         }
-        let plugin = self.plugins.find(&driver).await?;
+        let plugin = self.plugins.find_soon(&driver).await?;
         let (note, id) = (path.with_file_name(MOUNT_ID_FILE), crate::clock::hex_id());
         if let Ok(earlier) = std::fs::read_to_string(&note) {
             // After a reboot the plugin may have forgotten that mount, and refuses.

@@ -7,7 +7,9 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper_util::rt::TokioIo;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use shoal_model::Labels;
 use shoal_model::error::printable;
 use shoal_model::volume::VolumePlugin;
@@ -26,6 +28,10 @@ const DOCKER_DIRS: [&str; 3] =
 const WORK_TIMEOUT: Duration = Duration::from_secs(120);
 /// The longest wait for an answer on which users of other volumes wait too.
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a mount waits for a plugin that is not there, as in Docker.
+const START_TIMEOUT: Duration = Duration::from_secs(15);
+/// The time between two looks for such a plugin.
+const START_PERIOD: Duration = Duration::from_millis(250);
 const ANSWER_BYTES_MAX: usize = 8 << 20;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
@@ -66,9 +72,9 @@ struct Question<'a> {
     id: Option<&'a str>,
 }
 
-/// The fields of all answers. Go writes `null` for what is empty.
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
+/// The fields of all answers, as [`decode`] gives them.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
 struct Answer {
     err: Option<String>,
     implements: Option<Vec<String>>,
@@ -84,23 +90,23 @@ impl Answer {
     }
 }
 
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
 struct Capabilities {
     scope: String,
 }
 
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
 struct Named {
     name: String,
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 struct JsonSpec {
-    #[serde(rename = "Addr")]
+    #[serde(rename = "addr")]
     address: String,
-    #[serde(rename = "TLSConfig")]
+    #[serde(rename = "tlsconfig")]
     tls: Option<serde::de::IgnoredAny>,
 }
 
@@ -112,12 +118,38 @@ impl Plugins {
                 "plugin {name:?} not found: start it with its socket in `{}`, or with a spec file in `{}`",
                 DOCKER_DIRS[0], DOCKER_DIRS[1]
             );
-            return Err(EngineError::Setting { kind: ErrorKind::NotFound, message });
+            return Err(EngineError::PluginAbsent { kind: ErrorKind::NotFound, message });
         };
-        if !plugin.provides_volumes(WORK_TIMEOUT).await? {
+        let absent = |err: EngineError| EngineError::PluginAbsent {
+            kind: err.kind(),
+            message: err.to_string(),
+        };
+        if !plugin.provides_volumes(WORK_TIMEOUT).await.map_err(absent)? {
             return Err(EngineError::bad_setting(format!("plugin {name:?} is no volume driver")));
         }
         Ok(plugin)
+    }
+
+    /// Like [`Self::find`], but gives the plugin [`START_TIMEOUT`] to start.
+    pub(crate) async fn find_soon(&self, name: &str) -> Result<Plugin> {
+        let deadline = tokio::time::Instant::now() + START_TIMEOUT;
+        loop {
+            match self.find(name).await {
+                Err(EngineError::PluginAbsent { .. }) if tokio::time::Instant::now() < deadline => {
+                    tokio::time::sleep(START_PERIOD).await;
+                }
+                found => return found,
+            }
+        }
+    }
+
+    /// Checks that the plugin is among the [known](Self::known) ones. It never waits.
+    pub(crate) fn check_known(&self, name: &str) -> Result<()> {
+        if self.known().iter().any(|plugin| plugin.name == name) {
+            return Ok(());
+        }
+        let message = format!("volume plugin `{name}` does not answer on this node");
+        Err(EngineError::PluginAbsent { kind: ErrorKind::Unavailable, message })
     }
 
     /// The volume plugins that have answered, by name. It never waits: a new plugin shows in a later call.
@@ -238,6 +270,7 @@ impl Plugin {
 
     async fn provides_volumes(&self, limit: Duration) -> Result<bool> {
         let answer = self.call("Plugin.Activate", Question::default(), limit).await?;
+        let answer = self.accepted("Plugin.Activate", answer)?;
         Ok(answer.implements.iter().flatten().any(|it| it == "VolumeDriver"))
     }
 
@@ -265,9 +298,13 @@ impl Plugin {
     /// A call whose refusal is an error.
     async fn order(&self, verb: &str, question: Question<'_>) -> Result<Answer> {
         let answer = self.work(verb, question).await?;
+        self.accepted(&format!("VolumeDriver.{verb}"), answer)
+    }
+
+    fn accepted(&self, method: &str, answer: Answer) -> Result<Answer> {
         match answer.err.as_deref() {
             None | Some("") => Ok(answer),
-            Some(reason) => Err(self.error(&format!("VolumeDriver.{verb}"), reason)),
+            Some(reason) => Err(self.error(method, reason)),
         }
     }
 
@@ -297,7 +334,7 @@ impl Plugin {
         match self.file.extension().and_then(|it| it.to_str()) {
             Some("spec") => Ok(std::fs::read_to_string(&self.file)?.trim().to_owned()),
             Some("json") => {
-                let spec: JsonSpec = serde_json::from_slice(&std::fs::read(&self.file)?)?;
+                let spec: JsonSpec = decode(&std::fs::read_to_string(&self.file)?)?;
                 match spec.tls {
                     Some(_) => Err("`TLSConfig` is not supported: use a unix socket".into()),
                     None => Ok(spec.address),
@@ -324,13 +361,73 @@ async fn exchange(
         let response = sender.send_request(request).await?;
         let status = response.status();
         let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await?.to_bytes();
-        let answer = serde_json::from_slice::<Answer>(&body);
-        if status.is_success() {
-            return Ok(if body.trim_ascii().is_empty() { Answer::default() } else { answer? });
-        }
-        let reason = answer.ok().and_then(|it| it.err).filter(|it| !it.is_empty());
-        Ok(Answer { err: Some(reason.unwrap_or_else(|| status.to_string())), ..Answer::default() })
+        read_answer(status, String::from_utf8_lossy(&body).trim())
     };
     // The connection ends when the sender is dropped. If it breaks earlier, the answer has the error.
     tokio::join!(answer, connection).0
+}
+
+/// The answer with this status and body. The reason of a failure is its `Err`, or else the body itself.
+fn read_answer(status: http::StatusCode, body: &str) -> Result<Answer, Failure> {
+    let answer = decode::<Answer>(body);
+    if status.is_success() {
+        return answer.map_err(|err| format!("its answer can't be read ({err}): {body}").into());
+    }
+    let reason = match answer.ok().and_then(|answer| answer.err) {
+        Some(reason) if !reason.is_empty() => reason,
+        _ if body.is_empty() => status.to_string(),
+        _ => format!("{status}: {body}"),
+    };
+    Ok(Answer { err: Some(reason), ..Answer::default() })
+}
+
+/// Reads JSON as Go's decoder does, with which plugins are tested: only the first value counts, the case of a key does
+/// not matter, and `null` is the same as nothing. The fields of `T` have names in lower case.
+fn decode<T: DeserializeOwned + Default>(text: &str) -> serde_json::Result<T> {
+    let first = serde_json::Deserializer::from_str(text).into_iter::<Value>().next();
+    match first.transpose()?.and_then(normalized) {
+        Some(value) => serde_json::from_value(value),
+        None => Ok(T::default()),
+    }
+}
+
+/// The value with its keys in lower case, and without any `null`.
+fn normalized(value: Value) -> Option<Value> {
+    let field = |(key, value): (String, Value)| Some((key.to_lowercase(), normalized(value)?));
+    match value {
+        Value::Null => None,
+        Value::Array(items) => Some(items.into_iter().filter_map(normalized).collect()),
+        Value::Object(fields) => {
+            Some(Value::Object(fields.into_iter().filter_map(field).collect()))
+        }
+        Value::Bool(_) | Value::Number(_) | Value::String(_) => Some(value),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use http::StatusCode;
+
+    #[test]
+    fn answers_are_read_as_go_reads_them() {
+        let read = |body: &str| read_answer(StatusCode::OK, body).unwrap();
+        for body in ["", "null", "{}\n{}", "null\n{\"Err\": \"second\"}", "{\"Err\": null} x"] {
+            assert!(read(body).is_good(), "{body}");
+        }
+        assert_eq!(read(r#"{"mountPoint": "/a"}{"#).mountpoint, Some("/a".into()));
+        assert_eq!(read(r#"{"Capabilities": {"Scope": null}}"#).capabilities.unwrap().scope, "");
+        let listed = read(r#"{"Volumes": [null, {"Name": "a", "Status": null}]}"#);
+        assert_eq!(listed.volumes.unwrap()[0].name, "a");
+    }
+
+    #[test]
+    fn a_reason_is_shown_in_whatever_form_it_comes() {
+        let reason = |body: &str| read_answer(StatusCode::BAD_GATEWAY, body).unwrap().err.unwrap();
+        assert_eq!(reason("{\"Err\": \"no quota\"}\n{}"), "no quota");
+        assert_eq!(reason("no quota"), "502 Bad Gateway: no quota");
+        assert_eq!(reason(""), "502 Bad Gateway");
+        let err = read_answer(StatusCode::OK, "no quota").unwrap_err();
+        assert!(err.to_string().ends_with(": no quota"), "{err}");
+    }
 }
