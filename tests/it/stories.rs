@@ -56,6 +56,16 @@ fn root_volumes_of_rclones_plugin_work_and_block_no_others() {
 }
 
 #[test]
+fn root_containers_and_tasks_wait_for_a_plugin_that_starts_after_the_daemon() {
+    with_cluster(1, 1, async |test| tell(test, "shared_storage late_plugin", &[]).await);
+}
+
+#[test]
+fn root_no_command_unpacks_an_archive_with_a_wrong_checksum_silently() {
+    with_cluster(1, 0, async |test| tell(test, "damaged_archives", &[]).await);
+}
+
+#[test]
 fn root_jobs_keep_their_concurrency_and_schedules_their_overlap() {
     story("jobs");
 }

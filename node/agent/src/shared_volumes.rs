@@ -4,6 +4,7 @@ use crate::runtime::RuntimeError;
 use shoal_engine::EngineHandle;
 use shoal_model::Task;
 use shoal_model::spec::MountKind;
+use shoal_model::volume::sharing::is_local_driver;
 
 /// Checks that the task's plugins are there, and that its shared volumes are what their mounts describe.
 ///
@@ -11,13 +12,17 @@ use shoal_model::spec::MountKind;
 pub(crate) async fn check(engine: &EngineHandle, task: &Task) -> Result<(), RuntimeError> {
     for mount in &task.spec.container.mounts {
         let MountKind::Volume { name, options, .. } = &mount.kind else { continue };
-        if let Some(plugin) = mount.plugin() {
+        // A mount may leave it to the volume's record to name the plugin.
+        let recorded = engine.volume_inspect(name).await.ok().map(|found| found.driver);
+        let recorded = recorded.filter(|driver| !is_local_driver(driver));
+        if let Some(plugin) = mount.plugin().or(recorded.as_deref()) {
             // After a reboot the plugin may start later than the daemon.
             if !engine.volume_plugins().iter().any(|it| it.name == plugin) {
                 let reason = format!("volume plugin `{plugin}` does not answer on this node");
                 return Err(RuntimeError::Withheld { reason });
             }
-        } else if mount.is_shared(&[]) {
+        }
+        if mount.plugin().is_none() && mount.is_shared(&[]) {
             let device = options.get("device");
             let fits = match engine.volume_find(name).await {
                 Ok(found) if device.is_some() => found.options.get("device") == device,

@@ -80,4 +80,26 @@ plugins() {
     is '' docker volume ls -q
 }
 
+late_plugin() {
+    start_plugin() { inside worker1 setsid -f python3 "${0%/*}/plain_plugin.py" $PWD/plain 2>>plugin.errors; }
+    start_plugin
+    use worker1
+    soon has plain docker info -f '{{.Plugins.Volume}}'
+    refused 'the quota is used up' docker volume create -d plain huge
+    local name note='echo started >>/data/log; exec sleep 999'
+    for name in own bare; do docker volume create -d plain $name; done
+    docker run -d --name own --restart always -v own:/data busybox sh -c "$note"
+    use manager1
+    # The second mount leaves it to the node's record to name the plugin.
+    create named $worker --mount src=named,dst=/data,volume-driver=plain busybox sh -c "$note"
+    create bare $worker --restart-condition on-failure --restart-max-attempts 1 --mount src=bare,dst=/data busybox sh -c "$note"
+    for name in own named bare; do soon is started cat plain/$name/log; done
+
+    host reboot worker1
+    for name in named bare; do soon has 'plugin `plain`' docker service ps --no-trunc $name; done
+    soon has 'plugin "plain" not found' on worker1 docker inspect -f '{{.State.Error}}' own
+    start_plugin
+    for name in own named bare; do soon is 'started started' cat plain/$name/log; done
+}
+
 for part in "$@"; do $part; done
