@@ -5,6 +5,7 @@ use crate::loops::Moment;
 use crate::loops::orchestrator::plan_service;
 use crate::netfeed::in_rotation;
 use crate::store::{State, holds_node};
+use crate::volumes::nested;
 use shoal_model::control::{Phase, ServiceProgress, TaskFailure, VersionProgress};
 use shoal_model::ingress::TaskCounters;
 use shoal_model::service::UpdateState;
@@ -61,6 +62,9 @@ pub(crate) fn of(state: &State, service: &Service, now: Timestamp) -> ServicePro
         rolled_back: rolled_back.map(|update| update.message.clone()),
         last_failure: last_failure(state, service),
         versions: Vec::new(),
+        warnings: Vec::from_iter(nested::of(state, service).map(|found| {
+            format!("{}. `shoal svc explain {}` has the way out", found.reason(), service.spec.name)
+        })),
     }
 }
 

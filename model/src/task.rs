@@ -1,5 +1,6 @@
 //! Tasks: one unit of a service, bound to one node.
 
+use crate::codec::Added;
 use crate::network::Endpoint;
 use crate::spec::{OnPartition, PortConfig, PublishMode};
 use crate::{ContainerId, Meta, NodeId, ServiceId, TaskId, TaskSpec, Timestamp, VolumeId};
@@ -261,6 +262,22 @@ pub struct TaskStatus {
     /// Bytes of images that its node has received while the task was being prepared. Only its growth matters: it tells
     /// a slow pull from one that is stuck.
     pub pulled_bytes: u64,
+    /// The anonymous volumes that the image of its newest container has put inside its named ones, at most
+    /// [`NESTED_VOLUMES_MAX`].
+    #[serde(default, with = "Added::<9, 62>")]
+    pub nested_volumes: Vec<NestedVolume>,
+}
+
+/// Maximum length of [`TaskStatus::nested_volumes`].
+pub const NESTED_VOLUMES_MAX: usize = 8;
+
+/// An anonymous volume that an image declares inside a named volume. What is written there is not in the named one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NestedVolume {
+    /// The absolute path in the container.
+    pub target: String,
+    /// Its name on the node: hexadecimal digits.
+    pub name: String,
 }
 
 impl TaskStatus {

@@ -82,6 +82,25 @@ pub fn service(id: ServiceId, spec: ServiceSpec) -> Service {
     }
 }
 
+/// The spec of a service that writes these volumes, each given by its name and its target.
+pub fn mounting(name: &str, volumes: &[(&str, &str)]) -> ServiceSpec {
+    let mount = |(name, target): &(&str, &str)| crate::spec::Mount {
+        kind: crate::spec::MountKind::Volume {
+            name: (*name).to_owned(),
+            driver: String::new(),
+            options: Default::default(),
+            labels: Default::default(),
+            no_copy: false,
+        },
+        target: (*target).to_owned(),
+        read_only: false,
+        options: Default::default(),
+    };
+    let mut spec = ServiceSpec { name: name.to_owned(), ..ServiceSpec::default() };
+    spec.task.container.mounts = volumes.iter().map(mount).collect();
+    spec
+}
+
 /// A PENDING task that should run, in slot 1 of service 1, `web`.
 pub fn task(id: TaskId) -> Task {
     let spec = ServiceSpec { name: "web".to_owned(), ..ServiceSpec::default() };

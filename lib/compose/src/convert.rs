@@ -213,7 +213,7 @@ impl Context<'_> {
         for (key, volume) in self.volumes.iter().filter(|(_, it)| !is_default(&it.policy)) {
             let node = self.project.root.get("volumes").and_then(|all| all.get(key));
             if let Some(node) = node.filter(|_| !used.contains(&volume.name)) {
-                node.warn("no service mounts it, so `x-backup` and `x-copies` have no effect");
+                node.warn("no service mounts it, so its settings, such as `x-backup` and `x-copies`, have no effect");
             }
         }
     }

@@ -22,7 +22,7 @@ const EXTENSIONS: [(&str, &[&str]); 2] = [
             "x-routes",
         ],
     ),
-    ("volume", &["x-backup", "x-copies", "x-snapshots", "x-shared"]),
+    ("volume", &["x-backup", "x-copies", "x-one-writer", "x-snapshots", "x-shared"]),
 ];
 
 #[derive(Default)]

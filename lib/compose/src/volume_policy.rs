@@ -1,23 +1,27 @@
-//! The keys `x-backup`, `x-copies`, `x-snapshots` and `x-shared` of a volume.
+//! The keys of a volume that are Shoal's own, such as `x-backup` and `x-copies`.
 
 use crate::error::Result;
 use crate::fields::Fields;
 use crate::node::Node;
-use shoal_wire::docker::volume_policy::{
-    BackupPolicy, CopyPolicy, Settings, SnapshotPolicy, VolumePolicy,
-};
+use shoal_wire::docker::volume_policy::{Settings, SnapshotPolicy, VolumePolicy};
 
-/// Reads these keys from those of a volume.
+/// Reads the settings from the keys of a volume.
 pub(crate) fn policy(fields: &mut Fields<'_>) -> VolumePolicy {
-    let backup = fields.with("x-backup", |node| settings::<BackupPolicy>(node, "to"));
-    let copies = fields.with("x-copies", |node| settings::<CopyPolicy>(node, "count"));
-    let snapshots = fields.with("x-snapshots", snapshots);
-    VolumePolicy {
-        backup,
-        copies: copies.filter(|it| it.count > 0),
-        snapshots,
-        ..VolumePolicy::default()
+    let mut policy = VolumePolicy::default();
+    for (key, group, main) in [("x-backup", "backup", "to"), ("x-copies", "copies", "count")] {
+        if let Some(node) = fields.take(key) {
+            let set = |key: &str, text: &str| policy.set(&format!("{group}.{key}"), text);
+            node.reported(each_setting(node, main, set));
+        }
     }
+    for (key, switch) in [("x-apart", "apart"), ("x-one-writer", "one-writer")] {
+        if let Some(node) = fields.take(key) {
+            let set = |text: &str| policy.set(switch, text).map_err(|why| node.error(why));
+            node.reported(node.text().and_then(set));
+        }
+    }
+    policy.snapshots = fields.with("x-snapshots", snapshots);
+    policy
 }
 
 /// Reads `true`, `false`, a size, or a mapping with the size.
@@ -33,19 +37,26 @@ fn snapshots(node: &Node) -> Result<SnapshotPolicy> {
 /// Reads a mapping, or a single value that stands for its `main` key.
 pub(crate) fn settings<T: Settings>(node: &Node, main: &'static str) -> Result<T> {
     let mut settings = T::default();
+    each_setting(node, main, |key, text| settings.set(key, text))?;
+    Ok(settings)
+}
+
+fn each_setting(
+    node: &Node,
+    main: &'static str,
+    mut set: impl FnMut(&str, &str) -> std::result::Result<(), String>,
+) -> Result<()> {
     let mut set = |key: &str, value: &Node| {
-        settings.set(&key.replace('_', "-"), value.text()?).map_err(|why| value.error(why))
+        set(&key.replace('_', "-"), value.text()?).map_err(|why| value.error(why))
     };
     if node.as_text().is_some() {
-        set(main, node)?;
-    } else {
-        // Unlike elsewhere, a null is an error and so is a key that begins with `x-`: neither may drop a protection.
-        for (key, value) in node.entries()? {
-            value.reported(set(key, value));
-        }
-        Fields::of(node)?.required(main, node)?;
+        return set(main, node);
     }
-    Ok(settings)
+    // Unlike elsewhere, a null is an error and so is a key that begins with `x-`: neither may drop a protection.
+    for (key, value) in node.entries()? {
+        value.reported(set(key, value));
+    }
+    Fields::of(node)?.required(main, node).map(drop)
 }
 
 /// The value of the label that marks a volume as shared.

@@ -3,7 +3,9 @@
 use super::text::printable;
 use crate::store::bounds::STATUS_TEXT_BYTES_MAX;
 use shoal_model::spec::PortConfig;
-use shoal_model::task::{ContainerStatus, EXITS_KEPT_MAX, ExitRecord};
+use shoal_model::task::{
+    ContainerStatus, EXITS_KEPT_MAX, ExitRecord, NESTED_VOLUMES_MAX, NestedVolume,
+};
 use shoal_model::{Task, TaskState, TaskStatus, Timestamp};
 use std::time::Duration;
 
@@ -12,6 +14,9 @@ const CLOCK_LEAD_MAX: Duration = Duration::from_secs(24 * 3_600);
 
 /// Ports in a status beyond those that the task declares: one port may be bound at several addresses.
 const EXTRA_PORTS_MAX: usize = 64;
+
+const NESTED_PATH_BYTES_MAX: usize = 256;
+const ANONYMOUS_NAME_DIGITS: usize = 64;
 
 /// The status without its bad parts. `None`: it is in a state that only managers set.
 pub(super) fn bounded(reported: TaskStatus, task: &Task, now: Timestamp) -> Option<TaskStatus> {
@@ -27,6 +32,7 @@ pub(super) fn bounded(reported: TaskStatus, task: &Task, now: Timestamp) -> Opti
         ports,
         refusals: _,
         pulled_bytes,
+        nested_volumes,
     } = reported;
     let time = |at: Timestamp| at.min(now.plus(CLOCK_LEAD_MAX)).max(Timestamp(0));
     let text = |text: &str| printable(text, STATUS_TEXT_BYTES_MAX);
@@ -53,7 +59,20 @@ pub(super) fn bounded(reported: TaskStatus, task: &Task, now: Timestamp) -> Opti
         // Only the scheduler refuses.
         refusals: Vec::new(),
         pulled_bytes,
+        nested_volumes: (nested_volumes.into_iter().take(NESTED_VOLUMES_MAX))
+            .filter_map(|reported| nested_volume(reported, task))
+            .collect(),
     })
+}
+
+/// `None` if the name is not that of an anonymous volume, or the path is in no named volume of the task.
+fn nested_volume(NestedVolume { target, name }: NestedVolume, task: &Task) -> Option<NestedVolume> {
+    let target = printable(&target, NESTED_PATH_BYTES_MAX);
+    let is_anonymous =
+        name.len() == ANONYMOUS_NAME_DIGITS && name.bytes().all(|digit| digit.is_ascii_hexdigit());
+    let climbs = target.split('/').any(|part| part == "..");
+    (is_anonymous && !climbs && task.spec.volume_around(&target).is_some())
+        .then_some(NestedVolume { target, name })
 }
 
 /// A node reports only the numbers of a port.

@@ -5,6 +5,7 @@ use super::replicas::{Place, Replicas, count, places};
 use super::scene::{About, DAY, Finding, HOUR, PATIENCE, Scene, with_cause};
 use crate::control::crashes::Crashes;
 use crate::loops::orchestrator::{Obstacle, obstacle};
+use crate::volumes::{nested, writers};
 use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
 use shoal_model::history::Rollout;
 use shoal_model::task::ExitCause;
@@ -24,6 +25,9 @@ pub(super) fn of(scene: &Scene<'_>, service: &Service) -> Vec<Option<Finding>> {
         stuck_update(scene, &about, service),
         rollback(scene, &about, service),
         stalled_automation(&about, service),
+        second_writer(scene, &about, service),
+        nested::of(scene.state, service)
+            .map(|found| about.warning(Kind::AnonymousVolume, &found.reason(), &explain(&about))),
     ];
     match spec.job {
         Some(_) => found.extend(jobs::of(scene, &about, service, &places)),
@@ -112,6 +116,20 @@ fn stuck_update(scene: &Scene<'_>, about: &About, service: &Service) -> Option<F
     let Obstacle::Stuck(task) = found.flatten()? else { return None };
     let refusal = task.status.refusals.iter().max_by_key(|it| it.nodes);
     Some(stuck("is stuck", Some(refusal.map_or(&task.status.err, |it| &it.reason))).after(PATIENCE))
+}
+
+/// `docker stack deploy` prints no warning about a service that it creates. Sharing is often meant, so this is a notice.
+fn second_writer(scene: &Scene<'_>, about: &About, service: &Service) -> Option<Finding> {
+    if scene.now.since(service.meta.created_at) >= DAY {
+        return None;
+    }
+    let (volume, other) = writers::older_writer(scene.state, service)?;
+    let reason = format!(
+        "service `{}` is a second writer of volume `{volume}`, beside `{other}`; that destroys a database",
+        about.name
+    );
+    let finding = about.warning(Kind::SecondWriter, &reason, "shoal volume ls --cluster");
+    Some(finding.graded(Severity::Notice, true))
 }
 
 /// The note is only written after some patience.

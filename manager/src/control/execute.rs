@@ -37,6 +37,7 @@ impl Context {
             ControlRequest::ListSilences(it) => it.handle(call).await?.into_frames(),
             ControlRequest::AddSilence(it) => it.handle(call).await?.into_frames(),
             ControlRequest::RemoveSilence(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::ReviewService(it) => it.handle(call).await?.into_frames(),
             ControlRequest::ListRoutes(it) => it.handle(call).await?.into_frames(),
             ControlRequest::GetCluster(it) => it.handle(call).await?.into_frames(),
             ControlRequest::UpdateCluster(it) => it.handle(call).await?.into_frames(),

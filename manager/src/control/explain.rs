@@ -72,6 +72,9 @@ fn explain(state: &State, service: &Service, now: Timestamp) -> Explanation {
     for problem in hosts.iter().filter_map(|host| state.certificate_by_name(host)?.problem(now)) {
         summary = format!("{summary}\n{problem}");
     }
+    if let Some(found) = crate::volumes::nested::of(state, service) {
+        summary = format!("{summary}\n{}\n{}", found.reason(), found.way_out(state));
+    }
     Explanation { summary, tasks }
 }
 

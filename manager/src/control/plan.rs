@@ -9,12 +9,13 @@ use crate::expansion::{OWN_SPECS_BYTES_MAX, own_bytes, task_count};
 use crate::loops::forecast::Forecast;
 use crate::netfeed::is_lost;
 use crate::store::State;
-use shoal_model::command::{Rejection, StoreAction};
+use crate::volumes::review;
+use shoal_model::command::{Object, Rejection, StoreAction};
 use shoal_model::control::request::{CreateService, PlanChanges, UpdateSecret};
 use shoal_model::control::{PlannedTask, ServicePlan, TaskStep};
 use shoal_model::rpc::ErrorCode;
 use shoal_model::service::UpdateState;
-use shoal_model::{Service, ServiceId, ServiceMode, Task, TaskState};
+use shoal_model::{Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskState};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,8 +31,13 @@ const TASKS_LISTED_MAX: usize = 1_000;
 impl Handler for PlanChanges {
     async fn handle(self, call: Call<'_>) -> Result<Vec<ServicePlan>, Failure> {
         with_forecast(call, move |call, mut forecast, goes_on| {
-            make_changes(self, call, &mut forecast, goes_on)?;
-            outcome(call.state, forecast, goes_on)
+            let mut warnings = make_changes(self, call, &mut forecast, goes_on)?;
+            let mut plans = outcome(call.state, forecast, goes_on)?;
+            for plan in &mut plans {
+                let own = plan.after.as_ref().and_then(|spec| warnings.remove(&spec.name));
+                plan.warnings = own.unwrap_or_default();
+            }
+            Ok(plans)
         })
         .await
     }
@@ -117,18 +123,23 @@ fn fits_in_memory(forecast: &Forecast) -> bool {
         && specs().flat_map(|spec| own_bytes(state, spec)).sum::<u64>() <= OWN_SPECS_BYTES_MAX
 }
 
+/// Returns the warnings about the changes, by the name of the service.
 fn make_changes(
     request: PlanChanges,
     call: Call<'_>,
     copy: &mut Forecast,
     goes_on: &dyn Fn() -> bool,
-) -> Result<(), Failure> {
+) -> Result<BTreeMap<String, Vec<String>>, Failure> {
+    let mut warnings = BTreeMap::new();
     let mut make = |decide: &dyn Fn(&State) -> Result<Vec<StoreAction>, Failure>| {
         if !goes_on() {
             let text = "the plan takes too long: ask for fewer changes at once";
             return Err(Failure::new(ErrorCode::Unavailable, text));
         }
         let actions = decide(&copy.state)?;
+        for spec in actions.iter().filter_map(written_spec) {
+            warnings.insert(spec.name.clone(), review::warnings(&copy.state, spec, false));
+        }
         copy.apply(actions).map_err(refusal)
     };
     let now = call.context.clock.now();
@@ -171,7 +182,18 @@ fn make_changes(
             Failure::new(error.code, format!("service `{}`: {}", spec.name, error.message))
         })?;
     }
-    Ok(())
+    Ok(warnings)
+}
+
+/// The spec that the action gives a service.
+fn written_spec(action: &StoreAction) -> Option<&ServiceSpec> {
+    match action {
+        StoreAction::Create(Object::Service(service))
+        | StoreAction::Update(Object::Service(service)) => {
+            (!service.pending_delete).then_some(&service.spec)
+        }
+        _ => None,
+    }
 }
 
 fn starts_run(before: Option<&Arc<Service>>, after: &Service) -> bool {

@@ -5,12 +5,13 @@ use super::error::Failure;
 use super::handler::{Call, Handler};
 use super::{canary, validate};
 use crate::store::State;
+use crate::volumes::{protection, review, writers};
 use crate::{allocator, expansion};
 use shoal_model::cluster::LEASE_MARGIN_MS;
 use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, Object, ObjectKey, StoreAction};
 use shoal_model::control::ServiceView;
 use shoal_model::control::request::{
-    CreateService, GetService, ListServices, RemoveService, UpdateService,
+    CreateService, GetService, ListServices, RemoveService, ReviewService, UpdateService,
 };
 use shoal_model::history::History;
 use shoal_model::placement::Rebalance;
@@ -103,6 +104,17 @@ impl Handler for UpdateService {
     }
 }
 
+impl Handler for ReviewService {
+    async fn handle(self, call: Call<'_>) -> Result<Vec<String>, Failure> {
+        // The request that follows reports what is wrong with the spec.
+        if validate::service(&self.spec, 0).is_err() {
+            return Ok(Vec::new());
+        }
+        let before = call.state.service_by_name(&self.spec.name).map(|service| &service.spec);
+        Ok(review::warnings(call.state, &pinned(call.state, &self.spec, before), self.rollback))
+    }
+}
+
 impl Handler for RemoveService {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
         let Self(id) = self;
@@ -145,6 +157,7 @@ pub(crate) fn update(
     rollback: bool,
     now: Timestamp,
 ) -> Result<Vec<StoreAction>, Failure> {
+    let spec = if rollback { protection::for_rollback(state, &spec) } else { spec };
     check_update(state, stored, &spec)?;
     let ends =
         canary::ended_by(state, stored, &spec, rollback, replaces_tasks(&stored.spec, &spec))?;
@@ -185,6 +198,7 @@ fn check_update(state: &State, stored: &Service, spec: &ServiceSpec) -> Result<(
     validate::near_rules(state, spec)?;
     check_networks(state, spec)?;
     validate::declared_repositories(state, spec)?;
+    writers::check(state, spec).map_err(Failure::precondition)?;
     check_size(state, spec)?;
     validate::task_files(state, spec, None)?;
     Ok(())
@@ -230,6 +244,7 @@ pub(crate) fn creation(
     validate::near_rules(state, spec)?;
     check_networks(state, spec)?;
     validate::declared_repositories(state, spec)?;
+    writers::check(state, spec).map_err(Failure::precondition)?;
     check_size(state, spec)?;
     let spec = pinned(state, spec, None);
     validate::task_files(state, &spec, None)?;

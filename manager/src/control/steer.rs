@@ -5,6 +5,7 @@ use super::error::Failure;
 use super::handler::{Call, Handler};
 use super::service::{live_service, pinned, update, written};
 use crate::store::State;
+use crate::volumes::protection::for_rollback;
 use shoal_model::command::StoreAction;
 use shoal_model::control::Steering;
 use shoal_model::control::request::SteerService;
@@ -127,9 +128,14 @@ fn restore(stored: &Service, version: &SpecVersion, call: Call<'_>) -> Decision 
             used.revision = then.revision;
         }
     }
-    match spec == stored.spec {
+    match for_rollback(call.state, &spec) == stored.spec {
         false => update(call.state, stored, spec, true, call.context.clock.now()),
         true if call.repeated => Ok(Vec::new()),
+        true if spec != stored.spec => Err(Failure::precondition(format!(
+            "version {} of service `{}` differs only in the settings of its volumes, which a rollback does \
+             not change: deploy them instead",
+            version.number, spec.name
+        ))),
         true => Err(Failure::precondition(format!(
             "service `{}` already has the spec of version {}",
             spec.name, version.number

@@ -9,6 +9,7 @@ use crate::volumes::changes::{
 };
 use crate::volumes::failover::with_verdict;
 use crate::volumes::placement::check_layout;
+use crate::volumes::writers;
 use shoal_model::command::{ObjectKey, StoreAction};
 use shoal_model::control::request::{
     BackUpVolume, CheckRepository, GetBackupCredentials, ListVolumes, RemoveVolume, UpdateVolume,
@@ -64,7 +65,7 @@ fn removal(state: &State, volume: &Volume) -> Result<StoreAction, Failure> {
 impl Handler for UpdateVolume {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
         let decide = |state: &State| {
-            let is_missing = call.context.volume_feeds.is_missing(local_volume(state, self.id)?);
+            let is_missing = call.context.volume_feeds.is_missing(volume_to_change(state, &self)?);
             Ok((policy_change(state, &self, is_missing, call.context.clock.now())?, ()))
         };
         call.context.propose_decided(call.state, decide).await
@@ -78,7 +79,7 @@ pub(crate) fn policy_change(
     is_missing: bool,
     now: Timestamp,
 ) -> Result<Vec<StoreAction>, Failure> {
-    let (stored, policy) = (local_volume(state, request.id)?, &*request.policy);
+    let (stored, policy) = (volume_to_change(state, request)?, &*request.policy);
     if stored.policy == *policy {
         return Ok(Vec::new());
     }
@@ -86,6 +87,14 @@ pub(crate) fn policy_change(
         return Err(Failure::out_of_date("volume", &stored.name));
     }
     validate::volume_policy("Policy", policy)?;
+    if !policy.off.is_empty() {
+        return Err(Failure::invalid(
+            "`Policy.Off`: it is for the specs of services: leave the setting out",
+        ));
+    }
+    if policy.one_writer && !stored.policy.one_writer {
+        writers::check_volume(state, stored).map_err(Failure::precondition)?;
+    }
     if policy.backup != stored.policy.backup {
         validate::repository("Policy", state, policy)?;
     }
@@ -121,6 +130,14 @@ pub(crate) fn policy_change(
         }
     }
     Ok(vec![update(volume)])
+}
+
+/// A volume on any storage can have one writer.
+fn volume_to_change<'a>(state: &'a State, request: &UpdateVolume) -> Result<&'a Volume, Failure> {
+    match state.volume(request.id) {
+        Some(volume) if !request.policy.needs_local_data() => Ok(volume),
+        Some(_) | None => local_volume(state, request.id),
+    }
 }
 
 impl Handler for BackUpVolume {

@@ -6,6 +6,7 @@ use crate::consensus::ProposeError;
 use crate::control::{Failure, service};
 use crate::loops::forecast::Forecast;
 use crate::store::State;
+use crate::volumes::writers;
 use shoal_model::control::request::DeployStack;
 use shoal_model::control::{Deployed, StackChange};
 use shoal_model::rpc::ErrorCode;
@@ -13,7 +14,7 @@ use shoal_model::stack::{
     Content, Deployment, DeploymentState, Item, Member, STACK_BYTES_MAX, SecretData, Stack,
     StackNetwork, StackSecret, StackVersion, Stage,
 };
-use shoal_model::{Author, Meta, StackId};
+use shoal_model::{Author, Meta, ServiceId, ServiceSpec, StackId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -105,23 +106,25 @@ fn deployment(state: &State, steps: &Steps<'_>, request: &DeployStack) -> Deploy
             stage: Stage::Waiting,
         }
     });
+    Deployment {
+        options: request.options,
+        started_at: steps.now,
+        members: members.collect(),
+        obsolete: if request.options.prune { left_out(state, steps) } else { Vec::new() },
+        ..Deployment::default()
+    }
+}
+
+/// The services of the stack that the version does not name.
+fn left_out(state: &State, steps: &Steps<'_>) -> Vec<ServiceId> {
     let names = steps.items.iter().filter_map(|item| match &item.content {
         Content::Service(service) => Some(&service.spec.name),
         Content::Disabled(name) => Some(name),
         Content::File(_) | Content::Network(_) | Content::Secret(_) => None,
     });
     let kept: BTreeSet<_> = names.collect();
-    let obsolete = state.services().filter(|it| {
-        let is_own = !it.pending_delete && is_of(steps.name, &it.spec.labels);
-        request.options.prune && is_own && !kept.contains(&it.spec.name)
-    });
-    Deployment {
-        options: request.options,
-        started_at: steps.now,
-        members: members.collect(),
-        obsolete: obsolete.map(|service| service.id).collect(),
-        ..Deployment::default()
-    }
+    let own = state.live_services().filter(|service| is_of(steps.name, &service.spec.labels));
+    own.filter(|service| !kept.contains(&service.spec.name)).map(|service| service.id).collect()
 }
 
 /// Whether the new version declares the same as `old`, so that the history needs no second copy of it.
@@ -173,17 +176,23 @@ pub(crate) fn trial(
         Content::File(_) | Content::Service(_) | Content::Disabled(_) => Ok(()),
     })?;
     let (services, obsolete) = (steps.services(), stack.deployment.obsolete.clone());
-    let prune = |copy: &mut Forecast, before: Option<&shoal_model::ServiceSpec>| {
+    let prune = |copy: &mut Forecast, before: Option<&ServiceSpec>| {
         let old = obsolete.iter().filter_map(|id| live(&copy.state, *id));
         let due = old.filter(|old| before.is_none_or(|new| is_in_the_way(&copy.state, old, new)));
         let actions = due.map(service::removal).collect();
         apply(copy, Ok(actions))
     };
+    let left_out = left_out(&copy.state, steps);
+    let mut said = BTreeSet::new();
     each(steps, |item| {
         let Some(service) = item.service() else { return Ok(()) };
         prune(copy, Some(&service.spec))?;
         let (name, before) = (&service.spec.name, copy.state.clone());
+        let mut warnings = check_renaming(&before, &left_out, &service.spec)?;
         apply(copy, steps.service(&before, service, is_restart_due(&stack, &before, name)))?;
+        warnings.extend(steps.review(&before, service));
+        warnings.retain(|text| said.insert(text.clone()));
+        outcome.warnings.extend(warnings.iter().map(|text| placed(item, text)));
         note_restarts(&mut stack, &services, name, &before, &copy.state);
         // A plan also lists the services that stay as they are.
         if let Some(id) = copy.state.service_by_name(name).map(|service| service.id) {
@@ -193,6 +202,33 @@ pub(crate) fn trial(
     })?;
     prune(copy, None)?;
     Ok(outcome)
+}
+
+/// Refuses a spec that takes over the volume of a service which the version leaves out and does not prune. That is what a
+/// renamed service looks like, and both would run on the same files. A path of the host is often no data, so it gets a
+/// warning.
+fn check_renaming(
+    state: &State,
+    left_out: &[ServiceId],
+    spec: &ServiceSpec,
+) -> Result<Vec<String>, Failure> {
+    let mut warnings = Vec::new();
+    for old in left_out.iter().filter_map(|id| live(state, *id)) {
+        let describe = |what: String| {
+            let old_name = &old.spec.name;
+            format!(
+                "service `{}` would write {what} beside `{old_name}`, which this version of the stack no \
+                 longer has: add `--prune`, which stops `{old_name}` first, or keep both in the file",
+                spec.name
+            )
+        };
+        if let Some(volume) = writers::taken_volume(state, old, spec) {
+            return Err(Failure::precondition(describe(format!("volume `{volume}`"))));
+        }
+        let path = writers::taken_path(state, old, spec);
+        warnings.extend(path.map(|path| describe(format!("the path `{path}`"))));
+    }
+    Ok(warnings)
 }
 
 /// The loop relies on this: names are unique, dependencies form no cycle, and all objects carry the stack's label.
@@ -304,6 +340,14 @@ fn try_secret(
         outcome.warnings.push(format!(
             "{kind} `{name}` can't be restored, because the cluster no longer has that data: it keeps its present data"
         ));
+    }
+    if let Some(stored) = copy.state.secret_by_name(kind, &name)
+        && matches!(&secret.data, SecretData::New(data) if *data != stored.newest.data)
+        && steps.keeps_for_backups(&copy.state, stored)
+    {
+        outcome
+            .warnings
+            .push(format!("{kind} `{name}` keeps its present data, because backups need it"));
     }
     if actions.is_empty() {
         return Ok(());

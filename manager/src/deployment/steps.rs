@@ -4,6 +4,7 @@ use crate::consensus::IdSource;
 use crate::control::{Failure, network, secret, service};
 use crate::progress;
 use crate::store::State;
+use crate::volumes::{protection, review, writers};
 use shoal_model::command::StoreAction;
 use shoal_model::control::Phase;
 use shoal_model::control::request::CreateSecret;
@@ -12,7 +13,9 @@ use shoal_model::secret::{OnChange, SecretRef};
 use shoal_model::service::UpdateState;
 use shoal_model::spec::MountKind;
 use shoal_model::stack::{Content, Item, SecretData, StackNetwork, StackSecret, StackService};
-use shoal_model::{Labels, NetworkId, SecretId, Service, ServiceId, ServiceSpec, Timestamp};
+use shoal_model::{
+    Labels, NetworkId, Secret, SecretId, Service, ServiceId, ServiceSpec, Timestamp,
+};
 
 pub(crate) type Decision = Result<Vec<StoreAction>, Failure>;
 
@@ -89,11 +92,26 @@ impl<'a> Steps<'a> {
             )));
         }
         let data = data.filter(|data| **data != stored.newest.data);
+        let data = data.filter(|_| !self.keeps_for_backups(state, stored));
         if data.is_none() && stored.spec == *spec {
             return Ok(Vec::new());
         }
         let is_spared = |user: &Service| is_of(self.name, &user.spec.labels);
         secret::replacement(state, stored, spec, data, &is_spared, self.now)
+    }
+
+    /// Whether the secret keeps its data in this deployment. An old password would not open the repository any more.
+    pub(crate) fn keeps_for_backups(&self, state: &State, stored: &Secret) -> bool {
+        self.is_rollback && state.backup_secret_user(stored).is_some()
+    }
+
+    /// The warnings about the volumes of a service that gets its new spec next.
+    pub(crate) fn review(&self, state: &State, wanted: &StackService) -> Vec<String> {
+        let mut spec = self.linked(state, &wanted.spec);
+        if let Some(stored) = state.service_by_name(&spec.name) {
+            spec = self.successor(state, stored, spec, wanted.keeps_replicas, false);
+        }
+        review::warnings(state, &spec, self.is_rollback)
     }
 
     /// Gives a service its new spec. `restart`: it gets new tasks even if its spec is the same.
@@ -102,7 +120,10 @@ impl<'a> Steps<'a> {
         let named = |Failure { error, .. }| {
             Failure::new(error.code, format!("service `{name}`: {}", error.message))
         };
-        let spec = self.linked(state, &wanted.spec);
+        let mut spec = self.linked(state, &wanted.spec);
+        if self.is_rollback {
+            spec = protection::for_rollback(state, &spec);
+        }
         let Some(stored) = state.service_by_name(name) else {
             let id = ServiceId::from_bits(self.ids.bits());
             return service::creation(state, id, &spec, self.now).map_err(named);
@@ -212,6 +233,7 @@ pub(crate) fn is_in_the_way(state: &State, old: &Service, new: &ServiceSpec) -> 
         || (state.reads_traefik_labels() && labelled().iter().any(|it| is_held(&it.key)));
     shares_port
         || shares_route
+        || writers::taken_volume(state, old, new).is_some()
         || written_data(new).any(|data| written_data(&old.spec).any(|it| it == data))
 }
 

@@ -11,8 +11,9 @@ use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::session::NodeVolumes;
 use shoal_model::{
     Node, NodeDescription, NodeId, NodeState, NodeStatus, TaskId, TaskState, TaskStatus, Volume,
-    codec,
+    codec, level,
 };
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -37,6 +38,9 @@ pub(super) struct Backlog {
     hold: Option<Duration>,
     /// The number of a batch of statuses, and the rest of its actions.
     statuses: Option<(u64, Vec<StoreAction>)>,
+    /// The statuses with nested volumes, while the feature level is too low to store those. They are written again when
+    /// it has risen, because the node repeats no status of a task that just goes on running.
+    awaiting_level: BTreeMap<TaskId, TaskStatus>,
 }
 
 impl Backlog {
@@ -49,6 +53,7 @@ impl Backlog {
             volumes: None,
             hold: None,
             statuses: None,
+            awaiting_level: BTreeMap::new(),
         }
     }
 
@@ -64,6 +69,14 @@ impl Backlog {
 
     /// A node repeats in each batch all that is not acknowledged, so the batch replaces an earlier one.
     pub(super) fn statuses(&mut self, state: &State, batch: u64, all: Vec<(TaskId, TaskStatus)>) {
+        self.awaiting_level.retain(|id, _| state.task(*id).is_some());
+        for (id, status) in &all {
+            if state.feature_level() < level::V0_2 && !status.nested_volumes.is_empty() {
+                self.awaiting_level.insert(*id, status.clone());
+            } else {
+                self.awaiting_level.remove(id);
+            }
+        }
         // A running task may have written to its volumes, even if the node dies before it lists them.
         let running = all.iter().filter(|(_, status)| status.state == TaskState::Running);
         let used = running.filter_map(|(id, _)| state.task(*id)).flat_map(|task| &task.volumes);
@@ -84,7 +97,7 @@ impl Backlog {
     /// The statuses to write now, with the number of their batch if they are its last ones.
     pub(super) fn due_statuses(&mut self, context: &Context) -> (Vec<StoreAction>, Option<u64>) {
         let Some((batch, waiting)) = &mut self.statuses else {
-            return (Vec::new(), None);
+            return (self.due_after_upgrade(context), None);
         };
         let is_paid = |it: &&[_]| context.budgets.admit(self.node_id, Lane::Tasks, *it).is_ok();
         let paid: usize =
@@ -93,6 +106,22 @@ impl Backlog {
         let batch = waiting.is_empty().then_some(*batch);
         self.statuses.take_if(|_| batch.is_some());
         (actions, batch)
+    }
+
+    fn due_after_upgrade(&mut self, context: &Context) -> Vec<StoreAction> {
+        if self.awaiting_level.is_empty() {
+            return Vec::new();
+        }
+        let state = context.store.view();
+        if state.feature_level() < level::V0_2 {
+            return Vec::new();
+        }
+        let due = std::iter::from_fn(|| self.awaiting_level.pop_first()).take(STATUSES_PER_CHARGE);
+        let news = due.filter(|(id, status)| {
+            state.task(*id).is_some_and(|task| accepts_report(&task.status, status))
+        });
+        news.map(|(task_id, status)| StoreAction::SetTaskStatus { task_id, status: status.into() })
+            .collect()
     }
 
     /// The change of the hold to write now, and whether it begins one.

@@ -323,7 +323,8 @@ impl Entry {
         Ok(())
     }
 
-    /// Removes the secrets and configs that only earlier versions define, unless a service or its rollback needs them.
+    /// Removes the secrets and configs that only earlier versions define, unless a service, its rollback or a backup
+    /// needs them.
     fn prune_secrets(&mut self, state: &State) -> Result<(), NotTaken> {
         if !self.stack.deployment.options.prune {
             return Ok(());
@@ -348,7 +349,8 @@ impl Entry {
             unused.remove(&id);
         }
         for secret in unused.into_iter().filter_map(|id| state.secret(id)) {
-            if is_of(&self.stack.name, &secret.spec.labels) {
+            let opens_backups = self.state.backup_secret_user(secret).is_some();
+            if is_of(&self.stack.name, &secret.spec.labels) && !opens_backups {
                 let (key, version) = (secret.key(), Some(secret.meta.version));
                 self.take(vec![StoreAction::Remove { key, version }])?;
                 let what = format!("{} {}", secret.spec.kind, secret.spec.name);

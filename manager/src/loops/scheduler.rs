@@ -85,17 +85,7 @@ fn plan(own: &mut SchedulerLoop, state: &State, moment: Moment, ids: &dyn IdSour
     }
     let removed = RemovedWriters::of(state, &down_for, now);
     own.recheck_at = removed.fence_left.map(|left| moment.elapsed + left);
-    let (mut waiting, mut held_back) = (Vec::new(), Vec::new());
-    for task in state.tasks_unassigned() {
-        match task.not_before.filter(|&at| at > now) {
-            Some(at) => pass.wake_after(at.since(now)),
-            None if is_needless_standby(state, task) || awaits_last_writer(state, task) => {}
-            None => match volume_waits::before_placement(state, &removed, task) {
-                Some(refusal) => held_back.push((task.id, vec![refusal])),
-                None => waiting.push(&**task),
-            },
-        }
-    }
+    let (waiting, held_back) = due_tasks(state, &removed, now, pass);
     let cluster = &mut own.cluster;
     let mut decided = decide(state, cluster, waiting, now);
     decided.unplaced.extend(held_back);
@@ -106,11 +96,14 @@ fn plan(own: &mut SchedulerLoop, state: &State, moment: Moment, ids: &dyn IdSour
     let mut addresses = Addresses::new(state);
     let mut assigned = Vec::with_capacity(decided.placements.len());
     let mut unplaced = decided.unplaced;
+    let mut writers = Vec::new();
     for (task_id, node_id) in decided.placements {
         let Some(task) = state.task(task_id) else {
             continue;
         };
-        if let Some(refusal) = volume_waits::on_node(state, &prepared, task, node_id) {
+        let refusal = volume_waits::on_node(state, &prepared, task, node_id)
+            .or_else(|| volume_waits::beside_one_writer(state, &writers, task, node_id));
+        if let Some(refusal) = refusal {
             cluster.upsert_task(task);
             unplaced.push((task_id, vec![refusal]));
             continue;
@@ -122,7 +115,10 @@ fn plan(own: &mut SchedulerLoop, state: &State, moment: Moment, ids: &dyn IdSour
             continue;
         }
         match endpoints(state, &mut addresses, task, node_id) {
-            Ok(endpoints) => assigned.push(assign(state, task, node_id, endpoints, ids)),
+            Ok(endpoints) => {
+                writers.extend(task.spec.written_volumes().next().map(|_| (&**task, node_id)));
+                assigned.push(assign(state, task, node_id, endpoints, ids));
+            }
             Err(err) => {
                 // The placement is taken back: the view shows the task as the store has it.
                 cluster.upsert_task(task);
@@ -144,6 +140,30 @@ fn plan(own: &mut SchedulerLoop, state: &State, moment: Moment, ids: &dyn IdSour
         .extend(prepared.into_iter().map(|it| StoreAction::Create(Object::Volume(Box::new(it)))));
     pass.actions.extend(refused);
     placed
+}
+
+/// The refusals of tasks that no node can get now.
+type HeldBack = Vec<(TaskId, Vec<Refusal>)>;
+
+/// The tasks to place now, and those that their volumes hold back.
+fn due_tasks<'a>(
+    state: &'a State,
+    removed: &RemovedWriters<'_>,
+    now: Timestamp,
+    pass: &mut Pass,
+) -> (Vec<&'a Task>, HeldBack) {
+    let (mut waiting, mut held_back) = (Vec::new(), Vec::new());
+    for task in state.tasks_unassigned() {
+        match task.not_before.filter(|&at| at > now) {
+            Some(at) => pass.wake_after(at.since(now)),
+            None if is_needless_standby(state, task) || awaits_last_writer(state, task) => {}
+            None => match volume_waits::before_placement(state, removed, task) {
+                Some(refusal) => held_back.push((task.id, vec![refusal])),
+                None => waiting.push(&**task),
+            },
+        }
+    }
+    (waiting, held_back)
 }
 
 /// The task was made to replace one whose node is back now, so the orchestrator is about to end it.

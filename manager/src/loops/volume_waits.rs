@@ -4,12 +4,13 @@
 use super::shutdown::is_on_down_node;
 use crate::consensus::IdSource;
 use crate::store::{State, holds_node, slot_of};
-use crate::volumes::changes::{declaration, operation, operation_name, set_policy};
+use crate::volumes::changes::{operation, operation_name, set_policy};
 use crate::volumes::placement::check_layout;
+use crate::volumes::protection::followed;
 use crate::volumes::stamps;
 use shoal_model::spec::OnPartition;
 use shoal_model::task::{Refusal, RefusalKind};
-use shoal_model::volume::{BtrfsSupport, Source, Step};
+use shoal_model::volume::{BtrfsSupport, Source, Step, declaration};
 use shoal_model::{NodeId, OperationId, Task, TaskId, Timestamp, Volume, VolumeId, fence};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use std::time::Duration;
 /// The volumes that the tasks of removed services may still have open. Without a wait for them, a database that is removed
 /// and created again would run twice on the same files.
 pub(super) struct RemovedWriters<'a> {
-    /// The name of a service, by the name of the volume.
+    /// The name of a service, by the name of the volume or by the path of the host.
     open: BTreeMap<&'a str, &'a str>,
     /// Until the first of them on a silent node is certain to have stopped.
     pub(super) fence_left: Option<Duration>,
@@ -40,6 +41,8 @@ impl<'a> RemovedWriters<'a> {
             let passed = down_for.get(&node_id).copied().unwrap_or_default();
             let left = (timeout + fence::MARGIN).saturating_sub(passed);
             let is_fencing = task.on_partition == OnPartition::Stop && !left.is_zero();
+            let paths = task.spec.written_paths().filter(|_| answers);
+            found.open.extend(paths.map(|path| (path, task.service_name.as_str())));
             // A volume on a silent node keeps new tasks waiting by itself, unless it is shared.
             for volume in
                 state.volumes_of(task).filter(|it| answers || (is_fencing && it.is_shared()))
@@ -54,10 +57,20 @@ impl<'a> RemovedWriters<'a> {
     }
 
     fn refusal(&self, state: &State, task: &Task) -> Option<Refusal> {
-        let is_new = |name: &&str| task.slot != 0 && state.home_of(slot_of(task), name).is_none();
-        let mut names = task.spec.named_volumes().filter(is_new);
-        let (volume, service) = names.find_map(|it| self.open.get_key_value(it))?;
-        let reason = format!("the removed service `{service}` is still using volume `{volume}`");
+        if self.open.is_empty() {
+            return None;
+        }
+        // A task that replaces one with the same mount adds no writer, and its service would be down meanwhile.
+        let is_new = |name: &&str| {
+            let has = |old: &Task| {
+                old.spec.named_volumes().chain(old.spec.written_paths()).any(|own| own == *name)
+            };
+            !state.tasks_beside(task).any(|old| old.status.container.is_some() && has(old))
+        };
+        let mut names = task.spec.named_volumes().chain(task.spec.written_paths()).filter(is_new);
+        let (name, service) = names.find_map(|name| self.open.get_key_value(name))?;
+        let kind = if name.starts_with('/') { "the path" } else { "volume" };
+        let reason = format!("the removed service `{service}` is still using {kind} `{name}`");
         Some(refusal(reason, "wait until its tasks have stopped".to_owned()))
     }
 }
@@ -102,6 +115,23 @@ pub(super) fn on_node(
             format!("wait, or pause node `{node}` so that the task goes to another"),
         ))
     })
+}
+
+/// Refuses a second writer of a volume that has one. `placed` are the earlier assignments of this pass.
+pub(super) fn beside_one_writer(
+    state: &State,
+    placed: &[(&Task, NodeId)],
+    task: &Task,
+    node_id: NodeId,
+) -> Option<Refusal> {
+    let (name, rival) = state.rival_writer(task, node_id, placed)?;
+    Some(refusal(
+        format!("volume `{name}` may have only one writer, and that is `{}`", rival.name()),
+        format!(
+            "stop that task, mount the volume read-only, or allow several writers with \
+             `shoal volume update --one-writer=false {name}`"
+        ),
+    ))
 }
 
 fn kept_closed(state: &State, volume: &Volume) -> Refusal {
@@ -197,8 +227,9 @@ pub(super) fn to_prepare(
             let id = VolumeId::from_bits(ids.bits());
             let mut volume = Volume::for_task(id, name, node.id, &task.spec, node.volume_plugins());
             volume.bound_slots.extend((task.slot != 0).then(|| slot_of(task)));
+            let policy = followed(&volume.policy, &volume.declared, declared);
             volume.declared = declared.clone();
-            set_policy(&mut volume, declared.clone(), now);
+            set_policy(&mut volume, policy, now);
             volume.status.operation =
                 Some(operation(OperationId::from_bits(ids.bits()), Source::Holder, node.id, now));
             if volume.has_local_data() && check_layout(&volume, node).is_ok() {
@@ -214,7 +245,7 @@ pub(super) fn is_alike(one: &Volume, other: &Volume) -> bool {
     let seen = |it: &Volume| {
         let flags =
             [it.is_closed(), it.whole_copies().next().is_some(), it.policy.backup.is_some()];
-        (it.node_id, it.epoch, flags)
+        (it.node_id, it.epoch, flags, it.policy.one_writer, it.declared.one_writer)
     };
     seen(one) == seen(other)
         && (&one.bound_slots, &one.used_by) == (&other.bound_slots, &other.used_by)

@@ -82,6 +82,10 @@ impl Transaction<'_> {
         node_id: NodeId,
         new_volumes: &[(VolumeId, String)],
     ) -> Result<Vec<VolumeAttachment>, Rejection> {
+        if let Some((name, rival)) = self.state.rival_writer(task, node_id, &[]) {
+            let reason = format!("the one writer of volume `{name}` is task `{}`", rival.id);
+            return Err(Rejection::DoesNotFit { task_id: task.id, node_id, reason });
+        }
         let names: BTreeSet<&str> = task.spec.named_volumes().collect();
         let mut attachments = Vec::with_capacity(names.len());
         for name in names {

@@ -32,6 +32,7 @@ mod tasks;
 mod tests;
 mod transaction;
 mod volumes;
+mod writers;
 
 pub use change::{Change, ChangeKind, Entity};
 pub(crate) use fit::{

@@ -174,6 +174,11 @@ impl State {
         self.indexes.services_removed.iter().filter_map(|id| self.service(*id))
     }
 
+    /// The services that are not being removed.
+    pub(crate) fn live_services(&self) -> impl Iterator<Item = &Service> {
+        self.services().map(|service| &**service).filter(|service| !service.pending_delete)
+    }
+
     /// The nodes whose ids are in a range.
     pub(crate) fn nodes_within(
         &self,

@@ -2,13 +2,11 @@
 
 use crate::store::State;
 use shoal_model::command::{Object, StoreAction};
-use shoal_model::spec::MountKind;
 use shoal_model::volume::found::Doubt;
 use shoal_model::volume::rehearsal::Rehearsals;
 use shoal_model::volume::status::{Backups, Failure, Outcome};
 use shoal_model::volume::{Layout, Operation, Snapshots, Source, Step, VolumePolicy};
-use shoal_model::{NodeId, OperationId, Service, Task, Timestamp, Volume, level};
-use std::collections::BTreeMap;
+use shoal_model::{NodeId, OperationId, Timestamp, Volume, level};
 
 pub(crate) fn update(volume: Volume) -> StoreAction {
     StoreAction::Update(Object::Volume(Box::new(volume)))
@@ -153,24 +151,4 @@ pub(crate) fn set_policy(volume: &mut Volume, policy: VolumePolicy, now: Timesta
         status.copies.clear();
     }
     status.is_failover_armed &= new.copies.as_ref().is_some_and(|it| it.failover_within.is_some());
-}
-
-/// What `declarations`, the [`shoal_model::ServiceSpec::volumes`] of some version of `service`, say about the volume that
-/// `task` mounts by `name`. The task's name has its placeholders filled in, and the service's has not.
-pub(crate) fn declaration<'a>(
-    declarations: &'a BTreeMap<String, VolumePolicy>,
-    service: &Service,
-    task: &Task,
-    name: &str,
-) -> Option<&'a VolumePolicy> {
-    let mut mounts = service.spec.task.container.mounts.iter().zip(&task.spec.container.mounts);
-    declarations.get(name).or_else(|| {
-        mounts.find_map(|(written, filled)| match (&written.kind, &filled.kind) {
-            (MountKind::Volume { name: template, .. }, MountKind::Volume { name: own, .. }) => {
-                let (start, _) = template.split_once("{{")?;
-                declarations.get(template).filter(|_| own == name && name.starts_with(start))
-            }
-            _ => None,
-        })
-    })
 }

@@ -1,5 +1,6 @@
 //! The predicted effect of a change on a service.
 
+use crate::codec::Added;
 use crate::task::Refusal;
 use crate::{ServiceSpec, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -28,6 +29,9 @@ pub struct ServicePlan {
     pub unfinished: bool,
     /// The change makes a job run now, whatever its schedule is.
     pub starts_run: bool,
+    /// What the user should know about the volumes. Those of a stack are in [`super::Deployed::warnings`].
+    #[serde(default, with = "Added::<9, 63>")]
+    pub warnings: Vec<String>,
 }
 
 /// The change in one slot, or on one node of a global service.

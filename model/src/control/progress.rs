@@ -1,6 +1,7 @@
 //! How far services and stacks have come, as the leader computes it for all clients.
 
 use super::plan::ServicePlan;
+use crate::codec::Added;
 use crate::ingress::TaskCounters;
 use crate::secret::{OnChange, SecretKind};
 use crate::stack::{Member, StackVersion};
@@ -25,6 +26,9 @@ pub struct ServiceProgress {
     pub last_failure: Option<TaskFailure>,
     /// The stable version and the canary, while there is one.
     pub versions: Vec<VersionProgress>,
+    /// What the user should know, and only the running tasks could show.
+    #[serde(default, with = "Added::<9, 64>")]
+    pub warnings: Vec<String>,
 }
 
 /// One of the two versions that run during a canary.

@@ -452,6 +452,12 @@ requests! {
         location: String,
         outcome: Result<(), String>,
     } -> ();
+    /// What the user should know about the volumes before a service gets this spec. Nothing is written.
+    ReviewService {
+        spec: Box<ServiceSpec>,
+        /// The spec is an earlier one of the service.
+        rollback: bool,
+    } -> Vec<String>;
 }
 
 impl ControlRequest {

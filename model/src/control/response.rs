@@ -71,6 +71,8 @@ pub enum ControlResponse {
     /// Part of a list of silences.
     Silences(Vec<Silence>),
     Restores(Box<RestoreAnswer>),
+    /// Part of a list of warnings.
+    Warnings(Vec<String>),
 }
 
 /// A value that answers a request.
@@ -192,6 +194,7 @@ response!(Progress(Box<ServiceProgress>));
 response!(Stack(Box<StackView>));
 response!(StackItems(Vec<Item>));
 response!(Deployed(Box<Deployed>));
+response!(Warnings(Vec<String>));
 
 fn pages<T: Serialize>(items: Vec<T>, page: fn(Vec<T>) -> ControlResponse) -> Vec<ControlResponse> {
     let mut frames = Vec::new();

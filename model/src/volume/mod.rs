@@ -6,6 +6,7 @@ pub mod feed;
 pub mod found;
 pub mod history;
 mod listed;
+mod mounting;
 pub mod place;
 pub mod policy;
 pub mod programs;
@@ -14,7 +15,10 @@ pub mod restore;
 pub mod sharing;
 pub mod status;
 
-pub use policy::{BackupPolicy, CopyPolicy, Repository, Retention, Snapshots, VolumePolicy};
+pub use mounting::declaration;
+pub use policy::{
+    BackupPolicy, CopyPolicy, Protection, Repository, Retention, Snapshots, VolumePolicy,
+};
 pub use sharing::VolumePlugin;
 pub use status::{Fate, Layout, Operation, Source, Step, VolumeStatus};
 
@@ -69,7 +73,7 @@ pub struct Volume {
     /// The slots that have used it, including those of removed services; the oldest first.
     pub used_by: Vec<SlotName>,
     pub policy: VolumePolicy,
-    /// What a service last declared in [`crate::ServiceSpec::volumes`]. A declaration is applied when it changes, so
+    /// What its services last declared in [`crate::ServiceSpec::volumes`]. A declaration is applied when it changes, so
     /// that it does not undo the user's commands.
     pub declared: VolumePolicy,
     pub status: VolumeStatus,

@@ -3,6 +3,7 @@
 use crate::codec::Setting;
 use crate::schedule::Schedule;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The secret with a repository's credentials, unless the user names another.
@@ -32,6 +33,28 @@ pub struct VolumePolicy {
     pub apart: bool,
     #[serde(default, with = "Setting::<9, 80>")]
     pub snapshots: Snapshots,
+    /// No second task or container may write the volume while one does.
+    #[serde(default, with = "Setting::<9, 60>")]
+    pub one_writer: bool,
+    /// What a service's declaration turns off. Whatever else it leaves out stays as the volume has it. A volume's own
+    /// policy has nothing here.
+    #[serde(default, with = "Setting::<9, 61>")]
+    pub off: BTreeSet<Protection>,
+}
+
+/// A part of a [`VolumePolicy`] that only an explicit "off" ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Protection {
+    Backups,
+    /// [`BackupPolicy::schedule`]
+    Schedule,
+    /// [`BackupPolicy::verify`]
+    Rehearsals,
+    Copies,
+    /// [`CopyPolicy::failover_within`]
+    Failover,
+    Apart,
+    OneWriter,
 }
 
 impl VolumePolicy {
@@ -47,6 +70,76 @@ impl VolumePolicy {
             Snapshots::Unset | Snapshots::Off => None,
         };
         self.copies.as_ref().and_then(|copies| copies.size_bytes).max(for_snapshots)
+    }
+
+    /// Whether it has a setting that works only for data in a node's data root.
+    pub fn needs_local_data(&self) -> bool {
+        let for_any_storage = Self {
+            apart: self.apart,
+            one_writer: self.one_writer,
+            off: self.off.clone(),
+            ..Self::default()
+        };
+        *self != for_any_storage
+    }
+}
+
+impl Protection {
+    /// Every part. One that lies within another follows it.
+    pub const ALL: &[Self] = &[
+        Self::Backups,
+        Self::Schedule,
+        Self::Rehearsals,
+        Self::Copies,
+        Self::Failover,
+        Self::Apart,
+        Self::OneWriter,
+    ];
+
+    /// Whether the policy has this part.
+    pub fn is_in(self, policy: &VolumePolicy) -> bool {
+        match self {
+            Self::Backups => policy.backup.is_some(),
+            Self::Schedule => {
+                policy.backup.as_ref().is_some_and(|backup| backup.schedule.is_some())
+            }
+            Self::Rehearsals => {
+                policy.backup.as_ref().is_some_and(|backup| backup.verify.is_some())
+            }
+            Self::Copies => policy.copies.is_some(),
+            Self::Failover => {
+                policy.copies.as_ref().is_some_and(|copies| copies.failover_within.is_some())
+            }
+            Self::Apart => policy.apart,
+            Self::OneWriter => policy.one_writer,
+        }
+    }
+
+    /// Gives `to` this part as `from` has it, or lacks it. A part within another is set only if `to` has that other.
+    pub fn copy(self, from: &VolumePolicy, to: &mut VolumePolicy) {
+        match self {
+            Self::Backups => to.backup.clone_from(&from.backup),
+            Self::Schedule => {
+                if let Some(backup) = &mut to.backup {
+                    backup.schedule = from.backup.as_ref().and_then(|from| from.schedule.clone());
+                }
+            }
+            Self::Rehearsals => {
+                if let Some(backup) = &mut to.backup {
+                    backup.verify = from.backup.as_ref().and_then(|from| from.verify.clone());
+                    backup.verify_every = from.backup.as_ref().and_then(|from| from.verify_every);
+                }
+            }
+            Self::Copies => to.copies.clone_from(&from.copies),
+            Self::Failover => {
+                if let Some(copies) = &mut to.copies {
+                    copies.failover_within =
+                        from.copies.as_ref().and_then(|from| from.failover_within);
+                }
+            }
+            Self::Apart => to.apart = from.apart,
+            Self::OneWriter => to.one_writer = from.one_writer,
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use crate::runtime::{
     ContainerChange, ContainerPhase, Exit, Finding, Found, Health, Running, RuntimeError,
     TaskRuntime,
 };
-use crate::shared_volumes;
+use crate::{nested_volumes, shared_volumes};
 use async_trait::async_trait;
 use futures_util::StreamExt;
 use shoal_engine::info::{HealthStatus, MountPointKind};
@@ -389,8 +389,12 @@ impl TaskRuntime for EngineRuntime {
     }
 
     async fn remove(&self, id: ContainerId) -> Result<(), RuntimeError> {
-        let options = RemoveOptions { force: true, volumes: true };
         let info = self.inspect(id).await.ok().flatten();
+        let keeps_volumes = match &info {
+            Some(info) => nested_volumes::may_hold_data(info).await,
+            None => false,
+        };
+        let options = RemoveOptions { force: true, volumes: !keeps_volumes };
         match self.engine.remove(&id.to_string(), options).await {
             Ok(()) => {
                 if let Some(info) = info {
@@ -492,6 +496,7 @@ fn running(info: &ContainerInfo) -> Running {
         ports: ports.into_iter().collect(),
         health: health(info),
         has_volumes: info.mounts.iter().any(|mount| mount.kind == MountPointKind::Volume),
+        nested_volumes: nested_volumes::of(info),
     }
 }
 

@@ -27,6 +27,7 @@ pub mod lease;
 mod listening;
 mod local_networks;
 mod managers;
+mod nested_volumes;
 mod netfeed;
 pub mod network;
 mod presence;

@@ -5,7 +5,7 @@ use shoal_model::cluster::Redacted;
 use shoal_model::probe::{Check, ProbeKind};
 use shoal_model::secret::TaskFile;
 use shoal_model::spec::PortConfig;
-use shoal_model::task::ContainerStatus;
+use shoal_model::task::{ContainerStatus, NestedVolume};
 use shoal_model::{ContainerId, Task, TaskId, Timestamp};
 use std::time::Duration;
 
@@ -63,12 +63,20 @@ pub struct Running {
     pub health: Health,
     /// It mounts a volume, by its spec or because its image declares one.
     pub has_volumes: bool,
+    /// See [`shoal_model::TaskStatus::nested_volumes`].
+    pub nested_volumes: Vec<NestedVolume>,
 }
 
 impl Running {
     /// A container without ports, health check and volumes.
     pub const fn unchecked(pid: u32) -> Self {
-        Self { pid, ports: Vec::new(), health: Health::Unchecked, has_volumes: false }
+        Self {
+            pid,
+            ports: Vec::new(),
+            health: Health::Unchecked,
+            has_volumes: false,
+            nested_volumes: Vec::new(),
+        }
     }
 
     pub(crate) const fn status(&self, container_id: ContainerId) -> ContainerStatus {

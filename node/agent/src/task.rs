@@ -488,6 +488,7 @@ impl Driver {
         self.probes = Some(Probes::start(&self.shared.runtime, &spec, id, was_ready));
         self.status.container = Some(running.status(id));
         self.status.ports.clone_from(&running.ports);
+        self.status.nested_volumes.clone_from(&running.nested_volumes);
         self.judge_readiness(&spec, running.health, was_ready);
         let state = HeldState::Running { running, since };
         self.held = Some(Held { id, state });

@@ -187,6 +187,7 @@ impl TaskRuntime for FakeRuntime {
             pid: 7,
             ports: Vec::new(),
             has_volumes: false,
+            nested_volumes: Vec::new(),
             health: match *self.sick.lock().unwrap() {
                 true => Health::Starting,
                 false => Health::Unchecked,

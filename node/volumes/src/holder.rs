@@ -36,6 +36,7 @@ struct Guard {
     is_closed: bool,
     has_copies: bool,
     fails_over: bool,
+    has_one_writer: bool,
     /// A move closes the gate by itself, so the gate is set again after each operation.
     operation: Option<OperationId>,
 }
@@ -49,6 +50,7 @@ impl Guard {
             is_closed: volume.is_closed() && operation.is_none_or(|it| it.step != Step::Activating),
             has_copies: copies.is_some() || !volume.status.copies.is_empty(),
             fails_over: copies.is_some_and(|copies| copies.failover_within.is_some()),
+            has_one_writer: volume.policy.one_writer,
             operation: operation.map(|it| it.id),
         }
     }
@@ -218,6 +220,7 @@ async fn apply(context: &Context, guard: Guard) -> Result<()> {
         Guard { .. } => Gate::Open,
     };
     let name = context.volume().name;
+    context.engine.volume_limit_writers(&name, guard.has_one_writer).await?;
     context.engine.volume_gate(&name, gate).await?;
     if guard.has_copies {
         context.engine.volume_confirm(&name).await?;

@@ -342,6 +342,9 @@ pub(crate) struct CopyFlags {
     /// Its data need not be of one instant with the task's other volumes, as with dumps or a cache. Without copies of its own, it is empty after their failover
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) apart: Option<bool>,
+    /// Refuse a second task or container that would write it, as a database needs
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) one_writer: Option<bool>,
 }
 
 impl CopyFlags {

@@ -1,11 +1,13 @@
 //! Shows the leader's account of a service until it has converged, and explains why if it can't.
 
 use crate::client::{Chunks, Client};
+use crate::commands::explain::harmless;
 use crate::commands::reasons::Reasons;
 use crate::error::{CliError, Result};
 use futures_util::StreamExt;
 use shoal_wire::v1::progress::{PROGRESS, Phase, Progress};
 use shoal_wire::v1::watch::{WATCH, WatchQuery};
+use std::collections::BTreeSet;
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
@@ -66,8 +68,13 @@ async fn wait_on(client: &Client, service: &str, goal: Goal, quiet: bool) -> Res
     let erase = if is_live { "\r\x1b[K" } else { "" };
     let mut changes = Changes::open(client, service).await;
     let (mut reasons, mut shown) = (Reasons::new(), String::new());
+    let mut warned = BTreeSet::new();
     loop {
         let progress: Progress = patiently(|| client.v1(&PROGRESS, &[service]).send()).await?;
+        for warning in progress.warnings.iter().filter(|text| warned.insert((*text).clone())) {
+            eprintln!("{erase}WARNING: {}", harmless(warning));
+            shown.clear();
+        }
         let news =
             if quiet { String::new() } else { reasons.news(client, service, &progress).await };
         if !news.is_empty() {

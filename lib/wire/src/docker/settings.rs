@@ -69,7 +69,7 @@ objects! {
         liveness: Probe,
         /// The hosts and paths whose requests go to the tasks.
         routes: Vec<Route>,
-        /// The backups and copies of the volumes that the tasks mount, by the name in the mount.
+        /// The settings of the volumes that the tasks mount, by the name in the mount.
         volumes: BTreeMap<String, VolumePolicy>,
     }
 

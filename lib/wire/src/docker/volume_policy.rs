@@ -4,12 +4,14 @@ use super::labels::{
     Direction, Form, LabelError, MILLISECONDS, MILLISECONDS_OR_ZERO, TEXT, Transfer,
 };
 use super::value::Labels;
-use crate::define::objects;
+use crate::define::{Word as _, objects, words};
 use crate::go::is_default;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// The labels of a service are `shoal.volume.NAME.GROUP.KEY`, such as `shoal.volume.data.backup.to`.
+/// The labels of a service are `shoal.volume.NAME.GROUP.KEY`, such as `shoal.volume.data.backup.to`, and
+/// `shoal.volume.NAME.SWITCH`.
 const LABEL_PREFIX: &str = "shoal.volume.";
+const SWITCHES: &[&str] = &["apart", "one-writer"];
 const BACKUP_KEYS: &str = "to, secret, schedule, keep-last, keep-hourly, keep-daily, keep-weekly, \
                            keep-monthly, keep-yearly, keep-all-for, check-every, min-size, max-pause, \
                            before, after, verify or verify-every";
@@ -27,6 +29,20 @@ const SIZE_OR_AUTO: Form<Option<u64>> = Form {
     show: |size| size.map_or("auto".to_owned(), |bytes| bytes.to_string()),
 };
 const RATE: Form<u64> = Form::parsed("bytes per second, such as 50m", shoal_units::parse_size);
+const SWITCH: Form<bool> = Form::plain("true or false");
+
+words! {
+    /// A part of a volume's settings that stays until it is turned off.
+    pub enum Protection {
+        Backups = "backups",
+        Schedule = "schedule",
+        Rehearsals = "rehearsals",
+        Copies = "copies",
+        Failover = "failover",
+        Apart = "apart",
+        OneWriter = "one-writer",
+    }
+}
 
 objects! {
     /// The settings of a volume of the cluster.
@@ -36,6 +52,10 @@ objects! {
     } omitempty {
         /// Its data need not be of the same instant as that of the other volumes of its tasks.
         apart: bool,
+        /// No second task or container may write it while one does.
+        one_writer: bool,
+        /// Only in the spec of a service: what the volume is to lose. It keeps whatever else the spec leaves out.
+        off: BTreeSet<Protection>,
         snapshots: Option<SnapshotPolicy>,
     }
 
@@ -108,6 +128,14 @@ pub trait Settings: Default {
     fn set(&mut self, key: &str, text: &str) -> Result<(), String>;
 }
 
+/// The keys are those of the labels behind the volume's name, such as `backup.to`.
+impl Settings for VolumePolicy {
+    fn set(&mut self, key: &str, text: &str) -> Result<(), String> {
+        let keys = if key.starts_with("backup.") { BACKUP_KEYS } else { COPY_KEYS };
+        set_one(key, text, keys, |to| self.transfer("", to))
+    }
+}
+
 impl Settings for BackupPolicy {
     fn set(&mut self, key: &str, text: &str) -> Result<(), String> {
         set_one(key, text, BACKUP_KEYS, |to| self.transfer("", to))
@@ -136,6 +164,86 @@ pub(super) fn set_one(
     transfer(&mut Transfer { labels: &mut labels, direction: Direction::ToSettings })
         .map_err(|err| err.reason)?;
     if labels.is_empty() { Ok(()) } else { Err(format!("unknown key: use {keys}")) }
+}
+
+impl Protection {
+    /// The key that turns it on and off. With one key for both, a new value of a label replaces the old one.
+    const fn key(self) -> &'static str {
+        match self {
+            Self::Backups => "backup.to",
+            Self::Schedule => "backup.schedule",
+            Self::Rehearsals => "backup.verify",
+            Self::Copies => "copies.count",
+            Self::Failover => "copies.failover-within",
+            Self::Apart => "apart",
+            Self::OneWriter => "one-writer",
+        }
+    }
+
+    /// An empty text turns nothing off: it is what a variable gives that somebody forgot to set.
+    fn is_ended_by(self, text: &str) -> bool {
+        text == "off"
+            || match self {
+                Self::Copies | Self::Failover => {
+                    text == "false" || (MILLISECONDS_OR_ZERO.parse)(text) == Some(0)
+                }
+                Self::Backups | Self::Schedule | Self::Apart | Self::OneWriter => text == "false",
+                // `false` is a command.
+                Self::Rehearsals => false,
+            }
+    }
+}
+
+impl VolumePolicy {
+    fn transfer(&mut self, prefix: &str, to: &mut Transfer<'_>) -> Moved {
+        self.transfer_off(prefix, to);
+        self.backup.get_or_insert_default().transfer(&format!("{prefix}backup."), to)?;
+        self.copies.get_or_insert_default().transfer(&format!("{prefix}copies."), to)?;
+        self.snapshots.get_or_insert_default().transfer(&format!("{prefix}snapshots."), to)?;
+        to.plain(&format!("{prefix}apart"), &mut self.apart, SWITCH)?;
+        to.plain(&format!("{prefix}one-writer"), &mut self.one_writer, SWITCH)?;
+        for protection in self.off.clone() {
+            self.clear(protection);
+        }
+        self.backup.take_if(|backup| is_default(backup));
+        self.copies.take_if(|copies| is_default(copies));
+        self.snapshots.take_if(|snapshots| is_default(snapshots));
+        Ok(())
+    }
+
+    fn transfer_off(&mut self, prefix: &str, to: &mut Transfer<'_>) {
+        for &(_, protection) in Protection::ALL {
+            let label = format!("{prefix}{}", protection.key());
+            if to.direction == Direction::ToLabels {
+                if self.off.remove(&protection) {
+                    to.labels.insert(label, "off".to_owned());
+                }
+            } else if to.labels.get(&label).is_some_and(|text| protection.is_ended_by(text)) {
+                to.labels.remove(&label);
+                self.off.insert(protection);
+            } else if to.labels.contains_key(&label) {
+                self.off.remove(&protection);
+            }
+        }
+    }
+
+    fn clear(&mut self, protection: Protection) {
+        match protection {
+            Protection::Backups => self.backup = None,
+            Protection::Schedule => {
+                self.backup.iter_mut().for_each(|backup| backup.schedule = None)
+            }
+            Protection::Rehearsals => {
+                self.backup.iter_mut().for_each(|backup| backup.verify = None)
+            }
+            Protection::Copies => self.copies = None,
+            Protection::Failover => {
+                self.copies.iter_mut().for_each(|copies| copies.failover_within_ms = 0);
+            }
+            Protection::Apart => self.apart = false,
+            Protection::OneWriter => self.one_writer = false,
+        }
+    }
 }
 
 impl BackupPolicy {
@@ -188,7 +296,7 @@ impl SnapshotPolicy {
     }
 
     fn transfer(&mut self, prefix: &str, to: &mut Transfer<'_>) -> Moved {
-        to.optional(&format!("{prefix}enabled"), &mut self.enabled, Form::plain("true or false"))?;
+        to.optional(&format!("{prefix}enabled"), &mut self.enabled, SWITCH)?;
         to.plain(&format!("{prefix}size"), &mut self.size_bytes, SIZE)
     }
 }
@@ -196,34 +304,59 @@ impl SnapshotPolicy {
 /// Moves the settings of all volumes of a service.
 pub(crate) fn transfer(all: &mut BTreeMap<String, VolumePolicy>, to: &mut Transfer<'_>) -> Moved {
     if to.direction == Direction::ToSettings {
-        // A name may have dots, so a label is read from its end.
-        let names =
-            to.labels.keys().filter_map(|it| it.strip_prefix(LABEL_PREFIX)?.rsplitn(3, '.').nth(2));
-        for name in names {
+        for name in to.labels.keys().filter_map(|label| volume_of(label)) {
             all.entry(name.to_owned()).or_default();
         }
     }
     for (name, policy) in all.iter_mut() {
-        let backup = policy.backup.get_or_insert_default();
-        backup.transfer(&format!("{LABEL_PREFIX}{name}.backup."), to)?;
-        let copies = policy.copies.get_or_insert_default();
-        copies.transfer(&format!("{LABEL_PREFIX}{name}.copies."), to)?;
-        let snapshots = policy.snapshots.get_or_insert_default();
-        snapshots.transfer(&format!("{LABEL_PREFIX}{name}.snapshots."), to)?;
-        policy.snapshots.take_if(|snapshots| is_default(snapshots));
-        policy.backup.take_if(|it| is_default(it));
-        policy.copies.take_if(|it| is_default(it));
+        policy.transfer(&format!("{LABEL_PREFIX}{name}."), to)?;
     }
     all.retain(|_, policy| !is_default(policy));
     let reason = format!(
-        "expected NAME.backup.KEY with {BACKUP_KEYS}; NAME.copies.KEY with {COPY_KEYS}; or NAME.snapshots.KEY with {SNAPSHOT_KEYS}"
+        "expected NAME.backup.KEY with {BACKUP_KEYS}; NAME.copies.KEY with {COPY_KEYS}; \
+         NAME.snapshots.KEY with {SNAPSHOT_KEYS}; or NAME.{}. \
+         NAME.backup.to=off ends the backups, and NAME.copies.count=off the copies",
+        SWITCHES.join(", NAME.")
     );
     to.refuse_rest(LABEL_PREFIX, &reason)
+}
+
+/// The volume that a label is about. A name may have dots, so the label is read from its end.
+fn volume_of(label: &str) -> Option<&str> {
+    let (rest, key) = label.strip_prefix(LABEL_PREFIX)?.rsplit_once('.')?;
+    if SWITCHES.contains(&key) { Some(rest) } else { Some(rest.rsplit_once('.')?.0) }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_label_turns_a_protection_off_and_on_again() {
+        let mut all = BTreeMap::new();
+        let mut update = |changes: &[(&str, &str)]| {
+            let mut labels = Labels::new();
+            let mut to = Transfer { labels: &mut labels, direction: Direction::ToLabels };
+            transfer(&mut all, &mut to).unwrap();
+            for (key, text) in changes {
+                to.labels.insert(format!("shoal.volume.a.b.{key}"), (*text).to_owned());
+            }
+            to.direction = Direction::ToSettings;
+            transfer(&mut all, &mut to).unwrap();
+            all["a.b"].clone()
+        };
+        let on = update(&[("backup.to", "/b"), ("backup.keep-last", "3"), ("one-writer", "true")]);
+        assert!(on.backup.is_some() && on.one_writer && on.off.is_empty());
+        let ended = update(&[("backup.to", "off"), ("copies.count", "0"), ("one-writer", "false")]);
+        let off = [Protection::Backups, Protection::Copies, Protection::OneWriter].into();
+        assert_eq!(ended, VolumePolicy { off, ..VolumePolicy::default() });
+        assert_eq!(update(&[]), ended);
+        let again = update(&[("copies.count", "1"), ("copies.failover-within", "0s")]);
+        assert_eq!(again.copies.unwrap().count, 1);
+        assert!(
+            again.off.contains(&Protection::Failover) && !again.off.contains(&Protection::Copies)
+        );
+    }
 
     #[test]
     fn the_settings_of_a_volume_with_dots_in_its_name_go_to_labels_and_back() {

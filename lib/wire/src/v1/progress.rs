@@ -37,6 +37,8 @@ objects! {
         last_failure: Option<TaskFailure>,
         /// The stable version and the canary, while there is one; otherwise empty.
         versions: Vec<VersionProgress>,
+        /// What only the running tasks could show, such as data in an anonymous volume.
+        warnings: Vec<String>,
     }
 
     /// One of the two versions that run during a canary.

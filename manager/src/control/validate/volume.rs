@@ -32,7 +32,10 @@ const SNAPSHOT_DIGITS: RangeInclusive<usize> = 1..=64;
 
 /// Checks a policy by itself.
 pub(crate) fn volume_policy(field: &str, policy: &VolumePolicy) -> Result<(), Invalid> {
-    let VolumePolicy { backup, copies, apart: _, snapshots } = policy;
+    let VolumePolicy { backup, copies, apart: _, one_writer: _, off, snapshots } = policy;
+    ensure(!off.iter().any(|part| part.is_in(policy)), &format!("{field}.Off"), || {
+        "it turns off a setting that is given too: leave one of them out".to_owned()
+    })?;
     if let Snapshots::On { size_bytes } = snapshots {
         image_size(&format!("{field}.Snapshots"), *size_bytes)?;
     }
@@ -58,7 +61,8 @@ pub(super) fn declarations(spec: &ServiceSpec) -> Result<(), Invalid> {
         let mount = mount
             .ok_or_else(|| Invalid::new(&field, "the service mounts no volume of that name"))?;
         let has_device = matches!(&mount.kind, MountKind::Volume { options, .. } if options.contains_key("device"));
-        ensure(!has_device && mount.plugin().is_none() && !mount.is_shared(&[]), &field, || {
+        let is_local = !has_device && mount.plugin().is_none() && !mount.is_shared(&[]);
+        ensure(is_local || !policy.needs_local_data(), &field, || {
             "a volume on shared storage, a device or a plugin can't have backups or copies: use the tools of that storage".to_owned()
         })?;
         volume_policy(&field, policy)?;

@@ -13,6 +13,7 @@ use super::restart::{Verdict, judge};
 use crate::allocator::{self, AllocationError};
 use crate::control::validate;
 use crate::loops::runner::Pass;
+use crate::volumes::protection::for_rollback;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::service::{UpdateState, UpdateStatus};
 use shoal_model::spec::FailureAction;
@@ -301,7 +302,7 @@ fn rolled_back(
     why: &str,
 ) -> Result<Vec<StoreAction>, AllocationError> {
     let mut service = inputs.service.clone();
-    service.set_spec(previous.clone(), true, inputs.now.wall);
+    service.set_spec(for_rollback(inputs.state, previous), true, inputs.now.wall);
     let mut actions = allocator::service::fill(inputs.state, &mut service)?;
     service.previous_spec = None;
     service.spec_version += 1;

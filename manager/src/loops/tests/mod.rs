@@ -23,3 +23,4 @@ mod volume_operations;
 mod volume_steps;
 mod volumes;
 mod world;
+mod writers;

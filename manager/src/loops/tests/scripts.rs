@@ -188,7 +188,17 @@ fn set(spec: &mut ServiceSpec, options: &[&str]) {
                     VolumePolicy { copies: copy_policy(count, None), ..VolumePolicy::default() };
                 spec.volumes = names.into_iter().map(|name| (name, policy.clone())).collect();
             }
-            ("no-copies", _) => spec.volumes.clear(),
+            ("undeclared", _) => spec.volumes.clear(),
+            ("no-copies", _) => {
+                let off = [shoal_model::volume::Protection::Copies].into();
+                let policy = VolumePolicy { off, ..VolumePolicy::default() };
+                spec.volumes.values_mut().for_each(|declared| declared.clone_from(&policy));
+            }
+            ("one-writer", _) => {
+                for name in spec.task.named_volumes() {
+                    spec.volumes.entry(name.to_owned()).or_default().one_writer = true;
+                }
+            }
             ("no-volumes", _) => spec.task.container.mounts.clear(),
             ("port", port) => spec.endpoint.ports.push(PortConfig {
                 target: 80,

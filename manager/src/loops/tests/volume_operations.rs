@@ -188,6 +188,9 @@ fn a_declared_volume_is_converted_before_its_first_task_and_outlives_the_service
          update db
          volume data-1 = a/2
          copies data-1 1
+         update db undeclared
+         volume data-1 = a/2 +b
+         update db copies=1
          update db no-copies
          volume data-1 = a/2
          update db copies=1

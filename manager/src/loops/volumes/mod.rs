@@ -134,6 +134,13 @@ fn set_alarm(
     }
 }
 
+/// Decides about a volume on shared storage, a device or a plugin. It can have one writer, and no more than that.
+fn plan_foreign(scene: &Scene<'_>, stored: &Volume) -> Option<StoreAction> {
+    let mut volume = stored.clone();
+    status::follow_declaration(scene, &mut volume);
+    (volume != *stored && !volume.policy.needs_local_data()).then(|| update(volume))
+}
+
 fn log_operation(before: &Volume, after: &Volume) {
     let step = |it: &Volume| it.status.operation.as_ref().map(|it| it.step);
     if step(before) != step(after) {
@@ -199,8 +206,11 @@ impl Reconciler for VolumeLoop {
         }
         due.extend(failovers.keys());
         let (mut refenced, mut actions) = (BTreeMap::new(), Vec::new());
-        for volume in due.iter().filter_map(|id| state.volume(*id)).filter(|it| it.has_local_data())
-        {
+        for volume in due.iter().filter_map(|id| state.volume(*id)) {
+            if !volume.has_local_data() {
+                actions.extend(plan_foreign(&scene, volume));
+                continue;
+            }
             let tasks = state.volume_tasks(volume.id);
             refenced.extend(
                 tasks.filter_map(|task| Some((task.id, failover::refenced(&scene, task)?))),

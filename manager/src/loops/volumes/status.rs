@@ -3,10 +3,10 @@
 use super::scene::Scene;
 use crate::loops::runner::Pass;
 use crate::netfeed::in_rotation;
-use crate::volumes::changes::{declaration, forget_history, keep_snapshots, set_policy};
-use crate::volumes::group;
+use crate::volumes::changes::{forget_history, keep_snapshots, set_policy};
 use crate::volumes::stamps::confirmed_epoch;
-use shoal_model::volume::{Fate, Snapshots, Step, VolumePolicy};
+use crate::volumes::{group, protection};
+use shoal_model::volume::{Fate, Step};
 use shoal_model::{NodeId, Volume, level};
 use std::time::Duration;
 
@@ -118,36 +118,15 @@ fn has_run(scene: &Scene<'_>, volume: &Volume, pass: &mut Pass) -> bool {
     left == Some(Duration::ZERO) && scene.answers(volume.node_id)
 }
 
-/// Applies the parts of a service's declaration that have changed. A service that is removed takes nothing back, and
-/// neither does one that never declared anything.
+/// Applies the parts of its services' declarations that have changed. What they leave out stays as it is.
 pub(super) fn follow_declaration(scene: &Scene<'_>, volume: &mut Volume) {
-    let claimants = scene.state.volume_claimants(volume);
-    let present = claimants.iter().find_map(|(service, task)| {
-        declaration(&service.spec.volumes, service, task, &volume.name).cloned()
-    });
-    let is_withdrawn = claimants.iter().any(|(service, task)| {
-        let previous = service.previous_spec.as_ref();
-        previous.and_then(|it| declaration(&it.volumes, service, task, &volume.name)).is_some()
-    });
-    let declared = present.or(is_withdrawn.then(VolumePolicy::default));
-    let Some(declared) = declared.filter(|it| *it != volume.declared) else { return };
-    // Copies may be all that is left. A rollback or an older file must not take them away then.
+    let declared = protection::declared(scene.state, volume);
+    let Some(declared) = declared.filter(|declared| *declared != volume.declared) else { return };
+    let mut policy = protection::followed(&volume.policy, &volume.declared, &declared);
+    // Copies may be all that is left. No file may take them away then.
     let is_held = scene.held(volume).is_some() && scene.answers(volume.node_id);
-    if declared.copies != volume.declared.copies
-        && !is_held
-        && volume.whole_copies().next().is_some()
-    {
+    if policy.copies != volume.policy.copies && !is_held && volume.whole_copies().next().is_some() {
         return;
-    }
-    let mut policy = volume.policy.clone();
-    if declared.backup != volume.declared.backup {
-        policy.backup.clone_from(&declared.backup);
-    }
-    if declared.copies != volume.declared.copies {
-        policy.copies.clone_from(&declared.copies);
-    }
-    if ![Snapshots::Unset, volume.declared.snapshots].contains(&declared.snapshots) {
-        policy.snapshots = declared.snapshots;
     }
     keep_snapshots(scene.state, volume, &mut policy);
     volume.declared = declared;

@@ -27,6 +27,7 @@ pub(crate) fn progress(progress: ServiceProgress) -> progress::Progress {
         rolled_back: progress.rolled_back,
         last_failure: progress.last_failure.map(failure),
         versions: progress.versions.into_iter().map(version_progress).collect(),
+        warnings: progress.warnings,
     }
 }
 

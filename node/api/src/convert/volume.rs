@@ -1,5 +1,6 @@
 //! The volumes of the cluster, and their settings.
 
+use super::mirror::Mirror;
 use crate::body::Place;
 use crate::error::ApiResult;
 use crate::time::rfc3339;
@@ -325,7 +326,15 @@ pub(crate) fn read_policy(policy: settings::VolumePolicy, at: &Place) -> ApiResu
         }
         Some(_) => Snapshots::Off,
     };
-    Ok(VolumePolicy { backup, copies, apart: policy.apart, snapshots })
+    let off = policy.off.into_iter().map(Mirror::mirror).collect();
+    Ok(VolumePolicy {
+        backup,
+        copies,
+        apart: policy.apart,
+        one_writer: policy.one_writer,
+        off,
+        snapshots,
+    })
 }
 
 pub(crate) fn write_policy(policy: &VolumePolicy) -> settings::VolumePolicy {
@@ -364,7 +373,15 @@ pub(crate) fn write_policy(policy: &VolumePolicy) -> settings::VolumePolicy {
         enabled: Some(enabled),
         size_bytes,
     });
-    settings::VolumePolicy { backup, copies, apart: policy.apart, snapshots }
+    let off = policy.off.iter().map(|part| part.mirror()).collect();
+    settings::VolumePolicy {
+        backup,
+        copies,
+        apart: policy.apart,
+        one_writer: policy.one_writer,
+        off,
+        snapshots,
+    }
 }
 
 pub(crate) fn millis(span: Duration) -> u64 {

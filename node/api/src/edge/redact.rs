@@ -345,7 +345,14 @@ impl Redact for VolumePolicy {
             check_every: it.check_every,
             size_bytes_min: it.size_bytes_min,
         });
-        Self { backup, copies: self.copies, apart: self.apart, snapshots: self.snapshots }
+        Self {
+            backup,
+            copies: self.copies,
+            apart: self.apart,
+            one_writer: self.one_writer,
+            off: self.off,
+            snapshots: self.snapshots,
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Extensions to Docker's API for updates: plans, the versions of a spec, steering, and the runs of scheduled jobs.
 
-use super::services::{complete, generated_name, network_names};
+use super::services::{complete, generated_name, image_volume_warnings, network_names};
 use super::shoal::write_refusal;
 use crate::body::{Dialect, Place};
 use crate::cluster::{self, ask};
@@ -77,6 +77,7 @@ async fn plan(api: Api, call: V1<(), PlanRequest>) -> ApiResult<planned::Plan> {
         if spec.name.is_empty() {
             spec.name = generated_name(id);
         }
+        at.warnings().extend(image_volume_warnings(&api, &spec));
         request.services.push(CreateService { id, spec });
     }
     for name in body.remove {
@@ -90,6 +91,7 @@ async fn plan(api: Api, call: V1<(), PlanRequest>) -> ApiResult<planned::Plan> {
         return Err(at.error("RollBackTo", "name the service in `RollBack`"));
     }
     let plans = ask(&api, request).await?;
+    at.warnings().extend(plans.iter().flat_map(|plan| plan.warnings.clone()).collect::<Vec<_>>());
     let mut services: Vec<_> = plans.into_iter().map(|plan| write_plan(plan, &networks)).collect();
     services.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(planned::Plan { services, warnings: at.warnings().take() })

@@ -16,10 +16,12 @@ use http::{HeaderMap, StatusCode};
 use shoal_image::RegistryAuth;
 use shoal_model::cluster::Redacted;
 use shoal_model::control::ServiceView;
-use shoal_model::control::request::{CreateService, RemoveService, UpdateService};
+use shoal_model::control::request::{CreateService, RemoveService, ReviewService, UpdateService};
+use shoal_model::error::printable;
 use shoal_model::network::NetworkSpec;
 use shoal_model::placement::AFFINITIES_MAX;
 use shoal_model::spec::{OnPartition, UpdateOrder};
+use shoal_model::task::NESTED_VOLUMES_MAX;
 use shoal_model::zone::Zone;
 use shoal_model::{NetworkId, ServiceId, ServiceMode, ServiceSpec, fence, traefik};
 use shoal_wire::docker::service as wire;
@@ -29,6 +31,8 @@ use std::collections::BTreeSet;
 
 /// Maximum bytes of the credentials of a service.
 const REGISTRY_AUTH_BYTES_MAX: usize = 16 << 10;
+/// The most characters of a path in a warning.
+const PATH_CHARS_MAX: usize = 256;
 /// Digits of the id in the name of a service that the user has not named.
 const GENERATED_NAME_DIGITS: usize = 12;
 
@@ -85,6 +89,7 @@ pub(super) async fn spec_warnings(
     warnings.extend(affinity_warnings(api, spec, before, siblings).await?);
     warnings.extend(traefik_warnings(api, spec, before).await?);
     warnings.extend(replicas_warning(spec, before));
+    warnings.extend(image_volume_warnings(api, spec));
     let is_new = |port: &_| !before.is_some_and(|before| before.endpoint.ports.contains(port));
     let ports: Vec<_> = spec.endpoint.ports.iter().filter(|port| is_new(*port)).collect();
     let is_newly_routed = !spec.routes.is_empty() && before.is_none_or(|it| it.routes.is_empty());
@@ -95,6 +100,42 @@ pub(super) async fn spec_warnings(
         );
     }
     Ok(warnings)
+}
+
+/// Names the volumes of the image that would cover a part of a named volume. If this node lacks the image, the task's node
+/// reports them once the task runs.
+pub(super) fn image_volume_warnings(api: &Api, spec: &ServiceSpec) -> Vec<String> {
+    let Ok(image) = api.engine.image_inspect(&spec.task.container.image) else { return Vec::new() };
+    let paths =
+        image.config.config().iter().filter_map(|config| config.volumes().as_ref()).flatten();
+    let warning = |path: &String| {
+        let (volume, _) = spec.task.volume_around(path)?;
+        let path = printable(path, PATH_CHARS_MAX);
+        Some(format!(
+            "the image of `{}` declares a volume at `{path}`, inside volume `{volume}`. Its files go to an \
+             anonymous volume, which no backup, copy or move reaches: mount a volume at `{path}` itself",
+            spec.name
+        ))
+    };
+    paths.filter_map(warning).take(NESTED_VOLUMES_MAX).collect()
+}
+
+/// The leader's warnings about the volumes of a service that is about to get `spec`.
+async fn volume_warnings(
+    api: &Api,
+    spec: &ServiceSpec,
+    before: Option<&ServiceSpec>,
+    rollback: bool,
+) -> ApiResult<Vec<String>> {
+    let has_volume = |spec: &ServiceSpec| spec.task.named_volumes().next().is_some();
+    if !has_volume(spec) && !before.is_some_and(has_volume) {
+        return Ok(Vec::new());
+    }
+    match ask(api, ReviewService { spec: Box::new(spec.clone()), rollback }).await {
+        // During an upgrade the leader may not know this request yet.
+        Err(err) if !err.status().is_server_error() => Ok(Vec::new()),
+        answer => answer,
+    }
 }
 
 /// An affinity may name a service that comes later. But with a typing error, a rule of apart would protect nothing.
@@ -212,6 +253,7 @@ async fn create(
         spec.name = generated_name(id);
     }
     warnings.extend(spec_warnings(&api, &spec, None, &BTreeSet::new()).await?);
+    warnings.extend(volume_warnings(&api, &spec, None, false).await?);
     let id = ask(&api, CreateService { id, spec }).await?;
     let answer = wire::ServiceCreated { id: id.to_string(), warnings: warnings.take_or_null() };
     Ok((StatusCode::CREATED, Json(answer)).into_response())
@@ -333,6 +375,10 @@ async fn update(
     spec.registry_auth = registry_auth.or_else(|| kept.and_then(|kept| kept.registry_auth.clone()));
     if !rollback {
         warnings.extend(spec_warnings(&api, &spec, Some(&stored.spec), &BTreeSet::new()).await?);
+    }
+    let next = if rollback { stored.previous_spec.as_deref() } else { Some(&*spec) };
+    if let Some(next) = next {
+        warnings.extend(volume_warnings(&api, next, Some(&stored.spec), rollback).await?);
     }
     let request = UpdateService { id, version, spec, rollback, canary };
     ask(&api, request).await?;

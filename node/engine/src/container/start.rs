@@ -210,6 +210,7 @@ async fn prepare(input: &StartInput) -> Result<Prepared> {
     let is_fenced = record.config.fencing.is_some();
     env.gates.enter_thawed(record.id, record.config.owner, is_fenced, &record.mounts).await;
     env.gates.check(&record.mounts, is_fenced)?;
+    env.gates.check_writers(record.id, &record.mounts)?;
     load_profile(&record.config.host).await?;
     let image = env.image(&record.image_id)?;
     let lower = env.lower(&image).await?;

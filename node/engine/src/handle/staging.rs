@@ -199,6 +199,15 @@ impl EngineHandle {
         self.rearrange(move |env, _, _| env.gates.set(&name, gate)).await
     }
 
+    /// Decides whether a container may start to write a volume while another does, also after a reboot.
+    ///
+    /// # Errors
+    /// There is no such volume, or the disk fails.
+    pub async fn volume_limit_writers(&self, name: &str, has_one: bool) -> Result<()> {
+        let name = self.known_volume(name).await?;
+        self.rearrange(move |env, _, _| env.gates.set_one_writer(&name, has_one)).await
+    }
+
     /// Lets containers start on a volume with standby copies until the next reboot. After each reboot they wait for
     /// another call.
     ///
@@ -218,7 +227,8 @@ impl EngineHandle {
         self.rearrange(move |env, _, _| env.gates.unconfirm(&name)).await
     }
 
-    /// Undoes [`Self::volume_gate`] and [`Self::volume_confirm`] for all volumes but those in `keep`.
+    /// Undoes [`Self::volume_gate`], [`Self::volume_limit_writers`] and [`Self::volume_confirm`] for all volumes but those
+    /// in `keep`.
     ///
     /// # Errors
     /// The disk fails.
@@ -248,6 +258,7 @@ impl EngineHandle {
         let env = &self.engine.env;
         let info = self.entry(container).await?.info();
         env.gates.check(&info.mounts, true)?;
+        env.gates.check_writers(info.id, &info.mounts)?;
         for plugin in info.mounts.iter().filter_map(|point| point.plugin.as_deref()) {
             env.drivers.plugins.check_known(plugin)?;
         }

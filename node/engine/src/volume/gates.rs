@@ -174,6 +174,25 @@ impl Gates {
         Ok(())
     }
 
+    /// Refuses a container that would be the second writer of a volume with one. A start notes its run first, so of two at
+    /// the same time at least one sees the other.
+    pub(crate) fn check_writers(&self, id: ContainerId, points: &[MountPoint]) -> Result<()> {
+        for MountPoint { name, .. } in volumes(points).filter(|point| point.writable) {
+            let has_rival = || self.runs(name).iter().any(|run| run.writes && run.container != id);
+            if Mark::OneWriter.is_on(&self.volumes.join(name))? && has_rival() {
+                let reason = "it may have only one writer, and another container writes it; mount it \
+                              read-only, or stop that container";
+                return Err(EngineError::VolumeWithheld { name: name.clone(), reason });
+            }
+        }
+        Ok(())
+    }
+
+    /// Blocks.
+    pub(crate) fn set_one_writer(&self, name: &str, has_one: bool) -> Result<()> {
+        Mark::OneWriter.set(&self.volumes.join(name), has_one)
+    }
+
     /// Blocks.
     pub(crate) fn set(&self, name: &str, gate: Gate) -> Result<()> {
         let volume = self.volumes.join(name);
@@ -199,6 +218,7 @@ impl Gates {
     /// Makes a volume an ordinary local one again. Blocks.
     pub(crate) fn release(&self, name: &str) -> Result<()> {
         self.unconfirm(name)?;
+        self.set_one_writer(name, false)?;
         self.set(name, Gate::Open)
     }
 }

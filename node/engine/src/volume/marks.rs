@@ -41,6 +41,8 @@ pub(crate) enum Mark {
     Fenced,
     /// It has or had standby copies, so another node may have taken its place while this machine was off.
     Copied,
+    /// Only one container at a time may write to it.
+    OneWriter,
 }
 
 impl Mark {
@@ -51,6 +53,7 @@ impl Mark {
             Self::Closed => "mark.closed",
             Self::Fenced => "mark.fenced",
             Self::Copied => "mark.copied",
+            Self::OneWriter => "mark.one-writer",
         }
     }
 

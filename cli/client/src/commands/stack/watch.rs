@@ -5,13 +5,14 @@ use super::objects::warn;
 use crate::args::stack::WaitFlags;
 use crate::client::Client;
 use crate::commands::converge::{self, Changes, LOOK_AGAIN};
+use crate::commands::explain::harmless;
 use crate::commands::reasons::Reasons;
 use crate::commands::{plan, print, spread};
 use crate::error::{CliError, Result};
 use crate::render::list;
 use crate::spec::parse;
 use shoal_wire::v1::plan::Plan;
-use shoal_wire::v1::progress::Phase;
+use shoal_wire::v1::progress::{PROGRESS, Phase};
 use shoal_wire::v1::stack::{
     ChangeAction, DeployOptions, Deployed, DeploymentState, ObjectChange, STATUS, ServiceStatus,
     StackStatus, Stage,
@@ -186,6 +187,14 @@ impl Watcher<'_> {
             if !news.is_empty() {
                 self.board.clear();
                 eprint!("{news}");
+            }
+        }
+        if service.stage != Stage::Released {
+            // The status has no progress of a service that has converged. This only feeds warnings.
+            let progress = self.client.v1(&PROGRESS, &[id]).send().await.unwrap_or_default();
+            for warning in &progress.warnings {
+                self.board.clear();
+                warn(harmless(warning));
             }
         }
         if service.stage == Stage::Converged {

@@ -24,6 +24,10 @@ pub(super) async fn update(client: &Client, args: &UpdateArgs) -> Result<()> {
         let stands = if apart { "stands apart from" } else { "is taken at one instant with" };
         print(&format!("Volume `{name}` {stands} the other volumes of its tasks.\n"))?;
     }
+    if let Some(has_one) = args.settings.one_writer {
+        let writers = if has_one { "only one writer" } else { "several writers" };
+        print(&format!("Volume `{name}` may have {writers}.\n"))?;
+    }
     if !args.settings.is_about_storage() {
         return Ok(());
     }
@@ -79,6 +83,7 @@ fn tell_layout(volume: &Volume) -> Result<()> {
 
 fn set(policy: &mut VolumePolicy, flags: &CopyFlags, name: &str) -> Result<()> {
     policy.apart = flags.apart.unwrap_or(policy.apart);
+    policy.one_writer = flags.one_writer.unwrap_or(policy.one_writer);
     let others = [
         ("copy-every", "every", &flags.copy_every),
         ("bandwidth", "bandwidth", &flags.bandwidth),

@@ -1,0 +1,44 @@
+//! The loops keep second writers from a volume, also those that no request has brought.
+
+use super::scripts::check;
+
+#[test]
+fn a_volume_with_one_writer_gets_one_of_the_tasks_that_are_placed_together() {
+    check(
+        "node a
+         service db 3 volume=data one-writer
+         containers 1
+         leader
+         containers 1",
+    );
+}
+
+#[test]
+fn a_second_writer_waits_until_the_first_has_gone() {
+    check(
+        "node a
+         service db 1 volume=data one-writer
+         service other 1 volume=data
+         refused other.1 may have only one writer, and that is `db.1`
+         update db
+         wait 10
+         refused other.1 may have only one writer, and that is `db.1`
+         containers 1
+         delete db
+         = other.1@a",
+    );
+}
+
+#[test]
+fn a_global_service_waits_for_the_writer_of_a_removed_one() {
+    check(
+        "node a
+         service db global volume=data
+         stuck a
+         delete db
+         service postgres global volume=data
+         refused postgres.0 the removed service `db` is still using volume `data`
+         unstuck a
+         containers 1",
+    );
+}

@@ -1,0 +1,59 @@
+//! Keeps a volume with one writer from getting a second, by whatever way its task came about.
+//!
+//! No volume or spec has that setting below feature level 9, so managers of all versions decide an entry alike.
+
+use super::state::State;
+use shoal_model::volume::declaration;
+use shoal_model::{NodeId, Task, Volume};
+
+impl State {
+    /// A volume with one writer that `task` would write on the node, and the task that writes it already. `placed` are
+    /// assignments that the store does not have yet.
+    ///
+    /// An earlier task of the same slot does not count: its successor is assigned early, and starts once it has stopped.
+    pub(crate) fn rival_writer<'a>(
+        &'a self,
+        task: &'a Task,
+        node_id: NodeId,
+        placed: &[(&'a Task, NodeId)],
+    ) -> Option<(&'a str, &'a Task)> {
+        task.spec.written_volumes().find_map(|name| {
+            let plugins = self.node(node_id).map_or(&[][..], |node| node.volume_plugins());
+            let own = self.volume_by_name(node_id, name).map(|volume| &**volume);
+            let is_shared = own.is_some_and(Volume::is_shared)
+                || task.spec.mount_of(name).is_some_and(|mount| mount.is_shared(plugins));
+            let volumes: Vec<&Volume> = match is_shared {
+                true => self
+                    .volumes()
+                    .map(|volume| &**volume)
+                    .filter(|volume| volume.name == name)
+                    .collect(),
+                false => own.into_iter().collect(),
+            };
+            let stored = volumes.iter().flat_map(|volume| self.volume_tasks(volume.id));
+            let planned = placed.iter().filter(|(_, place)| is_shared || *place == node_id);
+            let users = stored.map(|user| &**user).chain(planned.map(|(user, _)| *user));
+            let mut rivals =
+                users.filter(|user| user.spec.writes(name) && !is_same_place(user, task));
+            // A declaration counts before the volume has taken it. Afterwards a command may have turned it off.
+            let is_taken = volumes.iter().any(|volume| volume.declared.one_writer);
+            let is_pending = |user: &Task| !is_taken && self.declares_one_writer(user, name);
+            let is_set = volumes.iter().any(|volume| volume.policy.one_writer) || is_pending(task);
+            rivals.find(|rival| is_set || is_pending(rival)).map(|rival| (name, rival))
+        })
+    }
+
+    fn declares_one_writer(&self, task: &Task, name: &str) -> bool {
+        let service = self.service(task.service_id);
+        let declared =
+            service.and_then(|service| declaration(&service.spec.volumes, service, task, name));
+        declared.is_some_and(|policy| policy.one_writer)
+    }
+}
+
+/// The place of a task is its slot, or for a global service its node.
+fn is_same_place(one: &Task, other: &Task) -> bool {
+    one.service_id == other.service_id
+        && one.slot == other.slot
+        && (one.slot != 0 || one.node_id == other.node_id)
+}

@@ -1,0 +1,77 @@
+//! How the mounts of a spec relate to volumes.
+
+use super::policy::VolumePolicy;
+use crate::spec::MountKind;
+use crate::{Service, Task, TaskSpec};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+/// What `declarations`, the [`crate::ServiceSpec::volumes`] of some version of `service`, say about the volume that
+/// `task` mounts by `name`. The task's name has its placeholders filled in, and the service's has not.
+pub fn declaration<'a>(
+    declarations: &'a BTreeMap<String, VolumePolicy>,
+    service: &Service,
+    task: &Task,
+    name: &str,
+) -> Option<&'a VolumePolicy> {
+    let mut mounts = service.spec.task.container.mounts.iter().zip(&task.spec.container.mounts);
+    declarations.get(name).or_else(|| {
+        mounts.find_map(|(written, filled)| match (&written.kind, &filled.kind) {
+            (MountKind::Volume { name: template, .. }, MountKind::Volume { name: own, .. }) => {
+                let (start, _) = template.split_once("{{")?;
+                declarations.get(template).filter(|_| own == name && name.starts_with(start))
+            }
+            _ => None,
+        })
+    })
+}
+
+impl TaskSpec {
+    /// Names of the named volumes that it mounts for writing.
+    pub fn written_volumes(&self) -> impl Iterator<Item = &str> {
+        self.named_volumes().filter(|name| self.writes(name))
+    }
+
+    /// The paths of the host that it mounts for writing. Sockets are left out, because they hold no data.
+    pub fn written_paths(&self) -> impl Iterator<Item = &str> {
+        let writable = self.container.mounts.iter().filter(|mount| !mount.read_only);
+        writable.filter_map(|mount| match &mount.kind {
+            MountKind::Bind { source, .. } if !source.ends_with(".sock") => Some(source.as_str()),
+            MountKind::Bind { .. } | MountKind::Volume { .. } | MountKind::Tmpfs { .. } => None,
+        })
+    }
+
+    /// The named volume of which an image's `VOLUME` at `path` would cover a part, and the place of that part in the
+    /// volume. A mount of the spec at that very path replaces the image's volume, so there is none then.
+    pub fn volume_around(&self, path: &str) -> Option<(&str, PathBuf)> {
+        let above =
+            self.container.mounts.iter().filter_map(|mount| {
+                Some((mount, Path::new(path).strip_prefix(&mount.target).ok()?))
+            });
+        let (mount, rest) = above.min_by_key(|(_, rest)| rest.components().count())?;
+        let MountKind::Volume { name, .. } = &mount.kind else { return None };
+        let is_inside = !name.is_empty() && rest.components().next().is_some();
+        is_inside.then(|| (name.as_str(), Path::new(&mount.options.subpath).join(rest)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::testing::mounting;
+
+    #[test]
+    fn an_images_volume_covers_a_part_of_the_nearest_named_volume_above_it() {
+        let check = |mounts: &[(&str, &str)], expected: Option<(&str, &str)>| {
+            let spec = mounting("db", mounts).task;
+            let expected = expected.map(|(name, place)| (name, place.into()));
+            assert_eq!(spec.volume_around("/var/lib/pg/data"), expected, "{mounts:?}");
+        };
+        check(&[("db", "/var/lib/pg/")], Some(("db", "data")));
+        check(&[("all", "/var"), ("db", "/var/lib")], Some(("db", "pg/data")));
+        check(&[("db", "/var/lib/pg/data/")], None);
+        check(&[("db", "/var/lib/p")], None);
+        check(&[("db", "/var/lib/pg/data/base")], None);
+        check(&[("db", "/var/lib/pg"), ("", "/var/lib/pg/data")], None);
+        check(&[("db", "/var"), ("", "/var/lib")], None);
+    }
+}
