@@ -105,4 +105,5 @@ mod upgrade;
 mod usage;
 mod usage_history;
 mod volume_groups;
+mod volume_specs;
 mod volumes;

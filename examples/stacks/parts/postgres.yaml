@@ -5,6 +5,7 @@ services:
     environment:
       POSTGRES_PASSWORD_FILE: /run/secrets/password
     secrets: [password]
+    # The path of this image. For the official one, see ../../postgres/compose.yaml.
     volumes: ["data:/data"]
     shm_size: 128m
     stop_signal: SIGINT
