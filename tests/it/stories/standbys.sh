@@ -238,7 +238,7 @@ room() {
     soon is '' snapshots $holder
     is 1 lines runs $epoch
     finish
-    for node in worker1 worker2 worker3; do is '' inside $node sed -n "\\|$(data_root $node)|p" /proc/mounts; done
+    for node in worker1 worker2 worker3; do is '' inside $node sed -n "\\|$(data_root $node)/|p" /proc/mounts; done
 }
 
 # Each fault meets a transfer of everything, and then a failover.
