@@ -3,6 +3,9 @@
 //!
 //! The target sends a `Result<Offer, String>`: its one whole snapshot if it has any, or why it takes none. The rest is
 //! the exchange of a standby copy, as in [`super::wire`].
+//!
+//! Removing a snapshot drops its cached pages, which takes longer the larger the volume is. So each early pass removes its
+//! parent at its end, and the last pass removes nothing.
 
 use super::standby::unpack;
 use super::wire::{self, Checksum, Offer, Piece, Plan, next};
@@ -80,8 +83,10 @@ impl Outgoing {
                     ));
                 }
                 let name = wire::name(snapshot);
-                // One that a killed `btrfs send` still has open goes at the next pass.
-                drop(store.keep_only(parent.as_slice()));
+                if pass == Pass::Early {
+                    // One that a killed `btrfs send` still has open goes later.
+                    drop(store.keep_only(parent.as_slice()));
+                }
                 store.snapshot(&name)?;
                 let sender = store.sender(&name, parent.as_deref())?;
                 Ok((parent, sender))
@@ -99,7 +104,11 @@ impl Outgoing {
         };
         tokio::try_join!(pumping, wire::outcome(child, "send"))?;
         stream.send(&Piece::End(checksum)).await?;
-        next(stream).await
+        next::<()>(stream).await?;
+        if pass == Pass::Early {
+            drop(self.on_store(move |store| Ok(store.keep_only(&[wire::name(snapshot)])?)).await);
+        }
+        Ok(())
     }
 
     /// Returns once the tasks need the room that the snapshots take.
@@ -161,7 +170,9 @@ pub(crate) async fn receive(
     let home = staged.home.clone();
     let store = blocking(move || {
         let store = Store::open(&home)?;
-        store.keep_only(parent.as_slice())?;
+        if pass == Pass::Early {
+            store.keep_only(parent.as_slice())?;
+        }
         Ok(store)
     })
     .await?;
@@ -171,8 +182,9 @@ pub(crate) async fn receive(
         let record = staged.home.join(RECEIVED);
         shoal_atomic_file::replace(&record, name.as_bytes(), 0o600, Durability::Synced)
             .map_err(VolumeError::disk("write", record))?;
-        if pass == Pass::Last {
-            store.use_as_data(&name)?;
+        match pass {
+            Pass::Early => store.keep_only(&[name])?,
+            Pass::Last => store.use_as_data(&name)?,
         }
         Ok(true)
     })
