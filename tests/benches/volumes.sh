@@ -2,6 +2,7 @@
 # volumes.sh SHOAL [PERCENT] [PART…]: prints the table of volumes in docs/reference/measurements.md, for the program SHOAL.
 #
 # PERCENT scales all sizes and times down, to try the script. The parts are `postgres`, `freezes` and `moves`.
+# ROUNDS is the number of moves with snapshots, 3 by default.
 # It needs root, and at full size 25 GiB in TMPDIR, which should be on ext4.
 set -eEo pipefail
 program=$(realpath "$1") percent=${2:-100} parts=${*:3}
