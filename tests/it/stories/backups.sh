@@ -141,7 +141,7 @@ damage() {
     echo theirs >victim
     restic -r repository backup --tag volume=db $PWD/victim
     echo ours >victim
-    refused 'read-only file system' shoal volume restore db
+    refused 'read-only file system' shoal volume restore db --snapshot $(shoal volume backups -q db | tail -1)
     restic -r repository forget --tag volume=db --path $PWD/victim latest
     cat >hostile <<HOSTILE
 #!/bin/sh

@@ -66,12 +66,167 @@ files() {
     refused 'not found' shoal volume fetch db nothing $last
     refused 'without `..`' shoal volume fetch db ../etc/passwd $last
 
-    # Some packs are hit in their middle, so the file breaks off after its start.
+    # The damage is near the end of the largest pack, so the file breaks off after its start.
     local pack=$(ls -S repository/data/*/* | head -1)
     dd if=/dev/zero of=$pack bs=1k seek=$(($(stat -c %s $pack) / 1024 - 64)) count=1 conv=notrunc status=none
     refused '' shoal volume fetch db deep/noise $last -o broken
     test ! -e broken
     refused '' eval "shoal volume fetch db deep/noise $last >broken"
+}
+
+groups() {
+    secret
+    shoal node update --availability pause manager1
+    shoal node update --availability pause worker2
+    create db --mount src=data,dst=/data --mount src=wal,dst=/wal --mount src=dumps,dst=/dumps busybox sleep 9999
+    made data wal dumps
+    shoal volume update --apart dumps
+    mark alone data wal
+    shoal volume backup data --to $RESTIC_REPOSITORY
+    refused '`wal` has no backup of the same instant' shoal volume restore data
+    refused --force shoal volume restore data
+    shoal volume restore data --as copy
+
+    # Each has a repository of its own.
+    mark both data wal
+    shoal volume backup wal --to $PWD/other
+    settled data wal
+    shoal volume backup data
+    settled data wal
+    mark later data wal
+    refused --force shoal volume restore wal --only
+    has 'a task writes it together' curl -s --unix-socket ${DOCKER_HOST#unix://} --noproxy '*' -H 'Content-Type: application/json' \
+        -d "{\"ID\": \"$stranger\", \"Kind\": \"restore\", \"Backup\": {\"From\": \"$PWD/other\", \"Volume\": \"wal\", \"Snapshot\": \"a\"}}" \
+        http://shoal/shoal/v1/volumes/wal/operation
+    shoal volume restore wal --only --force
+    is 'later both' marks data wal
+    mark later wal
+    has 'together with `wal`' shoal volume restore data
+    is 'both both' marks data wal
+
+    # Of the nodes that are left, the one that the leader would prefer has no restic.
+    hide worker2 restic
+    shoal node update --availability active worker2
+    soon is '[restic]' shoal node inspect -f '{{.MissingPrograms}}' worker2
+    has '`worker2` lacks restic' eval 'shoal doctor || true'
+    host kill worker1
+    soon is down volume data '{{.NodeState}}'
+    has 'shoal volume reset dumps --node manager1 --node-is-off' shoal volume restore wal --node-is-off
+    is 'manager1 manager1' eval "volume data '{{.Node}}'; volume wal '{{.Node}}'"
+    shoal volume reset dumps --node manager1 --node-is-off
+    shoal node update --availability active manager1
+    soon is 1/1 replicas db
+    is 'both both' marks data wal
+    show worker2 restic
+    soon eval 'shoal node inspect worker2 >node.json && no_match MissingPrograms node.json'
+}
+
+wipe() {
+    host kill manager1
+    rm -rf $HOSTS/manager1/data $HOSTS/manager1/run
+    host reboot manager1
+}
+disaster() {
+    cat >shop.yaml <<STACK
+services:
+  db: {image: busybox, command: sleep 9999, stop_signal: SIGKILL, volumes: ["data:/data", "wal:/wal"]}
+secrets:
+  backup: {content: RESTIC_PASSWORD=$RESTIC_PASSWORD}
+volumes:
+  data: {x-backup: {to: $RESTIC_REPOSITORY}}
+  wal: {x-backup: {to: $RESTIC_REPOSITORY}}
+STACK
+    shoal stack deploy -c shop.yaml shop
+    soon is shop_backup volume shop_wal '{{with .Policy.Backup}}{{.Secret}}{{end}}'
+    mark known shop_data shop_wal
+    shoal volume backup shop_data
+    settled shop_data shop_wal
+    shoal swarm backup --key-file state.key state.bak
+    mark newest shop_data shop_wal
+    shoal volume backup shop_data
+    settled shop_data shop_wal
+
+    wipe
+    shoal swarm restore --key-file state.key state.bak
+    local old=$(shoal node ls -q | grep -v $(shoal info -f '{{.Swarm.NodeID}}') || true)
+    [ -z "$old" ] || shoal node rm --force $old
+    refused '--prefer newest' shoal volume restore --all --from $RESTIC_REPOSITORY
+    shoal volume restore --all --from $RESTIC_REPOSITORY --prefer newest
+    is 'newest newest' marks shop_data shop_wal
+    has 'left as it is' shoal volume restore --all --from $RESTIC_REPOSITORY
+
+    # A new cluster knows only what the repository says.
+    wipe
+    shoal init
+    secret
+    forge old plain $stranger
+    forge old half $stranger --tag with=rest
+    refused 'writes it together with `rest`' shoal volume restore --all --from $RESTIC_REPOSITORY
+    is 'newest newest old' marks shop_data shop_wal plain
+    shoal volume restore --all --from $RESTIC_REPOSITORY --force
+    is old marks half
+    mark changed shop_data shop_wal
+    shoal volume restore shop_wal
+    is 'newest newest' marks shop_data shop_wal
+}
+
+leftovers() { on $1 eval 'shoal ps -aq -f name=shoal-rehearsal; shoal volume ls -q -f name=shoal-rehearsal'; }
+rehearsals() {
+    secret
+    echo hidden | shoal secret create password -
+    mkdir uploads && echo live >uploads/file
+    shoal node update --label-add may=yes worker1
+    create db --constraint node.labels.may==yes --user 70 --env WORD=kept --secret password --publish mode=host,published=8080,target=80 \
+        --mount src=data,dst=/data --mount src=wal,dst=/wal --mount src=cache,dst=/cache \
+        --mount type=bind,src=$PWD/uploads,dst=/uploads busybox sleep 9999
+    made data wal cache
+    soon is 1/1 replicas db
+    local task=$(shoal svc ps -q db)
+    shoal volume update --apart cache
+    mark good data wal cache
+    chown 70 $(data data)
+    refused --verify shoal volume verify data
+    shoal volume backup wal --to $RESTIC_REPOSITORY
+
+    # The first one follows the first backup, on the only node that may have the data.
+    local proof='set -ex; test "$(cat /data/mark /wal/mark /run/secrets/password | xargs) $(id -u) $WORD" = "good good hidden 70 kept"
+        test "$(ls /sys/class/net)" = lo; test ! -e /cache/mark; test ! -e /uploads/file; touch /data/rehearsed'
+    shoal volume backup data --to $RESTIC_REPOSITORY --verify "$proof"
+    soon is worker1 volume data '{{with .LastRehearsal}}{{.Node}}{{end}}{{with .FailedRehearsal}}{{.Reason}}{{end}}'
+    has verified shoal volume ls --cluster -f name=data
+    test ! -e $(data data)/rehearsed
+    is '' leftovers worker1
+
+    # Another node is preferred, unless it can't read the repository.
+    shoal node update --label-add may=yes worker2
+    has 'on worker2 and has passed' shoal volume verify data
+    inside worker2 mount -t tmpfs tmpfs $RESTIC_REPOSITORY
+    has 'on worker1 and has passed' shoal volume verify data
+    inside worker2 umount $RESTIC_REPOSITORY
+
+    mark bad wal
+    shoal volume backup data
+    settled data wal
+    refused 'exit code 1' shoal volume verify data
+    soon refused 'rehearsal of a backup of volume `data`' shoal status
+    has 'rehearsal failed' shoal volume ls --cluster -f name=data
+
+    # A crash of the daemon leaves the container running, and the next daemon removes it.
+    shoal volume backup -d data --verify 'sleep 9999'
+    soon eval '[ -n "$(on worker2 shoal ps -q -f name=shoal-rehearsal)" ]'
+    local container=$(on worker2 shoal ps -q -f name=shoal-rehearsal)
+    host crash worker2
+    soon refused 'No such' on worker2 shoal container inspect $container
+    shoal volume backup -d data --verify 'false | true' --verify-every 1s
+    soon has 'exit code 1' volume data '{{with .FailedRehearsal}}{{.Reason}}{{end}}'
+
+    shoal volume backup -d data --verify true
+    soon eval '[ -n "$(volume data "{{with .LastRehearsal}}{{.ID}}{{end}}")" ]'
+    local first=$(volume data '{{.LastRehearsal.ID}}')
+    soon eval '[ "$(volume data "{{.LastRehearsal.ID}}")" != $first ]'
+    shoal volume backup -d data --verify ''
+    soon is '' leftovers worker2
+    is "$task" shoal svc ps -q db
 }
 
 for part; do $part; done
