@@ -17,7 +17,9 @@ pub(super) fn of(scene: &Scene<'_>, volume: &Volume) -> Option<Finding> {
     } else {
         let took = rehearsals.last_success.as_ref().map(|proof| proof.took).unwrap_or_default();
         let delay_max = DELAY_MIN.max(period / 4).max(took.saturating_mul(2));
-        let due = rehearsals.due(period).filter(|due| scene.now.since(*due) > delay_max)?;
+        let due = rehearsals
+            .due(period)
+            .filter(|due| !period.is_zero() && scene.now.since(*due) > delay_max)?;
         let state = if rehearsals.running.is_some() { "has not ended" } else { "has not begun" };
         format!(
             "the rehearsal of a backup of {what} that was due at {} {state}",

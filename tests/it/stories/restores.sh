@@ -226,6 +226,12 @@ rehearsals() {
     soon eval '[ "$(volume data "{{.LastRehearsal.ID}}")" != $first ]'
     shoal volume backup -d data --verify ''
     soon is '' leftovers worker2
+
+    # A node without room passes it on.
+    host shrink worker2
+    head -c 64M /dev/zero >$(data data)/large
+    shoal volume backup data --verify 'test -s /data/large' --verify-every 0
+    has 'on worker1 and has passed' shoal volume verify data
     is "$task" shoal svc ps -q db
 }
 

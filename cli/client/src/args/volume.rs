@@ -215,7 +215,7 @@ pub(crate) struct BackupFlags {
     /// Shell command that proves a restored backup to be good. It runs on spare volumes, in the service's image, without a network
     #[arg(long, value_name = "COMMAND")]
     pub(crate) verify: Option<String>,
-    /// Time between two such rehearsals (default 24h)
+    /// Time between two such rehearsals; 0: only on `volume verify` (default 24h)
     #[arg(long, value_name = "DURATION")]
     pub(crate) verify_every: Option<String>,
 }

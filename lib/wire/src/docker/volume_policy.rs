@@ -97,7 +97,7 @@ objects! {
         after: Option<String>,
         /// A shell command that proves a restored backup to be good, in the service's image and without a network.
         verify: Option<String>,
-        /// The time between two such rehearsals. The default is a day.
+        /// The time between two such rehearsals; zero: only on request. The default is a day.
         verify_every_ms: Option<u64>,
     }
 
@@ -270,7 +270,7 @@ impl BackupPolicy {
         ] {
             to.plain(&label(key), number, NUMBER)?;
         }
-        to.optional(&label("verify-every"), &mut self.verify_every_ms, MILLISECONDS)?;
+        to.optional(&label("verify-every"), &mut self.verify_every_ms, MILLISECONDS_OR_ZERO)?;
         to.optional(&label("keep-all-for"), &mut self.keep_all_for_ms, MILLISECONDS_OR_ZERO)?;
         to.optional(&label("check-every"), &mut self.check_every_ms, MILLISECONDS_OR_ZERO)?;
         to.plain(&label("min-size"), &mut self.min_size_bytes, SIZE_OR_AUTO)?;

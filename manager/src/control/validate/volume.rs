@@ -100,8 +100,9 @@ fn backup_policy(field: &str, policy: &BackupPolicy) -> Result<(), Invalid> {
         format!("{pause_max:?}: at most {PAUSE_MAX:?} is allowed")
     })?;
     verify.iter().try_for_each(|command| short(&format!("{field}.Verify"), command))?;
-    let is_period = verify_every.is_none_or(|every| VERIFY_PERIODS.contains(&every));
-    ensure(is_period, &format!("{field}.VerifyEvery"), || "use 1s to 8760h".to_owned())?;
+    let is_period =
+        verify_every.is_none_or(|every| every.is_zero() || VERIFY_PERIODS.contains(&every));
+    ensure(is_period, &format!("{field}.VerifyEvery"), || "use 1s to 8760h, or 0".to_owned())?;
     before.iter().try_for_each(|command| short(&format!("{field}.Before"), command))?;
     after.iter().try_for_each(|command| short(&format!("{field}.After"), command))
 }

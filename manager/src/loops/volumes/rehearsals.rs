@@ -68,7 +68,7 @@ fn is_due(scene: &Scene<'_>, volume: &Volume, period: Duration, pass: &mut Pass)
 }
 
 fn next_time(rehearsals: &Rehearsals, period: Duration) -> Option<Timestamp> {
-    let due = rehearsals.due(period)?;
+    let due = rehearsals.due(period).filter(|_| !period.is_zero())?;
     Some(match (&rehearsals.last_failure, &rehearsals.last_success) {
         (Some(failure), _) => failure.at.plus(failure.at.since(due).max(RETRY_MIN).min(period)),
         (None, Some(_)) => due,
