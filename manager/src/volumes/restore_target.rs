@@ -2,7 +2,7 @@
 
 use super::placement::{check_storage, check_tasks, mates, rank, summary};
 use super::restore::{Part, Plan};
-use crate::store::State;
+use crate::store::{State, check_properties};
 use shoal_model::volume::programs::check_programs;
 use shoal_model::{Availability, Node, NodeId, Volume};
 use std::cmp::Reverse;
@@ -31,7 +31,10 @@ pub(crate) fn choose(state: &State, plan: &Plan<'_>) -> Result<NodeId, String> {
         let hostname = node.description.as_ref().map(|description| &description.hostname);
         let is_successor = plan.parts.iter().any(|part| Some(&part.backup.host) == hostname);
         let runs_tasks = volumes.iter().all(|volume| check_tasks(state, volume, node).is_ok());
-        let fit = (company, !is_drained, is_successor, runs_tasks && node.takes_tasks());
+        let mut claimants = volumes.iter().flat_map(|volume| state.volume_claimants(volume));
+        let is_allowed = claimants.all(|(_, task)| check_properties(task, node).is_ok());
+        let fit =
+            (company, !is_drained, is_allowed, is_successor, runs_tasks && node.takes_tasks());
         (Reverse(fit), rank(state, &others, node))
     });
     best.map(|node| node.id).ok_or_else(|| {
