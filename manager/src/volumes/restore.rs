@@ -341,7 +341,21 @@ impl<'a> Planner<'a> {
         let note = doubt
             .map(|doubt| format!("Snapshot {id} {doubt}: only the repository says what it is."));
         let part = Part { member, repository: &self.request.repository, backup: entry.backup };
-        Plan { parts: vec![part], left_out, notes: Vec::from_iter(note) }
+        let notes = note.into_iter().chain(self.shrinkage_note(entry.backup)).collect();
+        Plan { parts: vec![part], left_out, notes }
+    }
+
+    /// Warns of a backup that the cluster has found to be empty, or to have collapsed.
+    fn shrinkage_note(&self, backup: &ListedBackup) -> Option<String> {
+        let backups = &self.state.volume(backup.volume_id?)?.status.backups;
+        let last = &backups.last_success.as_ref()?.made.snapshot;
+        let shrinkage = backups.shrinkage.as_ref().filter(|_| backup.snapshot.starts_with(last))?;
+        let good = shrinkage.good_snapshot.as_deref().map(short);
+        let advice = good.map(|id| format!(" The last good one is {id}.")).unwrap_or_default();
+        Some(format!(
+            "WARNING: snapshot {} is empty, or smaller than it should be.{advice}",
+            short(last)
+        ))
     }
 }
 
