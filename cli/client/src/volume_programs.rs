@@ -2,6 +2,7 @@
 
 use crate::client::Client;
 use crate::error::Result;
+use shoal_wire::docker::volume_policy::SnapshotPolicy;
 use shoal_wire::v1::{cluster_backup, volume};
 
 /// A program that Shoal runs.
@@ -57,7 +58,10 @@ impl Needs {
                 .max()
                 .unwrap_or_default(),
             of_state: state.policy.map(|policy| Repositories::at(&policy.to)).unwrap_or_default(),
-            has_btrfs: volumes.iter().any(|volume| volume.policy.copies.is_some()),
+            has_btrfs: volumes.iter().any(|volume| {
+                volume.policy.copies.is_some()
+                    || volume.policy.snapshots.as_ref().is_some_and(SnapshotPolicy::is_enabled)
+            }),
         })
     }
 
