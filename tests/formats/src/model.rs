@@ -1,7 +1,7 @@
 //! The messages of `shoal_model`. Other crates check their private types themselves.
 
 use crate::{Message, check, message};
-use shoal_model::volume::feed;
+use shoal_model::volume::{feed, restore};
 use shoal_model::{automation, command, control, images, netstate, reach, rpc, session};
 
 const MESSAGES: &[Message] = &[
@@ -43,6 +43,8 @@ const MESSAGES: &[Message] = &[
     message::<feed::VolumeReports>("VolumeReports"),
     message::<feed::BackupQuery>("BackupQuery"),
     message::<feed::ListedBackup>("ListedBackup"),
+    message::<restore::FileQuery>("FileQuery"),
+    message::<restore::FilePart>("FilePart"),
 ];
 
 #[test]
