@@ -5,8 +5,9 @@ use super::placement::summary;
 use crate::dispatcher::files;
 use crate::store::{State, check_properties};
 use shoal_model::volume::Layout;
+use shoal_model::volume::feed::{RehearsalOrder, RehearsalPart};
 use shoal_model::volume::programs::check_programs;
-use shoal_model::volume::rehearsal::{Rehearsal, RehearsalOrder, RehearsalPart};
+use shoal_model::volume::rehearsal::Rehearsal;
 use shoal_model::{Node, NodeId, Service, Task, TaskStatus, Volume};
 use std::cmp::Reverse;
 

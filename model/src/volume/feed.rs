@@ -10,11 +10,13 @@ use super::checks::CheckVerdict;
 use super::credentials::Credentials;
 use super::found::FoundData;
 use super::policy::Repository;
-use super::rehearsal::{RehearsalOrder, Verdict};
+use super::rehearsal::Verdict;
 use super::status::{Layout, MadeBackup, Shortage};
+use crate::cluster::Redacted;
 use crate::codec::Added;
 use crate::node::KeyDigest;
-use crate::{NodeId, OperationId, Version, VolumeId};
+use crate::secret::TaskFiles;
+use crate::{NodeId, OperationId, Task, Version, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -59,6 +61,34 @@ pub struct GroupMember {
     pub has_backups: bool,
     /// The same backup is wanted of it, on the same node.
     pub takes_part: bool,
+}
+
+/// What a node needs for a rehearsal.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RehearsalOrder {
+    pub id: OperationId,
+    /// A shell command.
+    pub command: String,
+    /// A task of the service, which shows what the container is like.
+    pub task: Task,
+    pub registry_auth: Option<Redacted<String>>,
+    pub files: TaskFiles,
+    /// The volume itself, and then the others of its group that the task mounts.
+    pub parts: Vec<RehearsalPart>,
+    /// The room that the backups of the node's own volumes need for their temporary copies.
+    pub backup_room_bytes: u64,
+}
+
+/// A volume that a rehearsal restores.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RehearsalPart {
+    pub volume: String,
+    pub repository: Repository,
+    pub credentials: Credentials,
+    /// The starts of the ids of its last backups, the newest first.
+    pub snapshots: Vec<String>,
+    /// The size of the newest.
+    pub size_bytes: u64,
 }
 
 /// Another node.

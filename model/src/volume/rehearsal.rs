@@ -1,10 +1,6 @@
 //! Rehearsals: a backup is restored into spare volumes, and the user's command proves that the data is good.
 
-use super::credentials::Credentials;
-use super::policy::Repository;
-use crate::cluster::Redacted;
-use crate::secret::TaskFiles;
-use crate::{NodeId, OperationId, Task, Timestamp};
+use crate::{NodeId, OperationId, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -53,34 +49,6 @@ pub struct FailedRehearsal {
     pub at: Timestamp,
     /// It may quote the command's output.
     pub reason: String,
-}
-
-/// What a node needs for a rehearsal.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RehearsalOrder {
-    pub id: OperationId,
-    /// A shell command.
-    pub command: String,
-    /// A task of the service, which shows what the container is like.
-    pub task: Task,
-    pub registry_auth: Option<Redacted<String>>,
-    pub files: TaskFiles,
-    /// The volume itself, and then the others of its group that the task mounts.
-    pub parts: Vec<RehearsalPart>,
-    /// The room that the backups of the node's own volumes need for their temporary copies.
-    pub backup_room_bytes: u64,
-}
-
-/// A volume that a rehearsal restores.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RehearsalPart {
-    pub volume: String,
-    pub repository: Repository,
-    pub credentials: Credentials,
-    /// The starts of the ids of its last backups, the newest first.
-    pub snapshots: Vec<String>,
-    /// The size of the newest.
-    pub size_bytes: u64,
 }
 
 /// How a rehearsal has ended on one node.

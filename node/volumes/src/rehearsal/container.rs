@@ -2,7 +2,7 @@
 
 use shoal_engine::Submounts;
 use shoal_model::spec::{Healthcheck, LogDriver, Mount, MountKind};
-use shoal_model::volume::rehearsal::RehearsalOrder;
+use shoal_model::volume::feed::RehearsalOrder;
 use shoal_model::{ContainerSpec, Labels, Task, TaskId, TaskSpec};
 use std::path::Path;
 use std::sync::Arc;

@@ -19,7 +19,8 @@ use shoal_engine::{
     WaitCondition,
 };
 use shoal_model::error::{chain, printable};
-use shoal_model::volume::rehearsal::{RehearsalOrder, RehearsalPart, Verdict};
+use shoal_model::volume::feed::{RehearsalOrder, RehearsalPart};
+use shoal_model::volume::rehearsal::Verdict;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
