@@ -34,6 +34,11 @@ fn root_alerts_tell_of_services_jobs_certificates_backups_and_other_receivers() 
 }
 
 #[test]
+fn root_alerts_tell_of_backups_that_are_missing_or_not_good() {
+    story(1, "manager1 backups");
+}
+
+#[test]
 #[ignore = "long: needs Alertmanager"]
 fn root_alertmanager_has_exactly_the_lasting_alerts_even_after_its_restart() {
     story(1, "manager1 alertmanager");

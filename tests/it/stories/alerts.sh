@@ -199,6 +199,39 @@ services() {
     soon grep -q '^began crash_loop crasher' broken.alerts
 }
 
+backups() {
+    create db --constraint node.role==manager --mount src=data,dst=/data --mount src=wal,dst=/wal busybox sleep 9999
+    echo RESTIC_PASSWORD=word | shoal secret create backup -
+    echo RESTIC_PASSWORD=another | shoal secret create cluster-backup -
+    began not_backed_up data
+    shoal volume backup data --to $PWD/repository
+    ended not_backed_up data
+    began backup_too_small data
+    began backup_split data
+    shoal volume update wal --apart
+    shoal volume backup data --min-size 0
+    ended backup_too_small data
+    ended backup_split data
+
+    shoal volume backup data --check --max-pause 1ms
+    began backup_pause_long data
+    shoal volume backup data --check --max-pause 10m
+    ended backup_pause_long data
+
+    shoal swarm backup --to $PWD/cluster --check-every 1s --verify-every 1s
+    mv cluster/config config
+    began repository_unchecked cluster
+    began cluster_rehearsal_failed cluster
+    mv config cluster/config
+    ended repository_unchecked cluster
+    ended cluster_rehearsal_failed cluster
+    cp -r cluster/data sound
+    find cluster/data -type f -exec dd if=/dev/zero of={} bs=64 count=1 conv=notrunc status=none \;
+    began repository_damaged cluster
+    cp -r sound/. cluster/data
+    ended repository_damaged cluster
+}
+
 alertmanager() {
     echo '{route: {receiver: none}, receivers: [{name: none}]}' >alertmanager.yml
     start() {
