@@ -288,3 +288,21 @@ fn public_types_and_functions_are_documented() {
     }
     assert!(bare.is_empty(), "without a doc comment: {bare:#?}");
 }
+
+/// Two fields with one tag would share a section, and a reader that knows only one of them would misread it.
+#[test]
+fn no_two_added_fields_have_the_same_tag() {
+    let mut files = Vec::new();
+    source_files(&root(), &mut files);
+    let mut places: BTreeMap<String, Vec<&PathBuf>> = BTreeMap::new();
+    for path in files.iter().filter(|path| !path.ends_with("codec/tests.rs")) {
+        let text = std::fs::read_to_string(path).expect("text");
+        let attributes = text.lines().filter(|line| line.trim_start().starts_with("#[serde("));
+        for tag in attributes.filter_map(|line| line.split_once("::<")?.1.split_once('>')) {
+            places.entry(tag.0.to_owned()).or_default().push(path);
+        }
+    }
+    assert!(!places.is_empty(), "no tag was found");
+    places.retain(|_, paths| paths.len() > 1);
+    assert!(places.is_empty(), "used twice: {places:?}");
+}
