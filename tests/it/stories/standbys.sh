@@ -95,6 +95,13 @@ by_hand() {
     is kept on $old docker run --rm --network none -v data.aside-2:/data busybox cat /data/file
     is '' find out -name "$epoch-$old-*"
     copied $old
+
+    # Data that is removed by mistake is never shown as well, and its copy brings it back.
+    docker service rm db
+    soon on $standby docker volume rm data
+    soon has 'does not have its data' volume '{{.Problem}}'
+    shoal volume failover data
+    is kept on $old docker run --rm --network none -v data:/data:ro busybox cat /data/file
 }
 
 # A cluster that was restored from an older state may take a standby for the holder.

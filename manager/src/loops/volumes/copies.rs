@@ -24,6 +24,14 @@ const CONVERSION_RETRY_AFTER_STOP: Duration = Duration::from_secs(3_600);
 
 /// Acts only while the holder says that it has the data: without a holder, the copies are all that there is.
 pub(super) fn plan(scene: &Scene<'_>, volume: &mut Volume, pass: &mut Pass) {
+    if scene.is_missing(volume) {
+        let (name, holder) = (&volume.name, scene.state.node_name(volume.node_id));
+        volume.status.problem = Some(format!(
+            "node `{holder}` does not have its data: use `shoal volume adopt`, `failover`, `restore` or `reset`, or have \
+             the managers forget it with `shoal volume rm --cluster {name}`"
+        ));
+        return;
+    }
     if !volume.policy.needs_snapshots() {
         volume.status.problem = None;
         return;

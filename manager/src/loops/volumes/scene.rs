@@ -30,6 +30,12 @@ impl<'a> Scene<'a> {
         self.heard(volume, volume.node_id)?.held.as_ref()
     }
 
+    /// Whether the holder says that it does not have data that it should have.
+    pub(super) fn is_missing(&self, volume: &Volume) -> bool {
+        let is_due = volume.materialized && !volume.is_closed();
+        is_due && self.heard(volume, volume.node_id).is_some_and(|heard| heard.held.is_none())
+    }
+
     /// What the node says about the volume's present operation.
     pub(super) fn progress(&self, volume: &Volume, node_id: NodeId) -> Option<&'a Progress> {
         let (id, progress) = self.heard(volume, node_id)?.operation.as_ref()?;
