@@ -4,12 +4,14 @@ use super::error::Failure;
 use super::handler::{Call, Handler};
 use super::{service, validate};
 use crate::store::State;
+use crate::volumes::changes;
 use shoal_model::cluster::Redacted;
 use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::control::request::{CreateSecret, ListSecrets, RemoveSecret, UpdateSecret};
 use shoal_model::rpc::ErrorCode;
 use shoal_model::secret::{OnChange, Revision, SecretKind, SecretSpec};
-use shoal_model::{Meta, Secret, Service, TaskState, Timestamp, codec};
+use shoal_model::volume::rehearsal::Rehearsals;
+use shoal_model::{Meta, Secret, Service, TaskState, Timestamp, Volume, codec};
 use std::collections::BTreeSet;
 
 /// A secret and its services are written in one command. The rest of it is for its framing.
@@ -152,7 +154,27 @@ pub(crate) fn replacement(
     }
     // Services first: the store checks that none of them is left behind.
     let services = services.into_iter().map(|service| Object::Service(Box::new(service)));
-    Ok(services.chain([Object::Secret(Box::new(secret))]).map(StoreAction::Update).collect())
+    let objects = services.chain([Object::Secret(Box::new(secret))]);
+    let mut actions: Vec<_> = objects.map(StoreAction::Update).collect();
+    if data.is_some_and(|data| state.changes_backup_password(stored, &data.0)) {
+        actions.extend(without_proofs(state, &spec.name).map(changes::update));
+    }
+    Ok(actions)
+}
+
+/// The volumes whose rehearsals were made with this secret, without them. They prove nothing about a new password, and so
+/// the next one begins at once.
+fn without_proofs<'a>(state: &'a State, secret: &'a str) -> impl Iterator<Item = Volume> + 'a {
+    let rehearsed = state.volumes().filter(move |volume| {
+        let backup = volume.policy.backup.as_ref();
+        backup.is_some_and(|policy| policy.repository.secret == secret)
+            && volume.status.rehearsals != Rehearsals::default()
+    });
+    rehearsed.map(|volume| {
+        let mut volume = Volume::clone(volume);
+        volume.status.rehearsals = Rehearsals::default();
+        volume
+    })
 }
 
 /// The users of the secret, updated to its newest revision. A job gets it when the user runs the job again.

@@ -342,12 +342,19 @@ fn try_secret(
         ));
     }
     if let Some(stored) = copy.state.secret_by_name(kind, &name)
-        && matches!(&secret.data, SecretData::New(data) if *data != stored.newest.data)
-        && steps.keeps_for_backups(&copy.state, stored)
+        && let SecretData::New(data) = &secret.data
+        && *data != stored.newest.data
     {
-        outcome
-            .warnings
-            .push(format!("{kind} `{name}` keeps its present data, because backups need it"));
+        if steps.keeps_for_backups(&copy.state, stored) {
+            outcome
+                .warnings
+                .push(format!("{kind} `{name}` keeps its present data, because backups need it"));
+        } else if copy.state.changes_backup_password(stored, &data.0) {
+            outcome.warnings.push(format!(
+                "{kind} `{name}` gets another password, but the repositories of the backups keep theirs: unless you \
+                 have run `restic key add`, no backup can be made or restored until the old password is deployed again"
+            ));
+        }
     }
     if actions.is_empty() {
         return Ok(());

@@ -4,6 +4,7 @@
 //! the authority and all secrets, so it shares neither its location nor its password with one of those.
 
 use super::state::State;
+use shoal_model::Secret;
 use shoal_model::secret::SecretKind;
 use shoal_model::volume::credentials::{Credentials, PASSWORD, SSH_KNOWN_HOSTS};
 use shoal_model::volume::place::{Place, is_same_place};
@@ -76,6 +77,13 @@ impl State {
             ));
         }
         Ok(())
+    }
+
+    /// Whether `data` would give a secret that opens repositories another password, or none.
+    pub(crate) fn changes_backup_password(&self, secret: &Secret, data: &[u8]) -> bool {
+        let password = |data: &[u8]| Credentials::parse(data).ok()?.variables.0.remove(PASSWORD);
+        password(&secret.newest.data.0).is_some_and(|old| Some(old) != password(data))
+            && self.backup_secret_user(secret).is_some()
     }
 
     fn credentials_in(&self, name: &str) -> Result<Credentials, String> {
