@@ -6,7 +6,7 @@ use shoal_model::schedule::Schedule;
 use shoal_model::volume::checks::{Checks, REPAIR_ADVICE};
 use shoal_model::volume::policy::ClusterBackupPolicy;
 use shoal_model::volume::status::Backups;
-use shoal_model::volume::{BackupPolicy, Layout};
+use shoal_model::volume::{BackupPolicy, Layout, Protection};
 use shoal_model::{Cluster, Timestamp, Volume};
 use std::time::Duration;
 
@@ -71,7 +71,8 @@ pub(super) fn not_backed_up(scene: &Scene<'_>, about: &About, volume: &Volume) -
     let writer = |volume: &Volume| {
         let is_in_memory = volume.options.get("type").is_some_and(|kind| kind == "tmpfs");
         let is_bare = volume.policy.backup.is_none() && volume.materialized;
-        if !is_bare || !volume.has_local_data() || is_in_memory {
+        let is_meant = volume.declared.off.contains(&Protection::Backups);
+        if !is_bare || !volume.has_local_data() || is_in_memory || is_meant {
             return None;
         }
         let mut claimants = state.volume_claimants(volume).into_iter();
