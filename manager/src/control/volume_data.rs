@@ -85,8 +85,8 @@ pub(crate) fn replacement(
     let refusal =
         |why| Failure::precondition(format!("can't {verb} volume `{}`: {why}", volume.name));
     let is_holder_off = check_holder(state, volume, request, is_missing).map_err(refusal)?;
-    if matches!(source, Source::Backup { .. }) && !request.force {
-        check_alone(state, volume).map_err(refusal)?;
+    if !request.force {
+        check_alone(state, volume, source).map_err(refusal)?;
     }
     let mut others = mates(state, volume);
     let target = choose_target(state, volume, request, &others).map_err(refusal)?;

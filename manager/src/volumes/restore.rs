@@ -4,11 +4,11 @@ use super::choice::{Candidates, Criteria, Objection, short, time};
 use super::group::{self, OTHERS_MAX};
 use crate::store::State;
 use shoal_model::control::request::RestoreVolumes;
-use shoal_model::volume::Repository;
 use shoal_model::volume::feed::ListedBackup;
 use shoal_model::volume::history::{Judged, Standing};
 use shoal_model::volume::place::is_same_place;
 use shoal_model::volume::restore::{Goal, ListKey};
+use shoal_model::volume::{Repository, Source};
 use shoal_model::{Timestamp, Volume};
 use std::collections::BTreeSet;
 
@@ -136,6 +136,13 @@ impl<'a> Planner<'a> {
     ) -> Result<Plan<'a>, Obstacle> {
         let ranked = self.ranked(source)?;
         let Some(best) = ranked.first() else { return Err(no_backup()) };
+        if !self.request.force && !target.is_unused(self.state) {
+            return Err(Obstacle::Refused(format!(
+                "a service uses it, and would get the data of `{}` in its place: choose another name for `--as`, or \
+                 add `--force`",
+                source.name
+            )));
+        }
         let others = target.volume.map(|volume| group::others(self.state, volume));
         let others: Vec<_> = others.into_iter().flatten().map(Member::of).collect();
         if others.is_empty() {
@@ -359,14 +366,21 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// Refuses to restore a volume without the others of its group.
-pub(crate) fn check_alone(state: &State, volume: &Volume) -> Result<(), String> {
+/// Refuses to give a volume data from a `source` that does not take the others of its group along.
+pub(crate) fn check_alone(state: &State, volume: &Volume, source: &Source) -> Result<(), String> {
     let others = group::others(state, volume);
     if others.is_empty() {
         return Ok(());
     }
     let names = quoted(others.iter().map(|other| other.name.as_str()));
-    Err(needs_force(&names, "this request restores it alone"))
+    match source {
+        Source::Backup { .. } => Err(needs_force(&names, "this request restores it alone")),
+        Source::Empty => Err(format!(
+            "a task writes it together with {names}, and this empties it alone. That may corrupt a database: add \
+             `--force` to go on, and reset each of them to begin afresh"
+        )),
+        Source::Holder | Source::Copy | Source::Local(_) => Ok(()),
+    }
 }
 
 fn needs_force(names: &str, why: &str) -> String {

@@ -86,6 +86,7 @@ groups() {
     refused '`wal` has no backup of the same instant' shoal volume restore data
     refused --force shoal volume restore data
     shoal volume restore data --as copy
+    refused 'a service uses it' shoal volume restore data --as dumps
 
     # Each has a repository of its own.
     mark both data wal
@@ -196,6 +197,13 @@ rehearsals() {
     has verified shoal volume ls --cluster -f name=data
     test ! -e $(data data)/rehearsed
     is '' leftovers worker1
+
+    # A proof holds for one password.
+    echo RESTIC_PASSWORD=other | shoal secret update backup -
+    is '' volume data '{{with .LastRehearsal}}{{.ID}}{{end}}'
+    soon has 'rehearsal failed' shoal volume ls --cluster -f name=data
+    echo RESTIC_PASSWORD=$RESTIC_PASSWORD | shoal secret update backup -
+    soon has verified shoal volume ls --cluster -f name=data
 
     # Another node is preferred, unless it can't read the repository.
     shoal node update --label-add may=yes worker2

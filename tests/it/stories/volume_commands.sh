@@ -20,6 +20,8 @@ declared() { is 'shop_backup 7 sync; true' "$@" '{{with .Policy.Backup}}{{.Secre
 soon declared volume
 soon is made volume '{{with .LastBackup}}made{{end}}'
 soon is '' volume '{{with .RunningBackup}}running{{end}}'
+sed s/=secret/=other/ shop.yaml >other.yaml
+has 'restic key add' shoal stack deploy --plan -c other.yaml shop
 
 # Docker's client keeps the settings as labels, and changing one replaces no task.
 task=$(shoal svc ps -q shop_db)
@@ -48,7 +50,8 @@ is 'shop_data manager1 shop_db.1 shop_wal manager1 shop_db.1' \
     shoal volume ls --cluster --format '{{.Name}} {{.Node}} {{.UsedBy}}'
 refused 'is not drained' shoal node drain --move-volumes manager1
 
-has '`shop_wal.aside-2`' shoal volume reset shop_wal
+refused 'together with `shop_data`' shoal volume reset shop_wal
+has '`shop_wal.aside-2`' shoal volume reset --force shop_wal
 has 'secret shop_backup stays' shoal stack rm shop
 is 'shop_data shop_wal' shoal volume ls --cluster -q -f dangling=true
 shoal volume prune -af

@@ -294,7 +294,7 @@ pub(crate) struct RestoreArgs {
     /// Leave the other volumes of its task as they are; needs --force if there are any
     #[arg(long, conflicts_with_all = ["all", "new_name"])]
     pub(crate) only: bool,
-    /// Restore into a volume of this name, and leave the original as it is
+    /// Restore into a volume of this name, and leave the original as it is; one that a service uses needs --force
     #[arg(long = "as", value_name = "NAME")]
     pub(crate) new_name: Option<String>,
     /// Restore all volumes of the repository that the cluster lacks, or whose node is lost
