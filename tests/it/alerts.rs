@@ -45,6 +45,12 @@ fn root_alertmanager_has_exactly_the_lasting_alerts_even_after_its_restart() {
 }
 
 #[test]
+#[ignore = "long: waits for eight conditions and a failover"]
+fn root_alerts_tell_of_volumes_whose_data_is_at_risk() {
+    story(1, "manager1 volumes");
+}
+
+#[test]
 fn the_alerts_of_every_kind_of_condition_are_awaited_by_a_story() {
     let script = include_str!("stories/alerts.sh");
     // No manager has these, so no receiver gets them.

@@ -232,6 +232,58 @@ backups() {
     ended repository_damaged cluster
 }
 
+volumes() {
+    mkdir image
+    printf '%s\n' 'FROM busybox' 'VOLUME /data/inner' >image/Dockerfile
+    shoal build -t nesting image
+    create nested --constraint node.role==manager --mount src=outer,dst=/data nesting sleep 9999
+    began anonymous_volume nested
+    create second --constraint node.role==manager --mount src=outer,dst=/data busybox sleep 9999
+    began second_writer second
+    docker service rm nested second
+    ended anonymous_volume nested
+    ended second_writer second
+
+    docker node update --availability pause manager1
+    create db --mount src=data,dst=/data --mount src=wal,dst=/wal busybox sh -c 'echo row >>/data/rows; exec sleep 9999'
+    soon is 1/1 replicas db
+    docker node update --availability active manager1
+    soon is true shoal volume inspect --cluster -f '{{.Materialized}}' data
+    shoal volume update -d data --copies 1 --copy-every 1s --size 16m --failover-within 10m
+    began copies_split data
+    began failover_not_armed data
+    shoal volume update wal --apart
+    ended copies_split data
+    ended failover_not_armed data
+
+    shoal svc exec db sh -c 'head -c 400m /dev/urandom >/data/ballast; sync' || :
+    began volume_room_low data
+    shoal svc exec db rm /data/ballast
+    ended volume_room_low data
+
+    echo RESTIC_PASSWORD=word | shoal secret create backup -
+    shoal volume backup data --to $PWD/repository --verify false
+    began rehearsal_failed data
+    shoal volume backup data --verify true
+    ended rehearsal_failed data
+
+    # A stamp that a node makes up is a warning, and takes nothing from the task.
+    local task=$(shoal svc ps -q -f desired-state=running db)
+    shoal volume create forged
+    touch $HOSTS/manager1/data/volumes/forged/stamp.$(shoal volume inspect --cluster -f '{{.ID}}' data).99
+    host restart manager1
+    began volume_in_doubt data
+    is "$task" shoal svc ps -q -f desired-state=running db
+    shoal volume rm forged
+    ended volume_in_doubt data
+
+    soon is true shoal volume inspect --cluster -f '{{.FailoverArmed}}' data
+    host kill worker1
+    began writes_set_aside data
+    shoal volume acknowledge data
+    ended writes_set_aside data
+}
+
 alertmanager() {
     echo '{route: {receiver: none}, receivers: [{name: none}]}' >alertmanager.yml
     start() {
