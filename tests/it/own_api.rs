@@ -52,8 +52,13 @@ fn root_every_json_answer_fits_the_openapi_document() {
             }
             unchecked.remove(route);
         }
-        // A restore answers with the same type as `survivor`. The stories of backups read their list.
-        let untried = ["get /backups", "post /swarm/backups/restore", "post /swarm/restore"];
+        // A restore answers with the same type as `survivor`. The stories of backups read their list, and restore them.
+        let untried = [
+            "get /backups",
+            "post /restores",
+            "post /swarm/backups/restore",
+            "post /swarm/restore",
+        ];
         assert_eq!(unchecked, untried.map(str::to_owned).into());
 
         errors_have_codes(test);
