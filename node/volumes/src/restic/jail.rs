@@ -39,6 +39,8 @@ const SAID_BYTES_MAX: usize = 8 << 10;
 const ACTIVITY_BYTES_MIN: u64 = 128 << 10;
 const ACTIVITY_PERIOD: Duration = Duration::from_secs(5);
 const MS_NOSYMFOLLOW: MsFlags = MsFlags::from_bits_retain(libc::MS_NOSYMFOLLOW);
+const SEAL_WAIT_MAX: Duration = Duration::from_secs(30);
+const SEAL_PERIOD: Duration = Duration::from_millis(5);
 const NICENESS: i32 = 5;
 /// The lowest level of the class "best effort". The class "idle" would never finish beside a busy database.
 const IO_PRIORITY: libc::c_int = (2 << 13) | 7;
@@ -141,7 +143,7 @@ impl Jail {
             MsFlags::MS_NOSUID | MsFlags::MS_NODEV,
             Some("size=1g"),
         )?;
-        mount(NONE, ".", NONE, MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_RDONLY, NONE)?;
+        seal()?;
         // A copy of the host's mounts would keep the file systems of containers busy.
         pivot_root(".", ".")?;
         umount2(".", MntFlags::MNT_DETACH)?;
@@ -187,6 +189,24 @@ impl Bind {
         flags.set(MsFlags::MS_RDONLY, !self.is_writable);
         flags.set(MS_NOSYMFOLLOW, self.is_hostile);
         Ok(mount(NONE, to, NONE, flags, NONE)?)
+    }
+}
+
+/// Makes the mount of the working directory read-only.
+///
+/// The kernel refuses that while a file there is open for writing. A child that another thread has forked meanwhile holds
+/// a copy of such a descriptor until it executes its program.
+fn seal() -> nix::Result<()> {
+    const NONE: Option<&str> = None;
+    let flags = MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_RDONLY;
+    let end = Instant::now() + SEAL_WAIT_MAX;
+    loop {
+        match mount(NONE, ".", NONE, flags, NONE) {
+            Err(nix::errno::Errno::EBUSY) if Instant::now() < end => {
+                std::thread::sleep(SEAL_PERIOD);
+            }
+            outcome => return outcome,
+        }
     }
 }
 
