@@ -107,7 +107,13 @@ fn spare_mount(order: &RehearsalOrder, mount: &Mount, data_root: &Path) -> Optio
 
 /// Whether a read-only bind would show live volumes, or sockets and devices, which take writes all the same.
 fn reaches_live_data(source: &Path, data_root: &Path) -> bool {
-    let real = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    // A path that does not exist now still leads through the links above it.
+    let real = |path: &Path| {
+        let resolved = path.ancestors().find_map(|above| {
+            Some(above.canonicalize().ok()?.join(path.strip_prefix(above).ok()?))
+        });
+        resolved.map_or_else(|| path.to_owned(), |found| found.components().collect())
+    };
     let source = real(source);
     let is_special = source.metadata().is_ok_and(|found| !found.is_dir() && !found.is_file());
     let places = [
