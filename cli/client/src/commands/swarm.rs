@@ -179,8 +179,8 @@ pub(crate) async fn leave(client: &Client, args: LeaveArgs) -> Result<()> {
     client.post(&["swarm", "leave"]).query(&[("force", args.force)]).send().await?;
     for name in volumes {
         eprintln!(
-            "WARNING: volume `{name}` stays on this machine, and its tasks wait for it: on a \
-             manager, `shoal svc explain` shows the ways out"
+            "WARNING: volume `{name}` stays on this machine, and its tasks wait for it or fail \
+             over to an older copy: on a manager, `shoal svc explain` shows the ways out"
         );
     }
     print("Node left the swarm.\n")
