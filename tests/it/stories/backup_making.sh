@@ -118,15 +118,15 @@ snapshots() {
     unlock
 
     # One that hangs gives its snapshot up when the task needs the room. There is none for the file twice.
-    local rewrite='for block in $(seq 0 39); do dd if=/dev/urandom of=/one/file bs=4M count=1 seek=$block conv=notrunc,fsync 2>/dev/null || exit; usleep 100000; done'
-    shoal svc exec db sh -c "$rewrite"
+    local rewrite='for block in $(seq 0 39); do dd if=/dev/urandom of=/one/file bs=4M count=1 seek=$block conv=notrunc,fsync status=none || exit; usleep $0; done'
+    shoal svc exec db sh -c "$rewrite" 0
     local free=$(inside manager1 df --output=avail -BM $(data one)/ | tr -dc 0-9) pid
     ((free <= 150)) || inside manager1 fallocate -l $((free - 150))M $(data one)/filler
     shoal volume backup -d one
     found() { pid=$(inside manager1 pgrep -f -- '^/restic .* backup --json'); }
     soon found
     inside manager1 kill -STOP $pid
-    shoal svc exec db sh -c "$rewrite"
+    shoal svc exec db sh -c "$rewrite" 100000
     has 'has given way' volume one '{{.FailedBackup.Reason}}'
     is '' inside manager1 ls $stills
 }

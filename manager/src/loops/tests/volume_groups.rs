@@ -104,11 +104,11 @@ fn the_copies_of_a_group_come_together_on_one_node() {
          drain c
          copies data 1 60
          wait 5
-         active c
          update db no-volumes
          update db volume=data
          service other 1 volume=log constraint=node.hostname!=b
          wait 1
+         active c
          copies log 1 60
          wait 5
          volume data = a/2 +b armed

@@ -1,3 +1,5 @@
+//! Which backup a restore takes, among known, newer, foreign and forged ones.
+
 use super::*;
 use shoal_model::volume::history::{KNOWN_BACKUPS_MAX, Origin};
 use shoal_model::volume::status::{BackupRecord, MadeBackup};

@@ -580,7 +580,9 @@ fn nodes_are_written_and_read_in_dockers_types() {
         reachable: true,
         cluster_level: 1,
     };
-    let written = json!(node::write(&view));
+    let mut written = json!(node::write(&view));
+    // This field is Shoal's own.
+    assert_eq!(written["MissingPrograms"].take(), json!(["btrfs"]));
     conforms::<docker::Node>(&written);
     assert_eq!(written["ManagerStatus"]["Leader"], true);
     assert_eq!(read(&written["Spec"], node::read_spec).unwrap(), view.node.spec);
