@@ -28,7 +28,7 @@ pub(super) fn plan(scene: &Scene<'_>, volume: &mut Volume, pass: &mut Pass) {
         let (name, holder) = (&volume.name, scene.state.node_name(volume.node_id));
         volume.status.problem = Some(format!(
             "node `{holder}` does not have its data: use `shoal volume adopt`, `failover`, `restore` or `reset`, or have \
-             the managers forget it with `shoal volume rm --cluster {name}`"
+             the managers forget it with `shoal volume rm --cluster {name}@{holder}`"
         ));
         return;
     }
