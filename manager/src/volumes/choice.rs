@@ -7,6 +7,7 @@ use shoal_model::volume::history::{BackupHistory, Judged, KnownBackup, Standing}
 use shoal_model::volume::restore::Pick;
 use shoal_model::{OperationId, Timestamp, Volume};
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// How far the clock of a node that made a backup may be ahead.
@@ -74,6 +75,14 @@ impl<'a> Candidates<'a> {
     /// Whether any of the snapshots claims to be of this very volume.
     pub(crate) fn has_own(&self) -> bool {
         self.judged.iter().any(|entry| entry.standing != Standing::Foreign)
+    }
+
+    /// The last backup of another volume of this name that made none after `created_at`, as one that was removed or lost.
+    pub(crate) fn predecessor(&self, created_at: Timestamp) -> Option<&Judged<'a>> {
+        let foreign = || self.judged.iter().filter(|entry| entry.standing == Standing::Foreign);
+        let later = foreign().filter(|entry| entry.at > created_at);
+        let living: BTreeSet<_> = later.map(|entry| entry.backup.volume_id).collect();
+        foreign().find(|entry| !living.contains(&entry.backup.volume_id))
     }
 
     /// The backups that may be taken, the best first. There is at least one.

@@ -7,7 +7,7 @@ use shoal_model::control::request::RestoreVolumes;
 use shoal_model::volume::feed::ListedBackup;
 use shoal_model::volume::history::{Judged, Standing};
 use shoal_model::volume::place::is_same_place;
-use shoal_model::volume::restore::{Goal, ListKey};
+use shoal_model::volume::restore::{Goal, ListKey, Pick};
 use shoal_model::volume::{Repository, Source};
 use shoal_model::{Timestamp, Volume};
 use std::collections::BTreeSet;
@@ -242,16 +242,30 @@ impl<'a> Planner<'a> {
         others: &[Member<'a>],
     ) -> Result<Vec<Fellow<'a>>, Obstacle> {
         let asked = &self.request.repository;
-        // A repository that is named in place of the volume's own stands in for it in the whole group.
+        // A repository that is named in place of the volume's own stands in for it in the whole group, and for any other
+        // whose volume has backups there too.
         let is_replaced = |own: &Repository| {
             let places = [Some(asked), own_repository(member)];
             places.into_iter().flatten().any(|place| is_same_place(&place.location, &own.location))
         };
+        let is_stand_in =
+            own_repository(member).is_none_or(|own| !is_same_place(&own.location, &asked.location));
         let mut fellows = Vec::new();
         let mut needed = Vec::new();
         for other in others {
-            let repository =
+            let mut repository =
                 own_repository(*other).filter(|own| !is_replaced(own)).unwrap_or(asked);
+            if is_stand_in && repository != asked {
+                match self.candidates(*other, asked) {
+                    Ok(candidates) if candidates.has_own() => repository = asked,
+                    Ok(_) => {}
+                    Err(Obstacle::Needs(lists)) => {
+                        needed.extend(lists);
+                        continue;
+                    }
+                    Err(obstacle) => return Err(obstacle),
+                }
+            }
             match self.candidates(*other, repository) {
                 Ok(candidates) => fellows.push(Fellow { member: *other, repository, candidates }),
                 Err(Obstacle::Needs(lists)) => needed.extend(lists),
@@ -348,8 +362,28 @@ impl<'a> Planner<'a> {
         let note = doubt
             .map(|doubt| format!("Snapshot {id} {doubt}: only the repository says what it is."));
         let part = Part { member, repository: &self.request.repository, backup: entry.backup };
-        let notes = note.into_iter().chain(self.shrinkage_note(entry.backup)).collect();
-        Plan { parts: vec![part], left_out, notes }
+        let notes = [note, self.shrinkage_note(entry.backup), self.predecessor_note(member, entry)];
+        Plan { parts: vec![part], left_out, notes: notes.into_iter().flatten().collect() }
+    }
+
+    /// Warns that the data which the user wants may be that of an earlier volume. A service that finds its volume gone
+    /// makes an empty one, and backs that up at once.
+    fn predecessor_note(&self, member: Member<'a>, entry: &Judged<'a>) -> Option<String> {
+        let volume = member.volume.filter(|volume| volume.status.history.origin.is_none())?;
+        let is_chosen = matches!(self.request.pick, Pick::Snapshot(_));
+        if is_chosen || entry.standing == Standing::Foreign {
+            return None;
+        }
+        let candidates = self.candidates(member, &self.request.repository).ok()?;
+        let earlier = candidates.predecessor(volume.meta.created_at)?;
+        Some(format!(
+            "WARNING: volume `{name}` was created at {}, and the repository also has backups of an earlier volume \
+             of that name. The last is of {}; to get that data, run `shoal volume restore {name} --snapshot {}`.",
+            time(volume.meta.created_at),
+            time(earlier.at),
+            short(&earlier.backup.snapshot),
+            name = member.name
+        ))
     }
 
     /// Warns of a backup that the cluster has found to be empty, or to have collapsed.

@@ -32,8 +32,11 @@ choice() {
     mark second db
     shoal volume backup db
 
+    # The backups of a volume that had this name before are pointed out.
+    local earlier=$(forge earlier db 0000000000000000000000008 --time '2020-01-01 00:00:00')
     staging=$(forge staging db $stranger)
-    shoal volume restore db
+    has "--snapshot $earlier" shoal volume restore db
+    restic forget $earlier
     is second marks db
     refused "$forged" shoal volume restore db --at $later
     shoal volume restore db --at $between --as copy
@@ -103,6 +106,17 @@ groups() {
     is 'later both' marks data wal
     mark later wal
     has 'together with `wal`' shoal volume restore data
+    is 'both both' marks data wal
+
+    # A copy of both repositories, in one place, stands in for both.
+    restic init -r offsite
+    for from in $RESTIC_REPOSITORY other; do
+        RESTIC_FROM_PASSWORD=$RESTIC_PASSWORD restic -r offsite copy --from-repo $from
+    done
+    mark later data wal
+    mv other away
+    has 'together with `wal`' shoal volume restore data --from $PWD/offsite --prefer newest
+    mv away other
     is 'both both' marks data wal
 
     # Of the nodes that are left, the one that the leader would prefer has no restic.

@@ -19,7 +19,7 @@ use std::net::SocketAddr;
 const READERS_MAX: usize = 3;
 
 /// The repository at `location`. Without a `secret` it has the one that the cluster opens it with, if there is one, and
-/// preferably that of the volume with this `name`.
+/// preferably that of the volume with this `name`. A repository that the cluster does not use gets that volume's secret too.
 pub(super) async fn named(
     api: &Api,
     location: String,
@@ -38,7 +38,8 @@ pub(super) async fn named(
     let policies = volumes.iter().map(|volume| &volume.policy).chain(declared);
     let mut known = policies.filter_map(written).chain(volumes.iter().filter_map(restored_from));
     let secret = known.find(|known| is_same_place(&known.location, &location));
-    let secret = secret.map(|known| known.secret.clone());
+    let own = volumes.first().filter(|volume| Some(volume.name.as_str()) == name);
+    let secret = secret.or_else(|| own.and_then(of_volume)).map(|known| known.secret.clone());
     Ok(volume::repository(location, secret))
 }
 
