@@ -85,6 +85,11 @@ impl<'a> Candidates<'a> {
         foreign().find(|entry| !living.contains(&entry.backup.volume_id))
     }
 
+    /// The newest backup of another volume of this name, of the time that the user has asked for.
+    pub(crate) fn newest_foreign(&self, criteria: &Criteria<'_>) -> Option<Judged<'a>> {
+        self.in_range(criteria).into_iter().find(|entry| entry.standing == Standing::Foreign)
+    }
+
     /// The backups that may be taken, the best first. There is at least one.
     pub(crate) fn ranked(&self, criteria: &Criteria<'_>) -> Result<Vec<Judged<'a>>, Objection> {
         let Some(oldest) = self.judged.last() else {

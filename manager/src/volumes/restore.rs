@@ -60,6 +60,14 @@ struct Fellow<'a> {
     candidates: Candidates<'a>,
 }
 
+impl<'a> Fellow<'a> {
+    /// Its part in a restore of the same instant as `entry`.
+    fn beside(&self, entry: &Judged<'_>, criteria: &Criteria<'_>) -> Option<Part<'a>> {
+        let backup = self.candidates.beside(entry, criteria)?.backup;
+        Some(Part { member: self.member, repository: self.repository, backup })
+    }
+}
+
 impl<'a> Member<'a> {
     pub(crate) fn of(volume: &'a Volume) -> Self {
         Self { name: &volume.name, volume: Some(volume) }
@@ -120,10 +128,9 @@ impl<'a> Planner<'a> {
         } else if let Some(other) = in_use {
             format!("volume `{}` has data, which this would not replace", other.name)
         } else {
-            match self.whole(member, &ranked, &self.fellows(member, &others)?) {
-                Ok(plan) => return Ok(plan),
-                Err(why) => why,
-            }
+            let fellows = self.fellows(member, &others)?;
+            let whole = self.whole(member, &ranked, &fellows);
+            return whole.or_else(|why| self.partial(member, best, &fellows, &why));
         };
         self.forced(member, best, others, &why)
     }
@@ -296,11 +303,9 @@ impl<'a> Planner<'a> {
         let criteria = self.criteria();
         let mut lack = None;
         for entry in ranked {
-            let beside = fellows.iter().map(|fellow| {
-                let backup =
-                    fellow.candidates.beside(entry, &criteria).ok_or(fellow.member.name)?.backup;
-                Ok(Part { member: fellow.member, repository: fellow.repository, backup })
-            });
+            let beside = fellows
+                .iter()
+                .map(|fellow| fellow.beside(entry, &criteria).ok_or(fellow.member.name));
             match beside.collect::<Result<Vec<_>, &str>>() {
                 Ok(parts) => {
                     let mut plan = self.single(member, entry, Vec::new());
@@ -324,6 +329,29 @@ impl<'a> Planner<'a> {
             }
         }
         Err(lack.unwrap_or_default())
+    }
+
+    /// Restores `entry` with those fellows that have its instant. A database must get its log back, even if a third
+    /// volume has no backups.
+    fn partial(
+        &self,
+        member: Member<'a>,
+        entry: &Judged<'a>,
+        fellows: &[Fellow<'a>],
+        why: &str,
+    ) -> Result<Plan<'a>, Obstacle> {
+        let (mut parts, mut left_out) = (Vec::new(), Vec::new());
+        for fellow in fellows {
+            match fellow.beside(entry, &self.criteria()) {
+                Some(part) => parts.push(part),
+                None => left_out.push(fellow.member),
+            }
+        }
+        let why =
+            format!("{why} (a volume that holds no part of the database can be set `--apart`)");
+        let mut plan = self.forced(member, entry, left_out, &why)?;
+        plan.parts.extend(parts);
+        Ok(plan)
     }
 
     fn forced(
@@ -362,28 +390,35 @@ impl<'a> Planner<'a> {
         let note = doubt
             .map(|doubt| format!("Snapshot {id} {doubt}: only the repository says what it is."));
         let part = Part { member, repository: &self.request.repository, backup: entry.backup };
-        let notes = [note, self.shrinkage_note(entry.backup), self.predecessor_note(member, entry)];
-        Plan { parts: vec![part], left_out, notes: notes.into_iter().flatten().collect() }
+        let notes = note.into_iter().chain(self.shrinkage_note(entry.backup));
+        let notes = notes.chain(self.namesake_notes(member, entry)).collect();
+        Plan { parts: vec![part], left_out, notes }
     }
 
-    /// Warns that the data which the user wants may be that of an earlier volume. A service that finds its volume gone
-    /// makes an empty one, and backs that up at once.
-    fn predecessor_note(&self, member: Member<'a>, entry: &Judged<'a>) -> Option<String> {
-        let volume = member.volume.filter(|volume| volume.status.history.origin.is_none())?;
+    /// Points out the backups of other volumes of this name, which may have the data that the user wants. A service that
+    /// finds its volume gone makes an empty one and backs that up at once, and a recovered state may know only the former.
+    fn namesake_notes(&self, member: Member<'a>, entry: &Judged<'a>) -> Vec<String> {
         let is_chosen = matches!(self.request.pick, Pick::Snapshot(_));
+        let candidates = self.candidates(member, &self.request.repository).ok();
+        let Some((volume, candidates)) = member.volume.zip(candidates) else { return Vec::new() };
         if is_chosen || entry.standing == Standing::Foreign {
-            return None;
+            return Vec::new();
         }
-        let candidates = self.candidates(member, &self.request.repository).ok()?;
-        let earlier = candidates.predecessor(volume.meta.created_at)?;
-        Some(format!(
-            "WARNING: volume `{name}` was created at {}, and the repository also has backups of an earlier volume \
-             of that name. The last is of {}; to get that data, run `shoal volume restore {name} --snapshot {}`.",
-            time(volume.meta.created_at),
-            time(earlier.at),
-            short(&earlier.backup.snapshot),
-            name = member.name
-        ))
+        let earlier = candidates.predecessor(volume.meta.created_at);
+        let earlier = earlier.filter(|_| volume.status.history.origin.is_none());
+        let newer = candidates.newest_foreign(&self.criteria()).filter(|other| other.at > entry.at);
+        let note = |what: &str, other: Judged<'_>| {
+            let (name, id, at) = (member.name, short(&other.backup.snapshot), time(other.at));
+            format!(
+                "WARNING: the repository also has {what} volume named `{name}`. The last is of {at}; if you want that \
+                 data, run `shoal volume restore {name} --snapshot {id}`."
+            )
+        };
+        let earlier = earlier.map(|other| note("backups of an earlier", *other));
+        earlier
+            .into_iter()
+            .chain(newer.map(|other| note("newer backups of another", other)))
+            .collect()
     }
 
     /// Warns of a backup that the cluster has found to be empty, or to have collapsed.

@@ -32,10 +32,12 @@ choice() {
     mark second db
     shoal volume backup db
 
-    # The backups of a volume that had this name before are pointed out.
+    # The backups of other volumes of this name are pointed out, if they are earlier than this one or newer.
     local earlier=$(forge earlier db 0000000000000000000000008 --time '2020-01-01 00:00:00')
     staging=$(forge staging db $stranger)
-    has "--snapshot $earlier" shoal volume restore db
+    shoal volume restore db &>said
+    grep "an earlier volume .* --snapshot $earlier" said
+    grep "another volume .* --snapshot $staging" said
     restic forget $earlier
     is second marks db
     refused "$forged" shoal volume restore db --at $later
@@ -107,6 +109,16 @@ groups() {
     mark later wal
     has 'together with `wal`' shoal volume restore data
     is 'both both' marks data wal
+
+    # A third volume without backups does not keep the other two from coming back together.
+    shoal volume update --apart=false dumps
+    soon is 2 volume data '{{len .Together}}'
+    mark later data wal dumps
+    refused --apart shoal volume restore data
+    shoal volume restore data --force
+    is 'both both later' marks data wal dumps
+    shoal volume update --apart dumps
+    soon is 1 volume data '{{len .Together}}'
 
     # A copy of both repositories, in one place, stands in for both.
     restic init -r offsite
