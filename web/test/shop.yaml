@@ -19,7 +19,7 @@ services:
       rollback_config: { parallelism: 0, monitor: 100ms }
   db:
     <<: *base
-    command: sleep 9999
+    command: sh -c "echo row >/data/rows; exec sleep 9999"
     volumes: [data:/data]
     deploy:
       placement: { constraints: [node.hostname == worker2] }
