@@ -125,7 +125,9 @@ impl Seat {
         };
         if let Some(arrival) = late {
             self.round = Round::start(&self.engine, [volume_id], self.group.clone());
-            drop(self.round.seat(volume_id).map(|sender| sender.send(arrival)));
+            if let Some(sender) = self.round.seat(volume_id) {
+                drop(sender.send(arrival));
+            }
         }
         taking.await.map_err(|_| VolumeError::stopping())?
     }

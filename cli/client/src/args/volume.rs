@@ -74,7 +74,7 @@ pub(crate) enum VolumeCommand {
         node: Option<String>,
     },
     /// Back a volume up now, and store how that is done from now on
-    Backup(BackupArgs),
+    Backup(Box<BackupArgs>),
     /// List the backups of a volume, or all in a repository
     Backups(BackupsArgs),
     /// Bring a volume back from a backup, with the other volumes of its task; the present data is set aside

@@ -88,11 +88,14 @@ fn want(volume: &mut Volume, id: OperationId, now: Timestamp) {
     }
 }
 
+/// A job that a node has reported to be over, and how it has ended.
+type Ended<T> = (OperationId, Result<T, String>);
+
 /// The end of the holder's job `id` in the repository: what the holder has `reported`, or why it never will.
 pub(super) fn outcome<T: Clone>(
     scene: &Scene<'_>,
     volume: &Volume,
-    (id, reported): (OperationId, Option<&(OperationId, Result<T, String>)>),
+    (id, reported): (OperationId, Option<&Ended<T>>),
     repository: &Repository,
     pass: &mut Pass,
 ) -> Option<Result<T, String>> {

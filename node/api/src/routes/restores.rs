@@ -291,8 +291,7 @@ async fn file(State(api): State<Api>, uri: Uri) -> ApiResult {
         parts.send(&query).await.map_err(|err| broken(&chain(&err)))?;
         Ok((next_chunk(&mut parts).await?, parts))
     };
-    let (first, parts) =
-        repositories::on_a_reader(&api, &key, reader, |node_id, addr| open(node_id, addr)).await?;
+    let (first, parts) = repositories::on_a_reader(&api, &key, reader, open).await?;
     let chosen = serde_json::to_vec(&write_chosen(backup, notes)).unwrap_or_default();
     let headers = [
         ("content-type", "application/octet-stream".to_owned()),
