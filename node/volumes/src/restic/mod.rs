@@ -365,15 +365,15 @@ impl Restic {
     }
 
     async fn run(&self, call: &Call<'_>) -> Result<(Ended, Vec<u8>)> {
+        // This is asked first. After a failed start, the backup of another volume may have made the folder.
+        if self.lacks_folder().await {
+            return Ok((Ended { code: Some(10), said: String::new() }, Vec::new()));
+        }
         let mut input = call.feed.map(|feed| feed()).transpose()?;
         // The input is declared first, and so closed after the kill. restic would take its end for the end of the file.
         let mut stdin;
-        let (mut process, pipe, stdout) = match self.jail_for(call).start().await {
-            Err(err) if err.kind() == io::ErrorKind::NotFound && self.lacks_folder().await => {
-                return Ok((Ended { code: Some(10), said: String::new() }, Vec::new()));
-            }
-            started => started.map_err(|err| self.unstarted(&err))?,
-        };
+        let started = self.jail_for(call).start().await;
+        let (mut process, pipe, stdout) = started.map_err(|err| self.unstarted(&err))?;
         stdin = Some(pipe);
         let feed = async {
             while let (Some(input), Some(pipe)) = (&mut input, &mut stdin)
