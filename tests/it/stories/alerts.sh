@@ -262,7 +262,8 @@ volumes() {
     ended volume_room_low data
 
     echo RESTIC_PASSWORD=word | shoal secret create backup -
-    shoal volume backup data --to $PWD/repository --verify false
+    # btrfs takes a moment to free the ballast.
+    soon shoal volume backup data --to $PWD/repository --verify false
     began rehearsal_failed data
     shoal volume backup data --verify true
     ended rehearsal_failed data

@@ -126,7 +126,7 @@ snapshots() {
     found() { pid=$(inside manager1 pgrep -f -- '^/restic .* backup --json'); }
     soon found
     inside manager1 kill -STOP $pid
-    shoal svc exec db sh -c "$rewrite" 100000
+    shoal svc exec db sh -c "$rewrite" 400000
     has 'has given way' volume one '{{.FailedBackup.Reason}}'
     is '' inside manager1 ls $stills
 }
