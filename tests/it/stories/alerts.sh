@@ -256,7 +256,7 @@ volumes() {
     ended copies_split data
     ended failover_not_armed data
 
-    shoal svc exec db sh -c 'head -c 400m /dev/urandom >/data/ballast; sync' || :
+    refused 'No space' shoal svc exec db dd if=/dev/zero of=/data/ballast bs=1M count=400 conv=fsync
     began volume_room_low data
     shoal svc exec db rm /data/ballast
     ended volume_room_low data
