@@ -158,6 +158,8 @@ freezes() {
     local mib=$(scaled 128) layout gap
     for layout in directory snapshots; do
         start_writer $layout $mib data wal
+        # The two are taken together only once both have backups.
+        back_up wal
         gap=$(longest_gap back_up data)
         row "a backup pauses a task with two volumes, $(words $layout)" "2 × $mib MiB" \
             "$(volume data '{{.LastBackup.PauseMs}}') ms; the writer's longest gap is $gap ms"
