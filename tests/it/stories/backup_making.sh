@@ -126,6 +126,10 @@ snapshots() {
     found() { pid=$(inside manager1 pgrep -f -- '^/restic .* backup --json'); }
     soon found
     inside manager1 kill -STOP $pid
+    # This is a reader that takes a moment to end. Until then the kernel can't free the snapshot's space.
+    host find manager1
+    "$SHOAL" playground enter --init-pid $init_pid -- timeout 80 sh -c "exec 3<\$(echo $stills/*/file); while [ -n \"\$(ls $stills)\" ]; do sleep 0.05; done; sleep 0.3" 8>&- 9<&- &
+    soon inside manager1 sh -c "ls -l /proc/[0-9]*/fd/3 | grep -q $stills"
     shoal svc exec db sh -c "$rewrite" 400000
     has 'has given way' volume one '{{.FailedBackup.Reason}}'
     is '' inside manager1 ls $stills

@@ -345,7 +345,7 @@ impl Store {
         synced.map_err(EngineError::disk("sync", &self.top))
     }
 
-    /// Begins to free the space of removed snapshots at once.
+    /// Frees the space of removed snapshots. After some seconds it returns, and the kernel goes on by itself.
     ///
     /// # Errors
     /// When the disk fails.

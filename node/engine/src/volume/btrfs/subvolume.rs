@@ -9,12 +9,18 @@ use std::os::fd::AsRawFd as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
+use std::time::Duration;
 
 const MAGIC: u8 = 0x94;
 /// The inode of the top directory of every subvolume.
 const TOP_INODE: u64 = 256;
 const READ_ONLY: u64 = 1 << 1;
 const ARGUMENT_BYTES: usize = 4096;
+const ROOT_TREE: u64 = 1;
+const ORPHAN_OBJECT: u64 = (-5_i64).cast_unsigned();
+const ORPHAN_ITEM: u32 = 48;
+const RECLAIM_PAUSE_MIN: Duration = Duration::from_millis(50);
+const RECLAIM_PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// Whether a snapshot can be changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,7 +71,19 @@ struct FileSystem {
     rest: [u64; 124],
 }
 
-const _: () = assert!(size_of::<FileSystem>() == 1024);
+/// `struct btrfs_ioctl_search_args`. Each pair is a minimum and a maximum.
+#[repr(C)]
+struct Search {
+    tree: u64,
+    objects: [u64; 2],
+    offsets: [u64; 2],
+    transactions: [u64; 2],
+    types: [u32; 2],
+    count: u32,
+    rest: [u32; 1007],
+}
+
+const _: () = assert!(size_of::<FileSystem>() == 1024 && size_of::<Search>() == ARGUMENT_BYTES);
 const _: () = assert!(size_of::<Info>() == 504 && size_of::<Children>() == ARGUMENT_BYTES);
 
 pub(super) fn is_on_btrfs(path: &Path) -> bool {
@@ -143,18 +161,50 @@ pub(super) fn promised_bytes(path: &Path) -> io::Result<u64> {
     unsafe { call(&open(path)?, request, &mut found) }?;
     let hex = format!("{:032x}", u128::from_be_bytes(found.uuid));
     let uuid = [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-");
+    let allocation = Path::new("/sys/fs/btrfs").join(uuid).join("allocation");
     let counter = |name: &str| -> io::Result<u64> {
-        let text = fs::read_to_string(format!("/sys/fs/btrfs/{uuid}/allocation/data/{name}"))?;
-        text.trim().parse().map_err(io::Error::other)
+        fs::read_to_string(allocation.join(name))?.trim().parse().map_err(io::Error::other)
     };
-    // Those in the page cache, and those that are written and not committed.
-    Ok(counter("bytes_may_use")?.saturating_add(counter("bytes_reserved")?))
+    // `bytes_reserved` is written and not committed, and `bytes_may_use` is still in the page cache. Where data and trees
+    // share their blocks, as in an image, the latter also has the trees' worst case, which is many times too much.
+    if allocation.join("mixed").exists() {
+        return counter("mixed/bytes_reserved");
+    }
+    Ok(counter("data/bytes_may_use")?.saturating_add(counter("data/bytes_reserved")?))
 }
 
-/// Commits, and wakes the thread that frees the space of removed subvolumes. `syncfs` lets it sleep for up to 30 s.
+/// Frees the space of removed subvolumes, and waits for that for about six seconds at most.
+///
+/// The kernel's thread for this sleeps for up to 30 s unless it is woken, and `syncfs` does not wake it. It also passes
+/// over a subvolume that is still open, as by a program that has just been killed. So it is woken until none is left.
 pub(super) fn reclaim(dir: &Path) -> io::Result<()> {
-    // SAFETY: the request takes no argument.
-    unsafe { call(&open(dir)?, request_code_none!(MAGIC, 8), &mut ()) }
+    let dir = open(dir)?;
+    let mut pause = RECLAIM_PAUSE_MIN;
+    loop {
+        // SAFETY: the request takes no argument.
+        unsafe { call(&dir, request_code_none!(MAGIC, 8), &mut ()) }?;
+        if pause > RECLAIM_PAUSE_MAX || !has_removed_subvolumes(&dir)? {
+            return Ok(());
+        }
+        std::thread::sleep(pause);
+        pause = pause * 3 / 2;
+    }
+}
+
+/// A removed subvolume has an orphan item in the tree of trees until all its space is free.
+fn has_removed_subvolumes(dir: &File) -> io::Result<bool> {
+    let mut search = Search {
+        tree: ROOT_TREE,
+        objects: [ORPHAN_OBJECT; 2],
+        offsets: [0, u64::MAX],
+        transactions: [0, u64::MAX],
+        types: [ORPHAN_ITEM; 2],
+        count: 1,
+        rest: [0; 1007],
+    };
+    // SAFETY: the request reads and fills a `btrfs_ioctl_search_args`.
+    unsafe { call(dir, request_code_readwrite!(MAGIC, 17, ARGUMENT_BYTES), &mut search) }?;
+    Ok(search.count > 0)
 }
 
 fn info(path: &Path) -> io::Result<Info> {
