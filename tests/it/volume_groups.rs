@@ -26,3 +26,8 @@ fn root_a_state_from_before_a_move_prunes_no_data_and_waits_for_a_silent_node() 
 fn root_data_is_adopted_from_a_folder_from_aside_and_after_a_node_has_joined_again() {
     with_cluster(1, 1, async |test| tell(test, "stamps adopted", &[]).await);
 }
+
+#[test]
+fn root_a_failover_finds_an_image_that_only_the_holder_had_and_that_has_no_digest() {
+    with_cluster(1, 2, async |test| play(test, "stamps bare_name", &[]).await);
+}

@@ -2,9 +2,10 @@
 
 use super::catalogue::{Catalogue, architecture, is_manager, task_images};
 use super::downloads::Downloads;
+use super::names;
 use crate::store::State;
 use shoal_model::digest::Digest;
-use shoal_model::images::{CopyProgress, HeldImage, ImageDirectives, Need, SecondCopy};
+use shoal_model::images::{CopyProgress, HeldImage, ImageDirectives, Need, Provenance, SecondCopy};
 use shoal_model::reference::Reference;
 use shoal_model::{NodeId, NodeState, Service};
 use std::collections::BTreeSet;
@@ -45,7 +46,50 @@ pub(super) fn orders(
             orders.spares.push(name);
         }
     }
+    if manages {
+        orders.spares.extend(bare_spares(state, catalogue, node));
+    }
     orders
+}
+
+/// The names without a digest whose image this manager is to get, with its tag. They are those of tasks whose volumes have
+/// standby copies: without the image, a failover would lose the last writes and then serve nobody.
+fn bare_spares(state: &State, catalogue: &Catalogue, node: NodeId) -> BTreeSet<Reference> {
+    let copied = state.volumes().filter(|volume| volume.policy.copies.is_some());
+    let tasks = copied.flat_map(|volume| {
+        let claimants = state.volume_claimants(volume).into_iter();
+        claimants.map(|(_, task)| (volume.node_id, task))
+    });
+    let mut spares = BTreeSet::new();
+    for (holder, task) in tasks {
+        let names = task.spec.container.images().filter_map(|image| Reference::parse(image).ok());
+        let bare = names.filter(|name| name.digest().is_none());
+        spares.extend(bare.filter(|name| is_to_keep(state, catalogue, (holder, name), node)));
+    }
+    spares
+}
+
+/// Whether `name` stands for an image that was made on `holder`, and `node` is its spare keeper and still lacks it.
+fn is_to_keep(
+    state: &State,
+    catalogue: &Catalogue,
+    (holder, name): (NodeId, &Reference),
+    node: NodeId,
+) -> bool {
+    let tagged = |node| {
+        catalogue.list(node).iter().find_map(|held| {
+            let (_, provenance) = held.names.iter().find(|(tag, _)| tag == name)?;
+            Some((&held.pin, *provenance))
+        })
+    };
+    let Some((pin, Provenance::Made)) = tagged(holder) else { return false };
+    // Only an outdated copy loses its tag. What a user has made or pulled on the manager keeps it.
+    let lacks_it =
+        tagged(node).is_none_or(|(own, how)| how == Provenance::Copied && own.digest != pin.digest);
+    lacks_it
+        && spare_keeper(state, catalogue, holder, &pin.platform.architecture) == Some(node)
+        && names::resolve(state, catalogue, node, name)
+            .is_some_and(|found| matches!(&*found.claims, [(_, only)] if only == pin))
 }
 
 /// The state of the first image of the service that only one node and no registry has.

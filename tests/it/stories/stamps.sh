@@ -97,6 +97,24 @@ moved() {
     soon is "$later again unknown" tail -1 out/later
 }
 
+bare_name() {
+    keeping db
+    local old=$(holder db) new=$(other_than $(holder db))
+    on $old docker commit -c 'ENV VERSION=1' $(on $old containers db) own:latest
+    update --image own db
+    shoal volume update db --copies 1 --copy-every 200ms --size 64m
+    soon is own docker images own --format '{{.Repository}}'
+    # The manager's copy follows the tag.
+    on $old docker build -q -t own - <<<$'FROM own\nENV VERSION=2'
+    soon has VERSION=2 docker image inspect own
+    soon is 1/1 replicas db
+    soon has 20 volume db '{{range .Copies}}{{.AsOf}}{{end}}'
+    host kill $old
+    soon is_down $old
+    shoal volume failover db --node-is-off
+    soon is 2 on $new within db sh -c 'echo $VERSION'
+}
+
 adopted() {
     mkdir -p docker/db/_data empty
     echo from-docker >docker/db/_data/rows

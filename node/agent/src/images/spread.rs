@@ -112,9 +112,10 @@ impl Spread {
                 failed.retain(|_, at| at.elapsed() < SPARE_PAUSE);
                 let spares = for_spares.borrow_and_update().spares.clone();
                 for name in spares {
-                    let wanted = !failed.contains_key(&name) && keeper.has_room();
-                    let Some(image) = name.digest().filter(|_| wanted).cloned() else { continue };
-                    let taken = self.take(TakeImage { name: name.clone(), image }).await;
+                    if failed.contains_key(&name) || !keeper.has_room() {
+                        continue;
+                    }
+                    let taken = self.take_spare(&name).await;
                     if let Err(err) = &taken {
                         tracing::warn!(image = name.familiar(), %err, "failed to get a spare copy");
                     }
@@ -187,6 +188,18 @@ impl Spread {
             Err(Failure::PullInstead(_)) => Ok(false),
             Err(Failure::Final(error)) => Err(error),
         }
+    }
+
+    /// A name without a digest is resolved as for a task of this node, so a worker gains nothing by announcing it.
+    async fn take_spare(&self, name: &Reference) -> Result<u64, RpcError> {
+        let image = match name.digest() {
+            Some(digest) => digest.clone(),
+            None => match self.resolve(name.clone(), None).await? {
+                Some(made) => made.digest,
+                None => return Ok(0),
+            },
+        };
+        self.take(TakeImage { name: name.clone(), image }).await
     }
 
     async fn take(&self, TakeImage { name, image }: TakeImage) -> Result<u64, RpcError> {
