@@ -39,7 +39,7 @@ impl<'a> Setup<'a> {
             )
         })?;
         let (service, task) = model_task(state, volume).ok_or(
-            "no service mounts it, so there is no image for the command: deploy one, or set `--verify ''`",
+            "no task mounts it, so there is no image for the command: deploy a service, scale one up, or set `--verify ''`",
         )?;
         let volumes = mounted(state, volume, task);
         let parts = volumes.iter().map(|member| part(state, member)).collect::<Result<_, _>>()?;

@@ -267,6 +267,15 @@ rehearsals() {
     shoal volume backup data --verify 'test -s /data/large' --verify-every 0
     has 'on worker1 and has passed' shoal volume verify data
     is "$task" shoal svc ps -q db
+
+    # While the service has no task, a rehearsal that is due waits for one.
+    docker service scale -d db=0
+    soon is '' shoal svc ps -q db
+    shoal volume backup data --verify true --verify-every 1s
+    shoal volume backup data
+    is '' volume data '{{with .FailedRehearsal}}{{.Reason}}{{end}}'
+    docker service scale -d db=1
+    soon has verified shoal volume ls --cluster -f name=data
 }
 
 for part; do $part; done

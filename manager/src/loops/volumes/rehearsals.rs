@@ -57,6 +57,10 @@ fn is_due(scene: &Scene<'_>, volume: &Volume, period: Duration, pass: &mut Pass)
         pass.wake_after(wait);
         return false;
     }
+    if is_scaled_away(scene, volume) {
+        pass.wake_after(WAIT_PERIOD);
+        return false;
+    }
     let is_first = rehearsals.last_success.is_none() && rehearsals.last_failure.is_none();
     let is_busy = |member: &Volume| member.status.backups.wanted.is_some();
     let waits = is_first
@@ -65,6 +69,15 @@ fn is_due(scene: &Scene<'_>, volume: &Volume, period: Duration, pass: &mut Pass)
         pass.wake_after(WAIT_PERIOD);
     }
     !waits && volume.status.operation.is_none()
+}
+
+/// Whether a service mounts the volume but has no task for it now. That is no failure of a backup, so the rehearsal waits.
+fn is_scaled_away(scene: &Scene<'_>, volume: &Volume) -> bool {
+    let mut services =
+        volume.bound_slots.iter().filter_map(|slot| scene.state.service(slot.service_id));
+    services.any(|service| {
+        !service.pending_delete && service.spec.task.mount_of(&volume.name).is_some()
+    }) && scene.state.volume_claimants(volume).is_empty()
 }
 
 fn next_time(rehearsals: &Rehearsals, period: Duration) -> Option<Timestamp> {
