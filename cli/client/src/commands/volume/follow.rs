@@ -166,7 +166,9 @@ pub(super) async fn operation(client: &Client, before: &Volume, id: &str) -> Res
     let stop = if had_tasks { stopped(ended.stopped_ms) } else { String::new() };
     print(&format!("Volume `{name}` {result} {}.{stop}\n", volume.node))?;
     let began = Instant::now();
-    while let Some(former) = volume.former.iter().find(|it| it.kept && it.epoch == before.epoch) {
+    // Another operation may have ended between `before` and the beginning of this one.
+    let replaced = volume.former.iter().map(|former| former.epoch).max().max(Some(before.epoch));
+    while let Some(former) = volume.former.iter().find(|it| it.kept && Some(it.epoch) == replaced) {
         let is_coming = before.node_state == Some(HolderState::Ready) && former.name.is_none();
         if !is_coming || began.elapsed() > ASIDE_WAIT_MAX {
             print(&format!("{}\n", volumes::set_aside(&volume, former)))?;
