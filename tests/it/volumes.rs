@@ -36,7 +36,6 @@ fn root_a_move_between_btrfs_data_roots_uses_snapshots_unasked() {
 }
 
 #[test]
-#[ignore = "long: eight moves"]
 fn root_a_move_with_snapshots_outlives_a_power_cut_at_each_step() {
     moves_on_disks(1, "with_snapshots power");
 }
