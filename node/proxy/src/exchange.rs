@@ -2,6 +2,7 @@
 
 use crate::limits::Limits;
 use crate::link::{BUFFER_BYTES, Kind, Link, Sent};
+use crate::login::{self, Binding, Login};
 use crate::service::Target;
 use crate::task::{Lease, Task};
 use crate::upload::{Progress, Upload};
@@ -29,6 +30,8 @@ pub(crate) struct Exchange<'a> {
     pub(crate) present_target: &'a (dyn Fn() -> Option<Target> + Sync),
     pub(crate) is_http2: bool,
     pub(crate) sticky: Option<&'a [u8]>,
+    /// `None` unless all requests of the client's connection are one client's.
+    pub(crate) login: Option<&'a Login>,
     pub(crate) limits: &'a Limits,
 }
 
@@ -41,10 +44,16 @@ impl Exchange<'_> {
         let progress = request.body().progress();
         let is_repeatable = progress.is_none()
             && matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS);
+        let is_login = login::binds_connection(request.headers());
+        let binding = self.login.and_then(|login| login.binding(is_login));
         let (mut tried, mut sendings) = (Vec::new(), 0);
         loop {
             let (mut lease, mut link, is_reused) =
-                self.reach(&mut tried, is_repeatable, sendings == 0).await?;
+                self.reach(&mut tried, binding.as_ref(), is_repeatable, sendings == 0).await?;
+            lease.is_spoiled = is_login && binding.is_none();
+            if let (Some(login), Some(_)) = (self.login, &binding) {
+                login.stay_with(&lease.task.token);
+            }
             sendings += 1;
             let mut spare = (is_repeatable && sendings < SENDINGS_MAX).then(|| copy(&request));
             link.set_patience(Some(if spare.is_some() {
@@ -94,13 +103,16 @@ impl Exchange<'_> {
     async fn reach(
         &mut self,
         tried: &mut Vec<Arc<Task>>,
+        binding: Option<&Binding>,
         is_repeatable: bool,
         may_reuse: bool,
     ) -> Result<(Lease, Link, bool), StatusCode> {
         let mut deadline = None;
+        let owner = binding.map(|binding| binding.owner);
+        let sticky = self.sticky.or(binding.and_then(|binding| binding.task.as_deref()));
         loop {
-            let kind = Kind { port: self.target.port, is_http2: self.is_http2 };
-            let lease = self.target.service.choose(kind.port, self.sticky, tried);
+            let kind = Kind { port: self.target.port, is_http2: self.is_http2, owner };
+            let lease = self.target.service.choose(kind.port, sticky, tried);
             if lease.is_none() && self.follow_route() {
                 tried.clear();
                 continue;

@@ -70,6 +70,22 @@ pub(crate) fn remove_if(headers: &mut HeaderMap, unwanted: impl Fn(&HeaderName) 
     }
 }
 
+/// Whether a client must be kept from sending a header that a login sets. Its own credentials are no forgery, and the
+/// proxy sets the other exceptions itself.
+pub(crate) fn is_forgeable(name: &HeaderName) -> bool {
+    !is_claim(name.as_str())
+        && ![header::AUTHORIZATION, header::COOKIE, header::HOST].contains(name)
+}
+
+/// Removes these headers, in every spelling that a backend could take for them.
+pub(crate) fn remove_aliases(headers: &mut HeaderMap, names: &[HeaderName]) {
+    if !names.is_empty() {
+        remove_if(headers, |found| {
+            names.iter().any(|name| is_alias(name.as_str(), found.as_str()))
+        });
+    }
+}
+
 /// Removes the headers that are meant for one connection.
 pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
     if !headers.keys().any(is_hop_by_hop) {

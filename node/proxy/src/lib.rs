@@ -15,6 +15,7 @@ pub mod headers;
 mod limits;
 mod link;
 mod listener;
+mod login;
 mod password;
 pub mod path;
 pub mod preamble;

@@ -2,6 +2,7 @@
 //!
 //! A connection of HTTP/1.1 has no task of its own. The request that holds it drives it, so no request crosses threads.
 
+use crate::login::Owner;
 use crate::upload::Upload;
 use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1, http2};
@@ -39,6 +40,8 @@ impl<F: Future<Output: Send> + Send + 'static> hyper::rt::Executor<F> for Spawne
 pub(crate) struct Kind {
     pub(crate) port: u16,
     pub(crate) is_http2: bool,
+    /// The only client that may use it, because that has [logged in](crate::login) on it.
+    pub(crate) owner: Option<Owner>,
 }
 
 enum Sender {

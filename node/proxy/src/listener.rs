@@ -4,6 +4,7 @@ use crate::activity::Activity;
 use crate::headers::{Peer, is_in};
 use crate::limits::Place;
 use crate::link::{BUFFER_BYTES, Spawner};
+use crate::login::Login;
 use crate::reply::Ticket;
 use crate::shared::{Connection, Shared};
 use crate::{preamble, request};
@@ -98,6 +99,7 @@ impl Arrival {
             activity,
             is_stopping,
             place,
+            login: Login::default(),
         });
         drop(match is_http2 {
             true => shoal_spawn::spawn(serve_http2(connection, stream)),

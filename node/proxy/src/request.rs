@@ -167,6 +167,7 @@ impl Passage<'_> {
             let place = shared.requests.take(Some(self.client.address));
             ticket.place = Some(place.ok_or(StatusCode::TOO_MANY_REQUESTS)?);
         }
+        headers::remove_aliases(&mut head.headers, &self.route.login_headers);
         if self.route.users.is_some() || options.forward_auth.is_some() {
             // Boxed, so that requests without a login have a small future.
             if let Some(refusal) = Box::pin(self.authenticate(&mut head, ticket)).await? {
@@ -182,6 +183,8 @@ impl Passage<'_> {
             present_target: &|| Some(shared.table().successor(self.route)?.target()),
             is_http2,
             sticky: sticky.as_deref(),
+            // A trusted proxy sends the requests of many clients over one connection.
+            login: self.connection.place.address().map(|_| &self.connection.login),
             limits: &shared.limits,
         };
         let (response, mut lease) = exchange.run(request).await?;
@@ -195,7 +198,7 @@ impl Passage<'_> {
             }
             wish => {
                 // A backend that was asked for another protocol may have stopped reading HTTP, whatever it says.
-                lease.is_spoiled = wish.is_some();
+                lease.is_spoiled |= wish.is_some();
                 reply::relayed(response, lease)?
             }
         };

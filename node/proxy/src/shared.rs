@@ -3,6 +3,7 @@
 use crate::activity::Activity;
 use crate::headers::Peer;
 use crate::limits::{Limits, Place, Places};
+use crate::login::Login;
 use crate::password::Checker;
 use crate::table::Table;
 use std::sync::mpsc::SyncSender;
@@ -33,4 +34,5 @@ pub(crate) struct Connection {
     pub(crate) activity: Arc<Activity>,
     pub(crate) is_stopping: watch::Receiver<bool>,
     pub(crate) place: Place,
+    pub(crate) login: Login,
 }

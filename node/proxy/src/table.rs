@@ -1,5 +1,6 @@
 //! An [`IngressState`] in the form that requests use. A new table shares with the old one all that has not changed.
 
+use crate::headers::is_forgeable;
 use crate::limits::lock;
 use crate::password::Users;
 use crate::router::{Matching, Router};
@@ -34,6 +35,8 @@ pub(crate) struct Route {
     /// `None` although the options ask for it: nobody is admitted.
     pub(crate) authority: Option<Authority>,
     pub(crate) response_headers: Vec<(HeaderName, HeaderValue)>,
+    /// The headers that a login sets on any route of the service. Its tasks believe them, so no client may send them.
+    pub(crate) login_headers: Vec<HeaderName>,
     counters: Arc<Mutex<RouteCounters>>,
     problems: Vec<String>,
 }
@@ -59,17 +62,21 @@ impl Table {
             challenges: state.challenges.clone(),
             ..Self::default()
         };
+        let logins = login_headers(state);
         for (key, source) in &state.routes {
+            let login_headers = logins.get(&source.service_id).cloned().unwrap_or_default();
             for id in source.auth_service_id.iter().chain([&source.service_id]) {
                 next.services
                     .entry(*id)
                     .or_insert_with(|| self.services.get(id).cloned().unwrap_or_default());
             }
             let route = match self.routes.get(key) {
-                Some(old) if old.source == *source => Arc::clone(old),
+                Some(old) if old.source == *source && old.login_headers == login_headers => {
+                    Arc::clone(old)
+                }
                 old => {
                     let counters = old.map(|old| Arc::clone(&old.counters)).unwrap_or_default();
-                    Arc::new(next.route(key, source, counters))
+                    Arc::new(Route { login_headers, ..next.route(key, source, counters) })
                 }
             };
             problems
@@ -103,8 +110,10 @@ impl Table {
     /// What has become of a route of an earlier table. A request that passed other guards must not follow it.
     pub(crate) fn successor(&self, old: &Route) -> Option<Arc<Route>> {
         let new = self.routes.get(&old.key)?;
-        (new.source.options == old.source.options && new.source.htpasswd == old.source.htpasswd)
-            .then(|| Arc::clone(new))
+        let is_alike = new.source.options == old.source.options
+            && new.source.htpasswd == old.source.htpasswd
+            && new.login_headers == old.login_headers;
+        is_alike.then(|| Arc::clone(new))
     }
 
     fn route(
@@ -133,6 +142,7 @@ impl Table {
             users: source.htpasswd.as_ref().map(|text| Users::parse(&text.0, &mut problems)),
             authority,
             response_headers,
+            login_headers: Vec::new(),
             counters,
             problems,
         }
@@ -164,6 +174,21 @@ impl Table {
             tasks: tasks.map(|task| (task.id, task.counters())).collect(),
         }
     }
+}
+
+fn login_headers(state: &IngressState) -> HashMap<ServiceId, Vec<HeaderName>> {
+    let mut all: HashMap<_, Vec<_>> = HashMap::new();
+    for route in state.routes.values() {
+        let copied = route.options.forward_auth.iter().flat_map(|auth| &auth.copy_headers);
+        let names = copied.filter_map(|name| name.parse::<HeaderName>().ok());
+        for name in names.filter(|name| is_forgeable(name) && !is_framing(name)) {
+            let known = all.entry(route.service_id).or_default();
+            if !known.contains(&name) {
+                known.push(name);
+            }
+        }
+    }
+    all
 }
 
 fn is_framing(name: &HeaderName) -> bool {

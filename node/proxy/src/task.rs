@@ -161,7 +161,9 @@ impl Drop for Lease {
         {
             link.close_gently();
             let mut pool = lock(&task.pool);
-            if pool.idle.len() < IDLE_LINKS_MAX && !task.is_removed.load(SeqCst) {
+            // Connections that only one client can use must not crowd out those for all.
+            let room = if link.kind.owner.is_some() { IDLE_LINKS_MAX / 2 } else { IDLE_LINKS_MAX };
+            if pool.idle.len() < room && !task.is_removed.load(SeqCst) {
                 pool.idle.push((Instant::now(), link));
             }
         }

@@ -9,6 +9,7 @@ mod floods;
 mod frames;
 mod grpc;
 mod links;
+mod logins;
 mod options;
 mod process;
 mod site;
