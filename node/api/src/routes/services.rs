@@ -3,7 +3,7 @@
 use crate::body::{Place, Typed};
 use crate::cluster::{self, ask};
 use crate::convert::service::{self, ServiceDetail};
-use crate::convert::service_spec;
+use crate::convert::{detours, service_spec};
 use crate::edge::caller::Permission::{Read, Write};
 use crate::edge::table::{Route, delete, get, post};
 use crate::error::{ApiError, ApiResult};
@@ -90,6 +90,7 @@ pub(super) async fn spec_warnings(
     warnings.extend(traefik_warnings(api, spec, before).await?);
     warnings.extend(replicas_warning(spec, before));
     warnings.extend(image_volume_warnings(api, spec));
+    warnings.extend(detour_warnings(spec, before));
     let is_new = |port: &_| !before.is_some_and(|before| before.endpoint.ports.contains(port));
     let ports: Vec<_> = spec.endpoint.ports.iter().filter(|port| is_new(*port)).collect();
     let is_newly_routed = !spec.routes.is_empty() && before.is_none_or(|it| it.routes.is_empty());
@@ -100,6 +101,14 @@ pub(super) async fn spec_warnings(
         );
     }
     Ok(warnings)
+}
+
+/// Names the ways around the guards of the service's routes that `before` did not have.
+pub(super) fn detour_warnings(spec: &ServiceSpec, before: Option<&ServiceSpec>) -> Vec<String> {
+    let of = |spec: &ServiceSpec| detours::warnings(&spec.routes, &spec.endpoint.ports);
+    let known = before.map(of).unwrap_or_default();
+    let new = of(spec).into_iter().filter(|warning| !known.contains(warning));
+    new.map(|warning| format!("in service `{}`, {warning}", spec.name)).collect()
 }
 
 /// Names the volumes of the image that would cover a part of a named volume. If this node lacks the image, the task's node
