@@ -24,6 +24,7 @@ machines_test!(
     root_the_same_command_finishes_the_job_after_a_failure,
     "faults"
 );
+machines_test!(root_a_label_leads_no_machine_command_to_another_machine, "wrong_machine");
 machines_test!(root_only_a_shutdown_stops_containers_and_it_does_so_cleanly, "shutdown");
 machines_test!(root_networkd_and_resolved_work_beside_shoal, "neighbours");
 machines_test!(root_nodes_and_published_ports_work_behind_ufw, "ufw");

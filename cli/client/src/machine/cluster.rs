@@ -1,6 +1,6 @@
 //! The cluster that the user's context names, and the way from its nodes to their machines.
 
-use super::progress::{failure, retry};
+use super::progress::{failure, retry, say};
 use super::remote::{LOCKED, Machine};
 use super::ssh::Ssh;
 use crate::args::GlobalFlags;
@@ -9,6 +9,7 @@ use crate::commands::node::change;
 use crate::commands::swarm::membership;
 use crate::connection::destination::Destination;
 use crate::error::{CliError, Result};
+use shoal_model::NodeId;
 use shoal_model::error::printable;
 use shoal_wire::docker::node::{Node, NodeSpec, Reachability};
 use shoal_wire::docker::swarm::UnlockKey;
@@ -25,6 +26,16 @@ pub(super) struct Cluster {
     pub(super) node_id: String,
     /// Carries the requests, if the context goes through ssh.
     pub(super) ssh: Option<Ssh>,
+}
+
+/// What is at the address of a node.
+pub(super) enum Found {
+    Node(Box<Machine>),
+    /// A machine without any node's identity. Nothing may be done there.
+    NoNode {
+        refusal: CliError,
+        is_daemon_running: bool,
+    },
 }
 
 impl Cluster {
@@ -126,23 +137,36 @@ impl Cluster {
         Ok(found)
     }
 
-    /// Logs in to a node's machine, and makes sure that it is the right one.
+    /// Logs in to a node's machine, and makes sure that it is that node. Whoever may change the node's label chooses the
+    /// address, and the user's key may open machines that have nothing to do with this cluster.
     pub(super) async fn machine(&self, node: &Node) -> Result<Machine> {
-        let destination = self.destination(node)?;
-        let machine = Machine::connect(&destination, &name(node)).await?;
-        let id = match machine.facts.is_daemon_running {
-            true => machine.membership().await?.node_id,
-            false => String::new(),
-        };
-        // A daemon that is stopped, is locked or has left can't name its node. The host name then counts only at a
-        // label's address, because a node chooses its own name, and can connect through somebody else's machine.
-        let is_named_alike = node.spec.labels.contains_key(SSH_LABEL)
-            && machine.facts.hostname == node.description.hostname;
-        if id == node.id || (id.is_empty() && is_named_alike) {
-            return Ok(machine);
+        match self.look_for(node).await? {
+            Found::Node(machine) => Ok(*machine),
+            Found::NoNode { refusal, .. } => Err(refusal),
         }
-        let hint = how_to_label(node);
-        Err(CliError::Refused(format!("the machine at {destination} is not this node\n{hint}")))
+    }
+
+    /// Like [`Self::machine`], but a machine that is no node at all is not an error.
+    pub(super) async fn look_for(&self, node: &Node) -> Result<Found> {
+        let destination = self.destination(node)?;
+        say(&name(node), &format!("logging in at {destination}"));
+        let machine = Machine::connect(&destination, &name(node)).await?;
+        let refusal = |what: &str| {
+            let hint = how_to_label(node);
+            CliError::Refused(format!(
+                "the machine at {destination} is not this node: it is {what}; nothing was done there\n{hint}"
+            ))
+        };
+        match machine.node_id().await? {
+            Some(id) if node.id.parse::<NodeId>().is_ok_and(|wanted| wanted == id) => {
+                Ok(Found::Node(Box::new(machine)))
+            }
+            Some(other) => Err(refusal(&format!("node `{other}`"))),
+            None => Ok(Found::NoNode {
+                refusal: refusal("in no cluster"),
+                is_daemon_running: machine.facts.is_daemon_running,
+            }),
+        }
     }
 
     /// What a manager needs after a restart if the cluster has autolock. Workers never get it.

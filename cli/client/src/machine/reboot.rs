@@ -67,7 +67,7 @@ async fn reboot_one(
     // It may have booted since the login, and that boot must not be taken for the one that is ordered here.
     let old_boot = machine.run("read its boot id", "cat /proc/sys/kernel/random/boot_id").await?;
     check_quorum(cluster, node, force).await?;
-    machine.say("rebooting");
+    machine.say(&format!("rebooting {}", machine.destination()));
     // The delay lets this command report its success before the shutdown ends the connection.
     let order =
         "systemd-run --quiet --on-active=1 --timer-property=AccuracySec=100ms systemctl reboot";

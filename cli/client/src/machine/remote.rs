@@ -10,6 +10,10 @@ use crate::doctor::Report;
 use crate::error::{CliError, Result};
 use crate::install::{LOCAL_BINARY, PACKAGE_BINARY, PACKAGE_UNITS};
 use crate::volume_programs::Program;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use shoal_model::NodeId;
+use shoal_transport::PeerIdentity;
 use shoal_wire::docker::swarm::UnlockKey;
 use shoal_wire::docker::system::SwarmInfo;
 use std::time::Duration;
@@ -24,6 +28,10 @@ pub(super) const LOCKED: &str = "locked";
 pub(super) const SHOAL: &str = "$shoal --host unix:///run/shoal/shoal.sock";
 /// Prints the process id of the daemon, or 0.
 pub(super) const DAEMON_PID: &str = "systemctl show --value --property MainPID shoal.service";
+/// A file with the id of the node that `machine rm` is taking off the machine. It outlasts the node's certificate.
+pub(super) const LEAVING_FILE: &str = "$shoal.leaving";
+/// Prints the node's certificate, which is public, and which autolock does not seal.
+const READ_CERTIFICATE: &str = r#"root=$(sed -n 's/.*"data-root" *: *"\([^"]*\)".*/\1/p' /etc/shoal/daemon.json 2>/dev/null); cat "${root:-/var/lib/shoal}/certs/node.crt" 2>/dev/null; true"#;
 /// Longest time for a daemon to return to its cluster, or to end a join.
 const SETTLE_MAX: Duration = Duration::from_secs(90);
 
@@ -38,7 +46,6 @@ pub(super) struct Machine {
 #[derive(Default)]
 pub(super) struct Facts {
     pub(super) architecture: String,
-    pub(super) hostname: String,
     pub(super) boot_id: String,
     /// A package manager owns Shoal's files.
     pub(super) is_packaged: bool,
@@ -54,7 +61,7 @@ impl Machine {
         let mut machine = Self { name: name.to_owned(), facts: Facts::default(), ssh };
         let [unit, other_unit] = PACKAGE_UNITS;
         let script = format!(
-            "echo architecture $(uname -m); echo hostname $(uname -n); \
+            "echo architecture $(uname -m); \
              echo boot $(cat /proc/sys/kernel/random/boot_id); \
              [ -d /run/systemd/system ] && echo systemd; \
              [ -e {unit} -o -e {other_unit} ] && echo packaged; \
@@ -120,6 +127,24 @@ impl Machine {
             }
         })
         .await
+    }
+
+    /// The node that this machine is. Nothing on the machine is changed.
+    ///
+    /// A host name is no evidence, because a node chooses its own.
+    pub(super) async fn node_id(&self) -> Result<Option<NodeId>> {
+        if self.facts.is_daemon_running
+            && let Ok(id) = self.membership().await?.node_id.parse()
+        {
+            return Ok(Some(id));
+        }
+        // A daemon that is stopped or locked can't name its node.
+        let pem = self.run("read the node's certificate", READ_CERTIFICATE).await?;
+        if let Ok(der) = CertificateDer::from_pem_slice(pem.as_bytes()) {
+            return Ok(PeerIdentity::from_certificate(&der).ok().map(|peer| peer.node_id));
+        }
+        let script = format!("cat {LEAVING_FILE} 2>/dev/null; true");
+        Ok(self.run("look for an unfinished removal", &script).await?.trim().parse().ok())
     }
 
     /// Waits until a daemon that has just started is back in its cluster. A manager with autolock needs the `key`.
@@ -228,7 +253,6 @@ impl Facts {
         for line in text.lines() {
             match line.split_once(' ').unwrap_or((line, "")) {
                 ("architecture", value) => facts.architecture = value.to_owned(),
-                ("hostname", value) => facts.hostname = value.to_owned(),
                 ("boot", value) => facts.boot_id = value.to_owned(),
                 ("systemd", _) => facts.has_systemd = true,
                 ("packaged", _) => facts.is_packaged = true,

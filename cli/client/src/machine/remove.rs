@@ -2,15 +2,17 @@
 //!
 //! The node's record is removed last, because a later run finds the machine by it.
 
-use super::cluster::{Cluster, is_reachable_manager, name};
+use super::cluster::{Cluster, Found, is_reachable_manager, name};
 use super::health::Baseline;
 use super::progress::{describe, failure, retry, say, wait_for};
-use super::remote::{INACTIVE, Machine, SHOAL};
+use super::remote::{INACTIVE, LEAVING_FILE, Machine, SHOAL};
 use crate::args::GlobalFlags;
 use crate::args::machine::RemoveArgs;
+use crate::client::protocol;
 use crate::commands::{context as contexts, filtered, print};
 use crate::connection::context::{self, Context};
 use crate::error::{CliError, Result};
+use shoal_model::NodeId;
 use shoal_wire::docker::node::{Availability, Node, NodeRole, NodeState};
 use shoal_wire::docker::task::{Task, TaskState};
 use shoal_wire::docker::value::Updated;
@@ -18,6 +20,8 @@ use shoal_wire::v1::volume::LIST;
 use std::time::Duration;
 
 const DEMOTION_MAX: Duration = Duration::from_secs(60);
+/// The leader notices within this time that a node has left without a word.
+const SILENCE_MAX: Duration = Duration::from_secs(20);
 const DRAIN_MAX: Duration = Duration::from_secs(600);
 const RECOVERY_MAX: Duration = Duration::from_secs(120);
 
@@ -46,13 +50,17 @@ async fn remove_one(cluster: &mut Cluster, id: &str, args: &RemoveArgs) -> Resul
     if !args.force {
         refuse_loss(cluster, &node, &others, args.purge).await?;
     }
-    let machine = cluster.machine(&node).await.map_err(|error| {
+    let machine = machine_of(cluster, &node).await.map_err(|error| {
         CliError::Refused(format!(
-            "{}\nif the machine is gone for good, use `shoal node demote` and `shoal node rm`",
+            "{}\nif the machine is gone for good or has left, use `shoal node demote` and `shoal node rm`",
             describe(&error)
         ))
     })?;
-    // Once the node has left, a later run recognises its machine only by the label.
+    let Some(machine) = machine else {
+        say(&name(&node), "no node is there any more, so only its record is removed");
+        return remove_record(cluster, id).await;
+    };
+    // Once the node has left, a later run finds its machine only by the label.
     cluster.remember(id, machine.destination()).await?;
     let purge = if args.purge { " --purge --force" } else { "" };
     let uninstall = format!("if [ -e $shoal ]; then $shoal uninstall{purge}; fi");
@@ -69,9 +77,36 @@ async fn remove_one(cluster: &mut Cluster, id: &str, args: &RemoveArgs) -> Resul
     }
     demote(cluster, &node).await?;
     drain(cluster, id).await?;
+    // Only a valid id becomes part of a command.
+    let node_id: NodeId = id.parse().map_err(protocol)?;
+    let note = format!("echo {node_id} >{LEAVING_FILE} && sync {LEAVING_FILE}");
+    machine.run("note the removal", &note).await?;
     leave(&machine).await?;
     machine.say("uninstalling");
-    machine.run("uninstall", &uninstall).await?;
+    machine.run("uninstall", &format!("{uninstall} && rm -f {LEAVING_FILE}")).await?;
+    remove_record(cluster, id).await
+}
+
+/// The node's machine. `None` if an earlier run has done all but remove the node's record.
+async fn machine_of(cluster: &Cluster, node: &Node) -> Result<Option<Machine>> {
+    let (refusal, is_daemon_running) = match cluster.look_for(node).await? {
+        Found::Node(machine) => return Ok(Some(*machine)),
+        Found::NoNode { refusal, is_daemon_running } => (refusal, is_daemon_running),
+    };
+    let is_drained = node.spec.availability == Some(Availability::Drain);
+    if is_daemon_running || !is_drained || node.manager_status.is_some() {
+        return Err(refusal);
+    }
+    let silent = wait_for("the node to be down", SILENCE_MAX, async || {
+        match cluster.node(&node.id).await?.status.state {
+            NodeState::Ready => Err(CliError::refused("it is ready")),
+            _ => Ok(None),
+        }
+    });
+    silent.await.map_err(|_| refusal)
+}
+
+async fn remove_record(cluster: &Cluster, id: &str) -> Result<()> {
     let delete =
         async || cluster.client.delete(&["nodes", id]).query(&[("force", true)]).bytes().await;
     // The answer has a body only for a former manager.
@@ -125,6 +160,7 @@ async fn move_context(cluster: &mut Cluster, others: &[Node]) -> Result<()> {
         CliError::refused("it is the only manager: first promote another with `shoal node promote`")
     })?;
     let destination = cluster.destination(manager)?;
+    say(&name(manager), &format!("logging in at {destination}"));
     let next = Cluster::through(&cluster.client, &destination).await?;
     if next.node_id != manager.id {
         let text = format!("the machine at {destination} is not the node `{}`", name(manager));
