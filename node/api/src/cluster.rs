@@ -1,5 +1,6 @@
 //! Requests to the managers. Their answers are redacted here if the caller may only read.
 
+use crate::edge::caller::Permission;
 use crate::edge::redact;
 use crate::error::{ApiError, ApiResult};
 use crate::ops::LocalState;
@@ -12,7 +13,8 @@ use shoal_model::control::request::{
     ListRepairedTasks, ListServices, ListTasks, ListVolumes,
 };
 use shoal_model::control::{
-    NetworkView, NodeView, Request, Response, ServiceView, WatchEvent, WatchRequest, only_match,
+    ControlRequest, NetworkView, NodeView, Request, Response, ServiceView, WatchEvent,
+    WatchRequest, only_match,
 };
 use shoal_model::rpc::RpcError;
 use shoal_model::secret::SecretKind;
@@ -60,7 +62,11 @@ pub(crate) fn require_manager(api: &Api) -> ApiResult<()> {
 /// Sends a request to the managers and reads its whole response.
 pub(crate) async fn ask<R: Request>(api: &Api, request: R) -> ApiResult<R::Response> {
     require_manager(api)?;
-    let answer = api.cluster.control(&api.caller.name, request.into()).await?;
+    let request = request.into();
+    if !only_looks(&request) {
+        api.caller.require(Permission::Write, "this request")?;
+    }
+    let answer = api.cluster.control(&api.caller.name, request).await?;
     // The first frame acknowledges a write, even if the stream breaks after it.
     let wanted = if R::Response::IS_LIST { usize::MAX } else { 1 };
     let mut frames: Vec<_> = answer.take(wanted).try_collect().await?;
@@ -70,6 +76,47 @@ pub(crate) async fn ask<R: Request>(api: &Api, request: R) -> ApiResult<R::Respo
         frames = redacted.ok_or_else(|| ApiError::new(http::StatusCode::FORBIDDEN, refusal))?;
     }
     Ok(Response::from_frames(frames)?)
+}
+
+/// Whether the leader answers the request without a write, and without a look at the data of any secret. All other
+/// requests need the right to write, whichever route makes them. That includes every one that brings a spec along,
+/// because a spec is checked by running its templates.
+const fn only_looks(request: &ControlRequest) -> bool {
+    use ControlRequest as Is;
+    matches!(
+        request,
+        Is::GetCluster(_)
+            | Is::ListNodes(_)
+            | Is::GetNode(_)
+            | Is::FindNode(_)
+            | Is::ListServices(_)
+            | Is::GetService(_)
+            | Is::FindService(_)
+            | Is::ExplainService(_)
+            | Is::GetProgress(_)
+            | Is::ListTasks(_)
+            | Is::ListRepairedTasks(_)
+            | Is::GetTask(_)
+            | Is::FindTask(_)
+            | Is::ListVolumes(_)
+            | Is::FindVolume(_)
+            | Is::ListNetworks(_)
+            | Is::GetNetwork(_)
+            | Is::FindNetwork(_)
+            | Is::NetworkCheck(_)
+            | Is::ListSecrets(_)
+            | Is::FindSecret(_)
+            | Is::GetStack(_)
+            | Is::GetStackVersion(_)
+            | Is::ListCertificates(_)
+            | Is::GetIssuers(_)
+            | Is::ListRoutes(_)
+            | Is::ListReceivers(_)
+            | Is::ListSilences(_)
+            | Is::PlanRebalance(_)
+            | Is::PlanDrain(_)
+            | Is::PlanNodeLoss(_)
+    )
 }
 
 /// Watches the store of this node's manager.

@@ -36,7 +36,7 @@ pub(crate) struct Route {
 }
 
 impl Route {
-    /// Marks a route whose answer can hold a token, a key or a mounted secret. A caller with a limit is refused it.
+    /// Marks a route whose answer can hold a token, a key, or anything about a mounted secret. A caller with a limit is refused it.
     pub(crate) fn secret(self) -> Self {
         Self { is_secret: true, ..self }
     }

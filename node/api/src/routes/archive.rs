@@ -21,7 +21,9 @@ const PATH_STAT: HeaderName = HeaderName::from_static("x-docker-container-path-s
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        on(Some(http::Method::HEAD), "/containers/{id}/archive", ReadSensitive, archive_stat),
+        // The size of a mounted secret is in the answer.
+        on(Some(http::Method::HEAD), "/containers/{id}/archive", ReadSensitive, archive_stat)
+            .secret(),
         get("/containers/{id}/archive", ReadSensitive, archive_get).secret(),
         on(Some(http::Method::PUT), "/containers/{id}/archive", Write, archive_put),
         get("/containers/{id}/changes", ReadSensitive, changes),

@@ -30,7 +30,8 @@ type NetworkNames = [(NetworkId, NetworkSpec)];
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        v1(&PLAN, ReadSensitive, plan),
+        // A plan compares the caller's data with that of secrets, and runs the caller's templates on them.
+        v1(&PLAN, Write, plan),
         v1(&wire::HISTORY, ReadSensitive, history),
         v1(&wire::DIFF, ReadSensitive, diff),
         v1(&wire::STEER, Write, steer),
@@ -41,10 +42,6 @@ pub(super) fn routes() -> Vec<Route> {
 
 async fn plan(api: Api, call: V1<(), PlanRequest>) -> ApiResult<planned::Plan> {
     let (body, at) = (call.body, Place::root(Dialect::Shoal));
-    if !body.secrets.is_empty() {
-        // The plan would tell whether the data is that of the stored secret, and so confirm a guess.
-        api.caller.require(Write, "a plan with secrets")?;
-    }
     let mut request = PlanChanges::default();
     let mut networks = network_names(&api).await?;
     for spec in at.each("Networks", body.networks, local_network::cluster_network)? {
