@@ -15,6 +15,9 @@ const SHARED_SPECS_BYTES_MAX: u64 = 256 << 20;
 /// Bytes of the templated secrets and configs of all tasks of a service, templates, steps and results together: 64 MiB.
 pub(crate) const TEMPLATED_FILES_BYTES_MAX: u64 = 64 << 20;
 
+/// Stands for the data of every secret in the run of a template whose error is shown.
+const STAND_IN: [u8; 64] = [b'x'; 64];
+
 /// The container that `task` gets from the service's present spec, before it is assigned. `None`: that spec's own.
 pub(crate) fn container_of(
     state: &State,
@@ -70,21 +73,77 @@ impl<'a> FileValues<'a> {
         }
     }
 
-    /// Fills in a template, as [`template::for_file`] does.
+    /// Fills in a template of this `kind`, as [`template::for_file`] does.
+    ///
+    /// # Errors
+    /// The text depends on no secret's data, because it is stored in tasks and stacks, where readers may see it. A
+    /// template can choose the line in which it fails by that data, so the line comes from a run without it.
     pub(crate) fn fill(
         &self,
-        data: &[u8],
+        (kind, data): (SecretKind, &[u8]),
         labels: &Labels,
         of_task: impl Fn(Placeholder<'_>) -> Option<String>,
         spent: &mut u64,
     ) -> Result<Vec<u8>, String> {
-        let value = |field: FileField<'_>| match field {
-            FileField::File(kind, target) => {
-                self.files.get(&(kind, kind.path_of(target))).map(|data| data.to_vec())
-            }
-            FileField::Env(name) => Some(self.variables.get(name).copied().unwrap_or("").into()),
-            FileField::Task(placeholder) => of_task(placeholder).map(String::into_bytes),
+        let mut run = |stand_in: Option<&[u8]>| {
+            let value = |field: FileField<'_>| match field {
+                FileField::File(kind, target) => {
+                    let data = *self.files.get(&(kind, kind.path_of(target)))?;
+                    Some(stand_in.filter(|_| kind == SecretKind::Secret).unwrap_or(data).to_vec())
+                }
+                FileField::Env(name) => {
+                    Some(self.variables.get(name).copied().unwrap_or("").into())
+                }
+                FileField::Task(placeholder) => of_task(placeholder).map(String::into_bytes),
+            };
+            template::for_file(data, labels, &value, spent)
         };
-        template::for_file(data, labels, &value, spent)
+        run(None).map_err(|_| match kind {
+            SecretKind::Secret => "the template fails: check the fields and targets that it names, or \
+                                   try it as a config, for which the line is shown"
+                .to_owned(),
+            SecretKind::Config => run(Some(&STAND_IN)).err().unwrap_or_else(|| {
+                "the template fails with the data of a secret that it reads, or that data is too large"
+                    .to_owned()
+            }),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_model::SecretId;
+
+    /// The error of `template` in a container whose secret `pw` has this data.
+    fn error(kind: SecretKind, template: &str, password: &str) -> String {
+        let used = SecretRef {
+            kind: SecretKind::Secret,
+            id: SecretId::MIN,
+            name: "pw".to_owned(),
+            target: "pw".to_owned(),
+            uid: 0,
+            gid: 0,
+            mode: 0,
+            revision: 1,
+        };
+        let container = ContainerSpec { secrets: vec![used], ..ContainerSpec::default() };
+        let values = FileValues::new(&container, |_| Some(password.as_bytes()));
+        values.fill((kind, template.as_bytes()), &Labels::new(), |_| None, &mut 0).unwrap_err()
+    }
+
+    #[test]
+    fn the_error_of_a_template_depends_on_no_secrets_data() {
+        let fails_for =
+            |guess| format!("{{{{if eq (secret `pw`) `{guess}`}}}}{{{{.No}}}}{{{{end}}}}\n");
+        let oracle = fails_for("a") + &fails_for("b");
+        for template in [oracle.clone(), oracle + "{{.No}}"] {
+            let errors = ["a", "b"].map(|password| error(SecretKind::Config, &template, password));
+            assert_eq!(errors[0], errors[1]);
+        }
+        let errors = ["{{.No}}", "\n{{env}}"].map(|data| error(SecretKind::Secret, data, "a"));
+        assert_eq!(errors[0], errors[1]);
+        let typo = error(SecretKind::Config, "{{secret `pw`}}\n{{secret `wp`}}", "a");
+        assert!(typo.starts_with("line 2 "), "{typo}");
     }
 }

@@ -4,7 +4,7 @@ use crate::expansion::{FileValues, TEMPLATED_FILES_BYTES_MAX};
 use crate::store::State;
 use shoal_model::cluster::Redacted;
 use shoal_model::secret::{
-    OnChange, Revision, SecretRef, TASK_FILES_BYTES_MAX, TaskFile, TaskFiles,
+    OnChange, Revision, SecretKind, SecretRef, TASK_FILES_BYTES_MAX, TaskFile, TaskFiles,
 };
 use shoal_model::session::AssignmentChange;
 use shoal_model::template::Placeholder;
@@ -42,7 +42,7 @@ pub(crate) fn of_task(state: &State, task: &Task, templated_bytes: &mut u64) -> 
         it.of_task(state.service(task.service_id)?, task)
             .or_else(|| it.of_node(state.node(task.node_id?)?))
     };
-    let mut fill = |template: &[u8]| {
+    let mut fill = |template: (SecretKind, &[u8])| {
         // An update has the tasks of two versions at once.
         if *templated_bytes > 2 * TEMPLATED_FILES_BYTES_MAX {
             return Err("the templates of the service's tasks are too large together".to_owned());
@@ -66,11 +66,12 @@ pub(crate) fn of_task(state: &State, task: &Task, templated_bytes: &mut u64) -> 
 fn file(
     state: &State,
     used: &SecretRef,
-    fill: &mut impl FnMut(&[u8]) -> Result<Vec<u8>, String>,
+    fill: &mut impl FnMut((SecretKind, &[u8])) -> Result<Vec<u8>, String>,
 ) -> Result<TaskFile, String> {
     let secret = state.secret(used.id).ok_or("it was removed")?;
     let Revision { number, data } = secret.revision(used.revision);
-    let data = if secret.spec.templated { Redacted(fill(&data.0)?) } else { data.clone() };
+    let data =
+        if secret.spec.templated { Redacted(fill((used.kind, &data.0))?) } else { data.clone() };
     let signal = match &secret.spec.on_change {
         OnChange::Signal(name) => Some(name.clone()),
         OnChange::Restart | OnChange::Nothing => None,

@@ -33,12 +33,21 @@ impl Credentials {
     ///
     /// # Errors
     ///
-    /// Says which line is wrong, without quoting it.
+    /// The text is the same for every fault. It is stored and shown, so it must tell nothing about the content.
     pub fn parse(content: &[u8]) -> Result<Self, String> {
-        let text = std::str::from_utf8(content).map_err(|_| "it is not text")?;
+        Self::read(content).ok_or_else(|| {
+            let names = VARIABLES.join(", ");
+            format!(
+                "it needs a line {PASSWORD}=…, and each line must be NAME=VALUE with one of {names}"
+            )
+        })
+    }
+
+    fn read(content: &[u8]) -> Option<Self> {
+        let text = std::str::from_utf8(content).ok()?;
         let (lines, key) = text.split_at(text.find("-----BEGIN ").unwrap_or(text.len()));
         let mut variables = BTreeMap::new();
-        for (number, line) in (1..).zip(lines.lines()) {
+        for line in lines.lines() {
             if line.trim().is_empty() || line.starts_with('#') {
                 continue;
             }
@@ -46,17 +55,12 @@ impl Credentials {
                 Some((name, value)) if VARIABLES.contains(&name) && !value.contains('\0') => {
                     variables.insert(name.to_owned(), value.to_owned());
                 }
-                _ => {
-                    let names = VARIABLES.join(", ");
-                    return Err(format!("line {number} is not NAME=VALUE with one of {names}"));
-                }
+                _ => return None,
             }
         }
-        if variables.get(PASSWORD).is_none_or(String::is_empty) {
-            return Err(format!("it has no line {PASSWORD}=…"));
-        }
+        variables.get(PASSWORD).filter(|password| !password.is_empty())?;
         let ssh_key = (!key.is_empty()).then(|| Redacted(format!("{}\n", key.trim_end())));
-        Ok(Self { variables: Redacted(variables), ssh_key })
+        Some(Self { variables: Redacted(variables), ssh_key })
     }
 }
 
@@ -75,7 +79,6 @@ mod tests {
     fn a_secret_can_run_no_program_and_is_never_quoted() {
         let error =
             Credentials::parse(b"RESTIC_PASSWORD=a\nRESTIC_PASSWORD_COMMAND=hunter2").unwrap_err();
-        assert!(error.starts_with("line 2 ") && !error.contains("hunter2"), "{error}");
-        assert!(Credentials::parse(b"AWS_ACCESS_KEY_ID=a").is_err());
+        assert_eq!(Credentials::parse(b"AWS_ACCESS_KEY_ID=a"), Err(error));
     }
 }

@@ -101,7 +101,8 @@ pub(crate) fn task_files(
         let Some((secret, data)) = state.secret(used.id).zip(data_of(used)) else { continue };
         let mut size = data.len();
         if secret.spec.templated {
-            let filled = values.fill(data, &spec.labels, longest, &mut templated_bytes);
+            let filled =
+                values.fill((used.kind, data), &spec.labels, longest, &mut templated_bytes);
             let filled = filled.map_err(|why| {
                 let place = format!("{} `{}` in service `{name}`", used.kind, used.name);
                 Invalid::new(FIELD, format!("{place}: {why}"))
