@@ -1,6 +1,7 @@
 //! Receivers of alerts, what each has been told, and silences. See `docs/reference/alerts.md`.
 
 use crate::cluster::Redacted;
+use crate::codec::Setting;
 use crate::condition::{Condition, ConditionKind, Severity};
 use crate::id::{MessageId, ReceiverId, SilenceId};
 use crate::{Author, Meta, Timestamp};
@@ -31,6 +32,9 @@ pub struct ReceiverSpec {
     pub severity: Severity,
     /// How long a change must last before it is sent. For [`Form::Heartbeat`], the time between two requests.
     pub period: Duration,
+    /// Whether alerts have the [quotes](Condition::quote) of their conditions, which may hold passwords.
+    #[serde(default, with = "Setting::<9, 121>")]
+    pub gets_quotes: bool,
 }
 
 /// The kind of request that a receiver expects.

@@ -1,6 +1,7 @@
 //! The certificates of routes, and the authorities that they come from. See `docs/reference/certificates.md`.
 
 use crate::cluster::{Redacted, RootCa};
+use crate::quote::{Quote, with_quote};
 use crate::{CertificateId, Meta, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -111,7 +112,7 @@ pub enum Challenge {
 /// Why a host has no certificate, or no new one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trouble {
-    /// The cause and the way out, for people.
+    /// The cause and the way out, for people. It quotes authorities and hooks, so readers don't get it.
     pub message: String,
     /// The first failure of this row, and the last one that was recorded.
     pub since: Timestamp,
@@ -229,6 +230,11 @@ impl Certificate {
 
     /// What is wrong or still awaited, as a sentence. `None` if all is well.
     pub fn problem(&self, now: Timestamp) -> Option<String> {
+        self.problem_and_quote(now).map(|(words, quote)| with_quote(&words, quote.reveal()))
+    }
+
+    /// The two parts of [`Self::problem`]: Shoal's own words, and those that come from an authority or a hook.
+    pub fn problem_and_quote(&self, now: Timestamp) -> Option<(String, Quote)> {
         let name = &self.name;
         let state = match &self.issued {
             _ if self.unused_since.is_some() => return None,
@@ -244,11 +250,14 @@ impl Certificate {
         };
         Some(match (&self.trouble, &self.source) {
             (Some(Trouble { message, retry_at: Some(at), .. }), _) => {
-                format!("{state}: {message}; the next attempt is at {}", at.format("%F %T UTC"))
+                let at = at.format("%F %T UTC");
+                (state, Quote::new(format!("{message}; the next attempt is at {at}")))
             }
-            (Some(trouble), _) => format!("{state}: {}", trouble.message),
-            (None, Source::Secret(secret)) => format!("{state}: update the secret `{secret}`"),
-            (None, _) => format!("{state}: it is being ordered"),
+            (Some(trouble), _) => (state, Quote::new(&trouble.message)),
+            (None, Source::Secret(secret)) => {
+                (format!("{state}: update the secret `{secret}`"), Quote::default())
+            }
+            (None, _) => (format!("{state}: it is being ordered"), Quote::default()),
         })
     }
 }

@@ -3,13 +3,15 @@
 //! The leader keeps one object in the store for each condition that lasts, so every manager has the list, and a start
 //! survives a change of leader. Those that no leader can know of are made by the node that has them.
 
+use crate::codec::Added;
 use crate::error::printable;
+use crate::quote::{Quote, with_quote};
 use crate::{CertificateId, ContainerId, Meta, NodeId, ServiceId, Timestamp, VolumeId, level};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::fmt;
 
-/// The most characters of [`Condition::reason`].
+/// The most characters of [`Condition::reason`], and of [`Condition::quote`].
 pub const REASON_CHARS_MAX: usize = 600;
 /// The most characters of [`Condition::name`] and [`Condition::stack`].
 pub const NAME_CHARS_MAX: usize = 256;
@@ -28,11 +30,13 @@ pub struct Condition {
     pub severity: Severity,
     /// When it began. It never changes, so with [`Self::key`] it identifies one occurrence.
     pub since: Timestamp,
-    /// One line that names the subject. It quotes nodes and programs, and so is hostile text. Such quotes
-    /// come after its first `: `, and readers don't get them.
-    pub reason: String,
+    /// Read through [`Self::reason`]. If `quote` is `None`, it has the form of 0.1.0, and ends with the quote.
+    reason: String,
     /// The command that helps. It only looks, or repeats something that has failed; it never destroys.
     pub command: String,
+    /// Read through [`Self::quote`]. `None` in what was stored below feature level 9.
+    #[serde(default, with = "Added::<9, 120>")]
+    quote: Option<Quote>,
 }
 
 /// How much a condition matters.
@@ -157,6 +161,8 @@ impl ConditionKind {
 
 impl Condition {
     /// A condition without a stack, with its texts cut to their bounds and free of control characters.
+    ///
+    /// Everybody gets `reason`, so it has only Shoal's own words, names and numbers. See [`Self::quoting`].
     pub fn new(
         kind: ConditionKind,
         (subject, name): (Subject, &str),
@@ -175,6 +181,52 @@ impl Condition {
             since,
             reason: printable(reason, REASON_CHARS_MAX),
             command: printable(command, REASON_CHARS_MAX),
+            quote: Some(Quote::default()),
+        }
+    }
+
+    /// Adds what a task, a node or another program has said about the trouble.
+    #[must_use]
+    pub fn quoting(self, text: &str) -> Self {
+        Self { quote: Some(Quote::new(printable(text, REASON_CHARS_MAX))), ..self }
+    }
+
+    /// The same condition without its quote.
+    #[must_use]
+    pub fn without_quote(self) -> Self {
+        Self { reason: self.reason().to_owned(), quote: Some(Quote::default()), ..self }
+    }
+
+    /// The form in which a cluster with this feature level stores it. Below level 9 there is only one text.
+    #[must_use]
+    pub fn for_level(self, feature_level: u32) -> Self {
+        if feature_level >= level::V0_2 {
+            return self;
+        }
+        Self { reason: printable(&self.line(), REASON_CHARS_MAX), quote: None, ..self }
+    }
+
+    /// One line that names the subject, and holds no password. Nodes choose their own names, so it is still hostile text.
+    pub fn reason(&self) -> &str {
+        self.texts().0
+    }
+
+    /// What a task, a node or another program has said. It may hold a password, and is empty if there is nothing.
+    pub fn quote(&self) -> Quote {
+        Quote::new(self.texts().1)
+    }
+
+    /// The reason, followed by the quote. It may hold a password.
+    pub fn line(&self) -> String {
+        let (reason, quote) = self.texts();
+        with_quote(reason, quote)
+    }
+
+    fn texts(&self) -> (&str, &str) {
+        match &self.quote {
+            Some(quote) => (&self.reason, quote.reveal()),
+            // The format of 0.1.0 has the quote somewhere after the first colon.
+            None => self.reason.split_once(": ").unwrap_or((&self.reason, "")),
         }
     }
 
@@ -232,5 +284,29 @@ impl fmt::Display for Subject {
 impl fmt::Display for ConditionKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(self.as_str())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec;
+
+    #[test]
+    fn the_quote_stays_apart_from_the_reason_at_every_feature_level() {
+        let subject = (Subject::Cluster, "cluster");
+        let reason = "a: b has failed";
+        let kind = ConditionKind::BackupLate;
+        let made = Condition::new(kind, subject, Severity::Warning, Timestamp(0), reason, "");
+        let made = made.quoting("hunter2: denied");
+        for (feature_level, shown) in [(level::BASELINE, "a"), (level::V0_2, reason)] {
+            let written = made.clone().for_level(feature_level);
+            let bytes = codec::encode_at(feature_level, &written).unwrap();
+            let stored: Condition = codec::decode(&bytes).unwrap();
+            assert_eq!(stored, written, "the leader would write it again and again");
+            assert_eq!(stored.reason(), shown);
+            assert_eq!(stored.line(), "a: b has failed: hunter2: denied");
+            assert_eq!(stored.without_quote().line(), shown);
+        }
     }
 }

@@ -38,6 +38,7 @@ mod opaque;
 pub mod placement;
 pub mod platform;
 pub mod probe;
+pub mod quote;
 pub mod reach;
 pub mod reference;
 pub mod resources;

@@ -176,6 +176,13 @@ pub struct Refusal {
     pub nodes: u32,
 }
 
+impl Refusal {
+    /// Whether its texts may repeat the error of an operation on a volume, and so hold a password.
+    pub fn may_quote(&self) -> bool {
+        self.filter == RefusalKind::Volume
+    }
+}
+
 /// The placement rule behind a [`Refusal`]. It is stored and sent as its name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(into = "&str", try_from = "String")]

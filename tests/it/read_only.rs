@@ -1,7 +1,8 @@
-//! The read-only socket: it shows what discovery needs, and nothing that may hold a password.
+//! Callers that may not write. The read-only socket shows what discovery needs, and nothing that may hold a password.
+//! The read-only dashboard also shows environments and logs, but nothing about the data of a secret.
 
 use crate::harness::{TestCluster, eventually, with_cluster};
-use crate::socket::request_at;
+use crate::socket::{request_at, request_with};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -28,6 +29,11 @@ const OBJECTS: &str = r#"
     echo RESTIC_PASSWORD=hunter2 | docker secret create backup -
     shoal svc create --name kept --stop-signal KILL --mount src=web-data,dst=/data busybox sleep 600
     shoal volume backup web-data --to $PWD/hunter2 --before 'echo hunter2; false' || true
+    shoal cert config --directory https://127.0.0.1:1/hunter2
+    shoal svc update -d --route-add web.example.com:80 web
+    shoal svc create -d --name job --mode replicated-job --restart-condition none busybox /hunter2
+    quoted() { shoal status -a -f '{{range .Conditions}}{{.Kind}} {{.Quote}}{{println}}{{end}}' | grep -q "^$1 .*hunter2"; }
+    for kind in backup_late job_failed replicas_missing certificate_not_renewed; do soon quoted $kind; done
     failed() { docker service ps --no-trunc broken | grep -q hunter2; }
     probed() { docker inspect --type container -f '{{json .State.Health}}' web | grep -q hunter2; }
     soon failed; soon probed
@@ -49,9 +55,8 @@ fn root_a_reader_is_refused_or_sees_no_password_on_every_route() {
         let task = test.shoal("manager1", "svc ps -q broken").await;
         let names = ["web", "broken", "web-data", "manager1", task.lines().next().unwrap()];
         let mut redacted = BTreeSet::new();
-        for row in PERMISSIONS.lines().filter_map(|line| line.strip_prefix("| `")) {
-            let (route, permission) = row.trim_end_matches(" |").split_once("` | ").unwrap();
-            for name in names.iter().filter(|_| route.contains(" /")) {
+        for (route, permission) in routes() {
+            for name in names {
                 let line = request_line(route, name);
                 let (status, text) = request_at(&reader, &line, "");
                 assert_eq!(status == 403, permission != "read", "{line}: {status} {text}");
@@ -66,7 +71,8 @@ fn root_a_reader_is_refused_or_sees_no_password_on_every_route() {
         }
         // The main socket shows the password on these routes, so its absence above was no accident.
         let expected = "/configs /configs/{id} /containers/json /containers/{id}/json /events /services \
-            /services/{id} /shoal/v1/volumes /shoal/v1/volumes/{name} /shoal/v1/watch /tasks /tasks/{id} /volumes /volumes/{name}";
+            /services/{id} /shoal/v1/certificates /shoal/v1/routes /shoal/v1/status /shoal/v1/status/watch \
+            /shoal/v1/volumes /shoal/v1/volumes/{name} /shoal/v1/watch /tasks /tasks/{id} /volumes /volumes/{name}";
         for path in expected.split_whitespace() {
             assert!(redacted.contains(format!("GET {path}").as_str()), "{path}: {redacted:?}");
         }
@@ -74,7 +80,87 @@ fn root_a_reader_is_refused_or_sees_no_password_on_every_route() {
             r#"GET /events?since=1&until=0s&filters={"event":["exec_start:%20echo%20hunter2"]}"#;
         assert!(has_secret(&request_at(&admin, guess, "").1));
         assert_eq!(request_at(&reader, guess, ""), (200, String::new()));
+        // A right guess must not push another event out of the tail either.
+        let tail = |guess: &str| {
+            let filters =
+                format!(r#"{{"event":["exec_start:%20{guess}","create"],"container":["web"]}}"#);
+            request_at(&reader, &format!("GET /shoal/v1/events?tail=1&filters={filters}"), "")
+        };
+        assert!(tail("wrong").1.contains("create"), "{:?}", tail("wrong"));
+        assert_eq!(tail("echo"), tail("wrong"));
     });
+}
+
+/// The data `sesame` in each kind of secret, and a template that fails in line 1 if a label has its first letter.
+const SECRETS: &str = r#"
+    printf sesame | docker secret create web -
+    printf 'sesame {{.Task.Slot}}' | docker secret create --template-driver golang filled -
+    printf '{{if eq (slice (secret "web") 0 1) (index .Service.Labels "guess")}}{{.No}}{{end}}' |
+        docker config create --template-driver golang web -
+    echo 'me:$apr1$sesame' | docker secret create users -
+    echo RESTIC_PASSWORD=sesame | docker secret create backup -
+    shoal svc create --name web --stop-signal KILL --secret web --secret filled --config web \
+        --route web.test:80,basic-auth=users --mount src=web,dst=/data busybox sleep 600
+    shoal volume backup web --to $PWD/repository --min-size 0
+    printf 'RESTIC_PASSWORD=sesame\nsesame=sesame' | shoal secret update backup -
+    shoal volume backup web || true
+    echo '{services: {db: {image: busybox, command: sleep 600, stop_signal: KILL, secrets: [pw]}}, secrets: {pw: {content: sesame}}}' >stack.yaml
+    shoal stack deploy -c stack.yaml web
+    shoal svc exec web cat /run/secrets/web | grep -q sesame
+"#;
+
+#[test]
+fn root_a_read_only_dashboard_learns_nothing_about_a_secrets_data_on_any_route() {
+    with_cluster(1, 0, async |test| {
+        test.shoal_script(SECRETS).await;
+        let socket = test.cluster().host("manager1").unwrap().socket();
+        let ask = |line: &str, body: &str| {
+            request_with(&socket, line, "Shoal-Limit: read-only\r\n", body)
+        };
+        let container =
+            test.shoal("manager1", "ps -qf label=com.docker.swarm.service.name=web").await;
+        let task = test.shoal("manager1", "svc ps -q web").await;
+        // The data, in Base64, the start of its SHA-256, and the place of the fault in `backup`.
+        let markers = ["sesame", &BASE64_STANDARD.encode("sesame"), "d0c04f4b1951", "line 2"];
+        // These would wait for a registry, or for the end of a container.
+        let waits = |route: &str| {
+            ["/distribution/", "/search", "/registry/", "/wait"]
+                .iter()
+                .any(|part| route.contains(part))
+        };
+        for (route, permission) in routes().filter(|(route, _)| !waits(route)) {
+            let body =
+                if route.ends_with("/plan/drain") { r#"{"Nodes":["manager1"]}"# } else { "{}" };
+            for name in ["web", "filled", "web_pw", "manager1", container.trim(), task.trim()] {
+                let line = request_line(route, name);
+                let (status, text) = ask(&line, body);
+                let is_allowed = matches!(permission, "read" | "read sensitive");
+                assert_eq!(status != 403, is_allowed, "{line}: {status} {text}");
+                assert!(markers.iter().all(|marker| !text.contains(marker)), "{line}: {text}");
+            }
+        }
+
+        // A writer can tell a right guess from a wrong one, and sees the length. The dashboard gets the same answer to both.
+        let plan = |guess: &str| {
+            let container = r#"{"Image":"busybox","Secrets":[{"SecretName":"web","File":{"Name":"web"}}],"Configs":[{"ConfigName":"web","File":{"Name":"web"}}]}"#;
+            format!(
+                r#"{{"Services":[{{"Name":"spy","Labels":{{"guess":"{guess}"}},"TaskTemplate":{{"ContainerSpec":{container}}}}}]}}"#
+            )
+        };
+        let line = "POST /shoal/v1/plan";
+        let answers = ["s", "t"].map(|guess| request_at(&socket, line, plan(guess)));
+        assert_eq!([answers[0].0, answers[1].0], [400, 200], "{answers:?}");
+        assert_eq!(ask(line, &plan("s")), ask(line, &plan("t")));
+        let size = format!("HEAD /containers/{}/archive?path=/run/secrets/web", container.trim());
+        assert_eq!([request_at(&socket, &size, "").0, ask(&size, "").0], [200, 403]);
+    });
+}
+
+/// Each route of HTTP, with its permission.
+fn routes() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let rows = PERMISSIONS.lines().filter_map(|line| line.strip_prefix("| `"));
+    let rows = rows.map(|row| row.trim_end_matches(" |").split_once("` | ").unwrap());
+    rows.filter(|(route, _)| route.contains(" /"))
 }
 
 /// A request for a row of the table, with `name` in each placeholder, and a query that ends a stream.
@@ -86,6 +172,10 @@ fn request_line(route: &str, name: &str) -> String {
         "/events" => "?since=1&until=0s",
         "/containers/json" => "?all=1",
         "/containers/{id}/stats" => "?stream=0&one-shot=1",
+        "/containers/{id}/logs" | "/services/{id}/logs" | "/tasks/{id}/logs" => {
+            "?stdout=1&stderr=1"
+        }
+        "/shoal/v1/stacks/{name}/content" => "?version=1",
         _ => "",
     };
     let method = if method == "*" { "PATCH" } else { method };

@@ -23,9 +23,19 @@ pub(crate) fn request(test: &TestCluster, line: &str, body: impl AsRef<[u8]>) ->
 
 /// Like [`request`], on any socket. A watch is read up to its first position.
 pub(crate) fn request_at(socket: &Path, line: &str, body: impl AsRef<[u8]>) -> (u16, String) {
+    request_with(socket, line, "", body)
+}
+
+/// Like [`request_at`], with further header lines, each of which ends with CR LF.
+pub(crate) fn request_with(
+    socket: &Path,
+    line: &str,
+    headers: &str,
+    body: impl AsRef<[u8]>,
+) -> (u16, String) {
     let (mut stream, body) = (connect_to(socket), body.as_ref());
     let head = format!(
-        "{} HTTP/1.0\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n",
+        "{} HTTP/1.0\r\n{headers}Content-Type: application/json\r\nContent-Length: {}\r\n\r\n",
         line.replace('"', "%22"),
         body.len()
     );

@@ -1,6 +1,6 @@
 //! A message as each kind of receiver expects it. Pure.
 //!
-//! Names, reasons and commands are hostile. They reach no header, and a chat gets them only inside one block of code
+//! Names, reasons, quotes and commands are hostile. They reach no header, and a chat gets them only inside one block of code
 //! that they can't close.
 
 use http::header::{CONTENT_TYPE, HeaderName};
@@ -9,6 +9,7 @@ use shoal_model::Timestamp;
 use shoal_model::alert::{Alert, Form, Message, Transition};
 use shoal_model::condition::{Condition, Severity};
 use shoal_model::error::printable;
+use shoal_model::quote::Quote;
 use std::time::Duration;
 
 /// The alerts in a text for people take at most so many bytes. Discord refuses more than 2,000 characters in all.
@@ -95,7 +96,8 @@ fn text(alerts: &[Alert], escape: fn(&str) -> String) -> String {
     };
     let mut text = if alerts.is_empty() { format!("{TEST_TEXT}\n") } else { String::new() };
     for (shown, alert) in alerts.iter().enumerate() {
-        let Condition { severity, reason, command, since, .. } = &alert.condition;
+        let Condition { severity, command, since, .. } = &alert.condition;
+        let reason = &alert.condition.line();
         let entry = match ended_at(alert) {
             Some(at) => {
                 let lasted = shoal_model::time::human_duration(at.since(*since)).to_lowercase();
@@ -183,6 +185,7 @@ struct WebhookAlert<'a> {
     since: String,
     until: Option<String>,
     reason: &'a str,
+    quote: Quote,
     command: &'a str,
 }
 
@@ -213,7 +216,8 @@ fn item(alert: &Alert) -> WebhookAlert<'_> {
         },
         since: condition.since.rfc3339(),
         until: ended_at(alert).map(Timestamp::rfc3339),
-        reason: &condition.reason,
+        reason: condition.reason(),
+        quote: condition.quote(),
         command: &condition.command,
     }
 }
@@ -243,6 +247,8 @@ struct Labels<'a> {
 #[derive(Serialize)]
 struct Annotations<'a> {
     summary: &'a str,
+    /// Alertmanager drops it if it is empty.
+    quote: Quote,
     command: &'a str,
 }
 
@@ -261,7 +267,7 @@ fn alertmanager<'a>(
             name: &it.name,
             stack: it.stack.as_deref().unwrap_or_default(),
         },
-        annotations: Annotations { summary: &it.reason, command: &it.command },
+        annotations: Annotations { summary: it.reason(), quote: it.quote(), command: &it.command },
         // It refuses an alert that ends before it starts, which another leader's clock could cause.
         starts_at: it.since.min(end).rfc3339(),
         ends_at: end.rfc3339(),
@@ -278,7 +284,7 @@ fn alertmanager<'a>(
         let severity = Severity::Warning.as_str();
         all.push(PostableAlert {
             labels: Labels { alertname: "test", cluster, severity, ..Labels::default() },
-            annotations: Annotations { summary: TEST_TEXT, command: "" },
+            annotations: Annotations { summary: TEST_TEXT, quote: Quote::default(), command: "" },
             starts_at: now.rfc3339(),
             ends_at: now.plus(ALERTMANAGER_TEST_LIFE).rfc3339(),
         });

@@ -60,6 +60,10 @@ pub(super) fn compose(
     let mut alerts: Vec<_> = (changes.iter().take(QUEUED_ALERTS_MAX - queued))
         .map(|it| Alert { condition: it.condition.clone(), transition: it.transition })
         .collect();
+    // Whoever reads a chat has no right in the cluster. Without its quote, a condition holds no password.
+    for alert in alerts.iter_mut().filter(|_| !spec.gets_quotes) {
+        alert.condition = alert.condition.clone().without_quote();
+    }
     alerts.retain_mut(|alert| tell(&mut ledger.told, alert));
     if !alerts.is_empty() {
         ledger.queue.push(Message { id: MessageId::from_bits(ids.bits()), at: scene.now, alerts });

@@ -65,7 +65,8 @@ fn a_silence_delays_a_beginning_and_never_an_end() {
 
 #[test]
 fn a_silence_covers_by_kind_name_and_stack() {
-    let condition = Condition { stack: Some("shop".to_owned()), ..condition("shop_web", 1) };
+    let mut condition = condition("shop_web", 1);
+    condition.stack = Some("shop".to_owned());
     for (kind, subject, is_covered) in [
         (None, None, true),
         (Some(ConditionKind::CrashLoop), Some("shop"), true),
@@ -141,11 +142,31 @@ fn the_signature_is_that_of_the_example_of_standard_webhooks() {
 }
 
 #[test]
+fn only_a_receiver_that_has_asked_for_quotes_gets_them() {
+    for gets_quotes in [false, true] {
+        let mut run = Run { is_down: true, ..Run::default() };
+        run.spec.period = Duration::ZERO;
+        run.spec.gets_quotes = gets_quotes;
+        run.pass(&[condition("a", 1).quoting("hunter2")], Timestamp(0));
+        run.pass(&[], Timestamp::from_seconds(1));
+        assert_eq!(run.ledger.queue.len(), 2);
+        for message in &run.ledger.queue {
+            for form in [Form::Webhook, Form::Slack, Form::Discord, Form::Ntfy, Form::Alertmanager]
+            {
+                let sent =
+                    String::from_utf8(content(form, "shop", message, Timestamp(0)).body).unwrap();
+                assert_eq!(sent.contains("hunter2"), gets_quotes, "{sent}");
+            }
+        }
+    }
+}
+
+#[test]
 fn hostile_text_stays_in_one_block_of_bounded_size_and_mentions_nobody() {
     let attack = "``` <!channel> <http://x|y> @everyone\r\nX-Evil: 1 ";
     for text in [attack.to_owned(), attack.repeat(99), "&".repeat(999), "\u{10000}".repeat(999)] {
-        let hostile =
-            Condition { reason: text.clone(), command: text.clone(), ..condition(&text, 1) };
+        let mut hostile = condition(&text, 1).quoting(&text);
+        hostile.command.clone_from(&text);
         let alerts = vec![Alert { condition: hostile, transition: Transition::Began }; 300];
         let (slack, discord) = (body(Form::Slack, &alerts), body(Form::Discord, &alerts));
         assert_eq!(discord["allowed_mentions"].to_string(), r#"{"parse":[]}"#);
@@ -205,6 +226,7 @@ impl Default for Run {
             cluster: None,
             severity: Severity::Warning,
             period: Duration::from_secs(30),
+            gets_quotes: false,
         };
         let (ledger, sightings, silences, ids) = Default::default();
         Self { spec, ledger, sightings, silences, ids, is_down: false }

@@ -107,10 +107,8 @@ impl Protected<'_> {
         let failure = backups.last_failure.as_ref();
         let failure = failure.filter(|failure| due.is_some() || now.since(failure.at) < DAY);
         if let Some(failure) = failure.and(backups.fault()) {
-            return Some(warning(format!(
-                "the last backup of {what} has failed: {}",
-                failure.reason
-            )));
+            let failed = warning(format!("the last backup of {what} has failed"));
+            return Some(failed.quoting(&failure.reason));
         }
         if let Some(due) = due.filter(|due| now.since(*due) > BACKUP_DELAY_MAX) {
             let due = due.format("%F %R UTC");
@@ -125,12 +123,12 @@ impl Protected<'_> {
     }
 
     fn damaged(&self, checks: &Checks) -> Option<Finding> {
+        let damage = checks.damage()?;
         let reason = format!(
-            "the repository of {} is damaged, so its backups may not come back; {REPAIR_ADVICE}: {}",
-            self.what,
-            checks.damage()?
+            "the repository of {} is damaged, so its backups may not come back; {REPAIR_ADVICE}",
+            self.what
         );
-        Some(self.with_check(Kind::RepositoryDamaged, &reason))
+        Some(self.with_check(Kind::RepositoryDamaged, &reason).quoting(damage))
     }
 
     fn unchecked(
@@ -140,8 +138,8 @@ impl Protected<'_> {
         now: Timestamp,
     ) -> Option<Finding> {
         let why = &checks.lasting_failure(every, now)?.reason;
-        let reason = format!("the repository of {} can't be checked: {why}", self.what);
-        Some(self.with_check(Kind::RepositoryUnchecked, &reason))
+        let reason = format!("the repository of {} can't be checked", self.what);
+        Some(self.with_check(Kind::RepositoryUnchecked, &reason).quoting(why))
     }
 
     fn unrehearsed(
@@ -156,8 +154,9 @@ impl Protected<'_> {
         if let Some(failure) = &cluster.rehearsals.last_failure {
             // Without a schedule no later rehearsal would ever end the condition.
             let lasts = due.is_some() || now.since(failure.at) < DAY;
-            let reason = format!("{what} has failed: {}", failure.reason);
-            return lasts.then(|| self.with_check(Kind::ClusterRehearsalFailed, &reason));
+            let failed =
+                self.with_check(Kind::ClusterRehearsalFailed, &format!("{what} has failed"));
+            return lasts.then(|| failed.quoting(&failure.reason));
         }
         // The wait is a patience and not an age, so that a cluster which was off, or was just upgraded, can catch up.
         let overdue = self.with_check(Kind::ClusterRehearsalFailed, &format!("{what} is overdue"));
@@ -185,6 +184,7 @@ impl Protected<'_> {
         let bare = others.filter(|other| other.policy.backup.is_none());
         let bare = listed(bare.map(|other| format!("`{}`", other.name)));
         let what = self.what;
+        let mut why = "";
         let reason = if all.is_empty() {
             return None;
         } else if !bare.is_empty() {
@@ -196,12 +196,17 @@ impl Protected<'_> {
                 "{what} is not backed up at one instant with {all}, as it has `--max-pause 0`; allow a pause, or {APART}"
             )
         } else {
-            let why = volume.status.backups.last_success.as_ref()?.made.split.as_ref()?;
+            why = volume.status.backups.last_success.as_ref()?.made.split.as_ref()?;
             format!(
-                "the last backup of {what} is not of one instant with {all}; repeat it, or {APART}: {why}"
+                "the last backup of {what} is not of one instant with {all}; repeat it, or {APART}"
             )
         };
-        Some(self.about.warning(Kind::BackupSplit, &reason, self.command).after(PATIENCE))
+        Some(
+            self.about
+                .warning(Kind::BackupSplit, &reason, self.command)
+                .quoting(why)
+                .after(PATIENCE),
+        )
     }
 
     /// Without snapshots the pause grows with the data, and the backups fail once it reaches its limit.

@@ -29,13 +29,16 @@ pub(super) fn of_cluster(scene: &Scene<'_>, cluster: &Cluster) -> Vec<Option<Fin
 }
 
 fn undelivered(scene: &Scene<'_>, about: &About) -> Option<Finding> {
-    let failing = scene.state.receivers().filter_map(|it| {
-        Some(format!("`{}` ({})", it.spec.name, it.ledger.trouble.as_ref()?.message))
+    let failing = scene.state.receivers().filter_map(|receiver| {
+        Some((&receiver.spec.name, &receiver.ledger.trouble.as_ref()?.message))
     });
-    let failing = listed(failing);
-    let reason = format!("alerts are not delivered: {failing}");
-    (!failing.is_empty())
-        .then(|| about.warning(Kind::AlertsUndelivered, &reason, "shoal alert ls").after(MINUTE))
+    let failing: Vec<_> = failing.collect();
+    let names = listed(failing.iter().map(|(name, _)| format!("`{name}`")));
+    // An error may name the server, which may be all that protects it.
+    let errors = listed(failing.iter().map(|(_, error)| (*error).clone()));
+    let reason = format!("alerts are not delivered to {names}");
+    let finding = about.warning(Kind::AlertsUndelivered, &reason, "shoal alert ls");
+    (!failing.is_empty()).then(|| finding.quoting(&errors).after(MINUTE))
 }
 
 /// One manager is a choice, and so is never reported.
@@ -124,7 +127,7 @@ pub(super) fn of_node(scene: &Scene<'_>, node: &Node) -> Vec<Option<Finding>> {
 }
 
 pub(super) fn of_certificate(scene: &Scene<'_>, certificate: &Certificate) -> Option<Finding> {
-    let reason = certificate.problem(scene.now)?;
+    let (reason, quote) = certificate.problem_and_quote(scene.now)?;
     let about = scene.about(Subject::Certificate(certificate.id), &certificate.name, None);
     // A host is a valid DNS name, perhaps with a star.
     let command = format!("shoal cert inspect '{}'", certificate.name);
@@ -133,7 +136,8 @@ pub(super) fn of_certificate(scene: &Scene<'_>, certificate: &Certificate) -> Op
         .as_ref()
         .is_some_and(|it| it.not_after.since(scene.now) <= it.not_after.since(it.not_before) / 20);
     let is_first_order = certificate.issued.is_none() && certificate.trouble.is_none();
-    let finding = about.warning(Kind::CertificateNotRenewed, &reason, &command);
+    let finding =
+        about.warning(Kind::CertificateNotRenewed, &reason, &command).quoting(quote.reveal());
     let patience = if is_first_order { ORDER_PATIENCE } else { PATIENCE };
     Some(finding.graded(Severity::Critical, is_ending).after(patience))
 }

@@ -1,7 +1,7 @@
 //! The rules for jobs.
 
 use super::replicas::Place;
-use super::scene::{About, DAY, Finding, HOUR, MINUTE, Scene, with_cause};
+use super::scene::{About, DAY, Finding, HOUR, MINUTE, Scene};
 use shoal_model::condition::{ConditionKind as Kind, Severity};
 use shoal_model::schedule::{Run, RunState, Runs, Schedule};
 use shoal_model::{Service, TaskState};
@@ -47,8 +47,8 @@ fn failed_tasks(scene: &Scene<'_>, about: &About, places: &[Place<'_>]) -> Optio
         matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
             && scene.now.since(task.meta.updated_at) < DAY
     })?;
-    let what = with_cause("has failed".to_owned(), Some(&task.status.err));
-    Some(warning(about, Kind::JobFailed, &what, "logs --tail 50").after(RETRY_PATIENCE))
+    let finding = warning(about, Kind::JobFailed, "has failed", "logs --tail 50");
+    Some(finding.quoting(&task.status.err).after(RETRY_PATIENCE))
 }
 
 fn failed_run(
@@ -74,8 +74,9 @@ fn blocked(scene: &Scene<'_>, about: &About, places: &[Place<'_>]) -> Option<Fin
             || place.wanted().any(|it| it.status.state == TaskState::Running)
     };
     let first = places.iter().find(live).filter(|_| !places.iter().filter(live).any(moves))?;
-    let what = with_cause("can't start".to_owned(), first.cause().as_deref());
-    Some(warning(about, Kind::JobHanging, &what, "explain").after(MINUTE))
+    let reason = format!("job `{}` can't start", about.name);
+    let command = format!("shoal svc explain {}", about.argument());
+    Some(about.caused(Kind::JobHanging, &reason, first.cause(), &command).after(MINUTE))
 }
 
 fn slow_run(scene: &Scene<'_>, about: &About, runs: &Runs, schedule: &Schedule) -> Option<Finding> {

@@ -3,8 +3,8 @@
 //! docs/reference/conditions.md has the rules. `loops::conditions` keeps the store in line with them, and `lost_quorum`
 //! adds the one condition that no leader can write. Nothing is ever decided by a condition.
 //!
-//! A reason holds no age and no counter that keeps growing, because each new text is a write. What it quotes from a node
-//! or a program comes after its first colon, where the read-only socket cuts it off.
+//! A reason holds no age and no counter that keeps growing, because each new text is a write. Everybody gets it, so what a
+//! task, a node or another program has said never goes into it, but into [`Finding::quoting`].
 
 mod backups;
 mod cluster;

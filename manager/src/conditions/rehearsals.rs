@@ -12,8 +12,8 @@ pub(super) fn of(scene: &Scene<'_>, volume: &Volume) -> Option<Finding> {
     let period = volume.rehearsal_period()?;
     let rehearsals = &volume.status.rehearsals;
     let what = format!("volume `{}` on `{}`", volume.name, scene.state.node_name(volume.node_id));
-    let reason = if let Some(failure) = &rehearsals.last_failure {
-        format!("the last rehearsal of a backup of {what} has failed: {}", failure.reason)
+    let reason = if rehearsals.last_failure.is_some() {
+        format!("the last rehearsal of a backup of {what} has failed")
     } else {
         let took = rehearsals.last_success.as_ref().map(|proof| proof.took).unwrap_or_default();
         let delay_max = DELAY_MIN.max(period / 4).max(took.saturating_mul(2));
@@ -31,9 +31,7 @@ pub(super) fn of(scene: &Scene<'_>, volume: &Volume) -> Option<Finding> {
     let is_unique =
         scene.state.volumes().all(|other| other.name != volume.name || other.id == volume.id);
     let argument = if is_unique { about.argument() } else { volume.id.to_string() };
-    Some(about.warning(
-        ConditionKind::RehearsalFailed,
-        &reason,
-        &format!("shoal volume verify {argument}"),
-    ))
+    let command = format!("shoal volume verify {argument}");
+    let why = rehearsals.last_failure.as_ref().map_or("", |failure| &failure.reason);
+    Some(about.warning(ConditionKind::RehearsalFailed, &reason, &command).quoting(why))
 }

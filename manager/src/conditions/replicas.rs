@@ -1,6 +1,6 @@
 //! How each place of a service stands: a slot, or a node of a global service.
 
-use super::scene::PATIENCE;
+use super::scene::{Cause, PATIENCE};
 use crate::store::{State, holds_node};
 use shoal_model::task::ExitRecord;
 use shoal_model::{NodeId, Service, ServiceMode, Task, TaskState, Timestamp};
@@ -99,18 +99,23 @@ impl<'a> Place<'a> {
     }
 
     /// What keeps it from serving, in the words of the scheduler or of a node.
-    pub(super) fn cause(&self) -> Option<String> {
+    pub(super) fn cause(&self) -> Option<Cause> {
         let newest = self.wanted().next_back().or(self.tasks.last().copied())?;
         let refusals = newest.status.refusals.iter();
         if let Some(refusal) = refusals.max_by_key(|it| it.nodes) {
-            return Some(refusal.reason.clone());
+            return Some(refusal.into());
         }
         if let Some(node_id) = newest.node_id.filter(|_| !self.is_heard(newest)) {
-            return Some(format!("node `{}` is down", self.state.node_name(node_id)));
+            return Some(Cause::Own(format!("node `{}` is down", self.state.node_name(node_id))));
         }
         let mut tried = [newest].into_iter().chain(self.last_end(newest));
         let error = tried.find(|task| !task.status.err.is_empty()).map(|it| it.status.err.clone());
-        error.or_else(|| Some(format!("`{}` is not ready", newest.name())))
+        Some(
+            error.map_or_else(
+                || Cause::Own(format!("`{}` is not ready", newest.name())),
+                Cause::Quoted,
+            ),
+        )
     }
 
     fn is_heard(&self, task: &Task) -> bool {

@@ -5,6 +5,7 @@ use crate::store::State;
 use shoal_model::condition::{Condition, ConditionKind, NAME_CHARS_MAX, Severity, Subject};
 use shoal_model::error::printable;
 use shoal_model::netstate::STACK_LABEL;
+use shoal_model::task::Refusal;
 use shoal_model::{Labels, NodeId, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -38,6 +39,21 @@ pub(crate) struct Finding {
     pub(crate) patience: Duration,
 }
 
+/// Why something is wrong.
+pub(super) enum Cause {
+    /// Shoal's own words, with nothing in them but names and numbers.
+    Own(String),
+    /// A text that may repeat a task, a node or another program.
+    Quoted(String),
+}
+
+impl From<&Refusal> for Cause {
+    fn from(refusal: &Refusal) -> Self {
+        let text = refusal.reason.clone();
+        if refusal.may_quote() { Self::Quoted(text) } else { Self::Own(text) }
+    }
+}
+
 /// Makes the findings of one subject.
 pub(super) struct About {
     subject: Subject,
@@ -58,9 +74,25 @@ impl About {
     /// A warning without patience.
     pub(super) fn warning(&self, kind: ConditionKind, reason: &str, command: &str) -> Finding {
         let subject = (self.subject, self.name.as_str());
-        let condition = Condition::new(kind, subject, Severity::Warning, self.now, reason, command);
-        let condition = Condition { stack: self.stack.clone(), ..condition };
+        let mut condition =
+            Condition::new(kind, subject, Severity::Warning, self.now, reason, command);
+        condition.stack.clone_from(&self.stack);
         Finding { condition, patience: Duration::ZERO }
+    }
+
+    /// A warning whose reason goes on with the `cause`, or that quotes it.
+    pub(super) fn caused(
+        &self,
+        kind: ConditionKind,
+        reason: &str,
+        cause: Option<Cause>,
+        command: &str,
+    ) -> Finding {
+        match cause {
+            Some(Cause::Own(words)) => self.warning(kind, &format!("{reason}: {words}"), command),
+            Some(Cause::Quoted(text)) => self.warning(kind, reason, command).quoting(&text),
+            None => self.warning(kind, reason, command),
+        }
     }
 
     /// The subject as an argument of a command. People paste these into a shell, and a node chooses its own name.
@@ -74,6 +106,11 @@ impl About {
 }
 
 impl Finding {
+    /// Adds a text that may repeat a task, a node or another program.
+    pub(super) fn quoting(self, text: &str) -> Self {
+        Self { condition: self.condition.quoting(text), ..self }
+    }
+
     pub(super) const fn after(mut self, patience: Duration) -> Self {
         self.patience = patience;
         self
@@ -85,14 +122,6 @@ impl Finding {
             self.condition.severity = severity;
         }
         self
-    }
-}
-
-/// `text`, followed by the `cause` if there is one.
-pub(super) fn with_cause(text: String, cause: Option<&str>) -> String {
-    match cause.filter(|it| !it.is_empty()) {
-        Some(cause) => format!("{text}: {cause}"),
-        None => text,
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::jobs;
 use super::replicas::{Place, Replicas, count, places};
-use super::scene::{About, DAY, Finding, HOUR, PATIENCE, Scene, with_cause};
+use super::scene::{About, Cause, DAY, Finding, HOUR, PATIENCE, Scene};
 use crate::control::crashes::Crashes;
 use crate::loops::orchestrator::{Obstacle, obstacle};
 use crate::volumes::{nested, writers};
@@ -62,8 +62,7 @@ fn missing_replicas(
     }
     let cause = missing.first().and_then(|place| place.cause());
     let reason = format!("service `{}` has {ready} of {desired} replicas", about.name);
-    let reason = with_cause(reason, cause.as_deref());
-    let finding = about.warning(Kind::ReplicasMissing, &reason, &explain(about));
+    let finding = about.caused(Kind::ReplicasMissing, &reason, cause, &explain(about));
     Some(finding.graded(Severity::Critical, ready == 0).after(PATIENCE))
 }
 
@@ -76,11 +75,12 @@ fn crash_loop(
 ) -> Option<Finding> {
     let task = scene.state.tasks_by_service(service.id).find(|task| crashes.is_looping(task))?;
     let reason = format!("service `{}` keeps crashing", about.name);
-    let reason = with_cause(reason, crashes.last_cause(task).as_deref());
+    let cause = crashes.last_cause(task);
+    let cause = cause.map(if crashes.has_own_words(task) { Cause::Own } else { Cause::Quoted });
     let command = format!("shoal svc logs --tail 50 {}", about.argument());
     let is_out = service.spec.job.is_none()
         && places.iter().all(|place| place.wanted().any(|task| crashes.is_looping(task)));
-    Some(about.warning(Kind::CrashLoop, &reason, &command).graded(Severity::Critical, is_out))
+    Some(about.caused(Kind::CrashLoop, &reason, cause, &command).graded(Severity::Critical, is_out))
 }
 
 /// A change of the tasks' spec, such as a higher limit, ends it at once.
@@ -104,18 +104,19 @@ fn out_of_memory(scene: &Scene<'_>, about: &About, service: &Service) -> Option<
 
 fn stuck_update(scene: &Scene<'_>, about: &About, service: &Service) -> Option<Finding> {
     let status = service.update_status.as_ref().filter(|it| it.canary.is_none())?;
-    let stuck = |how: &str, cause: Option<&str>| {
-        let reason = with_cause(format!("the update of service `{}` {how}", about.name), cause);
-        about.warning(Kind::UpdateStuck, &reason, &explain(about))
+    let stuck = |how: &str, cause: Cause| {
+        let reason = format!("the update of service `{}` {how}", about.name);
+        about.caused(Kind::UpdateStuck, &reason, Some(cause), &explain(about))
     };
     if status.state.is_paused() {
-        let cause = status.message.trim_start_matches("update paused: ");
-        return Some(stuck("has paused", Some(cause)).graded(Severity::Notice, status.held));
+        let cause = Cause::Quoted(status.message.trim_start_matches("update paused: ").to_owned());
+        return Some(stuck("has paused", cause).graded(Severity::Notice, status.held));
     }
     let found = status.state.is_moving().then(|| obstacle(scene.state, service, scene.now));
     let Obstacle::Stuck(task) = found.flatten()? else { return None };
     let refusal = task.status.refusals.iter().max_by_key(|it| it.nodes);
-    Some(stuck("is stuck", Some(refusal.map_or(&task.status.err, |it| &it.reason))).after(PATIENCE))
+    let cause = refusal.map_or_else(|| Cause::Quoted(task.status.err.clone()), Cause::from);
+    Some(stuck("is stuck", cause).after(PATIENCE))
 }
 
 /// `docker stack deploy` prints no warning about a service that it creates. Sharing is often meant, so this is a notice.
@@ -136,8 +137,7 @@ fn second_writer(scene: &Scene<'_>, about: &About, service: &Service) -> Option<
 fn stalled_automation(about: &About, service: &Service) -> Option<Finding> {
     let problem = service.automation.notes().find(|note| note.is_problem)?;
     let reason = format!("the automation of service `{}` has stalled", about.name);
-    let reason = with_cause(reason, Some(&problem.text));
-    Some(about.warning(Kind::AutomationStalled, &reason, &explain(about)))
+    Some(about.warning(Kind::AutomationStalled, &reason, &explain(about)).quoting(&problem.text))
 }
 
 /// Only a rollback that the cluster chose counts. The next change of the service forgets it.
@@ -149,6 +149,6 @@ fn rollback(scene: &Scene<'_>, about: &About, service: &Service) -> Option<Findi
             format!("version {} of service `{}` was rolled back", failed.number, about.name);
         let cause = status.message.trim_start_matches("update rolled back: ");
         let command = format!("shoal svc ps --no-trunc {}", about.argument());
-        about.warning(Kind::UpdateRolledBack, &with_cause(reason, Some(cause)), &command)
+        about.warning(Kind::UpdateRolledBack, &reason, &command).quoting(cause)
     })
 }

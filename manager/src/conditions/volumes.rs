@@ -1,7 +1,7 @@
 //! The rules for volumes and their standby copies.
 
 use super::backups::{self, Protected};
-use super::scene::{About, Finding, PATIENCE, Scene, with_cause};
+use super::scene::{About, Finding, PATIENCE, Scene};
 use crate::volumes::stamps;
 use shoal_model::Volume;
 use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
@@ -66,6 +66,7 @@ fn late_copies(
         && scene.state.node(volume.node_id).is_some_and(|it| !it.is_down());
     let state = if is_first { "; the others are being made" } else { "" };
     let reason = format!("{what} has {recent} of {} recent standby copies{state}", policy.count);
-    let finding = about.warning(Kind::CopyLate, &with_cause(reason, cause), command);
+    let finding =
+        about.warning(Kind::CopyLate, &reason, command).quoting(cause.unwrap_or_default());
     Some(finding.graded(Severity::Notice, is_first).after(PATIENCE))
 }

@@ -94,6 +94,12 @@ impl<'a> Crashes<'a> {
         })
     }
 
+    /// Whether [`Self::last_cause`] repeats nothing that a node or a probe has said.
+    pub(crate) fn has_own_words(&self, task: &Task) -> bool {
+        let last = self.by_place.get(&key(task)).and_then(|series| series.crashes.last());
+        last.is_some_and(|last| matches!(last.cause, ExitCause::Program | ExitCause::OutOfMemory))
+    }
+
     /// `None`: it has not crashed lately, nor has a task that it replaces.
     pub(super) fn account(&self, task: &Task) -> Option<Account> {
         let series = self.by_place.get(&key(task))?;

@@ -61,11 +61,13 @@ impl ConditionLoop {
             let (action, patience) = match (stored, found) {
                 (None, None) => continue,
                 (Some(stored), Some(found)) => {
-                    pass.actions.extend(rewording(stored, found.condition, now));
+                    let found = found.condition.for_level(scene.state.feature_level());
+                    pass.actions.extend(rewording(stored, found, now));
                     continue;
                 }
                 (None, Some(Finding { condition, patience })) => {
-                    let condition = Box::new(Condition { since: since.wall, ..condition });
+                    let mut condition = Box::new(condition.for_level(scene.state.feature_level()));
+                    condition.since = since.wall;
                     (StoreAction::Create(Object::Condition(condition)), patience)
                 }
                 (Some(_), None) => {
@@ -92,8 +94,9 @@ impl ConditionLoop {
     }
 }
 
-fn rewording(stored: &Condition, found: Condition, now: Moment) -> Option<StoreAction> {
-    let found = Condition { meta: stored.meta, since: stored.since, ..found };
+fn rewording(stored: &Condition, mut found: Condition, now: Moment) -> Option<StoreAction> {
+    found.meta = stored.meta;
+    found.since = stored.since;
     // A time ahead is from a clock that was wrong.
     let written_at = stored.meta.updated_at;
     let is_rested = now.wall.since(written_at).max(written_at.since(now.wall)) >= REWORDING_PERIOD;

@@ -590,7 +590,7 @@ impl Driver {
         id: ContainerId,
         reason: String,
     ) -> Result<bool, RuntimeError> {
-        warn!(task_id = %self.id, reason, "task is unhealthy; stopping it");
+        warn!(task_id = %self.id, quote = reason, "task is unhealthy; stopping it");
         self.status.ready = false;
         self.publish();
         let exit = self.shared.stop(task, id).await?;
@@ -732,7 +732,7 @@ impl Driver {
             self.pause(Instant::now() + WITHHELD_PERIOD).await;
             return;
         }
-        warn!(task_id = %self.id, ?action, err = %err, "a step of the task failed");
+        warn!(task_id = %self.id, ?action, quote = %err, "a step of the task failed");
         let bringing_up = matches!(action, Action::Prepare | Action::Create | Action::Start);
         self.failures = self.failures.saturating_add(1);
         let reason = err.to_string();

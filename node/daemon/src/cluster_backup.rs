@@ -170,7 +170,7 @@ impl ClusterBackups<'_> {
                         let outcome = made.map_err(|why| printable(&why, TEXT_CHARS_MAX));
                         match &outcome {
                             Ok(made) => tracing::info!(snapshot = made.snapshot, "the cluster's state was backed up"),
-                            Err(err) => tracing::error!(err, "failed to back up the cluster's state"),
+                            Err(err) => tracing::error!(quote = err, "failed to back up the cluster's state"),
                         }
                         EndClusterBackup { id, outcome }.into()
                     }

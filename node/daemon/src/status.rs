@@ -116,11 +116,11 @@ impl Reporter {
         let mut found: Vec<_> = short
             .map(|(kind, what, command)| new(kind, Severity::Warning, &what, command))
             .collect();
-        let (absence, patience) = self.absence().unzip();
-        found
-            .extend(absence.map(|(what, command)| {
-                new(Kind::Disconnected, Severity::Critical, &what, command)
-            }));
+        let absence = self.absence();
+        let patience = absence.as_ref().map(|absence| absence.patience);
+        found.extend(absence.map(|Absence { what, error, command, .. }| {
+            new(Kind::Disconnected, Severity::Critical, what, command).quoting(&error)
+        }));
         self.known.send_modify(|known| {
             for condition in &mut found {
                 let before = known.iter().find(|it| it.kind == condition.kind);
@@ -132,29 +132,38 @@ impl Reporter {
         found
     }
 
-    /// Why this node does not play its part in its cluster, the command that helps, and how long that is normal.
-    fn absence(&self) -> Option<((String, &'static str), Duration)> {
+    fn absence(&self) -> Option<Absence> {
         let local = self.lifecycle.local();
         let is_connected = self.lifecycle.agent().is_some_and(|agent| {
             matches!(*agent.session_state().borrow(), SessionState::Open { .. })
         });
-        let lasting = match (local.state, local.manager_fault) {
+        let lasting =
+            |what, error, command| Absence { what, error, command, patience: Duration::ZERO };
+        Some(match (local.state, local.manager_fault) {
             (LocalState::Inactive, _) => return None,
-            (LocalState::Locked, _) => ("is locked".to_owned(), "shoal swarm unlock"),
+            (LocalState::Locked, _) => lasting("is locked", String::new(), "shoal swarm unlock"),
             (LocalState::Error(why), _) => {
-                (format!("is not part of its cluster: {why}"), "shoal doctor")
+                lasting("is not part of its cluster", why, "shoal doctor")
             }
-            (_, Some(why)) => (format!("does not run its manager: {why}"), "shoal doctor"),
+            (_, Some(why)) => lasting("does not run its manager", why, "shoal doctor"),
             _ if is_connected => return None,
-            (LocalState::Pending | LocalState::Active, None) => {
-                return Some((
-                    ("has no contact with a leader".to_owned(), "shoal doctor"),
-                    SEARCH_MAX,
-                ));
-            }
-        };
-        Some((lasting, Duration::ZERO))
+            (LocalState::Pending | LocalState::Active, None) => Absence {
+                patience: SEARCH_MAX,
+                ..lasting("has no contact with a leader", String::new(), "shoal doctor")
+            },
+        })
     }
+}
+
+/// Why this node does not play its part in its cluster.
+struct Absence {
+    what: &'static str,
+    /// Empty if there is none.
+    error: String,
+    /// The command that helps.
+    command: &'static str,
+    /// For how long this is normal.
+    patience: Duration,
 }
 
 fn of_container(container: &ContainerInfo, now: Timestamp) -> impl Iterator<Item = Condition> {
@@ -223,6 +232,8 @@ fn write(mut conditions: Vec<Condition>) -> Vec<wire::Condition> {
     // Both sides have the same words, which a test checks.
     let write = |it: Condition| wire::Condition {
         key: it.key(),
+        reason: it.reason().to_owned(),
+        quote: it.quote().reveal().to_owned(),
         kind: it.kind.as_str().to_owned(),
         severity: it.severity.as_str().parse().unwrap_or_default(),
         subject: wire::Subject {
@@ -232,7 +243,6 @@ fn write(mut conditions: Vec<Condition>) -> Vec<wire::Condition> {
             stack: it.stack,
         },
         since: it.since.rfc3339(),
-        reason: it.reason,
         command: it.command,
     };
     conditions.into_iter().map(write).collect()

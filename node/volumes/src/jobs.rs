@@ -24,7 +24,7 @@ impl Retries {
         let (wait, last_text) = self.last.take().unwrap_or_default();
         let (wait, text) = ((wait * 2).clamp(RETRY_MIN, RETRY_MAX), chain(err));
         if text != last_text {
-            tracing::info!(volume, err = text, "work on a volume has to wait");
+            tracing::info!(volume, quote = text, "work on a volume has to wait");
         }
         self.last = Some((wait, text));
         tokio::time::sleep(wait).await;
@@ -86,7 +86,7 @@ impl Context {
     pub(crate) fn fail(&self, operation: OperationId, err: &VolumeError) {
         tracing::warn!(
             volume = self.volume().name,
-            err = chain(err),
+            quote = chain(err),
             "a volume's operation failed"
         );
         self.report_progress(operation, Progress::Failed(chain(err)));

@@ -43,7 +43,7 @@ export function Conditions({ about }: { about?: (subject: V1["Subject"]) => bool
                   {it.Severity} · began <When time={it.Since} />
                 </span>
               </div>
-              <Prose text={sentence(it.Reason)} />
+              <Prose text={sentence(it.Quote ? `${it.Reason}: ${it.Quote}` : it.Reason)} />
             </div>
             <div class="remedy">
               {it.Command && <Command line={it.Command} />}

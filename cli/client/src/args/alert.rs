@@ -56,6 +56,9 @@ pub(crate) struct AddArgs {
     /// The time between two heartbeats (default 1m)
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     pub(crate) interval: Option<u64>,
+    /// Also send what tasks and other programs have said, which may hold passwords
+    #[arg(long)]
+    pub(crate) quotes: bool,
 }
 
 #[derive(Debug, Args)]

@@ -62,7 +62,7 @@ pub(crate) async fn dispatch(client: &Client, command: AlertCommand) -> Result<(
 }
 
 async fn add(client: &Client, args: AddArgs) -> Result<()> {
-    let AddArgs { mut url, name, kind, cluster, severity, wait, interval } = args;
+    let AddArgs { mut url, name, kind, cluster, severity, wait, interval, quotes } = args;
     if url == "-" {
         url.clear();
         std::io::stdin().read_line(&mut url).map_err(CliError::io("read standard input"))?;
@@ -75,6 +75,7 @@ async fn add(client: &Client, args: AddArgs) -> Result<()> {
         severity,
         wait_seconds: wait,
         interval_seconds: interval,
+        quotes,
     };
     let added = client.v1(&ADD_RECEIVER, &[]).body(&new).send().await?;
     let (name, kind) = (added.name, added.r#type);

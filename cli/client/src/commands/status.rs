@@ -8,6 +8,7 @@ use crate::error::{CliError, Result};
 use crate::render::human;
 use crate::render::template::Format;
 use shoal_model::Timestamp;
+use shoal_model::quote::with_quote;
 use shoal_wire::v1::status::{Condition, Count, STATUS, Scope, Severity, Status};
 use std::time::SystemTime;
 
@@ -59,11 +60,12 @@ fn screen(status: &Status, shown_max: usize, now: Timestamp) -> String {
         ),
     };
     text.push('\n');
-    for Condition { severity, reason, command, since, .. } in
+    for Condition { severity, reason, quote, command, since, .. } in
         status.conditions.iter().take(shown_max)
     {
         let age = human::since(human::parse(since).unwrap_or(now), now).to_lowercase();
         let severity = severity.as_str().to_uppercase();
+        let reason = with_quote(reason, quote);
         text += &format!("{severity:<10}{reason}\n{:<10}for {age}; try `{command}`\n", "");
     }
     match status.conditions.len() {

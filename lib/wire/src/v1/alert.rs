@@ -70,6 +70,10 @@ objects! {
         /// The time between two heartbeats. The default is 60.
         interval_seconds: Option<u64>,
     }
+    omitempty {
+        /// Alerts also have what tasks and other programs have said, which may hold passwords.
+        quotes: bool,
+    }
 
     /// A receiver that was added.
     pub struct AddedReceiver {
@@ -91,6 +95,8 @@ objects! {
         wait_seconds: Option<u64>,
         /// Null unless it is a heartbeat.
         interval_seconds: Option<u64>,
+        /// Whether its alerts have what tasks and other programs have said.
+        quotes: bool,
         /// The messages that it has not taken yet.
         queued: u64,
         /// When it last took a message. Heartbeats and tests don't count.

@@ -81,8 +81,11 @@ objects! {
         subject: Subject,
         /// When it began.
         since: String,
-        /// One line for people, which names the subject. It may quote a node or a program.
+        /// One line for people, which names the subject. It holds no password.
         reason: String,
+        /// What a task, a node or another program has said about it. It may hold a password, so it is empty on the
+        /// read-only socket.
+        quote: String,
         /// The command that helps.
         command: String,
     }

@@ -15,7 +15,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// Runs a script with the steps of [`step`] on the nodes `a`, `b` and `c`, and these: `! KIND:NAME:SEVERITY…` compares all
-/// conditions, and `says TEXT` the first one's reason and command. `never` checks that none was ever stored. `skip SECONDS`
+/// conditions, and `says TEXT` the first one's texts and command. `quotes TEXT` wants the text in its quote alone.
+/// `never` checks that none was ever stored. `skip SECONDS`
 /// jumps, `managers NODE…` names the voters (with `-` before one that is silent), `suspects NODE PEER…`, `oom SERVICE`,
 /// `hostname NODE NAME`, `starved NODE`, and `refusing HOST` for an authority that gives no certificate.
 fn check(script: &str) -> World {
@@ -36,8 +37,18 @@ fn check(script: &str) -> World {
                 assert_eq!(shown, expected, "{:#?} in {script}", conditions(&world));
             }
             ["says", ..] => {
-                let Condition { reason, command, .. } = &conditions(&world)[0];
-                assert!(format!("{reason} {command}").contains(&line[5..]), "{reason} {command}");
+                let first = &conditions(&world)[0];
+                let said = format!("{} {}", first.line(), first.command);
+                assert!(said.contains(&line[5..]), "{said}");
+            }
+            ["quotes", ..] => {
+                let first = &conditions(&world)[0];
+                let is_apart = !first.reason().contains(&line[7..]);
+                assert!(
+                    is_apart && first.quote().reveal().contains(&line[7..]),
+                    "{}",
+                    first.line()
+                );
             }
             ["never"] => assert_eq!(world.conditions_begun, 0, "{script}"),
             ["leader"] => new_loop(&mut world),
@@ -306,7 +317,9 @@ fn a_broken_path_needs_two_live_nodes_and_outlasts_the_silence_after_an_election
 
 #[test]
 fn certificates_backups_and_copies_are_late() {
-    check("refusing *.example.com\nwait 11\nsays no such host shoal cert inspect '*.example.com'");
+    check(
+        "refusing *.example.com\nwait 11\nsays no such host shoal cert inspect '*.example.com'\nquotes no such host",
+    );
     check(
         "secret
          service db 1 volume=data
@@ -332,6 +345,7 @@ fn certificates_backups_and_copies_are_late() {
          wait 12
          ! copy_late:data:warning
          says 1 of 2 recent standby copies: there are nodes for 1
+         quotes there are nodes for 1
          btrfs c
          wait 10
          !",

@@ -147,7 +147,7 @@ fn log_operation(before: &Volume, after: &Volume) {
         let outcome = after.status.last_operation.as_ref().filter(|_| step(after).is_none());
         let err = outcome.and_then(|it| it.error.as_deref());
         let (volume, node_id, epoch) = (after.name.as_str(), after.node_id, after.epoch);
-        tracing::info!(volume, %node_id, epoch, step = ?step(after), err, "an operation on a volume goes on");
+        tracing::info!(volume, %node_id, epoch, step = ?step(after), quote = err, "an operation on a volume goes on");
     }
 }
 

@@ -38,11 +38,11 @@ pub(crate) fn event(event: &Event, version: ApiVersion) -> Option<wire::Event> {
         version.before(52) && matches!(event.kind, EventType::Container | EventType::Image);
     let has_image = is_legacy && event.kind == EventType::Container;
     Some(wire::Event {
-        status: is_legacy.then(|| event.action.clone()),
+        status: is_legacy.then(|| event.full_action()),
         id: is_legacy.then(|| event.actor_id.clone()),
         from: has_image.then(|| text(event.attributes.get("image"))),
         kind: event.kind.as_str().into(),
-        action: event.action.clone(),
+        action: event.full_action(),
         actor: wire::Actor { id: event.actor_id.clone(), attributes: event.attributes.clone() },
         scope: event.scope.as_str().into(),
         time: crate::time::unix_seconds(event.time),

@@ -7,6 +7,8 @@
 use super::caller::Caller;
 use shoal_engine::info::{Health, VolumeInfo};
 use shoal_engine::{ContainerConfig, ContainerInfo, Event, EventType, HostConfig, LogConfig};
+use shoal_model::automation::{Automation, Note};
+use shoal_model::certificate::{AcmeSettings, Certificate, Issuers};
 use shoal_model::cluster::{JoinSecret, Redacted, RootCa};
 use shoal_model::control::{ControlResponse, RouteView, ServiceView, WatchEvent};
 use shoal_model::placement::{FailedMove, Rebalance};
@@ -15,7 +17,7 @@ use shoal_model::route::{ForwardAuth, RouteOptions, RouteSpec};
 use shoal_model::secret::Revision;
 use shoal_model::service::UpdateStatus;
 use shoal_model::spec::{ContainerSpec, LogDriver, Mount, MountKind};
-use shoal_model::task::ExitRecord;
+use shoal_model::task::{ExitRecord, Refusal};
 use shoal_model::volume::checks::StateRehearsals;
 use shoal_model::volume::policy::ClusterBackupPolicy;
 use shoal_model::volume::rehearsal::Rehearsals;
@@ -24,11 +26,16 @@ use shoal_model::volume::{BackupPolicy, Repository, VolumePolicy, VolumeStatus};
 use shoal_model::{
     Cluster, ClusterSpec, Labels, Secret, Service, ServiceSpec, Task, TaskSpec, TaskStatus, Volume,
 };
-use shoal_wire::v1::status::{Condition, Status};
+use shoal_wire::docker::system::SwarmInfo;
+use shoal_wire::v1::status::Status;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Stands for a text that is not empty, so that a reader can still tell that there was an error.
 const HIDDEN: &str = "hidden on the read-only socket";
+
+/// The attribute of a service's event that says why the leader has changed it.
+const REASON_ATTRIBUTE: &str = "reason";
 
 /// A value that has a form for readers.
 pub(crate) trait Redact {
@@ -73,14 +80,14 @@ pub(crate) fn frame(frame: ControlResponse) -> Option<ControlResponse> {
         Frame::Volumes(it) => Frame::Volumes(it.redacted()),
         Frame::Routes(it) => Frame::Routes(it.redacted()),
         Frame::Secrets(it) => Frame::Secrets(it.redacted()),
+        Frame::Certificates(all) => Frame::Certificates(all.redacted()),
+        Frame::Issuers(issuers) => Frame::Issuers(issuers.redacted()),
         Frame::End
         | Frame::SecretFound(_)
         | Frame::Node(_)
         | Frame::Nodes(_)
         | Frame::Network(_)
         | Frame::Networks(_)
-        | Frame::Certificates(_)
-        | Frame::Issuers(_)
         | Frame::Silences(_)
         | Frame::NetworkCheck(_) => frame,
         _ => return None,
@@ -160,9 +167,24 @@ impl Redact for Service {
             pending_delete: self.pending_delete,
             rebalance: self.rebalance.redacted(),
             rerun_at: self.rerun_at,
-            automation: self.automation,
+            automation: self.automation.redacted(),
             history: Default::default(),
             runs: self.runs,
+        }
+    }
+}
+
+impl Redact for Automation {
+    fn redacted(self) -> Self {
+        // A problem may quote a registry.
+        let note = |note: Note| match note.is_problem {
+            true => Note { text: hidden(&note.text), ..note },
+            false => note,
+        };
+        Self {
+            scaling: self.scaling.map(note),
+            following: self.following.map(note),
+            rolled_back: self.rolled_back,
         }
     }
 }
@@ -228,20 +250,40 @@ impl Redact for RouteSpec {
     }
 }
 
+impl Redact for Certificate {
+    fn redacted(mut self) -> Self {
+        if let Some(order) = &mut self.order {
+            order.url = hidden(&order.url);
+            order.challenge = None;
+        }
+        // The errors of authorities and of hooks quote their addresses and their answers.
+        if let Some(trouble) = &mut self.trouble {
+            trouble.message = hidden(&trouble.message);
+        }
+        self
+    }
+}
+
+impl Redact for Issuers {
+    fn redacted(self) -> Self {
+        Self {
+            meta: self.meta,
+            settings: AcmeSettings::default(),
+            changed_at: self.changed_at,
+            account: None,
+            local_root: self.local_root,
+        }
+    }
+}
+
 impl Redact for RouteView {
     fn redacted(self) -> Self {
-        // The errors of authorities and of hooks quote their addresses and their answers.
-        let certificate = self.certificate.map(|mut certificate| {
-            certificate.order.iter_mut().for_each(|it| (it.url, it.challenge) = Default::default());
-            certificate.trouble.iter_mut().for_each(|it| it.message = hidden(&it.message));
-            certificate
-        });
         Self {
             spec: self.spec.redacted(),
             service_id: self.service_id,
             service_name: self.service_name,
             from_labels: self.from_labels,
-            certificate,
+            certificate: self.certificate.map(Redact::redacted),
             ready_tasks: self.ready_tasks,
             backends: self.backends,
             counters: self.counters,
@@ -318,9 +360,18 @@ impl Redact for TaskStatus {
             exits: self.exits.into_iter().map(exit).collect(),
             container: self.container,
             ports: self.ports,
-            refusals: self.refusals,
+            refusals: self.refusals.redacted(),
             ..Self::default()
         }
+    }
+}
+
+impl Redact for Refusal {
+    fn redacted(self) -> Self {
+        if !self.may_quote() {
+            return self;
+        }
+        Self { reason: hidden(&self.reason), fix: hidden(&self.fix), ..self }
     }
 }
 
@@ -406,11 +457,14 @@ impl Redact for StateRehearsals {
 
 impl Redact for Status {
     fn redacted(mut self) -> Self {
-        // A reason quotes tasks, authorities and restic only after its first colon.
-        for Condition { reason, .. } in &mut self.conditions {
-            reason.truncate(reason.find(": ").unwrap_or(reason.len()));
-        }
+        self.conditions.iter_mut().for_each(|condition| condition.quote.clear());
         self
+    }
+}
+
+impl Redact for SwarmInfo {
+    fn redacted(self) -> Self {
+        Self { error: hidden(&self.error), ..self }
     }
 }
 
@@ -474,17 +528,38 @@ impl Redact for VolumeInfo {
 
 impl Redact for Event {
     fn redacted(mut self) -> Self {
-        // The action of an exec ends with its command line, and that of a health check may end with its output.
-        let is_known =
-            ["health_status: healthy", "health_status: unhealthy"].contains(&&*self.action);
-        if let Some(colon) = self.action.find(':').filter(|_| !is_known) {
-            self.action.truncate(colon);
+        self.command = None;
+        self.action = visible_action(&self.action).to_owned();
+        // In the journals of 0.1.0 it may quote a registry.
+        if self.kind == EventType::Service {
+            self.attributes.remove(REASON_ATTRIBUTE);
         }
         // A reload lists the daemon's settings.
         if self.kind == EventType::Daemon {
             self.attributes.retain(|key, _| key == "name");
         }
         self
+    }
+}
+
+/// The journals of 0.1.0 have the program of an exec in its action. So of an action that is not known, only the first word stays.
+fn visible_action(action: &str) -> &str {
+    if ["health_status: healthy", "health_status: unhealthy"].contains(&action) {
+        return action;
+    }
+    action.split([':', ' ']).next().unwrap_or_default()
+}
+
+/// Makes a reader's filters for hidden texts match nothing. A node filters before it takes the newest events, so the
+/// events that are missing would otherwise confirm a guess.
+pub(crate) fn event_filters(filters: &mut BTreeMap<String, Vec<String>>) {
+    for (key, values) in filters {
+        let is_hidden = |value: &str| match key.as_str() {
+            "event" => visible_action(value) != value,
+            "label" => value.split_once('=').is_some_and(|(name, _)| name == REASON_ATTRIBUTE),
+            _ => false,
+        };
+        values.iter_mut().filter(|value| is_hidden(value)).for_each(|value| *value = hidden(value));
     }
 }
 

@@ -84,8 +84,16 @@ async fn remove_silence(api: Api, call: V1) -> ApiResult<()> {
 }
 
 fn receiver_in(new: wire::NewReceiver, key: [u8; KEY_BYTES]) -> ApiResult<ReceiverSpec> {
-    let wire::NewReceiver { url, name, r#type, cluster, severity, wait_seconds, interval_seconds } =
-        new;
+    let wire::NewReceiver {
+        url,
+        name,
+        r#type,
+        cluster,
+        severity,
+        wait_seconds,
+        interval_seconds,
+        quotes,
+    } = new;
     let mut url = shoal_http::parse_url(&url)
         .map_err(|_| ApiError::field("URL", "expected a URL with https:// or http://"))?;
     let kind = r#type.unwrap_or_else(|| type_of(&url));
@@ -94,10 +102,10 @@ fn receiver_in(new: wire::NewReceiver, key: [u8; KEY_BYTES]) -> ApiResult<Receiv
     }
     let seconds = match (kind, interval_seconds) {
         (ReceiverType::Heartbeat, _)
-            if wait_seconds.is_some() || severity.is_some() || cluster.is_some() =>
+            if wait_seconds.is_some() || severity.is_some() || cluster.is_some() || quotes =>
         {
             return Err(ApiError::bad_request(
-                "a heartbeat carries no alerts: leave out `--wait`, `--severity` and `--cluster`",
+                "a heartbeat carries no alerts: leave out `--wait`, `--severity`, `--cluster` and `--quotes`",
             ));
         }
         (ReceiverType::Heartbeat, seconds) => seconds.unwrap_or(INTERVAL_SECONDS),
@@ -119,6 +127,7 @@ fn receiver_in(new: wire::NewReceiver, key: [u8; KEY_BYTES]) -> ApiResult<Receiv
             Some(status::Severity::Critical) => Severity::Critical,
         },
         period: Duration::from_secs(seconds),
+        gets_quotes: quotes,
     })
 }
 
@@ -171,6 +180,7 @@ fn receiver_out(Receiver { spec, ledger, .. }: Receiver) -> wire::Receiver {
         severity: has_alerts.then_some(severity),
         wait_seconds: has_alerts.then_some(seconds),
         interval_seconds: (!has_alerts).then_some(seconds),
+        quotes: spec.gets_quotes,
         queued: ledger.queue.len() as u64,
         delivered_at: ledger.delivered_at.map(Timestamp::rfc3339),
         failing_since: ledger.trouble.as_ref().map(|it| it.since.rfc3339()),

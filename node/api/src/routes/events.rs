@@ -4,6 +4,7 @@ use super::gather::Gathering;
 use super::peers;
 use crate::convert::local_out;
 use crate::edge::caller::Permission::Read;
+use crate::edge::redact;
 use crate::edge::table::{Route, get};
 use crate::edge::v1::{query, v1_raw};
 use crate::error::{ApiError, ApiResult};
@@ -100,7 +101,7 @@ async fn cluster_events(State(api): State<Api>, uri: Uri) -> ApiResult {
         return Err(ApiError::field("tail", reason));
     }
     let filters = Params::of(vec![("filters", filters.unwrap_or_default())]);
-    let query = Query {
+    let mut query = Query {
         since: parse_time("since", &since.unwrap_or_default(), now())?,
         until: parse_time("until", &until.unwrap_or_default(), now())?,
         filters: filters.filters(&EVENT_FILTER_KEYS)?,
@@ -113,6 +114,9 @@ async fn cluster_events(State(api): State<Api>, uri: Uri) -> ApiResult {
     };
     if query.until.is_some() && query.since > query.until {
         return Err(ApiError::field("since", "it is after `until`"));
+    }
+    if api.caller.is_reader() {
+        redact::event_filters(&mut query.filters);
     }
     Ok(v1_lines(&api, Gathering::start(api.clone(), query)))
 }

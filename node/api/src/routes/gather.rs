@@ -215,10 +215,11 @@ impl Gathering {
                 (id, id.map(|id| peers::name(&self.peers, id)))
             }
         };
+        let action = event.full_action();
         wire::Event {
             time: rfc3339(event.time),
             kind: event.kind.as_str().to_owned(),
-            action: event.action,
+            action,
             id: event.actor_id,
             attributes: event.attributes,
             scope: event.scope.as_str().to_owned(),

@@ -113,6 +113,7 @@ async fn info(State(api): State<Api>, version: ApiVersion) -> ApiResult {
         swarm: local_out::swarm(&local),
         ..local_out::info(engine, &api.engine.policy(), version)
     };
+    out.swarm = api.caller.visible(out.swarm);
     if local.control_available {
         match tokio::time::timeout(OVERVIEW_TIMEOUT, overview(&api)).await {
             Ok(Ok((nodes, cluster))) => {

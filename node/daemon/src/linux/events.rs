@@ -129,7 +129,12 @@ pub(super) fn event(change: &Change, time: Timestamp) -> Option<Event> {
     let (is_edited, old, new) = match (&change.before, &change.after) {
         (Some(Entity::Service(old)), Some(Entity::Service(new))) => {
             let reason = new.automation.note_since(&old.automation);
-            let reason = reason.map(|it| it.text.clone()).or_else(|| move_note(old, new));
+            // The text of a problem may quote a registry.
+            let stalled =
+                || format!("its automation has stalled: see `shoal svc explain {}`", new.spec.name);
+            let reason =
+                reason.map(|note| if note.is_problem { stalled() } else { note.text.clone() });
+            let reason = reason.or_else(|| move_note(old, new));
             event.attributes.extend(reason.clone().map(|text| ("reason".to_owned(), text)));
             let is_edited = old.spec != new.spec || old.spec_version != new.spec_version;
             (is_edited || reason.is_some(), of_service(old), of_service(new))

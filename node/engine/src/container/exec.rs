@@ -53,7 +53,7 @@ impl Handler<By<CreateExec>> for ContainerActor {
         };
         Box::pin(checked.into_actor(self).map(|config, actor, ctx| {
             let config = config?;
-            let event = actor.event(&format!("exec_create: {}", command_line(&config)));
+            let event = actor.event("exec_create").running(command_line(&config));
             let id = actor.execs.insert(config)?;
             actor.publish();
             actor.emit(event.with("execID", &id).by(author), ctx);
@@ -96,9 +96,7 @@ impl Handler<By<StartExec>> for ContainerActor {
             },
         };
         self.emit(
-            self.event(&format!("exec_start: {}", command_line(&config)))
-                .with("execID", &id)
-                .by(author),
+            self.event("exec_start").running(command_line(&config)).with("execID", &id).by(author),
             ctx,
         );
         self.publish();

@@ -4,6 +4,7 @@ pub(crate) mod bus;
 
 use crate::config::ContainerConfig;
 use serde::{Deserialize, Serialize};
+use shoal_model::quote::Quote;
 use shoal_model::reference::split_tag;
 use shoal_model::{ContainerId, Timestamp};
 use std::collections::BTreeMap;
@@ -78,6 +79,9 @@ pub struct Event {
     pub kind: EventType,
     /// `create`, `start`, `die`, `health_status: healthy`…
     pub action: String,
+    /// The command line of an exec. Docker's API has it [in the action](Self::full_action).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub command: Option<Quote>,
     /// Id or name of the object.
     pub actor_id: String,
     /// Name, image, labels, exit code…
@@ -98,6 +102,7 @@ impl Event {
         Self {
             kind,
             action: action.into(),
+            command: None,
             actor_id: actor_id.into(),
             attributes: BTreeMap::new(),
             time,
@@ -122,7 +127,22 @@ impl Event {
     /// Bytes of its texts.
     pub(crate) fn text_bytes(&self) -> usize {
         let attributes = self.attributes.iter().map(|(key, value)| key.len() + value.len());
-        self.action.len() + attributes.sum::<usize>()
+        let command = self.command.as_ref().map_or(0, |command| command.reveal().len());
+        self.action.len() + command + attributes.sum::<usize>()
+    }
+
+    /// The action as Docker writes it, such as `exec_start: sh -c date`. It may hold a password.
+    pub fn full_action(&self) -> String {
+        match &self.command {
+            Some(command) => format!("{}: {}", self.action, command.reveal()),
+            None => self.action.clone(),
+        }
+    }
+
+    /// Adds the command line of an exec.
+    #[must_use]
+    pub fn running(self, command: impl Into<String>) -> Self {
+        Self { command: Some(Quote::new(command)), ..self }
     }
 
     /// Adds an attribute.
@@ -149,10 +169,11 @@ impl Event {
         let names_it = |value: &String| self.actor_id.starts_with(value) || name.starts_with(value);
         match key {
             "type" => values.iter().any(|value| value == self.kind.as_str()),
-            "event" => values.iter().any(|value| {
-                self.action == *value
-                    || self.action.split_once(':').is_some_and(|(head, _)| head == value)
-            }),
+            "event" => {
+                let action = self.full_action();
+                let head = action.split_once(':').map(|(head, _)| head);
+                values.iter().any(|value| action == *value || head == Some(value))
+            }
             "container" | "volume" | "network" | "daemon" | "service" | "node" | "secret"
             | "config" => self.kind.as_str() == key && values.iter().any(names_it),
             "image" => {

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use shoal_engine::{Event, EventType};
 use shoal_model::Timestamp;
 use shoal_model::error::printable;
+use shoal_model::quote::Quote;
 use std::collections::BTreeMap;
 
 /// Names the service of a container's or a task's event.
@@ -35,9 +36,11 @@ pub struct Record {
 impl Record {
     /// Takes from `event` what may be kept. Doing so twice changes nothing more.
     pub fn new(event: &Event, entry: Option<(u64, usize)>) -> Self {
+        let (action, command) = action(&event.full_action());
         let event = Event {
             kind: event.kind,
-            action: action(&event.action),
+            action,
+            command,
             actor_id: text(&event.actor_id),
             attributes: attributes(event),
             time: event.time,
@@ -52,15 +55,15 @@ fn text(text: &str) -> String {
     printable(text, TEXT_CHARS_MAX).trim().to_owned()
 }
 
-/// The action of an exec ends with its command line, of which only the program stays.
-fn action(action: &str) -> String {
-    let Some((head, rest)) = action.split_once(':') else { return text(action) };
+/// Splits an action as Docker writes it, and as nodes of 0.1.0 send it. Of a command line only the program stays.
+fn action(full_action: &str) -> (String, Option<Quote>) {
+    let Some((head, rest)) = full_action.split_once(':') else { return (text(full_action), None) };
     let is_plain = |word: &&str| {
         word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-./".contains(&byte))
     };
     match rest.split_whitespace().next().filter(is_plain) {
-        Some(word) => text(&format!("{head}: {word}")),
-        None => text(head),
+        Some(word) if head == "health_status" => (text(&format!("{head}: {word}")), None),
+        word => (text(head), word.map(|word| Quote::new(text(word)))),
     }
 }
 
@@ -101,7 +104,10 @@ mod tests {
             ("exec_create: PGPASSWORD=hunter2 psql", "exec_create"),
             ("exec_create: postgres://me:hunter2@db", "exec_create"),
         ] {
-            assert_eq!(action(given), kept);
+            let event = Event::new(EventType::Container, given, "id", Timestamp(1));
+            let event = Record::new(&event, None).event;
+            assert_eq!(event.full_action(), kept);
+            assert_eq!(event.command.is_some(), kept.starts_with("exec") && kept.contains(':'));
         }
     }
 

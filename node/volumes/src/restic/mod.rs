@@ -298,7 +298,11 @@ impl Restic {
         self.check("read", &ended)?;
         if ended.said.contains("Ignoring") || ended.said.contains("could not load") {
             let said = gist(&ended.said);
-            tracing::warn!(repository = self.location, said, "a repository has a damaged snapshot");
+            tracing::warn!(
+                repository = self.location,
+                quote = said,
+                "a repository has a damaged snapshot"
+            );
             if needs_all {
                 let why = format!(
                     "a snapshot is damaged: see `restic check`, and restore a good one with `--snapshot`: {said}"

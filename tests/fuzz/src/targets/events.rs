@@ -10,7 +10,8 @@ fn run(input: &[u8]) {
     let Some(Frame::Record(record)) = Frame::parse(text) else { return };
     let event = &record.event;
     let attributes = event.attributes.iter().flat_map(|(key, value)| [key, value]);
-    let texts: String = attributes.chain([&event.action, &event.actor_id]).cloned().collect();
+    let texts: String =
+        attributes.chain([&event.full_action(), &event.actor_id]).cloned().collect();
     assert!(texts.len() <= 4 << 10, "a record is not bounded");
     assert!(!texts.contains(char::is_control), "a record can drive a terminal");
     assert!(Query::default().matches(&record) && !event.time.rfc3339().is_empty());
