@@ -1,6 +1,7 @@
 //! The certificates of routes, and the authorities that they come from. See `docs/reference/certificates.md`.
 
 use crate::cluster::{Redacted, RootCa};
+use crate::codec::Added;
 use crate::quote::{Quote, with_quote};
 use crate::{CertificateId, Meta, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -46,6 +47,24 @@ pub struct Certificate {
     pub trouble: Option<Trouble>,
     /// Since when no route needs it. It is kept for a route that returns, but neither renewed nor sent to nodes.
     pub unused_since: Option<Timestamp>,
+    /// DER of this host's certificates whose keys somebody else may have, oldest first and at most [`EXPOSED_MAX`].
+    /// Each stays here until it has a successor and, if an ACME authority has issued it, is revoked.
+    #[serde(default, with = "Added::<9, 122>")]
+    pub exposed: Vec<Vec<u8>>,
+}
+
+/// Maximum length of [`Certificate::exposed`].
+pub const EXPOSED_MAX: usize = 4;
+
+/// A kind of private key that every manager has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum KeyKind {
+    /// The key of the account at the ACME authority.
+    Account,
+    /// The keys of the sites' certificates.
+    Sites,
+    /// The root of the local authority.
+    LocalRoot,
 }
 
 /// How a host stands with its certificate.
@@ -226,6 +245,12 @@ impl Certificate {
             Some(_) if self.order.is_some() => CertificateState::Renewing,
             Some(_) => CertificateState::Valid,
         }
+    }
+
+    /// An exposed certificate that is no longer served, and so can be revoked.
+    pub fn revocable(&self) -> Option<&Vec<u8>> {
+        let served = self.issued.as_ref().and_then(|issued| issued.chain_der.first());
+        self.exposed.iter().find(|leaf| Some(*leaf) != served)
     }
 
     /// What is wrong or still awaited, as a sentence. `None` if all is well.

@@ -363,6 +363,7 @@ fn root_a_removed_manager_gets_nothing_under_any_id() {
         let said = remove_manager3(test).await;
         assert_ne!(test.shoal("manager1", "join-token -q worker").await, worker_token);
         assert!(said.contains("shoal swarm ca --rotate"), "{said}");
+        assert!(said.contains("shoal cert rotate account sites local-root"), "{said}");
         assert_ne!(test.shoal("manager1", "join-token -q manager").await, token);
         let forged =
             forge(&authority(test, "manager3").await, &own, stored(test, "manager1").node_id());

@@ -92,6 +92,7 @@ fn calls<'a>(image: &'a str, task: &'a str) -> Vec<(&'a str, &'a str, &'a str, &
         ("get /certificates", "", "", ""),
         ("get /acme", "", "", ""),
         ("get /local-root", "", "", ""),
+        ("post /certificates/rotate", "", "?keys=account", ""),
         ("get /tokens", "", "", ""),
         ("post /tokens/rotate", "", "?role=worker", ""),
         ("post /tokens/single-use", "", "?role=worker", ""),

@@ -25,6 +25,11 @@ fn root_certificates_come_from_the_local_authority_or_from_a_secret() {
 }
 
 #[test]
+fn root_the_acme_account_the_sites_keys_and_the_local_root_are_replaced_by_a_command() {
+    with_cluster(1, 0, async |test| tell(test, "key_rotation", &[]).await);
+}
+
+#[test]
 #[ignore = "long: waits for two-minute certificates to be renewed"]
 fn root_acme_certificates_are_issued_renewed_and_replaced_when_revoked() {
     with_cluster(1, 1, async |test| tell(test, "acme issued renewed revoked", &[]).await);

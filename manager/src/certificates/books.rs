@@ -56,6 +56,7 @@ pub(super) fn balance(
                 ordered_at: Timestamp(0),
                 trouble: None,
                 unused_since: None,
+                exposed: Vec::new(),
             },
         };
         if own.is_some() {
@@ -67,6 +68,8 @@ pub(super) fn balance(
             }
             let Some(root) = &issuers.local_root else { continue };
             next.issued = Some(site::issue_local(root, host, now)?);
+            // Nobody reads revocations of the local authority.
+            next.exposed.clear();
         }
         pass.actions.push(write(next));
     }
@@ -85,6 +88,8 @@ fn retire(certificate: &Certificate, now: Timestamp, pass: &mut Pass) {
     let ordered = certificate.issued.as_ref().filter(|it| matches!(it.source, Source::Acme(_)));
     let kept_until = ordered.map(|it| it.not_after).unwrap_or_default();
     let kept_until = kept_until.max(certificate.ordered_at.plus(DAY));
+    let revoking = certificate.unused_since.filter(|_| !certificate.exposed.is_empty());
+    let kept_until = kept_until.max(revoking.map(|since| since.plus(DAY)).unwrap_or_default());
     if kept_until <= now {
         let key = ObjectKey::Certificate(certificate.id);
         pass.actions.push(StoreAction::Remove { key, version: Some(certificate.meta.version) });

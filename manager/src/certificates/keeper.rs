@@ -25,10 +25,11 @@ const RETRY_PERIOD: Duration = Duration::from_millis(200);
 /// Stored times follow the wall clock, which may jump, so no wait for one is longer than this.
 const SLEEP_MAX: Duration = Duration::from_secs(600);
 
-/// The two kinds of work with an authority.
+/// The kinds of work with an authority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Work {
     Order,
+    Revocation,
     Advice,
 }
 
@@ -155,22 +156,28 @@ impl Keeper {
 
     fn start_due(&mut self, state: &State, now: Timestamp, pass: &mut Pass) {
         let changed_at = state.issuers().map(|it| it.changed_at).unwrap_or_default();
+        let settings = state.issuers().map(|it| it.settings.clone()).unwrap_or_default();
+        let source = Source::Acme(settings.directory().to_owned());
         let instant = Instant::now();
         self.pauses.retain(|_, until| instant < *until);
         let mut due: Vec<(Work, Timestamp, &Certificate)> = Vec::new();
         for certificate in state.certificates() {
-            if !matches!(certificate.source, Source::Acme(_))
-                || certificate.unused_since.is_some()
-                || self.busy.contains(&certificate.id)
-            {
+            if certificate.source != source || self.busy.contains(&certificate.id) {
                 continue;
             }
-            let pause = |work| self.pauses.get(&(certificate.id, work)).map(|it| *it - instant);
-            let order = plan::attempt_at(certificate, changed_at).since(now);
-            let mut next = (order.max(pause(Work::Order).unwrap_or_default()), Work::Order);
-            if certificate.order.is_none() && now < plan::due_at(certificate) {
-                next = next.min((pause(Work::Advice).unwrap_or_default(), Work::Advice));
-            }
+            let after_pause = |work, wait: Duration| {
+                let until = self.pauses.get(&(certificate.id, work));
+                (until.map_or(wait, |until| wait.max(*until - instant)), work)
+            };
+            let is_used = certificate.unused_since.is_none();
+            let is_at_rest = certificate.order.is_none() && now < plan::due_at(certificate);
+            let order_wait = plan::attempt_at(certificate, changed_at).since(now);
+            let works = [
+                is_used.then(|| after_pause(Work::Order, order_wait)),
+                certificate.revocable().map(|_| after_pause(Work::Revocation, Duration::ZERO)),
+                (is_used && is_at_rest).then(|| after_pause(Work::Advice, Duration::ZERO)),
+            ];
+            let Some(next) = works.into_iter().flatten().min() else { continue };
             match next {
                 (Duration::ZERO, work) => {
                     let waiting = certificate.trouble.as_ref().map(|it| it.last_at);
@@ -182,7 +189,7 @@ impl Keeper {
         // Names without trouble go first, so that many broken ones delay no renewal.
         due.sort_by_key(|(work, waiting, _)| (*work, *waiting));
         for (work, _, certificate) in due.into_iter().take(ATTEMPTS_MAX - self.busy.len()) {
-            let settings = state.issuers().map(|it| it.settings.clone()).unwrap_or_default();
+            let settings = settings.clone();
             let (context, registration) = (self.context.clone(), Arc::clone(&self.registration));
             let (id, certificate) = (certificate.id, certificate.clone());
             self.busy.insert(id);
@@ -190,6 +197,7 @@ impl Keeper {
                 let attempt = Attempt::new(context, certificate, settings, registration);
                 match work {
                     Work::Order => (id, work, attempt.order().await),
+                    Work::Revocation => (id, work, attempt.revoke().await),
                     Work::Advice => (id, work, attempt.advise().await),
                 }
             };

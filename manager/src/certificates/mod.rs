@@ -3,13 +3,16 @@
 //! Everything that protects a limit of an authority is in the store: the account, the order with its key, the count of
 //! orders, and the time of the next attempt. The certificate that is served is only ever replaced by a newer one.
 
+mod authority;
 mod books;
 mod dns;
 mod keeper;
 mod order;
 mod plan;
+mod rotation;
 mod settings;
 mod web;
 
 pub(crate) use keeper::run;
+pub(crate) use rotation::rotate;
 pub(crate) use settings::{check_settings, issuers_write};

@@ -1,18 +1,21 @@
 //! One attempt at an order (RFC 8555). Each step is stored before the authority learns of it, so that any leader can
 //! take the next one.
 
+use super::authority::{disowns, is_final, is_kind, words};
 use super::books::write;
 use super::dns::Edit;
 use super::plan::{self, Setback};
+use super::rotation::replace_account;
 use super::settings::{issuers_write, roots, secret_key};
 use super::web::{self, Web};
 use crate::context::Context;
 use crate::store::State;
 use instant_acme::{
     Account, AuthorizationStatus, CertificateIdentifier, ChallengeStatus, ChallengeType, Error,
-    ExternalAccountKey, Identifier, NewAccount, NewOrder, OrderStatus, Problem, RetryPolicy,
+    ExternalAccountKey, Identifier, NewAccount, NewOrder, OrderStatus, RetryPolicy,
+    RevocationReason, RevocationRequest,
 };
-use rustls_pki_types::{Der, PrivatePkcs8KeyDer};
+use rustls_pki_types::{CertificateDer, Der, PrivatePkcs8KeyDer};
 use shoal_http::Trust;
 use shoal_model::certificate::{
     self, AcmeSettings, Certificate, Challenge, DnsSettings, Issued, Issuers, Order, Source,
@@ -31,6 +34,7 @@ const ACKNOWLEDGE_WAIT_MAX: Duration = Duration::from_secs(30);
 /// An authority that takes longer is asked again in a later attempt.
 const POLLING: RetryPolicy = RetryPolicy::new().backoff(1.5).timeout(Duration::from_secs(90));
 const STORE_PAUSE: Duration = Duration::from_secs(1);
+const FAILED_REVOCATION_PAUSE: Duration = Duration::from_secs(30);
 const FAILED_ADVICE_PAUSE_MAX: Duration = Duration::from_secs(3600);
 
 /// The work on one certificate.
@@ -69,7 +73,7 @@ impl Attempt {
         let before = self.certificate.trouble.clone();
         let saved = self.save(|it| plan::record(it, &setback, asked_wait, now)).await;
         if saved.is_ok() && before != self.certificate.trouble {
-            warn!(problem = self.certificate.problem(now), "failed to get a certificate");
+            warn!(quote = self.certificate.problem(now), "failed to get a certificate");
         }
         match setback {
             Setback::Unreachable(_) => plan::check_pause(&self.certificate, now),
@@ -101,6 +105,31 @@ impl Attempt {
         };
         let saved = self.save(adopt).await;
         saved.map_or(STORE_PAUSE, |()| plan::advice_pause(&issued, Some(asked)))
+    }
+
+    /// Revokes an exposed certificate that has a successor. Returns the pause before the next one.
+    pub(super) async fn revoke(mut self) -> Duration {
+        let Some(leaf) = self.certificate.revocable().cloned() else { return STORE_PAUSE };
+        // No visitor must get a certificate that is revoked.
+        let ready = async { self.await_ingress().await.and(self.account().await) };
+        let Ok(account) = ready.await else { return FAILED_REVOCATION_PAUSE };
+        let certificate = CertificateDer::from(leaf.as_slice());
+        let reason = Some(RevocationReason::KeyCompromise);
+        let name = &self.certificate.name;
+        match account.revoke(&RevocationRequest { certificate: &certificate, reason }).await {
+            Ok(()) => info!(name, "revoked an exposed certificate"),
+            Err(Error::Api(problem)) if is_kind(&problem, "alreadyRevoked") => {}
+            Err(err) if is_final(&err) || matches!(err, Error::Str(_)) => {
+                warn!(
+                    name,
+                    quote = words(&err),
+                    "the authority does not revoke an exposed certificate"
+                );
+            }
+            Err(_) => return FAILED_REVOCATION_PAUSE,
+        }
+        let saved = self.save(|stored| stored.exposed.retain(|exposed| *exposed != leaf)).await;
+        saved.map_or(STORE_PAUSE, |()| Duration::ZERO)
     }
 
     async fn advance(&mut self) -> Result<(), Setback> {
@@ -138,8 +167,14 @@ impl Attempt {
             completed => completed?,
         };
         self.remove_record().await;
-        self.save(|it| (it.issued, it.order, it.trouble) = (Some(issued.clone()), None, None))
-            .await?;
+        // A rotation drops the order, because its key is exposed too.
+        let adopt = |stored: &mut Certificate| {
+            if stored.order.take_if(|order| order.key_der == issued.key_der).is_some() {
+                stored.issued = Some(issued.clone());
+                stored.trouble = None;
+            }
+        };
+        self.save(adopt).await?;
         info!(name = self.certificate.name, serial = issued.serial, "got a certificate");
         Ok(())
     }
@@ -356,30 +391,29 @@ impl Attempt {
             }
         };
         let url = account.id().to_owned();
-        self.save_account(Some(certificate::Account {
-            directory,
-            url,
-            key_der,
-            email: email.clone(),
-        }))
-        .await?;
+        self.save_account(certificate::Account { directory, url, key_der, email: email.clone() })
+            .await?;
         Ok(account)
     }
 
-    /// The setback for an order that can't be made or read. An account that the authority has dropped is forgotten.
+    /// The setback for an order that can't be made or read. An account that the authority has dropped is forgotten. So
+    /// is one whose key was replaced, as after the restore of a backup from before a rotation.
     async fn lost(&self, err: &Error) -> Setback {
-        let is_gone = matches!(err, Error::Api(problem) if is_kind(problem, "accountDoesNotExist")
-            || (is_kind(problem, "unauthorized") && self.certificate.order.is_none()));
-        if is_gone && let Err(setback) = self.save_account(None).await {
-            return setback;
+        let state = self.context.store.view();
+        let account = state.issuers().and_then(|issuers| issuers.account.as_ref());
+        if let Some(account) = account.filter(|_| is_final(err))
+            && Box::pin(disowns(&self.web, account)).await
+            && replace_account(&self.context, account, None).await.is_err()
+        {
+            return Setback::Store;
         }
         judged(err)
     }
 
-    async fn save_account(&self, account: Option<certificate::Account>) -> Result<(), Setback> {
+    async fn save_account(&self, account: certificate::Account) -> Result<(), Setback> {
         let decide = |state: &State| {
             let before = state.issuers().map(|it| Issuers::clone(it)).unwrap_or_default();
-            Ok((vec![issuers_write(Issuers { account: account.clone(), ..before })], ()))
+            Ok((vec![issuers_write(Issuers { account: Some(account.clone()), ..before })], ()))
         };
         let state = self.context.store.view();
         self.context.propose_decided(&state, decide).await.map_err(|_| Setback::Store)
@@ -432,24 +466,6 @@ fn ingress_addresses(state: &State) -> String {
     let named: Vec<_> =
         nodes.map(|it| format!("{} at {}", it.display_name(), it.status.addr)).collect();
     if named.is_empty() { "there is none".to_owned() } else { named.join(", ") }
-}
-
-fn is_kind(problem: &Problem, kind: &str) -> bool {
-    problem.r#type.as_deref().and_then(|it| it.rsplit(':').next()) == Some(kind)
-}
-
-/// Whether the same request would be refused again.
-fn is_final(err: &Error) -> bool {
-    matches!(err, Error::Api(problem) if !is_kind(problem, "badNonce")
-        && problem.status.is_none_or(|status| status != 429 && status < 500))
-}
-
-fn words(err: &Error) -> String {
-    match err {
-        Error::Api(Problem { detail: Some(detail), .. }) => format!("the authority says: {detail}"),
-        Error::Api(problem) => format!("the authority says: {problem}"),
-        _ => format!("the authority does not answer properly: {}", error::chain(err)),
-    }
 }
 
 fn judged(err: &Error) -> Setback {

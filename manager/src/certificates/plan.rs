@@ -171,6 +171,7 @@ mod tests {
             ordered_at: Timestamp(0),
             trouble: None,
             unused_since: None,
+            exposed: Vec::new(),
         }
     }
 

@@ -2,12 +2,12 @@
 
 use super::error::Failure;
 use super::handler::{Call, Handler};
-use crate::certificates::{check_settings, issuers_write};
+use crate::certificates::{check_settings, issuers_write, rotate};
 use crate::store::State;
 use shoal_model::certificate::{Certificate, Issuers, Source};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{
-    GetIssuers, ListCertificates, RenewCertificate, SetAcmeSettings,
+    GetIssuers, ListCertificates, RenewCertificate, RotateCertificateKeys, SetAcmeSettings,
 };
 
 impl Handler for ListCertificates {
@@ -54,5 +54,11 @@ impl Handler for RenewCertificate {
             Ok((vec![StoreAction::Update(Object::Certificate(Box::new(certificate)))], ()))
         };
         call.context.propose_decided(call.state, decide).await
+    }
+}
+
+impl Handler for RotateCertificateKeys {
+    async fn handle(self, call: Call<'_>) -> Result<Vec<String>, Failure> {
+        Box::pin(rotate(call.context, call.state, self.0)).await
     }
 }

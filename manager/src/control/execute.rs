@@ -30,6 +30,7 @@ impl Context {
             ControlRequest::GetIssuers(it) => it.handle(call).await?.into_frames(),
             ControlRequest::SetAcmeSettings(it) => it.handle(call).await?.into_frames(),
             ControlRequest::RenewCertificate(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::RotateCertificateKeys(it) => it.handle(call).await?.into_frames(),
             ControlRequest::ListReceivers(it) => it.handle(call).await?.into_frames(),
             ControlRequest::AddReceiver(it) => it.handle(call).await?.into_frames(),
             ControlRequest::RemoveReceiver(it) => it.handle(call).await?.into_frames(),

@@ -5,7 +5,7 @@ use super::progress::{Deployed, ServiceProgress, StackView};
 use super::response::Response;
 use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, RouteView, ServiceView};
 use crate::alert::{Receiver, ReceiverSpec, Silence, SilenceSpec};
-use crate::certificate::{AcmeSettings, Certificate, Issuers};
+use crate::certificate::{AcmeSettings, Certificate, Issuers, KeyKind};
 use crate::cluster::Redacted;
 use crate::codec::Added;
 use crate::id::{ReceiverId, SilenceId};
@@ -458,6 +458,9 @@ requests! {
         /// The spec is an earlier one of the service.
         rollback: bool,
     } -> Vec<String>;
+    /// Replaces keys that a former manager may have kept, and returns what is left for the user to do. The keys of sites
+    /// change with their next certificates, which the caller follows in [`Certificate::exposed`].
+    RotateCertificateKeys(KeyKind) -> Vec<String>;
 }
 
 impl ControlRequest {

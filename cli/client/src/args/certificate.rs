@@ -2,7 +2,7 @@
 
 use super::output::FormatArgs;
 use clap::{Args, Subcommand};
-use shoal_wire::v1::certificate::NamedKey;
+use shoal_wire::v1::certificate::{KeyKind, NamedKey};
 use std::path::PathBuf;
 
 #[derive(Debug, Subcommand)]
@@ -29,6 +29,15 @@ pub(crate) enum CertCommand {
     Renew {
         #[arg(required = true, value_name = "HOST")]
         hosts: Vec<String>,
+    },
+    /// Replace keys that a removed manager may have kept
+    Rotate {
+        /// Do not wait until the sites have their new certificates
+        #[arg(short, long)]
+        detach: bool,
+        /// account (its key at the ACME authority), sites (the keys of all certificates) or local-root
+        #[arg(required = true, value_name = "KEYS")]
+        kinds: Vec<KeyKind>,
     },
     /// Print the root that signs names below .localhost, .internal and .test
     Root,

@@ -6,9 +6,18 @@ use crate::commands::{for_each, print, print_objects};
 use crate::error::{CliError, Result};
 use crate::render::list::{self, Column, ListStyle};
 use serde_json::json;
+use shoal_model::error::printable;
 use shoal_wire::v1::certificate::{
-    AcmeSettings, DnsSettings, LIST, LOCAL_ROOT, RENEW, SET_SETTINGS, SETTINGS,
+    AcmeSettings, DnsSettings, KeyKind, LIST, LOCAL_ROOT, RENEW, ROTATE, RotateQuery, SET_SETTINGS,
+    SETTINGS,
 };
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// A rotation is followed until no certificate has ended its own for this long.
+const ROTATION_SILENCE_MAX: Duration = Duration::from_secs(600);
+const ROTATION_POLL_PERIOD: Duration = Duration::from_millis(500);
 
 const COLUMNS: &[Column] = &[
     ("HOST", "Host"),
@@ -39,6 +48,7 @@ pub(crate) async fn dispatch(client: &Client, command: CertCommand) -> Result<()
             })
             .await
         }
+        CertCommand::Rotate { detach, kinds } => rotate(client, kinds, detach).await,
         CertCommand::Root => print(&client.v1(&LOCAL_ROOT, &[]).send().await?.certificate),
         CertCommand::Config(args) => {
             let current = client.v1(&SETTINGS, &[]).send().await?;
@@ -47,6 +57,59 @@ pub(crate) async fn dispatch(client: &Client, command: CertCommand) -> Result<()
             }
             client.v1(&SET_SETTINGS, &[]).body(&changed(current, *args)?).send().await
         }
+    }
+}
+
+async fn rotate(client: &Client, kinds: Vec<KeyKind>, detach: bool) -> Result<()> {
+    let mut errors = Vec::new();
+    let mut has_new_certificates = false;
+    // The account comes first, because its new key disturbs the orders that are under way.
+    for keys in BTreeSet::from_iter(kinds) {
+        match client.v1(&ROTATE, &[]).query(&RotateQuery { keys }).send().await {
+            Ok(rotated) => {
+                for warning in &rotated.warnings {
+                    eprintln!("WARNING: {}", printable(warning, usize::MAX));
+                }
+                has_new_certificates |= keys != KeyKind::Account;
+            }
+            Err(error) => errors.extend(error.text()),
+        }
+    }
+    if has_new_certificates && !detach {
+        errors.extend(follow_rotation(client).await?);
+    }
+    if errors.is_empty() {
+        print(if detach { "The rotation has begun.\n" } else { "The keys are replaced.\n" })
+    } else {
+        Err(CliError::Several(errors.join("\n")))
+    }
+}
+
+/// Waits until each certificate is replaced, or has failed. Returns a line for each that is left.
+async fn follow_rotation(client: &Client) -> Result<Vec<String>> {
+    let mut fewest = usize::MAX;
+    let mut deadline = Instant::now();
+    loop {
+        let mut left = client.v1(&LIST, &[]).send().await?;
+        left.retain(|certificate| certificate.rotating);
+        if left.len() < fewest && !left.is_empty() {
+            eprintln!("Certificates that are still to be replaced or revoked: {}", left.len());
+            fewest = left.len();
+            deadline = Instant::now() + ROTATION_SILENCE_MAX;
+        }
+        if left.iter().all(|certificate| certificate.retry_at.is_some())
+            || Instant::now() >= deadline
+        {
+            let lines = left.into_iter().map(|certificate| {
+                let why = certificate.problem.as_deref().unwrap_or("see `shoal cert inspect`");
+                format!(
+                    "the old key of `{}` is still good, and the leader keeps trying: {why}",
+                    certificate.host
+                )
+            });
+            return Ok(lines.collect());
+        }
+        sleep(ROTATION_POLL_PERIOD).await;
     }
 }
 

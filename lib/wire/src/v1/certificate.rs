@@ -1,6 +1,7 @@
 //! The certificates of routes, and how they are ordered. No answer holds a key.
 
 use super::endpoint::{Endpoint, Method};
+use crate::define::words;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -11,6 +12,12 @@ pub const RENEW: Endpoint = Endpoint::new(
     Method::Post,
     "/certificates/{name}/renew",
     "Makes the certificate of a host due now, and ends its back-off.",
+);
+
+pub const ROTATE: Endpoint<Rotated, RotateQuery> = Endpoint::new(
+    Method::Post,
+    "/certificates/rotate",
+    "Replaces keys that a former manager may have kept. The certificates of sites follow: see `Rotating` in their list.",
 );
 
 pub const SETTINGS: Endpoint<AcmeSettings> =
@@ -41,6 +48,33 @@ pub struct Certificate {
     pub order: Option<String>,
     /// The authority is not asked before this time.
     pub retry_at: Option<String>,
+    /// A rotation of its key has not ended: the old certificate is still served, or not yet revoked.
+    #[serde(default)]
+    pub rotating: bool,
+}
+
+words! {
+    /// The key of the `account` at the ACME authority, the keys of all `sites`, or the `local-root`.
+    pub enum KeyKind {
+        Account = "account",
+        Sites = "sites",
+        LocalRoot = "local-root",
+    }
+}
+
+/// What a rotation replaces.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RotateQuery {
+    pub keys: KeyKind,
+}
+
+/// The outcome of a rotation.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct Rotated {
+    /// What is left for the user to do.
+    pub warnings: Vec<String>,
 }
 
 /// What is served for a host.

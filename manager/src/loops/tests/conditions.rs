@@ -118,6 +118,7 @@ fn own_step(world: &mut World, memory: &mut Memory, words: &[&str]) -> bool {
                 ordered_at: now,
                 trouble: Some(Trouble { message, since: now, last_at: now, retry_at: None }),
                 unused_since: None,
+                exposed: Vec::new(),
             };
             world.apply(vec![StoreAction::Create(Object::Certificate(Box::new(certificate)))]);
         }

@@ -59,6 +59,7 @@ fn a_site_goes_only_to_proxies_is_waited_for_and_is_never_saved() {
         ordered_at: Timestamp(1),
         trouble: None,
         unused_since: None,
+        exposed: Vec::new(),
     })))]);
     scene.follow();
     assert_eq!(scene.term.missing(version), BTreeSet::from([node_id(3)]));

@@ -8,10 +8,10 @@ use crate::error::{ApiError, ApiResult};
 use crate::state::Api;
 use shoal_model::Timestamp;
 use shoal_model::certificate::{
-    AcmeSettings, Certificate, DnsProvider, DnsSettings, NamedKey, TsigAlgorithm,
+    AcmeSettings, Certificate, DnsProvider, DnsSettings, KeyKind, NamedKey, TsigAlgorithm,
 };
 use shoal_model::control::request::{
-    GetIssuers, ListCertificates, RenewCertificate, SetAcmeSettings,
+    GetIssuers, ListCertificates, RenewCertificate, RotateCertificateKeys, SetAcmeSettings,
 };
 use shoal_transport::files::pem;
 use shoal_wire::v1::certificate as wire;
@@ -23,6 +23,7 @@ pub(super) fn routes() -> Vec<Route> {
     vec![
         v1(&wire::LIST, Read, list),
         v1(&wire::RENEW, Write, renew),
+        v1(&wire::ROTATE, Write, rotate),
         // The URL of a hook or a directory may be all that protects it.
         v1(&wire::SETTINGS, ReadSensitive, settings).secret(),
         v1(&wire::SET_SETTINGS, Write, set_settings),
@@ -38,6 +39,15 @@ async fn list(api: Api, _: V1) -> ApiResult<Vec<wire::Certificate>> {
 
 async fn renew(api: Api, call: V1) -> ApiResult<()> {
     ask(&api, RenewCertificate(call.name.to_ascii_lowercase())).await
+}
+
+async fn rotate(api: Api, call: V1<wire::RotateQuery>) -> ApiResult<wire::Rotated> {
+    let kind = match call.query.keys {
+        wire::KeyKind::Account => KeyKind::Account,
+        wire::KeyKind::Sites => KeyKind::Sites,
+        wire::KeyKind::LocalRoot => KeyKind::LocalRoot,
+    };
+    Ok(wire::Rotated { warnings: ask(&api, RotateCertificateKeys(kind)).await? })
 }
 
 async fn local_root(api: Api, _: V1) -> ApiResult<wire::LocalRoot> {
@@ -93,6 +103,7 @@ fn certificate_out(certificate: &Certificate, now: Timestamp) -> wire::Certifica
         }),
         order: certificate.order.as_ref().map(|order| order.url.clone()),
         retry_at: certificate.trouble.as_ref().and_then(|it| it.retry_at).map(Timestamp::rfc3339),
+        rotating: !certificate.exposed.is_empty(),
     }
 }
 

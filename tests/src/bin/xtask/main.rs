@@ -101,6 +101,7 @@ const PACKAGES: &[(&str, &str)] = &[
     ("etcd-server", "etcd"),
     ("postgresql", "pg_ctlcluster"),
     ("pgbackrest", "pgbackrest"),
+    ("pebble", "pebble"),
     ("socat", "socat"),
     ("rclone", "rclone"),
     ("restic", "restic"),
@@ -356,9 +357,7 @@ fn long(filters: &[&str]) -> Result<()> {
     let suite = Suite::build()?;
     proxy::judge(&suite, filters)?;
     let mut command = suite.multi_host();
-    let pebble = ["pebble", "pebble-challtestsrv"].map(|name| {
-        tools::go_program(name, &format!("github.com/letsencrypt/pebble/v2/cmd/{name}@v2.10.1"))
-    });
+    let pebble = ["pebble", "pebble-challtestsrv"].map(tools::pebble);
     let programs = pebble.into_iter().chain([tools::rclone(), proxy::traefik()]);
     let programs = programs.collect::<Result<Vec<_>>>()?;
     command.env("PATH", tools::path_with(&programs)?).env("SHOAL_RESTIC", tools::restic()?);

@@ -28,6 +28,11 @@ pub(crate) fn go_program(name: &str, package: &str) -> Result<PathBuf> {
     from_go(name, package)
 }
 
+/// The path of a program of today's Pebble. Debian's has neither profiles nor advice on renewals.
+pub(crate) fn pebble(name: &str) -> Result<PathBuf> {
+    from_go(name, &format!("github.com/letsencrypt/pebble/v2/cmd/{name}@v2.10.1"))
+}
+
 /// The path of today's rclone. Debian's can't serve S3.
 pub(crate) fn rclone() -> Result<PathBuf> {
     todays("rclone", "1.73.3", "github.com/rclone/rclone")

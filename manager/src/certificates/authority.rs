@@ -1,0 +1,35 @@
+//! What the answers of an ACME authority mean.
+
+use super::web::Web;
+use instant_acme::{Account, Error, Key, Problem};
+use rustls_pki_types::PrivatePkcs8KeyDer;
+use shoal_model::{certificate, error};
+
+/// Whether the authority says that the key opens no account. To a request with a key that was replaced, it only answers
+/// that the request is malformed.
+pub(super) async fn disowns(web: &Web, account: &certificate::Account) -> bool {
+    let der = PrivatePkcs8KeyDer::from(account.key_der.0.clone());
+    let Ok(key) = Key::from_pkcs8_der(der.clone_key()) else { return false };
+    let builder = Account::builder_with_http(Box::new(web.clone()));
+    let found = builder.from_key((key, der.into()), account.directory.clone()).await;
+    matches!(found, Err(Error::Api(problem))
+        if is_kind(&problem, "accountDoesNotExist") || is_kind(&problem, "unauthorized"))
+}
+
+pub(super) fn is_kind(problem: &Problem, kind: &str) -> bool {
+    problem.r#type.as_deref().and_then(|it| it.rsplit(':').next()) == Some(kind)
+}
+
+/// Whether the same request would be refused again.
+pub(super) fn is_final(err: &Error) -> bool {
+    matches!(err, Error::Api(problem) if !is_kind(problem, "badNonce")
+        && problem.status.is_none_or(|status| status != 429 && status < 500))
+}
+
+pub(super) fn words(err: &Error) -> String {
+    match err {
+        Error::Api(Problem { detail: Some(detail), .. }) => format!("the authority says: {detail}"),
+        Error::Api(problem) => format!("the authority says: {problem}"),
+        _ => format!("the authority does not answer properly: {}", error::chain(err)),
+    }
+}
