@@ -4,7 +4,7 @@
 //! concerns the node, then with changes; the node reports which version it has applied. From these answers the leader
 //! knows when a change is in force everywhere.
 
-use crate::codec::ord_map;
+use crate::codec::{Added, ord_map};
 use crate::ingress::{ProxyReport, ProxyRoute, SiteCertificate};
 use crate::network::{Endpoint, NetworkAttachment, ServiceVip, Subnets};
 use crate::route::{Host, ProxySettings, RouteKey};
@@ -185,6 +185,9 @@ pub struct NetNode {
     pub relay: bool,
     /// The node's control port and bulk port, which containers must not reach.
     pub daemon_ports: BTreeSet<u16>,
+    /// Whether the node serves routes, and so may connect to [their ports](NetRouted::ports).
+    #[serde(default, with = "Added::<9, 100>")]
+    pub is_ingress: bool,
 }
 
 /// Where the daemon of a node listens. Every node gets this of every other, to keep its containers away.
@@ -271,6 +274,10 @@ pub struct NetRouted {
     /// The ready tasks of a version that is being tried. They are not in rotation.
     pub canaries: BTreeSet<TaskId>,
     pub canary_percent: u8,
+    /// The TCP ports of its tasks that routes lead to or ask. Only [ingress nodes](NetNode::is_ingress) may connect to
+    /// them. `None` comes from a leader of 0.1.0, which names neither: every node may then connect to every port.
+    #[serde(default, with = "Added::<9, 101>")]
+    pub ports: Option<BTreeSet<u16>>,
 }
 
 /// Makes a node run a proxy. Ingress nodes have this record while the cluster has a route.

@@ -4,6 +4,7 @@
 //! its own, so no test may assume that it is alone on the machine.
 #![expect(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
+mod access;
 mod alerts;
 mod attachments;
 mod authority;

@@ -148,3 +148,23 @@ fn root_a_new_cluster_clears_away_the_tunnel_of_a_killed_member() {
     "#;
     with_hosts(1, 0, &[], async |test| play(test, script).await);
 }
+
+#[test]
+fn root_the_proxy_of_a_later_member_reaches_tasks_here_and_on_another_host() {
+    with_hosts(1, 1, &[], async |test| {
+        let [here, far] = ["manager1", "worker1"].map(|name| test.cluster().host(name).unwrap());
+        let places = format!("here={}; ln -s {} 4.sock\n", here.address, far.socket().display());
+        let script = r#"
+            member 1; on 1 init --advertise-addr $here
+            member 2; on 2 join --token $(on 1 join-token -q worker) --advertise-addr $here $here:2477
+            on 4 join --token $(on 1 join-token -q worker) $here:2477
+            on 1 node update --label-add shoal.ingress=false m1; on 1 node update --label-add shoal.ingress=true m2
+            on 1 network create -d overlay net
+            # The first member is in the network too, so the main table leads into its mesh.
+            serve 1 --name web --mode global --network net --route web.test:80,tls=off
+            routed() { for n in $(seq 24); do curl -fsS -m 2 -H 'Host: web.test' 127.0.0.1 || return; done | sort -u | xargs; }
+            soon is 'm1 m2 worker1' routed
+        "#;
+        play(test, &format!("{places}{script}")).await;
+    });
+}

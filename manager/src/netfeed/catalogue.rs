@@ -163,7 +163,10 @@ impl Catalogue {
         dirty: &mut BTreeSet<NetKey>,
         differences: &mut Differences,
     ) {
-        let record = self.targets.need(state, key).then(|| record(state, key)).flatten();
+        let mut record = self.targets.need(state, key).then(|| record(state, key)).flatten();
+        if let Some(NetRecord::Routed(routed)) = &mut record {
+            routed.ports = Some(self.targets.ports(state, routed));
+        }
         let topics = match &record {
             Some(record) => self.topics_of(state, record),
             None => BTreeSet::new(),

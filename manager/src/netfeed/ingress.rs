@@ -7,8 +7,10 @@ use shoal_model::certificate::{Certificate, Issued};
 use shoal_model::cluster::Redacted;
 use shoal_model::command::ObjectKey;
 use shoal_model::ingress::{INGRESS_LABEL, ProxyRoute, SiteCertificate};
-use shoal_model::netstate::{NetKey, NetProxy, NetRecord, NetRoutes, NetSite, STACK_LABEL};
-use shoal_model::{NetworkId, Node, NodeRole, Service, ServiceSpec, traefik};
+use shoal_model::netstate::{
+    NetKey, NetProxy, NetRecord, NetRouted, NetRoutes, NetSite, STACK_LABEL,
+};
+use shoal_model::{NetworkId, Node, NodeRole, Service, ServiceId, ServiceSpec, traefik};
 use shoal_transport::files::pem;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -76,13 +78,40 @@ fn in_pem(issued: &Issued) -> Option<SiteCertificate> {
 pub(super) struct Targets {
     /// How many services have routes.
     services: usize,
-    /// The names of services that authenticate requests, and how many routes ask each.
-    asked: BTreeMap<String, usize>,
+    /// The ports of each service that its routes lead to, and how many routes lead to each.
+    served: BTreeMap<(ServiceId, u16), usize>,
+    /// The services that authenticate requests, and how many routes ask each.
+    asked: BTreeMap<AuthTarget, usize>,
     /// The networks in which proxies reach tasks, and for how many services.
     networks: BTreeMap<NetworkId, usize>,
 }
 
+/// A service that a route asks about its requests.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct AuthTarget {
+    name: String,
+    port: u16,
+    /// If a service has one of these names, the route asks that one instead.
+    preferred: Vec<String>,
+}
+
 impl Targets {
+    /// The ports of a service's tasks that proxies connect to.
+    pub(super) fn ports(&self, state: &State, routed: &NetRouted) -> BTreeSet<u16> {
+        let served = self.served.range((routed.id, 0)..=(routed.id, u16::MAX));
+        let exists =
+            |name: &String| state.service_by_name(name).is_some_and(|found| !found.pending_delete);
+        let asked = self.asked_as(&routed.name);
+        let asked = asked.filter(|target| !target.preferred.iter().any(exists));
+        served.map(|((_, port), _)| *port).chain(asked.map(|target| target.port)).collect()
+    }
+
+    fn asked_as<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a AuthTarget> {
+        let first = AuthTarget { name: name.to_owned(), ..AuthTarget::default() };
+        let from_first = self.asked.range(first..).map(|(target, _)| target);
+        from_first.take_while(move |target| target.name == name)
+    }
+
     pub(super) fn networks(&self) -> impl Iterator<Item = &NetworkId> {
         self.networks.keys()
     }
@@ -93,7 +122,9 @@ impl Targets {
             NetKey::Proxy(_) => self.services > 0,
             NetKey::Routed(id) => {
                 state.routes_of(id).next().is_some()
-                    || state.service(id).is_some_and(|it| self.asked.contains_key(&it.spec.name))
+                    || state
+                        .service(id)
+                        .is_some_and(|it| self.asked_as(&it.spec.name).next().is_some())
             }
             _ => true,
         }
@@ -120,10 +151,7 @@ impl Targets {
                 Some(NetRecord::Routes(routes)) => {
                     self.services = self.services.saturating_add_signed(if more { 1 } else { -1 });
                     dirty.insert(NetKey::Routed(routes.id));
-                    for name in routes.routes.values().flat_map(|it| routes.auth_names(it)) {
-                        dirty.extend(state.service_by_name(&name).map(|it| NetKey::Routed(it.id)));
-                        count(&mut self.asked, name, more);
-                    }
+                    self.count_ports(state, routes, more, dirty);
                 }
                 _ => {}
             }
@@ -132,6 +160,28 @@ impl Targets {
             dirty.extend(state.nodes().map(|node| NetKey::Proxy(node.id)));
         }
         moved
+    }
+
+    fn count_ports(
+        &mut self,
+        state: &State,
+        routes: &NetRoutes,
+        more: bool,
+        dirty: &mut BTreeSet<NetKey>,
+    ) {
+        for route in routes.routes.values() {
+            if route.options.redirect.is_none() {
+                count(&mut self.served, (routes.id, route.port), more);
+            }
+            let Some(auth) = &route.options.forward_auth else { continue };
+            let names = routes.auth_names(route);
+            for (place, name) in names.iter().enumerate() {
+                dirty.extend(state.service_by_name(name).map(|asked| NetKey::Routed(asked.id)));
+                let preferred = names[..place].to_vec();
+                let target = AuthTarget { name: name.clone(), port: auth.port, preferred };
+                count(&mut self.asked, target, more);
+            }
+        }
     }
 }
 
@@ -168,6 +218,7 @@ fn dirty_with(state: &State, entity: &Entity, dirty: &mut BTreeSet<NetKey>) {
         }
         Entity::Service(service) => {
             dirty.extend([NetKey::Routes(service.id), NetKey::Routed(service.id)]);
+            dirty_namesakes(state, &service.spec.name, dirty);
             if state.reads_traefik_labels() {
                 dirty_rivals(state, &service.spec, dirty);
             }
@@ -178,6 +229,13 @@ fn dirty_with(state: &State, entity: &Entity, dirty: &mut BTreeSet<NetKey>) {
         }
         _ => {}
     }
+}
+
+/// Routes of the stack `shop` ask `auth` only while there is no `shop_auth`.
+fn dirty_namesakes(state: &State, name: &str, dirty: &mut BTreeSet<NetKey>) {
+    let short_names = name.match_indices('_').map(|(place, _)| &name[place + 1..]);
+    let namesakes = short_names.filter_map(|short| state.service_by_name(short));
+    dirty.extend(namesakes.map(|service| NetKey::Routed(service.id)));
 }
 
 /// Labels of several services can claim one route, so a change of one may pass it to another.

@@ -94,6 +94,7 @@ fn node(node: &Node) -> Option<NetNode> {
         mesh: node.mesh?,
         relay: node.manager.is_some(),
         daemon_ports: daemon.map(|addr| addr.port()).collect(),
+        is_ingress: ingress::is_ingress_node(node),
     })
 }
 
@@ -159,6 +160,8 @@ fn routed(state: &State, service: &Service) -> Option<NetRouted> {
         networks: tasks().filter_map(|task| Some(task.endpoints.first()?.network_id)).collect(),
         canaries: canaries.map(|task| task.id).collect(),
         canary_percent: service.canary().map_or(0, |canary| canary.percent),
+        // The catalogue adds them, because they also depend on the routes of other services.
+        ports: Some(BTreeSet::new()),
     })
 }
 

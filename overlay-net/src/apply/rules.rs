@@ -54,6 +54,11 @@ impl Rule {
                         message.header.src_len = net.prefix_len();
                         (net.addr().is_ipv6(), RuleAttribute::Source(net.addr()))
                     }
+                    Sender::Proxy(net) => {
+                        message.header.dst_len = net.prefix_len();
+                        message.attributes.push(RuleAttribute::Iifname("lo".to_owned()));
+                        (net.addr().is_ipv6(), RuleAttribute::Destination(net.addr()))
+                    }
                     Sender::Mesh { ipv6 } => (ipv6, RuleAttribute::Iifname(mesh_device.to_owned())),
                 };
                 message.header.action = RuleAction::ToTable;
@@ -81,11 +86,15 @@ pub(super) fn rule_of(
     }
     let has_priority = |priority| message.attributes.contains(&RuleAttribute::Priority(priority));
     if has_priority(member_index.source_priority()) {
-        let source = message.attributes.iter().find_map(|attribute| match attribute {
-            RuleAttribute::Source(address) => IpNet::new(*address, message.header.src_len).ok(),
+        let header = &message.header;
+        let sender = message.attributes.iter().find_map(|attribute| match attribute {
+            RuleAttribute::Source(from) => IpNet::new(*from, header.src_len).ok().map(Sender::Own),
+            RuleAttribute::Destination(to) => {
+                IpNet::new(*to, header.dst_len).ok().map(Sender::Proxy)
+            }
             _ => None,
         });
-        return Some(Rule::Sender(source.map_or(Sender::Mesh { ipv6 }, Sender::Own)));
+        return Some(Rule::Sender(sender.unwrap_or(Sender::Mesh { ipv6 })));
     }
     if !(member_index.mark_priority()..=member_index.mark_priority() + 2).any(has_priority) {
         return None;

@@ -1,15 +1,19 @@
 //! The collections that make up a packet filter, and the keys of their elements.
 
 use crate::nft::{
-    BaseChain, ChainHook, ChainKind, ChainModel, Family, Range, Rule, SetDefinition, SetModel,
-    Value,
+    BaseChain, ChainHook, ChainKind, ChainModel, Expr, Family, Meta, REG0, Range, Rule,
+    SetDefinition, SetModel, Side, Value,
 };
 use ipnet::IpNet;
 use shoal_model::spec::Protocol;
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
+pub(crate) const TCP: u8 = 6;
 pub(crate) const UDP: u8 = 17;
+/// The types and lengths of a protocol and of a port in a key.
+pub(crate) const PROTOCOL: (u32, u32) = (12, 1);
+pub(crate) const PORT: (u32, u32) = (13, 2);
 
 /// The chains of the table in the making.
 pub(crate) struct Chains(pub(crate) BTreeMap<String, ChainModel>);
@@ -60,14 +64,18 @@ impl Sets {
     }
 }
 
+/// The number of a protocol in IP's header.
+pub(crate) const fn protocol_number(protocol: Protocol) -> u8 {
+    match protocol {
+        Protocol::Tcp => TCP,
+        Protocol::Udp => UDP,
+    }
+}
+
 /// Protocol and port as a key.
 pub(crate) fn key_of_port(protocol: Protocol, port: u16) -> Vec<u8> {
-    let number = match protocol {
-        Protocol::Tcp => 6,
-        Protocol::Udp => UDP,
-    };
     let [high, low] = port.to_be_bytes();
-    vec![number, 0, 0, 0, high, low, 0, 0]
+    vec![protocol_number(protocol), 0, 0, 0, high, low, 0, 0]
 }
 
 pub(crate) fn octets(address: IpAddr) -> Vec<u8> {
@@ -90,4 +98,28 @@ pub(crate) fn range_of(net: IpNet) -> Range {
 /// A key of several fields, each filling registers of four bytes.
 pub(crate) const fn joined(first: (u32, u32), second: (u32, u32)) -> (u32, u32) {
     (first.0 << 6 | second.0, first.1.next_multiple_of(4) + second.1.next_multiple_of(4))
+}
+
+/// The type of address . protocol . port.
+pub(crate) const fn socket_type(family: Family) -> (u32, u32) {
+    joined(joined(family.key(), PROTOCOL), PORT)
+}
+
+/// Each field of a key fills registers of four bytes.
+pub(crate) fn socket_key(protocol: u8, at: SocketAddr) -> Vec<u8> {
+    [&octets(at.ip())[..], &[protocol, 0, 0, 0], &at.port().to_be_bytes(), &[0, 0]].concat()
+}
+
+/// Loads such a key from a packet.
+pub(crate) fn load_socket(rule: Rule, family: Family, side: Side) -> Rule {
+    let next = behind_address(family);
+    let offset = if side == Side::Source { 0 } else { 2 };
+    rule.address(family, side, REG0)
+        .with(Expr::meta(Meta::L4Proto, next))
+        .with(Expr::transport_header(offset, 2, next + 1))
+}
+
+/// The first register after an address that was loaded into `REG0`.
+pub(crate) const fn behind_address(family: Family) -> u32 {
+    REG0 + family.address_bytes() / 4
 }

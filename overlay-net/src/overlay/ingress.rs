@@ -78,6 +78,7 @@ mod tests {
             networks: BTreeSet::new(),
             canaries: [TaskId::from_bits(CANARY.into())].into(),
             canary_percent: 10,
+            ports: None,
         })
     }
 

@@ -18,7 +18,7 @@ use shoal_model::network::Endpoint;
 use shoal_model::spec::{PortConfig, Protocol, PublishMode};
 use shoal_model::{NetworkId, ServiceId};
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// Clients that a service with sticky connections remembers at most, per chain and family.
 const STICKY_CLIENTS_MAX: u32 = 65_536;
@@ -60,7 +60,7 @@ pub(super) fn is_taken(input: &PlanInput<'_>, port: &PortConfig) -> bool {
     input.taken_ports.contains(&HostPort { protocol: port.protocol, port: port.published })
 }
 
-fn ingress_ports(service: &NetService) -> impl Iterator<Item = &PortConfig> {
+pub(super) fn ingress_ports(service: &NetService) -> impl Iterator<Item = &PortConfig> {
     service.ports.iter().filter(|port| port.mode == PublishMode::Ingress && port.published != 0)
 }
 
@@ -76,7 +76,7 @@ pub(super) fn members(state: &NetState) -> Members<'_> {
 
 /// The addresses of a task that published ports lead to: those in the service's first network, or in its only one. Where
 /// that has no IPv6, the task has an address for it in the network of published ports.
-fn ingress_addresses(
+pub(super) fn ingress_addresses(
     service: &NetService,
     member: &NetEndpoint,
 ) -> impl Iterator<Item = IpAddr> + use<> {
@@ -98,7 +98,7 @@ fn endpoint_in(member: &NetEndpoint, network: NetworkId) -> Option<&Endpoint> {
     member.endpoints.iter().find(|endpoint| endpoint.network_id == network)
 }
 
-fn addresses(endpoint: &Endpoint) -> impl Iterator<Item = IpAddr> + use<> {
+pub(super) fn addresses(endpoint: &Endpoint) -> impl Iterator<Item = IpAddr> + use<> {
     std::iter::once(IpAddr::V4(endpoint.ipv4)).chain(endpoint.ipv6.map(IpAddr::V6))
 }
 
@@ -439,6 +439,12 @@ pub(super) fn to_vip(family: Family, container_prefix: &str) -> Rule {
         .family(family)
         .address(family, Side::Destination, REG0)
         .with(Expr::verdict_of(&format!("vip{}", family.suffix()), REG0))
+}
+
+/// A neighbour can send to this machine's 127.0.0.1. The kernel drops that only if it stays the destination.
+pub(super) fn not_to_forged_loopback() -> Rule {
+    let loopback = IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(127, 0, 0, 0), 8));
+    Rule::default().address_within(Side::Destination, loopback).ends(Verdict::Accept)
 }
 
 /// `[::1]` is served separately: traffic from it never leaves the loopback device.

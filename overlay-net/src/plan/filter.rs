@@ -7,7 +7,7 @@
 use super::input::{AttachedInterface, PlanInput};
 use super::marks::{INCOMING, INCOMING_TO_OUTGOING, KIND_MASK, OUTGOING, PUBLISHED_MASK};
 use super::member_index::{MemberIndex, TUNNEL_PORT};
-use super::{LinkNames, balance, marks, tunnel_mac};
+use super::{LinkNames, balance, entrances, marks, tunnel_mac};
 use crate::nft::keys::{Chains, Sets, UDP, joined, octets};
 use crate::nft::{
     ChainHook, ChainKind, Expr, Family, IFNAME_BYTES, Meta, Model, Nat, REG0, REG1, REG4, Range,
@@ -38,10 +38,6 @@ pub(crate) const STATIC_COUNTERS: [&str; 11] = [
 /// Counts the packets that this node sends into the mesh, other than probes and their answers.
 pub(crate) const MESH_PACKETS: &str = "mesh_packets";
 
-/// The addresses of this node's tasks that proxies send requests to, and the gateway of each.
-const ROUTED: &str = "routed4";
-const ROUTED_GATEWAYS: &str = "routed_gateways4";
-
 const TYPE_ETHER: u32 = 9;
 const TYPE_ZONE: (u32, u32) = (4, 2);
 const TYPE_PROTO: u32 = 12;
@@ -64,28 +60,24 @@ pub(super) fn filter(input: &PlanInput<'_>, names: &LinkNames) -> Model {
     }
     add_daemons(input, &mut sets);
     add_nodes(input, &mut sets);
+    entrances::add_nodes(input, names, &mut sets, &mut chains);
     for interface in input.interfaces() {
         for (set, range, value) in endpoint_elements(interface, input.state) {
             sets.put(&set, range, value);
         }
     }
-    with_services(input, names, sets, chains)
+    with_services(input, sets, chains)
 }
 
 /// The part of the packet filter that depends on services and their tasks.
-pub(super) fn of_services(input: &PlanInput<'_>, names: &LinkNames) -> Model {
+pub(super) fn of_services(input: &PlanInput<'_>) -> Model {
     let mut sets = Sets(BTreeMap::new());
     define_sets(&mut sets);
-    with_services(input, names, sets, Chains(BTreeMap::new()))
+    with_services(input, sets, Chains(BTreeMap::new()))
 }
 
-fn with_services(
-    input: &PlanInput<'_>,
-    names: &LinkNames,
-    mut sets: Sets,
-    mut chains: Chains,
-) -> Model {
-    add_routed(input, names, &mut sets, &mut chains);
+fn with_services(input: &PlanInput<'_>, mut sets: Sets, mut chains: Chains) -> Model {
+    entrances::add_tasks(input, &mut sets);
     balance::add_services(input, &mut sets, &mut chains);
     let counters = STATIC_COUNTERS.into_iter().chain([balance::UDP_FLOWS, MESH_PACKETS]);
     Model { counters: counters.map(str::to_owned).collect(), sets: sets.0, chains: chains.0 }
@@ -113,8 +105,7 @@ fn define_sets(sets: &mut Sets) {
         define("hairpin", SetDefinition::of(pair).to(family.value()));
         define("returning", SetDefinition::of(joined(address, TYPE_MARK)));
     }
-    sets.define(ROUTED, SetDefinition::of(Family::V4.key()));
-    sets.define(ROUTED_GATEWAYS, SetDefinition::of(Family::V4.key()).to(Family::V4.value()));
+    entrances::define_sets(sets);
     let published = joined((TYPE_PROTO, 1), port);
     sets.define("daemon_ports", SetDefinition::of(port));
     sets.define("published", SetDefinition::of(published).to(verdict));
@@ -243,7 +234,7 @@ fn add_nat(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
     const SNAT: i32 = 100;
     let [v4, v6] = Family::BOTH.map(|family| balance::to_vip(family, &names.container_prefix));
     let at = (ChainKind::Nat, ChainHook::Prerouting, DNAT);
-    let mut rules = vec![v4, v6, balance::to_published()];
+    let mut rules = vec![v4, v6, balance::not_to_forged_loopback(), balance::to_published()];
     let mesh = input.own_node().map(|node| node.mesh);
     if let Some(mesh) = mesh.filter(|_| !input.member_index.is_first()) {
         // Every node sends to the same port, on which only the first member's tunnel can listen.
@@ -312,8 +303,7 @@ fn source_rules(names: &LinkNames, mesh: Option<MeshAddress>, group: u32) -> Vec
             rules.push(to_mesh(rule, family));
         }
     }
-    let routed = Rule::default().address_in_set(Family::V4, Side::Destination, ROUTED);
-    rules.push(routed.goes_to("to_routed"));
+    rules.push(entrances::to_routed());
     // Traffic to a sibling's link stays in the cluster.
     rules.push(Rule::default().output_group(group).ends(Verdict::Accept));
     for family in Family::BOTH {
@@ -407,21 +397,7 @@ fn add_forward(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
         Rule::default().output_starts(&names.prefix, true).clamp_segment(),
         Rule::default().established().ends(Verdict::Accept),
     ];
-    // Traffic from the tunnel is for a container here, or it is a mistake.
-    for family in Family::BOTH {
-        let here = Rule::default().input_is(&names.tunnel);
-        let local = set("local", family);
-        let here = here.address_in_set(family, Side::Destination, &local);
-        rules.push(here.ends(Verdict::Accept));
-    }
-    let astray = Rule::default().input_is(&names.tunnel);
-    rules.push(astray.count("tunnel").ends(Verdict::Drop));
-    // A proxy on another node sends from that node's mesh address.
-    let from_proxy = Rule::default()
-        .input_is(&names.mesh)
-        .address_in_set(Family::V4, Side::Source, "mesh4")
-        .address_in_set(Family::V4, Side::Destination, ROUTED);
-    rules.push(from_proxy.ends(Verdict::Accept));
+    rules.extend(entrances::from_other_nodes(names));
     // A sibling may not know the networks of this node's containers, so direct traffic to them is filtered here too.
     let sibling = || from_sibling(input, names);
     rules.push(sibling().output_starts(&names.container_prefix, false).ends(Verdict::Accept));
@@ -525,8 +501,11 @@ fn add_network(network: &NetNetwork, names: &LinkNames, sets: &mut Sets, chains:
         if !network.internal {
             sets.put_net("outside", subnet, None);
         }
-        let own = Rule::default().address_within(Side::Destination, subnet);
-        rules.push(own.ends(Verdict::Accept));
+        // The members of the ingress network are strangers to each other.
+        if !network.ingress {
+            let own = Rule::default().address_within(Side::Destination, subnet);
+            rules.push(own.ends(Verdict::Accept));
+        }
     }
     if network.internal {
         rules.push(Rule::default().count("internal").ends(Verdict::Drop));
@@ -562,34 +541,6 @@ fn beyond_network(names: &LinkNames) -> Vec<Rule> {
     }
     rules.push(Rule::default().ends(Verdict::Accept));
     rules
-}
-
-/// A task sees every proxy at the gateway of its first network. It can answer that address even if the network is
-/// internal or does not have its default route.
-fn add_routed(input: &PlanInput<'_>, names: &LinkNames, sets: &mut Sets, chains: &mut Chains) {
-    let state = input.state;
-    let own = state.endpoints.values().filter(|task| task.node_id == input.outlook.node_id);
-    let routed = own.filter(|task| task.service.is_some_and(|it| state.routed.contains_key(&it.0)));
-    for end in routed.filter_map(|task| task.endpoints.first()) {
-        let Some(network) = state.networks.get(&end.network_id) else { continue };
-        let address = Range::one(end.ipv4.octets().to_vec());
-        let gateway = Value::Data(network.subnets.gateway.octets().to_vec());
-        sets.put(ROUTED, address.clone(), None);
-        sets.put(ROUTED_GATEWAYS, address, Some(gateway));
-    }
-    // Containers and the clients of published ports keep their addresses.
-    let others = [
-        Rule::default().address_in_set(Family::V4, Side::Source, "subnets4"),
-        Rule::default().input_is(&names.tunnel),
-        Rule::default().destination_was_changed(),
-    ];
-    let from_proxy = Rule::default()
-        .family(Family::V4)
-        .address(Family::V4, Side::Destination, REG0)
-        .with(Expr::lookup(ROUTED_GATEWAYS, REG0, Some(REG0)))
-        .with(Expr::nat(Nat::Source, Family::V4, REG0, None));
-    let others = others.into_iter().map(|rule| rule.ends(Verdict::Accept));
-    chains.add("to_routed", others.chain([from_proxy]).collect());
 }
 
 /// The UDP ports that a node has reported. Its bulk port may move while it runs.

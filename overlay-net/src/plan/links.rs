@@ -142,6 +142,9 @@ pub enum Sender {
     Own(IpNet),
     /// Packets that the member relays for other nodes.
     Mesh { ipv6: bool },
+    /// Packets of the host's own programs to these tasks. The member runs the proxy, and a sibling's mesh address would
+    /// not be let in.
+    Proxy(IpNet),
 }
 
 /// A permanent neighbour.
@@ -203,6 +206,10 @@ fn add_peers(
 ) {
     let mesh_device = names.mesh.clone();
     let tunnel = names.tunnel.clone();
+    // A saved state does not have the record of the proxy, and a leader of 0.1.0 does not mark ingress nodes.
+    let is_ingress = input.own_node().is_some_and(|node| node.is_ingress);
+    let has_proxy =
+        input.state.proxy.own.is_some() || (is_ingress && !input.state.routed.is_empty());
     for (node, peer) in peers {
         let mtu = input.narrow.get(node).copied();
         for net in &peer.allowed_ips {
@@ -212,11 +219,12 @@ fn add_peers(
                 continue;
             }
             // A socket that is not bound yet finds a node by the main table.
-            // So does the socket of a proxy that looks for a task.
             let is_node = [peer.mesh.ipv4.into(), IpAddr::V6(peer.mesh.ipv6)].contains(&net.addr());
-            if is_node || input.state.proxy.own.is_some() {
+            if is_node {
                 let metric = route.metric + u32::from(input.member_index.0);
                 plan.routes.insert(Route { metric, ..route.clone() });
+            } else if has_proxy && net.addr().is_ipv4() {
+                plan.senders.insert(Sender::Proxy(*net));
             }
             plan.routes.insert(Route { table: input.member_index.table(), ..route });
         }

@@ -5,6 +5,7 @@
 //! arrived. The applier compares a plan with what is in force, and changes what differs.
 
 mod balance;
+mod entrances;
 mod filter;
 mod flow_targets;
 mod input;
@@ -120,6 +121,6 @@ pub(crate) fn plan_services(input: &PlanInput<'_>) -> ServicePlan {
     ServicePlan {
         ipv6: has_ipv6(input.state),
         flow_targets: FlowTargets::of(input),
-        filter: filter::of_services(input, &LinkNames::of(input.tag)),
+        filter: filter::of_services(input),
     }
 }

@@ -27,6 +27,7 @@ fn node(number: u8) -> NetRecord {
             ipv6: format!("fd99::{number:x}").parse().unwrap(),
         },
         relay: false,
+        is_ingress: number == 1,
         daemon_ports: BTreeSet::from([40_000 + u16::from(number)]),
     })
 }
@@ -203,6 +204,7 @@ fn change() -> impl Strategy<Value = NetChange> {
             networks: BTreeSet::new(),
             canaries: BTreeSet::new(),
             canary_percent: 0,
+            ports: (number > 1).then(|| BTreeSet::from([80])),
         })
     });
     let put_task = (10u8..60, 1u8..9, 1u8..6, any::<bool>())
@@ -214,6 +216,25 @@ fn change() -> impl Strategy<Value = NetChange> {
     ];
     let record = prop_oneof![put_service, put_routed, put_task];
     prop_oneof![3 => record.prop_map(NetChange::Put), 1 => key.prop_map(NetChange::Remove)]
+}
+
+#[test]
+fn under_a_leader_that_names_no_ports_routed_tasks_stay_open_to_all_nodes() {
+    for (ports, any_port, named) in [(None, 1, 0), (Some(BTreeSet::from([80, 81])), 0, 2)] {
+        let routed = NetRecord::Routed(NetRouted {
+            id: ServiceId::from_bits(1),
+            name: String::new(),
+            networks: BTreeSet::new(),
+            canaries: BTreeSet::new(),
+            canary_percent: 0,
+            ports,
+        });
+        let records =
+            [node(1), network(1, false), service(1, 1, None), task(10, 1, 1, true), routed];
+        let sets = planned(&records, &BTreeSet::new()).filter.sets;
+        let sizes = ["routed_any_port4", "routed_ports4"].map(|set| sets[set].elements.len());
+        assert_eq!(sizes, [any_port, named]);
+    }
 }
 
 #[test]

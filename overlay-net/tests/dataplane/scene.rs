@@ -404,6 +404,7 @@ pub(crate) fn node(number: u8) -> NetNode {
             ipv6: format!("fd99::{number}").parse().unwrap(),
         },
         relay: false,
+        is_ingress: false,
         daemon_ports: BTreeSet::new(),
     }
 }

@@ -174,6 +174,7 @@ fn records_of(host: &Host) -> [NetRecord; 3] {
             machine_addrs: [host.outside().ip()].into(),
             mesh: peer.mesh,
             relay: false,
+            is_ingress: false,
             daemon_ports: BTreeSet::new(),
         }),
         NetRecord::Lease(NetLease { network_id: NETWORK, node_id, blocks: [block].into() }),

@@ -45,6 +45,26 @@ fn a_proxy_learns_the_networks_behind_its_routes_and_their_guards_only() {
 }
 
 #[test]
+fn the_node_of_a_task_learns_the_ingress_nodes_and_the_ports_that_they_may_use() {
+    let mut scene = scene();
+    let ports = |scene: &Scene, node| {
+        let routed = scene.told(node).routed.values();
+        routed.flat_map(|service| service.ports.clone().unwrap()).collect::<Vec<u16>>()
+    };
+    assert_eq!(ports(&scene, 1), [80]);
+    let nodes = scene.told(1).nodes.values().filter(|node| node.is_ingress);
+    assert_eq!(nodes.map(|node| node.id).collect::<Vec<_>>(), [node_id(3)]);
+    let mut guarded = route(1, Some(2));
+    guarded.port = 8080;
+    guarded.options.forward_auth.as_mut().unwrap().port = 9091;
+    let mut redirect = route(9, None);
+    redirect.options.redirect = Some("site1.test".parse().unwrap());
+    assert!(scene.world.set_routes(1, vec![guarded, redirect]));
+    settle(&mut scene);
+    assert_eq!([1, 2].map(|node| ports(&scene, node)), [[8080], [9091]]);
+}
+
+#[test]
 fn a_site_goes_only_to_proxies_is_waited_for_and_is_never_saved() {
     let mut scene = scene();
     let challenge = Some(Challenge::Http { token: "token".into(), answer: "answer".into() });

@@ -1,0 +1,168 @@
+//! The ways from a node into a task: for the proxies of ingress nodes, and for the clients of published ports.
+//!
+//! A packet from a node proves only which node sent it. So the task's own node checks the address, the protocol and the
+//! port, and leaves none of that to the sender.
+
+use super::balance;
+use super::input::PlanInput;
+use super::links::LinkNames;
+use crate::nft::keys::{Chains, Sets, TCP, load_socket, protocol_number, socket_key, socket_type};
+use crate::nft::{
+    ChainHook, ChainKind, Expr, Family, Nat, REG0, Range, Rule, SetDefinition, Side, Value, Verdict,
+};
+use shoal_model::netstate::{NetEndpoint, NetRouted, NetService, NetState};
+use std::net::{IpAddr, SocketAddr};
+
+/// The addresses of this node's tasks, for each family.
+const TASKS: &str = "tasks";
+/// Address . protocol . port of this node's tasks that published ports lead to, for each family.
+const PUBLISHED_TARGETS: &str = "published_targets";
+/// The mesh addresses of the ingress nodes.
+const PROXIES: &str = "proxies4";
+/// The addresses of this node's tasks that proxies send requests to, and the gateway of each.
+const ROUTED: &str = "routed4";
+const ROUTED_GATEWAYS: &str = "routed_gateways4";
+/// Address . protocol . port of these tasks that routes lead to or ask.
+const ROUTED_PORTS: &str = "routed_ports4";
+/// Those of these tasks whose ports the leader does not name, because it is too old.
+const ROUTED_ANY_PORT: &str = "routed_any_port4";
+
+fn named(set: &str, family: Family) -> String {
+    format!("{set}{}", family.suffix())
+}
+
+pub(super) fn define_sets(sets: &mut Sets) {
+    for family in Family::BOTH {
+        sets.define(&named(TASKS, family), SetDefinition::of(family.key()));
+        sets.define(&named(PUBLISHED_TARGETS, family), SetDefinition::of(socket_type(family)));
+    }
+    for set in [PROXIES, ROUTED, ROUTED_ANY_PORT] {
+        sets.define(set, SetDefinition::of(Family::V4.key()));
+    }
+    sets.define(ROUTED_GATEWAYS, SetDefinition::of(Family::V4.key()).to(Family::V4.value()));
+    sets.define(ROUTED_PORTS, SetDefinition::of(socket_type(Family::V4)));
+}
+
+/// Extends a rule to match if the packet's destination, with protocol and port, is in a set.
+fn to_socket_in(rule: Rule, family: Family, set: &str) -> Rule {
+    load_socket(rule.family(family), family, Side::Destination).with(Expr::lookup(set, REG0, None))
+}
+
+/// The forward rules for new connections from other nodes, other than those of their containers.
+pub(super) fn from_other_nodes(names: &LinkNames) -> Vec<Rule> {
+    let from_tunnel = || Rule::default().input_is(&names.tunnel);
+    let from_node_in =
+        |set| Rule::default().input_is(&names.mesh).address_in_set(Family::V4, Side::Source, set);
+    let published = Family::BOTH.map(|family| {
+        let attached = named("local", family);
+        let rule = from_tunnel().address_in_set(family, Side::Destination, &attached);
+        to_socket_in(rule, family, &named(PUBLISHED_TARGETS, family))
+    });
+    // A proxy sends from its node's mesh address, which WireGuard accepts from no other peer.
+    let routed = [
+        to_socket_in(from_node_in(PROXIES), Family::V4, ROUTED_PORTS),
+        from_node_in("mesh4").address_in_set(Family::V4, Side::Destination, ROUTED_ANY_PORT),
+    ];
+    let accepted = published.into_iter().chain(routed).map(|rule| rule.ends(Verdict::Accept));
+    accepted.chain([from_tunnel().count("tunnel").ends(Verdict::Drop)]).collect()
+}
+
+/// The source NAT rule that sends connections of proxies to the chain `to_routed`.
+pub(super) fn to_routed() -> Rule {
+    Rule::default().address_in_set(Family::V4, Side::Destination, ROUTED).goes_to("to_routed")
+}
+
+/// Adds what depends on the nodes, but on no service.
+pub(super) fn add_nodes(
+    input: &PlanInput<'_>,
+    names: &LinkNames,
+    sets: &mut Sets,
+    chains: &mut Chains,
+) {
+    let proxies = || input.state.nodes.values().filter(|node| node.is_ingress);
+    for node in proxies() {
+        sets.put(PROXIES, Range::one(node.mesh.ipv4.octets().to_vec()), None);
+    }
+    add_output(proxies().any(|node| input.is_here(node.id)), chains);
+    add_gateway_source(names, chains);
+}
+
+/// The host's own programs, and containers in the host's network, get no further into this node's tasks than those of
+/// any other node.
+fn add_output(is_ingress: bool, chains: &mut Chains) {
+    let output = Family::BOTH.map(|family| {
+        let new = Rule::default().new_connection();
+        new.address_in_set(family, Side::Destination, &named(TASKS, family)).goes_to("from_host")
+    });
+    chains.base("output", (ChainKind::Filter, ChainHook::Output, 0), output.into());
+    let published = Rule::default().destination_was_changed();
+    let any_port = Rule::default().address_in_set(Family::V4, Side::Destination, ROUTED_ANY_PORT);
+    let routed = is_ingress.then(|| to_socket_in(Rule::default(), Family::V4, ROUTED_PORTS));
+    let accepted = [published, any_port].into_iter().chain(routed);
+    let accepted = accepted.map(|rule| rule.ends(Verdict::Accept));
+    let rest = Rule::default().count("unpublished").ends(Verdict::Drop);
+    chains.add("from_host", accepted.chain([rest]).collect());
+}
+
+/// A task sees every proxy at the gateway of its first network. It can answer that address even if the network is
+/// internal or does not have its default route.
+fn add_gateway_source(names: &LinkNames, chains: &mut Chains) {
+    // Containers and the clients of published ports keep their addresses.
+    let others = [
+        Rule::default().address_in_set(Family::V4, Side::Source, "subnets4"),
+        Rule::default().input_is(&names.tunnel),
+        Rule::default().destination_was_changed(),
+    ];
+    let from_proxy = Rule::default()
+        .family(Family::V4)
+        .address(Family::V4, Side::Destination, REG0)
+        .with(Expr::lookup(ROUTED_GATEWAYS, REG0, Some(REG0)))
+        .with(Expr::nat(Nat::Source, Family::V4, REG0, None));
+    let others = others.into_iter().map(|rule| rule.ends(Verdict::Accept));
+    chains.add("to_routed", others.chain([from_proxy]).collect());
+}
+
+/// Adds this node's tasks. They count whether they are in rotation or not, so their ports are open before another node
+/// sends the first client, and until the last one has left.
+pub(super) fn add_tasks(input: &PlanInput<'_>, sets: &mut Sets) {
+    let state = input.state;
+    for task in state.endpoints.values().filter(|task| task.node_id == input.outlook.node_id) {
+        let Some((service_id, _)) = task.service else { continue };
+        for address in task.endpoints.iter().flat_map(balance::addresses) {
+            sets.put_address(TASKS, address, None);
+        }
+        if let Some(service) = state.services.get(&service_id) {
+            add_published(service, task, sets);
+        }
+        if let Some(routed) = state.routed.get(&service_id) {
+            add_routed(state, routed, task, sets);
+        }
+    }
+}
+
+fn add_published(service: &NetService, task: &NetEndpoint, sets: &mut Sets) {
+    for address in balance::ingress_addresses(service, task) {
+        let set = named(PUBLISHED_TARGETS, Family::of(address));
+        for port in balance::ingress_ports(service) {
+            let target = SocketAddr::new(address, port.target);
+            sets.put(&set, Range::one(socket_key(protocol_number(port.protocol), target)), None);
+        }
+    }
+}
+
+fn add_routed(state: &NetState, routed: &NetRouted, task: &NetEndpoint, sets: &mut Sets) {
+    let Some(first) = task.endpoints.first() else { return };
+    let Some(network) = state.networks.get(&first.network_id) else { return };
+    let address = Range::one(first.ipv4.octets().to_vec());
+    let gateway = Value::Data(network.subnets.gateway.octets().to_vec());
+    sets.put(ROUTED, address.clone(), None);
+    sets.put(ROUTED_GATEWAYS, address.clone(), Some(gateway));
+    let Some(ports) = &routed.ports else {
+        sets.put(ROUTED_ANY_PORT, address, None);
+        return;
+    };
+    for port in ports {
+        let target = SocketAddr::new(IpAddr::V4(first.ipv4), *port);
+        sets.put(ROUTED_PORTS, Range::one(socket_key(TCP, target)), None);
+    }
+}
