@@ -102,3 +102,47 @@ fn root_legacy_policies_are_named() {
         "#,
     );
 }
+
+#[test]
+fn root_a_drop_rule_that_can_not_be_read_is_named_while_it_concerns_a_published_port() {
+    play(
+        r#"
+        neighbour; serve web -p 8000:80 -p 127.0.0.1:8001:80
+        quiet() { docker info >said 2>&1; no_match "can't.*read" said; }
+        range='-m iprange --src-range 192.0.2.2-192.0.2.9'
+        # These are about other ports, or let clients in.
+        iptables -A INPUT -p tcp --dport 22 $range -j DROP; iptables -A INPUT -p tcp --dport 8001 $range -j DROP
+        iptables -A INPUT -p udp $range -j DROP; iptables -A INPUT $range -j ACCEPT
+        ip6tables -A INPUT -m rt --rt-type 0 -j DROP
+        quiet
+        iptables -A INPUT -p tcp --dport 8000 $range -j DROP
+        is web get wan 192.0.2.1:8000
+        named='rule 5 of the firewall chain `ip filter INPUT`'
+        has "$named" docker info; has '`-m iprange`' docker info; has '(8000/tcp)' docker info
+        shoal doctor >said || true; has "$named" cat said
+        has iprange sh -c "$(sed -n 's/.*(see `\([^`]*\)`).*/\1/p' said)"
+        # The way out that the warning names.
+        iptables -D INPUT 5; iptables -t raw -A PREROUTING -p tcp --dport 8000 $range -j DROP
+        quiet; silent wan 192.0.2.1:8000
+
+        iptables -N banned; iptables -A INPUT $range -j banned; quiet
+        iptables -A banned -j REJECT; has "$named" docker info
+        # No client gets as far as the rule.
+        iptables -I INPUT -p tcp --dport 8000 -j DROP; quiet
+        iptables -F INPUT
+
+        nft 'add table inet wall; add chain inet wall input { type filter hook input priority 0; }
+            add set inet wall many { type ipv4_addr; }; add rule inet wall input ip saddr @many drop'
+        quiet
+        echo "add element inet wall many { $(seq 0 4199 | awk '{ printf "10.9.%d.%d,", $1 / 256, $1 % 256 }') }" | nft -f -
+        has 'in the firewall chain `inet wall input`' docker info; has 'the set `many`' docker info
+        nft delete table inet wall
+
+        for program in iptables-legacy ip6tables-legacy; do
+            $program -N banned; $program -A banned -j DROP; $program -A INPUT -p tcp -j ACCEPT; quiet
+            $program -I INPUT -p udp -j banned; has "$program filter INPUT\` has rules that drop" docker info
+            $program -F INPUT
+        done
+        "#,
+    );
+}

@@ -55,7 +55,7 @@ pub(super) async fn warnings(env: &Env, config: &ContainerConfig) -> Vec<String>
     });
     let published: Vec<_> = published.collect();
     if !published.is_empty() && !config.network_requests().is_empty() {
-        warnings.extend(env.networks.firewall_warnings(published).await);
+        warnings.extend(env.networks.firewall_warnings(published, Vec::new()).await);
     }
     warnings
 }

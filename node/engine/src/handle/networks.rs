@@ -17,9 +17,9 @@ use std::sync::Arc;
 
 type Member = (ContainerId, String, Endpoint);
 
-fn proxy_ports(is_used: bool) -> impl Iterator<Item = ListenPort> {
+fn proxy_ports(is_used: bool) -> Vec<ListenPort> {
     let ports = PROXY_PORTS.into_iter().filter(move |_| is_used);
-    ports.map(|port| ListenPort::new(Transport::Tcp, port))
+    ports.map(|port| ListenPort::new(Transport::Tcp, port)).collect()
 }
 
 impl EngineHandle {
@@ -32,22 +32,22 @@ impl EngineHandle {
     /// cluster's services publish here. Those about ports name the command that opens them.
     pub async fn firewall_warnings(&self) -> Vec<String> {
         let mut published = self.engine.env.networks.published_ports();
+        let mut is_routed = false;
         if let Some(joined) = self.engine.env.overlay.now() {
             let state = joined.handle.state();
             let ports = state.services.values().flat_map(|service| &service.ports);
             let ports =
                 ports.filter(|port| port.mode == PublishMode::Ingress && port.published != 0);
             published.extend(ports.flat_map(ListenPort::of_service));
-            published.extend(proxy_ports(!state.proxy.routes.is_empty()));
+            is_routed = !state.proxy.routes.is_empty();
         }
-        self.engine.env.networks.firewall_warnings(published).await
+        self.engine.env.networks.firewall_warnings(published, proxy_ports(is_routed)).await
     }
 
     /// The same for the ports of one service, whether it exists or not. A route needs those of the proxy.
     pub async fn port_warnings(&self, ports: &[&PortConfig], is_routed: bool) -> Vec<String> {
-        let published = ports.iter().copied().flat_map(ListenPort::of_service);
-        let published = published.chain(proxy_ports(is_routed)).collect();
-        self.engine.env.networks.firewall_warnings(published).await
+        let published = ports.iter().copied().flat_map(ListenPort::of_service).collect();
+        self.engine.env.networks.firewall_warnings(published, proxy_ports(is_routed)).await
     }
 
     /// Makes a local network. Returns its id, and a warning that may be empty.

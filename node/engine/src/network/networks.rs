@@ -133,11 +133,16 @@ impl Networks {
         Ok(network)
     }
 
-    /// Warnings about chains of the host's firewall that stop containers' traffic, and about those of `published` that it
-    /// keeps closed.
-    pub(crate) async fn firewall_warnings(&self, published: Vec<ListenPort>) -> Vec<String> {
+    /// Warnings about chains of the host's firewall that stop containers' traffic, about ports that it keeps closed, and
+    /// about its rules that don't protect `published`. Programs of the host listen on `served`.
+    pub(crate) async fn firewall_warnings(
+        &self,
+        published: Vec<ListenPort>,
+        served: Vec<ListenPort>,
+    ) -> Vec<String> {
         let firewall = self.firewall();
-        shoal_spawn::spawn_blocking(move || firewall.warnings(published)).await.unwrap_or_default()
+        let warnings = move || firewall.warnings(&published, &served);
+        shoal_spawn::spawn_blocking(warnings).await.unwrap_or_default()
     }
 
     pub(crate) fn firewall(&self) -> FirewallKeeper {

@@ -1,16 +1,18 @@
 //! Flattens a firewall's chain, with all chains that it leads to, into one list of verdicts for new connections. Pure.
 
-use super::expressions::{self, Action};
-use super::flows::{Condition, Field, Flows, port_span, span};
+use super::expressions::{self, Action, Outcome, Unreadable};
+use super::flows::{Condition, Field, Flows, Ranges, port_span, span};
 use super::packet::Packet;
 use super::tables::{BaseChain, Table};
 use crate::nft::Family;
+use std::collections::BTreeSet;
 
 /// Bounds on the rules that one walk runs, on the verdicts that it lists, and on nested jumps (the kernel allows 16).
 /// Connections that a walk has not decided by then count as dropped.
 const RULES_MAX: usize = 50_000;
 const VERDICTS_MAX: usize = 4_096;
 const DEPTH_MAX: usize = 32;
+const SKIPPED_MAX: usize = 256;
 
 /// Of the verdicts that match a connection, the first counts. The last one matches all.
 #[derive(Debug, Clone, Default)]
@@ -19,11 +21,39 @@ pub(super) struct Decisions {
     pub(super) verdicts: Vec<(Flows, bool)>,
     /// The chains that most connections pass through.
     pub(super) path: Vec<String>,
+    /// At most [`SKIPPED_MAX`] rules that could not be read, and might drop a connection.
+    pub(super) skipped: Vec<Skipped>,
+}
+
+/// A rule that the verdicts don't follow.
+#[derive(Debug, Clone)]
+pub(super) struct Skipped {
+    pub(super) chain: String,
+    /// The rule's place in its chain, from 0.
+    pub(super) index: usize,
+    /// What could not be read, in words for the user.
+    pub(super) expression: String,
+    /// The connections that it might drop, going by its other expressions.
+    connections: Condition,
+    /// The ports at which earlier rules have decided about every connection.
+    decided_ports: Ranges,
+}
+
+impl Skipped {
+    /// Whether the rule might drop a connection to this port.
+    pub(super) fn concerns(&self, port: u16) -> bool {
+        let port = port_span(port, port);
+        let mut parts = self.connections.parts().iter();
+        !self.decided_ports.overlaps(port)
+            && parts.any(|flows| flows.get(Field::Port).overlaps(port))
+    }
 }
 
 impl Decisions {
     pub(super) fn of(table: &Table, base: &BaseChain, packet: &Packet) -> Self {
-        let mut walk = Walk { table, packet, rules_left: RULES_MAX, found: Self::default() };
+        let policy_accepts = base.policy_accepts;
+        let mut walk =
+            Walk { table, packet, policy_accepts, rules_left: RULES_MAX, found: Self::default() };
         let undecided = walk.chain(&base.name, Condition::constant(true), 0);
         let mut found = walk.found;
         let is_complete = found.verdicts.last().is_some_and(|(flows, _)| *flows == Flows::any());
@@ -48,6 +78,17 @@ impl Decisions {
         self.verdicts.last().is_some_and(|(_, accepted)| !accepted)
     }
 
+    /// Whether any client may get through to the port.
+    pub(super) fn accepts_some(&self, port: u16) -> bool {
+        let span = port_span(port, port);
+        let verdicts = self.verdicts.iter();
+        let mut verdicts = verdicts.filter(|(flows, _)| flows.get(Field::Port).overlaps(span));
+        let deciding = verdicts.find(|(flows, accepted)| {
+            *accepted || flows.limited().all(|field| field == Field::Port)
+        });
+        deciding.is_some_and(|(_, accepted)| *accepted)
+    }
+
     /// Whether the port is open to strangers, or a rule opens just this port to certain clients. A rule that opens all
     /// ports to a few clients says nothing about this one.
     pub(super) fn opens(&self, port: u16) -> bool {
@@ -66,6 +107,7 @@ impl Decisions {
 struct Walk<'a> {
     table: &'a Table,
     packet: &'a Packet,
+    policy_accepts: bool,
     rules_left: usize,
     found: Decisions,
 }
@@ -82,9 +124,13 @@ impl Walk<'_> {
         if live.parts().iter().any(|flows| Field::ALL.iter().all(|it| flows.get(*it).is_most())) {
             self.found.path.push(name.to_owned());
         }
-        for rule in self.table.rules(name) {
+        for (index, rule) in self.table.rules(name).iter().enumerate() {
             self.rules_left = self.rules_left.checked_sub(1)?;
-            for (matched, action) in expressions::run(self.table, rule, self.packet) {
+            let Outcome { results, unreadable } = expressions::run(self.table, rule, self.packet);
+            if let Some(unreadable) = unreadable {
+                self.note_skipped(name, index, unreadable, &live, depth);
+            }
+            for (matched, action) in results {
                 let hit = live.and(&matched);
                 if hit.parts().is_empty() {
                     continue;
@@ -108,6 +154,66 @@ impl Walk<'_> {
             }
         }
         Some(())
+    }
+
+    /// Notes an unreadable rule if it might drop one of the connections `live`.
+    fn note_skipped(
+        &mut self,
+        chain: &str,
+        index: usize,
+        rule: Unreadable,
+        live: &Condition,
+        depth: usize,
+    ) {
+        if self.found.skipped.len() == SKIPPED_MAX {
+            return;
+        }
+        let mut dropped = Vec::new();
+        for (matched, action) in &rule.results {
+            let might_drop = match action {
+                Action::Accept => false,
+                Action::Drop => true,
+                Action::Jump(next) => self.has_drop(next, &mut BTreeSet::new()),
+                // These pass over the rest of the chain, which may have the rule that accepts.
+                Action::Goto(next) => {
+                    !self.policy_accepts || self.has_drop(next, &mut BTreeSet::new())
+                }
+                Action::Return => !self.policy_accepts && depth == 0,
+            };
+            if might_drop {
+                dropped.extend_from_slice(live.and(matched).parts());
+            }
+        }
+        if dropped.is_empty() {
+            return;
+        }
+        let earlier = self.found.verdicts.iter().map(|(flows, _)| flows);
+        let for_all = earlier.filter(|flows| flows.limited().all(|field| field == Field::Port));
+        let ports = for_all.flat_map(|flows| flows.get(Field::Port).spans().iter().copied());
+        let decided_ports = Ranges::of(ports);
+        self.found.skipped.push(Skipped {
+            chain: chain.to_owned(),
+            index,
+            expression: rule.expression,
+            connections: Condition::any_of(dropped),
+            decided_ports,
+        });
+    }
+
+    /// Whether a rule of the chain, or of one that it leads to, might drop a connection.
+    fn has_drop(&self, chain: &str, visited: &mut BTreeSet<String>) -> bool {
+        if !visited.insert(chain.to_owned()) {
+            return false;
+        }
+        self.table.rules(chain).iter().any(|rule| {
+            let outcome = expressions::run(self.table, rule, self.packet);
+            let results = outcome.unreadable.map_or(outcome.results, |rule| rule.results);
+            results.iter().any(|(_, action)| match action {
+                Action::Drop => true,
+                Action::Jump(next) | Action::Goto(next) => self.has_drop(next, visited),
+                Action::Accept | Action::Return => false,
+            })
+        })
     }
 
     fn decide(&mut self, connections: &Condition, accepted: bool) -> Option<()> {

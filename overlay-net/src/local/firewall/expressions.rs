@@ -1,7 +1,7 @@
 //! Runs one rule of a firewall on a [`Packet`]: which connections it matches, and what it does with them. Pure.
 //!
-//! A rule that depends on anything else, such as the time or a client's recent connections, matches nothing. The
-//! numbers of attributes are those of the kernel's `nf_tables.h`.
+//! A rule that depends on anything else, such as the time or a client's recent connections, matches nothing, and is
+//! returned as [`Unreadable`]. The numbers of attributes are those of the kernel's `nf_tables.h`.
 
 use super::flows::Condition;
 use super::iptables;
@@ -25,8 +25,25 @@ pub(super) enum Action {
     Return,
 }
 
-/// What the rule does, and to which connections. A map of verdicts gives several results, of which the first counts.
-pub(super) fn run(table: &Table, rule: &ForeignRule, packet: &Packet) -> Vec<(Condition, Action)> {
+/// What a rule does.
+#[derive(Debug, Default)]
+pub(super) struct Outcome {
+    /// The connections and their action. A map of verdicts gives several results, of which the first counts.
+    pub(super) results: Vec<(Condition, Action)>,
+    /// If this is set, there are no results.
+    pub(super) unreadable: Option<Unreadable>,
+}
+
+/// A rule with an expression that is not understood.
+#[derive(Debug)]
+pub(super) struct Unreadable {
+    /// The first such expression, in words for the user.
+    pub(super) expression: String,
+    /// What the rule would do if all such expressions matched.
+    pub(super) results: Vec<(Condition, Action)>,
+}
+
+pub(super) fn run(table: &Table, rule: &ForeignRule, packet: &Packet) -> Outcome {
     let mut machine = Machine {
         table,
         packet,
@@ -34,13 +51,34 @@ pub(super) fn run(table: &Table, rule: &ForeignRule, packet: &Packet) -> Vec<(Co
         condition: Condition::constant(true),
         results: Vec::new(),
     };
+    let mut unknown = None;
     for (_, expression) in attributes(&rule.expressions) {
-        let goes_on = machine.step(expression).is_some() && !machine.condition.parts().is_empty();
-        if !goes_on || !machine.results.is_empty() {
+        if machine.step(expression).is_none() {
+            unknown.get_or_insert(expression);
+            machine.skip(expression);
+        }
+        if machine.condition.parts().is_empty() || !machine.results.is_empty() {
             break;
         }
     }
-    machine.results
+    let results = machine.results;
+    match unknown.map(describe) {
+        Some(expression) => {
+            Outcome { results: Vec::new(), unreadable: Some(Unreadable { expression, results }) }
+        }
+        None => Outcome { results, unreadable: None },
+    }
+}
+
+fn describe(expression: &[u8]) -> String {
+    let name = || text(field(expression, &[2, 1]));
+    match text(field(expression, &[1])).as_str() {
+        "match" => format!("`-m {}`", name()),
+        "lookup" => format!("the set `{}`", name()),
+        "limit" | "connlimit" | "dynset" => "a limit".to_owned(),
+        "cmp" | "range" | "bitwise" => "a field of the packet".to_owned(),
+        other => format!("`{other}`"),
+    }
 }
 
 struct Machine<'a> {
@@ -94,6 +132,24 @@ impl Machine<'_> {
             "immediate" => self.store(at(1), &known(field(data, &[2, 1]))),
             _ => None,
         }
+    }
+
+    /// Passes over an expression that is not understood. It may have written to any register.
+    fn skip(&mut self, expression: &[u8]) {
+        self.registers.fill(Byte::Unknown);
+        let data = field(expression, &[2]);
+        let gives_verdict = text(field(expression, &[1])) == "lookup"
+            && !field(data, &[3]).is_empty()
+            && number(data, &[3]) == 0;
+        if !gives_verdict {
+            return;
+        }
+        let actions: Vec<Action> = match self.table.sets.get(&text(field(data, &[1]))) {
+            Some(elements) => elements.iter().filter_map(|one| action(&one.verdict)).collect(),
+            // A map that is too large to be read is a block list.
+            None => vec![Action::Drop],
+        };
+        self.results = actions.into_iter().map(|action| (self.condition.clone(), action)).collect();
     }
 
     fn mask(&mut self, data: &[u8]) -> Option<()> {

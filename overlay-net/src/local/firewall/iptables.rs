@@ -20,6 +20,8 @@ pub(super) fn condition(name: &str, revision: u32, data: &[u8]) -> Option<Condit
     let short = |offset: usize| Some(u16::from_ne_bytes(*data.get(offset..)?.first_chunk()?));
     let holds = match (name, revision) {
         ("comment" | "limit", _) => true,
+        // ufw drops packets with a routing header, which those of ordinary clients don't have.
+        ("rt", _) => false,
         ("conntrack", 2 | 3) if short(CONNTRACK_FLAGS)? & !STATE_ALIAS == BY_STATE => {
             let inverted = short(CONNTRACK_INVERT)? & BY_STATE != 0;
             (short(CONNTRACK_STATES)? & STATE_NEW != 0) != inverted

@@ -76,8 +76,9 @@ impl FirewallKeeper {
         Ok(())
     }
 
-    /// Sentences about chains that stop containers' traffic, and about those of `published` that are closed.
-    pub fn warnings(&self, published: Vec<ListenPort>) -> Vec<String> {
+    /// Sentences about chains that stop containers' traffic, about ports that are closed, and about rules that don't
+    /// protect `published`. Programs of the host listen on `served`, so all rules apply there.
+    pub fn warnings(&self, published: &[ListenPort], served: &[ListenPort]) -> Vec<String> {
         let firewall = match self.follow().and_then(|()| Firewall::read()) {
             Ok(firewall) => firewall,
             Err(err) => return vec![format!("the host's firewall can't be read: {}", chain(&err))],
@@ -96,7 +97,9 @@ impl FirewallKeeper {
             }));
         }
         if !self.0.open_published_ports {
-            warnings.extend(firewall.closed_ports(published));
+            warnings.extend(firewall.skipped_rules(published));
+            warnings.extend(Firewall::legacy_rule_warnings(published));
+            warnings.extend(firewall.closed_ports(published.iter().chain(served).copied()));
         }
         warnings
     }

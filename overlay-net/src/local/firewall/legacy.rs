@@ -1,22 +1,25 @@
-//! The policies of `INPUT` and `FORWARD` in iptables-legacy, which nftables does not show. Read only.
+//! Whether iptables-legacy drops packets, which nftables does not show. Read only.
 //!
 //! The layouts are those of the kernel's `ip_tables.h` and `ip6_tables.h`, on 64-bit machines.
 
 use super::tables::Hook;
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, socket};
+use std::collections::BTreeSet;
 use std::os::fd::AsRawFd as _;
 
 const TABLE: &str = "filter";
 const GET_INFO: i32 = 64;
 const GET_ENTRIES: i32 = 65;
-/// `struct ipt_getinfo`, and the offsets of `underflow` and `size` in it.
+/// `struct ipt_getinfo`, and the offsets of `hook_entry`, `underflow` and `size` in it.
 const INFO_BYTES: usize = 84;
+const INFO_STARTS: usize = 36;
 const INFO_POLICIES: usize = 56;
 const INFO_SIZE: usize = 80;
 /// Offsets in `struct ipt_get_entries`.
 const ENTRIES_SIZE: usize = 32;
 const ENTRIES_TABLE: usize = 40;
-/// Offset in `struct xt_standard_target`.
+/// Offsets in `struct xt_standard_target`.
+const TARGET_NAME: usize = 2;
 const TARGET_VERDICT: usize = 32;
 /// `-NF_DROP - 1`.
 const DROP: u32 = u32::MAX;
@@ -27,20 +30,84 @@ struct Family {
     level: i32,
     /// Of a rule without matches.
     entry_bytes: usize,
+    /// The offset of `target_offset` in a rule. `next_offset` follows it.
+    target_offset: usize,
 }
 
-const FAMILIES: [Family; 2] = [
-    Family { name: "ip", domain: AddressFamily::Inet, level: libc::SOL_IP, entry_bytes: 112 },
-    Family { name: "ip6", domain: AddressFamily::Inet6, level: libc::SOL_IPV6, entry_bytes: 168 },
+static FAMILIES: [Family; 2] = [
+    Family {
+        name: "ip",
+        domain: AddressFamily::Inet,
+        level: libc::SOL_IP,
+        entry_bytes: 112,
+        target_offset: 88,
+    },
+    Family {
+        name: "ip6",
+        domain: AddressFamily::Inet6,
+        level: libc::SOL_IPV6,
+        entry_bytes: 168,
+        target_offset: 140,
+    },
 ];
 
 /// The programs, such as `ip6tables-legacy`, in which the policy of the chain at `hook` is to drop.
 pub(super) fn dropping(hook: Hook) -> impl Iterator<Item = String> {
-    let found = FAMILIES.iter().filter(move |family| policy(family, hook) == Some(DROP));
-    found.map(|family| format!("{}tables-legacy", family.name))
+    programs(move |table| table.drops_by_policy(hook))
 }
 
-fn policy(family: &Family, hook: Hook) -> Option<u32> {
+/// The programs whose `INPUT` accepts by default, but leads to a rule that drops or rejects.
+pub(super) fn with_drop_rules() -> impl Iterator<Item = String> {
+    programs(|table| !table.drops_by_policy(Hook::Input) && table.has_drop_rule() == Some(true))
+}
+
+fn programs(chosen: impl Fn(&FilterTable) -> bool) -> impl Iterator<Item = String> {
+    let found = FAMILIES.iter().filter_map(read).filter(chosen);
+    found.map(|table| format!("{}tables-legacy", table.family.name))
+}
+
+/// The table `filter` of one family, as the kernel lists it.
+struct FilterTable {
+    family: &'static Family,
+    info: Vec<u8>,
+    rules: Vec<u8>,
+}
+
+impl FilterTable {
+    fn drops_by_policy(&self, hook: Hook) -> bool {
+        let policy = number(&self.info, INFO_POLICIES + 4 * hook as usize);
+        let target = policy.map(|rule| rule as usize + self.family.entry_bytes);
+        target.and_then(|target| number(&self.rules, target + TARGET_VERDICT)) == Some(DROP)
+    }
+
+    /// Follows `INPUT` and the chains that it jumps to. `None`: the table is cut short.
+    fn has_drop_rule(&self) -> Option<bool> {
+        let short = |offset| Some(u16::from_ne_bytes(*self.rules.get(offset..)?.first_chunk()?));
+        let of_input = |field| Some(number(&self.info, field + 4 * Hook::Input as usize)? as usize);
+        let policy = of_input(INFO_POLICIES)?;
+        let mut pending = vec![of_input(INFO_STARTS)?];
+        let mut visited = BTreeSet::new();
+        while let Some(rule) = pending.pop() {
+            if rule == policy || !visited.insert(rule) {
+                continue;
+            }
+            let target = rule + usize::from(short(rule + self.family.target_offset)?);
+            let name = self.rules.get(target + TARGET_NAME..)?.split(|byte| *byte == 0).next()?;
+            match (name, number(&self.rules, target + TARGET_VERDICT)) {
+                (b"REJECT", _) | (b"", Some(DROP)) => return Some(true),
+                // This heads the next chain, or ends the table.
+                (b"ERROR", _) => continue,
+                // A verdict that is not negative is the offset of a chain.
+                (b"", Some(chain)) if chain.cast_signed() >= 0 => pending.push(chain as usize),
+                _ => {}
+            }
+            pending.push(rule + usize::from(short(rule + self.family.target_offset + 2)?));
+        }
+        Some(false)
+    }
+}
+
+fn read(family: &'static Family) -> Option<FilterTable> {
     // Asking for a table that is not there would create it.
     let names = format!("/proc/thread-self/net/{}_tables_names", family.name);
     std::fs::read_to_string(names).ok()?.lines().find(|name| *name == TABLE)?;
@@ -57,8 +124,8 @@ fn policy(family: &Family, hook: Hook) -> Option<u32> {
     let size = number(&info, INFO_SIZE)?;
     let mut entries = vec![0; ENTRIES_TABLE + size as usize];
     entries[ENTRIES_SIZE..][..4].copy_from_slice(&size.to_ne_bytes());
-    let rule = ENTRIES_TABLE + number(&info, INFO_POLICIES + 4 * hook as usize)? as usize;
-    number(&get(GET_ENTRIES, entries)?, rule + family.entry_bytes + TARGET_VERDICT)
+    let rules = get(GET_ENTRIES, entries)?.split_off(ENTRIES_TABLE);
+    Some(FilterTable { family, info, rules })
 }
 
 fn number(bytes: &[u8], offset: usize) -> Option<u32> {

@@ -1,6 +1,6 @@
 //! The firewall as it is now, and what users are told about it.
 
-use super::decisions::Decisions;
+use super::decisions::{Decisions, Skipped};
 use super::legacy;
 use super::packet::{Link, Packet};
 use super::program::{ChainName, Program, spell};
@@ -95,6 +95,74 @@ impl Firewall {
         warnings
     }
 
+    /// A sentence for each rule that can't be read and might drop connections to one of the ports, which are open in
+    /// spite of it. At most 16.
+    pub fn skipped_rules(&self, published: &[ListenPort]) -> Vec<String> {
+        let exposed = published.iter().filter(|port| !port.address.is_loopback());
+        let ports = Vec::from_iter(exposed.copied().collect::<BTreeSet<_>>());
+        let mut found: BTreeMap<String, BTreeSet<(u16, Transport)>> = BTreeMap::new();
+        for group in ports.chunk_by(|a, b| (a.address, a.transport) == (b.address, b.transport)) {
+            let ListenPort { address, transport, .. } = group[0];
+            for packet in self.packets_to(address, transport) {
+                for (rule, port) in self.skipped_for(&packet, group) {
+                    found.entry(rule).or_default().insert((port, transport));
+                }
+            }
+        }
+        let warnings = found.iter().map(|(rule, ports)| skipped_warning(rule, ports));
+        warnings.take(WARNINGS_MAX).collect()
+    }
+
+    /// The first packets of connections to an address, by each family and interface that leads there.
+    fn packets_to(&self, address: IpAddr, transport: Transport) -> Vec<Packet> {
+        let packet =
+            |family, link: &Link| Packet { input: link.clone(), ..Packet::new(family, transport) };
+        if !address.is_unspecified() {
+            return vec![packet(
+                Family::of(address),
+                self.links.get(&address).unwrap_or(&self.uplink),
+            )];
+        }
+        let mut links = self.links();
+        links.insert(&self.uplink.name, &self.uplink);
+        links.values().flat_map(|link| Family::BOTH.map(|family| packet(family, link))).collect()
+    }
+
+    /// The names of the unreadable rules, each with a port that it concerns and that no other rule closes.
+    fn skipped_for(&self, packet: &Packet, ports: &[ListenPort]) -> Vec<(String, u16)> {
+        let chains = self.chains(Hook::Input).filter(|(table, _)| table.sees(packet.family));
+        let decided = chains.map(|(table, base)| (table, Decisions::of(table, base, packet)));
+        let decided: Vec<_> = decided.collect();
+        let mut found = Vec::new();
+        for listen in ports {
+            let port = if listen.port == 0 { CHOSEN_PORT } else { listen.port };
+            if !decided.iter().all(|(_, decisions)| decisions.accepts_some(port)) {
+                continue;
+            }
+            for (table, decisions) in &decided {
+                let rules = decisions.skipped.iter().filter(|rule| rule.concerns(port));
+                found.extend(rules.map(|rule| (rule_name(table, rule), listen.port)));
+            }
+        }
+        found
+    }
+
+    /// A sentence for each table of iptables-legacy that has a rule that drops, if a port is published that it might
+    /// be meant for.
+    pub fn legacy_rule_warnings(published: &[ListenPort]) -> Vec<String> {
+        if published.iter().all(|port| port.address.is_loopback()) {
+            return Vec::new();
+        }
+        let warnings = legacy::with_drop_rules().map(|program| {
+            format!(
+                "`{program} filter INPUT` has rules that drop packets (see `{program} -S`), but published \
+                 ports go around them, because they can't be read: switch to iptables-nft, or move them to \
+                 `-t raw PREROUTING`"
+            )
+        });
+        warnings.collect()
+    }
+
     /// A sentence for each chain of iptables-legacy whose policy is to drop. Its rules can be neither read nor changed.
     pub fn legacy_warnings() -> Vec<String> {
         let input = legacy::dropping(Hook::Input).map(|program| {
@@ -167,6 +235,41 @@ fn closed_warning(programs: &[Program], transport: Transport, first: u16, last: 
         "port {}/{transport} is closed by {names}, so other machines can't reach it. To open it, run as root: {}",
         spell(&ports, '-'),
         commands.collect::<Vec<_>>().join(" && ")
+    )
+}
+
+/// Says where a rule is, with the command that shows it, and what can't be read in it.
+fn rule_name(table: &Table, skipped: &Skipped) -> String {
+    let Skipped { chain, index, expression, .. } = skipped;
+    let (family, name) = (table.family_word(), &table.name);
+    let place = if table.is_of_iptables() {
+        let number = index + 1;
+        format!(
+            "rule {number} of the firewall chain `{family} {name} {chain}` (see `{family}tables -t {name} -S {chain} {number}`)"
+        )
+    } else {
+        let handle = table.rules(chain).get(*index).map_or(0, |rule| rule.handle);
+        format!(
+            "the rule with handle {handle} in the firewall chain `{family} {name} {chain}` (see `nft -a list chain {family} {name} {chain}`)"
+        )
+    };
+    format!("{place} depends on {expression}")
+}
+
+fn skipped_warning(rule: &str, ports: &BTreeSet<(u16, Transport)>) -> String {
+    const PORTS_NAMED_MAX: usize = 5;
+    let named = ports.iter().take(PORTS_NAMED_MAX).map(|(port, transport)| match port {
+        0 => format!("a {transport} port that is chosen later"),
+        port => format!("{port}/{transport}"),
+    });
+    let mut named: Vec<String> = named.collect();
+    if ports.len() > PORTS_NAMED_MAX {
+        named.push(format!("{} more", ports.len() - PORTS_NAMED_MAX));
+    }
+    format!(
+        "{rule}, which Shoal can't read, so it does not protect published ports ({}): move it to a \
+         prerouting chain, such as that of `iptables -t raw`, or write it with plain addresses and ports",
+        named.join(", ")
     )
 }
 
