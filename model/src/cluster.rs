@@ -1,6 +1,6 @@
 //! The cluster object: settings, certificate authority, join tokens.
 
-use crate::codec::Added;
+use crate::codec::{Added, Setting};
 use crate::route::ProxySettings;
 use crate::volume::checks::StateRehearsals;
 use crate::volume::policy::ClusterBackupPolicy;
@@ -60,6 +60,18 @@ pub struct ClusterSpec {
     pub proxy: ProxySettings,
     /// Traefik's labels on services make routes.
     pub traefik_labels: bool,
+    /// `None` in a cluster from 0.1.0 whose operator has not chosen yet. The service is open then.
+    #[serde(default, with = "Setting::<9, 102>")]
+    pub cloud_metadata: Option<CloudMetadata>,
+}
+
+/// Whether tasks reach the metadata service of their node's cloud, which often holds the machine's credentials.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CloudMetadata {
+    /// Only tasks that [ask for it](crate::spec::ContainerSpec::cloud_metadata) do.
+    Closed,
+    /// All tasks do.
+    Open,
 }
 
 impl ClusterSpec {
@@ -176,6 +188,7 @@ impl Default for ClusterSpec {
             fence_timeout_ms: None,
             proxy: ProxySettings::default(),
             traefik_labels: false,
+            cloud_metadata: None,
         }
     }
 }

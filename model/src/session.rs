@@ -72,7 +72,7 @@ pub struct NodeVolumes {
 /// A message of the session from the leader to the agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ManagerMessage {
-    /// The session is open. It is sent again when its times change.
+    /// The session is open. It is sent again when one of its terms changes.
     Welcome {
         session_id: SessionId,
         /// Milliseconds between heartbeats.
@@ -81,6 +81,10 @@ pub enum ManagerMessage {
         fence_timeout_ms: u64,
         /// The factor that is part of these two times: see [`crate::Cluster::slowdown`].
         slowdown: u32,
+        /// Whether the cluster [closes the cloud's metadata service](crate::cluster::CloudMetadata) to tasks. It stands
+        /// here so that a node knows it before its first task.
+        #[serde(default, with = "crate::codec::Added::<9, 104>")]
+        closes_cloud_metadata: bool,
     },
     /// The managers to try when this one is gone, and the version of the store that lists them.
     Managers(Vec<ManagerPeer>, Version),

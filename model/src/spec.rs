@@ -213,6 +213,9 @@ pub struct ContainerSpec {
     /// The container's weight when containers compete for a node's CPUs. Zero means 1024.
     pub cpu_shares: u16,
     pub image_mounts: Vec<crate::mount::ImageMount>,
+    /// The container reaches the cloud's metadata service even if the cluster [closes it](crate::cluster::CloudMetadata).
+    #[serde(default, with = "crate::codec::Setting::<9, 103>")]
+    pub cloud_metadata: bool,
 }
 
 /// A process limit, see setrlimit(2).

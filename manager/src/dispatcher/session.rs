@@ -12,7 +12,7 @@ use crate::claims::{Checked, Lane, Reporter, yield_to_rivals};
 use crate::role_manager::manager_peers;
 use crate::store::{State, role_now};
 use futures_util::future::{BoxFuture, OptionFuture};
-use shoal_model::cluster::{Heartbeats, Trust};
+use shoal_model::cluster::{CloudMetadata, Heartbeats, Trust};
 use shoal_model::command::StoreAction;
 use shoal_model::level;
 use shoal_model::node::{NodeDescription, NodeState, NodeStatus};
@@ -71,6 +71,8 @@ struct Active {
     trust: Option<Trust>,
     /// The times that the node was last told.
     told: Option<Heartbeats>,
+    /// Whether the node was last told to close the cloud's metadata service.
+    told_closed_metadata: bool,
     /// The store showed the node as down at its last heartbeat, or else at its hello.
     was_down: bool,
     /// The wait that the node has asked for with [`NodeMessage::AwaitDrained`].
@@ -116,6 +118,7 @@ pub(super) async fn run(term: Arc<Term>, peer: Peer, mut stream: RpcStream) {
         backlog: Backlog::new(node_id, peer.addr.ip()),
         trust: description.trust.clone(),
         told: None,
+        told_closed_metadata: false,
         was_down: is_down(&state, node_id),
         draining: None,
         term: Arc::clone(&term),
@@ -151,6 +154,12 @@ async fn refusal(term: &Term, caller: &PeerIdentity) -> Option<ManagerMessage> {
         Ok(()) => (!knows()).then_some(ManagerMessage::Removed),
         Err(err) => Some(ManagerMessage::Closed(err.to_string())),
     }
+}
+
+fn closes_cloud_metadata(state: &State) -> bool {
+    state
+        .cluster()
+        .is_some_and(|cluster| cluster.spec.cloud_metadata == Some(CloudMetadata::Closed))
 }
 
 fn is_down(state: &State, node_id: NodeId) -> bool {
@@ -243,15 +252,17 @@ impl Active {
         Ok(())
     }
 
-    /// Tells the node its heartbeat period and its fence timeout.
+    /// Tells the node its heartbeat period, its fence timeout, and whether tasks reach the cloud's metadata service.
     async fn send_terms(&mut self, state: &State) -> Result<(), SessionError> {
         let Heartbeats { period, fence_timeout, .. } = *self.told.insert(state.heartbeats());
+        self.told_closed_metadata = closes_cloud_metadata(state);
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         self.send(&ManagerMessage::Welcome {
             session_id: self.id,
             heartbeat_period_ms: millis(period),
             fence_timeout_ms: millis(fence_timeout),
             slowdown: state.slowdown(),
+            closes_cloud_metadata: self.told_closed_metadata,
         })
         .await
     }
@@ -379,7 +390,9 @@ impl Active {
     /// Renews the node's lease, if that is safe. The node repeats a heartbeat that gets no answer.
     async fn heartbeat(&mut self, sequence: u64) -> Result<(), SessionError> {
         let state = self.term.context.store.view();
-        if self.told != Some(state.heartbeats()) {
+        if self.told != Some(state.heartbeats())
+            || self.told_closed_metadata != closes_cloud_metadata(&state)
+        {
             self.send_terms(&state).await?;
         }
         if state.node(self.node_id).is_some_and(|node| node.status.state != NodeState::Ready) {

@@ -226,6 +226,17 @@ impl TaskRuntime for EngineRuntime {
         Ok(())
     }
 
+    async fn close_cloud_metadata(&self, closed: bool) {
+        if let Err(err) = self.engine.close_cloud_metadata(closed).await {
+            let err = &err as &dyn std::error::Error;
+            tracing::error!(
+                closed,
+                err,
+                "failed to change the access to the cloud's metadata service"
+            );
+        }
+    }
+
     fn pulled_bytes(&self) -> u64 {
         let spread = self.spread.as_ref().map_or(0, Spread::received_bytes);
         self.pulled_bytes.load(Ordering::Relaxed).saturating_add(spread)

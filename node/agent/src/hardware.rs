@@ -11,6 +11,7 @@ use shoal_model::spec::NodeNetwork;
 pub(crate) fn grant(task: &Task, config: &mut ContainerConfig) {
     let (spec, host) = (&task.spec.container, &mut config.host);
     host.privileged = spec.privileged;
+    host.cloud_metadata = spec.cloud_metadata;
     host.shm_size_bytes = spec.shm_size_bytes;
     host.resources.cpu_shares = spec.cpu_shares.into();
     for device in spec.devices.iter().filter_map(|text| Device::parse(text)) {

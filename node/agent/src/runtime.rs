@@ -190,6 +190,10 @@ pub trait TaskRuntime: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// Closes the cloud's metadata service to the tasks that have not asked for it, or opens it. This applies to running
+    /// tasks too, and lasts across restarts.
+    async fn close_cloud_metadata(&self, _closed: bool) {}
+
     /// Starts the container.
     async fn start(&self, id: ContainerId) -> Result<Running, RuntimeError>;
 

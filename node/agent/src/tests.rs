@@ -382,6 +382,7 @@ impl Manager {
             heartbeat_period_ms: 500 * u64::from(slowdown),
             fence_timeout_ms: 2_000 * u64::from(slowdown),
             slowdown,
+            closes_cloud_metadata: false,
         };
         stream.send(&welcome).await.unwrap();
         let mut manager = Self {

@@ -4,7 +4,7 @@
 
 use super::firewall::FirewallKeeper;
 use super::plan::{BridgeSpec, ContainerRules, HostPolicy, InstanceTag, Transport};
-use super::{ruleset, sources};
+use super::{metadata, ruleset, sources};
 use crate::apply::conntrack;
 use crate::nft::{self, Batch, FAMILY_BRIDGE, Family, Model, NftError, Session, listing};
 use crate::plan::StaleFlows;
@@ -21,6 +21,7 @@ pub(super) struct Filter {
     containers: BTreeMap<String, ContainerRules>,
     session: Session,
     firewall: FirewallKeeper,
+    closes_metadata: bool,
     /// The tables have been written, and not removed since.
     started: bool,
     /// The generation of the kernel's rule set before the last check. Nothing has changed while it lasts.
@@ -38,6 +39,7 @@ impl Filter {
             containers: BTreeMap::new(),
             session: Session::default(),
             firewall,
+            closes_metadata: false,
             started: false,
             checked_in: None,
             sees_frames: true,
@@ -75,20 +77,26 @@ impl Filter {
     ) -> Result<(), NftError> {
         // A transaction that fails leaves the generation as it is.
         self.checked_in = None;
-        let old = self.containers.remove(&container).unwrap_or_default();
-        let [before, after] = [&old, &rules].map(|rules| {
-            let mut tables = self.tables(&ruleset::sets, sources::sets());
-            add(&mut tables, rules);
-            tables
-        });
-        if rules != ContainerRules::default() {
+        let old = self.containers.get(&container).cloned().unwrap_or_default();
+        let before = self.part(&old);
+        if rules == ContainerRules::default() {
+            self.containers.remove(&container);
+        } else {
             self.containers.insert(container, rules.clone());
         }
-        self.change(&before, &after)?;
+        self.change(&before, &self.part(&rules))?;
         if old.ports != rules.ports {
             forget_datagrams([&old, &rules]);
         }
         Ok(())
+    }
+
+    pub(super) fn close_metadata(&mut self, closed: bool) -> Result<(), NftError> {
+        if std::mem::replace(&mut self.closes_metadata, closed) == closed || !self.started {
+            return Ok(());
+        }
+        self.checked_in = None;
+        self.replace(&self.whole())
     }
 
     pub(super) fn check_and_repair(&mut self) -> Result<Vec<String>, NftError> {
@@ -127,10 +135,10 @@ impl Filter {
     }
 
     fn has_ipv6(&self) -> bool {
-        self.bridges
-            .iter()
-            .flat_map(|bridge| &bridge.subnets)
-            .any(|subnet| subnet.net.addr().is_ipv6())
+        let mut subnets = self.bridges.iter().flat_map(|bridge| &bridge.subnets);
+        let mut kept_away = self.containers.values().flat_map(|rules| &rules.without_metadata);
+        subnets.any(|subnet| subnet.net.addr().is_ipv6())
+            || (self.closes_metadata && kept_away.any(std::net::IpAddr::is_ipv6))
     }
 
     fn tables(&self, routed: &dyn Fn(Family) -> Model, frames: Model) -> Tables {
@@ -153,9 +161,29 @@ impl Filter {
     fn whole(&self) -> Tables {
         let mut tables = self.fixed();
         for rules in self.containers.values() {
-            add(&mut tables, rules);
+            self.add(&mut tables, rules);
         }
         tables
+    }
+
+    /// The tables with only what one container adds.
+    fn part(&self, rules: &ContainerRules) -> Tables {
+        let mut tables = self.tables(&ruleset::sets, sources::sets());
+        self.add(&mut tables, rules);
+        tables
+    }
+
+    fn add(&self, tables: &mut Tables, rules: &ContainerRules) {
+        for family in Family::BOTH {
+            let Some(model) = tables.get_mut(&family.number()) else { continue };
+            ruleset::add(model, family, rules);
+            if self.closes_metadata {
+                metadata::add(model, family, rules);
+            }
+        }
+        if let Some(model) = tables.get_mut(&FAMILY_BRIDGE) {
+            sources::add(model, rules);
+        }
     }
 
     /// Sends the differences. If the kernel does not have what they build on, everything is written.
@@ -197,17 +225,6 @@ impl Filter {
         }
         self.started = !tables.is_empty();
         Ok(())
-    }
-}
-
-fn add(tables: &mut Tables, rules: &ContainerRules) {
-    for family in Family::BOTH {
-        if let Some(model) = tables.get_mut(&family.number()) {
-            ruleset::add(model, family, rules);
-        }
-    }
-    if let Some(model) = tables.get_mut(&FAMILY_BRIDGE) {
-        sources::add(model, rules);
     }
 }
 

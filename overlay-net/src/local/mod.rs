@@ -8,6 +8,7 @@ pub mod firewall;
 mod interface;
 pub(crate) mod links;
 mod machine;
+mod metadata;
 pub mod netns;
 mod plan;
 mod reserve;
@@ -125,6 +126,15 @@ impl LocalNet {
         rules: ContainerRules,
     ) -> Result<(), LocalNetError> {
         self.filter(move |filter| filter.set_container(container, rules)).await
+    }
+
+    /// Closes the cloud's metadata service to all [`ContainerRules::without_metadata`], or opens it. Before
+    /// [`Self::reconcile`], this only notes the choice.
+    ///
+    /// # Errors
+    /// When the packet filter refuses. [`Self::check_and_repair`] then tries again.
+    pub async fn close_metadata(&self, closed: bool) -> Result<(), LocalNetError> {
+        self.filter(move |filter| filter.close_metadata(closed)).await
     }
 
     /// Compares the kernel's packet filter with the model, and rewrites it if they differ. Returns the differences.

@@ -256,7 +256,7 @@ pub struct Sender {
     pub addresses: Vec<IpAddr>,
 }
 
-/// One container's part of the packet filter. Most containers have none.
+/// One container's part of the packet filter.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ContainerRules {
     pub ports: Vec<PortPublish>,
@@ -265,4 +265,6 @@ pub struct ContainerRules {
     pub senders: Vec<Sender>,
     /// Pairs of the container's address and a neighbour's port that it may reach although the bridge isolates them.
     pub links: Vec<(Ipv4Addr, Transport, SocketAddr)>,
+    /// The container's addresses, if it is to be kept from the cloud's metadata service while that is closed.
+    pub without_metadata: Vec<IpAddr>,
 }

@@ -2,15 +2,19 @@
 //!
 //! Rules change only with bridges. Published ports are elements of maps, so publishing one is one small message.
 
-use super::plan::{BridgeSpec, BridgeSubnet, ContainerRules, GatewayMode, HostPolicy, Transport};
-use crate::nft::keys::{Chains, Sets, joined, octets};
+use super::metadata;
+use super::plan::{BridgeSpec, BridgeSubnet, ContainerRules, GatewayMode, HostPolicy};
+use crate::nft::keys::{
+    Chains, PORT, PROTOCOL, Sets, behind_address, joined, load_socket, octets, socket_key,
+    socket_type,
+};
 use crate::nft::{
     ChainHook, ChainKind, Expr, Family, Meta, Model, Nat, REG0, REG1, Range, Rule, SetDefinition,
     SetValue, Side, Value, Verdict,
 };
 use ipnet::IpNet;
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// Ports published on every address: protocol . port → address . port.
 const PORTS_ANY: &str = "ports";
@@ -20,35 +24,9 @@ const PORTS_ADDRESS: &str = "ports_on_address";
 const OPEN: &str = "open";
 /// Server's address . protocol . port . client's address.
 const LINKS: &str = "links";
-const PROTOCOL: (u32, u32) = (12, 1);
-const PORT: (u32, u32) = (13, 2);
 const LOOPBACK: IpNet = IpNet::new_assert(IpAddr::V4(Ipv4Addr::new(127, 0, 0, 0)), 8);
 const LINK_LOCAL: IpNet =
     IpNet::new_assert(IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0)), 10);
-
-/// The type of address . protocol . port.
-const fn socket_type(family: Family) -> (u32, u32) {
-    joined(joined(family.key(), PROTOCOL), PORT)
-}
-
-/// Each field of a key fills registers of four bytes.
-fn socket_key(transport: Transport, at: SocketAddr) -> Vec<u8> {
-    [&octets(at.ip())[..], &[transport.number(), 0, 0, 0], &at.port().to_be_bytes(), &[0, 0]]
-        .concat()
-}
-
-/// Loads such a key from a packet.
-fn load_socket(rule: Rule, family: Family, side: Side) -> Rule {
-    let next = behind_address(family);
-    let offset = if side == Side::Source { 0 } else { 2 };
-    rule.address(family, side, REG0)
-        .with(Expr::meta(Meta::L4Proto, next))
-        .with(Expr::transport_header(offset, 2, next + 1))
-}
-
-const fn behind_address(family: Family) -> u32 {
-    REG0 + family.address_bytes() / 4
-}
 
 pub(super) fn define_links(sets: &mut Sets) {
     sets.define(LINKS, SetDefinition::of(joined(socket_type(Family::V4), Family::V4.key())));
@@ -56,7 +34,7 @@ pub(super) fn define_links(sets: &mut Sets) {
 
 pub(super) fn add_links(sets: &mut Sets, rules: &ContainerRules) {
     for (client, transport, server) in &rules.links {
-        let key = [&socket_key(*transport, *server)[..], &client.octets()].concat();
+        let key = [&socket_key(transport.number(), *server)[..], &client.octets()].concat();
         sets.put(LINKS, Range::one(key), None);
     }
 }
@@ -76,6 +54,7 @@ pub(super) fn sets(family: Family) -> Model {
     sets.define(PORTS_ANY, SetDefinition::of(joined(PROTOCOL, PORT)).to(target));
     sets.define(PORTS_ADDRESS, SetDefinition::of(socket_type(family)).to(target));
     sets.define(OPEN, SetDefinition::of(socket_type(family)));
+    metadata::define_set(&mut sets, family);
     if family == Family::V4 {
         define_links(&mut sets);
     }
@@ -85,7 +64,7 @@ pub(super) fn sets(family: Family) -> Model {
 pub(super) fn add(model: &mut Model, family: Family, rules: &ContainerRules) {
     let mut sets = Sets(std::mem::take(&mut model.sets));
     for port in rules.ports.iter().filter(|port| Family::of(port.host.ip()) == family) {
-        let mut key = socket_key(port.transport, port.host);
+        let mut key = socket_key(port.transport.number(), port.host);
         let (set, key) = match port.host.ip().is_unspecified() {
             true => (PORTS_ANY, key.split_off(family.address_bytes() as usize)),
             false => (PORTS_ADDRESS, key),
@@ -95,7 +74,7 @@ pub(super) fn add(model: &mut Model, family: Family, rules: &ContainerRules) {
         sets.put(set, Range::one(key), Some(Value::Data(target)));
     }
     for (transport, at) in rules.open.iter().filter(|(_, at)| Family::of(at.ip()) == family) {
-        sets.put(OPEN, Range::one(socket_key(*transport, *at)), None);
+        sets.put(OPEN, Range::one(socket_key(transport.number(), *at)), None);
     }
     if family == Family::V4 {
         add_links(&mut sets, rules);
@@ -143,6 +122,7 @@ pub(super) fn table(family: Family, policy: &HostPolicy, bridges: &[BridgeSpec])
     forward.extend(entering);
     let mut chains = Chains(BTreeMap::new());
     chains.base("guard", (ChainKind::Filter, ChainHook::Prerouting, -300), guard);
+    metadata::add_chain(&mut chains, family);
     for (name, hook) in [("publish", ChainHook::Prerouting), ("publish_local", ChainHook::Output)] {
         chains.base(name, (ChainKind::Nat, hook, -100), publishing_rules(family, hook));
     }

@@ -4,6 +4,7 @@
 //! what [`rule::may_reach`] says.
 
 mod layout;
+mod metadata;
 mod probe;
 mod rule;
 

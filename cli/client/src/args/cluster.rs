@@ -216,6 +216,10 @@ pub(crate) struct SettingFlags {
     /// Number of finished tasks kept per slot; -1: all
     #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
     pub(crate) task_history_limit: Option<i64>,
+    /// Whether tasks reach the cloud's metadata service without asking for it: closed (in a new
+    /// cluster) or open
+    #[arg(long, value_name = "MODE")]
+    pub(crate) cloud_metadata: Option<shoal_wire::docker::settings::CloudMetadata>,
     /// Believe the forwarded headers of these peers of the ingress nodes; replaces the list; or none
     #[arg(long, value_name = "CIDR")]
     pub(crate) trusted_proxy: Vec<String>,

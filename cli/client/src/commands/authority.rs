@@ -39,6 +39,7 @@ pub(super) fn apply_settings(spec: &mut SwarmSpec, flags: &SettingFlags) -> Resu
     set(&mut spec.raft.snapshot_interval, flags.snapshot_interval);
     set(&mut spec.raft.keep_old_snapshots, flags.max_snapshots);
     set(&mut spec.orchestration.task_history_retention_limit, flags.task_history_limit);
+    set(&mut spec.shoal.cloud_metadata, flags.cloud_metadata);
     let trusted = Some(flags.trusted_proxy.join(",")).filter(|_| !flags.trusted_proxy.is_empty());
     set(
         &mut spec.shoal.trusted_proxies,

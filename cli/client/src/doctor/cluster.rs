@@ -4,7 +4,9 @@ use super::report::{Check, Finding, Status, quoted};
 use crate::local_time;
 use crate::volume_programs::Needs;
 use shoal_model::Timestamp;
+use shoal_wire::docker::labels::HasSettings as _;
 use shoal_wire::docker::node::{Availability, Node, NodeState, Reachability};
+use shoal_wire::docker::settings::CloudMetadata;
 use shoal_wire::docker::swarm::Swarm;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -93,6 +95,26 @@ pub(super) fn versions(nodes: &[Node]) -> Finding {
     )
 }
 
+/// Advises a cluster from 0.1.0 to close the cloud's metadata service, until its operator has chosen.
+pub(super) fn cloud_metadata(cluster: &Swarm) -> Finding {
+    let mut spec = cluster.spec.clone();
+    if let Err(err) = spec.labels_to_settings() {
+        return Check::Metadata.skipped(err.to_string());
+    }
+    match spec.shoal.cloud_metadata {
+        Some(CloudMetadata::Closed) => Check::Metadata
+            .ok("the cloud's metadata service is closed to tasks, unless their service asks for it"),
+        Some(CloudMetadata::Open) => {
+            Check::Metadata.ok("the cloud's metadata service is open to all tasks, as you have chosen")
+        }
+        None => Check::Metadata.warning(
+            "every task can reach the cloud's metadata service, which often holds the machine's credentials",
+            "once all nodes are upgraded, run `shoal svc update --cloud-metadata SERVICE` for those that need \
+             it, and then `shoal swarm update --cloud-metadata closed`; `open` keeps it as it is",
+        ),
+    }
+}
+
 /// `None` during a rotation, when there are two roots. The daemon's warnings report on that.
 pub(super) fn root_certificate(cluster: &Swarm, now: Timestamp) -> Option<Finding> {
     let der = shoal_transport::import::certificate(&cluster.tls_info.trust_root).ok()?;
@@ -161,6 +183,17 @@ mod tests {
         assert_eq!(versions(&all), Check::Versions.ok("all nodes run 1.0.0"));
         all[1].description.engine.engine_version = "1.1.0".into();
         assert_eq!(versions(&all).message, "the nodes differ: 1.0.0 on `n0`, `n2`; 1.1.0 on `n1`");
+    }
+
+    #[test]
+    fn a_cluster_that_has_not_chosen_is_advised_to_close_the_metadata_service() {
+        let found = [None, Some("open"), Some("closed")].map(|choice| {
+            let mut swarm = Swarm::default();
+            let label = choice.map(|word| ("shoal.cloud-metadata".to_owned(), word.to_owned()));
+            swarm.spec.labels.extend(label);
+            cloud_metadata(&swarm)
+        });
+        assert_eq!(statuses(&found), [Status::Warning, Status::Ok, Status::Ok]);
     }
 
     #[test]

@@ -100,6 +100,7 @@ async fn of_cluster(client: &Client, swarm: &SwarmInfo, now: Timestamp) -> Vec<F
         Err(error) => vec![Check::Programs.skipped(text(&error))],
     });
     found.extend(swarm.cluster.as_ref().and_then(|it| cluster::root_certificate(it, now)));
+    found.extend(swarm.cluster.as_ref().map(cluster::cloud_metadata));
     match in_time(client.v1(&CHECK, &[]).send()).await {
         Ok(mesh) => found.extend(paths::paths(&mesh)),
         Err(error) => found.push(Check::Paths.error(text(&error), READ_LOG)),

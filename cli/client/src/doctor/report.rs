@@ -42,6 +42,7 @@ pub(crate) enum Check {
     Versions,
     Certificates,
     Paths,
+    Metadata,
     /// A check of a later version, in a report from another machine.
     #[serde(other)]
     Other,

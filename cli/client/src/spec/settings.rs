@@ -23,6 +23,9 @@ pub(crate) struct SettingFlags {
     /// Give the tasks all capabilities and devices of their nodes
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     privileged: Option<bool>,
+    /// Let the tasks reach the cloud's metadata service, even if the cluster closes it
+    #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    cloud_metadata: Option<bool>,
     /// Size of /dev/shm
     #[arg(long)]
     shm_size: Option<String>,
@@ -109,6 +112,7 @@ impl SettingFlags {
         set(&mut to.overlap, self.overlap);
         set(&mut to.on_partition, self.on_partition);
         set(&mut to.privileged, self.privileged);
+        set(&mut to.cloud_metadata, self.cloud_metadata);
         set(&mut to.shm_size_bytes, read("--shm-size", &self.shm_size, BYTES)?);
         set(&mut to.cpu_shares, self.cpu_shares);
         set(&mut to.down_limit_ms, read("--down-limit", &self.down_limit, MILLISECONDS)?);

@@ -28,6 +28,8 @@ words! {
     pub enum Rebalance { Off = "off", Auto = "auto" }
     /// What happens when a run of a job is due before the last one has ended.
     pub enum Overlap { Skip = "skip", Queue = "queue", Replace = "replace" }
+    /// Whether tasks reach the cloud's metadata service without asking for it.
+    pub enum CloudMetadata { Closed = "closed", Open = "open" }
 }
 
 objects! {
@@ -54,6 +56,8 @@ objects! {
         overlap: Option<Overlap>,
         /// Gives the tasks all capabilities and devices of their nodes.
         privileged: bool,
+        /// Lets the tasks reach the cloud's metadata service, even if the cluster closes it.
+        cloud_metadata: bool,
         /// Each is `/HOST[:/CONTAINER][:rwm]` or `VENDOR/CLASS=NAME`.
         devices: Vec<String>,
         /// The size of /dev/shm; zero: the node's default.
@@ -117,6 +121,8 @@ objects! {
         access_log: Option<bool>,
         /// Traefik's labels on services make routes.
         traefik_labels: Option<bool>,
+        /// A new cluster has `closed`. One from 0.1.0 has no value until its operator chooses, and is open.
+        cloud_metadata: Option<CloudMetadata>,
     }
 
     /// Shoal's own settings of a secret or a config.
@@ -142,6 +148,7 @@ impl ServiceSettings {
         to.optional("shoal.time-zone", &mut self.time_zone, TEXT)?;
         to.optional("shoal.overlap", &mut self.overlap, Form::plain("skip, queue or replace"))?;
         to.plain("shoal.privileged", &mut self.privileged, Form::plain("true or false"))?;
+        to.plain("shoal.cloud-metadata", &mut self.cloud_metadata, Form::plain("true or false"))?;
         to.plain("shoal.devices", &mut self.devices, LIST)?;
         to.plain("shoal.shm-size", &mut self.shm_size_bytes, BYTES)?;
         to.plain("shoal.cpu-shares", &mut self.cpu_shares, Form::plain("a weight up to 65535"))?;
@@ -206,6 +213,11 @@ impl ClusterSettings {
             "shoal.mesh-pool",
             &mut self.mesh_pool,
             Form::plain("a block such as 10.20.0.0/16"),
+        )?;
+        to.optional(
+            "shoal.cloud-metadata",
+            &mut self.cloud_metadata,
+            Form::plain("closed or open"),
         )?;
         to.optional("shoal.trusted-proxies", &mut self.trusted_proxies, BLOCKS_OR_NONE)?;
         for (label, switch) in [

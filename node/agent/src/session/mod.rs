@@ -101,6 +101,7 @@ impl SessionLoop {
         searching: &mut Option<Searching>,
     ) -> Result<Open, SessionError> {
         let shared = Arc::clone(self.tasks.shared());
+        shared.runtime.close_cloud_metadata(open.closes_cloud_metadata).await;
         let mut volumes = tokio::time::interval(VOLUMES_PERIOD);
         volumes.set_missed_tick_behavior(MissedTickBehavior::Delay);
         volumes.reset();
@@ -206,7 +207,9 @@ impl SessionLoop {
                 heartbeat_period_ms,
                 fence_timeout_ms,
                 slowdown,
+                closes_cloud_metadata,
             } => {
+                self.tasks.shared().runtime.close_cloud_metadata(closes_cloud_metadata).await;
                 self.search.set_slowdown(slowdown);
                 open.set_times(heartbeat_period_ms, fence_timeout_ms);
             }

@@ -65,6 +65,8 @@ pub(super) struct Open {
     pub(super) plugins: Vec<VolumePlugin>,
     /// Whether a complete set of assignments has arrived.
     pub(super) synced: bool,
+    /// What the leader's first welcome said about the cloud's metadata service.
+    pub(super) closes_cloud_metadata: bool,
     /// When a hold was sent, by CLOCK_BOOTTIME, and the caller that waits for its confirmation.
     pub(super) hold: Option<(u64, oneshot::Sender<()>)>,
     /// The caller that waits until this node's tasks are out of rotation everywhere.
@@ -98,6 +100,7 @@ impl Open {
             volumes: NodeVolumes::default(),
             plugins: Vec::new(),
             synced: false,
+            closes_cloud_metadata: false,
             hold: None,
             draining: None,
             hold_ended: false,

@@ -182,7 +182,9 @@ impl Search {
                     heartbeat_period_ms,
                     fence_timeout_ms,
                     slowdown,
+                    closes_cloud_metadata,
                 } => {
+                    open.closes_cloud_metadata = closes_cloud_metadata;
                     self.set_slowdown(slowdown);
                     open.set_times(heartbeat_period_ms, fence_timeout_ms);
                     return Ok(());

@@ -1,6 +1,7 @@
 //! Reads and writes the settings of the cluster.
 
 use super::common;
+use super::mirror::Mirror;
 use crate::body::Place;
 use crate::error::ApiResult;
 use ipnet::Ipv4Net;
@@ -57,6 +58,7 @@ pub(crate) fn read_spec(
             access_log: own.access_log.unwrap_or(base.proxy.access_log),
         },
         traefik_labels: own.traefik_labels.unwrap_or(base.traefik_labels),
+        cloud_metadata: own.cloud_metadata.map(Mirror::mirror).or(base.cloud_metadata),
         task_history_max: history.unwrap_or(base.task_history_max),
         old_snapshots_kept: raft.keep_old_snapshots.unwrap_or(base.old_snapshots_kept),
         autolock: body.encryption_config.auto_lock_managers.unwrap_or(base.autolock),
@@ -189,6 +191,7 @@ fn write_spec(spec: &ClusterSpec) -> wire::SwarmSpec {
             proxy_protocol: spec.proxy.proxy_protocol.then_some(true),
             access_log: spec.proxy.access_log.then_some(true),
             traefik_labels: spec.traefik_labels.then_some(true),
+            cloud_metadata: spec.cloud_metadata.map(Mirror::mirror),
             key_rotation_seconds: key_rotation.and_then(|seconds| seconds.try_into().ok()),
         },
     }

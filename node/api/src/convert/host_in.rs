@@ -30,6 +30,7 @@ pub(crate) fn host_config(mut host: wire::HostConfig, at: &Place) -> ApiResult<H
         restart_policy: restart_policy(&host.restart_policy, &at.field("RestartPolicy"))?,
         auto_remove: host.auto_remove,
         privileged: host.privileged,
+        cloud_metadata: false,
         cap_add: host.cap_add.unwrap_or_default(),
         cap_drop: host.cap_drop.unwrap_or_default(),
         security_opt: host.security_opt.unwrap_or_default(),

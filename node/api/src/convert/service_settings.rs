@@ -37,6 +37,7 @@ pub(super) fn read(settings: ServiceSettings, spec: &mut ServiceSpec, at: &Place
         read_probe(settings.readiness, ProbeKind::Readiness, &at.field("Readiness"))?;
     spec.task.liveness = read_probe(settings.liveness, ProbeKind::Liveness, &at.field("Liveness"))?;
     spec.task.container.privileged = settings.privileged;
+    spec.task.container.cloud_metadata = settings.cloud_metadata;
     spec.task.container.devices = settings.devices;
     spec.task.container.shm_size_bytes = settings.shm_size_bytes;
     spec.task.container.cpu_shares = settings.cpu_shares;
@@ -62,6 +63,7 @@ pub(super) fn write(spec: &ServiceSpec) -> ServiceSettings {
         readiness: spec.task.readiness.clone().map(write_probe).unwrap_or_default(),
         liveness: spec.task.liveness.clone().map(write_probe).unwrap_or_default(),
         privileged: container.privileged,
+        cloud_metadata: container.cloud_metadata,
         devices: container.devices.clone(),
         shm_size_bytes: container.shm_size_bytes,
         cpu_shares: container.cpu_shares,

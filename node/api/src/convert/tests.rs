@@ -190,6 +190,7 @@ fn full_service() -> ServiceSpec {
         Some(shoal_model::probe::Probe { start_period_ms: 1_500, ..probe.clone() });
     spec.task.readiness = Some(probe);
     spec.task.container.privileged = true;
+    spec.task.container.cloud_metadata = true;
     spec.task.container.devices = vec!["/dev/a".into(), "/dev/b:/dev/c".into()];
     spec.task.container.shm_size_bytes = 1 << 20;
     spec.rollback.order = UpdateOrder::StartFirst;

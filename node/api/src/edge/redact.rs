@@ -320,6 +320,7 @@ impl Redact for ContainerSpec {
             user: self.user,
             read_only: self.read_only,
             privileged: self.privileged,
+            cloud_metadata: self.cloud_metadata,
             cap_add: self.cap_add,
             cap_drop: self.cap_drop,
             mounts: self.mounts.redacted(),

@@ -12,7 +12,7 @@ use shoal_api::{InitOptions, JoinOptions};
 use shoal_manager::Start;
 use shoal_manager::manager::{FoundingRequest, found};
 use shoal_manager::store;
-use shoal_model::cluster::{DEFAULT_DATA_PATH_PORT, UnlockKey};
+use shoal_model::cluster::{CloudMetadata, DEFAULT_DATA_PATH_PORT, UnlockKey};
 use shoal_model::control::CertificateResponse;
 use shoal_model::error::chain;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
@@ -108,11 +108,12 @@ async fn try_init(node: &Arc<Context>, options: InitOptions) -> Result<NodeId, L
     let data_path_addr = address::data_path(&options.data_path_addr)?;
     let key = node.files.identity.load_or_make_key()?;
     let data_path_port = options.spec.data_path_port.or(Some(DEFAULT_DATA_PATH_PORT));
+    let cloud_metadata = options.spec.cloud_metadata.or(Some(CloudMetadata::Closed));
     let request = FoundingRequest {
         signing_request_der: key.signing_request()?,
         advertise,
         availability: options.availability,
-        spec: ClusterSpec { data_path_port, ..options.spec },
+        spec: ClusterSpec { data_path_port, cloud_metadata, ..options.spec },
         signing_ca: options.signing_ca,
     };
     let founding = found(&request, &*node.machine.wall_clock(), &*node.machine.ids())?;

@@ -301,6 +301,10 @@ pub struct HostConfig {
     pub volumes_from: Vec<String>,
     pub network_mode: NetworkMode,
     pub port_bindings: BTreeMap<ContainerPort, Vec<PortBinding>>,
+    /// The container of a task reaches the cloud's metadata service even if the cluster closes it. Users' containers
+    /// always do.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub cloud_metadata: bool,
     /// Publish every exposed port on a free host port.
     pub publish_all_ports: bool,
     /// Bindings of ports that are not exposed have no effect, as before version 1.52 of the API.

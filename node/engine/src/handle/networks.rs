@@ -28,6 +28,15 @@ impl EngineHandle {
         self.engine.env.networks.firewall()
     }
 
+    /// Closes the cloud's metadata service to the containers of tasks that have not asked for it, or opens it. This
+    /// applies to running ones too, and later engines keep it.
+    ///
+    /// # Errors
+    /// The packet filter or the disk refuses. The filter is written again within seconds.
+    pub async fn close_cloud_metadata(&self, closed: bool) -> Result<()> {
+        self.engine.env.networks.close_cloud_metadata(closed).await
+    }
+
     /// Sentences about what the host's firewall stops: containers' traffic, and the ports that running containers and the
     /// cluster's services publish here. Those about ports name the command that opens them.
     pub async fn firewall_warnings(&self) -> Vec<String> {

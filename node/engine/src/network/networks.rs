@@ -22,6 +22,9 @@ use std::net::{Ipv6Addr, UdpSocket};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+/// The name of an empty file that exists while the cluster closes the cloud's metadata service.
+pub(super) const METADATA_CLOSED: &str = "cloud-metadata-closed";
+
 /// Shared by all actors. No lock but `changing` is held for longer than a lookup or a bind.
 pub(crate) struct Networks {
     pub(super) local: LocalNet,
@@ -131,6 +134,22 @@ impl Networks {
         }
         self.remove_link(&network).await;
         Ok(network)
+    }
+
+    /// Closes the cloud's metadata service to tasks, or opens it. A file keeps the choice for the next engine, which
+    /// writes its rules before any manager can tell it.
+    pub(crate) async fn close_cloud_metadata(&self, closed: bool) -> Result<()> {
+        let applied = self.local.close_metadata(closed).await;
+        let (dir, path) = (self.dir.clone(), self.dir.join(METADATA_CLOSED));
+        let noted = blocking("cloud metadata", move || match (closed, path.exists()) {
+            (true, false) => disk::write_file(&path, &[], 0o600, Durability::Synced),
+            (false, true) => {
+                std::fs::remove_file(&path).map_err(EngineError::disk("remove", &path))?;
+                disk::sync_dir(&dir)
+            }
+            (true, true) | (false, false) => Ok(()),
+        });
+        noted.await.and(applied.map_err(failed("change the packet filter")))
     }
 
     /// Warnings about chains of the host's firewall that stop containers' traffic, about ports that it keeps closed, and

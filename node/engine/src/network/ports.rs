@@ -5,6 +5,7 @@ use super::lease::Lease;
 use super::network_request::{DEFAULT_NETWORK, Link, Mac};
 use super::object::{Driver, HOST_BINDING, ICC};
 use super::wiring::{Wiring, not_wired};
+use crate::config::owner::Owner;
 use crate::config::{ContainerConfig, ContainerPort, PortBinding};
 use crate::error::{EngineError, Result};
 use crate::info::{Endpoint, PublishedPort};
@@ -183,6 +184,13 @@ impl Wiring<'_> {
     pub(super) fn rules(&self, lease: &Lease) -> ContainerRules {
         let mut rules = ContainerRules { ports: self.forwards(lease), ..ContainerRules::default() };
         rules.ports.retain(|port| port.host.is_ipv4() == port.target.is_ipv4());
+        if self.config.owner != Owner::User && !self.config.host.cloud_metadata {
+            // Packets of macvlan and ipvlan don't pass the host's filter.
+            let is_routed =
+                |end: &&Endpoint| matches!(end.driver, Driver::Bridge | Driver::Overlay);
+            let routed = lease.endpoints.iter().filter(is_routed);
+            rules.without_metadata = routed.flat_map(Endpoint::addresses).collect();
+        }
         let bridged = || lease.local().filter(|end| end.driver == Driver::Bridge);
         for end in bridged() {
             for port in lease.ports.iter().filter(|port| !port.host_ip.is_loopback()) {

@@ -2,7 +2,7 @@
 
 use super::lease::Lease;
 use super::network_request::DEFAULT_NETWORK;
-use super::networks::{Networks, failed};
+use super::networks::{METADATA_CLOSED, Networks, failed};
 use super::object::Network;
 use super::wiring::Wiring;
 use crate::disk;
@@ -42,6 +42,8 @@ impl Networks {
             .chain(all.iter().filter_map(|network| network.link()))
             .collect();
         let bridges = all.iter().filter_map(|network| network.bridge()).collect();
+        let closed = self.dir.join(METADATA_CLOSED).exists();
+        self.local.close_metadata(closed).await.map_err(failed("reconcile the local networks"))?;
         self.local
             .reconcile(bridges, rules, &kept)
             .await

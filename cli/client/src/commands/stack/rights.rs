@@ -51,6 +51,9 @@ fn of_service(spec: ServiceSpec) -> Vec<String> {
     if settings.privileged {
         rights.push("is privileged, which is root on its node".to_owned());
     }
+    if settings.cloud_metadata {
+        rights.push("reaches the cloud's metadata service, with its node's credentials".to_owned());
+    }
     if !settings.devices.is_empty() {
         rights.push(format!("uses the devices {}", settings.devices.join(",")));
     }
