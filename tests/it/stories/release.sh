@@ -88,6 +88,12 @@ read_archive() {
     docker cp ended:/file file && is upper cat file
     has shop_db on worker1 shoal swarm restore --dry-run --key-file $HOSTS/backup/key $HOSTS/backup/state
 
+    # A cluster from before the setting keeps the cloud's metadata service open, and is advised until it has chosen.
+    advice() { shoal doctor | grep ' metadata ' || true; }
+    [[ $archive != */0.1.0/* ]] || has "every task can reach the cloud's metadata service" advice
+    soon shoal swarm update --cloud-metadata closed
+    has 'is closed to tasks' advice
+
     shoal svc rollback shop_web
     soon is layer page worker1 8080/page
     shoal stack rm shop
