@@ -2,6 +2,7 @@
 
 use crate::codec::{Added, Setting};
 use crate::route::ProxySettings;
+use crate::traefik::TraefikSettings;
 use crate::volume::checks::StateRehearsals;
 use crate::volume::policy::ClusterBackupPolicy;
 use crate::volume::status::Backups;
@@ -63,6 +64,8 @@ pub struct ClusterSpec {
     /// `None` in a cluster from 0.1.0 whose operator has not chosen yet. The service is open then.
     #[serde(default, with = "Setting::<9, 102>")]
     pub cloud_metadata: Option<CloudMetadata>,
+    #[serde(default, with = "Setting::<9, 142>")]
+    pub traefik: TraefikSettings,
 }
 
 /// Whether tasks reach the metadata service of their node's cloud, which often holds the machine's credentials.
@@ -189,6 +192,7 @@ impl Default for ClusterSpec {
             proxy: ProxySettings::default(),
             traefik_labels: false,
             cloud_metadata: None,
+            traefik: TraefikSettings::default(),
         }
     }
 }

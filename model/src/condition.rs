@@ -149,6 +149,10 @@ kinds! {
     AnonymousVolume = "anonymous_volume",
     /// A new service writes a volume that an older service writes.
     SecondWriter = "second_writer",
+    /// A router of Traefik's labels opens no route, or closes a part of the service's routes.
+    RouteClosed = "route_closed",
+    /// The cluster has read Traefik's labels since 0.1.0, and nobody has answered the list of what they open.
+    RoutesUnreviewed = "routes_unreviewed",
 }
 
 impl ConditionKind {

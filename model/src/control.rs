@@ -12,7 +12,7 @@ mod response;
 mod view;
 mod watch;
 
-pub use plan::{LostVolume, NodeLoss, PlannedTask, ServicePlan, TaskStep};
+pub use plan::{LabelRouteChange, LostVolume, NodeLoss, PlannedTask, ServicePlan, TaskStep};
 pub use progress::{
     Deployed, MemberView, Phase, ServiceProgress, StackChange, StackView, TaskFailure,
     VersionProgress,

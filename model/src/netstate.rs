@@ -300,7 +300,8 @@ impl NetRoutes {
     /// The names that the service which authenticates the requests of `route` may have. The first that exists counts.
     pub fn auth_names(&self, route: &ProxyRoute) -> Vec<String> {
         let Some(auth) = &route.options.forward_auth else { return Vec::new() };
-        let own = (!self.stack.is_empty()).then(|| format!("{}_{}", self.stack, auth.service));
+        let stack = route.options.labels.auth_stack.as_ref().unwrap_or(&self.stack);
+        let own = (!stack.is_empty()).then(|| format!("{stack}_{}", auth.service));
         own.into_iter().chain([auth.service.clone()]).collect()
     }
 }

@@ -2,9 +2,11 @@
 //!
 //! This is what users declare. [`crate::ingress`] has what the proxies are sent.
 
+use crate::codec::Added;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use std::net::{IpAddr, Ipv4Addr};
 use std::str::FromStr;
 
 /// Maximum number of routes of one service.
@@ -30,13 +32,71 @@ pub struct PathPrefix(String);
 pub struct RouteKey {
     pub host: Host,
     pub path: PathPrefix,
+    #[serde(default, with = "Added::<9, 140>")]
+    pub only: Narrowing,
+}
+
+/// Which of the requests for a host and a path a route takes. The default is all. Only Traefik's labels set it, and only
+/// once every proxy can read it.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+pub struct Narrowing {
+    /// The path ends with a slash: `/api/` does not match `/api`.
+    pub has_final_slash: bool,
+    /// Nothing below the path matches.
+    pub is_exact: bool,
+    /// Only these clients match. Others go on to the next route.
+    pub clients: Option<IpNet>,
+    /// These clients don't match.
+    pub except_clients: Vec<IpNet>,
+    /// Tells a route for plain HTTP from the one for HTTPS, if both exist.
+    pub is_plain_twin: bool,
+}
+
+/// Among the routes of Traefik's labels that match a request, the one with the highest rank gets it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Rank {
+    /// The route is only for connections without TLS, and there it comes before those for HTTPS.
+    pub is_plain: bool,
+    /// The priority of the router.
+    pub priority: i64,
+    /// Traefik leaves the order of equal priorities to chance. Here the stricter route comes first.
+    pub strictness: u8,
+}
+
+/// The options of a route that only Traefik's labels can set.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct LabelOptions {
+    /// `None`: the longest prefix wins.
+    pub rank: Option<Rank>,
+    /// The header `Authorization` is removed after basic authentication.
+    pub removes_authorization: bool,
+    /// The stack in which the service of [`RouteOptions::forward_auth`] is looked for first, in place of the route's own.
+    /// Empty: in none.
+    pub auth_stack: Option<String>,
+    /// The first of these that changes the request's URL answers it.
+    pub redirects: Vec<RegexRedirect>,
+}
+
+/// Traefik's middleware `redirectregex`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RegexRedirect {
+    /// It is looked for in the whole URL.
+    pub regex: String,
+    /// It may name the groups, as in `${1}`.
+    pub replacement: String,
+    pub is_permanent: bool,
+}
+
+impl RegexRedirect {
+    /// The most memory of a compiled expression, in bytes.
+    pub const COMPILED_BYTES_MAX: usize = 256 << 10;
 }
 
 /// One route of a service, as the user declares it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RouteSpec {
     pub key: RouteKey,
-    /// The port of the tasks. It is not used if the route [redirects](RouteOptions::redirect).
+    /// The port of the tasks. It is not used if the route [redirects](RouteOptions::redirect). 0: no request goes to a task.
     pub port: u16,
     pub options: RouteOptions,
     /// The name of a secret in the format of `htpasswd`. Requests need the name and the password of one of the users in
@@ -79,6 +139,8 @@ pub struct RouteOptions {
     pub body_bytes_max: Option<u64>,
     /// Every request is redirected to the same path on this host, over HTTPS, with status 308.
     pub redirect: Option<Host>,
+    #[serde(default, with = "Added::<9, 141>")]
+    pub labels: LabelOptions,
 }
 
 /// How the proxy speaks to the tasks.
@@ -195,13 +257,20 @@ impl FromStr for PathPrefix {
     }
 }
 
+impl RouteKey {
+    /// The key of all requests for the host and the path. It sorts before the narrower ones.
+    pub fn new(host: Host, path: PathPrefix) -> Self {
+        Self { host, path, only: Narrowing::default() }
+    }
+}
+
 impl FromStr for RouteKey {
     type Err = RouteError;
 
     /// Reads `HOST[/PATH]`.
     fn from_str(text: &str) -> Result<Self, RouteError> {
         let (host, path) = text.split_at(text.find('/').unwrap_or(text.len()));
-        Ok(Self { host: host.parse()?, path: path.parse()? })
+        Ok(Self::new(host.parse()?, path.parse()?))
     }
 }
 
@@ -209,6 +278,20 @@ impl RouteSpec {
     /// A route without options.
     pub fn new(key: RouteKey, port: u16) -> Self {
         Self { key, port, options: RouteOptions::default(), basic_auth: None }
+    }
+
+    /// A route that refuses every request, so that no other route serves them. It allows only an address that no
+    /// client has, which the proxies of every version understand.
+    pub fn closed(key: RouteKey) -> Self {
+        let nobody = IpNet::from(IpAddr::from(Ipv4Addr::BROADCAST));
+        let options = RouteOptions { allow: vec![nobody], ..RouteOptions::default() };
+        Self { options, ..Self::new(key, 0) }
+    }
+
+    /// Whether the route neither leads to a task nor redirects.
+    pub fn is_closed(&self) -> bool {
+        let options = &self.options;
+        self.port == 0 && options.redirect.is_none() && options.labels.redirects.is_empty()
     }
 }
 
@@ -218,10 +301,17 @@ impl fmt::Display for Host {
     }
 }
 
+/// `HOST[/PATH]`. A narrower key looks like `http://HOST/PATH$[from BLOCK][not from BLOCK]`.
 impl fmt::Display for RouteKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let only = &self.only;
+        let scheme = if only.is_plain_twin { "http://" } else { "" };
         let path = if self.path.is_root() { "" } else { self.path.as_str() };
-        write!(f, "{}{path}", self.host)
+        let slash = if only.has_final_slash { "/" } else { "" };
+        let end = if only.is_exact { "$" } else { "" };
+        write!(f, "{scheme}{}{path}{slash}{end}", self.host)?;
+        only.clients.iter().try_for_each(|block| write!(f, "[from {block}]"))?;
+        only.except_clients.iter().try_for_each(|block| write!(f, "[not from {block}]"))
     }
 }
 

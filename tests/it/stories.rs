@@ -20,6 +20,11 @@ fn root_routes_are_declared_in_each_way_and_refused_with_the_way_out() {
 }
 
 #[test]
+fn root_traefiks_labels_open_only_what_is_known_to_be_safe() {
+    with_cluster(1, 0, async |test| tell(test, "traefik", &[]).await);
+}
+
+#[test]
 fn root_certificates_come_from_the_local_authority_or_from_a_secret() {
     with_cluster(1, 0, async |test| tell(test, "certificates", &[]).await);
 }

@@ -28,7 +28,11 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("shoal-transport", &["shoal-model"]),
     ("shoal-overlay-net", &["shoal-model"]),
     ("shoal-proxy", &["shoal-model"]),
-    ("shoal-manager", &["shoal-http", "shoal-scheduler", "shoal-transport", "shoal-model"]),
+    ("shoal-traefik", &["shoal-model"]),
+    (
+        "shoal-manager",
+        &["shoal-http", "shoal-scheduler", "shoal-traefik", "shoal-transport", "shoal-model"],
+    ),
     ("shoal-tree", &["shoal-model"]),
     ("shoal-dockerfile", &["shoal-tree", "shoal-model"]),
     ("shoal-http", &[]),

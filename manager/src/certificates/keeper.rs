@@ -109,6 +109,7 @@ impl Keeper {
     fn note_change(&mut self, change: &Change) -> bool {
         let is_offered = |it: &Entity| matches!(it, Entity::Secret(it) if plan::is_offered(it));
         match (&change.before, &change.after, change.newest()) {
+            _ if self.context.store.view().concerns_labels(change) => self.hosts = None,
             (Some(Entity::Service(old)), Some(Entity::Service(new)), _)
                 if old.pending_delete == new.pending_delete
                     && old.spec.routes == new.spec.routes

@@ -13,6 +13,7 @@ mod jobs;
 pub(crate) mod lost_quorum;
 mod rehearsals;
 mod replicas;
+mod routes;
 mod scene;
 mod services;
 mod volumes;
@@ -27,7 +28,11 @@ use shoal_model::condition::Subject;
 pub(crate) fn derive(scene: &Scene<'_>, subject: Subject) -> Vec<Finding> {
     let state = scene.state;
     let found = match subject {
-        Subject::Cluster => state.cluster().map(|it| cluster::of_cluster(scene, it)),
+        Subject::Cluster => state.cluster().map(|cluster| {
+            let mut found = cluster::of_cluster(scene, cluster);
+            found.push(routes::unreviewed(scene));
+            found
+        }),
         Subject::Node(id) => state.node(id).map(|it| cluster::of_node(scene, it)),
         Subject::Service(id) => state.service(id).map(|it| services::of(scene, it)),
         Subject::Volume(id) => state.volume(id).map(|volume| {

@@ -26,6 +26,7 @@ pub(super) fn of(scene: &Scene<'_>, service: &Service) -> Vec<Option<Finding>> {
         rollback(scene, &about, service),
         stalled_automation(&about, service),
         second_writer(scene, &about, service),
+        super::routes::closed(scene, &about, service),
         nested::of(scene.state, service)
             .map(|found| about.warning(Kind::AnonymousVolume, &found.reason(), &explain(&about))),
     ];

@@ -23,9 +23,12 @@ impl Handler for GetCluster {
 }
 
 impl Handler for UpdateCluster {
-    async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
+    async fn handle(mut self, call: Call<'_>) -> Result<(), Failure> {
         let Call { context, state, repeated, .. } = call;
         let stored = state.cluster().ok_or_else(no_cluster)?;
+        // Only a cluster that has read labels since 0.1.0 is unreviewed, and none returns to that.
+        self.spec.traefik.is_reviewed |= stored.spec.traefik.is_reviewed
+            || (self.spec.traefik_labels && !stored.spec.traefik_labels);
         // An earlier attempt may have made the change. Generating another token or key does no harm to a caller that
         // wants a new one.
         let has_effect = repeated && *self.spec == stored.spec;
@@ -35,9 +38,7 @@ impl Handler for UpdateCluster {
             return Err(Failure::out_of_date("cluster", &stored.spec.name));
         }
         validate::cluster(&self.spec)?;
-        if self.spec.traefik_labels && !stored.spec.traefik_labels {
-            validate::traefik_labels(state)?;
-        }
+        validate::traefik_labels(state, &self.spec, &stored.spec)?;
         if self.spec.mesh_pool != stored.spec.mesh_pool {
             return Err(Failure::invalid(format!(
                 "`MeshPool`: {}: the nodes already use {}: the pool can only be set when the \

@@ -18,6 +18,7 @@ mod feeds;
 mod find;
 pub mod forward;
 mod handler;
+pub(crate) mod labels;
 pub(crate) mod network;
 mod node;
 mod node_plan;

@@ -3,7 +3,7 @@
 use super::error::{Failure, rpc_error};
 use super::handler::{Call, Handler};
 use super::validate::REPLICAS_MAX;
-use super::{network, secret, service, steer};
+use super::{labels, network, secret, service, steer};
 use crate::consensus::ProposeError;
 use crate::expansion::{OWN_SPECS_BYTES_MAX, own_bytes, task_count};
 use crate::loops::forecast::Forecast;
@@ -78,6 +78,7 @@ pub(super) fn outcome(
     while fits && unfinished && goes_on() {
         unfinished = forecast.step().map_err(refusal)?;
     }
+    let mut label_routes = labels::changes(before, &declared);
     let plans = forecast.serving_min.iter().map(|(&id, &serving_min)| {
         let after = declared.service(id).filter(|service| !service.pending_delete);
         let mut plan = ServicePlan {
@@ -89,6 +90,9 @@ pub(super) fn outcome(
             unfinished,
             ..ServicePlan::default()
         };
+        let spec = plan.after.as_ref().or(plan.before.as_ref());
+        plan.label_routes =
+            spec.and_then(|spec| label_routes.remove(&spec.name)).unwrap_or_default();
         if !fits {
             plan.serving_min = 0;
         }
@@ -100,7 +104,11 @@ pub(super) fn outcome(
         plan.tasks.truncate(TASKS_LISTED_MAX);
         plan
     });
-    Ok(plans.collect())
+    let mut plans: Vec<_> = plans.collect();
+    if let Some(first) = plans.first_mut() {
+        first.label_routes.extend(label_routes.into_values().flatten());
+    }
+    Ok(plans)
 }
 
 /// Keeps what happens to the tasks that run now. A task that was waiting before is not the fault of a drain or a move.

@@ -10,7 +10,7 @@ use shoal_model::control::{RouteBackend, RouteView};
 use shoal_model::ingress::TaskCounters;
 use shoal_model::netstate::STACK_LABEL;
 use shoal_model::route::{RouteSpec, RouteTls};
-use shoal_model::{NodeState, Service, ServiceId, Task, TaskState, Timestamp, traefik};
+use shoal_model::{NodeState, Service, ServiceId, Task, TaskState, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Handler for ListRoutes {
@@ -23,10 +23,12 @@ impl Handler for ListRoutes {
             traffic,
             ready: BTreeMap::new(),
         };
-        Ok(match &self.host {
+        let mut views: Vec<_> = match &self.host {
             Some(host) => state.routes_of_host(host).map(|it| viewer.detailed(it)).collect(),
-            None => state.routes().map(|it| viewer.listed(it)).collect(),
-        })
+            None => state.routes_and_closed().map(|it| viewer.listed(it)).collect(),
+        };
+        views.sort_by(|one, other| one.spec.key.cmp(&other.spec.key));
+        Ok(views)
     }
 }
 
@@ -40,7 +42,7 @@ struct Viewer<'a> {
 }
 
 impl Viewer<'_> {
-    fn listed(&mut self, Route { service, spec, from_labels }: Route<'_>) -> RouteView {
+    fn listed(&mut self, Route { service, spec, from_labels, closed_by }: Route<'_>) -> RouteView {
         let (state, name) = (self.state, &service.spec.name);
         let count = || ready_tasks(state, service.id).count() as u64;
         let ready_tasks = *self.ready.entry(service.id).or_insert_with(count);
@@ -49,7 +51,8 @@ impl Viewer<'_> {
             .filter(|_| spec.options.tls == RouteTls::Required);
         let mut problems = self.node_problems.clone();
         problems.extend(certificate.and_then(|it| it.problem(self.now)));
-        if ready_tasks == 0 && spec.options.redirect.is_none() {
+        problems.extend(closed_by.map(ToString::to_string));
+        if ready_tasks == 0 && leads_to_tasks(spec) {
             problems.push(format!(
                 "service `{name}` has no ready task: `shoal svc explain {name}` says why"
             ));
@@ -105,10 +108,12 @@ pub(super) fn explain(state: &State, service: &Service, traffic: &Traffic) -> Ve
     if !routes.is_empty() {
         lines.extend(node_problems(state, traffic));
     }
-    if state.reads_traefik_labels() {
-        lines.extend(traefik::routes(&service.spec).notes);
-    }
+    lines.extend(super::labels::explain(state, service.id));
     lines
+}
+
+fn leads_to_tasks(route: &RouteSpec) -> bool {
+    route.port != 0 && route.options.redirect.is_none()
 }
 
 /// Why the proxies can't reach the route's service, or the one that it asks about each request.
@@ -121,13 +126,15 @@ fn obstacle(state: &State, service: &Service, route: &RouteSpec) -> Option<Strin
     };
     let of_auth = || {
         let name = &route.options.forward_auth.as_ref()?.service;
-        let in_stack = service.spec.labels.get(STACK_LABEL).map(|stack| format!("{stack}_{name}"));
+        let stack = route.options.labels.auth_stack.as_ref();
+        let in_stack =
+            stack.or(service.spec.labels.get(STACK_LABEL)).map(|stack| format!("{stack}_{name}"));
         match in_stack.iter().chain([name]).find_map(|it| state.service_by_name(it)) {
             Some(asked) => without_address(asked),
             None => Some(format!("`forward-auth` names service `{name}`, which does not exist")),
         }
     };
-    let own = without_address(service).filter(|_| route.options.redirect.is_none());
+    let own = without_address(service).filter(|_| leads_to_tasks(route));
     own.or_else(of_auth).map(|why| format!("route `{}` answers 503: {why}", route.key))
 }
 

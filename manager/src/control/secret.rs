@@ -75,6 +75,12 @@ impl Handler for RemoveSecret {
                 secret.spec.name, route.spec.key, route.service.spec.name
             )));
         }
+        if call.state.is_traefik_file(secret) {
+            return Err(Failure::precondition(format!(
+                "config '{}' is a file for Traefik's labels: change `shoal swarm update --traefik-config` first",
+                secret.spec.name
+            )));
+        }
         if let Some(user) = call.state.backup_secret_user(secret) {
             let name = &secret.spec.name;
             return Err(Failure::precondition(format!(
@@ -140,6 +146,9 @@ pub(crate) fn replacement(
     if let Some(data) = data {
         let next = Revision { number: stored.newest.number + 1, data: data.clone() };
         secret.older.push(std::mem::replace(&mut secret.newest, next));
+        if state.is_traefik_file(&secret) {
+            validate::traefik_file(&secret)?;
+        }
         for user in state.secret_users(stored.id) {
             validate::task_files(state, &user.spec, Some(&secret))?;
         }

@@ -111,7 +111,10 @@ impl Handler for ReviewService {
             return Ok(Vec::new());
         }
         let before = call.state.service_by_name(&self.spec.name).map(|service| &service.spec);
-        Ok(review::warnings(call.state, &pinned(call.state, &self.spec, before), self.rollback))
+        let spec = pinned(call.state, &self.spec, before);
+        let mut warnings = review::warnings(call.state, &spec, self.rollback);
+        warnings.extend(super::labels::review(call.state, &spec));
+        Ok(warnings)
     }
 }
 

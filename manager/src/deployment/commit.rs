@@ -168,6 +168,7 @@ pub(crate) fn trial(
     mut stack: Stack,
 ) -> Result<Deployed, Failure> {
     check_shape(steps, &stack.current)?;
+    let at_start = copy.state.clone();
     let StackVersion { number, restores, .. } = stack.current;
     let mut outcome = Deployed { number, restores, ..Deployed::default() };
     each(steps, |item| match &item.content {
@@ -201,6 +202,10 @@ pub(crate) fn trial(
         Ok(())
     })?;
     prune(copy, None)?;
+    // A router may use a middleware of a service that is released after its own.
+    outcome
+        .warnings
+        .extend(crate::control::labels::warnings(at_start.translation(), copy.state.translation()));
     Ok(outcome)
 }
 

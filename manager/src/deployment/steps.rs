@@ -1,7 +1,7 @@
 //! The writes that give one network, secret or service what a version declares. None is needed twice.
 
 use crate::consensus::IdSource;
-use crate::control::{Failure, network, secret, service};
+use crate::control::{Failure, network, secret, service, validate};
 use crate::progress;
 use crate::store::State;
 use crate::volumes::{protection, review, writers};
@@ -225,12 +225,10 @@ impl<'a> Steps<'a> {
 pub(crate) fn is_in_the_way(state: &State, old: &Service, new: &ServiceSpec) -> bool {
     let is_taken = |number| number != 0 && old.ports.iter().any(|it| it.published == number);
     let shares_port = new.endpoint.ports.iter().any(|port| is_taken(port.published));
-    let labelled = || shoal_model::traefik::routes(new).routes;
-    let is_held = |key: &shoal_model::route::RouteKey| {
-        state.route(key).is_some_and(|route| route.service.id == old.id)
-    };
-    let shares_route = new.routes.iter().any(|it| is_held(&it.key))
-        || (state.reads_traefik_labels() && labelled().iter().any(|it| is_held(&it.key)));
+    let mut conflicts = validate::label_conflicts(state, new).into_iter();
+    let is_held = |key| state.own_route(key).is_some_and(|route| route.service.id == old.id);
+    let shares_route = new.routes.iter().any(|route| is_held(&route.key))
+        || conflicts.any(|conflict| [conflict.holder, conflict.claimant].contains(&old.spec.name));
     shares_port
         || shares_route
         || writers::taken_volume(state, old, new).is_some()

@@ -120,6 +120,10 @@ impl Reconciler for ConditionLoop {
             (ObjectKey::Condition(..), _) => return,
             _ => Subject::Cluster,
         });
+        if state.concerns_labels(change) {
+            self.dirty.extend(state.services_routed().map(|service| Subject::Service(service.id)));
+            self.dirty.insert(Subject::Cluster);
+        }
         if let Some(Entity::Volume(volume)) = change.newest() {
             self.dirty.extend(volume.status.together.iter().map(|id| Subject::Volume(*id)));
         }

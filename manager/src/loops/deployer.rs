@@ -349,8 +349,9 @@ impl Entry {
             unused.remove(&id);
         }
         for secret in unused.into_iter().filter_map(|id| state.secret(id)) {
-            let opens_backups = self.state.backup_secret_user(secret).is_some();
-            if is_of(&self.stack.name, &secret.spec.labels) && !opens_backups {
+            let is_needed = self.state.backup_secret_user(secret).is_some()
+                || self.state.is_traefik_file(secret);
+            if is_of(&self.stack.name, &secret.spec.labels) && !is_needed {
                 let (key, version) = (secret.key(), Some(secret.meta.version));
                 self.take(vec![StoreAction::Remove { key, version }])?;
                 let what = format!("{} {}", secret.spec.kind, secret.spec.name);

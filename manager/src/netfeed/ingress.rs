@@ -10,7 +10,7 @@ use shoal_model::ingress::{INGRESS_LABEL, ProxyRoute, SiteCertificate};
 use shoal_model::netstate::{
     NetKey, NetProxy, NetRecord, NetRouted, NetRoutes, NetSite, STACK_LABEL,
 };
-use shoal_model::{NetworkId, Node, NodeRole, Service, ServiceId, ServiceSpec, traefik};
+use shoal_model::{NetworkId, Node, NodeRole, Service, ServiceId};
 use shoal_transport::files::pem;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +29,8 @@ pub(super) fn proxy(state: &State, node: &Node) -> Option<NetProxy> {
 }
 
 pub(super) fn routes(state: &State, service: &Service) -> Option<NetRoutes> {
-    let routes = state.routes_of(service.id).map(|it| (it.spec.key.clone(), route(state, it)));
+    let routes =
+        state.routes_and_closed_of(service.id).map(|it| (it.spec.key.clone(), route(state, it)));
     let routes: BTreeMap<_, _> = routes.collect();
     (!routes.is_empty()).then(|| NetRoutes {
         id: service.id,
@@ -170,7 +171,7 @@ impl Targets {
         dirty: &mut BTreeSet<NetKey>,
     ) {
         for route in routes.routes.values() {
-            if route.options.redirect.is_none() {
+            if route.port != 0 && route.options.redirect.is_none() {
                 count(&mut self.served, (routes.id, route.port), more);
             }
             let Some(auth) = &route.options.forward_auth else { continue };
@@ -194,6 +195,10 @@ pub(super) fn dirty_all(state: &State, dirty: &mut BTreeSet<NetKey>) {
 
 /// The records that a change of the store concerns at first hand.
 pub(super) fn dirty(state: &State, change: &Change, dirty: &mut BTreeSet<NetKey>) {
+    // Traefik's labels are judged together, so those of one service may open or close the routes of any other.
+    if state.concerns_labels(change) {
+        dirty.extend(state.services_routed().map(|service| NetKey::Routes(service.id)));
+    }
     match (change.key, &change.before, &change.after) {
         (ObjectKey::Node(id), ..) => dirty.extend([NetKey::Proxy(id)]),
         (ObjectKey::Certificate(id), ..) => dirty.extend([NetKey::Site(id)]),
@@ -219,13 +224,10 @@ fn dirty_with(state: &State, entity: &Entity, dirty: &mut BTreeSet<NetKey>) {
         Entity::Service(service) => {
             dirty.extend([NetKey::Routes(service.id), NetKey::Routed(service.id)]);
             dirty_namesakes(state, &service.spec.name, dirty);
-            if state.reads_traefik_labels() {
-                dirty_rivals(state, &service.spec, dirty);
-            }
         }
         Entity::Secret(secret) => {
             let uses = |it: &Route<'_>| it.spec.basic_auth.as_ref() == Some(&secret.spec.name);
-            dirty.extend(state.routes().filter(uses).map(|it| NetKey::Routes(it.service.id)));
+            dirty.extend(state.own_routes().filter(uses).map(|it| NetKey::Routes(it.service.id)));
         }
         _ => {}
     }
@@ -236,11 +238,4 @@ fn dirty_namesakes(state: &State, name: &str, dirty: &mut BTreeSet<NetKey>) {
     let short_names = name.match_indices('_').map(|(place, _)| &name[place + 1..]);
     let namesakes = short_names.filter_map(|short| state.service_by_name(short));
     dirty.extend(namesakes.map(|service| NetKey::Routed(service.id)));
-}
-
-/// Labels of several services can claim one route, so a change of one may pass it to another.
-fn dirty_rivals(state: &State, spec: &ServiceSpec, dirty: &mut BTreeSet<NetKey>) {
-    for route in spec.routes.iter().chain(&traefik::routes(spec).routes) {
-        dirty.extend(state.route_claimants(&route.key).map(NetKey::Routes));
-    }
 }

@@ -10,8 +10,9 @@ use shoal_model::route::{RouteKey, RouteSpec};
 use shoal_model::spec::Protocol;
 use shoal_model::volume::SlotKey;
 use shoal_model::{ContainerId, NetworkId, NodeId, Resources, ServiceId, Task, TaskId, VolumeId};
+use shoal_traefik::{Source, Translation};
 use std::net::{IpAddr, Ipv4Addr};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// The total usage of the tasks that hold a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -102,22 +103,33 @@ pub(super) struct Indexes {
     pub(super) leases_by_node: OrdSet<(NodeId, NetworkId)>,
     pub(super) attachments_by_node: OrdSet<(NodeId, ContainerId)>,
     pub(super) mesh: OrdMap<IpAddr, NodeId>,
-    /// The claims of services that are not being removed. The first claim to a key counts.
-    pub(super) routes: OrdMap<(RouteKey, RouteOrigin, ServiceId), Arc<RouteSpec>>,
-    pub(super) routes_by_service: OrdMap<ServiceId, Arc<[RouteClaim]>>,
+    /// The routes in the specs of services that are not being removed.
+    pub(super) routes: OrdMap<(RouteKey, ServiceId), Arc<RouteSpec>>,
+    pub(super) services_routed: OrdSet<ServiceId>,
+    /// What the labels for Traefik of such services define.
+    pub(super) label_sources: OrdMap<ServiceId, Arc<Source>>,
+    pub(super) translation: LazyTranslation,
 }
 
 /// The digest in the name of an image, if there is one, and the full name.
 pub(super) type ImageKey = (Option<Digest>, String);
 
-pub(super) type RouteClaim = (RouteOrigin, Arc<RouteSpec>);
+/// The routes of Traefik's labels. They are computed when somebody first asks, and whatever changes one of their inputs
+/// replaces this with an empty one.
+#[derive(Clone, Default)]
+pub(super) struct LazyTranslation(pub(super) Arc<OnceLock<Translation>>);
 
-/// Where a route is written.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum RouteOrigin {
-    Spec,
-    /// These count only while the cluster reads Traefik's labels.
-    Labels,
+/// It follows from the other fields, whether it has been computed or not.
+impl PartialEq for LazyTranslation {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl std::fmt::Debug for LazyTranslation {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("LazyTranslation")
+    }
 }
 
 impl Indexes {

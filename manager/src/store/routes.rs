@@ -1,12 +1,16 @@
-//! Routes. They are written in services, and found by host and path.
+//! Routes. They are written in services, or made by Traefik's labels, and found by host and path.
 
-use super::indexes::{Indexes, RouteOrigin};
+use super::change::{Change, Entity};
+use super::indexes::{Indexes, LazyTranslation};
 use super::rules::invalid;
 use super::state::State;
 use shoal_model::command::{ObjectKey, Rejection};
 use shoal_model::route::{Host, PathPrefix, RouteKey, RouteSpec};
 use shoal_model::secret::SecretKind;
-use shoal_model::{Secret, Service, ServiceId, traefik};
+use shoal_model::traefik::{self, LabelRoute, TraefikSettings};
+use shoal_model::{ClusterSpec, Secret, Service, ServiceId, ServiceSpec};
+use shoal_traefik::{Input, MadeRoute, OwnRoute, Source, Translation};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// A route that is in force.
@@ -16,26 +20,50 @@ pub struct Route<'a> {
     pub spec: &'a RouteSpec,
     /// Traefik's labels made it.
     pub from_labels: bool,
+    /// The router for whose sake the route refuses every request.
+    pub closed_by: Option<&'a LabelRoute>,
 }
 
 pub(super) fn add(service: &Service, indexes: &mut Indexes) {
-    let own = service.spec.routes.iter().map(|it| (RouteOrigin::Spec, Arc::new(it.clone())));
-    let labelled = traefik::routes(&service.spec).routes.into_iter();
-    let claims: Vec<_> =
-        own.chain(labelled.map(|it| (RouteOrigin::Labels, Arc::new(it)))).collect();
-    for (origin, route) in &claims {
-        indexes.routes.insert((route.key.clone(), *origin, service.id), Arc::clone(route));
+    for route in &service.spec.routes {
+        indexes.routes.insert((route.key.clone(), service.id), Arc::new(route.clone()));
     }
-    if !claims.is_empty() {
-        indexes.routes_by_service.insert(service.id, claims.into());
+    if let Some(source) = Source::of_service(service.id, &service.spec) {
+        indexes.label_sources.insert(service.id, Arc::new(source));
+    }
+    if is_routed(service) {
+        indexes.services_routed.insert(service.id);
+        indexes.translation = LazyTranslation::default();
     }
 }
 
-pub(super) fn remove(id: ServiceId, indexes: &mut Indexes) {
-    let Some(claims) = indexes.routes_by_service.remove(&id) else { return };
-    for (origin, route) in claims.iter() {
-        indexes.routes.remove(&(route.key.clone(), *origin, id));
+pub(super) fn remove(service: &Service, indexes: &mut Indexes) {
+    for route in &service.spec.routes {
+        indexes.routes.remove(&(route.key.clone(), service.id));
     }
+    indexes.label_sources.remove(&service.id);
+    if indexes.services_routed.remove(&service.id).is_some() {
+        indexes.translation = LazyTranslation::default();
+    }
+}
+
+fn is_routed(service: &Service) -> bool {
+    !service.spec.routes.is_empty() || traefik::has_labels(&service.spec)
+}
+
+/// Whether both versions have the same routes, and mean the same to the labels of other services.
+pub(super) fn is_indexed_alike(service: &Service, before: &Service) -> bool {
+    let (new, old) = (&service.spec, &before.spec);
+    service.pending_delete == before.pending_delete
+        && new.name == old.name
+        && new.routes == old.routes
+        && new.labels == old.labels
+        && new.task.container.labels == old.task.container.labels
+        && new.task.node_network == old.task.node_network
+}
+
+pub(super) fn has_same_settings(new: &ClusterSpec, old: &ClusterSpec) -> bool {
+    new.traefik_labels == old.traefik_labels && new.traefik == old.traefik
 }
 
 /// No other spec has one of the service's routes, and their secrets exist.
@@ -43,8 +71,8 @@ pub(super) fn remove(id: ServiceId, indexes: &mut Indexes) {
 /// Labels play no part here: how they are read may change with a release, and all managers must reject the same entries.
 pub(super) fn check(state: &State, service: &Service) -> Result<(), Rejection> {
     for route in service.spec.routes.iter().filter(|_| !service.pending_delete) {
-        let holder = state.route(&route.key).filter(|it| !it.from_labels);
-        if let Some(holder) = holder.filter(|it| it.service.id != service.id) {
+        let holder = state.own_route(&route.key);
+        if let Some(holder) = holder.filter(|holder| holder.service.id != service.id) {
             return Err(Rejection::NameTaken {
                 kind: "route of service".to_owned(),
                 name: route.key.to_string(),
@@ -61,48 +89,150 @@ pub(super) fn check(state: &State, service: &Service) -> Result<(), Rejection> {
 impl State {
     /// Whether Traefik's labels make routes.
     pub fn reads_traefik_labels(&self) -> bool {
-        self.cluster().is_some_and(|cluster| cluster.spec.traefik_labels)
+        self.traefik_settings().is_some()
     }
 
-    /// All routes, by host and path.
-    pub fn routes(&self) -> impl Iterator<Item = Route<'_>> {
-        let first = self.indexes.routes.get_min().map(|((key, ..), _)| key.clone());
-        first.into_iter().flat_map(move |key| self.routes_from(key))
+    /// `None` unless the cluster reads the labels.
+    pub(crate) fn traefik_settings(&self) -> Option<&TraefikSettings> {
+        let spec = &self.cluster()?.spec;
+        spec.traefik_labels.then_some(&spec.traefik)
     }
 
-    /// The route with exactly this host and path.
-    pub fn route(&self, key: &RouteKey) -> Option<Route<'_>> {
-        let (claim, spec) = self
-            .indexes
-            .routes
-            .range((key.clone(), RouteOrigin::Spec, ServiceId::MIN)..)
-            .next()
-            .filter(|(claim, _)| claim.0 == *key)?;
-        self.in_force(claim.1, claim.2, spec)
+    /// Whether the cluster reads this config as a file of Traefik.
+    pub(crate) fn is_traefik_file(&self, secret: &Secret) -> bool {
+        secret.spec.kind == SecretKind::Config
+            && self
+                .traefik_settings()
+                .is_some_and(|found| found.configs.contains(&secret.spec.name))
     }
 
-    /// The services that claim a route, whether they have it or not.
-    pub(crate) fn route_claimants<'a>(
-        &'a self,
-        key: &'a RouteKey,
-    ) -> impl Iterator<Item = ServiceId> {
-        let claims = self.indexes.routes.range((key.clone(), RouteOrigin::Spec, ServiceId::MIN)..);
-        claims.take_while(move |(claim, _)| claim.0 == *key).map(|(claim, _)| claim.2)
-    }
-
-    /// The routes of a host, by path.
-    pub fn routes_of_host<'a>(&'a self, host: &'a Host) -> impl Iterator<Item = Route<'a>> {
-        let first = RouteKey { host: host.clone(), path: PathPrefix::default() };
-        self.routes_from(first).take_while(move |route| route.spec.key.host == *host)
-    }
-
-    /// The routes that lead to a service: those of its spec, and those of its labels that nobody else has.
-    pub fn routes_of(&self, id: ServiceId) -> impl Iterator<Item = Route<'_>> {
-        let claims = self.indexes.routes_by_service.get(&id).into_iter().flat_map(|it| it.iter());
-        claims.filter_map(move |(origin, spec)| {
-            let from_labels = *origin == RouteOrigin::Labels;
-            self.route(&spec.key).filter(|it| it.service.id == id && it.from_labels == from_labels)
+    /// What Traefik's labels come to. It is empty unless the cluster reads them.
+    pub(crate) fn translation(&self) -> &Translation {
+        self.indexes.translation.0.get_or_init(|| {
+            let settings = self.traefik_settings();
+            settings.map(|settings| self.translation_with(settings, None)).unwrap_or_default()
         })
+    }
+
+    /// What the labels would come to with these settings, and with the `changed` spec in place of its service's.
+    pub(crate) fn translation_with(
+        &self,
+        settings: &TraefikSettings,
+        changed: Option<&ServiceSpec>,
+    ) -> Translation {
+        let changed = changed.map(|spec| (self.id_for(spec), spec));
+        let is_kept = |id: ServiceId| changed.is_none_or(|(other, _)| other != id);
+        // Validation keeps these configs present and readable. Their routers may close paths, so nothing opens without them.
+        let files = settings.configs.iter().map(|name| {
+            let config = self.secret_by_name(SecretKind::Config, name)?;
+            Source::of_file(name, &config.spec.labels, &config.newest.data.0).ok()
+        });
+        let Some(mut fresh) = files.collect::<Option<Vec<_>>>() else {
+            return Translation::default();
+        };
+        fresh.extend(changed.and_then(|(id, spec)| Source::of_service(id, spec)));
+        let stored = self.indexes.label_sources.iter().filter(|(id, _)| is_kept(**id));
+        let sources = stored.map(|(_, source)| &**source).chain(&fresh).collect();
+
+        let routed = self.services_routed().filter(|service| is_kept(service.id));
+        let specs = routed.map(|service| (service.id, &service.spec)).chain(changed);
+        let own_routes = specs.flat_map(|(service_id, owner)| {
+            owner.routes.iter().map(move |spec| OwnRoute {
+                service_id,
+                service_name: &owner.name,
+                spec,
+            })
+        });
+        shoal_traefik::translate(&Input { settings, sources, own_routes: own_routes.collect() })
+    }
+
+    /// The id of the service with the spec's name, or one that no service has.
+    pub(crate) fn id_for(&self, spec: &ServiceSpec) -> ServiceId {
+        self.service_by_name(&spec.name).map_or(ServiceId::MAX, |service| service.id)
+    }
+
+    /// The services with routes or with labels for Traefik, unless they are being removed.
+    pub(crate) fn services_routed(&self) -> impl Iterator<Item = &Service> {
+        self.indexes.services_routed.iter().filter_map(|id| Some(&**self.service(*id)?))
+    }
+
+    /// Whether the change may have altered what the labels come to, for any of [`Self::services_routed`].
+    pub(crate) fn concerns_labels(&self, change: &Change) -> bool {
+        let is_input = |entity: &Entity| match entity {
+            Entity::Service(service) => self.reads_traefik_labels() && is_routed(service),
+            Entity::Secret(secret) => self.is_traefik_file(secret),
+            _ => false,
+        };
+        match (&change.before, &change.after) {
+            (Some(Entity::Cluster(old)), Some(Entity::Cluster(new))) => {
+                !has_same_settings(&new.spec, &old.spec)
+            }
+            (Some(Entity::Service(old)), Some(Entity::Service(new)))
+                if is_indexed_alike(new, old) =>
+            {
+                false
+            }
+            (before, after) => before.iter().chain(after).any(is_input),
+        }
+    }
+
+    /// All routes that serve: those of specs, and then those of labels.
+    pub fn routes(&self) -> impl Iterator<Item = Route<'_>> {
+        self.routes_and_closed().filter(|route| route.closed_by.is_none())
+    }
+
+    /// As [`Self::routes`], with those that only refuse.
+    pub(crate) fn routes_and_closed(&self) -> impl Iterator<Item = Route<'_>> {
+        let labelled = self.translation().routes.values().filter_map(|made| self.labelled(made));
+        self.own_routes().chain(labelled)
+    }
+
+    /// The routes that the specs of services have.
+    pub(crate) fn own_routes(&self) -> impl Iterator<Item = Route<'_>> {
+        self.indexes.routes.iter().filter_map(|((_, id), spec)| self.own(*id, spec))
+    }
+
+    /// The route with exactly this key, even a closed one.
+    pub fn route(&self, key: &RouteKey) -> Option<Route<'_>> {
+        self.own_route(key).or_else(|| self.labelled(self.translation().routes.get(key)?))
+    }
+
+    /// The route of a spec with exactly this host and path.
+    pub(crate) fn own_route(&self, key: &RouteKey) -> Option<Route<'_>> {
+        let mut found = self.indexes.routes.range((key.clone(), ServiceId::MIN)..);
+        let ((_, id), spec) = found.next().filter(|((found, _), _)| found == key)?;
+        self.own(*id, spec)
+    }
+
+    /// The routes of a host, closed ones too.
+    pub fn routes_of_host<'a>(&'a self, host: &'a Host) -> impl Iterator<Item = Route<'a>> {
+        let first = RouteKey::new(host.clone(), PathPrefix::default());
+        let own = self.indexes.routes.range((first.clone(), ServiceId::MIN)..);
+        let own = own.take_while(move |((key, _), _)| key.host == *host);
+        let made = self.translation().routes.range(first..);
+        let made = made.take_while(move |(key, _)| key.host == *host);
+        own.filter_map(|((_, id), spec)| self.own(*id, spec))
+            .chain(made.filter_map(|(_, made)| self.labelled(made)))
+    }
+
+    /// The routes that lead to a service: those of its spec, and those of Traefik's labels.
+    pub fn routes_of(&self, id: ServiceId) -> impl Iterator<Item = Route<'_>> {
+        self.routes_and_closed_of(id).filter(|route| route.closed_by.is_none())
+    }
+
+    /// As [`Self::routes_of`], with the closed routes that keep requests from the service.
+    pub(crate) fn routes_and_closed_of(&self, id: ServiceId) -> impl Iterator<Item = Route<'_>> {
+        let live = self.service(id).filter(|service| !service.pending_delete);
+        let own = live.into_iter().flat_map(|service| &service.spec.routes);
+        let labelled = self.translation().routes_of(id).filter_map(|made| self.labelled(made));
+        own.filter_map(move |spec| self.own(id, spec)).chain(labelled)
+    }
+
+    /// The closed routers of a service, and those of others that close a part of its routes.
+    pub(crate) fn closed_label_routes(&self, id: ServiceId) -> BTreeSet<&LabelRoute> {
+        let translation = self.translation();
+        let own = translation.reports_of(id).filter(|report| !report.state.is_open());
+        own.chain(translation.routes_of(id).filter_map(|made| made.closed_by.as_ref())).collect()
     }
 
     /// The secret with the users of a route.
@@ -116,32 +246,22 @@ impl State {
         secret: &'a Secret,
     ) -> impl Iterator<Item = Route<'a>> {
         let is_user = move |route: &Route<'_>| {
-            !route.from_labels && self.route_secret(route.spec).is_some_and(|it| it.id == secret.id)
+            self.route_secret(route.spec).is_some_and(|it| it.id == secret.id)
         };
-        self.routes().filter(is_user)
+        self.own_routes().filter(is_user)
     }
 
-    fn routes_from(&self, first: RouteKey) -> impl Iterator<Item = Route<'_>> {
-        let mut last = None;
-        let claims = self.indexes.routes.range((first, RouteOrigin::Spec, ServiceId::MIN)..);
-        claims.filter_map(move |((key, origin, id), spec)| {
-            let is_first = last.replace(key) != Some(key);
-            self.in_force(*origin, *id, spec).filter(|_| is_first)
-        })
+    fn own<'a>(&'a self, id: ServiceId, spec: &'a RouteSpec) -> Option<Route<'a>> {
+        Some(Route { service: self.service(id)?, spec, from_labels: false, closed_by: None })
     }
 
-    fn in_force<'a>(
-        &'a self,
-        origin: RouteOrigin,
-        id: ServiceId,
-        spec: &'a RouteSpec,
-    ) -> Option<Route<'a>> {
-        let from_labels = origin == RouteOrigin::Labels;
-        let service: &Service = self.service(id)?;
-        (!from_labels || self.reads_traefik_labels()).then_some(Route {
+    fn labelled<'a>(&'a self, made: &'a MadeRoute) -> Option<Route<'a>> {
+        let service = self.service(made.service_id)?;
+        Some(Route {
             service,
-            spec,
-            from_labels,
+            spec: &made.spec,
+            from_labels: true,
+            closed_by: made.closed_by.as_ref(),
         })
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::codec::Added;
 use crate::task::Refusal;
+use crate::traefik::LabelRoute;
 use crate::{ServiceSpec, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -32,6 +33,16 @@ pub struct ServicePlan {
     /// What the user should know about the volumes. Those of a stack are in [`super::Deployed::warnings`].
     #[serde(default, with = "Added::<9, 63>")]
     pub warnings: Vec<String>,
+    /// How the routes of Traefik's labels change. The first plan also has those of services without a plan.
+    #[serde(default, with = "Added::<9, 143>")]
+    pub label_routes: Vec<LabelRouteChange>,
+}
+
+/// A route of Traefik's labels that appears, changes or goes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LabelRouteChange {
+    pub before: Option<LabelRoute>,
+    pub after: Option<LabelRoute>,
 }
 
 /// The change in one slot, or on one node of a global service.

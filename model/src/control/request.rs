@@ -452,7 +452,7 @@ requests! {
         location: String,
         outcome: Result<(), String>,
     } -> ();
-    /// What the user should know about the volumes before a service gets this spec. Nothing is written.
+    /// What the user should know about the volumes and the labels before a service gets this spec. Nothing is written.
     ReviewService {
         spec: Box<ServiceSpec>,
         /// The spec is an earlier one of the service.
@@ -461,6 +461,10 @@ requests! {
     /// Replaces keys that a former manager may have kept, and returns what is left for the user to do. The keys of sites
     /// change with their next certificates, which the caller follows in [`Certificate::exposed`].
     RotateCertificateKeys(KeyKind) -> Vec<String>;
+    /// What Traefik's labels would open and keep closed with these settings, once reviewed. Nothing is written.
+    PlanLabelRoutes {
+        settings: Box<crate::traefik::TraefikSettings>,
+    } -> Vec<crate::traefik::LabelRoute>;
 }
 
 impl ControlRequest {

@@ -9,6 +9,7 @@ use crate::cluster::RootRotation;
 use crate::codec;
 use crate::rpc::{ErrorCode, RpcError};
 use crate::stack::Item;
+use crate::traefik::LabelRoute;
 use crate::volume::credentials::Credentials;
 use crate::volume::restore::RestoreAnswer;
 use crate::{Attachment, Cluster, NetworkId, Secret, SecretId, ServiceId, Task, Volume};
@@ -73,6 +74,8 @@ pub enum ControlResponse {
     Restores(Box<RestoreAnswer>),
     /// Part of a list of warnings.
     Warnings(Vec<String>),
+    /// Part of a list of what Traefik's labels open.
+    LabelRoutes(Vec<LabelRoute>),
 }
 
 /// A value that answers a request.
@@ -195,6 +198,7 @@ response!(Stack(Box<StackView>));
 response!(StackItems(Vec<Item>));
 response!(Deployed(Box<Deployed>));
 response!(Warnings(Vec<String>));
+response!(LabelRoutes(Vec<LabelRoute>));
 
 fn pages<T: Serialize>(items: Vec<T>, page: fn(Vec<T>) -> ControlResponse) -> Vec<ControlResponse> {
     let mut frames = Vec::new();

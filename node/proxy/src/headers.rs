@@ -135,7 +135,7 @@ pub(crate) fn text(text: String) -> HeaderValue {
 }
 
 /// Reads the chain of addresses from its end, for as long as each was written by a trusted proxy.
-fn client(headers: &HeaderMap, peer: &Peer, trusted: &[IpNet]) -> Client {
+pub(crate) fn client(headers: &HeaderMap, peer: &Peer, trusted: &[IpNet]) -> Client {
     let mut client = Client { address: peer.address, is_secure: peer.is_tls };
     if !is_in(trusted, peer.address) {
         return client;

@@ -19,6 +19,7 @@ mod login;
 mod password;
 pub mod path;
 pub mod preamble;
+mod redirect;
 mod reply;
 mod request;
 pub mod router;

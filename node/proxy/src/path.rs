@@ -62,6 +62,17 @@ pub fn without_prefix(path: &str, prefix: &str) -> Option<String> {
     normalize(&format!("/{}", rest.strip_prefix('/').unwrap_or(rest))).map(Cow::into_owned)
 }
 
+/// The path with one slash in place of several.
+pub(crate) fn with_single_slashes(path: &str) -> String {
+    let mut single = String::with_capacity(path.len());
+    for letter in path.chars() {
+        if letter != '/' || !single.ends_with('/') {
+            single.push(letter);
+        }
+    }
+    single
+}
+
 /// Whether `path` is `prefix` or lies below it. A prefix ends with a whole segment, and has no final `/`.
 pub fn is_below(path: &str, prefix: &str) -> bool {
     path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))

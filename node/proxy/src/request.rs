@@ -91,11 +91,13 @@ fn direct(
     {
         return Ok(Direction::Challenge(answer.clone()));
     }
-    let route = match table.router.find(&host, &path) {
-        Found::Route(route) => Arc::clone(route),
-        Found::Nothing => return Err(StatusCode::NOT_FOUND),
-        Found::Ambiguous => return Err(StatusCode::BAD_REQUEST),
-    };
+    let address = headers::client(request.headers(), peer, &table.settings.trusted_proxies).address;
+    let route =
+        match table.router.find_among(&host, &path, &|route| route.takes(address, peer.is_tls)) {
+            Found::Route(route) => Arc::clone(route),
+            Found::Nothing => return Err(StatusCode::NOT_FOUND),
+            Found::Ambiguous => return Err(StatusCode::BAD_REQUEST),
+        };
     let uri = match (path, request.uri().path_and_query()) {
         (Cow::Borrowed(_), Some(target)) if target.as_str().starts_with('/') => {
             target.clone().into()
@@ -174,6 +176,13 @@ impl Passage<'_> {
                 return Ok(refusal);
             }
         }
+        let redirects = self.route.redirects.as_ref().ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
+        if let Some(redirect) = redirects.answer(&head, self.client.is_secure) {
+            return Ok(redirect);
+        }
+        if self.route.source.port == 0 {
+            return Err(StatusCode::FORBIDDEN);
+        }
         let cookie = options.sticky_cookie.as_deref();
         let sticky =
             cookie.and_then(|name| headers::cookie(&head.headers, name)).map(<[u8]>::to_vec);
@@ -248,6 +257,9 @@ impl Passage<'_> {
                     &shared.checker,
                 )
                 .await?;
+            if self.route.source.options.labels.removes_authorization {
+                head.headers.remove(header::AUTHORIZATION);
+            }
             head.headers.insert("x-forwarded-user", text(user.clone()));
             if let Some(entry) = &mut ticket.entry {
                 entry.line.user = Some(user);

@@ -1,6 +1,7 @@
 //! From a host and a path to a route. Pure, and as fast with thousands of hosts as with one.
 
-use crate::path::{has_unclear_parameter, is_below, loosely, without_prefix};
+use crate::path::{has_unclear_parameter, is_below, loosely, with_single_slashes, without_prefix};
+use shoal_model::route::Rank;
 use std::borrow::Cow;
 use std::collections::HashMap;
 
@@ -51,7 +52,8 @@ impl<T> Hosts<T> {
     }
 }
 
-/// Chooses a route: a host's own before those of its wildcard, and of these the longest prefix.
+/// Chooses a route: a host's own before those of its wildcard, and of these the longest prefix. If that one has a
+/// [`Rank`], the highest rank that matches wins.
 pub struct Router<T>(Hosts<Vec<Entry<T>>>);
 
 struct Entry<T> {
@@ -71,6 +73,11 @@ pub struct Matching {
     pub is_partial: bool,
     /// The task sees the path without the prefix.
     pub is_stripped: bool,
+    /// A slash follows the prefix.
+    pub has_final_slash: bool,
+    /// Nothing else follows.
+    pub is_exact: bool,
+    pub rank: Option<Rank>,
 }
 
 /// What a [`Router`] finds.
@@ -100,7 +107,12 @@ impl<T> Router<T> {
 
     /// Takes the results of [`host_name`] and [`normalize`](crate::path::normalize).
     pub fn find(&self, host: &str, path: &str) -> Found<&T> {
-        let entry = match self.first(host, path) {
+        self.find_among(host, path, &|_| true)
+    }
+
+    /// As [`Self::find`], as if there were only the routes that `takes` accepts.
+    pub fn find_among(&self, host: &str, path: &str, takes: &dyn Fn(&T) -> bool) -> Found<&T> {
+        let entry = match self.first(host, path, takes) {
             Found::Route(entry) => entry,
             Found::Nothing => return Found::Nothing,
             Found::Ambiguous => return Found::Ambiguous,
@@ -108,32 +120,74 @@ impl<T> Router<T> {
         // Without `/api`, a task can't tell `/apiadmin` from `/api/admin`, which may have a route of its own.
         if entry.matching.is_stripped && !is_below(path, &entry.prefix) {
             let twin = without_prefix(path, &entry.prefix)
-                .map(|rest| self.first(host, &format!("{}{rest}", entry.prefix)));
+                .map(|rest| self.first(host, &format!("{}{rest}", entry.prefix), takes));
             if !matches!(twin, Some(Found::Route(twin)) if std::ptr::eq(twin, entry)) {
                 return Found::Ambiguous;
             }
         }
+        // Traefik merges slashes before it chooses a router.
+        if path.contains("//")
+            && let Found::Route(other) = self.first(host, &with_single_slashes(path), takes)
+            && other.matching.rank.is_some()
+            && !std::ptr::eq(other, entry)
+        {
+            return Found::Ambiguous;
+        }
         Found::Route(&entry.route)
     }
 
-    fn first(&self, host: &str, path: &str) -> Found<&Entry<T>> {
+    fn first(&self, host: &str, path: &str, takes: &dyn Fn(&T) -> bool) -> Found<&Entry<T>> {
+        let entries = || self.0.matching(host).flatten().filter(|entry| takes(&entry.route));
+        let mut matches = entries().enumerate().filter(|(_, entry)| entry.covers(path));
+        let (place, mut best) =
+            matches.next().map_or((usize::MAX, None), |(at, entry)| (at, Some(entry)));
+        let is_ranked = best.is_some_and(|entry| entry.matching.rank.is_some());
+        if is_ranked {
+            best = matches.fold(best, |best, (_, entry)| {
+                best.filter(|best| best.matching.rank >= entry.matching.rank).or(Some(entry))
+            });
+        }
         let mut reading = None;
-        for entry in self.0.matching(host).flatten() {
-            let covers = |path: &str, prefix: &str| {
-                is_below(path, prefix) || entry.matching.is_partial && path.starts_with(prefix)
+        for (at, entry) in entries().enumerate().take_while(|(at, _)| is_ranked || *at < place) {
+            let Some(guarded) = &entry.guarded else { continue };
+            let comes_first = match best.and_then(Entry::order).zip(entry.order()) {
+                Some((best, own)) => own > best,
+                None => at < place,
             };
-            if covers(path, &entry.prefix) {
-                return Found::Route(entry);
-            }
-            if let Some(guarded) = &entry.guarded {
+            // Like Traefik's, a guard of `/admin/` leaves `/admin` to the next route.
+            if comes_first && path != entry.prefix {
                 let (loose, is_unclear) =
                     reading.get_or_insert_with(|| (loosely(path), has_unclear_parameter(path)));
-                if *is_unclear || covers(loose.as_str(), guarded) {
+                if *is_unclear || entry.covers_loosely(loose, guarded) {
                     return Found::Ambiguous;
                 }
             }
         }
-        Found::Nothing
+        best.map_or(Found::Nothing, Found::Route)
+    }
+}
+
+impl<T> Entry<T> {
+    fn order(&self) -> Option<(Rank, usize)> {
+        Some((self.matching.rank?, self.prefix.len()))
+    }
+
+    fn covers(&self, path: &str) -> bool {
+        let Matching { is_partial, has_final_slash, is_exact, .. } = self.matching;
+        let rest = path.strip_prefix(&self.prefix);
+        let rest =
+            if has_final_slash { rest.and_then(|rest| rest.strip_prefix('/')) } else { rest };
+        rest.is_some_and(|rest| {
+            rest.is_empty() || !is_exact && (is_partial || has_final_slash || rest.starts_with('/'))
+        })
+    }
+
+    /// Both arguments are as a lenient backend reads them.
+    fn covers_loosely(&self, path: &str, prefix: &str) -> bool {
+        if self.matching.is_exact {
+            return path == prefix;
+        }
+        is_below(path, prefix) || self.matching.is_partial && path.starts_with(prefix)
     }
 }
 

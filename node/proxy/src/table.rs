@@ -3,6 +3,7 @@
 use crate::headers::is_forgeable;
 use crate::limits::lock;
 use crate::password::Users;
+use crate::redirect::Redirects;
 use crate::router::{Matching, Router};
 use crate::service::{Service, Target};
 use crate::task::Task;
@@ -15,6 +16,7 @@ use shoal_model::ingress::{
 };
 use shoal_model::route::RouteKey;
 use std::collections::{BTreeMap, HashMap};
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -37,6 +39,8 @@ pub(crate) struct Route {
     pub(crate) response_headers: Vec<(HeaderName, HeaderValue)>,
     /// The headers that a login sets on any route of the service. Its tasks believe them, so no client may send them.
     pub(crate) login_headers: Vec<HeaderName>,
+    /// `None` if they can't be compiled: nobody is admitted.
+    pub(crate) redirects: Option<Redirects>,
     counters: Arc<Mutex<RouteCounters>>,
     problems: Vec<String>,
 }
@@ -89,6 +93,9 @@ impl Table {
                 is_guarded,
                 is_partial: options.partial_segment,
                 is_stripped: options.strip_prefix,
+                has_final_slash: key.only.has_final_slash,
+                is_exact: key.only.is_exact,
+                rank: options.labels.rank,
             };
             next.router.insert(key.host.as_str(), key.path.as_str(), matching, Arc::clone(&route));
             next.routes.insert(key.clone(), route);
@@ -143,6 +150,7 @@ impl Table {
             authority,
             response_headers,
             login_headers: Vec::new(),
+            redirects: Redirects::compile(&source.options.labels.redirects),
             counters,
             problems,
         }
@@ -203,6 +211,15 @@ impl Authority {
 }
 
 impl Route {
+    /// Whether the route is one for this client and this kind of connection. If not, the next one may be.
+    pub(crate) fn takes(&self, client: IpAddr, is_tls: bool) -> bool {
+        let only = &self.key.only;
+        let is_plain = self.source.options.labels.rank.is_some_and(|rank| rank.is_plain);
+        !(is_plain && is_tls)
+            && only.clients.is_none_or(|block| block.contains(&client))
+            && !only.except_clients.iter().any(|block| block.contains(&client))
+    }
+
     pub(crate) fn target(&self) -> Target {
         Target { service: Arc::clone(&self.service), port: self.source.port }
     }

@@ -94,11 +94,11 @@ shoal stack rm app
 soon is '' names -f host=app.test
 
 # Traefik's labels count once the cluster reads them, which it does only if they all fit.
-traefik() { idle $1 -l "traefik.http.routers.a.rule=Host(\`$2\`)" -l traefik.http.services.a.loadbalancer.server.port=80 "${@:3}"; }
+traefik() { idle $1 -l traefik.enable=true -l "traefik.http.routers.$1.rule=Host(\`$2\`)" -l traefik.http.services.a.loadbalancer.server.port=80 "${@:3}"; }
 has 'shoal swarm update --traefik-labels' traefik rival shop.test
-refused 'route `shop.test` belongs to service' shoal swarm update --traefik-labels
+refused 'route `shop.test` belongs to service' shoal swarm update --traefik-labels --force
 shoal svc rm rival
-shoal swarm update --traefik-labels
+shoal swarm update --traefik-labels --force
 has 'traefik.tcp.routers.b.rule' traefik legacy legacy.test -l traefik.tcp.routers.b.rule=x
 has 'traefik.tcp.routers.b.rule' shoal svc explain legacy
 is true shoal route inspect -f '{{.FromLabels}}' legacy.test

@@ -188,6 +188,31 @@ pub(crate) struct SwarmUpdateArgs {
     pub(crate) autolock: Option<bool>,
     #[command(flatten)]
     pub(crate) settings: SettingFlags,
+    #[command(flatten)]
+    pub(crate) traefik: TraefikFlags,
+}
+
+/// Those of Traefik's own settings that decide what its labels open.
+#[derive(Debug, Args)]
+pub(crate) struct TraefikFlags {
+    /// Also open the services that lack the label traefik.enable
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) traefik_exposed_by_default: Option<bool>,
+    /// Open only the services with one of these labels; replaces the list; or none
+    #[arg(long, value_name = "NAME=VALUE")]
+    pub(crate) traefik_public_label: Vec<String>,
+    /// An unknown label that protects nothing: NAME, NAME=VALUE or PREFIX*; replaces the list; or none
+    #[arg(long, value_name = "LABEL")]
+    pub(crate) traefik_harmless_label: Vec<String>,
+    /// What an entry point of Traefik was: http, https or private; replaces the list; or none
+    #[arg(long, value_name = "NAME=KIND")]
+    pub(crate) traefik_entrypoint: Vec<String>,
+    /// A config with a file of Traefik's file provider; replaces the list; or none
+    #[arg(long, value_name = "CONFIG")]
+    pub(crate) traefik_config: Vec<String>,
+    /// List what Traefik's labels open, but do not ask
+    #[arg(short, long)]
+    pub(crate) force: bool,
 }
 
 #[derive(Debug, Args)]

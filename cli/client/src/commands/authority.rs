@@ -2,7 +2,7 @@
 
 use crate::args::cluster::{AuthorityFlags, CaArgs, SettingFlags, SwarmUpdateArgs};
 use crate::client::Client;
-use crate::commands::print;
+use crate::commands::{print, traefik};
 use crate::error::{CliError, Result};
 use crate::spec::parse::{self, given};
 use crate::spec::settings::{self, set};
@@ -81,6 +81,12 @@ pub(super) async fn update(client: &Client, args: SwarmUpdateArgs) -> Result<()>
     let mut swarm = inspect(client).await?;
     apply_settings(&mut swarm.spec, &args.settings)?;
     set(&mut swarm.spec.encryption_config.auto_lock_managers, args.autolock);
+    let settings = &mut swarm.spec.shoal;
+    let is_about_labels =
+        traefik::apply(settings, &args.traefik) || args.settings.traefik_labels.is_some();
+    if is_about_labels && settings.traefik_labels == Some(true) {
+        traefik::review(client, settings, args.traefik.force).await?;
+    }
     write(client, &swarm, false).await?;
     print("Swarm updated.\n")?;
     if args.autolock == Some(true) {

@@ -47,6 +47,7 @@ mod status;
 pub(crate) mod swarm;
 pub(crate) mod system;
 pub(crate) mod tasks;
+mod traefik;
 mod usage;
 pub(crate) mod volume;
 

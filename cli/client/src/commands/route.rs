@@ -73,14 +73,22 @@ fn row(route: &RouteStatus) -> Value {
 
 fn target(route: &RouteStatus) -> String {
     let spec = &route.spec;
-    spec.redirect.as_ref().map_or_else(|| format!(":{}", spec.port), |to| format!("https://{to}"))
+    match &spec.redirect {
+        Some(to) => format!("https://{to}"),
+        None if route.closed => "closed".to_owned(),
+        None if spec.port == 0 => "redirect".to_owned(),
+        None => format!(":{}", spec.port),
+    }
 }
 
 async fn find(client: &Client, name: &str) -> Result<Value> {
-    let key = name.parse::<RouteKey>().map_err(|err| CliError::Usage(err.to_string()))?;
+    // The name of a route from Traefik's labels may say more than a host and a path.
+    let plain = name.trim_start_matches("http://").split(['$', '[']).next().unwrap_or(name);
+    let key = plain.parse::<RouteKey>().map_err(|err| CliError::Usage(err.to_string()))?;
     let query = RoutesQuery { host: Some(key.host.to_string()) };
-    let (routes, name) = (client.v1(&ROUTES, &[]).query(&query).send().await?, key.to_string());
-    let found = routes.iter().find(|route| route.name == name).ok_or_else(|| {
+    let routes = client.v1(&ROUTES, &[]).query(&query).send().await?;
+    let named = |name: &str| routes.iter().find(|route| route.name == name);
+    let found = named(name).or_else(|| named(&key.to_string())).ok_or_else(|| {
         CliError::Refused(format!("no such route: `{name}`: `shoal route ls` lists them"))
     })?;
     serde_json::to_value(found).map_err(protocol)

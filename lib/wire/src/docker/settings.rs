@@ -123,6 +123,18 @@ objects! {
         traefik_labels: Option<bool>,
         /// A new cluster has `closed`. One from 0.1.0 has no value until its operator chooses, and is open.
         cloud_metadata: Option<CloudMetadata>,
+        /// False while a cluster of 0.1.0 keeps the routes that it had opened. True ends that for good.
+        traefik_reviewed: Option<bool>,
+        /// A service needs no label `traefik.enable`.
+        traefik_exposed_by_default: Option<bool>,
+        /// Each is `NAME=VALUE`. If there are any, only the services with one of these labels are public.
+        traefik_public_labels: Option<Vec<String>>,
+        /// Unknown labels that protect nothing. Each is `NAME`, `NAME=VALUE` or `PREFIX*`.
+        traefik_harmless_labels: Option<Vec<String>>,
+        /// Each is `NAME=http`, `NAME=https` or `NAME=private`.
+        traefik_entry_points: Option<Vec<String>>,
+        /// The configs that hold the files of Traefik's file provider.
+        traefik_configs: Option<Vec<String>>,
     }
 
     /// Shoal's own settings of a secret or a config.
@@ -224,8 +236,18 @@ impl ClusterSettings {
             ("shoal.proxy-protocol", &mut self.proxy_protocol),
             ("shoal.access-log", &mut self.access_log),
             ("shoal.traefik-labels", &mut self.traefik_labels),
+            ("shoal.traefik-reviewed", &mut self.traefik_reviewed),
+            ("shoal.traefik-exposed-by-default", &mut self.traefik_exposed_by_default),
         ] {
             to.optional(label, switch, Form::plain("true or false"))?;
+        }
+        for (label, list) in [
+            ("shoal.traefik-public-labels", &mut self.traefik_public_labels),
+            ("shoal.traefik-harmless-labels", &mut self.traefik_harmless_labels),
+            ("shoal.traefik-entrypoints", &mut self.traefik_entry_points),
+            ("shoal.traefik-configs", &mut self.traefik_configs),
+        ] {
+            to.optional(label, list, LIST)?;
         }
         to.optional("shoal.key-rotation", &mut self.key_rotation_seconds, SECONDS)
     }

@@ -2,11 +2,32 @@
 
 use super::endpoint::{Endpoint, Method};
 use crate::docker::route::Route;
+use crate::docker::settings::ClusterSettings;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub const ROUTES: Endpoint<Vec<RouteStatus>, RoutesQuery> =
     Endpoint::new(Method::Get, "/routes", "Lists the routes, by host and path.");
+
+pub const PLAN_LABEL_ROUTES: Endpoint<Vec<LabelRoute>, (), ClusterSettings> = Endpoint::new(
+    Method::Post,
+    "/routes/traefik/plan",
+    "Lists what Traefik's labels would open and keep closed with these settings of the cluster. It changes nothing.",
+);
+
+/// What becomes of one alternative of a router's rule.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct LabelRoute {
+    /// `HOST[/PATH]`. The host is `*` if the rule names none that a route can have.
+    pub name: String,
+    /// The service whose labels define the router, or the config.
+    pub source: String,
+    pub router: String,
+    pub open: bool,
+    /// The target and the guards of an open route, or why it is closed.
+    pub detail: String,
+}
 
 /// Chooses the routes of a list.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -28,6 +49,9 @@ pub struct RouteStatus {
     pub service_name: String,
     /// Traefik's labels made the route.
     pub from_labels: bool,
+    /// The route refuses every request, because a router of those labels keeps them from `ServiceName`.
+    #[serde(default)]
+    pub closed: bool,
     /// The number of users of basic authentication that stand in those labels.
     pub label_users: u64,
     /// Null for a route without TLS.

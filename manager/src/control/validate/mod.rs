@@ -15,6 +15,7 @@ mod secret;
 mod service;
 #[cfg(test)]
 mod tests;
+mod traefik;
 mod volume;
 
 pub(crate) use alert::{receiver, silence};
@@ -23,9 +24,10 @@ pub use names::{image_reference, network_name, service_name, volume_name};
 pub use network::{NETWORKS_PER_CONTAINER_MAX, attachment, network};
 pub use node::node;
 pub(crate) use placement::near_rules;
-pub(crate) use route::{routes, traefik_labels};
+pub(crate) use route::routes;
 pub(crate) use secret::{secret, task_files};
 pub use service::service;
+pub(crate) use traefik::{label_conflicts, traefik_file, traefik_labels, traefik_settings};
 pub(crate) use volume::{
     backup_choice, check_period, declared_repositories, repository, snapshot, volume_policy,
 };

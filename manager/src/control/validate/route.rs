@@ -1,11 +1,11 @@
 //! Routes: their values, and what they need of the cluster.
 
-use super::{Invalid, ensure, names};
+use super::{Invalid, ensure, names, traefik};
 use crate::store::State;
 use ipnet::IpNet;
-use shoal_model::route::{ForwardAuth, ProxySettings, ROUTES_PER_SERVICE_MAX, RouteKey, RouteSpec};
-use shoal_model::{ServiceSpec, traefik};
-use std::collections::BTreeMap;
+use shoal_model::ServiceSpec;
+use shoal_model::route::{ForwardAuth, ProxySettings, ROUTES_PER_SERVICE_MAX, RouteSpec};
+use std::collections::BTreeSet;
 
 const FIELD: &str = "Shoal.Routes";
 /// Each request walks through these lists.
@@ -26,71 +26,29 @@ const FRAMING_HEADERS: [&str; 9] = [
     "upgrade",
 ];
 
-/// Checks the routes of a spec, and those of its labels if the cluster reads them.
+/// Checks the routes of a spec, and that its labels take nothing from another service.
 ///
 /// # Errors
 /// [`Invalid`] with the first route that is wrong, or that another service has.
 pub(crate) fn routes(state: &State, spec: &ServiceSpec) -> Result<(), Invalid> {
-    let mut claims = BTreeMap::new();
-    claim(state, spec, state.reads_traefik_labels(), &mut claims)?;
-    for key in claims.keys() {
-        let holder = state.route(key).map(|route| &route.service.spec.name);
-        if let Some(holder) = holder.filter(|holder| **holder != spec.name) {
-            return Err(Invalid::new(FIELD, taken(key, holder, &spec.name)));
-        }
-    }
-    Ok(())
-}
-
-/// Checks that the labels of all services can become routes.
-///
-/// # Errors
-/// [`Invalid`] with the first service that is in the way.
-pub(crate) fn traefik_labels(state: &State) -> Result<(), Invalid> {
-    let mut claims = BTreeMap::new();
-    for service in state.services().filter(|service| !service.pending_delete) {
-        claim(state, &service.spec, true, &mut claims).map_err(|Invalid { problem, .. }| {
-            let name = &service.spec.name;
-            Invalid::new("Shoal.TraefikLabels", format!("service `{name}`: {problem}"))
-        })?;
-    }
-    Ok(())
-}
-
-/// Checks a spec's routes, and adds them to `claims`, which has the name of the service for each.
-fn claim<'a>(
-    state: &State,
-    spec: &'a ServiceSpec,
-    with_labels: bool,
-    claims: &mut BTreeMap<RouteKey, &'a str>,
-) -> Result<(), Invalid> {
     let count = spec.routes.len();
     ensure(count <= ROUTES_PER_SERVICE_MAX, FIELD, || {
         format!("{count} routes: a service has at most {ROUTES_PER_SERVICE_MAX}")
     })?;
-    let labelled = if with_labels { traefik::routes(spec).routes } else { Vec::new() };
-    let own = spec.routes.iter().map(|route| (FIELD, route));
-    for (field, route) in own.chain(labelled.iter().map(|route| ("Labels.traefik", route))) {
+    let mut keys = BTreeSet::new();
+    for route in &spec.routes {
         let key = &route.key;
         values(route)
             .and_then(|()| needs(state, spec, route))
-            .map_err(|why| Invalid::new(field, format!("route `{key}`: {why}")))?;
-        match claims.insert(key.clone(), spec.name.as_str()) {
-            None => {}
-            Some(holder) if holder == spec.name => {
-                return Err(Invalid::new(field, format!("route `{key}` is given twice: keep one")));
-            }
-            Some(holder) => return Err(Invalid::new(field, taken(key, holder, &spec.name))),
+            .map_err(|why| Invalid::new(FIELD, format!("route `{key}`: {why}")))?;
+        ensure(keys.insert(key), FIELD, || format!("route `{key}` is given twice: keep one"))?;
+        let holder = state.own_route(key).map(|route| &route.service.spec.name);
+        if let Some(holder) = holder.filter(|holder| **holder != spec.name) {
+            return Err(Invalid::new(FIELD, traefik::taken(key, holder, &spec.name)));
         }
     }
-    Ok(())
-}
-
-fn taken(key: &RouteKey, holder: &str, name: &str) -> String {
-    format!(
-        "route `{key}` belongs to service `{holder}`, so `{name}` can't have it: choose another \
-         host or path, or remove it from `{holder}` first"
-    )
+    let conflicts = traefik::label_conflicts(state, spec);
+    conflicts.first().map_or(Ok(()), |conflict| Err(traefik::refusal(conflict, &spec.name)))
 }
 
 fn require(holds: bool, why: &str) -> Result<(), String> {

@@ -1,5 +1,7 @@
 //! The one cluster object, with its join tokens.
 
+use crate::store::indexes::{Indexes, LazyTranslation};
+use crate::store::routes;
 use crate::store::rules::Rules;
 use crate::store::state::State;
 use crate::store::table::Indexed;
@@ -7,7 +9,15 @@ use crate::store::transaction::Transaction;
 use shoal_model::command::{ObjectKey, Rejection};
 use shoal_model::{Cluster, NodeRole};
 
-impl Indexed for Cluster {}
+impl Indexed for Cluster {
+    fn add_to(&self, indexes: &mut Indexes) {
+        indexes.translation = LazyTranslation::default();
+    }
+
+    fn indexed_like(&self, before: &Self) -> bool {
+        routes::has_same_settings(&self.spec, &before.spec)
+    }
+}
 
 impl Rules for Cluster {
     fn forbidden_change(&self, before: &Self) -> Option<&'static str> {

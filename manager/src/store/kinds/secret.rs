@@ -1,5 +1,6 @@
 //! Secrets and configs. A service only names existing ones, and no service misses a new revision by a race.
 
+use crate::store::indexes::{Indexes, LazyTranslation};
 use crate::store::rules::{Rules, invalid};
 use crate::store::state::State;
 use crate::store::table::{Indexed, Name};
@@ -11,6 +12,17 @@ use shoal_model::{Secret, SecretId, Service, ServiceSpec};
 impl Indexed for Secret {
     fn unique_name(&self) -> Option<Name<'_>> {
         Some(Name::among(self.spec.kind, &self.spec.name))
+    }
+
+    /// Any config may be one of Traefik's files.
+    fn add_to(&self, indexes: &mut Indexes) {
+        if self.spec.kind == SecretKind::Config {
+            indexes.translation = LazyTranslation::default();
+        }
+    }
+
+    fn remove_from(&self, indexes: &mut Indexes) {
+        self.add_to(indexes);
     }
 }
 
@@ -42,7 +54,8 @@ impl Rules for Secret {
         let in_route = || state.route_secret_users(self).next().map(|_| "a route uses it");
         let in_backup = || state.backup_secret_user(self).map(|_| "a backup needs it");
         let in_service = state.secret_users(self.id).next().map(|_| "a service uses it");
-        in_service.or_else(in_route).or_else(in_backup)
+        let in_labels = || state.is_traefik_file(self).then_some("Traefik's labels use it");
+        in_service.or_else(in_route).or_else(in_backup).or_else(in_labels)
     }
 }
 

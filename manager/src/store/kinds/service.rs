@@ -56,7 +56,7 @@ impl Indexed for Service {
         }
         indexes.services_global.remove(&self.id);
         images::remove(self, indexes);
-        routes::remove(self.id, indexes);
+        routes::remove(self, indexes);
         placement::remove(self, indexes);
         for port in &self.ports {
             indexes.published.remove(&(port.protocol, port.published, self.id));
@@ -67,9 +67,7 @@ impl Indexed for Service {
         self.pending_delete == before.pending_delete
             && self.spec.task.networks == before.spec.task.networks
             && self.spec.task.local_networks == before.spec.task.local_networks
-            && self.spec.routes == before.spec.routes
-            && self.spec.labels == before.spec.labels
-            && self.spec.task.container.labels == before.spec.task.container.labels
+            && routes::is_indexed_alike(self, before)
             && self.vips == before.vips
             && self.ports == before.ports
             && (self.spec.mode == ServiceMode::Global) == (before.spec.mode == ServiceMode::Global)

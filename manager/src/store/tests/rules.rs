@@ -50,7 +50,6 @@ fn a_route_has_one_holder_and_a_spec_wins_over_labels() {
         labelled.spec.labels.insert(name.to_owned(), value.to_owned());
     }
     log.ok(vec![create(Object::Service(Box::new(labelled)))]);
-    assert_eq!(log.state.route_claimants(&key()).count(), 1);
     assert_eq!(log.state.routes().count(), 0, "the cluster does not read the labels");
     log.ok(vec![create(Object::Service(Box::new(routed(3, "first"))))]);
     let second = || create(Object::Service(Box::new(routed(4, "second"))));

@@ -1,7 +1,7 @@
 //! Reads and writes the settings of the cluster.
 
-use super::common;
 use super::mirror::Mirror;
+use super::{common, traefik};
 use crate::body::Place;
 use crate::error::ApiResult;
 use ipnet::Ipv4Net;
@@ -59,6 +59,7 @@ pub(crate) fn read_spec(
         },
         traefik_labels: own.traefik_labels.unwrap_or(base.traefik_labels),
         cloud_metadata: own.cloud_metadata.map(Mirror::mirror).or(base.cloud_metadata),
+        traefik: traefik::read(&own, base, at)?,
         task_history_max: history.unwrap_or(base.task_history_max),
         old_snapshots_kept: raft.keep_old_snapshots.unwrap_or(base.old_snapshots_kept),
         autolock: body.encryption_config.auto_lock_managers.unwrap_or(base.autolock),
@@ -190,9 +191,9 @@ fn write_spec(spec: &ClusterSpec) -> wire::SwarmSpec {
             trusted_proxies: Some(spec.proxy.trusted_proxies.clone()).filter(|it| !it.is_empty()),
             proxy_protocol: spec.proxy.proxy_protocol.then_some(true),
             access_log: spec.proxy.access_log.then_some(true),
-            traefik_labels: spec.traefik_labels.then_some(true),
             cloud_metadata: spec.cloud_metadata.map(Mirror::mirror),
             key_rotation_seconds: key_rotation.and_then(|seconds| seconds.try_into().ok()),
+            ..traefik::write(spec)
         },
     }
 }

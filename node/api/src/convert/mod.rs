@@ -33,6 +33,7 @@ pub(crate) mod stack_out;
 pub(crate) mod stats_out;
 pub(crate) mod task;
 mod task_spec;
+pub(crate) mod traefik;
 pub(crate) mod volume;
 
 #[cfg(test)]

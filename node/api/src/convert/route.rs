@@ -35,7 +35,7 @@ fn read(route: wire::Route, at: &Place) -> ApiResult<RouteSpec> {
         redirect: route.redirect.as_deref().map(|text| host("Redirect", text)).transpose()?,
         ..RouteOptions::default()
     };
-    let key = RouteKey { host: host("Host", &route.host)?, path };
+    let key = RouteKey::new(host("Host", &route.host)?, path);
     Ok(RouteSpec { key, port: route.port, options, basic_auth: route.basic_auth })
 }
 
@@ -60,7 +60,7 @@ fn read_forward_auth(
 }
 
 pub(crate) fn write(route: &RouteSpec) -> wire::Route {
-    let (RouteKey { host, path }, options) = (&route.key, &route.options);
+    let (RouteKey { host, path, .. }, options) = (&route.key, &route.options);
     let auth = options.forward_auth.as_ref();
     wire::Route {
         host: host.to_string(),

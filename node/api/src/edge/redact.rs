@@ -13,7 +13,7 @@ use shoal_model::cluster::{JoinSecret, Redacted, RootCa};
 use shoal_model::control::{ControlResponse, RouteView, ServiceView, WatchEvent};
 use shoal_model::placement::{FailedMove, Rebalance};
 use shoal_model::probe::ProbeKind;
-use shoal_model::route::{ForwardAuth, RouteOptions, RouteSpec};
+use shoal_model::route::{ForwardAuth, LabelOptions, RegexRedirect, RouteOptions, RouteSpec};
 use shoal_model::secret::Revision;
 use shoal_model::service::UpdateStatus;
 use shoal_model::spec::{ContainerSpec, LogDriver, Mount, MountKind};
@@ -233,6 +233,10 @@ impl Redact for RouteSpec {
             path: auth.path.split('?').next().unwrap_or_default().to_owned(),
             ..auth
         };
+        let without_target = |redirect: RegexRedirect| RegexRedirect {
+            replacement: hidden(&redirect.replacement),
+            ..redirect
+        };
         let options = RouteOptions {
             strip_prefix: self.options.strip_prefix,
             partial_segment: self.options.partial_segment,
@@ -245,6 +249,11 @@ impl Redact for RouteSpec {
             sticky_cookie: self.options.sticky_cookie,
             body_bytes_max: self.options.body_bytes_max,
             redirect: self.options.redirect,
+            // The target of a redirect may come from a config, and hold a token.
+            labels: LabelOptions {
+                redirects: self.options.labels.redirects.into_iter().map(without_target).collect(),
+                ..self.options.labels
+            },
         };
         Self { key: self.key, port: self.port, options, basic_auth: self.basic_auth }
     }

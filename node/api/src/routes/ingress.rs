@@ -1,26 +1,46 @@
 //! The routes of the cluster's proxies.
 
-use crate::cluster::ask;
+use crate::body::{Dialect, Place};
+use crate::cluster::{self, ask};
 use crate::convert;
-use crate::edge::caller::Permission::Read;
+use crate::edge::caller::Permission::{Read, Write};
 use crate::edge::table::Route;
 use crate::edge::v1::{V1, v1};
 use crate::error::{ApiError, ApiResult};
 use crate::state::Api;
 use shoal_model::certificate::CertificateState;
-use shoal_model::control::request::ListRoutes;
+use shoal_model::control::request::{ListRoutes, PlanLabelRoutes};
 use shoal_model::control::{RouteBackend, RouteView};
 use shoal_model::route::{Host, RouteTls};
+use shoal_model::traefik::LabelRoute;
+use shoal_wire::docker::settings::ClusterSettings;
 use shoal_wire::v1::route as wire;
 
 pub(super) fn routes() -> Vec<Route> {
-    vec![v1(&wire::ROUTES, Read, list)]
+    vec![v1(&wire::ROUTES, Read, list), v1(&wire::PLAN_LABEL_ROUTES, Write, plan_label_routes)]
 }
 
 async fn list(api: Api, call: V1<wire::RoutesQuery>) -> ApiResult<Vec<wire::RouteStatus>> {
     let host = call.query.host.as_deref().map(str::parse::<Host>).transpose();
     let host = host.map_err(|err| ApiError::field("host", err))?;
     Ok(ask(&api, ListRoutes { host }).await?.into_iter().map(write).collect())
+}
+
+async fn plan_label_routes(
+    api: Api,
+    call: V1<(), ClusterSettings>,
+) -> ApiResult<Vec<wire::LabelRoute>> {
+    let base = cluster::cluster(&api).await?.spec;
+    let settings = convert::traefik::read(&call.body, &base, &Place::root(Dialect::Shoal))?;
+    let write = |route: LabelRoute| wire::LabelRoute {
+        name: route.name,
+        source: route.source,
+        router: route.router,
+        open: route.state.is_open(),
+        detail: route.detail,
+    };
+    let routes = ask(&api, PlanLabelRoutes { settings: Box::new(settings) }).await?;
+    Ok(routes.into_iter().map(write).collect())
 }
 
 fn write(view: RouteView) -> wire::RouteStatus {
@@ -46,8 +66,10 @@ fn write(view: RouteView) -> wire::RouteStatus {
         service_id: view.service_id.to_string(),
         service_name: view.service_name,
         from_labels: view.from_labels,
+        closed: view.spec.is_closed(),
         label_users: view.spec.options.users.len() as u64,
-        certificate: (view.spec.options.tls == RouteTls::Required).then_some(certificate),
+        certificate: (view.spec.options.tls == RouteTls::Required && !view.spec.is_closed())
+            .then_some(certificate),
         ready_tasks: view.ready_tasks,
         backends: view.backends.into_iter().map(backend).collect(),
         requests: view.counters.requests,

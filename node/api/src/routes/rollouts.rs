@@ -6,7 +6,7 @@ use super::services::{
 use super::shoal::write_refusal;
 use crate::body::{Dialect, Place};
 use crate::cluster::{self, ask};
-use crate::convert::{local_network, secret, service_spec, spec_diff};
+use crate::convert::{local_network, secret, service_spec, spec_diff, traefik};
 use crate::edge::caller::Permission::{Read, ReadSensitive, Write};
 use crate::edge::table::Route;
 use crate::edge::v1::{V1, v1};
@@ -100,7 +100,11 @@ async fn plan(api: Api, call: V1<(), PlanRequest>) -> ApiResult<planned::Plan> {
 
 pub(super) fn write_plan(plan: ServicePlan, networks: &NetworkNames) -> planned::ServicePlan {
     let (before, after) = (plan.before.as_ref(), plan.after.as_ref());
-    let changes = after.map(|after| spec_diff::changes(before, after, networks));
+    let name = after.or(before).map(|spec| spec.name.clone()).unwrap_or_default();
+    let mut changes =
+        after.map(|after| spec_diff::changes(before, after, networks)).unwrap_or_default();
+    changes
+        .extend(plan.label_routes.iter().filter_map(|change| traefik::write_change(change, &name)));
     let task = |task: PlannedTask| planned::PlannedTask {
         name: task.name,
         step: match task.step {
@@ -115,14 +119,14 @@ pub(super) fn write_plan(plan: ServicePlan, networks: &NetworkNames) -> planned:
         refusals: task.refusals.into_iter().map(write_refusal).collect(),
     };
     planned::ServicePlan {
-        name: after.or(before).map(|spec| spec.name.clone()).unwrap_or_default(),
+        name,
         action: match (before, after) {
             (None, _) => planned::Action::Create,
             (_, None) => planned::Action::Remove,
             _ if before == after => planned::Action::None,
             _ => planned::Action::Update,
         },
-        changes: changes.unwrap_or_default(),
+        changes,
         tasks: plan.tasks.into_iter().map(task).collect(),
         unlisted_tasks: plan.unlisted,
         kept_tasks: plan.kept,

@@ -129,15 +129,17 @@ pub(super) fn image_volume_warnings(api: &Api, spec: &ServiceSpec) -> Vec<String
     paths.filter_map(warning).take(NESTED_VOLUMES_MAX).collect()
 }
 
-/// The leader's warnings about the volumes of a service that is about to get `spec`.
-async fn volume_warnings(
+/// The leader's warnings about the volumes and the labels of a service that is about to get `spec`.
+async fn leader_warnings(
     api: &Api,
     spec: &ServiceSpec,
     before: Option<&ServiceSpec>,
     rollback: bool,
 ) -> ApiResult<Vec<String>> {
-    let has_volume = |spec: &ServiceSpec| spec.task.named_volumes().next().is_some();
-    if !has_volume(spec) && !before.is_some_and(has_volume) {
+    let matters = |spec: &ServiceSpec| {
+        spec.task.named_volumes().next().is_some() || traefik::has_labels(spec)
+    };
+    if !matters(spec) && !before.is_some_and(matters) {
         return Ok(Vec::new());
     }
     match ask(api, ReviewService { spec: Box::new(spec.clone()), rollback }).await {
@@ -187,23 +189,23 @@ fn replicas_warning(spec: &ServiceSpec, before: Option<&ServiceSpec>) -> Option<
     })
 }
 
-/// Names those of Traefik's labels that are not honoured, when the labels come to something new.
+/// Says once that the cluster does not read a service's labels for Traefik. If it does, the leader warns of the rest.
 async fn traefik_warnings(
     api: &Api,
     spec: &ServiceSpec,
     before: Option<&ServiceSpec>,
 ) -> ApiResult<Vec<String>> {
-    let now = traefik::routes(spec);
-    if now == before.map(traefik::routes).unwrap_or_default() {
+    let has_router = |spec: &ServiceSpec| {
+        let mut names = spec.labels.keys().chain(spec.task.container.labels.keys());
+        names.any(|name| name.starts_with("traefik.http.routers."))
+    };
+    let is_first = has_router(spec) && !before.is_some_and(has_router);
+    if !is_first || cluster::cluster(api).await?.spec.traefik_labels {
         return Ok(Vec::new());
-    }
-    if cluster::cluster(api).await?.spec.traefik_labels {
-        return Ok(now.notes);
     }
     let hint = "the cluster does not read Traefik's labels: unless you run Traefik, use \
                 `shoal swarm update --traefik-labels`";
-    let is_first = before.is_none_or(|before| traefik::routes(before).routes.is_empty());
-    Ok(Vec::from_iter((is_first && !now.routes.is_empty()).then(|| hint.to_owned())))
+    Ok(vec![hint.to_owned()])
 }
 
 /// Warns of the costs of fencing, but only when `spec` has it and the spec `before` did not.
@@ -262,7 +264,7 @@ async fn create(
         spec.name = generated_name(id);
     }
     warnings.extend(spec_warnings(&api, &spec, None, &BTreeSet::new()).await?);
-    warnings.extend(volume_warnings(&api, &spec, None, false).await?);
+    warnings.extend(leader_warnings(&api, &spec, None, false).await?);
     let id = ask(&api, CreateService { id, spec }).await?;
     let answer = wire::ServiceCreated { id: id.to_string(), warnings: warnings.take_or_null() };
     Ok((StatusCode::CREATED, Json(answer)).into_response())
@@ -387,7 +389,7 @@ async fn update(
     }
     let next = if rollback { stored.previous_spec.as_deref() } else { Some(&*spec) };
     if let Some(next) = next {
-        warnings.extend(volume_warnings(&api, next, Some(&stored.spec), rollback).await?);
+        warnings.extend(leader_warnings(&api, next, Some(&stored.spec), rollback).await?);
     }
     let request = UpdateService { id, version, spec, rollback, canary };
     ask(&api, request).await?;

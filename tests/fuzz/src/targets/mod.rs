@@ -14,11 +14,12 @@ mod routing;
 mod tar;
 mod target;
 mod templates;
+mod traefik;
 mod websocket;
 
 pub(crate) use target::Target;
 
-pub(crate) const TARGETS: [Target; 14] = [
+pub(crate) const TARGETS: [Target; 15] = [
     codec::TARGET,
     apply::TARGET,
     tar::TARGET,
@@ -33,4 +34,5 @@ pub(crate) const TARGETS: [Target; 14] = [
     routing::TARGET,
     headers::TARGET,
     mirror::TARGET,
+    traefik::TARGET,
 ];

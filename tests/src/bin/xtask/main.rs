@@ -153,6 +153,7 @@ const FAST: &[&str] = &[
     "shoal-atomic-file",
     "shoal-spawn",
     "shoal-model",
+    "shoal-traefik",
     "shoal-formats",
     "shoal-scheduler",
     "shoal-transport",
@@ -314,6 +315,9 @@ fn test(filters: &[&str]) -> Result<()> {
     if filters.is_empty() {
         make_debian_root()?;
     }
+    if filters.is_empty() || filters.iter().any(|filter| filter.contains("traefik")) {
+        proxy::traefik()?;
+    }
     Suite::build()?.run(filters)
 }
 
@@ -328,7 +332,11 @@ fn ci() -> Result<()> {
     deny::deny()?;
     check_without_compiler()?;
     install_packages(&[VIRTUALENV_PACKAGE])?;
-    let fetch = || make_debian_root().and_then(|()| clients::install_everyday());
+    let fetch = || {
+        make_debian_root()?;
+        proxy::traefik()?;
+        clients::install_everyday()
+    };
     let (suite, installed) = side_by_side(Suite::build, fetch)?;
     suite.run(&[])?;
     suite.run_ignored(&ALSO_IN_CI, installed)

@@ -1,0 +1,130 @@
+//! A file of Traefik's file provider, in YAML or TOML, as a flat list of keys and values like that of labels.
+
+use saphyr_parser::{Event, Parser};
+use toml::de::{DeTable, DeValue};
+
+/// The most bytes of a file.
+const FILE_BYTES_MAX: usize = 256 << 10;
+/// The most bytes of the names that lead to one value. Each value repeats them.
+const PATH_BYTES_MAX: usize = 512;
+
+/// The names that lead to each value, and that value. The items of a list are joined by commas.
+pub(crate) type Flat = Vec<(Vec<String>, String)>;
+
+/// Reads a file. The error says what is wrong, and quotes no value.
+pub(crate) fn flatten(data: &[u8]) -> Result<Flat, String> {
+    if data.len() > FILE_BYTES_MAX {
+        return Err(format!("it has more than {FILE_BYTES_MAX} bytes: split it"));
+    }
+    let text = str::from_utf8(data).map_err(|_| "it is no text in UTF-8")?;
+    if text.lines().any(|line| line.contains("{{") && !line.trim_start().starts_with('#')) {
+        return Err("it is a template: write the values in place of `{{ … }}`".to_owned());
+    }
+    let mut flat = Flat::new();
+    match DeTable::parse(text) {
+        Ok(table) => toml(&DeValue::Table(table.into_inner()), &mut Vec::new(), &mut flat)?,
+        Err(_) => yaml(text, &mut flat)?,
+    }
+    Ok(flat)
+}
+
+fn add(flat: &mut Flat, path: &[String], value: &str) {
+    match flat.last_mut() {
+        Some((last, list)) if last == path => list.extend([",", value]),
+        _ => flat.push((path.to_vec(), value.to_owned())),
+    }
+}
+
+fn descend(path: &mut Vec<String>, name: &str) -> Result<(), String> {
+    path.push(name.to_owned());
+    let bytes: usize = path.iter().map(|name| name.len() + 1).sum();
+    if bytes > PATH_BYTES_MAX {
+        Err("its keys are too long or too deep".to_owned())
+    } else {
+        Ok(())
+    }
+}
+
+fn toml(value: &DeValue<'_>, path: &mut Vec<String>, flat: &mut Flat) -> Result<(), String> {
+    match value {
+        DeValue::Table(table) if table.is_empty() => add(flat, path, ""),
+        DeValue::Table(table) => {
+            for (name, value) in table {
+                descend(path, name.get_ref())?;
+                toml(value.get_ref(), path, flat)?;
+                path.pop();
+            }
+        }
+        DeValue::Array(items) => {
+            items.iter().try_for_each(|item| toml(item.get_ref(), path, flat))?;
+        }
+        DeValue::String(text) => add(flat, path, text),
+        DeValue::Integer(number) => add(flat, path, &number.to_string()),
+        DeValue::Float(number) => add(flat, path, &number.to_string()),
+        DeValue::Boolean(value) => add(flat, path, &value.to_string()),
+        DeValue::Datetime(time) => add(flat, path, &time.to_string()),
+    }
+    Ok(())
+}
+
+/// A list or a mapping of YAML that has not ended yet.
+enum Open {
+    List,
+    /// `has_key`: the next node is a value, and its key is the last name of the path.
+    Mapping {
+        has_key: bool,
+        is_empty: bool,
+    },
+}
+
+fn yaml(text: &str, flat: &mut Flat) -> Result<(), String> {
+    let mut open = Vec::new();
+    let mut path = Vec::new();
+    for event in Parser::new_from_str(text) {
+        let (event, span) = event.map_err(|err| {
+            format!("it is no TOML, and no YAML from line {} on", err.marker().line())
+        })?;
+        let refused = |why: &str| Err(format!("line {}: {why}", span.start.line()));
+        let ends_value = match (event, open.last_mut()) {
+            (Event::Alias(_), _) => return refused("write the value in place of the alias"),
+            (
+                Event::Scalar(name, ..),
+                Some(Open::Mapping { has_key: has_key @ false, is_empty }),
+            ) => {
+                *has_key = true;
+                *is_empty = false;
+                descend(&mut path, &name)?;
+                false
+            }
+            (Event::Scalar(..) | Event::SequenceStart(..), None)
+            | (
+                Event::SequenceStart(..) | Event::MappingStart(..),
+                Some(Open::Mapping { has_key: false, .. }),
+            ) => return refused("expected a key of YAML such as `http:`, or else valid TOML"),
+            (Event::Scalar(value, ..), _) => {
+                add(flat, &path, if value == "~" { "" } else { &value });
+                true
+            }
+            (Event::SequenceStart(..), _) => {
+                open.push(Open::List);
+                false
+            }
+            (Event::MappingStart(..), _) => {
+                open.push(Open::Mapping { has_key: false, is_empty: true });
+                false
+            }
+            (Event::SequenceEnd | Event::MappingEnd, _) => {
+                if let Some(Open::Mapping { is_empty: true, .. }) = open.pop() {
+                    add(flat, &path, "");
+                }
+                true
+            }
+            _ => false,
+        };
+        if ends_value && let Some(Open::Mapping { has_key, .. }) = open.last_mut() {
+            *has_key = false;
+            path.pop();
+        }
+    }
+    Ok(())
+}

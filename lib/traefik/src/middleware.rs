@@ -1,0 +1,333 @@
+//! Traefik's middlewares as the options of a route.
+//!
+//! An error means that the route must not open. So an unknown setting is one, unless it is known to protect nothing.
+
+use crate::rule::{self, Region};
+use crate::schema;
+use crate::scope::{Definition, Refusal, Scope};
+use crate::section::{self, Label, Section, is_on};
+use crate::source::{LABELS_BYTES_MAX, Source};
+use shoal_model::route::{ForwardAuth, Host, RegexRedirect, RouteOptions};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Middlewares of one router, with those of its chains. This also ends a chain that contains itself.
+const MIDDLEWARES_MAX: usize = 16;
+
+/// The settings of `headers` that stand for one header of the response. `None`: the label has its value. Of two for the
+/// same header the later one wins.
+const HEADERS: [(&str, &str, Option<&str>); 9] = [
+    ("framedeny", "x-frame-options", Some("DENY")),
+    ("contenttypenosniff", "x-content-type-options", Some("nosniff")),
+    ("browserxssfilter", "x-xss-protection", Some("1; mode=block")),
+    ("custombrowserxssvalue", "x-xss-protection", None),
+    ("customframeoptionsvalue", "x-frame-options", None),
+    ("contentsecuritypolicy", "content-security-policy", None),
+    ("contentsecuritypolicyreportonly", "content-security-policy-report-only", None),
+    ("referrerpolicy", "referrer-policy", None),
+    ("permissionspolicy", "permissions-policy", None),
+];
+
+/// What the middlewares of one router do.
+#[derive(Default)]
+pub(crate) struct Effects<'a> {
+    /// Without what depends on the host or the path.
+    options: RouteOptions,
+    /// The label `stripprefix.prefixes`.
+    strip: Option<&'a Label>,
+    /// Plain HTTP is redirected.
+    pub(crate) needs_https: bool,
+    /// Version 0.1.0 could not honour them.
+    pub(crate) is_new: bool,
+    /// Why they may admit more than in Traefik, although 0.1.0 honoured them.
+    pub(crate) doubt: Option<String>,
+    /// A sentence for each label that has no effect.
+    pub(crate) notes: Vec<String>,
+}
+
+/// Whether the route refuses some clients.
+pub(crate) fn is_guarded(options: &RouteOptions) -> bool {
+    !options.users.is_empty() || !options.allow.is_empty() || options.forward_auth.is_some()
+}
+
+impl<'a> Effects<'a> {
+    pub(crate) fn of(scope: &Scope<'a>, router: Definition<'a>) -> Result<Self, Refusal> {
+        let mut chain = Vec::new();
+        if let Some(list) = router.section.get("middlewares") {
+            expand(scope, router.source, list, &mut chain)?;
+        }
+        if chain.iter().map(|found| section::bytes(found.section)).sum::<usize>() > LABELS_BYTES_MAX
+        {
+            return Err(format!("its middlewares have more than {LABELS_BYTES_MAX} bytes").into());
+        }
+        let mut effects = Self::default();
+        for middleware in chain {
+            let is_foreign = !std::ptr::eq(middleware.source, router.source);
+            effects.is_new |= is_foreign;
+            let had_auth = effects.options.forward_auth.is_some();
+            effects.apply(scope, middleware)?;
+            if !had_auth && effects.options.forward_auth.is_some() {
+                effects.options.labels.auth_stack = Some(middleware.source.stack.clone());
+            }
+        }
+        Ok(effects)
+    }
+
+    pub(crate) fn has_redirect(&self) -> bool {
+        !self.options.labels.redirects.is_empty()
+    }
+
+    /// The options for one alternative of the rule, and whether 0.1.0 could not make them.
+    pub(crate) fn options(
+        &self,
+        host: Option<&Host>,
+        region: &Region,
+    ) -> Result<(RouteOptions, bool), String> {
+        let mut options = self.options.clone();
+        let mut is_new = self.is_new;
+        if let Some(label) = self.strip {
+            let path = region.path.trim_end_matches('/');
+            let may_apply =
+                |prefix: &&str| prefix.starts_with(path) || region.path.starts_with(prefix);
+            match label.items().filter(|prefix| !prefix.is_empty()).find(may_apply) {
+                Some(prefix) if prefix.trim_end_matches('/') == path => options.strip_prefix = true,
+                Some(_) => return Err(label.says("only the prefix of the rule can be stripped")),
+                None => is_new = true,
+            }
+        }
+        if let Some(host) = host {
+            let redirects = &mut options.labels.redirects;
+            let targets = Vec::from_iter(redirects.iter().map(|one| change_of_host(one, host)));
+            is_new |= targets.contains(&None);
+            if let Some(Some(Some(target))) = targets.first() {
+                options.redirect = Some(target.clone());
+                redirects.clear();
+            }
+        }
+        Ok((options, is_new))
+    }
+
+    fn apply(&mut self, scope: &Scope<'a>, middleware: Definition<'a>) -> Result<(), String> {
+        let section = middleware.section;
+        let kinds = BTreeSet::from_iter(section.keys().filter_map(|key| key.split('.').next()));
+        let Some((first, kind)) = section.values().next().zip(kinds.first()) else { return Ok(()) };
+        if kinds.len() > 1 {
+            return Err(first.says("Traefik refuses a middleware of two kinds"));
+        }
+        let (honoured, idle) = settings_of(kind);
+        for (key, label) in section {
+            let setting = key.split_once('.').map_or("", |(_, setting)| setting);
+            let is_idle = idle == ["*"] || idle.contains(&setting);
+            // In labels, such a mistake casts doubt on the whole service.
+            if middleware.source.id.is_none() && !schema::is_known_middleware(key, label) {
+                return Err(label.says("Traefik does not know this setting or its value"));
+            } else if is_idle {
+                self.notes.push(label.says("it has no effect"));
+            } else if *kind != "headers" && !honoured.contains(&setting) {
+                return Err(label.says("it is not supported"));
+            }
+        }
+        let get = |setting: &str| section.get(&format!("{kind}.{setting}"));
+        let need = |setting: &str| {
+            let label = get(setting).filter(|label| !label.value.is_empty());
+            label.ok_or_else(|| first.says(format!("the middleware lacks `{setting}`")))
+        };
+        match *kind {
+            "basicauth" => self.basic_auth(need("users")?, section)?,
+            "ipallowlist" | "ipwhitelist" => self.allow(need("sourcerange")?)?,
+            "forwardauth" => self.forward_auth(need("address")?, get("authresponseheaders"))?,
+            "stripprefix" if self.strip.is_some() => return Err(repeated(first)),
+            "stripprefix" => self.strip = Some(need("prefixes")?),
+            "buffering" => get("maxrequestbodybytes").map_or(Ok(()), |max| self.limit_body(max))?,
+            "redirectscheme" if need("scheme")?.value == "https" => self.needs_https = true,
+            "redirectscheme" => return Err(first.says("only a redirect to `https` is supported")),
+            "redirectregex" => self.redirect(need("regex")?, need("replacement")?, section)?,
+            "headers" => self.headers(section)?,
+            "errors" if scope.services(middleware.source, &need("service")?.value).is_empty() => {
+                return Err(need("service")?.says("this service is not defined"));
+            }
+            "errors" | "contenttype" => self.is_new = true,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn basic_auth(&mut self, users: &Label, section: &Section) -> Result<(), String> {
+        if !self.options.users.is_empty() {
+            return Err(repeated(users));
+        }
+        // Of two lines for one user, Traefik takes the last.
+        let mut lines = BTreeMap::new();
+        for line in users.items() {
+            let [name, _] = line.split(':').collect::<Vec<_>>()[..] else {
+                return Err(users.says("expected lines of `htpasswd`, with commas between them"));
+            };
+            lines.insert(name, line.to_owned());
+        }
+        self.options.users = lines.into_values().collect();
+        self.options.labels.removes_authorization = is_on(section, "basicauth.removeheader");
+        Ok(())
+    }
+
+    fn allow(&mut self, blocks: &Label) -> Result<(), String> {
+        if !self.options.allow.is_empty() {
+            return Err(repeated(blocks));
+        }
+        let all: Option<_> = blocks.items().map(rule::block).collect();
+        self.options.allow =
+            all.ok_or_else(|| blocks.says("expected addresses or blocks such as 10.0.0.0/8"))?;
+        Ok(())
+    }
+
+    fn forward_auth(&mut self, address: &Label, copied: Option<&Label>) -> Result<(), String> {
+        if self.options.forward_auth.is_some() {
+            return Err(repeated(address));
+        }
+        if self.strip.is_some() {
+            let why =
+                "it would be asked about the path with its prefix: put it before `stripprefix`";
+            self.doubt = Some(address.says(why));
+        }
+        let wrong =
+            || address.says("expected a service of the cluster, as in http://auth:9091/verify");
+        let rest = address.value.trim().strip_prefix("http://").ok_or_else(wrong)?;
+        let (server, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+        let (service, port) = server.split_once(':').unwrap_or((server, "80"));
+        if service.is_empty() || service.contains(['.', '@']) {
+            return Err(wrong());
+        }
+        let copied = copied.into_iter().flat_map(Label::items).filter(|name| !name.is_empty());
+        self.options.forward_auth = Some(ForwardAuth {
+            service: service.to_owned(),
+            port: port.parse().map_err(|_| wrong())?,
+            path: format!("/{}", path.strip_prefix('/').unwrap_or(path)),
+            copy_headers: copied.map(str::to_ascii_lowercase).collect(),
+        });
+        Ok(())
+    }
+
+    fn limit_body(&mut self, label: &Label) -> Result<(), String> {
+        let bytes: u64 = label.value.parse().map_err(|_| label.says("expected a number"))?;
+        let limits = self.options.body_bytes_max.into_iter().chain([bytes]);
+        self.options.body_bytes_max = limits.filter(|bytes| *bytes > 0).min();
+        Ok(())
+    }
+
+    fn redirect(&mut self, regex: &Label, to: &Label, section: &Section) -> Result<(), String> {
+        if rule::compile(&regex.value).is_none() {
+            return Err(regex.says("the expression is wrong, or too large"));
+        }
+        if self.strip.is_some() {
+            self.doubt = Some(regex.says("put this middleware before `stripprefix`"));
+        }
+        self.options.labels.redirects.push(RegexRedirect {
+            regex: regex.value.clone(),
+            replacement: to.value.clone(),
+            is_permanent: is_on(section, "redirectregex.permanent"),
+        });
+        Ok(())
+    }
+
+    fn headers(&mut self, section: &Section) -> Result<(), String> {
+        for (setting, name, fixed) in HEADERS {
+            let Some(label) = section.get(&format!("headers.{setting}")) else { continue };
+            if fixed.is_none() || label.boolean() == Some(true) {
+                self.set_header(name, fixed.unwrap_or(&label.value));
+            }
+        }
+        for (key, label) in section {
+            let setting = key.strip_prefix("headers.").unwrap_or_default();
+            let sets_request = setting.starts_with("customrequestheaders.")
+                && !setting.ends_with(".x-forwarded-proto");
+            if let Some(name) = setting.strip_prefix("customresponseheaders.") {
+                self.set_header(name, &label.value);
+            } else if setting == "stsseconds" {
+                let part = |key, text| if is_on(section, key) { text } else { "" };
+                let subdomains = part("headers.stsincludesubdomains", "; includeSubDomains");
+                let preload = part("headers.stspreload", "; preload");
+                let value = format!("max-age={}{subdomains}{preload}", label.value);
+                self.set_header("strict-transport-security", &value);
+            } else if setting == "sslredirect" {
+                self.needs_https |= label.boolean() == Some(true);
+            } else if sets_request || setting.starts_with("allowedhosts") {
+                // The application may trust such a header because Traefik overwrites it.
+                return Err(label.says("it is not supported"));
+            } else if !setting.starts_with("sts") && HEADERS.iter().all(|row| row.0 != setting) {
+                self.notes.push(label.says("it has no effect"));
+            }
+        }
+        Ok(())
+    }
+
+    fn set_header(&mut self, name: &str, value: &str) {
+        let headers = &mut self.options.response_headers;
+        headers.retain(|(other, _)| other != name);
+        headers.push((name.to_owned(), value.trim().replace('\n', " ")));
+    }
+}
+
+/// Appends the middlewares that `list` names, in the order in which they see a request.
+fn expand<'a>(
+    scope: &Scope<'a>,
+    user: &Source,
+    list: &'a Label,
+    chain: &mut Vec<Definition<'a>>,
+) -> Result<(), Refusal> {
+    for name in list.items() {
+        let middleware = scope.middleware(user, list, name)?;
+        chain.push(middleware);
+        if chain.len() > MIDDLEWARES_MAX {
+            return Err(list.says(format!("more than {MIDDLEWARES_MAX} middlewares")).into());
+        }
+        if let Some(inner) = middleware.section.get("chain.middlewares") {
+            expand(scope, middleware.source, inner, chain)?;
+        }
+    }
+    Ok(())
+}
+
+/// The settings of a kind that are honoured, and those that protect nothing and have no effect. `*` stands for all.
+fn settings_of(kind: &str) -> (&'static [&'static str], &'static [&'static str]) {
+    match kind {
+        "basicauth" => (&["users", "removeheader"], &["realm"]),
+        "ipallowlist" | "ipwhitelist" => (&["sourcerange"], &[]),
+        "forwardauth" => (&["address", "authresponseheaders", "trustforwardheader"], &[]),
+        "stripprefix" => (&["prefixes"], &["forceslash"]),
+        "buffering" => (
+            &["maxrequestbodybytes"],
+            &[
+                "memrequestbodybytes",
+                "maxresponsebodybytes",
+                "memresponsebodybytes",
+                "retryexpression",
+            ],
+        ),
+        "redirectscheme" => (&["scheme", "permanent"], &["port"]),
+        "redirectregex" => (&["regex", "replacement", "permanent"], &[]),
+        "chain" => (&["middlewares"], &[]),
+        "compress" | "ratelimit" | "inflightreq" | "retry" | "circuitbreaker" | "errors"
+        | "contenttype" => (&[], &["*"]),
+        _ => (&[], &[]),
+    }
+}
+
+fn repeated(label: &Label) -> String {
+    label.says("a router can have only one middleware of this kind")
+}
+
+/// Where the usual expressions for a change of the host send `host`. `Some(None)`: nowhere; `None`: it is another one.
+fn change_of_host(redirect: &RegexRedirect, host: &Host) -> Option<Option<Host>> {
+    let without = |text: &str, ends: &[&str]| {
+        ends.iter().find_map(|end| text.strip_suffix(end)).map(str::to_owned)
+    };
+    let regex = redirect.regex.trim_start_matches('^').trim_end_matches('$').replace('\\', "");
+    let from = ["https?://", "https://"].iter().find_map(|start| regex.strip_prefix(start))?;
+    let from = without(from, &["/(.*)", "/(.+)", "(.*)", "(.+)"])?;
+    let to = redirect.replacement.strip_prefix("https://")?;
+    let to = without(to, &["/${1}", "/$1", "${1}", "$1"])?;
+    let to = match (from.as_str(), to.as_str()) {
+        ("www.", "") => host.as_str().strip_prefix("www."),
+        _ => (from.parse::<Host>().ok()? == *host).then_some(to.as_str()),
+    };
+    let to: Option<Host> = to.map(str::parse).transpose().ok()?;
+    Some(to.filter(|to| to != host && !to.is_wildcard()))
+}

@@ -1,0 +1,59 @@
+//! A claim in the user's words.
+
+use crate::middleware::is_guarded;
+use crate::router::{Claim, Opening};
+use crate::scope::RefusalKind;
+use shoal_model::error::printable;
+use shoal_model::route::RouteTls;
+use shoal_model::traefik::{LabelRoute, LabelRouteState};
+
+/// The most characters of each text. Labels may hold anything.
+const CHARS_MAX: usize = 600;
+
+pub(crate) fn report(claim: &Claim<'_>) -> LabelRoute {
+    let (state, detail) = match &claim.verdict {
+        Ok(opening) => match &opening.doubt {
+            None => (LabelRouteState::Open, describe(opening)),
+            Some(doubt) => (
+                LabelRouteState::Unreviewed,
+                format!("only until the labels are reviewed; {doubt}"),
+            ),
+        },
+        Err(refusal) if refusal.kind == RefusalKind::KeptBack => {
+            (LabelRouteState::KeptBack, refusal.text.clone())
+        }
+        Err(refusal) => (LabelRouteState::Closed, refusal.text.clone()),
+    };
+    let name = match &claim.term.host {
+        Some(host) => claim.region.key(host).to_string(),
+        None => format!("*{}", claim.region.path.trim_end_matches('/')),
+    };
+    LabelRoute {
+        name,
+        source: claim.source.name.clone(),
+        router: printable(claim.router, CHARS_MAX),
+        state,
+        detail: printable(&detail, CHARS_MAX),
+    }
+}
+
+/// The target and the guards, such as `to web:80, basic-auth of 2 user(s)`.
+fn describe(opening: &Opening<'_>) -> String {
+    let options = &opening.options;
+    if let Some(host) = &options.redirect {
+        return format!("redirect to {host}");
+    }
+    let blocks = Vec::from_iter(options.allow.iter().map(ToString::to_string));
+    let auth = options.forward_auth.as_ref();
+    let parts = [
+        (opening.port != 0).then(|| format!("to {}:{}", opening.service.name, opening.port)),
+        (!is_guarded(options) && opening.port != 0).then(|| "no guard".to_owned()),
+        (!options.users.is_empty())
+            .then(|| format!("basic-auth of {} user(s)", options.users.len())),
+        auth.map(|auth| format!("forward-auth by {}:{}", auth.service, auth.port)),
+        (!blocks.is_empty()).then(|| format!("allow {}", blocks.join(" "))),
+        (!options.labels.redirects.is_empty()).then(|| "redirect by expression".to_owned()),
+        (options.tls == RouteTls::Off).then(|| "plain HTTP".to_owned()),
+    ];
+    Vec::from_iter(parts.into_iter().flatten()).join(", ")
+}

@@ -1,0 +1,363 @@
+//! Traefik's rules, as a list of alternatives.
+//!
+//! *Invariant:* the alternatives together match every request that the rule matches. One that matches more than its part
+//! of the rule says so, and never opens a route.
+
+use ipnet::IpNet;
+use regex::{Regex, RegexBuilder};
+use shoal_model::route::{
+    Host, Narrowing, PathPrefix, ROUTES_PER_SERVICE_MAX, RegexRedirect, RouteKey,
+};
+use std::net::IpAddr;
+use std::sync::{Arc, OnceLock};
+
+const DEPTH_MAX: usize = 8;
+/// The most tests of the host, and the most excluded blocks of clients, in one alternative.
+const CONDITIONS_MAX: usize = 32;
+const UNSUPPORTED: &str =
+    "a route matches only by one `Host`, one `Path` or `PathPrefix`, and `ClientIP`";
+
+/// One alternative of a rule.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct Term {
+    pub(crate) host: Option<Host>,
+    /// What else a host must fulfil.
+    tests: Vec<HostTest>,
+    pub(crate) region: Region,
+    /// Why the alternative may match more than the rule does.
+    pub(crate) unsupported: Option<&'static str>,
+}
+
+/// Some of the requests for a host.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Region {
+    /// A valid [`PathPrefix`], perhaps with a final slash. It may end within a segment.
+    pub(crate) path: String,
+    pub(crate) is_exact: bool,
+    pub(crate) clients: Option<IpNet>,
+    pub(crate) except_clients: Vec<IpNet>,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+enum HostTest {
+    IsNot(Host),
+    /// The text contains the host's name. It is a rule that can't be read, or a name that no route can have.
+    IsIn(Arc<str>),
+    Matches(Arc<Pattern>),
+}
+
+/// The argument of `HostRegexp`. It is compiled only if the cluster reads labels.
+#[derive(Debug)]
+struct Pattern {
+    text: String,
+    /// Its readings by Traefik 3 and by Traefik 2, as far as they are valid.
+    compiled: OnceLock<Vec<Regex>>,
+}
+
+/// The alternatives of a rule. One that can't be read has a single one, for all paths of the hosts that it may name.
+pub(crate) fn terms(rule: &str) -> Vec<Term> {
+    let mut parser = Parser { rest: rule };
+    let parsed = parser.any(false, 0).filter(|_| parser.rest.trim().is_empty());
+    parsed.unwrap_or_else(|| {
+        let text = rule.to_ascii_lowercase();
+        let names_hosts = text.contains("host") && !text.contains("hostregexp");
+        let tests = Vec::from_iter(names_hosts.then(|| HostTest::IsIn(text.into())));
+        let why = "expected a rule such as Host(`a.example.com`) && PathPrefix(`/api`), with at most 100 alternatives";
+        vec![Term { tests, unsupported: Some(why), ..Term::default() }]
+    })
+}
+
+/// An address or a block of addresses.
+pub(crate) fn block(text: &str) -> Option<IpNet> {
+    let block = text.parse().ok().or(text.parse::<IpAddr>().ok().map(IpNet::from));
+    block.as_ref().map(IpNet::trunc)
+}
+
+/// Compiles an expression within the bound that proxies have.
+pub(crate) fn compile(regex: &str) -> Option<Regex> {
+    RegexBuilder::new(regex).size_limit(RegexRedirect::COMPILED_BYTES_MAX).build().ok()
+}
+
+/// The wildcard that stands for `host`, if that is none itself.
+pub(crate) fn wildcard_of(host: &Host) -> Option<Host> {
+    let (_, parent) = host.as_str().split_once('.').filter(|_| !host.is_wildcard())?;
+    format!("*.{parent}").parse().ok()
+}
+
+/// `is_negated` carries a `!` down to the matchers, and swaps `&&` and `||` on the way.
+struct Parser<'a> {
+    rest: &'a str,
+}
+
+impl<'a> Parser<'a> {
+    fn any(&mut self, is_negated: bool, depth: usize) -> Option<Vec<Term>> {
+        let mut terms = self.all(is_negated, depth)?;
+        while self.take("||") {
+            terms = join(terms, self.all(is_negated, depth)?, is_negated)?;
+        }
+        Some(terms)
+    }
+
+    fn all(&mut self, is_negated: bool, depth: usize) -> Option<Vec<Term>> {
+        let mut terms = self.operand(is_negated, depth)?;
+        while self.take("&&") {
+            terms = join(terms, self.operand(is_negated, depth)?, !is_negated)?;
+        }
+        Some(terms)
+    }
+
+    fn operand(&mut self, is_negated: bool, depth: usize) -> Option<Vec<Term>> {
+        if depth > DEPTH_MAX {
+            return None;
+        }
+        if self.take("!") {
+            return self.operand(!is_negated, depth + 1);
+        }
+        let terms = if self.take("(") {
+            self.any(is_negated, depth + 1)?
+        } else {
+            let (name, rest) = self.rest.split_once('(')?;
+            self.rest = rest;
+            let name = name.trim();
+            let mut terms = vec![matcher(name, self.quoted()?, is_negated)?];
+            // Traefik 2 takes several values in one matcher.
+            while self.take(",") {
+                terms = join(terms, vec![matcher(name, self.quoted()?, is_negated)?], is_negated)?;
+            }
+            terms
+        };
+        self.take(")").then_some(terms)
+    }
+
+    fn quoted(&mut self) -> Option<&'a str> {
+        let quote = ["`", "\""].into_iter().find(|quote| self.take(quote))?;
+        let (value, rest) = self.rest.split_once(quote)?;
+        self.rest = rest;
+        (quote == "`" || !value.contains('\\')).then_some(value)
+    }
+
+    fn take(&mut self, token: &str) -> bool {
+        self.rest.trim_start().strip_prefix(token).map(|after| self.rest = after).is_some()
+    }
+}
+
+/// What both lists match if `needs_both`, and otherwise what either does. `None`: too many alternatives.
+fn join(mut first: Vec<Term>, second: Vec<Term>, needs_both: bool) -> Option<Vec<Term>> {
+    let count = if needs_both { first.len() * second.len() } else { first.len() + second.len() };
+    if count > ROUTES_PER_SERVICE_MAX {
+        return None;
+    }
+    if needs_both {
+        let pairs = first.iter().flat_map(|one| second.iter().map(move |other| one.and(other)));
+        return Some(pairs.collect());
+    }
+    first.extend(second);
+    Some(first)
+}
+
+fn matcher(name: &str, value: &str, is_negated: bool) -> Option<Term> {
+    if !name.bytes().all(|byte| byte.is_ascii_alphabetic()) {
+        return None;
+    }
+    // Traefik takes `PathPrefix`, `pathprefix`, `PATHPREFIX` and `Pathprefix`, and no other spelling.
+    let is = |known: &str| {
+        let lower = known.to_ascii_lowercase();
+        let title = format!("{}{}", &known[..1], &lower[1..]);
+        [known, &lower, &title, &known.to_ascii_uppercase()].contains(&name)
+    };
+    let mut term = Term::default();
+    let is_exact = if is("Host") {
+        term.set_host(value, is_negated)
+    } else if is("ClientIP")
+        && let Some(clients) = block(value)
+    {
+        if is_negated {
+            term.region.except_clients.push(clients);
+        } else {
+            term.region.clients = Some(clients);
+        }
+        true
+    } else if is_negated {
+        false
+    } else if is("PathPrefix") || is("Path") {
+        term.region.path = plain_start(value);
+        let is_whole = term.region.path == value;
+        term.region.is_exact = is_whole && is("Path");
+        is_whole
+    } else if is("PathRegexp") {
+        term.region.path = plain_start(literal_start(value));
+        false
+    } else if is("HostRegexp") {
+        let pattern = Pattern { text: value.to_owned(), compiled: OnceLock::new() };
+        term.tests.push(HostTest::Matches(Arc::new(pattern)));
+        false
+    } else if name.to_ascii_lowercase().starts_with("host") {
+        term.set_host(value, false);
+        false
+    } else {
+        false
+    };
+    term.unsupported = term.unsupported.or((!is_exact).then_some(UNSUPPORTED));
+    Some(term)
+}
+
+/// The longest beginning of `path` that a route can have.
+fn plain_start(path: &str) -> String {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/-._~@+".contains(letter);
+    let mut start = path.split(|letter| !is_plain(letter)).next().unwrap_or_default();
+    while start.parse::<PathPrefix>().is_err() {
+        start = &start[..start.trim_end_matches('/').rfind('/').unwrap_or(0)];
+    }
+    if start.is_empty() { "/" } else { start }.to_owned()
+}
+
+/// A text with which every match of the expression begins.
+fn literal_start(regex: &str) -> &str {
+    let Some(rest) = regex.strip_prefix('^').filter(|_| !regex.contains('|')) else { return "" };
+    let is_literal = |letter: char| letter.is_ascii_alphanumeric() || "/-_".contains(letter);
+    let end = rest.find(|letter| !is_literal(letter)).unwrap_or(rest.len());
+    let is_last_optional = rest[end..].starts_with(['?', '*', '{']);
+    &rest[..end.saturating_sub(is_last_optional.into())]
+}
+
+impl Term {
+    /// Returns whether a route can match just that.
+    fn set_host(&mut self, name: &str, is_negated: bool) -> bool {
+        match (name.parse::<Host>(), is_negated) {
+            (Ok(host), false) => self.host = Some(host),
+            (Ok(host), true) => self.tests.push(HostTest::IsNot(host)),
+            (Err(_), false) if name != "*" => {
+                self.tests.push(HostTest::IsIn(name.to_ascii_lowercase().into()));
+                self.unsupported = Some("a host needs a name of letters, digits, `-` and `.`");
+            }
+            (Err(_), _) => {}
+        }
+        self.host.is_some()
+    }
+
+    fn and(&self, other: &Self) -> Self {
+        let (one, two) = (&self.region, &other.region);
+        let narrower = if one.has_paths_of(two) { two } else { one };
+        let clients = [one.clients, two.clients].into_iter().flatten();
+        let mut both = Self {
+            host: self.host.clone().or_else(|| other.host.clone()),
+            tests: self.tests.iter().chain(&other.tests).take(CONDITIONS_MAX).cloned().collect(),
+            region: Region {
+                clients: clients.clone().next(),
+                except_clients: [&one.except_clients[..], &two.except_clients].concat(),
+                ..narrower.clone()
+            },
+            unsupported: self.unsupported.or(other.unsupported),
+        };
+        let is_exact = (self.host.is_none() || other.host.is_none())
+            && (one.has_paths_of(two) || two.has_paths_of(one))
+            && clients.count() < 2
+            && both.region.except_clients.len() <= CONDITIONS_MAX;
+        both.region.except_clients.truncate(CONDITIONS_MAX);
+        both.unsupported = both.unsupported.or((!is_exact).then_some(UNSUPPORTED));
+        both
+    }
+
+    /// Whether the tests let `host` pass, or one of the names that it stands for.
+    pub(crate) fn may_match(&self, host: &Host) -> bool {
+        let name = host.as_str();
+        self.tests.iter().all(|test| match test {
+            HostTest::IsNot(other) => other != host,
+            HostTest::IsIn(text) if host.is_wildcard() => text.contains(&name[1..]),
+            HostTest::IsIn(text) => {
+                let is_in_name = |letter: char| letter.is_alphanumeric() || "-._*".contains(letter);
+                let mut words = text.split(|letter| !is_in_name(letter));
+                let parent = name.split_once('.').map(|(_, parent)| parent);
+                words.any(|word| {
+                    let word = word.trim_end_matches('.');
+                    word == name || word.strip_prefix("*.").is_some_and(|rest| Some(rest) == parent)
+                })
+            }
+            HostTest::Matches(pattern) => host.is_wildcard() || pattern.may_match(name),
+        })
+    }
+}
+
+impl Pattern {
+    fn may_match(&self, name: &str) -> bool {
+        let readings = self.compiled.get_or_init(|| {
+            let old = self.text.contains('{').then(|| from_template(&self.text)).flatten();
+            let readings = old.iter().chain([&self.text]);
+            readings.filter_map(|regex| compile(&format!("(?i){regex}"))).collect()
+        });
+        readings.is_empty() || readings.iter().any(|regex| regex.is_match(name))
+    }
+}
+
+impl PartialEq for Pattern {
+    fn eq(&self, other: &Self) -> bool {
+        self.text == other.text
+    }
+}
+
+/// An expression for all that Traefik 2's `{name:regex}.example.com` may match. `None`: it is no such template.
+fn from_template(text: &str) -> Option<String> {
+    let (start, variables) = text.split_once('{')?;
+    let (_, end) = variables.rsplit_once('}')?;
+    let is_named = variables.starts_with(|letter: char| !letter.is_ascii_digit());
+    is_named.then(|| format!("^{}.*{}$", regex::escape(start), regex::escape(end)))
+}
+
+impl Default for Region {
+    fn default() -> Self {
+        Self { path: "/".to_owned(), is_exact: false, clients: None, except_clients: Vec::new() }
+    }
+}
+
+impl Region {
+    fn has_paths_of(&self, other: &Self) -> bool {
+        if self.is_exact {
+            other.is_exact && other.path == self.path
+        } else {
+            other.path.starts_with(&self.path)
+        }
+    }
+
+    fn lacks_clients_of(&self, other: &Self) -> bool {
+        let lacks = |theirs| self.except_clients.iter().any(|block| block.contains(&theirs));
+        other.clients.is_some_and(lacks)
+    }
+
+    /// True only if every request of `other` is one of this region.
+    pub(crate) fn contains(&self, other: &Self) -> bool {
+        let has_clients = |own: IpNet| other.clients.is_some_and(|theirs| own.contains(&theirs));
+        self.has_paths_of(other)
+            && self.clients.is_none_or(has_clients)
+            && self.except_clients.iter().all(|block| other.except_clients.contains(block))
+    }
+
+    /// False only if no request is in both.
+    pub(crate) fn may_overlap(&self, other: &Self) -> bool {
+        let meet = |(one, two): (IpNet, IpNet)| one.contains(&two) || two.contains(&one);
+        (self.has_paths_of(other) || other.has_paths_of(self))
+            && self.clients.zip(other.clients).is_none_or(meet)
+            && !self.lacks_clients_of(other)
+            && !other.lacks_clients_of(self)
+    }
+
+    /// The smallest region around this one that a proxy of 0.1.0 can match.
+    pub(crate) fn widened(&self) -> Self {
+        Self { path: self.path.clone(), ..Self::default() }
+    }
+
+    /// The path without a final slash.
+    pub(crate) fn prefix(&self) -> PathPrefix {
+        self.path.parse().unwrap_or_default()
+    }
+
+    pub(crate) fn key(&self, host: &Host) -> RouteKey {
+        let only = Narrowing {
+            has_final_slash: self.path.ends_with('/') && (self.is_exact || self.path != "/"),
+            is_exact: self.is_exact,
+            clients: self.clients,
+            except_clients: self.except_clients.clone(),
+            is_plain_twin: false,
+        };
+        RouteKey { host: host.clone(), path: self.prefix(), only }
+    }
+}

@@ -1,0 +1,183 @@
+//! What one service's labels or one file define, without regard to the rest of the cluster.
+
+use crate::rule::{self, Term};
+use crate::section::{Label, Section};
+use crate::{file, schema};
+use shoal_model::netstate::STACK_LABEL;
+use shoal_model::traefik::{TraefikSettings, has_labels, label_key};
+use shoal_model::{Labels, ServiceId, ServiceSpec};
+use std::collections::BTreeMap;
+
+/// Bytes of all of a service's labels for Traefik, and of all middlewares of a router. Each route may repeat most of them.
+pub(crate) const LABELS_BYTES_MAX: usize = 16 << 10;
+
+/// The routers, services and middlewares of one service's labels, or of one file.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Source {
+    /// The name of the service or of the config.
+    pub(crate) name: String,
+    /// `None` for a file.
+    pub(crate) id: Option<ServiceId>,
+    /// Empty if it belongs to no stack.
+    pub(crate) stack: String,
+    /// The tasks are in the network `host` or `bridge`, where no proxy reaches them.
+    pub(crate) is_out_of_reach: bool,
+    pub(crate) is_too_large: bool,
+    labels: Labels,
+    /// The value of `traefik.enable` is true.
+    is_enabled: bool,
+    /// The labels that Traefik would refuse, or that only its constraints can have used.
+    unknown: Vec<Label>,
+    pub(crate) routers: BTreeMap<String, Section>,
+    /// The alternatives of each router's rule.
+    pub(crate) terms: BTreeMap<String, Vec<Term>>,
+    pub(crate) services: BTreeMap<String, Section>,
+    pub(crate) middlewares: BTreeMap<String, Section>,
+    pub(crate) tls_options: BTreeMap<String, Section>,
+    /// The labels of TCP and UDP routers.
+    pub(crate) stream_rules: Vec<Label>,
+}
+
+impl Source {
+    /// Reads the labels of a service and of its containers, of which those of the service win. `None` if it has none
+    /// for Traefik, or has switched them off.
+    pub fn of_service(id: ServiceId, spec: &ServiceSpec) -> Option<Self> {
+        if !has_labels(spec) {
+            return None;
+        }
+        let mut labels = spec.task.container.labels.clone();
+        labels.extend(spec.labels.clone());
+        let mut source = Self {
+            name: spec.name.clone(),
+            id: Some(id),
+            stack: spec.labels.get(STACK_LABEL).cloned().unwrap_or_default(),
+            is_out_of_reach: spec.task.node_network.is_some(),
+            ..Self::default()
+        };
+        let mut bytes = 0;
+        let mut spellings = BTreeMap::new();
+        for (name, value) in &labels {
+            let Some(written) = label_key(name) else { continue };
+            let key = written.to_ascii_lowercase();
+            let label = Label { name: name.clone(), value: value.clone() };
+            bytes += name.len() + value.len();
+            if key == "enable" {
+                if label.boolean() == Some(false) {
+                    return None;
+                }
+                source.is_enabled = label.boolean() == Some(true);
+            }
+            let mut path = Vec::from_iter(written.splitn(4, '.'));
+            // Within a service, Traefik takes names that differ in case for one, and keeps the first spelling.
+            if let [_, kind, object, _] = &mut path[..] {
+                let place = (kind.to_ascii_lowercase(), object.to_ascii_lowercase());
+                *object = *spellings.entry(place).or_insert(*object);
+            }
+            let is_repeated = !source.add(&path, &label);
+            if is_repeated || !name.starts_with("traefik.") || !schema::is_known(&key, &label) {
+                source.unknown.push(label);
+            }
+        }
+        source.is_too_large = bytes > LABELS_BYTES_MAX;
+        source.labels = labels;
+        Some(source.with_terms())
+    }
+
+    /// Reads a file of Traefik's file provider, in YAML or TOML. `labels` are those of the config that holds it.
+    ///
+    /// # Errors
+    /// A sentence that says why the file can't be read. It quotes no value.
+    pub fn of_file(name: &str, labels: &Labels, data: &[u8]) -> Result<Self, String> {
+        let stack = labels.get(STACK_LABEL).cloned().unwrap_or_default();
+        let mut source = Self { name: name.to_owned(), stack, ..Self::default() };
+        for (names, value) in file::flatten(data)? {
+            let Some(top) = names.first() else { continue };
+            if !["http", "tcp", "udp", "tls"].contains(&top.to_ascii_lowercase().as_str()) {
+                return Err(
+                    "it has other keys than `http`, `tcp`, `udp` and `tls`: give the file of \
+                            Traefik's file provider, and not its static configuration"
+                        .to_owned(),
+                );
+            }
+            let label = Label { name: names.join("."), value };
+            let rest = names.get(3..).unwrap_or_default().join(".");
+            let mut path = Vec::from_iter(names.iter().take(3).map(String::as_str));
+            path.push(&rest);
+            // A list of mappings repeats its keys. No such list is used here.
+            if !source.add(&path, &label) && names[1].eq_ignore_ascii_case("middlewares") {
+                return Err(label.says("it is given twice"));
+            }
+        }
+        Ok(source.with_terms())
+    }
+
+    /// Returns false if the object already has this setting.
+    fn add(&mut self, path: &[&str], label: &Label) -> bool {
+        let [protocol, kind, name, rest] = path else { return true };
+        let rest = rest.to_ascii_lowercase();
+        let objects = match format!("{protocol}.{kind}").to_ascii_lowercase().as_str() {
+            "http.routers" => &mut self.routers,
+            "http.services" => &mut self.services,
+            "http.middlewares" => &mut self.middlewares,
+            "tls.options" if self.id.is_none() => &mut self.tls_options,
+            "tcp.routers" | "udp.routers" if rest == "rule" || rest == "entrypoints" => {
+                self.stream_rules.push(label.clone());
+                return true;
+            }
+            _ => return true,
+        };
+        objects.entry((*name).to_owned()).or_default().insert(rest, label.clone()).is_none()
+    }
+
+    fn with_terms(mut self) -> Self {
+        for (name, router) in &self.routers {
+            let terms = router.get("rule").map(|rule| rule::terms(&rule.value));
+            self.terms.insert(name.clone(), terms.unwrap_or_default());
+        }
+        self
+    }
+
+    /// Why it is not known that Traefik served this service to the internet, with the way out.
+    pub(crate) fn doubt(&self, settings: &TraefikSettings) -> Option<String> {
+        self.id?;
+        if !self.is_enabled && !settings.exposed_by_default {
+            return Some(
+                "the service lacks `traefik.enable=true`: add it, or use `--traefik-exposed-by-default`"
+                    .to_owned(),
+            );
+        }
+        let public = || settings.public_labels.iter().filter_map(|pair| pair.split_once('='));
+        let is_public = |name: &str, value: &str| public().any(|pair| pair == (name, value));
+        let has_public = self.labels.iter().any(|(name, value)| is_public(name, value));
+        if !has_public && public().next().is_some() {
+            return Some(
+                "the service has none of the labels of `--traefik-public-label`".to_owned(),
+            );
+        }
+        let is_explained = |label: &&Label| {
+            is_public(&label.name, &label.value)
+                || settings.harmless_labels.iter().any(|pattern| covers(pattern, label))
+        };
+        let label = self.unknown.iter().find(|label| !is_explained(label))?;
+        Some(label.says(if is_of_http(label) {
+            "Traefik drops a service with an unknown label or a wrong value: correct it, or name it \
+             in `--traefik-harmless-label`"
+        } else {
+            "this label may have kept the service from the internet: remove it, or name it in \
+             `--traefik-public-label` or `--traefik-harmless-label`"
+        }))
+    }
+}
+
+fn is_of_http(label: &Label) -> bool {
+    label.name.to_ascii_lowercase().starts_with("traefik.http.")
+}
+
+/// Whether `NAME`, `NAME=VALUE` or `PREFIX*` stands for the label. No prefix covers what may be a misspelt guard.
+fn covers(pattern: &str, label: &Label) -> bool {
+    match (pattern.split_once('='), pattern.strip_suffix('*')) {
+        (Some((name, value)), _) => label.name == name && label.value == value,
+        (None, Some(prefix)) => label.name.starts_with(prefix) && !is_of_http(label),
+        (None, None) => label.name == pattern,
+    }
+}

@@ -1,0 +1,47 @@
+//! The rules for the routes of Traefik's labels.
+
+use super::scene::{About, Finding, PATIENCE, Scene, listed};
+use shoal_model::Service;
+use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
+use shoal_model::traefik::LabelRouteState;
+use std::collections::BTreeSet;
+
+/// A router that Traefik did not serve either is probably meant, unless an upgrade has just closed it.
+pub(super) fn closed(scene: &Scene<'_>, about: &About, service: &Service) -> Option<Finding> {
+    let settings = scene.state.traefik_settings()?;
+    let closed = scene.state.closed_label_routes(service.id);
+    let gravest = closed.iter().max_by_key(|report| report.state)?;
+    let names = BTreeSet::from_iter(closed.iter().map(|report| format!("`{}`", report.name)));
+    let reason =
+        format!("Traefik's labels leave {} of service `{}` closed", listed(names), about.name);
+    let command = format!("shoal svc explain {}", about.argument());
+    let is_meant = settings.is_reviewed && gravest.state == LabelRouteState::KeptBack;
+    // A stack may release a router before the service that defines its middleware.
+    Some(
+        about
+            .warning(Kind::RouteClosed, &reason, &command)
+            .quoting(&gravest.detail)
+            .graded(Severity::Notice, is_meant)
+            .after(PATIENCE),
+    )
+}
+
+pub(super) fn unreviewed(scene: &Scene<'_>) -> Option<Finding> {
+    scene.state.traefik_settings().filter(|settings| !settings.is_reviewed)?;
+    let reports = scene.state.translation().all_reports();
+    let doubtful = reports.filter(|report| report.state == LabelRouteState::Unreviewed);
+    let names = BTreeSet::from_iter(doubtful.map(|report| format!("`{}`", report.name)));
+    let is_exposed = !names.is_empty();
+    let reason = if is_exposed {
+        format!(
+            "routes are open that Traefik may have kept from the internet, namely {}",
+            listed(names)
+        )
+    } else {
+        "nobody has reviewed what Traefik's labels open since the upgrade".to_owned()
+    };
+    let about = scene.about(Subject::Cluster, "cluster", None);
+    let finding =
+        about.warning(Kind::RoutesUnreviewed, &reason, "shoal swarm update --traefik-labels");
+    Some(finding.graded(if is_exposed { Severity::Critical } else { Severity::Notice }, true))
+}
