@@ -16,4 +16,6 @@ mod site;
 mod slow;
 mod smuggling;
 mod streams;
+mod traefik;
+mod traefik_labels;
 mod wire;

@@ -31,7 +31,7 @@ pub(crate) fn judge(suite: &Suite, filters: &[&str]) -> Result<()> {
     run(command.args(["--test-threads=1", "--ignored", "--nocapture"]).args(filters))
 }
 
-/// The path of Traefik, which a long test also uses.
+/// The path of Traefik, which judges the routes of its labels. That test looks for this version below `target`.
 pub(crate) fn traefik() -> Result<PathBuf> {
     rival(TRAEFIK)
 }
