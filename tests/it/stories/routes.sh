@@ -114,4 +114,4 @@ shoal swarm update --trusted-proxy 192.0.2.1 --trusted-proxy 10.0.0.0/8 --proxy-
 docker swarm update --task-history-limit 4
 has '"TrustedProxies":["192.0.2.1/32","10.0.0.0/8"],"ProxyProtocol":true,"AccessLog":true' settings
 shoal swarm update --trusted-proxy none --proxy-protocol=false
-has '"Shoal":{"AccessLog":true}' eval 'settings | sed -E "s/\"[A-Za-z]+Ms\":[0-9]+,//g"'
+has '"Shoal":{"AccessLog":true,"CloudMetadata":"closed"}' eval 'settings | sed -E "s/\"[A-Za-z]+Ms\":[0-9]+,//g"'
