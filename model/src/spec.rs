@@ -616,6 +616,12 @@ impl ServiceSpec {
             || (!self.routes.is_empty() && self.task.networks.is_empty())
     }
 
+    /// Whether the service or its containers have a label for Traefik.
+    pub fn has_traefik_labels(&self) -> bool {
+        let mut names = self.labels.keys().chain(self.task.container.labels.keys());
+        names.any(|name| crate::traefik::label_key(name).is_some())
+    }
+
     /// Why its tasks are never moved while they run, as the end of a sentence. `None`: they may be.
     pub fn why_immovable(&self) -> Option<&'static str> {
         let task = &self.task;

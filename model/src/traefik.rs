@@ -2,7 +2,6 @@
 //!
 //! The crate `shoal-traefik` reads the labels. See docs/reference/traefik.md.
 
-use crate::ServiceSpec;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -94,10 +93,4 @@ impl fmt::Display for LabelRoute {
 pub fn label_key(name: &str) -> Option<&str> {
     let (root, key) = name.split_once('.')?;
     root.eq_ignore_ascii_case("traefik").then_some(key)
-}
-
-/// Whether the service or its containers have a label for Traefik.
-pub fn has_labels(spec: &ServiceSpec) -> bool {
-    let mut names = spec.labels.keys().chain(spec.task.container.labels.keys());
-    names.any(|name| label_key(name).is_some())
 }

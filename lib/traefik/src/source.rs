@@ -4,7 +4,7 @@ use crate::rule::{self, Term};
 use crate::section::{Label, Section};
 use crate::{file, schema};
 use shoal_model::netstate::STACK_LABEL;
-use shoal_model::traefik::{TraefikSettings, has_labels, label_key};
+use shoal_model::traefik::{TraefikSettings, label_key};
 use shoal_model::{Labels, ServiceId, ServiceSpec};
 use std::collections::BTreeMap;
 
@@ -42,7 +42,7 @@ impl Source {
     /// Reads the labels of a service and of its containers, of which those of the service win. `None` if it has none
     /// for Traefik, or has switched them off.
     pub fn of_service(id: ServiceId, spec: &ServiceSpec) -> Option<Self> {
-        if !has_labels(spec) {
+        if !spec.has_traefik_labels() {
             return None;
         }
         let mut labels = spec.task.container.labels.clone();

@@ -6,7 +6,7 @@ use super::validate;
 use crate::store::State;
 use shoal_model::control::LabelRouteChange;
 use shoal_model::control::request::PlanLabelRoutes;
-use shoal_model::traefik::{LabelRoute, LabelRouteState, TraefikSettings, has_labels};
+use shoal_model::traefik::{LabelRoute, LabelRouteState, TraefikSettings};
 use shoal_model::{ServiceId, ServiceSpec};
 use shoal_traefik::Translation;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +33,8 @@ pub(super) fn explain(state: &State, id: ServiceId) -> Vec<String> {
 /// The warnings of a service that is about to get `spec`.
 pub(super) fn review(state: &State, spec: &ServiceSpec) -> Vec<String> {
     let stored = state.service_by_name(&spec.name);
-    let matters = has_labels(spec) || stored.is_some_and(|service| has_labels(&service.spec));
+    let matters = spec.has_traefik_labels()
+        || stored.is_some_and(|service| service.spec.has_traefik_labels());
     let Some(settings) = state.traefik_settings().filter(|_| matters) else { return Vec::new() };
     warnings(state.translation(), &state.translation_with(settings, Some(spec)))
 }

@@ -7,7 +7,7 @@ use super::state::State;
 use shoal_model::command::{ObjectKey, Rejection};
 use shoal_model::route::{Host, PathPrefix, RouteKey, RouteSpec};
 use shoal_model::secret::SecretKind;
-use shoal_model::traefik::{self, LabelRoute, TraefikSettings};
+use shoal_model::traefik::{LabelRoute, TraefikSettings};
 use shoal_model::{ClusterSpec, Secret, Service, ServiceId, ServiceSpec};
 use shoal_traefik::{Input, MadeRoute, OwnRoute, Source, Translation};
 use std::collections::BTreeSet;
@@ -48,7 +48,7 @@ pub(super) fn remove(service: &Service, indexes: &mut Indexes) {
 }
 
 fn is_routed(service: &Service) -> bool {
-    !service.spec.routes.is_empty() || traefik::has_labels(&service.spec)
+    !service.spec.routes.is_empty() || service.spec.has_traefik_labels()
 }
 
 /// Whether both versions have the same routes, and mean the same to the labels of other services.

@@ -4,7 +4,7 @@ use super::{Invalid, ensure};
 use crate::store::State;
 use shoal_model::route::RouteKey;
 use shoal_model::secret::SecretKind;
-use shoal_model::traefik::{TraefikSettings, has_labels};
+use shoal_model::traefik::TraefikSettings;
 use shoal_model::{ClusterSpec, Secret, ServiceSpec};
 use shoal_traefik::{Conflict, Contested, Source};
 
@@ -97,7 +97,7 @@ pub(crate) fn traefik_file(config: &Secret) -> Result<(), Invalid> {
 
 /// The conflicts between labels, or between labels and routes, that `spec` would bring to its service.
 pub(crate) fn label_conflicts(state: &State, spec: &ServiceSpec) -> Vec<Conflict> {
-    let matters = has_labels(spec) || !spec.routes.is_empty();
+    let matters = spec.has_traefik_labels() || !spec.routes.is_empty();
     let Some(settings) = state.traefik_settings().filter(|_| matters) else { return Vec::new() };
     let present = &state.translation().conflicts;
     let conflicts = state.translation_with(settings, Some(spec)).conflicts.into_iter();

@@ -23,7 +23,7 @@ use shoal_model::placement::AFFINITIES_MAX;
 use shoal_model::spec::{OnPartition, UpdateOrder};
 use shoal_model::task::NESTED_VOLUMES_MAX;
 use shoal_model::zone::Zone;
-use shoal_model::{NetworkId, ServiceId, ServiceMode, ServiceSpec, fence, traefik};
+use shoal_model::{NetworkId, ServiceId, ServiceMode, ServiceSpec, fence};
 use shoal_wire::docker::service as wire;
 use shoal_wire::docker::settings::{AS_FIELDS, CANARY};
 use shoal_wire::docker::value::Updated;
@@ -137,7 +137,7 @@ async fn leader_warnings(
     rollback: bool,
 ) -> ApiResult<Vec<String>> {
     let matters = |spec: &ServiceSpec| {
-        spec.task.named_volumes().next().is_some() || traefik::has_labels(spec)
+        spec.task.named_volumes().next().is_some() || spec.has_traefik_labels()
     };
     if !matters(spec) && !before.is_some_and(matters) {
         return Ok(Vec::new());
