@@ -77,6 +77,9 @@ remote() {
         shoal volume backup two
         wait $!
     done
+    # A backup leaves the old snapshots for the next time if another holds the lock.
+    shoal volume backup one
+    shoal volume backup two
     is 'one one two' sorted shoal volume backups --from $1 --format '{{.Volume}}'
     shoal volume restore one --as one-again --node worker2
     shoal volume restore two --as two-again --node worker1
