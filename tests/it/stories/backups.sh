@@ -115,6 +115,8 @@ s3() {
 
 sftp() {
     mkdir -p store/bucket
+    # rclone ends a session without an exit status, which `init` of restic 0.14 takes for a failure.
+    restic -r store/bucket/volumes init
     ssh-keygen -qt ed25519 -N '' -f client && ssh-keygen -qt ed25519 -N '' -f server
     serve manager1 rclone serve sftp --config /dev/null --dir-cache-time 3s --addr :2222 --key $PWD/server \
         --authorized-keys $PWD/client.pub $PWD/store
