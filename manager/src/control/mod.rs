@@ -11,6 +11,7 @@ mod certificate;
 mod cluster;
 mod cluster_backup;
 pub(crate) mod crashes;
+pub(crate) mod detours;
 mod error;
 mod execute;
 mod explain;

@@ -3,7 +3,7 @@
 use super::error::{Failure, rpc_error};
 use super::handler::{Call, Handler};
 use super::validate::REPLICAS_MAX;
-use super::{labels, network, secret, service, steer};
+use super::{detours, labels, network, secret, service, steer};
 use crate::consensus::ProposeError;
 use crate::expansion::{OWN_SPECS_BYTES_MAX, own_bytes, task_count};
 use crate::loops::forecast::Forecast;
@@ -146,7 +146,9 @@ fn make_changes(
         }
         let actions = decide(&copy.state)?;
         for spec in actions.iter().filter_map(written_spec) {
-            warnings.insert(spec.name.clone(), review::warnings(&copy.state, spec, false));
+            let mut own = review::warnings(&copy.state, spec, false);
+            own.extend(detours::warnings(&copy.state, spec));
+            warnings.insert(spec.name.clone(), own);
         }
         copy.apply(actions).map_err(refusal)
     };

@@ -113,6 +113,7 @@ impl Handler for ReviewService {
         let before = call.state.service_by_name(&self.spec.name).map(|service| &service.spec);
         let spec = pinned(call.state, &self.spec, before);
         let mut warnings = review::warnings(call.state, &spec, self.rollback);
+        warnings.extend(super::detours::warnings(call.state, &spec));
         warnings.extend(super::labels::review(call.state, &spec));
         Ok(warnings)
     }

@@ -1,7 +1,7 @@
 //! The writes that give one network, secret or service what a version declares. None is needed twice.
 
 use crate::consensus::IdSource;
-use crate::control::{Failure, network, secret, service, validate};
+use crate::control::{Failure, detours, network, secret, service, validate};
 use crate::progress;
 use crate::store::State;
 use crate::volumes::{protection, review, writers};
@@ -105,13 +105,13 @@ impl<'a> Steps<'a> {
         self.is_rollback && state.backup_secret_user(stored).is_some()
     }
 
-    /// The warnings about the volumes of a service that gets its new spec next.
+    /// The warnings about the volumes and the routes of a service that gets its new spec next.
     pub(crate) fn review(&self, state: &State, wanted: &StackService) -> Vec<String> {
         let mut spec = self.linked(state, &wanted.spec);
         if let Some(stored) = state.service_by_name(&spec.name) {
             spec = self.successor(state, stored, spec, wanted.keeps_replicas, false);
         }
-        review::warnings(state, &spec, self.is_rollback)
+        [review::warnings(state, &spec, self.is_rollback), detours::warnings(state, &spec)].concat()
     }
 
     /// Gives a service its new spec. `restart`: it gets new tasks even if its spec is the same.

@@ -25,7 +25,7 @@ refused 'no such route: `shop.test/x`' shoal route inspect shop.test/x
 change --update-failure-action rollback --update-monitor 100ms --update-order start-first web
 change --route-add shop.test/admin:8080,allow=10.0.0.0/8 web
 has 'port 8080 is also published' shoal svc update --plan --publish-add 8080:8080 web
-has 'take `shop.test/v1/admin` for the same path' shoal svc update --plan --route-add shop.test/v1:8080,strip-prefix web
+has 'take `shop.test/v1/admin` for a guarded path' shoal svc update --plan --route-add shop.test/v1:8080,strip-prefix web
 change --entrypoint /missing web
 soon is rollback_completed state web
 is 'shop.test shop.test/admin shop.test/api www.shop.test' names

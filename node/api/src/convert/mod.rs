@@ -5,7 +5,6 @@ pub(crate) mod cluster;
 pub(crate) mod common;
 pub(crate) mod container_in;
 pub(crate) mod container_out;
-pub(crate) mod detours;
 pub(crate) mod endpoint_in;
 mod endpoint_out;
 pub(crate) mod host_in;

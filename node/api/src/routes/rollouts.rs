@@ -1,8 +1,6 @@
 //! Extensions to Docker's API for updates: plans, the versions of a spec, steering, and the runs of scheduled jobs.
 
-use super::services::{
-    complete, detour_warnings, generated_name, image_volume_warnings, network_names,
-};
+use super::services::{complete, generated_name, image_volume_warnings, network_names};
 use super::shoal::write_refusal;
 use crate::body::{Dialect, Place};
 use crate::cluster::{self, ask};
@@ -77,8 +75,6 @@ async fn plan(api: Api, call: V1<(), PlanRequest>) -> ApiResult<planned::Plan> {
             spec.name = generated_name(id);
         }
         at.warnings().extend(image_volume_warnings(&api, &spec));
-        let before = present.iter().map(|it| &it.service.spec).find(|it| it.name == spec.name);
-        at.warnings().extend(detour_warnings(&spec, before));
         request.services.push(CreateService { id, spec });
     }
     for name in body.remove {

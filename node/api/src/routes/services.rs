@@ -3,7 +3,7 @@
 use crate::body::{Place, Typed};
 use crate::cluster::{self, ask};
 use crate::convert::service::{self, ServiceDetail};
-use crate::convert::{detours, service_spec};
+use crate::convert::service_spec;
 use crate::edge::caller::Permission::{Read, Write};
 use crate::edge::table::{Route, delete, get, post};
 use crate::error::{ApiError, ApiResult};
@@ -90,7 +90,6 @@ pub(super) async fn spec_warnings(
     warnings.extend(traefik_warnings(api, spec, before).await?);
     warnings.extend(replicas_warning(spec, before));
     warnings.extend(image_volume_warnings(api, spec));
-    warnings.extend(detour_warnings(spec, before));
     let is_new = |port: &_| !before.is_some_and(|before| before.endpoint.ports.contains(port));
     let ports: Vec<_> = spec.endpoint.ports.iter().filter(|port| is_new(*port)).collect();
     let is_newly_routed = !spec.routes.is_empty() && before.is_none_or(|it| it.routes.is_empty());
@@ -101,14 +100,6 @@ pub(super) async fn spec_warnings(
         );
     }
     Ok(warnings)
-}
-
-/// Names the ways around the guards of the service's routes that `before` did not have.
-pub(super) fn detour_warnings(spec: &ServiceSpec, before: Option<&ServiceSpec>) -> Vec<String> {
-    let of = |spec: &ServiceSpec| detours::warnings(&spec.routes, &spec.endpoint.ports);
-    let known = before.map(of).unwrap_or_default();
-    let new = of(spec).into_iter().filter(|warning| !known.contains(warning));
-    new.map(|warning| format!("in service `{}`, {warning}", spec.name)).collect()
 }
 
 /// Names the volumes of the image that would cover a part of a named volume. If this node lacks the image, the task's node
@@ -129,7 +120,7 @@ pub(super) fn image_volume_warnings(api: &Api, spec: &ServiceSpec) -> Vec<String
     paths.filter_map(warning).take(NESTED_VOLUMES_MAX).collect()
 }
 
-/// The leader's warnings about the volumes and the labels of a service that is about to get `spec`.
+/// The leader's warnings about the volumes, the routes and the labels of a service that is about to get `spec`.
 async fn leader_warnings(
     api: &Api,
     spec: &ServiceSpec,
@@ -137,7 +128,9 @@ async fn leader_warnings(
     rollback: bool,
 ) -> ApiResult<Vec<String>> {
     let matters = |spec: &ServiceSpec| {
-        spec.task.named_volumes().next().is_some() || spec.has_traefik_labels()
+        spec.task.named_volumes().next().is_some()
+            || !spec.routes.is_empty()
+            || spec.has_traefik_labels()
     };
     if !matters(spec) && !before.is_some_and(matters) {
         return Ok(Vec::new());
