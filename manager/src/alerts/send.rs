@@ -63,7 +63,12 @@ pub(crate) fn send(
         let id = state.cluster().map(|it| it.id.to_string()).unwrap_or_default();
         id.chars().take(CLUSTER_ID_CHARS).collect()
     });
-    let mut content = content(spec.form, &cluster, message, now);
+    // A leader of 0.1.0 may have queued the message with its quotes.
+    let mut message = message.clone();
+    for alert in message.alerts.iter_mut().filter(|_| !spec.gets_quotes) {
+        alert.condition = alert.condition.clone().without_quote();
+    }
+    let mut content = content(spec.form, &cluster, &message, now);
     let (id, seconds) = (format!("msg_{}", message.id), now.seconds().to_string());
     let signature = signature(&spec.key.0, &id, &seconds, &content.body);
     content.headers.extend([
