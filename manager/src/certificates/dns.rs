@@ -73,7 +73,11 @@ impl Edit<'_> {
         let (method, payload) = (http::Method::POST, Payload::Bytes(body.into()));
         let headers = [(http::header::CONTENT_TYPE, "application/json")];
         let request = Request { method: &method, headers: &headers, payload: &payload };
-        let response = client.once(&url, request, secret).await.map_err(|err| chain(&err))?;
+        // The outermost error of a connection names the path, which may be all that protects the hook.
+        let response = client.once(&url, request, secret).await.map_err(|err| {
+            let cause = std::error::Error::source(&err).map(chain).unwrap_or_default();
+            format!("the hook can't be reached: {cause}")
+        })?;
         // The body is not shown, since it may repeat the credentials.
         let checked = successful(response, |_, _| "the hook refused".to_owned()).await;
         checked.map(drop).map_err(|err| chain(&err))
