@@ -51,6 +51,20 @@ pub struct Certificate {
     /// Each stays here until it has a successor and, if an ACME authority has issued it, is revoked.
     #[serde(default, with = "Added::<9, 122>")]
     pub exposed: Vec<Vec<u8>>,
+    /// The ordered certificates that were served before `issued`, oldest first and fewer than [`EXPOSED_MAX`]. Their keys
+    /// are good until they expire, so a rotation revokes them too.
+    #[serde(default, with = "Added::<9, 160>")]
+    pub superseded: Vec<Superseded>,
+    /// The authority has refused for good to revoke one of the certificates of the last rotation.
+    #[serde(default, with = "Added::<9, 161>")]
+    pub has_unrevoked: bool,
+}
+
+/// A certificate that has a successor.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Superseded {
+    pub der: Vec<u8>,
+    pub not_after: Timestamp,
 }
 
 /// Maximum length of [`Certificate::exposed`].
@@ -245,6 +259,18 @@ impl Certificate {
             Some(_) if self.order.is_some() => CertificateState::Renewing,
             Some(_) => CertificateState::Valid,
         }
+    }
+
+    /// Serves `next` from now on, and remembers an ordered certificate that it replaces.
+    pub fn supersede(&mut self, next: Issued, now: Timestamp) {
+        let old = self.issued.take().filter(|old| matches!(old.source, Source::Acme(_)));
+        if let Some(Issued { chain_der, not_after, .. }) = old {
+            let leaf = chain_der.into_iter().next().filter(|leaf| !self.exposed.contains(leaf));
+            self.superseded.extend(leaf.map(|der| Superseded { der, not_after }));
+        }
+        self.superseded.retain(|earlier| now < earlier.not_after);
+        self.superseded.drain(..self.superseded.len().saturating_sub(EXPOSED_MAX - 1));
+        self.issued = Some(next);
     }
 
     /// An exposed certificate that is no longer served, and so can be revoked.

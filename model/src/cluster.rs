@@ -331,10 +331,10 @@ impl FormerManager {
     /// Tells the user what to rotate after the node's removal.
     pub fn advice(&self) -> String {
         format!(
-            "node `{}` was a manager, and knew every key and secret of the cluster: run `shoal swarm ca \
-             --rotate`; if the machine is not trusted, also run `shoal swarm unlock-key --rotate` (with \
-             autolock), replace the ACME account's key, the sites' keys and the local root with `shoal \
-             cert rotate account sites local-root`, and change the secrets",
+            "node `{}` was a manager, and knew every key and secret of the cluster. If you don't trust the \
+             machine, replace the ACME account's key, the sites' keys and the local root with `shoal cert rotate \
+             account sites local-root`, run `shoal swarm unlock-key --rotate` (with autolock), and change the \
+             secrets. In any case run `shoal swarm ca --rotate`, which ends this warning",
             self.name
         )
     }

@@ -57,10 +57,12 @@ pub(super) fn balance(
                 trouble: None,
                 unused_since: None,
                 exposed: Vec::new(),
+                superseded: stored.map(|it| it.superseded.clone()).unwrap_or_default(),
+                has_unrevoked: false,
             },
         };
-        if own.is_some() {
-            next.issued = own.cloned();
+        if let Some(own) = own {
+            next.supersede(own.clone(), now);
         } else if next.source == Source::Local {
             if let (None, Some(cluster)) = (&issuers.local_root, state.cluster()) {
                 issuers.local_root = Some(site::local_root(cluster.id, now)?);

@@ -116,10 +116,12 @@ impl Attempt {
         let certificate = CertificateDer::from(leaf.as_slice());
         let reason = Some(RevocationReason::KeyCompromise);
         let name = &self.certificate.name;
+        let mut is_refused = false;
         match account.revoke(&RevocationRequest { certificate: &certificate, reason }).await {
             Ok(()) => info!(name, "revoked an exposed certificate"),
             Err(Error::Api(problem)) if is_kind(&problem, "alreadyRevoked") => {}
             Err(err) if is_final(&err) || matches!(err, Error::Str(_)) => {
+                is_refused = true;
                 warn!(
                     name,
                     quote = words(&err),
@@ -128,8 +130,11 @@ impl Attempt {
             }
             Err(_) => return FAILED_REVOCATION_PAUSE,
         }
-        let saved = self.save(|stored| stored.exposed.retain(|exposed| *exposed != leaf)).await;
-        saved.map_or(STORE_PAUSE, |()| Duration::ZERO)
+        let settle = |stored: &mut Certificate| {
+            stored.exposed.retain(|exposed| *exposed != leaf);
+            stored.has_unrevoked |= is_refused;
+        };
+        self.save(settle).await.map_or(STORE_PAUSE, |()| Duration::ZERO)
     }
 
     async fn advance(&mut self) -> Result<(), Setback> {
@@ -167,10 +172,11 @@ impl Attempt {
             completed => completed?,
         };
         self.remove_record().await;
+        let now = self.context.clock.now();
         // A rotation drops the order, because its key is exposed too.
         let adopt = |stored: &mut Certificate| {
             if stored.order.take_if(|order| order.key_der == issued.key_der).is_some() {
-                stored.issued = Some(issued.clone());
+                stored.supersede(issued.clone(), now);
                 stored.trouble = None;
             }
         };

@@ -172,6 +172,8 @@ mod tests {
             trouble: None,
             unused_since: None,
             exposed: Vec::new(),
+            superseded: Vec::new(),
+            has_unrevoked: false,
         }
     }
 

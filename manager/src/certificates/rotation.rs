@@ -6,6 +6,7 @@ use super::settings::{issuers_write, roots};
 use super::web::Web;
 use crate::context::Context;
 use crate::control::Failure;
+use crate::netfeed::is_ingress_node;
 use crate::store::State;
 use instant_acme::Error;
 use rustls_pki_types::PrivatePkcs8KeyDer;
@@ -14,6 +15,7 @@ use shoal_model::Timestamp;
 use shoal_model::certificate::{Account, Certificate, EXPOSED_MAX, Issuers, KeyKind, Source};
 use shoal_model::cluster::Redacted;
 use shoal_model::error::{chain, printable};
+use shoal_model::ingress::INGRESS_LABEL;
 use shoal_model::rpc::ErrorCode;
 use shoal_transport::ca::site;
 use std::collections::BTreeSet;
@@ -31,22 +33,50 @@ pub(crate) async fn rotate(
     state: &State,
     kind: KeyKind,
 ) -> Result<Vec<String>, Failure> {
-    let formers = state.cluster().into_iter().flat_map(|cluster| &cluster.former_managers);
-    let mut formers = formers.filter_map(|former| state.node(former.node_id));
-    if let Some(name) = formers.find(|node| node.manager.is_some()).map(|node| node.display_name())
-    {
-        return Err(Failure::precondition(format!(
-            "node `{name}` is still being demoted, and would get the new keys: try again when `shoal node ls` shows it as a worker"
-        )));
-    }
+    check_formers(state, kind).map_err(Failure::precondition)?;
     match kind {
         KeyKind::Account => rotate_account(context, state).await,
         KeyKind::Sites => {
             expose_all(context, |source| !matches!(source, Source::Secret(_))).await?;
-            Ok(own_certificates(state))
+            Ok([own_certificates(state), left_behind(state, context.clock.now())].concat())
         }
         KeyKind::LocalRoot => rotate_local_root(context, state).await,
     }
+}
+
+/// A warning for each host that has a secret's certificate now, while one that was ordered for it has not expired.
+fn left_behind(state: &State, now: Timestamp) -> Vec<String> {
+    let own = state.certificates().filter(|stored| matches!(stored.source, Source::Secret(_)));
+    let warnings = own.filter_map(|stored| {
+        let end = stored.superseded.iter().map(|earlier| earlier.not_after).max()?;
+        (now < end).then(|| {
+            format!(
+                "a certificate that was ordered for `{}` before it got your own is good until {}: ask the authority to revoke it",
+                stored.name,
+                end.format("%F")
+            )
+        })
+    });
+    warnings.collect()
+}
+
+/// Checks that the new keys would not go to a node that was a manager.
+fn check_formers(state: &State, kind: KeyKind) -> Result<(), String> {
+    let formers = state.cluster().into_iter().flat_map(|cluster| &cluster.former_managers);
+    for node in formers.filter_map(|former| state.node(former.node_id)) {
+        let name = node.display_name();
+        if node.manager.is_some() {
+            return Err(format!(
+                "node `{name}` is still being demoted, and would get the new keys: try again when `shoal node ls` shows it as a worker"
+            ));
+        }
+        if kind != KeyKind::Account && is_ingress_node(node) {
+            return Err(format!(
+                "node `{name}` was a manager, and would get the new keys as an ingress node: remove it, or its label `{INGRESS_LABEL}`"
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// A warning for each secret whose certificate is served.
@@ -103,6 +133,9 @@ fn exposed(stored: &Certificate, now: Timestamp) -> Certificate {
     // The order has a key too.
     let mut certificate =
         Certificate { order: None, trouble: None, orders: stored.orders.min(1), ..stored.clone() };
+    certificate.has_unrevoked = false;
+    let earlier = certificate.superseded.drain(..).filter(|earlier| now < earlier.not_after);
+    certificate.exposed.extend(earlier.map(|earlier| earlier.der));
     if let Some(issued) = &mut certificate.issued {
         issued.renew_at = issued.renew_at.min(now);
         let leaf = issued.chain_der.first().filter(|leaf| !stored.exposed.contains(leaf));

@@ -49,6 +49,11 @@ shoal swarm backup --key-file key before
 public_key=$(served_key public.pem shop.example.com)
 local_key=$(served_key local.pem shop.test)
 serials=$(shoal cert inspect -f '{{.Issued.Serial}}' shop.example.com old.example.com)
+# A renewal since the theft leaves the stolen certificate valid.
+serial=$(cert shop.example.com '{{.Issued.Serial}}')
+shoal cert renew shop.example.com
+soon is false cert shop.example.com "{{eq .Issued.Serial \"$serial\"}}"
+serials+=" $(cert shop.example.com '{{.Issued.Serial}}')"
 has 'the key in the secret `bought` is not replaced' shoal cert rotate account sites
 for serial in ${serials:?}; do has Revoked standing $serial; done
 has Valid standing $(cert shop.example.com '{{.Issued.Serial}}')
@@ -77,7 +82,8 @@ stop_authority
 refused 'the key of the ACME account is not replaced' shoal cert rotate account
 # This authority does not know the key, as if a thief had changed it first.
 authority
-has 'the next order makes a new account' shoal cert rotate account sites
+has 'the next order makes a new account' shoal cert rotate account
+refused 'the authority refuses to revoke an old certificate' shoal cert rotate sites
 stop_authority
 refused 'the old key of `shop.example.com` is still good' shoal cert rotate sites
 soon get public.pem shop.example.com

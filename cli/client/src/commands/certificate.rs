@@ -90,8 +90,8 @@ async fn follow_rotation(client: &Client) -> Result<Vec<String>> {
     let mut fewest = usize::MAX;
     let mut deadline = Instant::now();
     loop {
-        let mut left = client.v1(&LIST, &[]).send().await?;
-        left.retain(|certificate| certificate.rotating);
+        let all = client.v1(&LIST, &[]).send().await?.into_iter();
+        let (left, ended): (Vec<_>, Vec<_>) = all.partition(|certificate| certificate.rotating);
         if left.len() < fewest && !left.is_empty() {
             eprintln!("Certificates that are still to be replaced or revoked: {}", left.len());
             fewest = left.len();
@@ -107,7 +107,14 @@ async fn follow_rotation(client: &Client) -> Result<Vec<String>> {
                     certificate.host
                 )
             });
-            return Ok(lines.collect());
+            let unrevoked = ended.iter().filter(|certificate| certificate.unrevoked);
+            let refusals = unrevoked.map(|certificate| {
+                format!(
+                    "`{}` has a new key, but the authority refuses to revoke an old certificate: ask its operator to do that",
+                    certificate.host
+                )
+            });
+            return Ok(lines.chain(refusals).collect());
         }
         sleep(ROTATION_POLL_PERIOD).await;
     }

@@ -51,6 +51,9 @@ pub struct Certificate {
     /// A rotation of its key has not ended: the old certificate is still served, or not yet revoked.
     #[serde(default)]
     pub rotating: bool,
+    /// The authority has refused to revoke an old certificate in the last rotation.
+    #[serde(default)]
+    pub unrevoked: bool,
 }
 
 words! {

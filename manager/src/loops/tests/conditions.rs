@@ -119,6 +119,8 @@ fn own_step(world: &mut World, memory: &mut Memory, words: &[&str]) -> bool {
                 trouble: Some(Trouble { message, since: now, last_at: now, retry_at: None }),
                 unused_since: None,
                 exposed: Vec::new(),
+                superseded: Vec::new(),
+                has_unrevoked: false,
             };
             world.apply(vec![StoreAction::Create(Object::Certificate(Box::new(certificate)))]);
         }

@@ -80,6 +80,8 @@ fn a_site_goes_only_to_proxies_is_waited_for_and_is_never_saved() {
         trouble: None,
         unused_since: None,
         exposed: Vec::new(),
+        superseded: Vec::new(),
+        has_unrevoked: false,
     })))]);
     scene.follow();
     assert_eq!(scene.term.missing(version), BTreeSet::from([node_id(3)]));
