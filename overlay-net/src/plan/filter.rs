@@ -107,6 +107,7 @@ fn define_sets(sets: &mut Sets) {
     }
     entrances::define_sets(sets);
     let published = joined((TYPE_PROTO, 1), port);
+    sets.define("gateways4", SetDefinition::of(Family::V4.key()));
     sets.define("daemon_ports", SetDefinition::of(port));
     sets.define("published", SetDefinition::of(published).to(verdict));
     let tunnel_end = SetDefinition::of((TYPE_ETHER, 6));
@@ -151,6 +152,14 @@ fn add_guard(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
         Rule::default().input_starts(&names.container_prefix, true).goes_to("from_container"),
         zone_of_entry_node(&names.tunnel),
     ];
+    // Programs trust their gateway, because proxies come from there. The entry node can't refuse a client with that
+    // address, as it may not know the network.
+    let as_gateway = Rule::default().input_is(&names.tunnel).address_in_set(
+        Family::V4,
+        Side::Source,
+        "gateways4",
+    );
+    guard.push(as_gateway.count("foreign_source").ends(Verdict::Drop));
     for device in [names.mesh.as_str(), names.tunnel.as_str(), "lo"] {
         guard.push(Rule::default().input_is(device).ends(Verdict::Accept));
     }
@@ -494,6 +503,7 @@ fn add_network(network: &NetNetwork, names: &LinkNames, sets: &mut Sets, chains:
     let chain = format!("net-{}", network.id);
     let subnets =
         std::iter::once(IpNet::V4(network.subnets.ipv4)).chain(network.subnets.ipv6.map(IpNet::V6));
+    sets.put_address("gateways", network.subnets.gateway.into(), None);
     let mut rules = Vec::new();
     for subnet in subnets {
         sets.put_net("subnets", subnet, None);

@@ -268,6 +268,21 @@ fn forged_sources_are_dropped_and_counted() {
 }
 
 #[test]
+fn no_client_of_a_published_port_poses_as_the_proxy() {
+    let mut web = Web::new();
+    web.set_rotation(1, false);
+    // The first host stands for an entry node that lets the address in.
+    web.hosts[0].space.sh("ip addr add 10.0.1.1/32 dev lo");
+    let entry = web.hosts[0].wire();
+    let sent = inside(web.hosts[0].space.enter(), move || {
+        let socket = std::net::UdpSocket::bind("10.0.1.1:0").unwrap();
+        socket.send_to(b"?", (entry, 80)).unwrap();
+    });
+    sent.join().unwrap();
+    assert!(web.hosts[1].drops("foreign_source") > 0);
+}
+
+#[test]
 fn internal_networks_have_no_way_out_and_others_have() {
     let web = Web::new();
     let outsider = web.outsider();
