@@ -125,6 +125,12 @@ fn root_a_drop_rule_that_can_not_be_read_is_named_while_it_concerns_a_published_
         iptables -D INPUT 5; iptables -t raw -A PREROUTING -p tcp --dport 8000 $range -j DROP
         quiet; silent wan 192.0.2.1:8000
 
+        # The clients that return miss the rule that accepts.
+        iptables -N friends; iptables -A friends $range -j RETURN; iptables -A friends -j ACCEPT
+        iptables -I INPUT -p tcp --dport 8000 -j DROP; iptables -I INPUT -p tcp -j friends
+        has 'WARNING: rule 1 of the firewall chain `ip filter friends`' docker info
+        iptables -D INPUT 1; iptables -D INPUT 1
+
         iptables -N banned; iptables -A INPUT $range -j banned; quiet
         iptables -A banned -j REJECT; has "$named" docker info
         # No client gets as far as the rule.

@@ -470,7 +470,11 @@ impl EngineHandle {
             ipv4_forwarding: host::forwards_ipv4(),
             warnings: [
                 recover::warnings(&options.data_root, self.image_store()).await?,
-                self.firewall_warnings().await,
+                self.firewall_warnings()
+                    .await
+                    .iter()
+                    .map(|text| format!("WARNING: {text}"))
+                    .collect(),
                 Vec::from_iter(crate::config::apparmor::warning()),
             ]
             .concat(),

@@ -52,8 +52,14 @@ impl Skipped {
 impl Decisions {
     pub(super) fn of(table: &Table, base: &BaseChain, packet: &Packet) -> Self {
         let policy_accepts = base.policy_accepts;
-        let mut walk =
-            Walk { table, packet, policy_accepts, rules_left: RULES_MAX, found: Self::default() };
+        let mut walk = Walk {
+            table,
+            packet,
+            base: &base.name,
+            policy_accepts,
+            rules_left: RULES_MAX,
+            found: Self::default(),
+        };
         let undecided = walk.chain(&base.name, Condition::constant(true), 0);
         let mut found = walk.found;
         let is_complete = found.verdicts.last().is_some_and(|(flows, _)| *flows == Flows::any());
@@ -107,6 +113,8 @@ impl Decisions {
 struct Walk<'a> {
     table: &'a Table,
     packet: &'a Packet,
+    /// The name of the chain at which the walk begins.
+    base: &'a str,
     policy_accepts: bool,
     rules_left: usize,
     found: Decisions,
@@ -178,7 +186,8 @@ impl Walk<'_> {
                 Action::Goto(next) => {
                     !self.policy_accepts || self.has_drop(next, &mut BTreeSet::new())
                 }
-                Action::Return => !self.policy_accepts && depth == 0,
+                Action::Return if depth == 0 => !self.policy_accepts,
+                Action::Return => self.accepts_after(chain, index) && self.base_might_drop(),
             };
             if might_drop {
                 dropped.extend_from_slice(live.and(matched).parts());
@@ -198,6 +207,18 @@ impl Walk<'_> {
             connections: Condition::any_of(dropped),
             decided_ports,
         });
+    }
+
+    /// Whether a later rule of the chain accepts connections.
+    fn accepts_after(&self, chain: &str, index: usize) -> bool {
+        let later = self.table.rules(chain).iter().skip(index + 1);
+        let mut results =
+            later.flat_map(|rule| expressions::run(self.table, rule, self.packet).results);
+        results.any(|(_, action)| matches!(action, Action::Accept))
+    }
+
+    fn base_might_drop(&self) -> bool {
+        !self.policy_accepts || self.has_drop(self.base, &mut BTreeSet::new())
     }
 
     /// Whether a rule of the chain, or of one that it leads to, might drop a connection.
