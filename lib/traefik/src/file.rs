@@ -87,6 +87,11 @@ fn yaml(text: &str, flat: &mut Flat) -> Result<(), String> {
         let refused = |why: &str| Err(format!("line {}: {why}", span.start.line()));
         let ends_value = match (event, open.last_mut()) {
             (Event::Alias(_), _) => return refused("write the value in place of the alias"),
+            (Event::Scalar(name, ..), Some(Open::Mapping { has_key: false, .. }))
+                if name == "<<" =>
+            {
+                return refused("write the keys in place of `<<`");
+            }
             (
                 Event::Scalar(name, ..),
                 Some(Open::Mapping { has_key: has_key @ false, is_empty }),

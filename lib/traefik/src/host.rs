@@ -256,10 +256,17 @@ impl<'a> Site<'_, 'a> {
         out.routes.entry(route.spec.key.clone()).or_insert(route);
     }
 
-    /// The refusal of an open claim that an own route replaces.
+    /// The refusal of a claim that an own route replaces.
     fn taken(&self, entry: &Entry<'a>, out: &mut Translation) -> Option<Refusal> {
-        entry.opening().filter(|_| self.is_named(entry))?;
-        let own = self.replacement(&entry.claim)?;
+        let own = self.replacement(&entry.claim).filter(|_| self.is_named(entry))?;
+        if let Err(refusal) = &entry.claim.verdict {
+            let text = format!(
+                "route `{}` of service `{}` serves its requests instead, WITHOUT this router's guards; {}",
+                own.spec.key, own.service_name, refusal.text
+            );
+            return Some(Refusal { kind: refusal.kind, text });
+        }
+        entry.opening()?;
         out.conflicts.insert(Conflict {
             claimant: entry.claim.source.name.clone(),
             holder: own.service_name.to_owned(),

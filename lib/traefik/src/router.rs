@@ -89,7 +89,18 @@ pub(crate) fn claims<'a>(
             judged.effects.doubt = doubt.clone().or(judged.effects.doubt.take());
             notes.append(&mut judged.effects.notes);
         }
-        claims.extend(terms.iter().map(|term| router.claim(term, &judged)));
+        for term in terms {
+            let claim = router.claim(term, &judged);
+            // The narrow claim stays too, since an own route may replace the one for the whole host.
+            if router.client_certificates().is_some() {
+                claims.push(Claim {
+                    region: Region::default(),
+                    priority: i64::MAX,
+                    ..claim.clone()
+                });
+            }
+            claims.push(claim);
+        }
     }
     if has_too_many {
         claims = whole_hosts(claims);
@@ -97,7 +108,7 @@ pub(crate) fn claims<'a>(
     let stream_note = |label: &Label| label.says("TCP and UDP are not routed: publish the port");
     notes.extend(source.stream_rules.iter().map(stream_note));
     if !scope.settings.is_reviewed {
-        keep_to_what_was_open(scope, &mut claims);
+        keep_to_what_was_open(scope, source, &mut claims);
     }
     claims
 }
@@ -155,15 +166,17 @@ impl<'a> Router<'_, 'a> {
             Ports::None
         } else if is_secure {
             Ports::Secure
-        } else if is_plain {
+        } else if is_plain && !(is_unknown && self.scope.settings.is_reviewed) {
             Ports::Plain
         } else {
             Ports::Any
         }
     }
 
+    /// One that can't be read may be any, so it comes first.
     fn priority(&self) -> i64 {
-        let given = self.section.get("priority").and_then(Label::number);
+        let label = self.section.get("priority").filter(|label| !label.value.is_empty());
+        let given = label.map(|label| label.number().unwrap_or(i64::MAX));
         let rule_bytes = self.section.get("rule").map_or(0, |rule| rule.value.len());
         given.filter(|priority| *priority != 0).unwrap_or(rule_bytes as i64)
     }
@@ -186,7 +199,7 @@ impl<'a> Router<'_, 'a> {
             Some(label) if self.ports() == Ports::None => {
                 return Err(Refusal::kept_back(label.says("it is private")));
             }
-            Some(label) if !is_public => {
+            Some(label) if !is_public || self.ports() == Ports::Any => {
                 let way = "say with `--traefik-entrypoint` whether the internet reached it";
                 return Err(label.says(way).into());
             }
@@ -196,12 +209,20 @@ impl<'a> Router<'_, 'a> {
             return Err(why.into());
         }
         if self.priority() > PRIORITY_MAX {
-            return Err("its `priority` is too high for Traefik".to_owned().into());
+            return Err("its `priority` is too high, or is no plain decimal number"
+                .to_owned()
+                .into());
         }
         let mut effects =
             Effects::of(self.scope, Definition { source: self.source, section: self.section })?;
-        effects.is_new |=
-            self.section.get("tls.options").is_some_and(|label| label.value != "default");
+        if let Some(label) =
+            self.section.get("tls.options").filter(|label| label.value != "default")
+        {
+            effects.is_new = true;
+            effects.notes.push(
+                label.says("it has no effect: the proxy chooses versions and ciphers itself"),
+            );
+        }
         if let Some(label) = entry_points
             && self.ports() == Ports::Secure
             && !self.listens_on(EntryPoint::Https)
@@ -263,7 +284,7 @@ impl<'a> Router<'_, 'a> {
             (None, Some(doubt)) if self.scope.settings.is_reviewed => Err(Refusal::conflict(doubt)),
             _ => Ok(opening),
         });
-        let mut claim = Claim {
+        Claim {
             source: self.source,
             router: self.name,
             term,
@@ -272,12 +293,7 @@ impl<'a> Router<'_, 'a> {
             ports: self.ports(),
             verdict,
             unguarded_target,
-        };
-        if self.client_certificates().is_some() {
-            claim.region = Region::default();
-            claim.priority = i64::MAX;
         }
-        claim
     }
 
     fn opening(&self, term: &Term, judged: &Judged<'a>) -> Result<Opening<'a>, Refusal> {
@@ -350,7 +366,7 @@ fn read_target<'a>(service: Definition<'a>, notes: &mut Vec<String>) -> Result<T
 
 /// Closes the claims of one service that 0.1.0 did not open, so that an upgrade opens nothing that nobody has seen. The
 /// others keep to what the proxies of that version can match.
-fn keep_to_what_was_open(scope: &Scope<'_>, claims: &mut [Claim<'_>]) {
+fn keep_to_what_was_open(scope: &Scope<'_>, source: &Source, claims: &mut [Claim<'_>]) {
     let has = |claim: &Claim<'_>, key| {
         claim.source.routers.get(claim.router).is_some_and(|section| section.contains_key(key))
     };
@@ -384,6 +400,9 @@ fn keep_to_what_was_open(scope: &Scope<'_>, claims: &mut [Claim<'_>]) {
             && !is_twin
             && (has(claim, "middlewares") || has(claim, "tls.options") || has_other_port)
     });
+    let lacks_rule =
+        |router: &Section| router.contains_key("middlewares") && !router.contains_key("rule");
+    let closed_all = closed_all || source.routers.values().any(lacks_rule);
     for claim in claims {
         if claim.verdict.as_ref().is_ok_and(|opening| closed_all || opening.is_new) {
             claim.verdict = Err(UNREVIEWED.to_owned().into());

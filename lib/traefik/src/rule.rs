@@ -60,7 +60,7 @@ pub(crate) fn terms(rule: &str) -> Vec<Term> {
     let parsed = parser.any(false, 0).filter(|_| parser.rest.trim().is_empty());
     parsed.unwrap_or_else(|| {
         let text = rule.to_ascii_lowercase();
-        let names_hosts = text.contains("host") && !text.contains("hostregexp");
+        let names_hosts = text.contains("host(") && !text.contains("!host") && !text.contains("hostregexp");
         let tests = Vec::from_iter(names_hosts.then(|| HostTest::IsIn(text.into())));
         let why = "expected a rule such as Host(`a.example.com`) && PathPrefix(`/api`), with at most 100 alternatives";
         vec![Term { tests, unsupported: Some(why), ..Term::default() }]
@@ -89,7 +89,7 @@ struct Parser<'a> {
     rest: &'a str,
 }
 
-impl<'a> Parser<'a> {
+impl Parser<'_> {
     fn any(&mut self, is_negated: bool, depth: usize) -> Option<Vec<Term>> {
         let mut terms = self.all(is_negated, depth)?;
         while self.take("||") {
@@ -119,21 +119,26 @@ impl<'a> Parser<'a> {
             let (name, rest) = self.rest.split_once('(')?;
             self.rest = rest;
             let name = name.trim();
-            let mut terms = vec![matcher(name, self.quoted()?, is_negated)?];
+            let mut terms = vec![matcher(name, &self.quoted()?, is_negated)?];
             // Traefik 2 takes several values in one matcher.
             while self.take(",") {
-                terms = join(terms, vec![matcher(name, self.quoted()?, is_negated)?], is_negated)?;
+                terms = join(terms, vec![matcher(name, &self.quoted()?, is_negated)?], is_negated)?;
             }
             terms
         };
         self.take(")").then_some(terms)
     }
 
-    fn quoted(&mut self) -> Option<&'a str> {
+    /// Of the escapes in Go's double quotes, only `\\` is read.
+    fn quoted(&mut self) -> Option<String> {
         let quote = ["`", "\""].into_iter().find(|quote| self.take(quote))?;
         let (value, rest) = self.rest.split_once(quote)?;
         self.rest = rest;
-        (quote == "`" || !value.contains('\\')).then_some(value)
+        if quote == "`" {
+            return Some(value.to_owned());
+        }
+        let parts = Vec::from_iter(value.split(r"\\"));
+        parts.iter().all(|part| !part.contains('\\')).then(|| parts.join(r"\"))
     }
 
     fn take(&mut self, token: &str) -> bool {
@@ -300,7 +305,8 @@ fn from_template(text: &str) -> Option<String> {
     let (start, variables) = text.split_once('{')?;
     let (_, end) = variables.rsplit_once('}')?;
     let is_named = variables.starts_with(|letter: char| !letter.is_ascii_digit());
-    is_named.then(|| format!("^{}.*{}$", regex::escape(start), regex::escape(end)))
+    (is_named && !start.contains(['^', '\\']))
+        .then(|| format!("^{}.*{}$", regex::escape(start), regex::escape(end)))
 }
 
 impl Default for Region {

@@ -55,6 +55,7 @@ impl Source {
             ..Self::default()
         };
         let mut bytes = 0;
+        let mut is_disabled = false;
         let mut spellings = BTreeMap::new();
         for (name, value) in &labels {
             let Some(written) = label_key(name) else { continue };
@@ -62,10 +63,9 @@ impl Source {
             let label = Label { name: name.clone(), value: value.clone() };
             bytes += name.len() + value.len();
             if key == "enable" {
-                if label.boolean() == Some(false) {
-                    return None;
-                }
-                source.is_enabled = label.boolean() == Some(true);
+                is_disabled |=
+                    label.boolean() == Some(false) || value.trim().eq_ignore_ascii_case("false");
+                source.is_enabled |= label.boolean() == Some(true);
             }
             let mut path = Vec::from_iter(written.splitn(4, '.'));
             // Within a service, Traefik takes names that differ in case for one, and keeps the first spelling.
@@ -74,9 +74,17 @@ impl Source {
                 *object = *spellings.entry(place).or_insert(*object);
             }
             let is_repeated = !source.add(&path, &label);
-            if is_repeated || !name.starts_with("traefik.") || !schema::is_known(&key, &label) {
+            let is_disputed = key == "enable" && is_disabled && source.is_enabled;
+            if is_repeated
+                || is_disputed
+                || !name.starts_with("traefik.")
+                || !schema::is_known(&key, &label)
+            {
                 source.unknown.push(label);
             }
+        }
+        if is_disabled && !source.is_enabled {
+            return None;
         }
         source.is_too_large = bytes > LABELS_BYTES_MAX;
         source.labels = labels;

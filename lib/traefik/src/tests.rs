@@ -334,3 +334,42 @@ fn middlewares_become_options() {
     );
     assert_eq!(redirect(r"^(.*)/api$", "${1}/api/").labels.redirects.len(), 1);
 }
+
+#[test]
+fn guard_holds_however_its_router_is_spelt() {
+    let site = format!("{SITE}\nr.all.priority=10");
+    let guard = "r.admin.middlewares=x\nm.x.basicauth.users=a:b";
+    for (labels, routes) in [
+        (format!("{ADMIN}\nr.admin.entrypoints=web,ssl"), "a.io !a.io/admin"),
+        (format!("{ADMIN}\nEnable=false"), "a.io !a.io/admin"),
+        (r#"r.admin.rule=PathRegexp("^/ghost/a\\.php")"#.to_owned(), "a.io !a.io/ghost/a"),
+        (r#"r.admin.rule=!Host(`b.io`) && PathRegexp("\x2e")"#.to_owned(), ""),
+        (
+            r"r.admin.rule=HostRegexp(`^\p{L}{1,63}\.io$`) && PathPrefix(`/u`)".to_owned(),
+            "a.io !a.io/u",
+        ),
+    ] {
+        check(&format!("{site}---{labels}\n{guard}"), routes, "");
+    }
+    let first = format!("{SITE}\nr.all.priority=100");
+    check(&format!("{first}---{ADMIN}\n{guard}\nr.admin.priority=0200"), "a.io !a.io/admin", "");
+    assert!(
+        Source::of_file("file", &Labels::new(), b"http: {routers: {a: {<<: {rule: x}}}}").is_err()
+    );
+}
+
+#[test]
+fn own_route_for_the_whole_host_cancels_no_guard_in_silence() {
+    let own =
+        Cluster { own_routes: vec![RouteSpec::new("a.io".parse().unwrap(), 80)], ..reviewed() };
+    own.check(&format!("{ADMIN}\nr.admin.tls.options=clients@file"), "!a.io/admin", "");
+    let rule = "r.a.rule=Host(`a.io`) && PathRegexp(`(?i)^/admin`)\nr.a.service=noop@internal";
+    own.check(rule, "", "WITHOUT this router's guards");
+}
+
+#[test]
+fn an_upgrade_opens_nothing_that_was_switched_off() {
+    for labels in ["enable=fAlse", "r.b.middlewares=x"] {
+        Cluster::default().check(&format!("{SITE}\n{labels}"), "", "");
+    }
+}
