@@ -39,6 +39,11 @@ fn root_alerts_tell_of_backups_that_are_missing_or_not_good() {
 }
 
 #[test]
+fn root_alerts_tell_of_a_router_that_stays_closed() {
+    story(1, "manager1 labels");
+}
+
+#[test]
 #[ignore = "long: needs Alertmanager"]
 fn root_alertmanager_has_exactly_the_lasting_alerts_even_after_its_restart() {
     story(1, "manager1 alertmanager");
@@ -55,7 +60,9 @@ fn the_alerts_of_every_kind_of_condition_are_awaited_by_a_story() {
     let script = include_str!("stories/alerts.sh");
     // No manager has these, so no receiver gets them.
     let local = [ConditionKind::Disconnected, ConditionKind::Unhealthy];
-    for kind in ConditionKind::ALL.iter().filter(|it| !local.contains(it)) {
+    // Only a cluster from 0.1.0 can have this one.
+    let is_of_upgrade = |kind: &ConditionKind| *kind == ConditionKind::RoutesUnreviewed;
+    for kind in ConditionKind::ALL.iter().filter(|it| !local.contains(it) && !is_of_upgrade(it)) {
         for change in ["began", "ended"] {
             assert!(
                 script.contains(&format!("  {change} {kind} ")),

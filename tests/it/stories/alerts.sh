@@ -232,6 +232,15 @@ backups() {
     ended repository_damaged cluster
 }
 
+labels() {
+    shoal swarm update --traefik-labels --force
+    create site -l 'traefik.http.routers.site.rule=Host(`site.test`)' -l traefik.http.services.site.loadbalancer.server.port=80 \
+        busybox sleep 9999
+    began route_closed site
+    update --label-add traefik.enable=true site
+    ended route_closed site
+}
+
 volumes() {
     mkdir image
     printf '%s\n' 'FROM busybox' 'VOLUME /data/inner' >image/Dockerfile
