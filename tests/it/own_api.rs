@@ -116,6 +116,7 @@ fn calls<'a>(image: &'a str, task: &'a str) -> Vec<(&'a str, &'a str, &'a str, &
         ("get /nodes/{name}/disk", "worker1", "", ""),
         ("post /nodes/{name}/prune", "worker1", "", "{}"),
         ("get /nodes/{name}/what-if", "worker1", "", ""),
+        ("post /routes/traefik/plan", "", "", "{}"),
         ("post /plan/drain", "", "", r#"{"Nodes":["worker1"]}"#),
         ("post /plan/rebalance", "", "", "{}"),
         ("post /receivers", "", "", r#"{"URL":"http://127.0.0.1:9/alerts"}"#),
