@@ -15,6 +15,8 @@ pub(crate) enum Meta {
     OutputName = 7,
     /// `iiftype`.
     InputType = 8,
+    /// `skuid`.
+    SocketUser = 10,
     /// `nfproto`.
     Family = 15,
     /// `l4proto`.

@@ -8,7 +8,8 @@ use super::input::PlanInput;
 use super::links::LinkNames;
 use crate::nft::keys::{Chains, Sets, TCP, load_socket, protocol_number, socket_key, socket_type};
 use crate::nft::{
-    ChainHook, ChainKind, Expr, Family, Nat, REG0, Range, Rule, SetDefinition, Side, Value, Verdict,
+    ChainHook, ChainKind, Expr, Family, Meta, Nat, REG0, Range, Rule, SetDefinition, Side, Value,
+    Verdict,
 };
 use shoal_model::netstate::{NetEndpoint, NetRouted, NetService, NetState};
 use std::net::{IpAddr, SocketAddr};
@@ -26,6 +27,9 @@ const ROUTED_GATEWAYS: &str = "routed_gateways4";
 const ROUTED_PORTS: &str = "routed_ports4";
 /// Those of these tasks whose ports the leader does not name, because it is too old.
 const ROUTED_ANY_PORT: &str = "routed_any_port4";
+
+/// The user as whom `node/ingress` runs the proxy.
+const PROXY_USER: u32 = 65_534;
 
 fn named(set: &str, family: Family) -> String {
     format!("{set}{}", family.suffix())
@@ -83,24 +87,35 @@ pub(super) fn add_nodes(
     for node in proxies() {
         sets.put(PROXIES, Range::one(node.mesh.ipv4.octets().to_vec()), None);
     }
-    add_output(proxies().any(|node| input.is_here(node.id)), chains);
+    add_output(proxies().any(|node| input.is_here(node.id)), names, chains);
     add_gateway_source(names, chains);
 }
 
 /// The host's own programs, and containers in the host's network, get no further into this node's tasks than those of
-/// any other node.
-fn add_output(is_ingress: bool, chains: &mut Chains) {
+/// any other node. Only the proxy gets to the ports of routes, here and elsewhere: the daemon itself fetches URLs that a
+/// Dockerfile has chosen.
+fn add_output(is_ingress: bool, names: &LinkNames, chains: &mut Chains) {
     let output = Family::BOTH.map(|family| {
         let new = Rule::default().new_connection();
         new.address_in_set(family, Side::Destination, &named(TASKS, family)).goes_to("from_host")
     });
-    chains.base("output", (ChainKind::Filter, ChainHook::Output, 0), output.into());
+    let into_mesh = Rule::default().new_connection().output_is(&names.mesh);
+    let into_mesh = into_mesh.address_in_set(Family::V4, Side::Destination, "subnets4");
+    let output = output.into_iter().chain([into_mesh.goes_to("into_mesh")]);
+    chains.base("output", (ChainKind::Filter, ChainHook::Output, 0), output.collect());
+
     let published = Rule::default().destination_was_changed();
+    let of_proxy = Rule::default()
+        .with(Expr::meta(Meta::SocketUser, REG0))
+        .with(Expr::equals(REG0, &PROXY_USER.to_ne_bytes()));
+    let rest = Rule::default().count("unpublished").ends(Verdict::Drop);
+    let accepted = [published.clone(), of_proxy.clone()].map(|rule| rule.ends(Verdict::Accept));
+    chains.add("into_mesh", accepted.into_iter().chain([rest.clone()]).collect());
+
     let any_port = Rule::default().address_in_set(Family::V4, Side::Destination, ROUTED_ANY_PORT);
-    let routed = is_ingress.then(|| to_socket_in(Rule::default(), Family::V4, ROUTED_PORTS));
+    let routed = is_ingress.then(|| to_socket_in(of_proxy, Family::V4, ROUTED_PORTS));
     let accepted = [published, any_port].into_iter().chain(routed);
     let accepted = accepted.map(|rule| rule.ends(Verdict::Accept));
-    let rest = Rule::default().count("unpublished").ends(Verdict::Drop);
     chains.add("from_host", accepted.chain([rest]).collect());
 }
 

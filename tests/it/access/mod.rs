@@ -100,7 +100,8 @@ async fn compare(test: &TestCluster, layout: &Layout) {
         judge.check(space, &probes).await;
     }
     for node in &layout.nodes {
-        judge.check(&Space::of_host(test, node.name), &planner.probes(Client::Node(node))).await;
+        let probes = [Client::Node(node), Client::Proxy(node)].map(|client| planner.probes(client));
+        judge.check(&Space::of_host(test, node.name), &probes.concat()).await;
     }
     let outsider = Client::Outsider(wire(test, OUTSIDER).all());
     judge.check(&Space::of_host(test, OUTSIDER), &planner.probes(outsider)).await;
@@ -119,7 +120,7 @@ impl<'a> Planner<'a> {
     fn probes(&mut self, client: Client<'_>) -> Vec<Probe> {
         let (name, source) = match client {
             Client::Task(task, _, address) => (task.name.as_str(), Some(address)),
-            Client::Node(node) => (node.name, None),
+            Client::Node(node) | Client::Proxy(node) => (node.name, None),
             Client::Outsider(_) => (OUTSIDER, None),
         };
         let mut probes = Vec::new();
@@ -152,6 +153,7 @@ impl<'a> Planner<'a> {
                         from,
                         to,
                         mark,
+                        is_of_proxy: matches!(client, Client::Proxy(_)),
                         is_allowed,
                         description,
                     });
@@ -166,7 +168,7 @@ impl<'a> Planner<'a> {
         let task = &target.task;
         let (home, is_itself) = match client {
             Client::Task(own, ..) => (Some(own.node.name), own == task),
-            Client::Node(node) => (Some(node.name), false),
+            Client::Node(node) | Client::Proxy(node) => (Some(node.name), false),
             Client::Outsider(_) => (None, false),
         };
         let is_elsewhere = home.is_some_and(|home| home != task.node.name);

@@ -4,6 +4,7 @@ use super::layout::PORTS;
 use crate::spaces::Space;
 use futures_util::future::join_all;
 use nix::sys::socket::{setsockopt, sockopt::Mark};
+use nix::unistd::{Uid, setfsuid};
 use shoal_model::spec::Protocol;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
@@ -26,6 +27,7 @@ pub(super) struct Probe {
     pub(super) to: SocketAddr,
     /// The packets' mark, which chooses their route; zero for none.
     pub(super) mark: u32,
+    pub(super) is_of_proxy: bool,
     pub(super) is_allowed: bool,
     /// The client, the task and the way, for the message of a failure.
     pub(super) description: String,
@@ -82,16 +84,25 @@ fn source(probe: &Probe) -> SocketAddr {
     SocketAddr::new(probe.from.unwrap_or(any), 0)
 }
 
+/// Makes a socket that belongs to the probe's user. The kernel takes that from the calling thread's user for files.
+fn as_user<T>(probe: &Probe, make: impl FnOnce() -> T) -> T {
+    const NOBODY: u32 = 65_534;
+    let own = setfsuid(Uid::from_raw(if probe.is_of_proxy { NOBODY } else { 0 }));
+    let made = make();
+    setfsuid(own);
+    made
+}
+
 fn socket(probe: &Probe) -> TcpSocket {
-    let socket =
-        if probe.to.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }.unwrap();
+    let make = if probe.to.is_ipv4() { TcpSocket::new_v4 } else { TcpSocket::new_v6 };
+    let socket = as_user(probe, make).unwrap();
     setsockopt(&socket, Mark, &probe.mark).unwrap();
     socket.bind(source(probe)).unwrap();
     socket
 }
 
 fn send(probe: &Probe) {
-    let socket = UdpSocket::bind(source(probe)).unwrap();
+    let socket = as_user(probe, || UdpSocket::bind(source(probe))).unwrap();
     setsockopt(&socket, Mark, &probe.mark).unwrap();
     // A missing route or a rule of the sender's own host is one way of not arriving.
     drop(socket.send_to(&probe.id.to_ne_bytes(), probe.to));

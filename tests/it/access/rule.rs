@@ -52,6 +52,8 @@ pub(super) enum Client<'a> {
     Task(&'a Task, &'a Network, IpAddr),
     /// A program of a node, or a container in its network.
     Node(&'a Node),
+    /// A program of a node that runs as the proxy's user.
+    Proxy(&'a Node),
     /// A machine beside the cluster that routes through the nodes, with its addresses.
     Outsider([IpAddr; 2]),
 }
@@ -79,9 +81,11 @@ pub(super) fn may_reach(client: Client<'_>, task: &Task, way: Way<'_>, protocol:
             own == network && *network != Network::Ingress
         }
         // As in Docker, a machine reaches the containers on its bridge.
-        (Client::Node(node), Way::Direct(Network::Bridge(owner), ..)) => node.name == *owner,
+        (Client::Node(node) | Client::Proxy(node), Way::Direct(Network::Bridge(owner), ..)) => {
+            node.name == *owner
+        }
         // A proxy reaches the ports of routes.
-        (Client::Node(node), Way::Direct(_, address, port)) => {
+        (Client::Proxy(node), Way::Direct(_, address, port)) => {
             node.is_ingress
                 && protocol == Protocol::Tcp
                 && address == task.addresses[0].1
@@ -108,9 +112,11 @@ pub(super) fn may_reach(client: Client<'_>, task: &Task, way: Way<'_>, protocol:
 fn seen_as(client: Client<'_>, node: &Node, address: IpAddr, network: &Network) -> Option<IpAddr> {
     let family = usize::from(address.is_ipv6());
     match client {
-        Client::Node(own) if address == LOOPBACK => (own == node).then_some(LOOPBACK),
+        Client::Node(own) | Client::Proxy(own) if address == LOOPBACK => {
+            (own == node).then_some(LOOPBACK)
+        }
         _ if address == LOOPBACK => None,
-        Client::Node(own) => Some(own.addresses[family]),
+        Client::Node(own) | Client::Proxy(own) => Some(own.addresses[family]),
         Client::Outsider(addresses) => Some(addresses[family]),
         Client::Task(task, own @ Network::Overlay { internal: true, .. }, source) => {
             (task.node == *node && own == network).then_some(source)
