@@ -226,6 +226,11 @@ impl Driver {
             let assignment = self.assignment.borrow_and_update().clone();
             // Only a renewal after this point ends a wait for the lease.
             self.renewals.mark_unchanged();
+            // A power cut can lose the last statuses on disk, and the managers ignore one that is behind theirs.
+            let known = assignment.task.status.state;
+            if known == TaskState::Running && self.status.state < known {
+                self.report(known, &self.status.message.clone(), None);
+            }
             let situation = self.situation(&assignment);
             self.was_standby |= situation.wanted == Wanted::Ready;
             let action = step::next(&situation);

@@ -62,3 +62,16 @@ async fn a_node_that_owes_its_report_keeps_only_the_unlisted_tasks_that_have_vol
     serve_for_a_while(&mut manager).await;
     assert_eq!((fixture.runtime.running(), fixture.runtime.len()), (1, 1));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_task_that_waits_is_not_ready_even_if_the_managers_know_a_later_state_than_its_node() {
+    let mut fixture = Fixture::new().await;
+    let mut waiting = Task { desired: TaskState::Ready, ..task() };
+    let mut manager = fixture.session(vec![waiting.clone()]).await;
+    manager.until_state(ID, TaskState::Ready).await;
+    waiting.status.state = TaskState::Running;
+    waiting.status.ready = true;
+    manager.assign(Complete, vec![waiting]).await;
+    manager.until_state(ID, TaskState::Running).await;
+    assert!(!manager.statuses[&ID].ready);
+}
