@@ -26,7 +26,9 @@ reach() {
   is "$before" tasks inner
   # The proxy's way to a task is closed to the containers of its node.
   address=$(docker inspect -f '{{range .NetworksAttachments}}{{index .Addresses 0}}{{end}}' $before)
-  has inner nsenter --net=$NETNS/manager1 curl -fsS --noproxy '*' -m 10 http://${address%/*}:8080
+  # Only the proxy's user gets there.
+  has inner nsenter --net=$NETNS/manager1 --setuid 65534 curl -fsS --noproxy '*' -m 10 http://${address%/*}:8080
+  refused 'timed out' nsenter --net=$NETNS/manager1 curl -fsS --noproxy '*' -m 1 http://${address%/*}:8080
   is 143 docker run --rm busybox sh -c "timeout 1 wget -qO- http://${address%/*}:8080; echo \$?"
 
   # A task without any network is replaced by one that has an address. A service without a route can guard another.
