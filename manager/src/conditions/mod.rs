@@ -4,7 +4,7 @@
 //! adds the one condition that no leader can write. Nothing is ever decided by a condition.
 //!
 //! A reason holds no age and no counter that keeps growing, because each new text is a write. Everybody gets it, so what a
-//! task, a node or another program has said never goes into it, but into [`Finding::quoting`].
+//! task, a node or another program has said never goes into it, but into `Finding::quoting`.
 
 mod backups;
 mod cluster;
