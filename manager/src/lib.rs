@@ -1,4 +1,94 @@
-//! The manager role: Raft, the replicated store, control loops, dispatcher, certificate authority.
+//! The manager role: Raft, the replicated store, the control API, the control loops, the dispatcher and the certificate
+//! authority.
+//!
+//! Every manager keeps a copy of the store, and the leader alone makes decisions. A decision is a function from a view
+//! of the store to new Raft entries. `manager` wires all parts together around one `Context`.
+//!
+//! # Storing
+//!
+//! * `raft` has the log, elections, members and snapshots, on top of openraft. That library's types stay inside the
+//!   module, and the formats on disk and on the wire use types of our own (`raft/wire.rs`). `raft/roster.rs` decides
+//!   whose messages are accepted. The other modules reach Raft only through the trait in `consensus`.
+//! * `store` has the `State` in persistent maps with indexes, so a consistent view costs O(1). Watchers get changes
+//!   through a bounded queue. Applying an entry does no I/O, reads no clock, draws no random number, does not depend on
+//!   hash order and never panics. A bad entry causes a `Rejection`, which is the same on every manager. Each kind of
+//!   object has a `Table` and a file in `store/kinds/`; docs/explanations/raft-and-store.md says how to add one.
+//!
+//! # Answering users
+//!
+//! * `control` validates and writes the requests of users, reads linearizably, and forwards requests to the leader.
+//!   Correctness never depends on a lock, because the store rejects a write that was computed from an old version. A
+//!   write that has lost such a conflict tries again, and briefly holds other writes back so that it does not lose
+//!   again.
+//! * `deployment` has the pure decisions about a stack. A new version of a stack is validated on a copy of the store,
+//!   and then committed in one entry.
+//! * `progress` computes whether a service has converged.
+//! * `expansion` computes what the placeholders of a service expand to, and bounds the size of all its tasks together.
+//! * `allocator` chooses subnets, addresses, virtual addresses, published ports and mesh addresses. It consists of
+//!   functions of a view and a request, without state, clock or random numbers. A store that still matches the view
+//!   accepts any allocation that was computed from it.
+//!
+//! # Deciding
+//!
+//! * `loops` has the deployer, the orchestrator, the scheduler's loop, the allocator's loop, the enforcer and the
+//!   reaper. Each is a pure function of a view, and they share one runner. They run only on the leader and never call
+//!   each other. Each starts with a full pass, then follows the watch queue, and repeats the full pass at least every
+//!   30 s.
+//! * A task on a silent node stays wanted until its replacement has a node, or until it is fenced
+//!   (docs/explanations/task-model.md).
+//! * `loops::forecast` runs the loops on a copy of the store, to show a user what a change would do.
+//! * `loops::rebalancer` replaces one running task at a time, and stops none before its successor has proved itself.
+//! * `loops::slowdown` lengthens the heartbeat period and the timeouts of a large cluster. All code therefore takes
+//!   these times from `State::heartbeats`.
+//! * `automation` scales services by their load and follows the tags of images. The daemon asks nodes and registries on
+//!   its behalf, and the decision itself is a pure function. A count that the autoscaler sets creates no new version of
+//!   the service, and a user's next spec does not reset it.
+//!
+//! # Talking to nodes
+//!
+//! * `claims` checks and bounds everything that a node reports, and limits how much each node may make the leader
+//!   write. Messages are taken apart without `..`, so a new field does not compile until it has a rule. A bad part is
+//!   clipped or left out, and the node keeps its session and its tasks.
+//! * `dispatcher` holds the sessions of agents, sends assignments, and detects silent nodes. It delays the stop of a
+//!   task while other nodes still send connections to it. It stores nothing of its own, and heartbeats never go through
+//!   Raft.
+//! * `netfeed` sends each node its part of the network state, and tracks which version all nodes have applied. It
+//!   stores nothing, and its work does not grow with the number of nodes times the number of services. The updates that
+//!   a node receives always add up to the full `netfeed::view`.
+//! * `images` knows which node has which image. It decides who may get an image, who fetches it from the registry,
+//!   which copies stay, and what a local prune must leave. It stores nothing, and the bytes of images never pass
+//!   through it.
+//!
+//! # Volumes
+//!
+//! `volumes` sends each node its orders about volumes and receives its reports. `loops::volumes` drives operations,
+//! standby copies, backups and failover.
+//!
+//! * The store lets the holder of a volume change only together with a new epoch, and only while no task can write to
+//!   it. It assigns no second writer to a volume that has one.
+//! * `volumes/group.rs` finds the volumes that must be copied and restored as of the same instant, such as those of one
+//!   database.
+//! * `volumes/failover.rs` decides both whether to fail over and whether failover is shown as armed, so the two can't
+//!   disagree.
+//! * `volumes/stamps.rs` compares the store's records with what nodes find on their disks.
+//! * `volumes/protection.rs` lets a spec end the backups or the copies of a volume only if it turns them off
+//!   explicitly.
+//!
+//! # Certificates and roles
+//!
+//! * `ca_server` issues the certificates of nodes and replaces the cluster's root. `role_manager` promotes and demotes
+//!   nodes. Each pass of theirs reads the store and Raft's membership again.
+//! * `certificates` gets the certificates of routes. Each step of an order is stored before the authority learns of it.
+//!   A new leader therefore continues the order, and still knows how long it must wait before the next attempt.
+//!
+//! # Reporting trouble
+//!
+//! * `conditions` computes what is wrong, as one pure function, and `loops::conditions` stores the conditions that
+//!   last. Each manager detects a lost quorum by itself, because there is no leader then. Conditions only inform: no
+//!   decision depends on one. Text from another program goes into a condition's quote, and never into its reason.
+//! * `alerts` sends conditions to receivers. A message is stored before it is sent: in Raft, or in the file
+//!   `raft/alerts` if the quorum is lost. Nothing else waits for a receiver. The path of a receiver's URL may be a
+//!   secret, so no answer and no log line contains it.
 #![forbid(unsafe_code)]
 
 mod alerts;

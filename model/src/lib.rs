@@ -1,8 +1,36 @@
-//! The words of Shoal: ids, specs, objects, task states, Raft commands, wire messages, and the one codec.
+//! The shared vocabulary of Shoal: ids, specs, objects, task states, Raft commands, the messages between nodes, and the
+//! codec.
 //!
-//! This crate never does I/O, reads a clock or draws a random number: the caller that creates an object passes in the
-//! time and the id. Everything here is plain data that `serde` can move, plus the rules that are true of the data alone
-//! (which state follows which, which role may call which method).
+//! Everything here is plain data that `serde` can encode, together with the rules that follow from the data alone, such
+//! as which task state may follow which.
+//!
+//! # Modules
+//!
+//! * `spec` holds what a user declares. `cluster`, `node`, `service`, `task`, `network`, `volume`, `secret` and `stack`
+//!   hold the objects of the store.
+//! * `command` holds the entries of the Raft log. `control` holds the requests of users, `session` the messages between
+//!   an agent and the leader, and `netstate` and `ingress` the network state that nodes receive.
+//! * `codec` is the only binary codec: bincode, with tags for fields that were added later. See
+//!   docs/explanations/formats.md.
+//! * `container`, `reference` and `platform` parse signals, capabilities, sysctls, ulimits, image references and
+//!   platforms. Nothing else parses them, so managers, nodes and the client always agree on their meaning.
+//! * `schedule` and `zone` describe when a job runs. A schedule contains the rules of its time zone, so every manager
+//!   computes the same times.
+//! * `template` expands the placeholders in a spec.
+//!
+//! # What it never does
+//!
+//! This crate does no I/O, reads no clock and draws no random number: whoever creates an object passes in the time and
+//! the id. It uses no floating-point numbers and no maps in hash order, because all managers must arrive at the same
+//! bytes.
+//!
+//! # Invariants
+//!
+//! * The only table of who may call which method is in `rpc`.
+//! * A new variant is appended to its enum, because the codec stores a variant's position.
+//! * Each kind of id has a type of its own, and is never a string.
+//! * Only `template` expands placeholders, and one budget covers a whole spec. `go_template` counts every step of a
+//!   template against that budget.
 #![forbid(unsafe_code)]
 
 pub mod alert;

@@ -1,7 +1,32 @@
 //! The command line of `shoal`, and the client commands.
 //!
-//! The client is thin: it parses, makes a request, renders the answer. It decides nothing about the cluster.
-//! It depends on neither the engine nor the manager, so a change in them does not compile it again.
+//! A command parses its arguments, makes a request and renders the answer. Data goes to standard output, and everything
+//! else to standard error. Called by the name `docker`, the program behaves as Docker's client
+//! (docs/reference/client.md).
+//!
+//! # Modules
+//!
+//! * `args` defines what can be typed, `spec` turns flags into the API's objects, `commands` makes the requests, and
+//!   `render` turns the answers into text.
+//! * `connection` chooses the daemon and connects to it, and `client` speaks HTTP with it.
+//! * `archive` packs and unpacks the user's files.
+//! * `doctor` checks a machine without changing it. See docs/reference/doctor.md.
+//! * `install` sets up this machine, and `machine` sets up others over ssh. Neither keeps any state of its own. See
+//!   docs/reference/machines.md.
+//! * `ui` is the dashboard's server. It keeps no state, and decides nothing about rights. `cli/build.rs` embeds the
+//!   page from `web/dist`. See docs/reference/dashboard.md.
+//!
+//! # What it never does
+//!
+//! The client decides nothing about the cluster. It depends on neither the engine nor the manager, so a change in them
+//! does not compile it again.
+//!
+//! # Invariants
+//!
+//! * After any failure of `install` or `machine`, running the same command again finishes the job.
+//! * The output of another machine is bounded, and never becomes part of a command.
+//! * The dashboard's server asks the daemon to limit the rights of each connection. It passes on no request of the page
+//!   until the daemon has confirmed that limit.
 
 mod archive;
 mod args;

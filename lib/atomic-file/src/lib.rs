@@ -1,7 +1,11 @@
-//! Replaces a file so that readers find the old content or the new, never a part.
+//! Replaces a file in one step, so that readers find either the old content or the new, and never a part.
 //!
-//! The new content is written to `PATH.tmp`, so a path must have one writer at a time. A failure removes that file,
-//! and the next write removes one that a crash left. The shim uses this crate: no threads.
+//! The caller chooses whether the new content must also survive a power cut. The manager does not use this crate for
+//! Raft's data. It writes through its `Disk` trait, so that the simulation can cut the power between any two steps.
+//!
+//! The new content is first written to `PATH.tmp`, so a path must have only one writer at a time. A failure removes
+//! that file, and the next write removes one that a crash has left. This crate starts no thread, because the shim uses
+//! it.
 #![forbid(unsafe_code)]
 
 use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};

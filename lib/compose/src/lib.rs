@@ -1,10 +1,11 @@
-//! Converts files of the Compose Specification to the objects of a stack.
+//! Converts files of the Compose Specification to the objects of a stack. See docs/reference/stacks.md.
 //!
-//! Pure: files and variables come in through [`Input`], and nothing here knows the cluster. `load` makes one tree of
-//! all files, and `convert` makes specs of that tree.
+//! `load` merges all files into one tree, and `convert` makes specs from that tree. This crate does no I/O and knows
+//! nothing of the cluster: files and variables come in through [`Input`].
 //!
-//! What Docker runs is not refused: a key that has no effect here gets a warning with its file and line. It is an error
-//! only if the service would have less protection or other data without it. One run reports all errors.
+//! No key is dropped silently. A key that has no effect here gets a warning with its file and line, so that files which
+//! Docker runs also run here. It is an error only if the service would have less protection or different data without
+//! that key. One run reports all errors.
 
 #![forbid(unsafe_code)]
 

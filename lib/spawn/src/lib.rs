@@ -1,10 +1,12 @@
-//! Starts tokio tasks whose type is erased.
+//! Starts tokio tasks with their types erased, which saves build time.
 //!
 //! tokio compiles about 300 functions for each type of future that is spawned, and half as many for each blocking
-//! closure. Here it sees one type of each. The price is one allocation for the task, and one for a result other than
-//! `()`. Everything else is as in [`tokio::task`].
+//! closure. Through this crate it sees only one type of each, and clippy refuses tokio's own functions everywhere else.
+//! The price is one allocation for the task, and one for a result other than `()`. Everything else is as in
+//! [`tokio::task`]. For the same reason, give a `JoinSet` or a `TaskTracker` a boxed future.
 //!
-//! A `JoinSet` or a `TaskTracker` is given a boxed future for the same reason.
+//! Long computations must not hold up other tasks. `poll_blocking` moves a future that computes to a blocking thread.
+//! `compute` runs a closure where it is, and moves the other tasks of that thread away.
 
 #![forbid(unsafe_code)]
 #![expect(

@@ -1,9 +1,11 @@
-//! Reads Traefik's labels as routes. See docs/reference/traefik.md.
+//! Translates Traefik's labels to Shoal's routes. See docs/reference/traefik.md.
 //!
-//! A [`Source`] is what one service or one file defines. [`translate`] judges the sources of a whole cluster together.
+//! A [`Source`] is what one service or one file defines. Sources can refer to each other, so [`translate`] takes those
+//! of a whole cluster together. This crate does no I/O and knows nothing of the store. The store parses the labels of
+//! each service once, and translates them when it is first asked after a change, never while it applies an entry.
 //!
-//! *Absent:* I/O, the store. *Invariant:* no request is served that Traefik would refuse. A router that is not known to
-//! be safe keeps its place in Traefik's order, and refuses the requests that it would have got.
+//! Shoal never serves a request that Traefik would refuse. A router that can't be translated safely therefore keeps its
+//! place in Traefik's order, and refuses the requests that it would have got.
 
 #![forbid(unsafe_code)]
 

@@ -1,8 +1,16 @@
-//! File trees and tar archives: the only code that reads, writes, copies and compares them.
+//! File trees and tar archives: the only code that reads, writes, copies and compares them. It serves `cp`, layers,
+//! volumes and builds.
 //!
-//! Entries flow from a source ([`read_archive`], [`Packer`]) to a [`Sink`] ([`TarWriter`], [`Extractor`]). Every tree
-//! and archive is hostile: paths are resolved by the kernel inside a [`Root`], only regular files and directories are
-//! ever opened, and every count has a bound. Everything here blocks.
+//! Entries flow from a source ([`read_archive`], [`Packer`]) to a [`Sink`] ([`TarWriter`], [`Extractor`]). [`mirror`]
+//! makes one tree equal to another that is still in use, on this machine or over a stream. Everything here blocks.
+//!
+//! # Invariants
+//!
+//! Every tree and every archive is treated as hostile.
+//!
+//! * The kernel resolves each path inside its [`Root`] (`openat2`), and only regular files and directories are ever
+//!   opened.
+//! * Every count has a bound. Within those bounds, an archive is read as Go's `archive/tar` reads it.
 
 pub mod budget;
 mod compare;

@@ -1,18 +1,35 @@
 //! The agent: one node's session with the managers, and the life of the tasks that they assign to it.
 //!
-//! It works without managers: assignments are on disk, crashed containers are restarted here, and after a restart of
-//! the daemon running containers are found again. The managers' intent is never guessed: a container that no record
-//! names is removed only after a complete set of assignments has come.
+//! The agent keeps working without managers. Its assignments are on disk, it restarts crashed containers by itself, and
+//! it finds running containers again after a restart of the daemon. Time, random numbers, the network, the disk and
+//! containers all come in through traits, so that the simulation can run many agents in one process.
 //!
-//! * [`step`]: the next action of one task, pure. [`repair`]: what an exit means, pure.
-//! * `task`: one loop per task that carries actions out through the [`runtime::TaskRuntime`] seam.
-//! * `probes`: when a container is probed, and how the results are handled. `checks`: one probe.
-//! * `tasks`: all tasks and their reports. [`disk`]: the state that survives a restart.
-//! * [`images`]: gets the images of tasks from other nodes, and gives them its own.
-//! * `session`: the stream to the leader. `netfeed`: the stream of the node's networks, for the [`network`] seam. [`lease`]: until when `stop` tasks may run.
+//! # Modules
 //!
-//! Secrets and their payloads never touch the disk here; time, randomness, network, disk and containers come in
-//! through seams, so that many agents run in one simulated process.
+//! * `session` is the stream to the leader. [`lease`] computes until when tasks with `--on-partition stop` may run.
+//! * `tasks` holds all tasks and their reports, and [`disk`] the state that survives a restart.
+//! * `task` is the loop of one task. It asks [`step`] for the next action and [`repair`] what an exit means, both of
+//!   which are pure. It carries the action out through [`runtime::TaskRuntime`].
+//! * `probes` decides when a container is probed and what the results mean, and `checks` runs one probe. See
+//!   docs/reference/probes.md. If a replacement task has no probe, `listening` waits until it opens a port.
+//! * `netfeed` receives the node's network state, and passes it to the overlay through [`network`].
+//! * [`images`] gets the images of tasks from other nodes, and serves this node's images on the thread of the bulk
+//!   port.
+//!
+//! # What it never does
+//!
+//! The agent never writes the payload of a secret to disk, and decides nothing about other nodes.
+//!
+//! # Invariants
+//!
+//! * The agent never guesses what the managers want. It removes a container as unwanted only after a complete set of
+//!   assignments has arrived, and not while it is in doubt which task has the right to the container's volume
+//!   (docs/explanations/volumes.md).
+//! * A status is sent again until the leader acknowledges it, and the observed state of a task never moves backwards.
+//! * A probe connects only from inside its container's network namespace. If the node itself is in trouble, that never
+//!   counts as a failure of the program.
+//! * The agent trusts only digests that come from a manager or a registry. The exception is the names that workers may
+//!   give to images (docs/explanations/images-in-a-cluster.md).
 #![forbid(unsafe_code)]
 
 pub mod agent;

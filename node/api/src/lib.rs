@@ -1,9 +1,33 @@
-//! The single entry point: Docker's Engine API on a unix socket, over the engine of this node and the managers of the
-//! cluster.
+//! The daemon's HTTP API: Docker's Engine API, and Shoal's additions under `/shoal/v1/`.
 //!
-//! Extensions to Docker's API use the prefix `/shoal/v1/` on the same socket. This crate makes no decisions about
-//! containers or the cluster: it parses a request into engine and model types, makes the call, and writes the response
-//! in Docker's format. A field that Docker knows is honoured or refused by name; any other is ignored and reported.
+//! A handler parses a request into the types of the engine or the model, calls this node's engine or the cluster's
+//! managers, and writes the answer. The server is built on axum. See docs/reference/docker-api.md and
+//! docs/reference/shoal-api.md.
+//!
+//! # Modules
+//!
+//! * `edge` is where a request enters. It identifies the caller, checks the permission of the route, and redacts the
+//!   answers for a caller that may only read. See docs/reference/permissions.md.
+//! * `routes` has the handlers, and `convert` the pure conversions between Docker's JSON and our types.
+//! * `ops` is the interface to the daemon, and `cluster` sends requests to the managers.
+//! * `routes/resources` reports the usage and the disk of any node. It works without a quorum.
+//! * `routes/reach` and `edge/tunnel` lead into a task on any node. See docs/reference/reach.md.
+//! * `task_list` adds a row for each container that a node has replaced after a crash, because Docker's users expect a
+//!   failed task there. These rows are computed, and never stored.
+//!
+//! # What it never does
+//!
+//! This crate makes no decisions about containers or the cluster.
+//!
+//! # Invariants
+//!
+//! * Every route has a permission. A caller that may not write can send the managers only the requests that `cluster`
+//!   lists, and none of those reads the data of a secret.
+//! * A field of Docker's API is either honoured or refused by name. Any other field is ignored, and the answer says so.
+//! * Whatever a read returns can be written back.
+//! * An answer has the form of the API version that the request asked for.
+//! * A tunnel reaches only the execs, files and ports of one task. A tunnel that breaks never looks like the regular
+//!   end of its data.
 
 // Docker's larger objects are written as one literal each.
 #![recursion_limit = "256"]

@@ -1,11 +1,34 @@
 //! `shoal daemon`: the node's lifecycle, and the wiring of engine, agent, manager and API.
 //!
-//! * [`Lifecycle`] founds, joins, resumes and leaves a cluster, follows the node's role, and renews its certificate.
-//! * [`Machine`] holds the lifecycle's seams. `linux` implements them for the daemon; the simulation has its own.
-//! * [`main`] runs the process, and `cluster_ops` answers the API's questions about the cluster.
+//! The entry points of this crate are synchronous or return a boxed future, so that their code is compiled here and not
+//! in the caller.
 //!
-//! This crate decides nothing about services, tasks or other nodes. Its entry points are synchronous or boxed, so that
-//! their code is compiled here.
+//! # Modules
+//!
+//! * [`main`] runs the process, and `process` starts and stops all its parts.
+//! * [`Lifecycle`] founds, joins, resumes and leaves a cluster, follows promotion and demotion, and renews the node's
+//!   certificate. `lifecycle/state.rs` holds the one state that the API and both ports read. `lifecycle/keys.rs` seals
+//!   the keys of a manager, and `lifecycle/recovery.rs` makes a manager the only one of its cluster
+//!   (docs/guides/recovery.md).
+//! * [`Machine`] is everything that the lifecycle needs from its machine. `linux` implements it with QUIC, the engine
+//!   and the overlay, and the simulation has an implementation of its own.
+//! * `linux/events.rs` turns the changes of a manager's store into events of the scope `swarm`.
+//! * `linux/disk.rs` watches for a nearly full disk. It removes only what can be made again.
+//! * `config` describes the flags and `daemon.json` in one table. See docs/reference/daemon.md.
+//! * `cluster_ops` connects the API to the lifecycle and the manager. `answers` bounds what other nodes answer.
+//!
+//! # What it never does
+//!
+//! This crate decides nothing about services, tasks or other nodes.
+//!
+//! # Invariants
+//!
+//! * The transitions of the lifecycle run one at a time, and finish even if their client hangs up.
+//! * Writing `node.json` commits a membership (`lifecycle/files.rs`). After a crash the node is therefore either wholly
+//!   inside its cluster or wholly outside.
+//! * Loading the configuration changes nothing on the machine.
+//! * A daemon that stops leaves its containers running, unless the machine is shutting down. It takes that to be so
+//!   only if systemd says it, or if it gets SIGPWR (docs/reference/systemd.md).
 
 mod answers;
 mod automation;

@@ -1,8 +1,29 @@
-//! The engine of one node: containers, images, volumes, networks, events.
+//! The engine of one node: containers, images, volumes, networks and events.
 //!
-//! Inside are actors (actix, on arbiters of their own), one per long-lived thing; callers see only [`EngineHandle`].
-//! The engine never forks, unshares or enters a namespace on a thread that lives on: containers belong to their shims,
-//! and outlive it.
+//! Each long-lived object is an actor. The actors are built on actix, which no other crate uses, and run on threads of
+//! their own. Other crates see only the [`EngineHandle`].
+//!
+//! # Modules
+//!
+//! * `handle` has the methods that callers use, and `requests` and `info` their arguments and answers.
+//! * `container` has the actor of a container. Its whole life is one enum, in `container/state.rs`.
+//! * `config` is what a user asks for, and `oci` turns that into the description that the runtime runs.
+//! * `images`, `volume` and `network` manage the other objects. `logging` forwards logs to collectors.
+//!
+//! # What it never does
+//!
+//! The engine knows nothing of clusters. It never forks, unshares or enters a namespace on a thread that lives on:
+//! containers belong to their shims, and outlive the engine. No mailbox is unbounded, and no actor waits for a volume
+//! plugin.
+//!
+//! # Invariants
+//!
+//! * A panic in an actor aborts the daemon, because the daemon would otherwise stay up without answering. Containers
+//!   keep running.
+//! * A start that fails leaves nothing behind. What a crash leaves in the middle of a start is cleaned up when the
+//!   engine starts again.
+//! * A container's `Owner` says whether it belongs to a task. Labels never do, because any user can set them.
+//! * `volume/gates.rs` is the only place that keeps a container from starting on a volume.
 
 mod actors;
 mod clock;

@@ -1,6 +1,26 @@
-//! What a node remembers of the last day, in bounded files below [`DIRECTORY`].
+//! What a node remembers of the last day: events, the logs of removed tasks, and the usage of resources.
 //!
-//! Nothing here may stop or slow a container or the daemon: a file that can't be written or read is a gap in the history.
+//! All of it is in files of bounded size below [`DIRECTORY`]. See docs/reference/history.md and
+//! docs/reference/usage.md.
+//!
+//! # Modules
+//!
+//! * `events` is the journal of events, `logs` keeps the logs of removed tasks, and `usage` samples the machine and its
+//!   containers.
+//! * `grep` searches log lines, and `merge` joins streams that are each ordered by time.
+//!
+//! # What it never does
+//!
+//! This crate knows nothing of the cluster. It does not sync events to disk, and sampling asks no shim.
+//!
+//! # Invariants
+//!
+//! * Nothing here may stop or slow a container or the daemon. A file that can't be written or read is only a gap in the
+//!   history.
+//! * An event is kept without a program's arguments and without the text of an error, because those may contain a
+//!   password.
+//! * Events that keep repeating, such as those of a crash loop, have a quota of their own. They never push other events
+//!   out of the journal.
 
 #![forbid(unsafe_code)]
 

@@ -1,9 +1,27 @@
-//! The data path of an ingress node: TLS, HTTP/1.1 and HTTP/2 in front, and the tasks of services behind.
-//! docs/reference/proxy.md has its rules.
+//! The data path of an ingress node: it accepts TLS, HTTP/1.1 and HTTP/2 from visitors, and forwards their requests to
+//! the tasks of services.
 //!
-//! It is given listeners and an [`IngressState`]. *Absent:* files, name resolution, the cluster. *Invariants:* every
-//! request is parsed and written anew; the path that chose the route is the path that is forwarded; a new state closes
-//! no client's connection. [`path`], [`router`], [`headers`] and [`preamble::parse`] are pure.
+//! The proxy is built on hyper and rustls. It is given listeners and an [`IngressState`]. docs/reference/proxy.md has
+//! its rules.
+//!
+//! # Modules
+//!
+//! * `listener` serves a connection from `accept` to its end, and `request` takes one request through its route and
+//!   guards.
+//! * [`path`] normalizes the path, [`router`] finds the route, [`headers`] rewrites the headers, and
+//!   [`preamble::parse`] reads the PROXY protocol. All four are pure.
+//! * `service` chooses a task. `exchange` sends it the request, and repeats a request where that is safe.
+//! * `limits` has all bounds.
+//!
+//! # What it never does
+//!
+//! The proxy opens no file and looks up no name. Of the cluster it knows only its [`IngressState`].
+//!
+//! # Invariants
+//!
+//! * Every request is parsed and then written anew, so the proxy and the task can't disagree on where it ends.
+//! * A task gets the same normalized path that chose the route.
+//! * A new state closes no client's connection.
 
 #![forbid(unsafe_code)]
 

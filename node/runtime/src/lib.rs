@@ -1,13 +1,34 @@
-//! One container: our own OCI runtime, the shim that parents it, and the client of that shim.
+//! Runs one container: Shoal's own OCI runtime, the shim that is the container's parent, and the daemon's client for
+//! that shim.
 //!
-//! Three sides live here. A daemon holds a [`ShimHandle`]: it spawns a shim, or finds one that outlived an earlier
-//! daemon. [`shim_main`] is the shim: one single-threaded process per container that holds stdio, writes the log,
-//! reaps, records the exit and enforces the fencing deadline. The shim runs `container` to make the container:
-//! namespaces, cgroups, mounts, credentials, seccomp, exec.
+//! The daemon and the shim share a directory, the [`Bundle`]. The daemon writes OCI's `config.json` and our
+//! `shoal.json` into it, and the shim adds `state.json`, `exit.json` and its socket `shim.sock`.
 //!
-//! The contract between the sides is a directory, the [`Bundle`]: an OCI `config.json`, our `shoal.json`, and what
-//! the shim writes (`state.json`, `exit.json`, `shim.sock`). The shim and everything below it never starts a thread
-//! and never uses tokio: it clones processes, and a clone of a multi-threaded process may run almost nothing.
+//! # Modules
+//!
+//! * `client` is the daemon's side. A [`ShimHandle`] spawns a shim, or finds one that has outlived an earlier daemon.
+//! * `shim` is the process that starts in [`shim_main`], one for each container. It holds the container's standard
+//!   streams, writes its log, reaps it, records its exit and enforces the fencing deadline.
+//! * `container` runs inside the shim and makes the container: namespaces, cgroups, mounts, credentials, seccomp, and
+//!   finally `exec`.
+//! * `proto` is the protocol between client and shim. `logs` has the writer and the reader of log files.
+//!
+//! # What it never does
+//!
+//! The shim never starts a thread and never uses tokio. It clones processes, and the clone of a process with several
+//! threads may safely do almost nothing. It also never blocks on another process.
+//!
+//! # Invariants
+//!
+//! * All essential state of a container is in its bundle, so the daemon and the shim can each be killed at any time.
+//! * A container never outlives its shim.
+//! * The fencing deadline holds even while the daemon is dead or stopped.
+//! * The process of an exec gets the same seccomp filter, capabilities, namespaces and cgroup as its container.
+//! * The shim's protocol is frozen, because shims outlive upgrades (docs/explanations/shim-and-netd.md). A daemon never
+//!   kills a shim just because it can't understand it.
+//! * A path inside a container is resolved once, to a descriptor, and without following the magic links of `/proc`
+//!   (`container/paths.rs`).
+//! * The runtime's own files on the host reach a container only through read-only mounts.
 
 pub mod bundle;
 pub mod capabilities;
