@@ -1,6 +1,7 @@
 #!/bin/sh
 # A global agent: one task on every node, including nodes that join later. It reads the host's /proc.
 set -eu
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 shoal svc create \
     --name agent \
     --mode global \

@@ -2,6 +2,7 @@
 # One replica with its data in a volume. The volume is created on the first task's node; from then on the task runs
 # only there, and runs on when the managers are away.
 set -eu
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 shoal svc create \
     --name database \
     --mount type=volume,source=database,target=/data \

@@ -6,6 +6,7 @@ set -eu
 image="${IMAGE:-example/busybox}"
 shoal network inspect stack >/dev/null 2>&1 || shoal network create -d overlay stack
 
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 shoal svc create \
     --name counter \
     --network stack \
@@ -15,6 +16,7 @@ shoal svc create \
         "n=\$(cat /tmp/n 2>/dev/null || echo 0); n=\$((n+1)); echo \$n > /tmp/n; echo \$n" > /srv/cgi-bin/next &&
         chmod 755 /srv/cgi-bin/next && exec httpd -f -p 8080 -h /srv'
 
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 shoal svc create \
     --name front \
     --network stack \

@@ -7,6 +7,7 @@ trap 'rm -rf "$root"' EXIT
 
 # Copies programs and the libraries that they load.
 programs() {
+    # shellcheck disable=SC2046 # ldd lists several files.
     cp -L --parents "$@" $(ldd "$@" | grep -o '[[:space:]]/[^ ]*' | sort -u) .
 }
 
@@ -63,7 +64,7 @@ mosquitto() {
 
 # postgresql
 postgres() {
-    home=$(ls -dv /usr/lib/postgresql/* | tail -n 1)
+    home=$(printf '%s\n' /usr/lib/postgresql/* | sort -V | tail -n 1)
     programs "$home/bin/postgres" "$home/bin/initdb" "$home/bin/psql" "$home/bin/pg_isready" \
         "$home/bin/pg_basebackup" "$home/bin/pg_dump" "$home/lib/libpqwalreceiver.so" \
         "$home/lib/plpgsql.so" "$home/lib/dict_snowball.so"

@@ -10,12 +10,14 @@ cd "$1"
 
 apt-get update -qq
 : >nothing-installed
+# shellcheck disable=SC2086 # `wanted` is a list of packages.
 apt-get install -qq --download-only --no-install-recommends -o Dir::State::status="$PWD/nothing-installed" \
     -o Dir::Cache::archives="$PWD/packages" -o APT::Sandbox::User=root '?essential' apt mawk $wanted
 # Apt writes the colon of a version as `%3a`, which a web server would decode.
 (cd packages; for file in *%3a*; do mv "$file" "$(echo "$file" | sed 's/[0-9]*%3a//')"; done; dpkg-scanpackages . >Packages)
 
 # As in Docker's Debian images, packages start no services and bring no manuals.
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 mmdebstrap --quiet --variant=apt --aptopt='APT::Sandbox::User "root"' --dpkgopt=force-unsafe-io \
     --dpkgopt='path-exclude=/usr/share/man/*' --dpkgopt='path-exclude=/usr/share/doc/*' --dpkgopt='path-exclude=/usr/share/locale/*' \
     --customize-hook='printf "#!/bin/sh\nexit 101\n" >"$1/usr/sbin/policy-rc.d"; chmod 755 "$1/usr/sbin/policy-rc.d"' \

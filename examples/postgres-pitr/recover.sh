@@ -11,6 +11,7 @@ shoal svc scale "${stack}_db=0"
 
 # The job goes to the node with the volumes, and starts once the server has ended. If it fails, the server stays stopped:
 # read the job's log, remove the job, and run this script again.
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 shoal svc create --name "${stack}_recover" --mode replicated-job --restart-condition none --user postgres \
     --no-resolve-image \
     --config "source=${stack}_pgbackrest,target=/etc/pgbackrest/pgbackrest.conf" \

@@ -1,3 +1,4 @@
+# shellcheck shell=sh
 # The default AppArmor profile, on a kernel that has AppArmor. Usage: sh apparmor.sh IMAGE, for an image with busybox.
 set -eu
 image=$1
@@ -31,6 +32,7 @@ is "$confined" shoal run --rm --security-opt apparmor=docker-default "$image" ca
 is unconfined shoal run --rm --privileged "$image" cat $label
 
 # In a privileged container that names the profile, nothing else stands in the way. Each attempt is harmless.
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 attempts='
     try() { if (eval "$2") >/dev/null 2>&1; then printf "%s " "$1"; fi; }
     try mount "mount -t tmpfs none /tmp"
@@ -53,6 +55,7 @@ printf 'FROM %s\nRUN grep -x "%s" %s\n' "$image" "$confined" $label | shoal buil
 # A profile of the user's, one that is missing, and the default after somebody has unloaded it.
 echo 'profile mine flags=(attach_disconnected) { file, signal, }' | apparmor_parser --replace --skip-cache
 is 'mine (enforce)' shoal run --rm --security-opt apparmor=mine "$image" cat $label
+# shellcheck disable=SC2016 # The backticks in single quotes are plain text.
 shoal run --rm --security-opt apparmor=missing "$image" true 2>&1 | grep -q 'profile `missing`' || fail "a missing profile"
 shoal run -d --name older "$image" sleep 999 >/dev/null
 printf shoal-default >/sys/kernel/security/apparmor/.remove

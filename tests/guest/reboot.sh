@@ -1,19 +1,14 @@
 #!/bin/bash
 # Runs at both boots of the guest that `cargo xtask guest reboot` makes: Debian with systemd, AppArmor and ufw.
+# shellcheck source-path=SCRIPTDIR/../it/scenes
 . ./prelude.sh
 image=example/postgres
 
 step() { echo "guest: $*"; }
 
-# Slower than the prelude's: on one emulated processor, each attempt delays what it waits for.
-soon() {
-    local deadline=$((SECONDS + 60))
-    while ((SECONDS < deadline)); do
-        "$@" >attempt.txt 2>&1 && return
-        sleep 1
-    done
-    "$@"
-}
+# On one emulated processor, each attempt delays what it waits for.
+soon_pause=1
+attempt() { "$@" >attempt.txt 2>&1; }
 
 # A client on another machine, for the firewall to judge.
 plug_in_a_visitor() {

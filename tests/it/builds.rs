@@ -12,14 +12,12 @@ use crate::harness::with_hosts;
 
 /// * `steps LINE…` writes a Dockerfile on busybox, and `build FLAGS…` builds it as `built`.
 /// * `within 'SCRIPT'` runs a script in that image, and `ran FLAGS…` counts the containers of a build.
-/// * `soon 'CONDITION'` waits for it.
 const PRELUDE: &str = r#"
 mkdir -p context; cd context; umask 022
 steps() { printf '%s\n' 'FROM busybox AS first' "$@" >Dockerfile; }
 build() { shoal build -t built "$@" .; }
 within() { shoal run --rm --entrypoint sh built -ec "$1"; }
 ran() { build "$@" >../said && grep 'Running in' ../said | wc -l; }
-soon() { for i in $(seq 300); do eval "$1" && return; sleep .1; done; echo "never: $1" >&2; exit 1; }
 nothing_left() { left=$(shoal ps -aq && find $(shoal info -f '{{.DockerRootDir}}')/build -path '*/build/tmp/*') && test -z "$left"; }
 "#;
 
@@ -153,7 +151,7 @@ fn root_contexts_and_sources_come_from_servers() {
         git init -qb topic; git add .; git -c user.name=a -c user.email=a@b commit -qm a
         git clone -q --bare . ../www/repo.git; git -C ../www/repo.git update-server-info; tar czf ../www/app.tgz -C app .
         shoal run -d --network host -v $PWD/../www:/www busybox httpd -f -p 8000 -h /www
-        url=http://127.0.0.1:8000; soon "curl --noproxy '*' -sfI $url/app.tgz"
+        url=http://127.0.0.1:8000; soon eval "curl --noproxy '*' -sfI $url/app.tgz"
         shoal build -t built $url/repo.git#topic:app; is 'Dockerfile kept' within 'ls /app'
         shoal build -t built $url/app.tgz; is 'Dockerfile kept left' within 'ls /app'
         steps "ADD --checksum=sha256:$(sha256sum <../www/app.tgz | head -c 64) $url/app.tgz /d/" "ADD $url/repo.git /d/"
@@ -175,7 +173,7 @@ fn root_secrets_log_in_to_git_and_web_servers() {
         mkdir ../www; steps 'COPY . /app/'; git init -q; git add .; git commit -qm a; git tag -am a v1; echo text >../www/file
         git clone -q --bare . ../www/repo.git; git -C ../www/repo.git update-server-info; echo /:x-access-token:hush >../users
         shoal run -d --network host -v $PWD/..:/top busybox httpd -f -p 8000 -h /top/www -c /top/users
-        url=http://127.0.0.1:8000; soon "curl --noproxy '*' -sI $url"
+        url=http://127.0.0.1:8000; soon eval "curl --noproxy '*' -sI $url"
         export TOKEN=hush HEADER="Basic $(printf x-access-token:hush | base64)"
         fails 'git fetch' shoal build $url/repo.git
         fails 'git fetch' shoal build --secret id=GIT_AUTH_TOKEN.elsewhere,env=TOKEN $url/repo.git
@@ -204,7 +202,7 @@ fn root_add_clones_over_ssh_with_the_clients_agent() {
         unshare -m sh -c "mount --bind $top/passwd /etc/passwd && exec /usr/sbin/dropbear -FEs -r $top/host -P $top/pid -p 127.0.0.1:2222" >$top/log 2>&1 &
         server=$!; ssh-agent -D -a $top/agent >/dev/null 2>&1 &
         trap "kill $server $!" EXIT; export SSH_AUTH_SOCK=$top/agent
-        soon "test -S $top/agent && ssh-keyscan -p 2222 127.0.0.1 2>/dev/null | grep -q ed25519"
+        soon eval "test -S $top/agent && ssh-keyscan -p 2222 127.0.0.1 2>/dev/null | grep -q ed25519"
         steps "ADD ssh://root@127.0.0.1:2222$top/repo /r"
         fails 'build with `--ssh default`' build
         fails 'Permission denied' build --ssh default
@@ -217,7 +215,7 @@ fn root_add_clones_over_ssh_with_the_clients_agent() {
 fn root_an_interrupted_build_leaves_nothing_and_is_taken_up_again() {
     let before = r#"
         steps 'RUN touch /done' 'RUN echo waiting; sleep 1000'
-        begin() { rm -f ../said; "$0" build . >../said 2>&1 & soon 'grep -q ^waiting ../said'; }
+        begin() { rm -f ../said; "$0" build . >../said 2>&1 & soon eval 'grep -q ^waiting ../said'; }
         begin; kill $!; soon nothing_left
         steps 'RUN touch /other' 'RUN echo waiting; sleep 1000'; begin"#;
     let after = "soon nothing_left; steps 'RUN touch /other'; is 0 ran";

@@ -298,7 +298,6 @@ fn root_manager_says_while_it_lasts_that_its_disk_is_stalled() {
         let host = test.cluster().host("manager1").unwrap();
         let script = format!(
             r#"
-            soon() {{ for try in $(seq 300); do "$@" && return; sleep 0.1; done; false; }}
             metric() {{ curl -s --unix-socket $socket http://x/metrics | grep "^shoal_raft_$1"; }}
             trap 'fsfreeze -u {data} || true' EXIT
             fsfreeze -f {data}

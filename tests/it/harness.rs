@@ -9,6 +9,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+/// The shell functions that all scripts share, such as `soon` and `no_match`.
+pub(crate) const CHECKS: &str = include_str!("checks.sh");
+
 /// Longest time for anything in a test to come about.
 pub(crate) const SOON: Duration = Duration::from_secs(30);
 /// How often a condition is looked at again.
@@ -206,18 +209,12 @@ impl TestCluster {
         out
     }
 
-    /// Like [`Self::docker_script`], with `shoal` too, and `soon COMMAND…` which repeats a command until it succeeds.
+    /// Like [`Self::docker_script`], with `shoal` too, and the functions of [`CHECKS`].
     pub(crate) async fn shoal_script(&self, script: &str) -> String {
         let program = shoal_program();
-        let start = format!(
-            r#"shoal() {{ timeout 60 '{}' --host "$DOCKER_HOST" "$@"; }}
-            soon() {{
-                end=$(($(date +%s) + 30))
-                until "$@"; do [ $(date +%s) -lt $end ] || {{ echo "never: $*"; return 1; }}; sleep 0.05; done
-            }}"#,
-            program.display()
-        );
-        self.docker_script(&format!("{start}\n{script}")).await
+        let path = program.display();
+        let shoal = format!(r#"shoal() {{ timeout 60 '{path}' --host "$DOCKER_HOST" "$@"; }}"#);
+        self.docker_script(&format!("{CHECKS}soon_pause=0.05\n{shoal}\n{script}")).await
     }
 
     async fn import_busybox(&self) {

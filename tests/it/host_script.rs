@@ -1,15 +1,16 @@
 //! Shell scripts that start daemons of their own, on a host with an empty `/run`, `/var/lib` and `/etc/docker`.
 
-use crate::harness::{TestCluster, docker_program, shoal_program, with_hosts};
+use crate::harness::{CHECKS, TestCluster, docker_program, shoal_program, with_hosts};
 
-/// Runs the script on a host of its own, with the functions of `host_script.sh`. A failing command fails the test.
+/// Runs the script on a host of its own, with the functions of `checks.sh` and `host_script.sh`.
+/// A failing command fails the test.
 pub(crate) fn play(script: &str) {
     with_hosts(1, 0, &[], async |test| play_on(test, script).await);
 }
 
 pub(crate) async fn play_on(test: &TestCluster, script: &str) {
     let (host, file) = (test.cluster().host("manager1").unwrap(), test.dir().join("script"));
-    std::fs::write(&file, [include_str!("host_script.sh"), script].concat()).unwrap();
+    std::fs::write(&file, [CHECKS, include_str!("host_script.sh"), script].concat()).unwrap();
     let mut command = host.command(["timeout", "900", "unshare", "-m", "bash"]);
     command.args([file, shoal_program(), docker_program()]).arg(&host.cgroup_parent);
     let status = command.stdin(std::process::Stdio::null()).status().await.unwrap();

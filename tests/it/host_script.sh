@@ -1,4 +1,5 @@
-# The beginning of every script of host_script.rs. Arguments: shoal, Docker's client, the parent cgroup.
+# shellcheck shell=bash
+# The beginning of every script of host_script.rs, after checks.sh. Arguments: shoal, Docker's client, the parent cgroup.
 set -eE
 cd "${0%/*}"
 exec >output 2>&1
@@ -18,21 +19,19 @@ cgroup=$3
 is() { local seen; seen=$("${@:2}") && [ "$seen" = "$1" ] || { echo "${*:2}: '${seen:0:500}' is not '${1:0:500}'"; false; }; }
 # refused TEXT COMMAND…: the command fails with these words.
 refused() { local seen; ! seen=$("${@:2}" 2>&1) && [[ $seen = *"$1"* ]] || { echo "${*:2}: $seen"; false; }; }
-# no_match ARGUMENT…: grep has read all of its files, and found nothing. `! grep` also passes if a file is missing.
-no_match() { local code=0; grep "$@" >&2 || code=$?; [ $code = 1 ]; }
-soon() {
-    local end=$((SECONDS + 30))
-    until "$@" >last 2>&1; do [ $SECONDS -lt $end ] || { echo "never: ${*:1:1} ${*:3}"; cat last; return 1; }; sleep 0.05; done
-}
+# shellcheck disable=SC2034 # `soon` reads it.
+soon_pause=0.05
+attempt() { "$@" >last 2>&1; }
 # up FLAG…: starts dockerd, through the program in $via if there is one.
 up() {
+    # shellcheck disable=SC2086,SC2154 # A script may set `via` to a command with its arguments.
     $via dockerd --cgroup-parent "$cgroup" "$@" 2>>daemon.log &
     daemon=$!
     soon docker version
     [ -n "$(docker images -q busybox)" ] || docker import busybox.tar busybox
 }
-down() { kill $daemon; wait $daemon; }
-crash() { kill -9 $daemon; wait $daemon || true; }
+down() { kill "$daemon"; wait "$daemon"; }
+crash() { kill -9 "$daemon"; wait "$daemon" || true; }
 running() { docker ps -f status=running --format '{{.Names}}' | sort | xargs; }
 # certificate NAME [AUTHORITY]: NAME.pem and NAME.key, for localhost or else an authority.
 certificate() {

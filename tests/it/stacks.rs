@@ -4,9 +4,8 @@ use crate::flags::on_host;
 use crate::harness::{TestCluster, eventually, with_cluster};
 use shoal_playground::DaemonOptions;
 
-/// `soon CHECK…` repeats a check until it holds. `within SERVICE COMMAND…` runs in the service's newest container.
+/// `within SERVICE COMMAND…` runs in the service's newest container.
 const PRELUDE: &str = r#"
-soon() { for _ in $(seq 200); do ("$@") 2>/dev/null && return; sleep 0.1; done; "$@"; }
 within() { name=$1; shift; shoal exec "$(shoal ps -q -f name=$name | head -1)" "$@"; }
 service() { shoal svc create -q --no-resolve-image --stop-signal KILL --name "$@"; }
 "#;

@@ -15,12 +15,11 @@ const HOST: &str = "manager1";
 /// * `serve NAME FLAGS…` starts a web server. It answers `/` with its name and `/cgi-bin/who` with the client's address.
 /// * `get FROM URL` asks from a container's namespace, or from `host`. `silent FROM URL`: that fails.
 /// * `resets NAME` counts the TCP resets that it has sent. It shows packets whose answers get lost.
-/// * `soon COMMAND…` repeats it until it succeeds.
 /// * `neighbour` makes the machine `wan`: 192.0.2.2 and fd02::2, with the host at .1 and ::1 as its router.
 const PRELUDE: &str = r#"
 export DOCKER_HOST=$SHOAL_HOST DOCKER_CONFIG=$PWD/docker-config
 docker() { timeout 60 "$client" "$@"; }
-soon() { end=$(($(date +%s) + 30)); until ("$@") >/dev/null 2>&1; do [ $(date +%s) -lt $end ] || { "$@"; return; }; sleep .05; done; }
+soon_pause=0.05
 space() { shoal inspect -f '{{.NetworkSettings.SandboxKey}}' $1; }
 at() { from=$1; shift; if [ $from = host ]; then "$@"; else nsenter --net=$(space $from) "$@"; fi; }
 get() { at $1 curl -gsS --noproxy '*' -m ${3:-10} "http://$2"; }

@@ -134,7 +134,7 @@ fn root_git_urls_reach_neither_programs_nor_files_of_the_host() {
             printf '[submodule "sub"]\npath = sub\nurl = %s\n' "${kind#* }" >.gitmodules; git add .gitmodules; publish ${kind%% *}
         done
         cd ../context
-        shoal run -d --network host -v $top/www:/www busybox httpd -f -p 8000 -h /www; soon "curl --noproxy '*' -sfI $url/links.git/HEAD"
+        shoal run -d --network host -v $top/www:/www busybox httpd -f -p 8000 -h /www; soon eval "curl --noproxy '*' -sfI $url/links.git/HEAD"
         for address in "$url/links.git#--upload-pack=touch\${IFS}$top/hit" "$url/links.git?ref=-o" "$url/links.git#main:out" \
             "$url/links.git#main:../../../../../../..$top/private" "$url/links.git?subdir=$top/private" $url/file.git $url/ext.git \
             "ssh://-oProxyCommand=touch\${IFS}$top/hit/x" "git@-oProxyCommand=false:x" file://$top/private/.git; do
@@ -162,7 +162,7 @@ fn root_a_repository_that_names_a_billion_files_gets_an_error() {
         done
         git update-ref HEAD $(git -c user.name=a -c user.email=a@b commit-tree -m a $tree); git update-server-info
         shoal run -d --network host -v ${PWD%/*}:/www busybox httpd -f -p 8000 -h /www
-        url=http://127.0.0.1:8000/bomb.git; soon "curl --noproxy '*' -sfI $url/HEAD"
+        url=http://127.0.0.1:8000/bomb.git; soon eval "curl --noproxy '*' -sfI $url/HEAD"
         fails 'memory' shoal build $url
     "#,
     );
@@ -177,12 +177,12 @@ fn root_ctrl_c_ends_every_process_of_a_build() {
         count() { grep -lsa "$1" /proc/[0-9]*/cmdline | wc -l; }
         mark=$(shuf -i 100000-999999 -n 1); stubborn="trap '' INT TERM; busybox setsid sleep ${mark}1 & sleep ${mark}1"
         socat TCP-LISTEN:8000,fork,reuseaddr OPEN:/dev/null,ignoreeof >/dev/null 2>&1 & server=$!; trap 'kill $server' EXIT
-        soon 'ss -ltn | grep -q :8000'
+        soon eval 'ss -ltn | grep -q :8000'
         steps "RUN $stubborn" 'FROM busybox' "RUN $stubborn; true" 'FROM busybox' "ADD http://127.0.0.1:8000/${mark}2.git /" \
             'FROM busybox' 'ADD http://127.0.0.1:8000/file /' 'COPY --from=0 /bin /a' 'COPY --from=1 /bin /b' 'COPY --from=2 /bin /c'
-        begin; soon "test \$(count '^sleep.$mark[1]') = 4 -a \$(ss -Htn state established dport 8000 | wc -l) = 2"
+        begin; soon eval "test \$(count '^sleep.$mark[1]') = 4 -a \$(ss -Htn state established dport 8000 | wc -l) = 2"
         kill -INT $client
-        soon "test \$(count '$mark[12]') = 0 -a \$(ss -Htn state established dport 8000 | wc -l) = 0"; soon nothing_left
+        soon eval "test \$(count '$mark[12]') = 0 -a \$(ss -Htn state established dport 8000 | wc -l) = 0"; soon nothing_left
     "#,
     );
 }

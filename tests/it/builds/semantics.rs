@@ -58,7 +58,7 @@ fn root_a_download_logs_in_and_has_the_time_and_the_name_that_its_server_gives_i
         r#"
         mkdir ../www; echo text >'../www/a b'; echo '/:me:p@ss' >../www/httpd.conf
         shoal run -d --network host -v $PWD/../www:/www busybox httpd -f -p 8000 -h /www -c /www/httpd.conf
-        url=http://me:p%40ss@127.0.0.1:8000/a%20b; soon "curl --noproxy '*' -sfI $url"
+        url=http://me:p%40ss@127.0.0.1:8000/a%20b; soon eval "curl --noproxy '*' -sfI $url"
         steps "ADD $url /d/"
         for time in 1000000000 1100000000; do
             touch -d @$time '../www/a b'; build; is $time within 'stat -c %Y "/d/a b"'

@@ -7,7 +7,7 @@ mod names;
 mod remap;
 mod security;
 
-use crate::harness::{TestCluster, shoal_program, with_hosts};
+use crate::harness::{CHECKS, TestCluster, shoal_program, with_hosts};
 use shoal_playground::DaemonOptions;
 
 const HOST: &str = "manager1";
@@ -15,7 +15,6 @@ const HOST: &str = "manager1";
 /// * `inside 'SCRIPT' FLAGS…` runs a script in a new container.
 /// * `is TEXT COMMAND…`: the command succeeds, and prints exactly these words.
 /// * `has TEXT COMMAND…` and `fails TEXT COMMAND…`: it succeeds or fails, and the text is in what it prints.
-/// * `no_match ARGUMENT…`: grep has read all of its files, and found nothing.
 const PRELUDE: &str = r#"
 cd "$1"; socket=$2; export SHOAL_HOST=unix://$2
 shoal() { timeout 60 "$0" "$@"; }
@@ -23,18 +22,18 @@ inside() { script=$1; shift; shoal run --rm "$@" busybox sh -ec "$script"; }
 idle() { name=$1; shift; shoal run -d --name $name "$@" busybox sleep 1000 >/dev/null; }
 post() { curl -sS --fail-with-body --unix-socket $socket -H content-type:application/json -d "$2" "http://x$1"; }
 wrong() { echo "$*: expected '$want', got: $got" >&2; exit 1; }
+# `wrong` ends the shell, so each attempt of `soon` needs a shell of its own.
+attempt() { ("$@") 2>/dev/null; }
 found() { case "$got" in *"$want"*) ;; *) false;; esac; }
-is() { want=$1; shift; got=$("$@" 2>&1) && [ "$(set -f; echo $got)" = "$want" ] || wrong "$@"; }
+is() { want=$1; shift; got=$("$@" 2>&1) && [ "$(one_line "$got")" = "$want" ] || wrong "$@"; }
 has() { want=$1; shift; got=$("$@" 2>&1) && found || wrong "$@"; }
 fails() { want=$1; shift; ! got=$("$@" 2>&1) && found || wrong "$@"; }
-# It tries again after an error, because a running daemon can replace a file during the search.
-no_match() { local code; for _ in 1 2 3; do code=0; grep "$@" >&2 || code=$?; [ $code = 2 ] || break; done; [ $code = 1 ] || wrong no_match "$@"; }
 "#;
 
-/// Runs a shell script in the host's namespaces, with the functions of [`PRELUDE`].
+/// Runs a shell script in the host's namespaces, with the functions of [`CHECKS`] and [`PRELUDE`].
 pub(crate) async fn on_host(test: &TestCluster, script: &str) {
     let host = test.cluster().host(HOST).unwrap();
-    let mut shell = host.command(["sh", "-ec", &format!("{PRELUDE}{script}")]);
+    let mut shell = host.command(["sh", "-ec", &format!("{CHECKS}{PRELUDE}{script}")]);
     shell
         .arg(shoal_program())
         .arg(test.dir())

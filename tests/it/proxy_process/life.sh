@@ -1,29 +1,30 @@
+# shellcheck shell=bash
 # Without routes there is no process, no port and no file.
 is_gone
-is '' find $run -name 'proxy*'
+is '' find "${run:?}" -name 'proxy*'
 shop
 soon is hello get
 is hello curl -fsSk --resolve 'shop.test:443:[::1]' https://shop.test/
 
 proxy=$(pids proxy) keeper=$(pids proxy-keeper)
-for thread in /proc/$proxy/task/*; do
-    field() { sed -n "s/^$1:\s*//p" $thread/status | xargs; }
+for thread in /proc/"$proxy"/task/*; do
+    field() { sed -n "s/^$1:\s*//p" "$thread/status" | xargs; }
     for ids in Uid Gid; do is '65534 65534 65534 65534' field $ids; done
     for set in CapInh CapPrm CapEff CapBnd CapAmb; do is 0000000000000000 field $set; done
     is '' field Groups
     is 1 field NoNewPrivs
     is 2 field Seccomp
 done
-is '' ls -A /proc/$proxy/root/
-is '' ls -A /proc/$proxy/cwd/
+is '' ls -A "/proc/$proxy/root/"
+is '' ls -A "/proc/$proxy/cwd/"
 # It has no file open, and its unix sockets lead only to the keeper or to itself.
-readlink /proc/$proxy/fd/* >open
+readlink /proc/"$proxy"/fd/* >open
 no_match -v -e ^socket: -e ^pipe: -e ^anon_inode: open
-readlink /proc/$keeper/fd/* >>open
+readlink /proc/"$keeper"/fd/* >>open
 peers=$(ss -Hxap | awk "/pid=$proxy,/ { print \$8 }")
 [ -n "$peers" ]
 for peer in $peers; do grep -qF "socket:[$peer]" open; done
-refused 'Permission denied' setpriv --reuid 65534 --regid 65534 --clear-groups cat /proc/$proxy/maps
+refused 'Permission denied' setpriv --reuid 65534 --regid 65534 --clear-groups cat "/proc/$proxy/maps"
 
 metrics >scrape
 grep '^shoal_route_responses_total{route="shop.test[/]*",code="2xx"} 2$' scrape
@@ -38,8 +39,8 @@ is 600 stat -c %a /var/lib/node/access.log
 crash
 is hello get
 for _ in 1 2; do
-    kill -9 $proxy
-    soon test ! -e /proc/$proxy
+    kill -9 "$proxy"
+    soon test ! -e "/proc/$proxy"
     is hello get
     proxy=$(pids proxy)
 done
@@ -48,26 +49,26 @@ done
 start
 soon shoal svc update -d --route-add more.test:8080 shop
 soon is hello curl -fsSk --resolve more.test:443:127.0.0.1 https://more.test/
-is "$keeper $proxy" echo $(pids proxy-keeper) $(pids proxy)
-is 0 cat /proc/$proxy/oom_score_adj
+is "$keeper $proxy" echo "$(pids proxy-keeper)" "$(pids proxy)"
+is 0 cat "/proc/$proxy/oom_score_adj"
 
 # A daemon replaces a keeper that has died, and the new one has the same sockets.
 sockets() { ss -Hltne '( sport = :80 or sport = :443 )' | grep -o 'ino:[0-9]*' | sort; }
 before=$(sockets)
-kill -9 $keeper
+kill -9 "$keeper"
 is hello get
-soon test ! -e /proc/$proxy/exe
+soon test ! -e "/proc/$proxy/exe"
 is hello get
 is "$before" sockets
 
 # Without daemon and keeper, the proxy serves on until the next daemon has replaced it.
 proxy=$(pids proxy) keeper=$(pids proxy-keeper)
 crash
-kill -9 $keeper
-soon test ! -e /proc/$keeper/exe
+kill -9 "$keeper"
+soon test ! -e "/proc/$keeper/exe"
 is hello get
 start
-soon test ! -e /proc/$proxy/exe
+soon test ! -e "/proc/$proxy/exe"
 is hello get
 is "$before" sockets
 

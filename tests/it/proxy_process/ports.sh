@@ -1,9 +1,11 @@
+# shellcheck shell=bash
 # Each holder of a port is named, and keeps it. The routes work as soon as the last one has gone.
 python3 -m http.server 443 --bind 127.0.0.1 &
 python=$!
 soon curl -fs http://127.0.0.1:443/
 docker run -d --name old -p 80:80 --stop-signal KILL busybox sleep 600
 shop
+# shellcheck disable=SC2016 # The backticks in single quotes are plain text.
 soon says 'routes need port 80, which the container `old` has' shoal route ls
 says '^shoal_proxy_failing 1' metrics
 docker rm -f old
@@ -15,6 +17,7 @@ kill $python
 
 shoal svc create --name traefik --no-resolve-image --stop-signal KILL -p 443:443 busybox sleep 600
 shop
+# shellcheck disable=SC2016 # The backticks in single quotes are plain text.
 soon says 'routes need port 443, which the service `traefik` has' shoal route ls
 shoal svc rm traefik
 soon is hello get
@@ -28,6 +31,6 @@ says 'port 443/tcp is closed' shoal svc create -d --name blog --no-resolve-image
 
 # `shoal uninstall` ends the proxy in this way, even if its keeper has died.
 down
-kill -9 $(pids proxy-keeper)
-dockerd --cgroup-parent "$cgroup" --exec-root $run --data-root /var/lib/node --stop-containers
+pids proxy-keeper | xargs kill -9
+dockerd --cgroup-parent "${cgroup:?}" --exec-root "${run:?}" --data-root /var/lib/node --stop-containers
 soon is_gone

@@ -1,5 +1,7 @@
+# shellcheck shell=bash
 # A cluster of one node. These scripts follow ../host_script.sh.
 program=$1 run=/run/node
+# shellcheck disable=SC2154 # The trap assigns it.
 trap 'code=$?; [ $code = 0 ] || tail -n 5 $run/proxy.log; kill $(jobs -p) 2>/dev/null || true; exit $code' EXIT
 shoal() { "$program" --host unix:///run/docker.sock "$@"; }
 start() { up --exec-root $run --data-root /var/lib/node "${1:---live-restore}"; }

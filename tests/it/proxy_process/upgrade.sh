@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # A daemon from another file replaces the proxy, under load. Open connections stay with the old one.
 shop
 soon is hello get
@@ -25,23 +26,24 @@ progress
 
 down
 mkdir next
-cp "$program" next/dockerd
+cp "${program:?}" next/dockerd
 PATH=$PWD/next:$PATH start
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 soon eval '[ "$(pids proxy | wc -w)" = 2 ]'
-new=$(pids proxy | xargs -n1 | grep -vx $old)
-soon is $PWD/next/dockerd readlink /proc/$new/exe
+new=$(pids proxy | xargs -n1 | grep -vx "$old")
+soon is "$PWD/next/dockerd" readlink "/proc/$new/exe"
 shoal svc update -d --route-add more.test:8080 shop
 soon is hello curl -fsSk --resolve more.test:443:127.0.0.1 https://more.test/
 progress
 
 # The old proxy exits with its last connection.
-is "$(echo $old $new | xargs -n1 | sort -n | xargs)" pids proxy
-docker exec $(docker ps -q) touch /tmp/go
+is "$(echo "$old" "$new" | xargs -n1 | sort -n | xargs)" pids proxy
+docker exec "$(docker ps -q)" touch /tmp/go
 wait $stream
 is 'first last' xargs <stream
-soon is $new pids proxy
+soon is "$new" pids proxy
 progress
 touch enough
-for load in $loads; do wait $load; done
+for load in $loads; do wait "$load"; done
 shoal leave --force
 down

@@ -1,5 +1,7 @@
+# shellcheck shell=bash
 shoal run -dit --name shell busybox sh
 terminal 'shoal attach --detach-keys ctrl-x shell'
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 types 'echo $((6 * 7))\n'
 shows 42
 types '\030'

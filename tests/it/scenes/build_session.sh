@@ -1,4 +1,5 @@
-. "$scenes/building.sh"
+# shellcheck shell=bash
+. "${scenes:?}/building.sh"
 build() { shoal build "$@"; }
 secrets_and_agents
 files_are_exported

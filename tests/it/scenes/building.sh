@@ -1,18 +1,20 @@
+# shellcheck shell=bash
 # What the scenes about BuildKit's door share. Each defines `build`, and calls the parts that its client can play.
 steps() { printf '%s\n' 'FROM busybox AS first' "$@" >Dockerfile; }
 within() { docker run --rm built sh -ec "$1"; }
 temporary=$(docker info -f '{{.DockerRootDir}}')/build/tmp
 mkdir context
-cd context
+cd context || exit
 
 context_arrives_whole() {
     mkdir -p src/deep many skipped
     echo one >src/deep/ä; ln src/deep/ä src/twin; ln -s src/deep link; : >src/empty; chmod 4751 src/twin
     head -c 6000000 /dev/urandom >large
-    for number in {1..300}; do echo $number >many/$number; done
+    for number in {1..300}; do echo "$number" >"many/$number"; done
     touch skipped/no skipped/yes; printf '/skipped/*\n!skipped/yes\n**/ö\n' >.dockerignore; touch src/ö
     steps 'COPY link /through' 'COPY sr? /src' 'COPY . /all'
     build -t built .
+    # shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
     prints $'one\n4751 2 0\nyes\ndeep empty twin' within 'cat /through/ä; stat -c "%a %h %u" /src/twin; ls /all/skipped; echo $(ls /src)'
     prints "$(cat large many/1?? | md5sum)" within 'cd /all; cat large many/1?? | busybox md5sum'
     rm -r ./* .dockerignore
@@ -30,6 +32,7 @@ other_contexts() {
     prints alone within 'cat /file'
 }
 
+# shellcheck disable=SC2016 # Single quotes hold plain backticks, and commands that are expanded later.
 secrets_and_agents() {
     printf hush >../secret
     steps 'RUN --mount=type=secret,id=a --mount=type=secret,id=a,env=WORD --mount=type=secret,id=none echo $WORD $(cat /run/secrets/*) >/out'
@@ -39,6 +42,7 @@ secrets_and_agents() {
     ssh-keygen -q -t ed25519 -N '' -C the-key -f ../key
     SSH_AUTH_SOCK=../agent soon ssh-add -q ../key
     mkdir tools
+    # shellcheck disable=SC2046 # ldd lists several files.
     cp --parents -L /usr/bin/ssh-add $(ldd /usr/bin/ssh-add | grep -o '/[^ ]*') tools
     printf '%s\n' 'FROM scratch' 'COPY tools /' 'RUN --mount=type=ssh,required ["/usr/bin/ssh-add", "-l"]' >Dockerfile
     refused 'ssh `default` was not found' build .
@@ -50,8 +54,10 @@ secrets_and_agents() {
 files_are_exported() {
     steps 'RUN mkdir -p /o/d; echo made >/o/d/f; busybox ln /o/d/f /o/d-twin; busybox ln -s d/f /o/link; busybox seq 400000 >/o/long' \
         'FROM scratch' 'COPY --from=first /o /'
-    local images=$(docker images -q)
+    local images
+    images=$(docker images -q)
     build -o ../out .
+    # shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
     prints $'made\n2 d/f' eval 'cat ../out/link; echo $(stat -c %h ../out/d-twin) $(readlink ../out/link)'
     seq 400000 | cmp - ../out/long
     build -o - . >../out.tar

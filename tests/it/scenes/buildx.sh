@@ -1,6 +1,8 @@
+# shellcheck shell=bash
+# shellcheck disable=SC2016 # Single quotes hold plain backticks, and commands that are expanded later.
 plugin buildx "$SHOAL_BUILDX"
 plugin compose "$SHOAL_COMPOSE"
-. "$scenes/building.sh"
+. "${scenes:?}/building.sh"
 build() { docker build "$@"; }
 context_arrives_whole
 other_contexts
@@ -20,7 +22,7 @@ prints "$(cat ../id)" build -q "${options[@]}" .
 prints '*CACHED*' eval 'build "${options[@]}" . 2>&1'
 prints '!(*CACHED*)' eval 'build "${options[@]}" --no-cache-filter first . 2>&1'
 
-steps 'RUN echo said; \' '  exit 7'
+steps "RUN echo said; \\" '  exit 7'
 refused 'said*Dockerfile:2*2 | >>> RUN echo*3 | >>>   exit 7*exit code: 7' build .
 steps 'NONSENSE'
 refused '2 | >>> NONSENSE*unknown instruction' build .
@@ -33,7 +35,7 @@ refused '`version=v0.2` is not supported' build --provenance=version=v0.2 .
 prints '*first (default)*' build --call targets .
 
 printf '%s\n' 'FROM --platform=$BUILDPLATFORM busybox' 'ARG TARGETARCH' 'RUN echo $TARGETARCH $(cat /proc/sys/kernel/random/uuid) >/for' >Dockerfile
-both=(--platform linux/s390x,linux/arm/v6 --provenance=false --sbom=false)
+both=(--platform 'linux/s390x,linux/arm/v6' --provenance=false --sbom=false)
 build "${both[@]}" --annotation index:a=b -o ../split -o type=oci,tar=false,dest=../layout --cache-to type=local,dest=../cache .
 prints 's390x *' cat ../split/linux_s390x/for
 prints '*"a":"b"*' skopeo inspect --raw oci:../layout:latest
@@ -55,11 +57,11 @@ refused 'denied' build -t localhost:5000/app --push .
 docker login localhost:5000 -u user -p secret
 build -t localhost:5000/app --push --cache-to type=registry,ref=localhost:5000/cache --metadata-file ../metadata .
 digest=$(grep containerimage.digest ../metadata | cut -d'"' -f4)
-once=$(docker run --rm $digest cat /once)
+once=$(docker run --rm "$digest" cat /once)
 docker rmi localhost:5000/app
 echo "FROM localhost:5000/app@$digest" | build -t built -
 prints "$once" within 'cat /once'
-docker rmi built localhost:5000/app@$digest; docker image prune -f; docker buildx prune -af
+docker rmi built "localhost:5000/app@$digest"; docker image prune -f; docker buildx prune -af
 build -t built --cache-from type=registry,ref=localhost:5000/cache .
 prints "$once" within 'cat /once'
 prints '!(*attestation*)' docker buildx imagetools inspect --raw localhost:5000/app
@@ -73,7 +75,7 @@ refused 'WARNING: JSONArgsRecommended*3 | >>> CMD true' build --check .
 steps
 prints '*no warnings found*' build --check .
 
-mkdir ../bake; cd ../bake
+mkdir ../bake; cd ../bake || exit
 cat >docker-bake.hcl <<'END'
 group "default" { targets = ["app", "files"] }
 target "base" { dockerfile-inline = "FROM busybox\nENV FROM=base\nRUN echo shared >/base" }
@@ -98,7 +100,7 @@ git clone -q --bare . ../served/bake.git; git -C ../served/bake.git update-serve
 printf 'FROM busybox\nCOPY . /remote\n' >../served/Remote
 busybox httpd -f -p 127.0.0.1:8099 -h ../served &
 soon curl -sf localhost:8099/Remote
-cd ../context
+cd ../context || exit
 docker rmi built
 docker buildx bake http://127.0.0.1:8099/bake.git app
 within 'grep -q "FROM base" /Dockerfile'

@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # A changed container becomes an image, travels in an archive, and what is left over is pruned.
 docker run --name box busybox sh -c 'echo changed >/note; busybox ln /note /twin'
 docker commit -a me -m why -c 'CMD ["cat", "/note"]' box own:1
@@ -19,6 +20,7 @@ tar -C layout -c . | docker load
 docker save own:1 | cmp - own.tar
 skopeo --insecure-policy copy -q oci-archive:own.tar oci:second:base
 umoci unpack --image second:base bundle
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 prints 'changed 2' sh -c 'cd bundle/rootfs; echo $(cat twin; stat -c %h note)'
 ln bundle/rootfs/note bundle/rootfs/third
 tar -C bundle/rootfs -cf link.tar note third

@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # SHOAL_COMPOSE names a Compose plugin; without it, `docker-compose` plays.
 images nginx redis postgres
 program=(docker-compose)
@@ -5,7 +6,7 @@ if [[ -v SHOAL_COMPOSE ]]; then
     plugin compose "$SHOAL_COMPOSE"
     program=(docker compose)
 fi
-compose() { "${program[@]}" -f "$examples/$project/compose.yaml" "$@"; }
+compose() { "${program[@]}" -f "${examples:?}/$project/compose.yaml" "$@"; }
 links() { ip -o link | cut -d: -f2; }
 docker run --rm busybox true
 soon prints '' ip -o link show type veth master "$(ip -br link show type bridge | cut -d' ' -f1)"

@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 images postgres
 mkdir -m 755 conf
 echo 'max_connections = 17' >conf/postgresql.conf

@@ -1,3 +1,5 @@
+# shellcheck shell=bash
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 # Tools installed by apt-get, and examples/dockerfiles. A container serves the packages.
 export DOCKER_BUILDKIT=0
 docker import -c 'CMD ["bash"]' "$DEBIAN_DIR/base.tar" debian:stable-slim >/dev/null
@@ -14,7 +16,7 @@ refused 'Unable to locate package absent' build tools <<<$'FROM tools\nRUN apt-g
 
 tried=0
 made() {
-    prints '*no warnings*' shoal build --check - <"$examples/../dockerfiles/$1.Dockerfile"
+    prints '*no warnings*' shoal build --check - <"${examples:?}/../dockerfiles/$1.Dockerfile"
     build "$1" <"$examples/../dockerfiles/$1.Dockerfile"
     tried=$((tried + 1))
 }
@@ -24,6 +26,7 @@ runs() { made "$1"; prints "$2" docker run --rm -i "$1" "${@:3}"; }
 serves() {
     made "$1"
     docker run -d --name server "$1" >/dev/null
+    # shellcheck disable=SC2034 # A command that is given to `eval` reads it.
     ip=$(address server)
     soon prints "$2" eval "$3" || { docker logs server >&2; false; }
     docker rm -fv server >/dev/null

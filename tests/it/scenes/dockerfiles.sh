@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # The exercises that people learn Dockerfiles with, through Docker's classic builder. The interpreter is Debian's Perl.
 export DOCKER_BUILDKIT=0
 umask 022
@@ -5,6 +6,7 @@ build() { docker build -q -t "$1" "${2:--}" >/dev/null; }
 
 modules=$(echo /usr/lib/*/perl-base)
 mkdir -p perl/root
+# shellcheck disable=SC2046 # ldd lists several files.
 cp -RL --parents /usr/bin/perl "$modules" $(ldd /usr/bin/perl | grep -o '[[:space:]]/[^ ]*') perl/root
 printf 'FROM busybox\nCOPY root /\nCMD ["perl", "-v"]\n' >perl/Dockerfile
 build perl perl
@@ -46,9 +48,10 @@ mkdir -p server/context server/server-9/{bin,webapps} server/perl-5/bin
 cp /usr/bin/perl server/perl-5/bin
 cp -RL "$modules" server/perl-5/lib
 cp web/app.pl server/server-9/bin
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 printf '#!/bin/sh\ncd "$SERVER_HOME/webapps" && exec perl ../bin/app.pl\n' >server/server-9/bin/startup.sh
 chmod +x server/server-9/bin/startup.sh
-(cd server; tar -I 'gzip -1' -cf context/perl-5.tar.gz perl-5; tar cJf context/server-9.tar.xz server-9)
+(cd server || exit; tar -I 'gzip -1' -cf context/perl-5.tar.gz perl-5; tar cJf context/server-9.tar.xz server-9)
 echo Deployed >server/context/index.html
 cat >server/context/Dockerfile <<'END'
 FROM perl
@@ -73,11 +76,15 @@ starts() {
     prints "$3" docker run --rm starts
     prints "$4" docker run --rm starts echo given
 }
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 starts '' 'CMD ["echo", "$WHO"]' '$WHO' given
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 starts 'CMD echo overridden' 'CMD echo $WHO' you given
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 starts 'ENTRYPOINT echo $WHO' 'CMD ["ignored"]' you you
 starts 'ENTRYPOINT ["echo", "to"]' 'CMD echo' 'to /bin/sh -c echo' 'to echo given'
 starts 'ENTRYPOINT ["echo", "to"]' 'CMD ["all"]' 'to all' 'to echo given'
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 prints you docker run --rm --entrypoint sh starts -c 'echo $WHO'
 printf 'FROM starts\nENTRYPOINT ["echo", "alone"]\n' | build heir
 prints alone docker run --rm heir

@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # The shortest use of buildx that reaches both of its ways to build: directly, and through BuildKit's gateway.
 plugin buildx "$SHOAL_BUILDX"
 echo copied >file

@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # The life of a small Compose project: build, start in order, reach by name and by port, recreate, remove.
 # Without buildx, Compose builds through the classic API. It refuses conda-forge's buildx, which has no version number.
 plugin compose "$SHOAL_COMPOSE"
@@ -26,6 +27,7 @@ soon prints 'client-1*| first' docker compose logs client
 docker compose exec -T web sh -c 'echo second >/www/index.html'
 
 VERSION=2 docker compose up --wait
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 prints 2 docker compose exec -T web sh -c 'echo $VERSION'
 prints second curl -sf localhost:8080
 docker compose down -v

@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # Ways to a daemon: the name `docker`, contexts, plugins, ssh and TLS.
 socket=${DOCKER_HOST#unix://}
 unset DOCKER_HOST SHOAL_HOST
@@ -18,6 +19,7 @@ refused 'in use' shoal context rm copy
 shoal context rm -f copy
 prints $'default\nnear' docker context ls -q
 
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 printf '#!/bin/sh\necho "$DOCKER_HOST $*"\n' >"$DOCKER_CONFIG/cli-plugins/docker-hello"
 chmod +x "$DOCKER_CONFIG/cli-plugins/docker-hello"
 SHOAL_HOST=unix:///there prints 'unix:///there -D hello --to you' shoal -D hello --to you

@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # The tool is Docker's own client, with its libraries if it needs any.
 mkdir -p tool/bin
 cp -L "$(command -v docker)" "$(command -v busybox)" tool/bin/

@@ -1,9 +1,12 @@
+# shellcheck shell=bash
 # What every scene begins with. A scene runs on a host of its own, in an empty folder, with `shoal` and Docker's
 # `docker` in PATH. The first command that fails ends it.
 set -Eeu
 trap 'echo "${BASH_SOURCE##*/}:$LINENO: failed: $BASH_COMMAND" >&2' ERR
 trap 'kill $(jobs -p) 2>/dev/null || true' EXIT
 scenes=${BASH_SOURCE%/*}
+. "$scenes/../checks.sh"
+soon_pause=0.05
 examples=$scenes/../../../examples/compose
 
 images() { CLIENT=docker sh "$examples/images.sh" "$@" >/dev/null; }
@@ -17,6 +20,7 @@ fail() { echo "$*" >&2; return 1; }
 # prints PATTERN COMMAND…: the command succeeds, and its whole output matches.
 prints() {
     local said
+    # shellcheck disable=SC2053 # The first argument is a pattern.
     said=$("${@:2}") && [[ $said == $1 ]] || fail "${*:2}: expected '$1', got '$said'"
 }
 
@@ -26,29 +30,18 @@ refused() {
     ! said=$("${@:2}" 2>&1) && [[ $said == *$1* ]] || fail "${*:2}: expected the error '$1', got '$said'"
 }
 
-# no_match ARGUMENT…: grep has read all of its files, and found nothing. `! grep` also passes if a file is missing.
-no_match() { local code=0; grep "$@" >&2 || code=$?; [ $code = 1 ]; }
-
-soon() {
-    local deadline=$((SECONDS + 60))
-    while ((SECONDS < deadline)); do
-        "$@" 2>/dev/null && return
-        sleep 0.05
-    done
-    "$@"
-}
-
 # Starts a command line on a terminal, for `types`, `shows` and `ends_with`.
 terminal() {
     : >screen
     exec {keyboard}> >(exec script -qec "$1" /dev/null >screen)
     terminal=$!
 }
-types() { printf "$1" >&$keyboard; }
+# shellcheck disable=SC2059 # The keys are written with the escapes of printf.
+types() { printf "$1" >&"$keyboard"; }
 shows() { soon prints "*$1*" cat screen; }
 ends_with() {
     local code=0
-    wait $terminal || code=$?
+    wait "$terminal" || code=$?
     ((code == $1)) || fail "exit code $code: $(cat screen)"
 }
 

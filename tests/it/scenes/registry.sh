@@ -1,6 +1,8 @@
+# shellcheck shell=bash
 # A private registry in a container, with a password that a credential helper keeps.
 images registry
 R=localhost:5000
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 echo 'user:$2y$05$c4WoMPo3SXsafkva.HHa6uXQZWr7oboPiC2bT/r7q1BB8I2s0BRqC' >users
 docker run -d --name registry -p 5000:5000 -v "$PWD/users:/users" -e REGISTRY_STORAGE_DELETE_ENABLED=true \
     -e REGISTRY_AUTH_HTPASSWD_REALM=scene -e REGISTRY_AUTH_HTPASSWD_PATH=/users example/registry
@@ -46,6 +48,7 @@ copy() { skopeo --insecure-policy copy -q --{src,dest}-tls-verify=false --{src,d
 copy "docker://$pinned" docker-archive:read.tar
 for options in '--format v2s2' '--format oci --dest-compress-format zstd'; do
     docker rmi -f "$(docker images -q $R/web)"
+    # shellcheck disable=SC2086 # `options` is a list of flags.
     copy $options --digestfile digest docker-archive:read.tar docker://$R/web:2
     prints pushed docker run --rm $R/web:2
     docker tag $R/web:2 $R/back:2

@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # Generated Dockerfiles give the same files and settings here and in BuildKit: cold, and after each kind of change.
 # SEEDS chooses the Dockerfiles. Functions that draw a random number must not run in a subshell, which has another seed.
 
@@ -18,6 +19,7 @@ instruction() {
     local name other value from sharing out=/out/$((++step))
     pick name A B C G
     pick other A B C G TARGETARCH TARGETSTAGE
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
     pick value "v$step" "v$step" '' "\$$other" "\${$other:-d}x" "\"\${$other:+p} q\"" "'\$$other'" "\${$other#v}\$1z" 'a$$b\$c'
     pick from base "s$((RANDOM % stage))"
     pick sharing shared Locked private
@@ -48,7 +50,7 @@ dockerfile() {
         'ENV A=base' 'FROM base AS s0' 'COPY input /out/'
     for stage in 1 2 3; do
         pick parent base "s$((stage - 1))" "s$((stage - 1))"
-        echo "FROM $parent AS s$stage"
+        echo "FROM ${parent:?} AS s$stage"
         [[ $parent != base ]] || echo "COPY --from=s$((stage - 1)) /out /out/before"
         for _ in 1 2 3 4 5 6; do instruction; done
         echo "RUN echo \"\$A|\$B|\$C|\$G|\$PATH|\$http_proxy\" >/out/end$stage"
@@ -65,9 +67,9 @@ describe() {
 
 # compare CHANGE SKIPPED [--no-cache]: builds with $args on both sides.
 compare() {
-    shoal build -q -t ours --secret id=key,src=secret ${args[@]/#/--build-arg=} "${@:3}" context >/dev/null
+    shoal build -q -t ours --secret id=key,src=secret "${args[@]/#/--build-arg=}" "${@:3}" context >/dev/null
     "$SHOAL_BUILDCTL" --addr "$buildkit" build --frontend dockerfile.v0 --local context=context --local dockerfile=context \
-        --secret id=key,src=secret ${args[@]/#/--opt=build-arg:} "${@:3}" --output type=docker,name=theirs,dest=theirs.tar \
+        --secret id=key,src=secret "${args[@]/#/--opt=build-arg:}" "${@:3}" --output type=docker,name=theirs,dest=theirs.tar \
         2>said || fail "seed $seed, $1: $(cat context/Dockerfile said)"
     shoal load -i theirs.tar >/dev/null
     describe theirs "$2" >theirs.txt

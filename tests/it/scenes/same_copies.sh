@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # Every form of `cp` leaves the same files as with Docker's client, or fails as it does.
 mkdir -p from/dir/sub; echo a >from/file; echo b >from/dir/sub/b; chmod 750 from/dir/sub
 ln from/dir/sub/b from/dir/hard; ln -s file from/link; ln -s dir from/way
@@ -10,8 +11,8 @@ for client in docker shoal; do
         place=$client/$((++count))
         mkdir -p "$place"/{in,out}/dir
         touch "$place"/{in,out}/file
-        $client cp $flag "box:/here/from/$from" "$place/out/$to" || touch "$place/out/failed"
-        $client cp $flag "from/$from" "box:/here/$place/in/$to" || touch "$place/in/failed"
+        $client cp ${flag:+"$flag"} "box:/here/from/$from" "$place/out/$to" || touch "$place/out/failed"
+        $client cp ${flag:+"$flag"} "from/$from" "box:/here/$place/in/$to" || touch "$place/in/failed"
     done
     find $client -printf '%P %M %n %s %l\n' | sort >$client.files
 done

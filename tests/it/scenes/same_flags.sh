@@ -1,14 +1,16 @@
+# shellcheck shell=bash
 # Every flag in the help of Docker's client is in ours, but for those of docs/reference/client.md's "What is missing".
 absent='cpu-count|cpu-percent|io-max.*|disable-content-trust|kernel-memory|checkpoint.*|pause|kubernetes|kubeconfig'
 absent+='|default-stack-orchestrator|availability|group|.*-bytes|scope|secret|sharing|topology-.*|type'
 compared=0
 has_flags() {
-    local ours theirs flag
-    ours=$(shoal $1 --help)
-    theirs=$(docker $1 --help)
-    for flag in $(grep -oE '^ {2,6}(-., )?--[a-z0-9-]+' <<<$theirs | grep -vE -- "--($absent)$" || true); do
+    local ours theirs flag words
+    read -ra words <<<"$1"
+    ours=$(shoal "${words[@]}" --help)
+    theirs=$(docker "${words[@]}" --help)
+    for flag in $(grep -oE '^ {2,6}(-., )?--[a-z0-9-]+' <<<"$theirs" | grep -vE -- "--($absent)$" || true); do
         compared=$((compared + 1))
-        [[ $ours == *\ $flag[]\ [$'\n']* ]] || fail "shoal $1 lacks $flag"
+        [[ $ours == *\ ${flag}[]\ [$'\n']* ]] || fail "shoal $1 lacks $flag"
     done
 }
 for command in '' build run create exec attach commit cp events export history images import inspect kill load login logs ps \

@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # `shoal` beside Docker's client: the same standard output and exit code. Ages move on, so they are left out.
 differences=0
 said() {
@@ -8,7 +9,7 @@ said() {
 }
 same() {
     said docker "$@" >expected
-    said shoal "$@" ${own-} | diff -a expected - >&2 || { echo "^ $* $(cat ./*.err)" >&2; differences=1; }
+    said shoal "$@" ${own:+"$own"} | diff -a expected - >&2 || { echo "^ $* $(cat ./*.err)" >&2; differences=1; }
 }
 both() { same "$@"; prints 'exit code 0' tail -n 1 expected; }
 export TZ=Asia/Kolkata
@@ -57,6 +58,7 @@ own=--local both events --since 1h --until 0s -f type=volume --format '{{.Action
 prints "$(docker diff ended | sort)" sort <(shoal diff ended)
 for wrong in 'port web 9' 'attach ended' 'pause ended' 'rename web ended' 'update web' 'inspect absent' 'cp a b' \
     'volume inspect absent' 'rm -f absent' 'rmi -f absent' 'stats --no-stream absent' 'ps --nothing' nothing; do
+    # shellcheck disable=SC2086 # `wrong` is a command line.
     same $wrong
 done
 

@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # `shoal` beside Docker's client on a manager: the same flags make the same specs, and the same commands print the same.
 shoal init --advertise-addr 127.0.0.1
 echo a | shoal secret create -l a=b key -
@@ -19,6 +20,7 @@ for client in docker shoal; do
     $client service create -d --no-resolve-image --name s --replicas 0 --cap-add CAP_NET_ADMIN --cap-drop CAP_CHOWN -e A=1 -e B=2 \
         --host a:1.2.3.4 --host b:1.2.3.4 -p 8080:80 -p 8082:80/udp -p mode=host,target=80,published=8083 busybox
     while read -r change; do
+        # shellcheck disable=SC2086 # `change` is a list of flags.
         $client service update -d --no-resolve-image $change s >&2
         echo "after $change"
         docker service inspect -f "$spec" s | tr -s ' \n' '\n' | sort
@@ -42,9 +44,9 @@ said() {
     sed 's/ *$//' out
     echo "exit code $code"
 }
-while read -r line; do
-    said shoal $line >shoal.said
-    said docker $line | diff - shoal.said >&2 || fail "^ $line"
+while read -ra line; do
+    said shoal "${line[@]}" >shoal.said
+    said docker "${line[@]}" | diff - shoal.said >&2 || fail "^ ${line[*]}"
 done <<'END'
 secret inspect --pretty key
 config inspect --pretty page

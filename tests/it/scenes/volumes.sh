@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 docker run -d --name first -v named:/named -v /anonymous busybox sleep 1000
 docker run -d --name second --volumes-from first busybox sleep 1000
 docker run -d --name third --volumes-from second:ro busybox sleep 1000

@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 images nginx
 mkdir -m 755 site
 echo first >site/index.html

@@ -1,14 +1,17 @@
+# shellcheck shell=dash
 # Deploys each file of examples/stacks on three nodes, uses it, updates it, and removes it. $examples is that folder's parent.
-CLIENT=$0 sh "$examples/compose/images.sh" nginx redis postgres registry php prometheus haproxy mosquitto >/dev/null
+CLIENT=$0 sh "${examples:?}/compose/images.sh" nginx redis postgres registry php prometheus haproxy mosquitto >/dev/null
 export PASSWORD=first no_proxy='*'
 program=$0
 get() { curl -sS --fail-with-body -m 5 "$@"; }
-versions() { shoal svc ls -q | sort | xargs -r "$program" svc inspect -f '{{.Spec.Name}} {{json .Spec}}'; shoal stack ps -q $name | sort; }
+versions() { shoal svc ls -q | sort | xargs -r "$program" svc inspect -f '{{.Spec.Name}} {{json .Spec}}'; shoal stack ps -q "$name" | sort; }
 # deploy [VARIABLE=VALUE…] [-- FLAG…]: twice, and the second time changes nothing.
 deploy() {
     settings=; while [ $# != 0 ] && [ "$1" != -- ]; do settings="$settings $1"; shift; done; [ $# = 0 ] || shift
+    # shellcheck disable=SC2086 # `settings` is a list of variables.
     env $settings "$program" stack deploy --timeout 5m -c "$examples/stacks/$name/compose.yaml" "$@" $name
     before=$(versions | xargs -d '\n')
+    # shellcheck disable=SC2086 # `settings` is a list of variables.
     env $settings "$program" stack deploy --timeout 5m -c "$examples/stacks/$name/compose.yaml" "$@" $name
     is "$before" versions
 }
@@ -45,7 +48,8 @@ database() {
     soon is 2 sql 8084 "select count(*) from pg_stat_replication where state = 'streaming'"
 }
 cache() {
-    ask() { REDISCLI_AUTH=$1 redis-cli -p "$2" "$3" key $4; }
+    # shellcheck disable=SC2329 # Another function runs it by its name.
+    ask() { REDISCLI_AUTH=$1 redis-cli -p "$2" "$3" key ${4:+"$4"}; }
     for password in first second; do
         deploy PASSWORD=$password
         is OK ask $password 8085 set $password
@@ -68,6 +72,7 @@ registry() {
     has busybox get -u admin:second 127.0.0.1:8087/v2/_catalog
 }
 balancer() {
+    # shellcheck disable=SC2329 # Another function runs it by its name.
     servers() { get '127.0.0.1:8088/stats;csv' | grep -c '^web,web[0-9].*,UP,'; }
     deploy
     soon has 'Welcome to nginx' get 127.0.0.1:8088
@@ -87,10 +92,10 @@ batch() {
     has 'add up to 2870' redis-cli -p 8090 get report
 }
 
-for name in ${ONLY:-$(cd "$examples/stacks"; dirname */compose.yaml)}; do
+for name in ${ONLY:-$(cd "$examples/stacks" && dirname -- */compose.yaml)}; do
     echo "--- $name" >&2
     $name
-    shoal stack rm $name
+    shoal stack rm "$name"
     is '' shoal stack ls --format '{{.Name}}'
     for kind in secret config network; do is '' shoal $kind ls -q -f label=com.docker.stack.namespace; done
 done

@@ -1,3 +1,4 @@
+# shellcheck shell=dash
 # A stack from its first deployment to its removal.
 mkdir app out
 printf 'FROM busybox\nCOPY word /\n' >app/Dockerfile
@@ -45,6 +46,7 @@ before=$(state | xargs -d '\n')
 deploy -d
 is "$before" state
 echo 'services: {web: {deploy: {replicas: 2}}, zz: {image: busybox, hostname: "a b"}}' >extra.yaml
+# shellcheck disable=SC2016 # The backticks in single quotes are plain text.
 fails 'extra.yaml:1: service `shop_zz`' deploy -c extra.yaml
 echo KEY=two >.env
 has 'secret shop_key: new version' deploy --plan
@@ -61,8 +63,10 @@ soon is 'built one' within shop_web sh -c 'cat /word /run/secrets/key'
 is 'shop_db shop_migrate shop_web' shoal stack services --format '{{.Name}}' shop
 
 echo x | shoal secret create other_key -
+# shellcheck disable=SC2016 # The backticks in single quotes are plain text.
 fails 'compose.yaml:20: `other_key` exists, but does not belong to stack `other`' shoal stack deploy -c compose.yaml other
 echo 'networks: {default: {internal: true}}' >extra.yaml
+# shellcheck disable=SC2016 # The backticks in single quotes are plain text.
 fails 'network `shop_default` exists and is not `internal`' deploy -c extra.yaml
 
 shoal stack rm shop

@@ -1,25 +1,25 @@
+# shellcheck shell=bash
 # Certificates from Pebble, which runs on worker1 with its DNS server. The arguments name the parts to play.
 . "${0%/*}/prelude.sh"
 
 started=()
 trap 'failed=$?; trap - ERR; set +e; [ $failed = 0 ] || { shoal cert ls; tail -n 20 pebble.log; } >&2; kill ${started[*]} 2>/dev/null; exit $failed' EXIT
-outside() { nsenter --net=$NETNS/worker1 "$@"; }
-background() { nsenter --net=$NETNS/worker1 "${@:2}" >>$1.log 2>&1 8>&- 9<&- & started+=($!); }
+outside() { nsenter --net="$NETNS/worker1" "$@"; }
+background() { nsenter --net="$NETNS/worker1" "${@:2}" >>"$1.log" 2>&1 8>&- 9<&- & started+=($!); }
 ask() { outside curl -fsS --noproxy '*' -m 10 "$@"; }
-get() { ask --cacert root.pem --connect-to ::127.0.0.1: https://$1 "${@:2}"; }
-cert() { shoal cert inspect -f "$2" $1; }
-serial() { cert $1 '{{.Issued.Serial}}'; }
-served() { get $1 -o /dev/null -w '%{certs}' | sed -n 's/^Serial Number://p' | head -n 1; }
+get() { ask --cacert root.pem --connect-to ::127.0.0.1: "https://$1" "${@:2}"; }
+serial() { cert "$1" '{{.Issued.Serial}}'; }
+served() { get "$1" -o /dev/null -w '%{certs}' | sed -n 's/^Serial Number://p' | head -n 1; }
 differs() { local now; now=$("${@:2}") && [ -n "$now" ] && [ "$now" != "$1" ]; }
 orders() { grep -c 'Added order' pebble.log || true; }
-count() { grep -c $1 requests || true; }
+count() { grep -c "$1" requests || true; }
 route() { shoal svc update -d --route-add "$1:8080" shop; }
-resolves() { shoal playground exec --dir $HOSTS/.. $1 mount --bind $PWD/resolv.conf /etc/resolv.conf; }
+resolves() { shoal playground exec --dir "$HOSTS/.." "$1" mount --bind "$PWD/resolv.conf" /etc/resolv.conf; }
 point() { ask 127.0.0.1:8055/clear-a -d "{\"host\":\"$1\"}"; ask 127.0.0.1:8055/add-a -d "{\"host\":\"$1\",\"addresses\":[\"$2\"]}"; }
 # `authority DNS-SERVER` starts a Pebble that remembers nothing, and trusts its new root.
 authority() {
-  [ -z "$pebble" ] || { kill $pebble; wait $pebble || true; }
-  background pebble env PEBBLE_VA_NOSLEEP=1 PEBBLE_AUTHZREUSE=0 pebble -config pebble.json -dnsserver $1
+  [ -z "$pebble" ] || { kill "$pebble"; wait "$pebble" || true; }
+  background pebble env PEBBLE_VA_NOSLEEP=1 PEBBLE_AUTHZREUSE=0 pebble -config pebble.json -dnsserver "$1"
   pebble=$!
   soon ask -k https://127.0.0.1:15000/roots/0 -o root.pem
 }
@@ -27,7 +27,7 @@ authority() {
 ingress=$(docker node inspect -f '{{.Status.Addr}}' worker1)
 managers=$(docker node ls -f role=manager --format '{{.Hostname}}')
 binding=zWNDZM6eQGHWpSRTPal5eIUYFTu7EajVIoguysqZ9wG44nMEtx3MUAsUDkMTQ1-_
-openssl req -x509 -nodes -subj /CN=api -newkey ec -pkeyopt ec_paramgen_curve:P-256 -addext subjectAltName=IP:$ingress \
+openssl req -x509 -nodes -subj /CN=api -newkey ec -pkeyopt ec_paramgen_curve:P-256 -addext "subjectAltName=IP:$ingress" \
   -addext basicConstraints=CA:false -keyout api.key -out api.crt 2>/dev/null
 cat >pebble.json <<END
 {"pebble": {"listenAddress": "127.0.0.1:14000", "managementListenAddress": "127.0.0.1:15000",
@@ -35,15 +35,15 @@ cat >pebble.json <<END
   "externalAccountBindingRequired": true, "externalAccountMACKeys": {"team": "$binding"},
   "profiles": {"long": {"description": "", "validityPeriod": 7776000}, "brief": {"description": "", "validityPeriod": 120}}}}
 END
-background dns pebble-challtestsrv -dnsserver $ingress:53 -defaultIPv4 $ingress -defaultIPv6 '' -doh '' -http01 '' -https01 '' -tlsalpn01 ''
+background dns pebble-challtestsrv -dnsserver "$ingress:53" -defaultIPv4 "$ingress" -defaultIPv6 '' -doh '' -http01 '' -https01 '' -tlsalpn01 ''
 background front python3 "${0%/*}/acme_front.py"
-authority $ingress:53
+authority "$ingress:53"
 soon ask -k https://127.0.0.1:14443/dir
 echo "nameserver $ingress" >resolv.conf
-for node in $managers; do resolves $node; docker node update --label-add shoal.ingress=false $node; done
+for node in $managers; do resolves "$node"; docker node update --label-add shoal.ingress=false "$node"; done
 docker node update --label-add shoal.ingress=true worker1
 printf %s $binding | shoal secret create binding -
-shoal cert config --directory https://$ingress:14443/dir --directory-roots api.crt --binding team:binding --profile long --email a@example.com
+shoal cert config --directory "https://$ingress:14443/dir" --directory-roots api.crt --binding team:binding --profile long --email a@example.com
 shoal svc create -d --name shop --constraint node.role==worker --route first.test:8080 --no-resolve-image --stop-signal KILL \
   busybox sh -c 'echo hello >/tmp/index.html; exec httpd -f -p 8080 -h /tmp'
 
@@ -94,20 +94,20 @@ revoked() {
 
 elsewhere() {
   other=$(docker node inspect -f '{{.Status.Addr}}' manager1)
-  point moved.example.com $other
+  point moved.example.com "$other"
   route moved.example.com
   soon has "points to $other, where port 80 does not answer" shoal svc explain shop
-  nsenter --net=$NETNS/manager1 python3 -m http.server 80 >/dev/null 2>&1 8>&- 9<&- &
+  nsenter --net="$NETNS/manager1" python3 -m http.server 80 >/dev/null 2>&1 8>&- 9<&- &
   started+=($!)
   soon has "points to $other, where another server answers; point it to the ingress nodes (worker1 at $ingress)" shoal svc explain shop
   is 0 count chalZ
-  point moved.example.com $ingress
+  point moved.example.com "$ingress"
   soon get moved.example.com
   is 1 orders
 
   # Without the check the authority finds out, and its words are shown.
   shoal cert config --skip-check
-  point wrong.example.com $other
+  point wrong.example.com "$other"
   route wrong.example.com
   soon has 'the authority says' shoal svc explain shop
   has 'the next attempt is at' shoal svc explain shop
@@ -119,11 +119,12 @@ wildcards() {
   route '*.hook.example.com'
   soon has 'a wildcard needs access to DNS' shoal svc explain shop
   printf 'Bearer open' | shoal secret create hook -
-  shoal cert config --dns-hook https://$ingress:14443/hook --dns-hook-secret hook --dns-wait 0s
+  shoal cert config --dns-hook "https://$ingress:14443/hook" --dns-hook-secret hook --dns-wait 0s
   soon get a.hook.example.com
   is 1 count hook/cleanup
 
-  local key=$(head -c 32 /dev/urandom | base64)
+  local key
+  key=$(head -c 32 /dev/urandom | base64)
   printf '@ 10 SOA ns a 1 60 60 60 10\n@ 10 NS ns\nns 10 A 127.0.0.1\n' >example.org.zone
   cat >knot.conf <<END
 server:
@@ -148,8 +149,8 @@ END
   soon has ns.example.org outside dig +short -p 5353 @127.0.0.1 example.org NS
   # The new authority does not know the account, so the cluster has to make another.
   authority 127.0.0.1:5353
-  printf %s $key | shoal secret create tsig -
-  shoal cert config --dns-server $ingress:5353 --dns-key shoal:tsig --dns-all
+  printf %s "$key" | shoal secret create tsig -
+  shoal cert config --dns-server "$ingress:5353" --dns-key shoal:tsig --dns-all
   # These two share one record.
   shoal svc update -d --route-add '*.shop.example.org:8080' --route-add shop.example.org:8080 shop
   patiently has 'it refused the update' shoal svc explain shop
@@ -173,12 +174,13 @@ down() {
 
 # The leader dies, and returns once another has taken over.
 replace_leader() {
-  local old=$(leader) node
-  host kill $old
-  for node in $managers; do [ $node = $old ] || use $node; done
-  soon differs $old leader
-  host reboot $old
-  resolves $old
+  local old node
+  old=$(leader)
+  host kill "$old"
+  for node in $managers; do [ "$node" = "$old" ] || use "$node"; done
+  soon differs "$old" leader
+  host reboot "$old"
+  resolves "$old"
   soon is 'Ready Ready Ready Ready' docker node ls --format '{{.Status}}'
 }
 

@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # Conditions are provoked and mended, and a real server receives both ends. The first argument names the host of that
 # server, and the others the parts to play.
 . "${0%/*}/prelude.sh"
@@ -6,34 +7,35 @@ started=()
 trap 'failed=$?; trap - ERR; set +e; [ $failed = 0 ] || { shoal status; shoal alert ls; tail -n 40 *.alerts server.err; } >&2
     kill ${started[*]} 2>/dev/null; exit $failed' EXIT
 beside=$NETNS/$1
-background() { nsenter --net=$beside "$@" >>server.err 2>&1 8>&- 9<&- & started+=($!); }
-ask() { nsenter --net=$beside curl -fsS --noproxy '*' -m 10 "$@"; }
-address=$(docker node inspect -f '{{.Status.Addr}}' $1)
+background() { nsenter --net="$beside" "$@" >>server.err 2>&1 8>&- 9<&- & started+=($!); }
+ask() { nsenter --net="$beside" curl -fsS --noproxy '*' -m 10 "$@"; }
+address=$(docker node inspect -f '{{.Status.Addr}}' "$1")
 server=$address:9000
 background python3 "${0%/*}/alert_receiver.py"
 
 # Some conditions need more than a minute.
 patiently() { soon "$@" 2>/dev/null || soon "$@" 2>/dev/null || soon "$@"; }
-count() { grep -c "$1" $2 || test $? = 1; }
+count() { grep -c "$1" "$2" || test $? = 1; }
 last_change() { grep " $1 $2 " team.alerts | tail -n 1; }
 began() { patiently grep -q "^began $1 $2 " team.alerts; }
-ended() { patiently has "ended $1 $2 " last_change $1 $2; }
+ended() { patiently has "ended $1 $2 " last_change "$1" "$2"; }
 receiver() { shoal alert ls --format "{{if eq .Name \"$1\"}}$2{{end}}"; }
-failing_job() { create $1 --mode replicated-job --restart-condition none --constraint node.role==worker busybox false; }
+failing_job() { create "$1" --mode replicated-job --restart-condition none --constraint node.role==worker busybox false; }
 mkdir out
-out="--mount type=bind,src=$PWD/out,dst=/out"
+out=(--mount "type=bind,src=$PWD/out,dst=/out")
 
 touch team.alerts
-shoal alert add - --name team --wait 0s --severity notice <<<http://me:hush@$server/team/hush >team.key
+shoal alert add - --name team --wait 0s --severity notice <<<"http://me:hush@$server/team/hush" >team.key
 soon shoal alert test team
 
 # What a receiver is told outlives its leader, which dies before it learns the answer.
+# shellcheck disable=SC2016 # The backticks in single quotes are plain text.
 leaders() {
     has 'Basic bWU6aHVzaA==' cat team.log
-    shoal alert add http://$server/chat/hush --type slack --cluster shop --wait 0s
-    shoal alert add http://$server/pulse/hush --type heartbeat --interval 1s
-    refused 'exists already' shoal alert add http://$server/chat --type slack
-    refused 'only a heartbeat' shoal alert add http://$server/chat --interval 1s
+    shoal alert add "http://$server/chat/hush" --type slack --cluster shop --wait 0s
+    shoal alert add "http://$server/pulse/hush" --type heartbeat --interval 1s
+    refused 'exists already' shoal alert add "http://$server/chat" --type slack
+    refused 'only a heartbeat' shoal alert add "http://$server/chat" --interval 1s
     refused 'expected one of' shoal alert silence --kind typo
     echo 503 >chat.status
     refused 'it answers `503 Service Unavailable`' on manager2 shoal alert test slack
@@ -46,9 +48,10 @@ leaders() {
     soon has 'job `quiet` has failed' eval 'shoal status || true'
     began job_failed loud
     soon is failing receiver slack '{{.State}}'
-    local old=$(leader)
-    host kill $old
-    use $(printf '%s\n' manager{1,2} | grep -v $old | head -n 1)
+    local old
+    old=$(leader)
+    host kill "$old"
+    use "$(printf '%s\n' manager{1,2} | grep -v "$old" | head -n 1)"
     soon is 2 count '^began job_failed loud' team.alerts
     rm team.hold chat.status
     docker service rm loud
@@ -56,7 +59,7 @@ leaders() {
     is 1 lines eval "grep '^began job_failed loud' team.alerts | uniq"
     is 2 count '^began job_failed loud' team.alerts
     no_match quiet team.alerts
-    shoal alert unsilence ${silence:0:12}
+    shoal alert unsilence "${silence:0:12}"
     began job_failed quiet
 
     soon grep -q ' 200 .*\[shop\] warning: job failed' chat.log
@@ -64,13 +67,13 @@ leaders() {
     : >pulse.log
     soon grep -q '^GET ' pulse.log
     shoal alert ls --format json >shown
-    no_match hush shown $HOSTS/*/daemon.log
+    no_match hush shown "$HOSTS"/*/daemon.log
     shoal alert rm slack heartbeat
     is team shoal alert ls -q
 }
 
 quorum() {
-    shoal alert add http://$server/pulse --type heartbeat --interval 1s
+    shoal alert add "http://$server/pulse" --type heartbeat --interval 1s
     create tick --mode replicated-job -l 'shoal.schedule=@every 5s' --constraint node.role==worker busybox true
     host kill manager3
     began quorum_fragile cluster
@@ -121,15 +124,15 @@ nodes() {
     docker network create -d overlay net
     create agent --mode global --network net busybox sleep 9999
     soon is 2/2 replicas agent
-    nsenter --net=$NETNS/worker1 ip rule add ipproto udp dport 4789 blackhole
+    nsenter --net="$NETNS/worker1" ip rule add ipproto udp dport 4789 blackhole
     began mesh_path_broken cluster
-    nsenter --net=$NETNS/worker1 ip rule del ipproto udp dport 4789 blackhole
+    nsenter --net="$NETNS/worker1" ip rule del ipproto udp dport 4789 blackhole
     ended mesh_path_broken cluster
 }
 
 shortages() {
     sed 's/^MemAvailable:.*/MemAvailable:       1024 kB/' /proc/meminfo >meminfo
-    inside worker1 mount --bind $PWD/meminfo /proc/meminfo
+    inside worker1 mount --bind "$PWD/meminfo" /proc/meminfo
     began memory_low worker1
     inside worker1 umount -l /proc/meminfo
     ended memory_low worker1
@@ -141,12 +144,13 @@ shortages() {
     ended disk_low worker1
 }
 
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 services() {
     echo 500 >broken.status
-    shoal alert add http://$server/broken --name broken --wait 0s
-    create slow --mode replicated-job -l 'shoal.schedule=@every 2s' $out busybox sh -c 'until test -e /out/go; do sleep 1; done'
-    create bad --mode replicated-job -l 'shoal.schedule=@every 5s' --restart-condition none $out busybox test -e /out/go
-    create crasher --restart-delay 100ms $out busybox sh -c 'test -e /out/go && exec sleep 9999'
+    shoal alert add "http://$server/broken" --name broken --wait 0s
+    create slow --mode replicated-job -l 'shoal.schedule=@every 2s' "${out[@]}" busybox sh -c 'until test -e /out/go; do sleep 1; done'
+    create bad --mode replicated-job -l 'shoal.schedule=@every 5s' --restart-condition none "${out[@]}" busybox test -e /out/go
+    create crasher --restart-delay 100ms "${out[@]}" busybox sh -c 'test -e /out/go && exec sleep 9999'
     create greedy --limit-memory 16m busybox sh -c 'test -n "$CALM" && exec sleep 9999; tail /dev/zero'
     create follower -l shoal.follow-image=1s --replicas 0 127.0.0.1:1/web:1
     for action in pause rollback; do
@@ -159,7 +163,7 @@ services() {
         --mount src=data,dst=/data busybox sleep 9999
     echo RESTIC_PASSWORD=word | shoal secret create backup -
     soon is true shoal volume inspect --cluster -f '{{.Materialized}}' data
-    refused '' shoal volume backup data --to $PWD/repository --before false
+    refused '' shoal volume backup data --to "$PWD/repository" --before false
 
     began job_failed bad
     began job_missed slow
@@ -204,7 +208,7 @@ backups() {
     echo RESTIC_PASSWORD=word | shoal secret create backup -
     echo RESTIC_PASSWORD=another | shoal secret create cluster-backup -
     began not_backed_up data
-    shoal volume backup data --to $PWD/repository
+    shoal volume backup data --to "$PWD/repository"
     ended not_backed_up data
     began backup_too_small data
     began backup_split data
@@ -218,7 +222,7 @@ backups() {
     shoal volume backup data --check --max-pause 10m
     ended backup_pause_long data
 
-    shoal swarm backup --to $PWD/cluster --check-every 1s --verify-every 1s
+    shoal swarm backup --to "$PWD/cluster" --check-every 1s --verify-every 1s
     mv cluster/config config
     began repository_unchecked cluster
     began cluster_rehearsal_failed cluster
@@ -234,6 +238,7 @@ backups() {
 
 labels() {
     shoal swarm update --traefik-labels --force
+    # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
     create site -l 'traefik.http.routers.site.rule=Host(`site.test`)' -l traefik.http.services.site.loadbalancer.server.port=80 \
         busybox sleep 9999
     began route_closed site
@@ -272,15 +277,16 @@ volumes() {
 
     echo RESTIC_PASSWORD=word | shoal secret create backup -
     # btrfs takes a moment to free the ballast.
-    soon shoal volume backup data --to $PWD/repository --verify false
+    soon shoal volume backup data --to "$PWD/repository" --verify false
     began rehearsal_failed data
     shoal volume backup data --verify true
     ended rehearsal_failed data
 
     # A stamp that a node makes up is a warning, and takes nothing from the task.
-    local task=$(shoal svc ps -q -f desired-state=running db)
+    local task
+    task=$(shoal svc ps -q -f desired-state=running db)
     shoal volume create forged
-    touch $HOSTS/manager1/data/volumes/forged/stamp.$(shoal volume inspect --cluster -f '{{.ID}}' data).99
+    touch "$HOSTS/manager1/data/volumes/forged/stamp.$(shoal volume inspect --cluster -f '{{.ID}}' data).99"
     host restart manager1
     began volume_in_doubt data
     is "$task" shoal svc ps -q -f desired-state=running db
@@ -298,12 +304,13 @@ alertmanager() {
     echo '{route: {receiver: none}, receivers: [{name: none}]}' >alertmanager.yml
     start() {
         background prometheus-alertmanager --config.file=alertmanager.yml --storage.path=state --cluster.listen-address=
-        soon ask $address:9093/-/ready
+        soon ask "$address:9093/-/ready"
     }
+    # shellcheck disable=SC2329 # Another function runs it by its name.
     firing() { ask "$address:9093/api/v2/alerts?filter=alertname%3D$1" | python3 -c 'import json, sys
 for it in json.load(sys.stdin): print(*(it["labels"].get(name, "-") for name in ("cluster", "name", "severity")))'; }
     start
-    shoal alert add http://$address:9093 --type alertmanager --cluster shop --wait 0s
+    shoal alert add "http://$address:9093" --type alertmanager --cluster shop --wait 0s
     shoal alert test alertmanager
     is 'shop - warning' firing test
 
@@ -311,8 +318,8 @@ for it in json.load(sys.stdin): print(*(it["labels"].get(name, "-") for name in 
     soon is 'shop web warning' firing replicas_missing
     docker node update --availability drain worker1
     soon is 'shop web critical' firing replicas_missing
-    kill ${started[-1]}
-    wait ${started[-1]} || true
+    kill "${started[-1]}"
+    wait "${started[-1]}" || true
     start
     patiently is 'shop web critical' firing replicas_missing
     docker service rm web

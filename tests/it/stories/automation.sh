@@ -1,6 +1,7 @@
+# shellcheck shell=bash
 # Autoscaling and following a tag. The daemons take a sample every second.
 . "${0%/*}/prelude.sh"
-count() { docker service inspect -f '{{.Spec.Mode.Replicated.Replicas}}' $1; }
+count() { docker service inspect -f '{{.Spec.Mode.Replicated.Replicas}}' "$1"; }
 events() { shoal events --since 10m --until 0s --filter type=service; }
 # A task is busy, as far as its limit allows, until somebody makes /idle.
 burn='until [ -e /idle ]; do :; done; exec sleep 1d'
@@ -18,6 +19,7 @@ services:
 END
     has 'Autoscale.Replicas.Max' shoal stack deploy --plan -c shop.yaml shop
     shoal stack deploy -d -c shop.yaml shop
+    # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
     refused '`/data` holds data' create db -l shoal.autoscale=1-3 --mount source=db,target=/data busybox
     refused 'there is no range' create db -l shoal.autoscale.cpu=50% busybox
     refused 'such as 70%' shoal svc update --autoscale-cpu 0.5 shop_web
@@ -49,8 +51,8 @@ fall() {
     is 3 count web
 
     old=$(leader)
-    for node in manager1 manager2 manager3; do [ $node = $old ] || use $node; done
-    host kill $old
+    for node in manager1 manager2 manager3; do [ $node = "$old" ] || use $node; done
+    host kill "$old"
     soon has manager leader
     soon is 3/3 replicas web
     idle=$SECONDS
@@ -60,23 +62,26 @@ fall() {
     soon has 'to 1: CPU is at' events
 }
 
+# shellcheck disable=SC2016 # Single quotes hold plain backticks, and commands that are expanded later.
 follow() {
     echo 'user:$2y$05$c4WoMPo3SXsafkva.HHa6uXQZWr7oboPiC2bT/r7q1BB8I2s0BRqC' >htpasswd
     echo "{version: 0.1, storage: {filesystem: {rootdirectory: $PWD/blobs}}, http: {addr: '127.0.0.1:5000'},
         auth: {htpasswd: {realm: test, path: $PWD/htpasswd}}}" >registry.yml
-    serve() { nsenter --net=$NETNS/manager1 timeout 300 docker-registry serve registry.yml >>access.log 2>/dev/null 8>&- 9<&- & }
+    serve() { nsenter --net="$NETNS/manager1" timeout 300 docker-registry serve registry.yml >>access.log 2>/dev/null 8>&- 9<&- & }
     serve
     trap 'kill %%' EXIT
     image=127.0.0.1:5000/web:stable
     soon shoal login -u user -p myPassword 127.0.0.1:5000
     publish() {
-        shoal run --name $1 -e V=$1 busybox true 2>/dev/null || true
-        shoal inspect --type image $1 >/dev/null 2>&1 || shoal commit $1 $1
-        shoal tag $1 $image
+        shoal run --name "$1" -e "V=$1" busybox true 2>/dev/null || true
+        shoal inspect --type image "$1" >/dev/null 2>&1 || shoal commit "$1" "$1"
+        shoal tag "$1" $image
         shoal push $image
     }
+    # shellcheck disable=SC2329 # Another function runs it by its name.
     version() { within web sh -c 'echo $V'; }
     requests() { grep -c "\"$1 /v2/web/manifests/" access.log; }
+    # shellcheck disable=SC2329 # Another function runs it by its name.
     looked() { (($(requests HEAD) >= $1)); }
     three_looks() { soon looked $(($(requests HEAD) + 3)); }
     publish one
@@ -86,7 +91,7 @@ follow() {
     # A tag that stays costs no pull and makes no version.
     pulls=$(requests GET)
     three_looks
-    is $pulls requests GET
+    is "$pulls" requests GET
     is 2 lines shoal svc history web
 
     publish two

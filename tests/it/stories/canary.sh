@@ -1,11 +1,13 @@
+# shellcheck shell=bash
 # A new version is tried on a share of the requests, taken back, tried again and promoted.
 . "${0%/*}/prelude.sh"
 
 # Each task answers with its version. The version `bad` answers with status 500.
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 serve='mkdir -p /www/cgi-bin; cd /www
 printf "#!/bin/sh\n[ $V = bad ] && echo HTTP/1.0 500 Bad\necho Content-Type: text/plain\necho\necho $V\n" > cgi-bin/v
 chmod +x cgi-bin/v; exec httpd -f -p 80'
-get() { nsenter --net=$NETNS/$1 curl -sS --noproxy '*' -m 20 "${@:2}"; }
+get() { nsenter --net="$NETNS/$1" curl -sS --noproxy '*' -m 20 "${@:2}"; }
 routed() { get manager2 --cacert root.pem "https://shop.localhost/cgi-bin/v?[1-$1]"; }
 published() { get worker1 -H 'Connection: close' "http://127.0.0.1:8080/cgi-bin/v?[1-20]"; }
 seen() { (set -o pipefail; "$@" | sort -u); }
@@ -25,6 +27,7 @@ soon is '1 bad' seen routed 30
 routed 200 > answers
 is 200 lines cat answers
 is 40 grep -c bad answers
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 is 1 shoal svc exec web sh -c 'echo $V'
 is 1 seen published
 is 3/3 replicas web
@@ -35,17 +38,17 @@ has 'rollout abort web' shoal svc explain web
 refused 'has a canary' update --env-add V=3 web
 shoal svc rollout abort -q web
 is 1 seen routed 30
-is "$(echo $before)" stable_tasks
+is "$(one_line "$before")" stable_tasks
 
 # No request fails from the start of a canary to the end of its promotion.
-(until [ -e done ] || ! kill -0 $$; do routed 5 || echo failed; sleep 0.1; done > load) &
+(until [ -e 'done' ] || ! kill -0 $$; do routed 5 || echo failed; sleep 0.1; done > load) &
 load=$!
 shoal svc update -q --canary 10% --env-add V=2 web
 on manager3 shoal svc update -q --canary 100% web
 soon is 2 seen routed 20
 is 1 seen published
 shoal svc rollout promote -q web
-touch done
+touch 'done'
 wait $load
 is '1 2' seen cat load
 is 2 seen published
@@ -62,10 +65,12 @@ shoal svc update -q --secret-add old --update-parallelism 0 web
 before=$(stable_tasks)
 shoal svc update -q --canary 100% --env-add V=3 --secret-rm old --secret-add new web
 refused 'is in use' shoal secret rm old
-for label in $(seq 12); do update --label-add n=$label web; done
+for label in $(seq 12); do update --label-add "n=$label" web; done
 echo two | shoal secret update new -
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 soon is 'two two two' everywhere within web sh -c '[ $V = 2 ] || cat /run/secrets/new'
-is "$(echo $before)" eval 'comm -12 <(stable_tasks) <(echo "$before")'
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
+is "$(one_line "$before")" eval 'comm -12 <(stable_tasks) <(echo "$before")'
 shoal svc scale web=4
 soon eval 'row stable | grep " 4/4 0% "'
 is 2 seen published

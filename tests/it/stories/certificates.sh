@@ -1,13 +1,12 @@
+# shellcheck shell=bash
 # Certificates that need no outside authority: the local one's, and those in secrets.
 . "${0%/*}/prelude.sh"
 
-get() { nsenter --net=$NETNS/manager1 curl -fsS --noproxy '*' -m 10 --cacert $1 --connect-to ::127.0.0.1: https://$2; }
-cert() { shoal cert inspect -f "$2" $1; }
-trust() { shoal cert root >root.pem; }
+get() { nsenter --net="$NETNS/manager1" curl -fsS --noproxy '*' -m 10 --cacert "$1" --connect-to ::127.0.0.1: "https://$2"; }
 # `own FILE DAYS KEY-OPTION…` makes a certificate for `*.shop.test`, and a bundle with its key.
 own() {
-  openssl req -x509 -nodes -subj /CN=$1 -days $2 "${@:3}" -addext 'subjectAltName=DNS:*.shop.test' -keyout $1.key -out $1.crt 2>/dev/null
-  cat $1.crt $1.key >$1.pem
+  openssl req -x509 -nodes -subj "/CN=$1" -days "$2" "${@:3}" -addext 'subjectAltName=DNS:*.shop.test' -keyout "$1.key" -out "$1.crt" 2>/dev/null
+  cat "$1.crt" "$1.key" >"$1.pem"
 }
 
 refused 'no local authority yet' shoal cert root
@@ -27,13 +26,14 @@ get root.pem www.shop.test
 
 own one 30 -newkey ec -pkeyopt ec_paramgen_curve:P-256
 own two 30 -newkey rsa:2048
-offer() { shoal $1 create --label shoal.certificate=true tls $2; }
+offer() { shoal "$1" create --label shoal.certificate=true tls "$2"; }
 cat one.crt two.key >mixed.pem
 refused 'does not belong' offer secret mixed.pem
 refused 'no private key' offer secret one.crt
 refused 'in a secret' offer config one.pem
 offer secret one.pem
 soon get one.crt www.shop.test
+# shellcheck disable=SC2016 # The backticks in single quotes are plain text.
 refused 'comes from the secret `tls`' shoal cert renew www.shop.test
 shoal secret update tls two.pem
 soon get two.crt www.shop.test

@@ -1,16 +1,17 @@
+# shellcheck shell=bash
 # Every command that unpacks a compressed archive fails if the checksum at its end is wrong.
 . "$(dirname "$0")/prelude.sh"
 
 # Noise is stored as it is, so a change in its middle breaks nothing but the checksum.
-damage() { cp $1 $2; printf 'ZZZZ' | dd of=$2 bs=1 seek=$(($(stat -c %s $1) / 2)) conv=notrunc status=none; }
+damage() { cp "$1" "$2"; printf 'ZZZZ' | dd "of=$2" bs=1 seek=$(($(stat -c %s "$1") / 2)) conv=notrunc status=none; }
 # Each of these takes an archive.
-add() { cp $1 context/archive; printf 'FROM busybox\nADD archive /\n' >context/Dockerfile; shoal build context; }
-copy() { shoal cp - box:/tmp <$1; }
-docker_copy() { docker cp - box:/tmp <$1; }
-build() { shoal build - <$1; }
-api_build() { (set -o pipefail; curl -fsS --unix-socket ${DOCKER_HOST#unix://} --data-binary @$1 http://shoal/build | grep 'Successfully built'); }
-import() { shoal import $1; }
-load() { shoal load -i image.$1; }
+add() { cp "$1" context/archive; printf 'FROM busybox\nADD archive /\n' >context/Dockerfile; shoal build context; }
+copy() { shoal cp - box:/tmp <"$1"; }
+docker_copy() { docker cp - box:/tmp <"$1"; }
+build() { shoal build - <"$1"; }
+api_build() { (set -o pipefail; curl -fsS --unix-socket "${DOCKER_HOST#unix://}" --data-binary "@$1" http://shoal/build | grep 'Successfully built'); }
+import() { shoal import "$1"; }
+load() { shoal load -i "image.$1"; }
 
 mkdir files context
 head -c 300000 /dev/urandom >files/noise

@@ -1,14 +1,13 @@
+# shellcheck shell=bash
 # What the specs of services do to volumes: second writers, and protection that outlives a spec.
 . "$(dirname "$0")/prelude.sh"
 
-volume() { shoal volume inspect --cluster -f "$2" $1; }
 deploy() { shoal stack deploy --resolve-image never "$@"; }
 docker_deploy() { docker stack deploy --resolve-image never "$@"; }
-lacks() { local got; got=$("${@:2}" 2>&1) && [[ $got != *"$1"* ]] || wrong "no $1" "${@:2}"; }
 
 # `shop SERVICE [KEY…]` writes a stack whose service notes its name in the volume, and goes on for a second when it is stopped.
 shop() {
-    cat >$1.yaml <<END
+    cat >"$1.yaml" <<END
 version: "3.8"
 services:
   $1:
@@ -18,24 +17,26 @@ services:
 volumes:
   data:
 END
-    [ $# = 1 ] || printf '    %s\n' "${@:2}" >>$1.yaml
+    [ $# = 1 ] || printf '    %s\n' "${@:2}" >>"$1.yaml"
 }
 
+# shellcheck disable=SC2016 # The backticks in single quotes are plain text.
 renaming() {
     shop db && shop postgres
     deploy -c db.yaml shop
-    local log=$(shoal volume inspect -f '{{.Mountpoint}}' shop_data)/log
+    local log
+    log=$(shoal volume inspect -f '{{.Mountpoint}}' shop_data)/log
     refused 'add `--prune`' deploy --plan -c postgres.yaml shop
     refused 'add `--prune`' deploy -c postgres.yaml shop
     is shop_db docker service ls --format '{{.Name}}'
     lacks 'second writer' deploy --prune -c postgres.yaml shop
-    soon is 'db postgres' uniq $log
+    soon is 'db postgres' uniq "$log"
 
     refused 'add `--prune`' shoal stack rollback shop
     shoal stack rollback --prune shop
-    soon is 'db postgres db' uniq $log
+    soon is 'db postgres db' uniq "$log"
     lacks 'second writer' docker_deploy --prune -c postgres.yaml shop
-    soon is 'db postgres db postgres' uniq $log
+    soon is 'db postgres db postgres' uniq "$log"
 
     # Docker's client sends each service by itself, so the leader can't tell this from sharing. Its `stack deploy` prints no
     # warning about a new service, and its `service create` does.
@@ -80,6 +81,7 @@ one_writer() {
     create new --label shoal.volume.uploads.one-writer=true --mount source=uploads,target=/data busybox sleep 999
     soon is 1/1 replicas new
     within old touch /tmp/fail
+    # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
     soon has 'may have only one writer, and that is `new.1`' shoal svc explain old
     update --label-add shoal.volume.uploads.one-writer=false new
     soon is rollback_completed state old
@@ -87,6 +89,7 @@ one_writer() {
 
 protection() {
     local copies='x-copies: {count: 1, every: 1s, size: 32m'
+    # shellcheck disable=SC2329 # Another function runs it by its name.
     settings() {
         volume shop_data '{{with .Policy}}{{with .Backup}}{{.Schedule}} {{.KeepLast}}{{end}}
             {{with .Copies}}copies {{if .FailoverWithinMs}}failover{{end}}{{end}}
@@ -120,6 +123,7 @@ protection() {
     soon is "$all" settings
     soon is true volume shop_data '{{range .Copies}}{{if .AsOf}}true{{end}}{{end}}'
 
+    # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
     has 'secret `shop_backup` keeps its present data' shoal stack rollback --to 2 shop
     stays "$all"
     has 'a rollback does not change them' shoal stack rollback --prune --to 1 shop

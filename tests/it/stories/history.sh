@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # Events of all nodes with their authors, and the logs of tasks that are gone. Two managers and a worker.
 . "$(dirname "$0")/prelude.sh"
 events() { shoal events --since 24h --until 0s "$@"; }
@@ -5,14 +6,15 @@ who='{{.Action}} {{index .Actor.Attributes "author"}} {{index .Actor.Attributes 
 logs() { shoal svc logs --raw "$@" web; }
 
 use manager2
-"$SHOAL" --host $DOCKER_HOST events --since 1h -f type=container -f type=service --format "$who" >followed 2>warnings 8>&- 9<&- &
+"$SHOAL" --host "$DOCKER_HOST" events --since 1h -f type=container -f type=service --format "$who" >followed 2>warnings 8>&- 9<&- &
 follower=$!
 
 # The first seven containers crash. A task keeps only the last five of them.
 use manager1
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 program='echo >>/gate/runs; n=$(wc -l </gate/runs); echo run $n; echo bye $n; [ $n -gt 7 ] || exit $n; exec httpd -f -p 80'
 shoal svc create -d --name web --no-resolve-image --stop-signal KILL --restart-delay 10ms --constraint node.hostname==worker1 \
-    -l com.docker.stack.namespace=shop -e KEY=hunter2 --mount type=bind,source=$PWD,target=/gate busybox sh -c "$program"
+    -l com.docker.stack.namespace=shop -e KEY=hunter2 --mount "type=bind,source=$PWD,target=/gate" busybox sh -c "$program"
 soon is "$(echo run\ {1..8})" logs --grep '^run'
 is 'bye 2 bye 3 bye 4 bye 5 bye 6 bye 7 bye 8' logs --grep '(?i)BYE' --tail 1
 has 'web.1@worker1    | bye 1' shoal stack logs --grep 'bye 1$' shop
@@ -20,9 +22,9 @@ refused 'invalid pattern' logs --grep '('
 
 shoal svc exec web echo hunter2
 shoal svc cp web:/etc/passwd passwd
-"$SHOAL" --host $DOCKER_HOST svc port-forward web 0:80 >forwarding 2>&1 8>&- 9<&- &
+"$SHOAL" --host "$DOCKER_HOST" svc port-forward web 0:80 >forwarding 2>&1 8>&- 9<&- &
 soon grep -o '127.0.0.1:[0-9]*' forwarding
-curl -s --noproxy '*' -m 10 $(grep -o -m1 '127.0.0.1:[0-9]*' forwarding)
+curl -s --noproxy '*' -m 10 "$(grep -o -m1 '127.0.0.1:[0-9]*' forwarding | head -n 1)"
 kill $!
 on worker1 docker run --name once busybox true
 on worker1 docker rm once
@@ -46,8 +48,8 @@ kill $follower
 # Docker's route keeps its scope, and reaches the files.
 is 'exec_start: echo' on worker1 docker events --since 24h --until 0s -f event=exec_start --format '{{.Action}}'
 is '' docker events --since 24h --until 0s -f type=container -f type=task
-grep -rq exec_start $HOSTS/worker1/data/history
-no_match -r hunter2 $HOSTS/*/data/history
+grep -rq exec_start "$HOSTS/worker1/data/history"
+no_match -r hunter2 "$HOSTS"/*/data/history
 
 # The managers forget the task, and its node still has the lines.
 shoal svc scale -d web=0

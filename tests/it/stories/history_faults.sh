@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # The history while nodes die and disks are full. Three managers and a worker.
 . "$(dirname "$0")/prelude.sh"
 events() { shoal events --since 24h --until 0s --format '{{.Action}}' "$@"; }
@@ -7,7 +8,7 @@ create web --constraint node.role==worker busybox sh -c 'echo first; echo second
 soon is 1/1 replicas web
 
 # Following begins with the last match, and goes on in the task that replaces this one.
-"$SHOAL" --host $DOCKER_HOST svc logs -f --raw --tail 1 --grep 'first|second' web >lines 8>&- 9<&- &
+"$SHOAL" --host "$DOCKER_HOST" svc logs -f --raw --tail 1 --grep 'first|second' web >lines 8>&- 9<&- &
 soon is second cat lines
 update --force web
 soon is 'second first second' cat lines
@@ -16,9 +17,9 @@ kill $!
 # A full disk costs events, and stops nothing.
 box=$(soon on worker1 containers web)
 host fill worker1
-for _ in {1..30}; do on worker1 docker top $box; done
+for _ in {1..30}; do on worker1 docker top "$box"; done
 host clear worker1
-on worker1 docker top $box
+on worker1 docker top "$box"
 is events_lost events --node worker1 -f event=events_lost
 is 1/1 replicas web
 
@@ -28,6 +29,7 @@ soon is completed state web
 create pinned --placement-pref spread=node.id --replicas 4 busybox sleep 999
 soon is 4/4 replicas pinned
 host kill worker1
+# shellcheck disable=SC2016 # The backticks in single quotes are plain text.
 has 'the events of node `worker1` are missing' events
 soon is 'assigned running stopping' events --node worker1 --service pinned -f type=task
 has state.new=down shoal events --since 24h --until 0s --node worker1 -f type=node
@@ -36,13 +38,13 @@ has 'error from node worker1' shoal svc logs web
 
 # Each event is told once, whoever leads, and also without a quorum.
 old=$(leader)
-others=($(printf '%s\n' manager{1..3} | grep -vx $old))
+mapfile -t others < <(printf '%s\n' manager{1..3} | grep -vx "$old")
 before=$(date +%s.%N)
-host kill $old
-use ${others[0]}
+host kill "$old"
+use "${others[0]}"
 soon create after --replicas 0 busybox true
 is 'create create create' events -f type=service -f event=create
-host kill ${others[1]}
+host kill "${others[1]}"
 is 'create create create' events -f type=service -f event=create
-host reboot $old
-soon has 'container start' shoal events --since 24h --until $before --node $old --service pinned -f type=container
+host reboot "$old"
+soon has 'container start' shoal events --since 24h --until "$before" --node "$old" --service pinned -f type=container

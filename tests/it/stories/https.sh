@@ -1,13 +1,13 @@
+# shellcheck shell=bash
 # Routes from `svc create` to the answer. The arguments name the parts to play.
 . "${0%/*}/prelude.sh"
 
 # `get NODE HOST[/PATH] [OPTION…]` asks the proxy of that node over HTTPS, and believes only the cluster's authority.
-get() { nsenter --net=$NETNS/$1 curl -fsS --noproxy '*' -m 10 --cacert root.pem --connect-to ::127.0.0.1: "${@:3}" https://$2; }
+get() { nsenter --net="$NETNS/$1" curl -fsS --noproxy '*' -m 10 --cacert root.pem --connect-to ::127.0.0.1: "${@:3}" "https://$2"; }
 web() { shoal svc create -d --name "$@" flow:latest /flow http 8080; }
-trust() { shoal cert root >root.pem; }
-tasks() { sorted docker service ps -qf desired-state=running $1; }
-names() { local n; for n in $(seq 12); do get "$@" || return; done | cut -d' ' -f1 | sort -u; }
-settled() { is "$2" replicas $1 && is completed state $1; }
+tasks() { sorted docker service ps -qf desired-state=running "$1"; }
+names() { for _ in $(seq 12); do get "$@" || return; done | cut -d' ' -f1 | sort -u; }
+settled() { is "$2" replicas "$1" && is completed state "$1"; }
 
 reach() {
   web shop --mode global --hostname '{{.Node.Hostname}}' --route shop.test:8080
@@ -25,10 +25,10 @@ reach() {
   soon is 'inner 10.77.0.1' get manager1 inner.test
   is "$before" tasks inner
   # The proxy's way to a task is closed to the containers of its node.
-  address=$(docker inspect -f '{{range .NetworksAttachments}}{{index .Addresses 0}}{{end}}' $before)
+  address=$(docker inspect -f '{{range .NetworksAttachments}}{{index .Addresses 0}}{{end}}' "$before")
   # Only the proxy's user gets there.
-  has inner nsenter --net=$NETNS/manager1 --setuid 65534 curl -fsS --noproxy '*' -m 10 http://${address%/*}:8080
-  refused 'timed out' nsenter --net=$NETNS/manager1 curl -fsS --noproxy '*' -m 1 http://${address%/*}:8080
+  has inner nsenter --net="$NETNS/manager1" --setuid 65534 curl -fsS --noproxy '*' -m 10 "http://${address%/*}:8080"
+  refused 'timed out' nsenter --net="$NETNS/manager1" curl -fsS --noproxy '*' -m 1 "http://${address%/*}:8080"
   is 143 docker run --rm busybox sh -c "timeout 1 wget -qO- http://${address%/*}:8080; echo \$?"
 
   # A task without any network is replaced by one that has an address. A service without a route can guard another.
@@ -42,10 +42,11 @@ reach() {
 
   shoal node update --label-add shoal.ingress=true worker1
   soon is 'manager1 worker1' names worker1 shop.test
+  # shellcheck disable=SC2329 # Another function runs it by its name.
   counted() { shoal route inspect shop.test | grep -Ei '"requests": [1-9]'; }
   soon counted
   # Keys never reach the disk of a worker.
-  no_match -rl 'BEGIN CERTIFICATE\|PRIVATE KEY' $HOSTS/worker1/data/agent
+  no_match -rl 'BEGIN CERTIFICATE\|PRIVATE KEY' "$HOSTS/worker1/data/agent"
   shoal node update --label-rm shoal.ingress worker1
   soon refused 'Failed to connect' get worker1 shop.test
   shoal svc rm shop inner plain
@@ -57,16 +58,16 @@ reach() {
 CLIENTS=4
 load() {
   rm -f enough load.*
-  loaders=
+  loaders=()
   local node kind method
   for node in manager1 manager2 manager3; do
     [ $node = manager3 ] && method=GET || method=POST
     for kind in --h1 -m1; do
       while [ ! -e enough ] && kill -0 $$; do
-        nsenter --net=$NETNS/$node h2load $kind -c $CLIENTS -n $((40 * CLIENTS)) --rps 10 -N 20 --connect-to 127.0.0.1:443 \
+        nsenter --net="$NETNS/$node" h2load $kind -c $CLIENTS -n $((40 * CLIENTS)) --rps 10 -N 20 --connect-to 127.0.0.1:443 \
           -H ":method: $method" https://shop.test/ https://shop.test/slow
       done >load.$node$kind 2>&1 8>&- 9<&- &
-      loaders+=" $!"
+      loaders+=($!)
     done
   done
   sleep 1
@@ -74,14 +75,14 @@ load() {
 # Sets `failed`. A request without an answer counts as failed, and so do those that its client had yet to send.
 unload() {
   touch enough
-  wait $loaders
+  wait "${loaders[@]}"
   local counts
   counts=$(awk '/^requests:/ { good += $8; bad += $2 - $8 } END { print good + 0, bad + 0 }' load.*)
   failed=${counts#* }
   echo "$1: ${counts% *} requests succeeded, $failed failed" >&2
-  [ ${counts% *} -gt 100 ]
+  [ "${counts% *}" -gt 100 ]
 }
-lossless() { unload "$1"; [ $failed = 0 ] || { grep -H '^requests\|^status' load.* >&2; false; }; }
+lossless() { unload "$1"; [ "$failed" = 0 ] || { grep -H '^requests\|^status' load.* >&2; false; }; }
 shop() {
   web shop --replicas 4 --hostname 'v0-{{.Task.Slot}}' --route shop.test:8080 --update-parallelism 2 --update-monitor 100ms "$@"
   soon trust
@@ -94,7 +95,7 @@ updates() {
   load
   for round in $(seq 20); do
     order=$( ((round % 2)) && echo start-first || echo stop-first)
-    shoal svc update --update-order $order --hostname "v$round-{{.Task.Slot}}" shop 2>/dev/null
+    shoal svc update --update-order "$order" --hostname "v$round-{{.Task.Slot}}" shop 2>/dev/null
   done
   lossless 'twenty updates'
   is 'v20-1 v20-2 v20-3 v20-4' names manager2 shop.test
@@ -104,10 +105,11 @@ updates() {
 restarts() {
   shop
   load
+  # shellcheck disable=SC2329 # Another function runs it by its name.
   ready() { is 'Ready Ready Ready Ready Ready' docker node ls --format '{{.Status}}'; }
   for node in $nodes; do
-    host restart $node
-    soon on $node docker info
+    host restart "$node"
+    soon on "$node" docker info
     soon ready
   done
   lossless 'a restart of each daemon'
@@ -127,7 +129,7 @@ worker_dies() {
   has Ready docker node ls -f name=worker2
   unload 'a dead worker'
   # Each client has one request open at a time, and none may hang.
-  [ $failed -le $((6 * CLIENTS)) ]
+  [ "$failed" -le $((6 * CLIENTS)) ]
 }
 
 for part; do $part; done

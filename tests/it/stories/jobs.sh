@@ -1,13 +1,15 @@
+# shellcheck shell=bash
 # Jobs of both modes, and schedules that are set by labels.
 . "${0%/*}/prelude.sh"
 
 mkdir out
-job() { create $1 --mount type=bind,src=$PWD/out,dst=/out -e 'SLOT={{.Task.Slot}}' -e 'NODE={{.Node.Hostname}}' "${@:2}"; }
+job() { create "$1" --mount "type=bind,src=$PWD/out,dst=/out" -e 'SLOT={{.Task.Slot}}' -e 'NODE={{.Node.Hostname}}' "${@:2}"; }
 held='until test -e /out/go; do sleep 0.1; done'
-runs() { shoal svc runs $1 --format '{{.State}}'; }
+runs() { shoal svc runs "$1" --format '{{.State}}'; }
 
 job batch --mode replicated-job --replicas 5 --max-concurrent 2 \
     busybox sh -c "echo +\$SLOT >>/out/batch; $held; echo -\$SLOT >>/out/batch"
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 job chore --mode global-job busybox sh -c 'echo $NODE >>/out/chore'
 job bad --mode replicated-job --restart-condition none busybox false
 soon is '2/2 (0/5 completed)' replicas batch
@@ -39,6 +41,8 @@ is 10 lines cat out/chore
 
 refused Mars/Base job tick --mode replicated-job -l shoal.schedule=@daily -l shoal.time-zone=Mars/Base busybox true
 job tick --mode replicated-job -l 'shoal.schedule=@every 1s' -l shoal.time-zone=Asia/Kolkata busybox sh -c 'echo >>/out/tick'
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 soon eval '(($(lines cat out/tick) >= 2))'
 update --label-add shoal.schedule=@never tick
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 soon eval 'n=$(lines cat out/tick); is $((n < 20 ? n : 20)) lines eval "runs tick | grep ^complete"'

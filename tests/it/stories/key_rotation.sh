@@ -1,25 +1,25 @@
+# shellcheck shell=bash
 # `shoal cert rotate` makes worthless what a removed manager has kept. The authority is Pebble, which checks no proof here.
 . "${0%/*}/prelude.sh"
 
 trap 'failed=$?; trap - ERR; set +e; [ $failed = 0 ] || { shoal cert ls; tail -n 20 pebble.log; } >&2
   [ -z "$pebble" ] || kill $pebble; exit $failed' EXIT
-ask() { nsenter --net=$NETNS/manager1 curl -fsS --noproxy '*' -m 10 "$@"; }
-get() { ask --cacert $1 --connect-to ::127.0.0.1: https://$2 "${@:3}"; }
-cert() { shoal cert inspect -f "$2" $1; }
-served_key() { (set -o pipefail; get $1 $2 -o /dev/null -w '%{certs}' | openssl x509 -noout -pubkey); }
-has_new_key() { local key; key=$(served_key $1 $2) && [ "$key" != "$3" ]; }
-standing() { ask -k https://127.0.0.1:15000/cert-status-by-serial/$1; }
+ask() { nsenter --net="$NETNS/manager1" curl -fsS --noproxy '*' -m 10 "$@"; }
+get() { ask --cacert "$1" --connect-to ::127.0.0.1: "https://$2" "${@:3}"; }
+served_key() { (set -o pipefail; get "$1" "$2" -o /dev/null -w '%{certs}' | openssl x509 -noout -pubkey); }
+has_new_key() { local key; key=$(served_key "$1" "$2") && [ "$key" != "$3" ]; }
+standing() { ask -k "https://127.0.0.1:15000/cert-status-by-serial/$1"; }
 accounts() { grep -c 'accounts in memory' pebble.log; }
 authority() {
-  nsenter --net=$NETNS/manager1 env PEBBLE_VA_NOSLEEP=1 PEBBLE_VA_ALWAYS_VALID=1 PEBBLE_WFE_NONCEREJECT=0 \
+  nsenter --net="$NETNS/manager1" env PEBBLE_VA_NOSLEEP=1 PEBBLE_VA_ALWAYS_VALID=1 PEBBLE_WFE_NONCEREJECT=0 \
     pebble -config pebble.json >>pebble.log 2>&1 8>&- 9<&- &
   pebble=$!
   soon ask -k https://127.0.0.1:15000/roots/0 -o public.pem
 }
 stop_authority() { kill $pebble; wait $pebble || true; pebble=; }
 own() {
-  openssl req -x509 -nodes -subj /CN=$1 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -addext subjectAltName=$2 \
-    -addext basicConstraints=CA:false -keyout $1.key -out $1.crt 2>/dev/null
+  openssl req -x509 -nodes -subj "/CN=$1" -newkey ec -pkeyopt ec_paramgen_curve:P-256 -addext "subjectAltName=$2" \
+    -addext basicConstraints=CA:false -keyout "$1.key" -out "$1.crt" 2>/dev/null
 }
 
 own api IP:127.0.0.1
@@ -54,9 +54,10 @@ serial=$(cert shop.example.com '{{.Issued.Serial}}')
 shoal cert renew shop.example.com
 soon is false cert shop.example.com "{{eq .Issued.Serial \"$serial\"}}"
 serials+=" $(cert shop.example.com '{{.Issued.Serial}}')"
+# shellcheck disable=SC2016 # The backticks in single quotes are plain text.
 has 'the key in the secret `bought` is not replaced' shoal cert rotate account sites
-for serial in ${serials:?}; do has Revoked standing $serial; done
-has Valid standing $(cert shop.example.com '{{.Issued.Serial}}')
+for serial in ${serials:?}; do has Revoked standing "$serial"; done
+has Valid standing "$(cert shop.example.com '{{.Issued.Serial}}')"
 has_new_key public.pem shop.example.com "$public_key"
 soon has_new_key local.pem shop.test "$local_key"
 get bought.crt bought.example.com
@@ -85,5 +86,6 @@ authority
 has 'the next order makes a new account' shoal cert rotate account
 refused 'the authority refuses to revoke an old certificate' shoal cert rotate sites
 stop_authority
+# shellcheck disable=SC2016 # The backticks in single quotes are plain text.
 refused 'the old key of `shop.example.com` is still good' shoal cert rotate sites
 soon get public.pem shop.example.com

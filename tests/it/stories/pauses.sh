@@ -1,22 +1,23 @@
+# shellcheck shell=bash
 # Backups of a volume without snapshots, whose task is frozen for the last difference. The arguments name the parts.
 . "${0%/*}/prelude.sh"
 
 export RESTIC_PASSWORD=password RESTIC_CACHE_DIR=$PWD/restic-cache
 echo RESTIC_PASSWORD=$RESTIC_PASSWORD | shoal secret create backup -
 volume() { shoal volume inspect --cluster -f "$1" data; }
-back_up() { shoal volume backup data --to $PWD/repository "$@"; }
-scratch() { inside ${1:-manager1} find $HOSTS/${1:-manager1}/data/backups -mindepth 2; }
+back_up() { shoal volume backup data --to "$PWD/repository" "$@"; }
+scratch() { inside "${1:-manager1}" find "$HOSTS/${1:-manager1}/data/backups" -mindepth 2; }
 dir=$HOSTS/manager1/data/volumes/data/_data
 
 # The task appends to `a` and then to `z`. A copy that is not of one moment has more in `z`, or far more in `a`.
 start() {
     create db "$@" --mount src=data,dst=/data busybox sh -c 'cd /data; httpd -p 80; touch index.html lease1 lease2 lease3 lease4
         head -c 8000000 /dev/zero >middle; while :; do echo >>a; chmod 644 middle lease*; echo >>z; usleep 1000; done'
-    soon test -s $dir/z
+    soon test -s "$dir/z"
     soon is true volume '{{.Materialized}}'
 }
-has_grown() { (($(stat -c %s $dir/z) > $1)); }
-writes() { soon has_grown $(stat -c %s $dir/z); }
+has_grown() { (($(stat -c %s "$dir/z") > $1)); }
+writes() { soon has_grown "$(stat -c %s "$dir/z")"; }
 is_of_one_moment() {
     restic -r repository --no-lock restore latest --target plain --exclude middle
     local ahead=$(($(stat -c %s plain/volume/a) - $(stat -c %s plain/volume/z)))
@@ -27,6 +28,7 @@ moment() {
     start
     back_up
     is_of_one_moment
+    # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
     refused 'raise `--max-pause`' back_up --max-pause 1ms
     writes
     soon is '' scratch
@@ -34,7 +36,7 @@ moment() {
 
 # Holds up a pass that opens the file while the task is frozen, until that has lasted 5 s.
 lease() {
-    exec python3 - $dir/$1 $dir/z 8>&- 9<&- <<'PYTHON'
+    exec python3 - "$dir/$1" "$dir/z" 8>&- 9<&- <<'PYTHON'
 import fcntl, os, signal, sys, time
 signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGIO])
 file, written = open(sys.argv[1]), lambda: os.stat(sys.argv[2]).st_mtime
@@ -49,17 +51,18 @@ while os.path.exists('leases'):
 PYTHON
 }
 long() {
-    local probe labels= number
+    local probe labels=() number
     for probe in readiness liveness; do
-        labels+=" -l shoal.$probe=http:80 -l shoal.$probe.interval=100ms -l shoal.$probe.timeout=2s -l shoal.$probe.retries=1"
+        labels+=(-l "shoal.$probe=http:80" -l "shoal.$probe.interval=100ms" -l "shoal.$probe.timeout=2s" -l "shoal.$probe.retries=1")
     done
-    start $labels --health-cmd 'sleep 0.2' --health-interval 10ms --health-timeout 2s --health-retries 1
+    start "${labels[@]}" --health-cmd 'sleep 0.2' --health-interval 10ms --health-timeout 2s --health-retries 1
     soon is 1/1 replicas db
-    task() { docker service ps --format '{{.ID}}' db; docker inspect -f '{{.State.StartedAt}} {{.State.Health.Status}}' $(containers db); }
-    local before=$(echo $(task))
+    task() { docker service ps --format '{{.ID}}' db; docker inspect -f '{{.State.StartedAt}} {{.State.Health.Status}}' "$(containers db)"; }
+    local before
+    before=$(one_line "$(task)")
     touch leases
     for number in 1 2 3 4; do lease lease$number & done
-    for number in 1 2 3 4; do soon grep -q "LEASE.*:$(stat -c %i $dir/lease$number) " /proc/locks; done
+    for number in 1 2 3 4; do soon grep -q "LEASE.*:$(stat -c %i "$dir/lease$number") " /proc/locks; done
 
     back_up &
     while kill -0 $! 2>/dev/null; do is 1/1 replicas db; sleep 0.1; done
@@ -70,7 +73,8 @@ long() {
     writes
     is "$before" task
 
-    is_frozen() { (($(date +%s) > $(stat -c %Y $dir/z) + 1)); }
+    # shellcheck disable=SC2329 # Another function runs it by its name.
+    is_frozen() { (($(date +%s) > $(stat -c %Y "$dir/z") + 1)); }
     back_up -d --max-pause 10m
     soon is_frozen
     host crash manager1
@@ -87,7 +91,7 @@ room() {
     host shrink worker1
     create db --constraint node.hostname==worker1 --mount src=data,dst=/data busybox sh -c \
         'head -c 36000000 /dev/urandom >/data/noise; ln -s /etc /data/link; touch /data/done; exec sleep 9999'
-    soon inside worker1 test -e $HOSTS/worker1/data/volumes/data/_data/done
+    soon inside worker1 test -e "$HOSTS/worker1/data/volumes/data/_data/done"
     soon is true volume '{{.Materialized}}'
     refused 'no room for a temporary copy' back_up
     soon is '' scratch worker1
@@ -99,20 +103,21 @@ room() {
 }
 
 postgres() {
-    CLIENT=$SHOAL SHOAL_HOST=$DOCKER_HOST sh ${0%/*}/../../../examples/compose/images.sh postgres
+    CLIENT=$SHOAL SHOAL_HOST=$DOCKER_HOST sh "${0%/*}/../../../examples/compose/images.sh" postgres
     shoal svc create --name db -p 5400:5432 --stop-signal INT -e POSTGRES_PASSWORD=secret \
         --mount src=data,dst=/data example/postgres
-    local bin=$(ls -dv /usr/lib/postgresql/*/bin | tail -n 1) round
+    local bin
+    bin=$(printf '%s\n' /usr/lib/postgresql/*/bin | sort -V | tail -n 1)
     export PGHOST=127.0.0.1 PGPORT=5400 PGUSER=postgres PGPASSWORD=secret
-    slowly() { timeout 1800 "$SHOAL" --host $DOCKER_HOST "$@" 8>&- 9<&-; }
-    client() { nsenter --net=$NETNS/manager1 $bin/"$@" 8>&- 9<&-; }
+    slowly() { timeout 1800 "$SHOAL" --host "$DOCKER_HOST" "$@" 8>&- 9<&-; }
+    client() { nsenter --net="$NETNS/manager1" "$bin/$1" "${@:2}" 8>&- 9<&-; }
     soon client psql -c 'select 1'
-    client pgbench -i -I dtGvp -s ${SCALE:-68} -q
+    client pgbench -i -I dtGvp -s "${SCALE:-68}" -q
     # It ends with its server, at the restore or with the hosts.
     client pgbench -n -c 2 -T 1800 2>load &
-    for round in 1 2 3; do
-        slowly volume backup data --to $PWD/repository --keep-last 1 --keep-all-for 0 --max-pause 1m
-        echo "$(du -sm $dir | cut -f 1) MiB: paused for $(volume '{{.LastBackup.PauseMs}}') ms" >&2
+    for _ in 1 2 3; do
+        slowly volume backup data --to "$PWD/repository" --keep-last 1 --keep-all-for 0 --max-pause 1m
+        echo "$(du -sm "$dir" | cut -f 1) MiB: paused for $(volume '{{.LastBackup.PauseMs}}') ms" >&2
     done
     # No client has noticed more than the wait.
     kill -0 $!

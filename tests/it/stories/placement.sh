@@ -1,8 +1,10 @@
+# shellcheck shell=bash
 # Near and apart, rebalancing, and the plans of nodes. The arguments name the parts to play.
 . "${0%/*}/prelude.sh"
-where() { sorted docker service ps -f desired-state=running --format '{{.Node}}' $1; }
-tasks() { sorted docker service ps -qf desired-state=running $1; }
+where() { sorted docker service ps -f desired-state=running --format '{{.Node}}' "$1"; }
+tasks() { sorted docker service ps -qf desired-state=running "$1"; }
 
+# shellcheck disable=SC2016 # The backticks in single quotes are plain text.
 commands() {
   cat >shop.yaml <<EOF
 services:
@@ -34,7 +36,7 @@ EOF
   is shop_db docker service inspect -f '{{index .Spec.Labels "shoal.near"}}' shop_web
   update --label-rm shoal.near shop_web
   has 'manager1 → worker1' shoal svc rebalance --plan
-  is "$(echo $before)" tasks shop_web
+  is "$(one_line "$before")" tasks shop_web
   has 'shop_web: moved 1 task' shoal svc rebalance shop_web
   is 'manager1 worker1' where shop_web
 
@@ -59,6 +61,7 @@ restless() {
   n=0
   while [ ! -e enough ] && kill -0 $$; do n=$((n + 1)); docker node update --label-add n=$n worker1; sleep 0.2; done >/dev/null 8>&- 9<&- &
   changer=$!
+  # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
   refused 'the rebalance of `web` did not finish' shoal svc rebalance
   touch enough
   wait $changer
@@ -80,11 +83,11 @@ returns() {
   wait $client
   echo "$(grep -c good answers) requests succeeded" >&2
   no_match bad answers
-  [ $(grep -c good answers) -gt 100 ]
+  [ "$(grep -c good answers)" -gt 100 ]
   is 'worker1 worker1 worker1 worker2 worker2 worker2' where web
   before=$(tasks web)
   has 'No task would be better off' shoal svc rebalance
-  is "$(echo $before)" tasks web
+  is "$(one_line "$before")" tasks web
 }
 
 for part; do $part; done

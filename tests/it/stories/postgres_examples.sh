@@ -1,26 +1,28 @@
+# shellcheck shell=bash
 # The examples of PostgreSQL and the guide's commands, on an image that is laid out like the official one.
 . "$(dirname "$0")/prelude.sh"
 
 examples=$(realpath "$(dirname "$0")/../../../examples")
 export PASSWORD=secret BACKUP_PASSWORD=for-backups BACKUP_TO=$PWD/repository
-volume() { shoal volume inspect --cluster -f "$2" $1; }
-sql() { shoal svc exec $1 psql -U postgres -qAtc "$2"; }
+sql() { shoal svc exec "$1" psql -U postgres -qAtc "$2"; }
 conditions() { shoal status --all || true; }
-lacks() { local got; got=$("${@:2}" 2>&1) && [[ $got != *"$1"* ]] || wrong "no $1" "${@:2}"; }
 
 # `image NAME`: this machine's PostgreSQL and pgBackRest, with the user, the paths and the VOLUME of postgres:17.
 image() (
-    local home=$(ls -dv /usr/lib/postgresql/* | tail -n 1) data=/var/lib/postgresql/data
-    local programs=$(echo $home/bin/{postgres,initdb,psql,pg_ctl,pg_isready,pg_amcheck} \
-        $home/lib/{plpgsql,dict_snowball,amcheck}.so /usr/bin/{pgbackrest,setpriv})
+    local home data
+    home=$(printf '%s\n' /usr/lib/postgresql/* | sort -V | tail -n 1)
+    data=/var/lib/postgresql/data
+    local programs=("$home"/bin/{postgres,initdb,psql,pg_ctl,pg_isready,pg_amcheck} \
+        "$home"/lib/{plpgsql,dict_snowball,amcheck}.so /usr/bin/{pgbackrest,setpriv})
     umask 022
     mkdir root && cd root
     mkdir -p bin etc ./$data var/run/postgresql var/lib/pgbackrest
     mkdir -m 1777 tmp
     cp "$(command -v busybox)" bin/
     bin/busybox --install bin
-    cp -L --parents $programs $(ldd $programs | grep -o '[[:space:]]/[^ ]*' | sort -u) /usr/share/zoneinfo/UTC .
-    cp -R --parents /usr/share/postgresql/${home##*/} .
+    # shellcheck disable=SC2046 # ldd lists several files.
+    cp -L --parents "${programs[@]}" $(ldd "${programs[@]}" | grep -o '[[:space:]]/[^ ]*' | sort -u) /usr/share/zoneinfo/UTC .
+    cp -R --parents "/usr/share/postgresql/${home##*/}" .
     printf 'root:x:0:0::/root:/bin/sh\npostgres:x:999:999::/var/lib/postgresql:/bin/sh\n' >etc/passwd
     printf 'root:x:0:\npostgres:x:999:\n' >etc/group
     chown -R 999:999 var/lib/postgresql var/run/postgresql var/lib/pgbackrest
@@ -43,10 +45,11 @@ exec "$@"
 END
     chmod 755 bin/entrypoint
     tar -c . | shoal import -c 'ENTRYPOINT ["entrypoint"]' -c 'CMD ["postgres"]' -c "VOLUME $data" -c 'STOPSIGNAL SIGINT' \
-        -c "ENV PATH=/usr/bin:/bin:$home/bin" -c "ENV PGDATA=$data" - $1
+        -c "ENV PATH=/usr/bin:/bin:$home/bin" -c "ENV PGDATA=$data" - "$1"
 )
 
 # The mistake of mounting the directory above the image's VOLUME is named, and mended without a loss.
+# shellcheck disable=SC2016 # The backticks in single quotes are plain text.
 wrong_path() {
     on worker1 image postgres:17
     local steps db=(-e POSTGRES_PASSWORD=secret --readiness 'cmd:pg_isready -q -h 127.0.0.1' --no-resolve-image)
@@ -58,16 +61,19 @@ wrong_path() {
 
     steps=$(shoal svc explain db | sed -n 's/^  shoal //p')
     is 3 lines echo "$steps"
+    # shellcheck disable=SC2046 # Each step is a command line.
     shoal $(sed -n 1p <<<"$steps")
     soon is '' on worker1 docker ps -aq
+    # shellcheck disable=SC2046 # Each step is a command line.
     on worker1 shoal $(sed -n 2p <<<"$steps")
+    # shellcheck disable=SC2046 # Each step is a command line.
     lacks 'keeps data in' shoal $(sed -n 3p <<<"$steps")
     is 42 sql db 'select id from orders'
     test -s "$(on worker1 shoal volume inspect -f '{{.Mountpoint}}' db-data)/data/PG_VERSION"
     soon lacks 'anonymous volume' conditions
 
     # A node that has the image knows before any task runs, and tells Docker's client too.
-    on worker1 shoal save postgres:17 | timeout 90 "$SHOAL" --host $DOCKER_HOST load
+    on worker1 shoal save postgres:17 | timeout 90 "$SHOAL" --host "$DOCKER_HOST" load
     has 'inside volume `other`' create other --replicas 0 --mount source=other,target=/var/lib postgres:17
     lacks 'inside volume' create right --replicas 0 --mount source=right,target=/var/lib/postgresql/data/ postgres:17
     cat >wrong.yaml <<END
@@ -86,7 +92,7 @@ END
 
 plain() {
     image postgres:17
-    lacks WARNING shoal stack deploy --resolve-image never -c $examples/postgres/compose.yaml pg
+    lacks WARNING shoal stack deploy --resolve-image never -c "$examples/postgres/compose.yaml" pg
     sql pg_db 'create table orders (id int primary key); insert into orders select generate_series(1, 1000)'
     soon shoal volume backup pg_data
     soon shoal volume verify pg_data
@@ -97,7 +103,8 @@ plain() {
 
     # The rehearsal finds a table that the disk has damaged.
     sql pg_db checkpoint
-    local file=$(sql pg_db "select pg_relation_filepath('orders')")
+    local file
+    file=$(sql pg_db "select pg_relation_filepath('orders')")
     shoal svc exec pg_db sh -c "yes | head -c 8192 | dd of=\$PGDATA/$file conv=notrunc 2>/dev/null"
     soon shoal volume backup pg_data
     soon refused 'invalid page' shoal volume verify pg_data
@@ -105,7 +112,7 @@ plain() {
 
 point_in_time() {
     image postgres-pgbackrest:17
-    lacks WARNING shoal stack deploy --resolve-image never --no-build -c $examples/postgres-pitr/compose.yaml pg
+    lacks WARNING shoal stack deploy --resolve-image never --no-build -c "$examples/postgres-pitr/compose.yaml" pg
     soon is true volume pg_archive '{{.Materialized}}'
     soon shoal volume backup pg_archive
     sql pg_db 'create table orders (id int); create table later (id int)'
@@ -119,7 +126,7 @@ point_in_time() {
 
     refused 'only one writer' create second --mount source=pg_data,target=/data busybox true
     mkdir path && ln -s "$SHOAL" path/shoal
-    PATH=$PWD/path:$PATH SHOAL_HOST=$DOCKER_HOST timeout 180 sh $examples/postgres-pitr/recover.sh pg "$(dropped_at)" 8>&- 9<&-
+    PATH=$PWD/path:$PATH SHOAL_HOST=$DOCKER_HOST timeout 180 sh "$examples/postgres-pitr/recover.sh" pg "$(dropped_at)" 8>&- 9<&-
     soon is 'f|1000|0' sql pg_db 'select pg_is_in_recovery(), (select count(*) from orders), (select count(*) from later)'
     sql pg_db 'insert into orders values (1001)'
     shoal volume backup pg_archive

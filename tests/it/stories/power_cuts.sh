@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # A host with a disk of its own loses its power, with one volume in a directory and one in a btrfs image.
 . "${0%/*}/prelude.sh"
 

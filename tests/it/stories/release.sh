@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # `make ARCHIVE` packs the data roots of a manager and a worker that use every kind of object, after a power cut.
 # `read ARCHIVE` boots from such an archive, and finds all of it at work.
 #
@@ -8,8 +9,8 @@ nodes='manager1 worker1'
 archive=$2
 busybox=/bin/busybox
 
-power_off() { local node; for node in $nodes; do host kill $node; rm -rf $HOSTS/$node/run/*; done; }
-routed() { nsenter --net=$NETNS/manager1 curl -fsSk --noproxy '*' -m 10 --resolve shop.test:443:127.0.0.1 https://shop.test/$1; }
+power_off() { local node; for node in $nodes; do host kill "$node"; rm -rf "$HOSTS/$node"/run/*; done; }
+routed() { nsenter --net="$NETNS/manager1" curl -fsSk --noproxy '*' -m 10 --resolve shop.test:443:127.0.0.1 "https://shop.test/$1"; }
 
 make() {
     # Every later run then finds the certificates expired, whether it comes a day or ten years from now.
@@ -56,13 +57,13 @@ END
 
     mkdir backup && shoal swarm backup --key-file backup/key backup/state
     power_off
-    tar -czf $archive --sparse --xattrs --xattrs-include='*' backup -C $HOSTS manager1/data worker1/data
+    tar -czf "$archive" --sparse --xattrs --xattrs-include='*' backup -C "$HOSTS" manager1/data worker1/data
 }
 
 read_archive() {
     power_off
-    rm -r $HOSTS/{manager1,worker1}/data
-    tar -xzf $archive --xattrs --xattrs-include='*' --numeric-owner -C $HOSTS
+    rm -r "$HOSTS"/{manager1,worker1}/data
+    tar -xzf "$archive" --xattrs --xattrs-include='*' --numeric-owner -C "$HOSTS"
 
     # Without a manager, the worker has only its own records.
     host reboot worker1
@@ -71,8 +72,8 @@ read_archive() {
     soon is 'Ready Ready' docker node ls --format '{{.Status}}'
     is 2 docker node inspect -f '{{.Spec.Labels.rack}}' worker1
     for node in $nodes; do
-        soon is layer page $node 8080/page
-        soon is hush page $node 8080/word
+        soon is layer page "$node" 8080/page
+        soon is hush page "$node" 8080/word
     done
     soon is motto routed motto
     soon is 'first second' within shop_web /busybox wget -qO- http://db/row
@@ -86,7 +87,7 @@ read_archive() {
     is 'exited 7' docker inspect -f '{{.State.Status}} {{.State.ExitCode}}' ended
     is said docker logs ended
     docker cp ended:/file file && is upper cat file
-    has shop_db on worker1 shoal swarm restore --dry-run --key-file $HOSTS/backup/key $HOSTS/backup/state
+    has shop_db on worker1 shoal swarm restore --dry-run --key-file "$HOSTS/backup/key" "$HOSTS/backup/state"
 
     # A cluster from before the setting keeps the cloud's metadata service open, and is advised until it has chosen.
     advice() { shoal doctor | grep ' metadata ' || true; }
@@ -99,4 +100,4 @@ read_archive() {
     shoal stack rm shop
 }
 
-if [ $1 = make ]; then make; else read_archive; fi
+if [ "$1" = make ]; then make; else read_archive; fi

@@ -1,23 +1,23 @@
+# shellcheck shell=bash
 # Which backup a restore takes, the volumes of a task together, single files, and rehearsals.
 . "$(dirname "$0")/prelude.sh"
 
 export RESTIC_PASSWORD=for-volumes RESTIC_REPOSITORY=$PWD/repository
-volume() { shoal volume inspect --cluster -f "$2" $1; }
-data() { on $(volume $1 '{{.Node}}') shoal volume inspect -f '{{.Mountpoint}}' $1; }
-mark() { local name; for name in "${@:2}"; do echo $1 >$(data $name)/mark; done; }
-marks() { local name; for name; do cat $(data $name)/mark; done; }
-made() { local name; for name; do soon is true volume $name '{{.Materialized}}'; done; }
-settled() { local name; for name; do soon is '' volume $name '{{with .RunningBackup}}busy{{end}}'; done; }
+data() { on "$(volume "$1" '{{.Node}}')" shoal volume inspect -f '{{.Mountpoint}}' "$1"; }
+mark() { local name; for name in "${@:2}"; do echo "$1" >"$(data "$name")/mark"; done; }
+marks() { local name; for name; do cat "$(data "$name")/mark"; done; }
+made() { local name; for name; do soon is true volume "$name" '{{.Materialized}}'; done; }
+settled() { local name; for name; do soon is '' volume "$name" '{{with .RunningBackup}}busy{{end}}'; done; }
 secret() { echo RESTIC_PASSWORD=$RESTIC_PASSWORD | shoal secret create backup -; }
 # `forge MARK NAME ID [FLAG…]` prints the id of a snapshot that the cluster has not made, with the tags of 0.1.0.
 forge() {
-    mkdir -p forged/volume && echo $1 >forged/volume/mark
-    (cd forged && restic --no-cache backup --json --tag shoal-volume,volume=$2,volume-id=$3 "${@:4}" volume) |
+    mkdir -p forged/volume && echo "$1" >forged/volume/mark
+    (cd forged && restic --no-cache backup --json --tag shoal-volume,volume="$2",volume-id="$3" "${@:4}" volume) |
         sed -n 's/.*"snapshot_id":"\(........\).*/\1/p'
 }
 # Hides a program from a host's daemon, or shows it again.
-hide() { inside $1 mount --bind /dev/null "$(command -v $2)"; }
-show() { inside $1 umount "$(command -v $2)"; }
+hide() { inside "$1" mount --bind /dev/null "$(command -v "$2")"; }
+show() { inside "$1" umount "$(command -v "$2")"; }
 stranger=0000000000000000000000007
 
 choice() {
@@ -25,33 +25,37 @@ choice() {
     create db --mount src=db,dst=/data busybox sleep 9999
     made db
     mark first db
-    shoal volume backup db --to $RESTIC_REPOSITORY
-    local id=$(volume db '{{.ID}}') between=$(date +%s.%N) staging forged future
-    forged=$(forge forged db $id)
-    local later=$(date +%s.%N)
+    shoal volume backup db --to "$RESTIC_REPOSITORY"
+    local id between staging forged future
+    id=$(volume db '{{.ID}}')
+    between=$(date +%s.%N)
+    forged=$(forge forged db "$id")
+    local later
+    later=$(date +%s.%N)
     mark second db
     shoal volume backup db
 
     # The backups of other volumes of this name are pointed out, if they are earlier than this one or newer.
-    local earlier=$(forge earlier db 0000000000000000000000008 --time '2020-01-01 00:00:00')
+    local earlier
+    earlier=$(forge earlier db 0000000000000000000000008 --time '2020-01-01 00:00:00')
     staging=$(forge staging db $stranger)
     shoal volume restore db &>said
     grep "an earlier volume .* --snapshot $earlier" said
     grep "another volume .* --snapshot $staging" said
-    restic forget $earlier
+    restic forget "$earlier"
     is second marks db
-    refused "$forged" shoal volume restore db --at $later
-    shoal volume restore db --at $between --as copy
+    refused "$forged" shoal volume restore db --at "$later"
+    shoal volume restore db --at "$between" --as copy
     is first marks copy
 
-    future=$(forge future db $id --time '2099-01-01 00:00:00')
+    future=$(forge future db "$id" --time '2099-01-01 00:00:00')
     refused "$future  2099-01-01" shoal volume restore db
-    has '"code":"choice_needed"' curl -s --unix-socket ${DOCKER_HOST#unix://} --noproxy '*' \
+    has '"code":"choice_needed"' curl -s --unix-socket "${DOCKER_HOST#unix://}" --noproxy '*' \
         -H 'Content-Type: application/json' -d "{\"ID\": \"$stranger\", \"Volume\": \"db\"}" http://shoal/shoal/v1/restores
     is 'known unrecorded known foreign unrecorded' shoal volume backups db --format '{{.Standing}}'
     is 2 volume db '{{.Epoch}}'
     # On a terminal the command asks.
-    echo $staging | script -qec "$SHOAL --host $DOCKER_HOST volume restore db" /dev/null
+    echo "$staging" | script -qec "$SHOAL --host $DOCKER_HOST volume restore db" /dev/null
     is staging marks db
     is second shoal volume fetch db mark --prefer newest
 
@@ -60,25 +64,30 @@ choice() {
 }
 
 files() {
-    mkdir $(data db)/deep
-    head -c 12M /dev/urandom >$(data db)/deep/noise
-    : >$(data db)/empty
+    mkdir "$(data db)/deep"
+    head -c 12M /dev/urandom >"$(data db)/deep/noise"
+    : >"$(data db)/empty"
     shoal volume backup db
-    local last="--snapshot $(volume db '{{.LastBackup.Snapshot}}')"
-    shoal volume fetch db deep/noise $last -o noise
-    cmp noise $(data db)/deep/noise
-    is '' shoal volume fetch db empty $last
-    refused 'not found' shoal volume fetch db nothing $last
-    refused 'without `..`' shoal volume fetch db ../etc/passwd $last
+    local last
+    last=$(volume db '{{.LastBackup.Snapshot}}')
+    shoal volume fetch db deep/noise --snapshot "$last" -o noise
+    cmp noise "$(data db)/deep/noise"
+    is '' shoal volume fetch db empty --snapshot "$last"
+    refused 'not found' shoal volume fetch db nothing --snapshot "$last"
+    # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
+    refused 'without `..`' shoal volume fetch db ../etc/passwd --snapshot "$last"
 
     # The damage is near the end of the largest pack, so the file breaks off after its start.
-    local pack=$(ls -S repository/data/*/* | head -1)
-    dd if=/dev/zero of=$pack bs=1k seek=$(($(stat -c %s $pack) / 1024 - 64)) count=1 conv=notrunc status=none
-    refused '' shoal volume fetch db deep/noise $last -o broken
+    local pack
+    # shellcheck disable=SC2012 # The names are plain, and ls sorts them.
+    pack=$(ls -S repository/data/*/* | head -1)
+    dd if=/dev/zero "of=$pack" bs=1k seek=$(($(stat -c %s "$pack") / 1024 - 64)) count=1 conv=notrunc status=none
+    refused '' shoal volume fetch db deep/noise --snapshot "$last" -o broken
     test ! -e broken
-    refused '' eval "shoal volume fetch db deep/noise $last >broken"
+    refused '' eval "shoal volume fetch db deep/noise --snapshot $last >broken"
 }
 
+# shellcheck disable=SC2016 # The backticks in single quotes are plain text.
 groups() {
     secret
     shoal node update --availability pause manager1
@@ -87,7 +96,7 @@ groups() {
     made data wal dumps
     shoal volume update --apart dumps
     mark alone data wal
-    shoal volume backup data --to $RESTIC_REPOSITORY
+    shoal volume backup data --to "$RESTIC_REPOSITORY"
     refused '`wal` has no backup of the same instant' shoal volume restore data
     refused --force shoal volume restore data
     shoal volume restore data --as copy
@@ -95,13 +104,13 @@ groups() {
 
     # Each has a repository of its own.
     mark both data wal
-    shoal volume backup wal --to $PWD/other
+    shoal volume backup wal --to "$PWD/other"
     settled data wal
     shoal volume backup data
     settled data wal
     mark later data wal
     refused --force shoal volume restore wal --only
-    has 'a task writes it together' curl -s --unix-socket ${DOCKER_HOST#unix://} --noproxy '*' -H 'Content-Type: application/json' \
+    has 'a task writes it together' curl -s --unix-socket "${DOCKER_HOST#unix://}" --noproxy '*' -H 'Content-Type: application/json' \
         -d "{\"ID\": \"$stranger\", \"Kind\": \"restore\", \"Backup\": {\"From\": \"$PWD/other\", \"Volume\": \"wal\", \"Snapshot\": \"a\"}}" \
         http://shoal/shoal/v1/volumes/wal/operation
     shoal volume restore wal --only --force
@@ -123,11 +132,11 @@ groups() {
     # A copy of both repositories, in one place, stands in for both.
     restic init -r offsite
     for from in $RESTIC_REPOSITORY other; do
-        RESTIC_FROM_PASSWORD=$RESTIC_PASSWORD restic -r offsite copy --from-repo $from
+        RESTIC_FROM_PASSWORD=$RESTIC_PASSWORD restic -r offsite copy --from-repo "$from"
     done
     mark later data wal
     mv other away
-    has 'together with `wal`' shoal volume restore data --from $PWD/offsite --prefer newest
+    has 'together with `wal`' shoal volume restore data --from "$PWD/offsite" --prefer newest
     mv away other
     is 'both both' marks data wal
 
@@ -150,7 +159,7 @@ groups() {
 
 wipe() {
     host kill manager1
-    rm -rf $HOSTS/manager1/data $HOSTS/manager1/run
+    rm -rf "$HOSTS/manager1/data" "$HOSTS/manager1/run"
     host reboot manager1
 }
 disaster() {
@@ -175,12 +184,14 @@ STACK
 
     wipe
     shoal swarm restore --key-file state.key state.bak
-    local old=$(shoal node ls -q | grep -v $(shoal info -f '{{.Swarm.NodeID}}') || true)
+    local old
+    old=$(shoal node ls -q | grep -v "$(shoal info -f '{{.Swarm.NodeID}}')" || true)
+    # shellcheck disable=SC2086 # There may be several nodes.
     [ -z "$old" ] || shoal node rm --force $old
-    refused '--prefer newest' shoal volume restore --all --from $RESTIC_REPOSITORY
-    shoal volume restore --all --from $RESTIC_REPOSITORY --prefer newest
+    refused '--prefer newest' shoal volume restore --all --from "$RESTIC_REPOSITORY"
+    shoal volume restore --all --from "$RESTIC_REPOSITORY" --prefer newest
     is 'newest newest' marks shop_data shop_wal
-    has 'left as it is' shoal volume restore --all --from $RESTIC_REPOSITORY
+    has 'left as it is' shoal volume restore --all --from "$RESTIC_REPOSITORY"
 
     # A new cluster knows only what the repository says.
     wipe
@@ -188,16 +199,18 @@ STACK
     secret
     forge old plain $stranger
     forge old half $stranger --tag with=rest
-    refused 'writes it together with `rest`' shoal volume restore --all --from $RESTIC_REPOSITORY
+    # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
+    refused 'writes it together with `rest`' shoal volume restore --all --from "$RESTIC_REPOSITORY"
     is 'newest newest old' marks shop_data shop_wal plain
-    shoal volume restore --all --from $RESTIC_REPOSITORY --force
+    shoal volume restore --all --from "$RESTIC_REPOSITORY" --force
     is old marks half
     mark changed shop_data shop_wal
     shoal volume restore shop_wal
     is 'newest newest' marks shop_data shop_wal
 }
 
-leftovers() { on $1 eval 'shoal ps -aq -f name=shoal-rehearsal; shoal volume ls -q -f name=shoal-rehearsal'; }
+leftovers() { on "$1" eval 'shoal ps -aq -f name=shoal-rehearsal; shoal volume ls -q -f name=shoal-rehearsal'; }
+# shellcheck disable=SC2016 # Single quotes hold plain backticks, and commands that are expanded later.
 rehearsals() {
     secret
     echo hidden | shoal secret create password -
@@ -205,23 +218,24 @@ rehearsals() {
     shoal node update --label-add may=yes worker1
     create db --constraint node.labels.may==yes --user 70 --env WORD=kept --secret password --publish mode=host,published=8080,target=80 \
         --mount src=data,dst=/data --mount src=wal,dst=/wal --mount src=cache,dst=/cache \
-        --mount type=bind,src=$PWD/uploads,dst=/uploads busybox sleep 9999
+        --mount "type=bind,src=$PWD/uploads,dst=/uploads" busybox sleep 9999
     made data wal cache
     soon is 1/1 replicas db
-    local task=$(shoal svc ps -q db)
+    local task
+    task=$(shoal svc ps -q db)
     shoal volume update --apart cache
     mark good data wal cache
-    chown 70 $(data data)
+    chown 70 "$(data data)"
     refused --verify shoal volume verify data
-    shoal volume backup wal --to $RESTIC_REPOSITORY
+    shoal volume backup wal --to "$RESTIC_REPOSITORY"
 
     # The first one follows the first backup, on the only node that may have the data.
     local proof='set -ex; test "$(cat /data/mark /wal/mark /run/secrets/password | xargs) $(id -u) $WORD" = "good good hidden 70 kept"
         test "$(ls /sys/class/net)" = lo; test ! -e /cache/mark; test ! -e /uploads/file; touch /data/rehearsed'
-    shoal volume backup data --to $RESTIC_REPOSITORY --verify "$proof"
+    shoal volume backup data --to "$RESTIC_REPOSITORY" --verify "$proof"
     soon is worker1 volume data '{{with .LastRehearsal}}{{.Node}}{{end}}{{with .FailedRehearsal}}{{.Reason}}{{end}}'
     has verified shoal volume ls --cluster -f name=data
-    test ! -e $(data data)/rehearsed
+    test ! -e "$(data data)/rehearsed"
     is '' leftovers worker1
 
     # A proof holds for one password.
@@ -234,9 +248,9 @@ rehearsals() {
     # Another node is preferred, unless it can't read the repository.
     shoal node update --label-add may=yes worker2
     has 'on worker2 and has passed' shoal volume verify data
-    inside worker2 mount -t tmpfs tmpfs $RESTIC_REPOSITORY
+    inside worker2 mount -t tmpfs tmpfs "$RESTIC_REPOSITORY"
     has 'on worker1 and has passed' shoal volume verify data
-    inside worker2 umount $RESTIC_REPOSITORY
+    inside worker2 umount "$RESTIC_REPOSITORY"
 
     mark bad wal
     shoal volume backup data
@@ -248,22 +262,25 @@ rehearsals() {
     # A crash of the daemon leaves the container running, and the next daemon removes it.
     shoal volume backup -d data --verify 'sleep 9999'
     soon eval '[ -n "$(on worker2 shoal ps -q -f name=shoal-rehearsal)" ]'
-    local container=$(on worker2 shoal ps -q -f name=shoal-rehearsal)
+    local container
+    container=$(on worker2 shoal ps -q -f name=shoal-rehearsal)
     host crash worker2
-    soon refused 'No such' on worker2 shoal container inspect $container
+    soon refused 'No such' on worker2 shoal container inspect "$container"
     shoal volume backup -d data --verify 'false | true' --verify-every 1s
     soon has 'exit code 1' volume data '{{with .FailedRehearsal}}{{.Reason}}{{end}}'
 
     shoal volume backup -d data --verify true
     soon eval '[ -n "$(volume data "{{with .LastRehearsal}}{{.ID}}{{end}}")" ]'
-    local first=$(volume data '{{.LastRehearsal.ID}}')
+    local first
+    # shellcheck disable=SC2034 # A command that is given to `eval` reads it.
+    first=$(volume data '{{.LastRehearsal.ID}}')
     soon eval '[ "$(volume data "{{.LastRehearsal.ID}}")" != $first ]'
     shoal volume backup -d data --verify ''
     soon is '' leftovers worker2
 
     # A node without room passes it on.
     host shrink worker2
-    head -c 64M /dev/zero >$(data data)/large
+    head -c 64M /dev/zero >"$(data data)/large"
     shoal volume backup data --verify 'test -s /data/large' --verify-every 0
     has 'on worker1 and has passed' shoal volume verify data
     is "$task" shoal svc ps -q db

@@ -1,8 +1,11 @@
+# shellcheck shell=bash
 # Updates that are watched, steered and taken back.
 . "${0%/*}/prelude.sh"
 
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 versions() { sorted everywhere within web sh -c 'echo $V'; }
 
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 has converged docker service create --no-resolve-image --name web --replicas 5 --stop-signal KILL -e V=1 \
     --update-monitor 100ms --update-delay 1h --update-parallelism 2 --update-failure-action rollback \
     --rollback-parallelism 1 --rollback-order start-first --rollback-monitor 100ms \

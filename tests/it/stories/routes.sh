@@ -1,8 +1,10 @@
+# shellcheck shell=bash
+# shellcheck disable=SC2016 # The backticks in single quotes are plain text.
 # Routes are declared by flags, by a label and in a stack, and what can't be honoured is refused. One host is enough.
 . "${0%/*}/prelude.sh"
 
 names() { shoal route ls -q "$@"; }
-row() { shoal route ls -f host=$1 --format "$2"; }
+row() { shoal route ls -f "host=$1" --format "$2"; }
 idle() { shoal svc create -d --replicas 0 --name "$@" busybox true; }
 change() { shoal svc update -d "$@"; }
 
@@ -94,7 +96,7 @@ shoal stack rm app
 soon is '' names -f host=app.test
 
 # Traefik's labels count once the cluster reads them, which it does only if they all fit.
-traefik() { idle $1 -l traefik.enable=true -l "traefik.http.routers.$1.rule=Host(\`$2\`)" -l traefik.http.services.a.loadbalancer.server.port=80 "${@:3}"; }
+traefik() { idle "$1" -l traefik.enable=true -l "traefik.http.routers.$1.rule=Host(\`$2\`)" -l traefik.http.services.a.loadbalancer.server.port=80 "${@:3}"; }
 has 'shoal swarm update --traefik-labels' traefik rival shop.test
 refused 'route `shop.test` belongs to service' shoal swarm update --traefik-labels --force
 shoal svc rm rival

@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # A password and a templated config, from their creation through new versions to their removal.
 . "${0%/*}/prelude.sh"
 
@@ -21,9 +22,9 @@ refused 'in use' docker config rm conf
 for node in $nodes; do
     # Only the nodes that need the files have them, and no disk does.
     case $node in worker*) wanted=1 ;; *) wanted=0 ;; esac
-    shoal playground exec --dir $HOSTS/.. $node cat /proc/mounts >mounts
+    shoal playground exec --dir "$HOSTS/.." "$node" cat /proc/mounts >mounts
     is $wanted lines sed -n '\|/secrets/|p' mounts
-    no_match -rlE 'first-pw|Zmlyc3QtcHc' $HOSTS/$node/{data,daemon.log}
+    no_match -rlE 'first-pw|Zmlyc3QtcHc' "$HOSTS/$node"/{data,daemon.log}
 done
 
 # A new version rolls the service, and a rollback brings the old one back.
@@ -42,7 +43,7 @@ docker config rm conf
 before=$(everywhere containers db)
 printf third-pw | shoal secret update --on-change signal=HUP pw -
 soon is 'third-pw third-pw' everywhere within db cat /tmp/seen
-is "$(echo $before)" everywhere containers db
+is "$(one_line "$before")" everywhere containers db
 
 update --secret-rm pw db
 docker secret rm pw

@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # The settings of a container are given, changed and taken away, and seen where the task runs.
 . "${0%/*}/prelude.sh"
 
@@ -14,8 +15,9 @@ create app --constraint node.labels.disk==ssd --update-monitor 100ms --init --is
     --limit-memory 64M --limit-cpu 0.5 --limit-pids 50 --stop-grace-period 7s --log-driver json-file --log-opt max-size=1m \
     --network name=front,alias=www -p 8001:8080 -l shoal.shm-size=8m -l shoal.devices=/dev/zero:/dev/nothing \
     busybox sh -c "$serve"
-shows() { docker inspect -f "$1" $(containers app); }
+shows() { docker inspect -f "$1" "$(containers app)"; }
 inside() { within app sh -c "$1"; }
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 networks='{{range $name, $_ := .NetworkSettings.Networks}}{{if eq $name "front" "back"}}{{$name}}{{end}}{{end}}'
 soon is 1/1 replicas app
 use worker1
@@ -25,6 +27,7 @@ is 'true true [CAP_NET_ADMIN] [CAP_MKNOD] [7] 67108864 500000000 50 8388608 1m' 
 is '[192.0.2.1] [old.example] [ndots:3]' shows '{{with .HostConfig}}{{.DNS}} {{.DNSSearch}} {{.DNSOptions}}{{end}}'
 is front shows "$networks"
 is data-1 docker volume ls -q
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 soon is '1 1 1000 7 512 512 192.0.2.2 old app-worker1' inside 'echo $SLOT $OLD; id -G; ulimit -n; cat /proc/sys/net/core/somaxconn
     grep old /etc/hosts; test -c /dev/nothing && test -d /data && cat /tmp/www/index.html'
 soon is app-worker1 inside 'wget -qO- www.:8080'
@@ -43,6 +46,7 @@ use worker2
 is '2 [CAP_SYS_TIME] [8] 33554432 [core=0:0] map[net.ipv4.ip_default_ttl:33] [192.0.2.3] [new.example] [ndots:2]' shows '{{index .Config.Labels "old"}}
     {{.Config.Labels.new}} {{with .HostConfig}}{{.CapAdd}} {{.GroupAdd}} {{.Memory}} {{.Ulimits}} {{.Sysctls}} {{.DNS}} {{.DNSSearch}} {{.DNSOptions}}{{end}}'
 is back shows "$networks"
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 is '2 1000 8 33 192.0.2.4 new' inside 'echo $OLD $NEW; id -G; cat /proc/sys/net/ipv4/ip_default_ttl
     grep -E "old|new" /etc/hosts; test ! -e /dev/nothing -a ! -e /data -a -d /scratch'
 soon is app-worker2 page manager3 8002
@@ -58,7 +62,7 @@ use worker1
 case $(docker info -f '{{.SwapLimit}} {{.CgroupVersion}}') in
     'true 1') swap='83886080 7' ;; true*) swap='83886080 <nil>' ;; *1) swap='-1 7' ;; *) swap='-1 <nil>' ;;
 esac
-is "$swap" docker inspect -f '{{.HostConfig.MemorySwap}} {{.HostConfig.MemorySwappiness}}' $(containers swap)
+is "$swap" docker inspect -f '{{.HostConfig.MemorySwap}} {{.HostConfig.MemorySwappiness}}' "$(containers swap)"
 within swap grep -E '^[0-9.]+.gate$' /etc/hosts
 
 # Probes, and the way into a task from a manager that does not run it.
@@ -77,8 +81,8 @@ soon is worker2 answers
 shoal svc exec web.worker1 touch /tmp/www/ready
 shoal svc exec web.worker2 rm /tmp/www/ready
 soon is worker1 answers
-is "$(echo $before)" everywhere containers web
+is "$(one_line "$before")" everywhere containers web
 doomed=$(on worker2 containers web)
 on worker2 within web touch /tmp/dead || true
-soon is '' on worker2 docker ps -qf id=$doomed
+soon is '' on worker2 docker ps -qf "id=$doomed"
 soon is 1 lines on worker2 containers web

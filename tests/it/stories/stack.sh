@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # A stack is deployed by Docker's client, changed, pruned and removed.
 . "${0%/*}/prelude.sh"
 
@@ -35,15 +36,15 @@ deploy 1 -c - <agent.yml
 soon is 'shop_agent 5/5 shop_web 2/2 (max 1 per node)' docker stack services shop --format '{{.Name}} {{.Replicas}}'
 is 'shop 2' on manager2 docker stack ls --format '{{.Name}} {{.Services}}'
 for node in $nodes; do
-    soon is '1 open sesame' page $node 8080
-    soon is '1 open sesame' on $node within shop_agent wget -qO- web
+    soon is '1 open sesame' page "$node" 8080
+    soon is '1 open sesame' on "$node" within shop_agent wget -qO- web
 done
 
 before=$(tasks)
 on manager2 deploy 1 -c agent.yml
 is '' state shop_web shop_agent
 RELEASE=2 has 'Env.RELEASE: 1 → 2' shoal stack deploy --plan -c stack.yml -c agent.yml shop
-is "$(echo $before)" tasks
+is "$(one_line "$before")" tasks
 
 on manager3 deploy 2 --prune
 soon is completed state shop_web
@@ -54,5 +55,6 @@ soon is rollback_completed state shop_web
 soon is '1 open sesame' page manager1 8080
 
 docker stack rm shop
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 is '' eval 'for kind in service secret config network; do docker $kind ls -qf name=shop || echo failed; done'
 soon is '' everywhere docker ps -aq

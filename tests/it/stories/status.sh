@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # What `shoal status` says, and how it exits. The argument names the part.
 . "${0%/*}/prelude.sh"
 
@@ -5,13 +6,13 @@
 verdict() {
     local code=0 list
     list=$(shoal status --format '{{range .Conditions}}{{.Kind}}:{{.Subject.Name}} {{end}}') || code=$?
-    echo $code $list
+    echo $code "$list"
 }
 since() { shoal status --format "{{range .Conditions}}{{if eq .Kind \"$1\"}}{{.Since}}{{end}}{{end}}" || true; }
-api() { curl -fsSN --unix-socket $HOSTS/manager1/run/$1 http://shoal$2; }
+api() { curl -fsSN --unix-socket "$HOSTS/manager1/run/$1" "http://shoal$2"; }
 
 everyday() {
-    curl -fsN -m 60 --unix-socket $HOSTS/manager1/run/shoal.sock http://shoal/shoal/v1/status/watch >stream 8>&- 9<&- &
+    curl -fsN -m 60 --unix-socket "$HOSTS/manager1/run/shoal.sock" http://shoal/shoal/v1/status/watch >stream 8>&- 9<&- &
     create web --replicas 2 --update-failure-action rollback --update-monitor 100ms --label com.docker.stack.namespace=shop \
         busybox sleep 600
     create idle --replicas 0 busybox sleep 600
@@ -52,9 +53,10 @@ outages() {
     docker network create -d overlay net
     create agent --mode global --network net busybox sleep 600
     soon has 'with 4 of 4 replicas' shoal status
-    mesh() { nsenter --net=$NETNS/worker1 ip rule $1 ipproto udp dport 4789 blackhole; }
+    mesh() { nsenter --net="$NETNS/worker1" ip rule "$1" ipproto udp dport 4789 blackhole; }
     mesh add
     soon is '1 mesh_path_broken:cluster' verdict
+    # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
     refused '`worker1`' shoal status
     mesh del
     soon is 0 verdict
@@ -63,46 +65,48 @@ outages() {
     soon is '2 replicas_missing:big' verdict
     began=$(since replicas_missing)
     first=$(leader)
-    host kill $first
-    use $(printf 'manager%s\n' 1 2 3 | grep -v $first | head -1)
+    host kill "$first"
+    use "$(printf 'manager%s\n' 1 2 3 | grep -v "$first" | head -1)"
     soon is "2 replicas_missing:big quorum_fragile:cluster node_down:$first" verdict
     is "${began:?}" since replicas_missing
     docker service rm big
 
     # Raft lets a follower that is left alone keep its leader, so this is the harder case.
     second=$(leader)
-    last=$(printf 'manager%s\n' 1 2 3 | grep -v -e $first -e $second)
-    use $last
+    last=$(printf 'manager%s\n' 1 2 3 | grep -v -e "$first" -e "$second")
+    use "$last"
     soon is "1 quorum_fragile:cluster node_down:$first" verdict
-    host kill $second
+    host kill "$second"
     soon is "2 quorum_lost:cluster quorum_fragile:cluster node_down:$first" verdict
     refused 'reaches only 1 of 3 managers' shoal status
     soon is '2 disconnected:worker1' on worker1 verdict
-    host reboot $first
-    host reboot $second
+    host reboot "$first"
+    host reboot "$second"
     soon is 0 verdict
     soon is 0 on worker1 verdict
 }
 
 scraped() {
     rules=${0%/*}/../../../examples/prometheus/alerts.yml
-    promtool check rules --lint-fatal $rules >&2
+    promtool check rules --lint-fatal "$rules" >&2
     cat >prometheus.yml <<END
 global: {scrape_interval: 500ms, evaluation_interval: 500ms}
 rule_files: [$rules]
 scrape_configs: [{job_name: shoal, static_configs: [{targets: ["127.0.0.1:9323"]}]}]
 END
-    timeout 120 nsenter --net=$NETNS/manager1 prometheus --config.file=prometheus.yml --storage.tsdb.path=tsdb \
+    timeout 120 nsenter --net="$NETNS/manager1" prometheus --config.file=prometheus.yml --storage.tsdb.path=tsdb \
         --web.listen-address=127.0.0.1:9090 2>prometheus.log 8>&- 9<&- &
     shoal svc create -d --name web --stop-signal KILL -l 'com.docker.stack.namespace=a"} \b' --route shop.test:80 \
         --mount type=volume,src=data,dst=/data busybox httpd -f
     create tick --mode replicated-job -l 'shoal.schedule=@every 5s' busybox true
     create hog --limit-memory 16m --restart-delay 1h busybox sh -c 'dd if=/dev/zero of=/dev/null bs=64M count=1'
+    # shellcheck disable=SC2329 # Another function runs it by its name.
     query() { page manager1 "9090/api/v1/query?query=$1"; }
     for metric in service_replicas_ready task_ready task_restarts_total node_up job_last_success_timestamp_seconds \
         route_ready_tasks certificate_expiry_timestamp_seconds conditions; do
         soon has '"value"' query shoal_$metric
     done
+    # shellcheck disable=SC2329 # Another function runs it by its name.
     firing() { page manager1 9090/api/v1/alerts | sed 's/{"labels"/\n/g' | grep '"state":"firing"'; }
     soon has 'memory_low: node manager1' firing
     soon has 'out_of_memory: service hog' firing

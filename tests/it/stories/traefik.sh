@@ -1,3 +1,5 @@
+# shellcheck shell=bash
+# shellcheck disable=SC2016 # Single quotes hold plain backticks, and commands that are expanded later.
 # Traefik's labels open only what is known to be safe, and only after the operator has seen the list. One host is enough.
 . "${0%/*}/prelude.sh"
 
@@ -11,14 +13,14 @@ labels() {
 }
 service() {
   local flags
-  mapfile -t flags < <(labels http.services.$1.loadbalancer.server.port=80 "${@:2}")
-  shoal svc create ${plan:--d} --name $1 --network net --replicas ${replicas:-0} --stop-signal KILL "${flags[@]}" \
+  mapfile -t flags < <(labels "http.services.$1.loadbalancer.server.port=80" "${@:2}")
+  shoal svc create "${plan:--d}" --name "$1" --network net --replicas "${replicas:-0}" --stop-signal KILL "${flags[@]}" \
     busybox sh -c 'cd /tmp; for page in index.html admin staff exact; do echo $page >$page; done; exec httpd -f'
 }
-status() { nsenter --net=$NETNS/manager1 curl -sk --noproxy '*' -m 10 --connect-to ::127.0.0.1: -o /dev/null -w '%{http_code}' "${@:2}" https://$1; }
-answer() { echo $1 | shoal swarm update --traefik-labels "${@:2}"; }
+status() { nsenter --net="$NETNS/manager1" curl -sk --noproxy '*' -m 10 --connect-to ::127.0.0.1: -o /dev/null -w '%{http_code}' "${@:2}" "https://$1"; }
+answer() { echo "$1" | shoal swarm update --traefik-labels "${@:2}"; }
 conditions() { shoal status --all || true; }
-file() { printf 'http:\n  middlewares:\n    office:\n      ipAllowList:\n        sourceRange: [%s]\n' $1 >dynamic.yml; }
+file() { printf 'http:\n  middlewares:\n    office:\n      ipAllowList:\n        sourceRange: [%s]\n' "$1" >dynamic.yml; }
 
 shoal network create -d overlay net
 file 192.0.2.0/24

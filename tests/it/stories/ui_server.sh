@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # `shoal ui` over ssh, with a script in place of the page.
 . "${0%/*}/prelude.sh"
 

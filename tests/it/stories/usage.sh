@@ -1,11 +1,14 @@
+# shellcheck shell=bash
 # The history of usage and the disks of nodes. The daemons take a sample every second.
 . "${0%/*}/prelude.sh"
 # `peak COLUMN FLAG…` prints the largest number in a column of the total, and `parts FLAG…` the names of the parts.
 history() { shoal usage --since 5m --format json "${@:2}" | python3 -c "import json, sys; it = json.load(sys.stdin); print($1)"; }
 peak() { history "max(value or 0 for value in it['Total']['$1'])" "${@:2}"; }
 parts() { history "*[part['Name'] for part in it['Parts']]" "$@"; }
+# shellcheck disable=SC2015 # `wrong` is meant for a failure of either.
 above() { local got; got=$("${@:2}") && ((got > $1)) || wrong "more than $1" "${@:2}"; }
 
+# shellcheck disable=SC2016 # Single quotes hold plain backticks, and commands that are expanded later.
 cluster() {
     cat >shop.yaml <<'END'
 services:
@@ -21,7 +24,7 @@ END
     on worker1 shoal run -d --name plain busybox sh -c 'head -c 5000000 /dev/zero >/own; exec ping -s 50000 -i 0.2 $(ip route | cut -d" " -f3 | head -1)'
     soon above 20000000 peak MemoryBytes --service shop_web
     soon above 20 peak MilliCPUs --stack shop
-    is 67108864 peak MemoryLimitBytes --task $(shoal svc ps -q shop_web)
+    is 67108864 peak MemoryLimitBytes --task "$(shoal svc ps -q shop_web)"
     soon above 50000 peak SentBytesPerSecond --node worker1 --container plain
     above 0 peak DiskTotalBytes
     is 'manager1 worker1' parts
@@ -34,6 +37,7 @@ END
     on worker1 shoal kill plain
     on worker1 shoal run --rm -v loose:/v -v kept:/k busybox sh -c 'head -c 2000000 /dev/zero >/v/file'
     on worker1 shoal commit plain spare
+    # shellcheck disable=SC2329 # Another function runs it by its name.
     largest() { shoal node df -v --format '{{.Kind}} {{.Name}} {{.Size}} {{.InUse}}' worker1; }
     has 'containers plain 5MB no' largest
     has 'volumes shop_data 3MB yes' largest
@@ -63,6 +67,7 @@ no_quorum() {
     host kill manager2
     soon refused '' shoal node ls
     is 'manager1 worker1' parts
+    # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
     has 'the usage of `manager2` is missing' shoal usage --since 1m
     has 'worker1: freed' shoal node prune -f worker1
 }
@@ -85,11 +90,14 @@ full_disk() {
 
 # All that the daemon computes counts as the cost of its samples. With one in 10 s, 50 ms are 0.5 % of a core.
 cost() {
-    for number in $(seq 100); do shoal run -d --name idle$number busybox sleep 1000; done
+    for number in $(seq 100); do shoal run -d --name "idle$number" busybox sleep 1000; done
     soon above 0 peak MemoryBytes --container idle100
+    # shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
     used_us() { inside manager1 sh -c 'cat /proc/$(pgrep -of "shoal.* daemo[n]")/stat' | awk '{print ($14 + $15) * 10000}'; }
     bytes() { inside manager1 sh -c "cat $HOSTS/manager1/data/history/usage/*" | wc -c; }
-    local before=$(used_us) size=$(bytes)
+    local before size
+    before=$(used_us)
+    size=$(bytes)
     sleep 30
     local sample_us=$((($(used_us) - before) / 30))
     echo "100 containers: $sample_us microseconds and $((($(bytes) - size) / 30)) bytes for each sample" >&2

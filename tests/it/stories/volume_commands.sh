@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # The commands on volumes, on manager1 and worker1: what a stack declares, a drain, and the wrong ways.
 . "${0%/*}/prelude.sh"
 volume() { shoal volume inspect --cluster -f "$1" shop_data; }
@@ -33,14 +34,17 @@ refused keep-daily update --label-add shoal.volume.shop_data.backup.keep=3 shop_
 
 shoal volume create by-hand
 refused 'only a local volume' shoal volume move by-hand worker1
+# shellcheck disable=SC2016 # The backticks in single quotes are plain text.
 refused 'only `shop_data@worker1`' shoal volume move shop_data@manager1 worker1
 refused 'the cluster has no volume' shoal volume reset "$(volume '{{.ID}}' | cut -c-4)"
 refused --to shoal volume backup shop_wal
 refused --from shoal volume restore nothing
 refused '--copies 1' shoal volume update --copy-every 5s shop_data
+# shellcheck disable=SC2016 # The backticks in single quotes are plain text.
 refused 'the cluster has it on `worker1`' shoal volume rm shop_data
 refused 'no operation' shoal volume cancel shop_data
 
+# shellcheck disable=SC2016 # The backticks in single quotes are plain text.
 refused 'volume `shop_data` of shop_db.1' shoal node drain worker1
 is active shoal node inspect -f '{{.Spec.Availability}}' worker1
 has 'were stopped for' shoal node drain --move-volumes worker1
@@ -50,7 +54,9 @@ is 'shop_data manager1 shop_db.1 shop_wal manager1 shop_db.1' \
     shoal volume ls --cluster --format '{{.Name}} {{.Node}} {{.UsedBy}}'
 refused 'is not drained' shoal node drain --move-volumes manager1
 
+# shellcheck disable=SC2016 # The backticks in single quotes are plain text.
 refused 'together with `shop_data`' shoal volume reset shop_wal
+# shellcheck disable=SC2016 # The backticks in single quotes are plain text.
 has '`shop_wal.aside-2`' shoal volume reset --force shop_wal
 has 'secret shop_backup stays' shoal stack rm shop
 is 'shop_data shop_wal' shoal volume ls --cluster -q -f dangling=true

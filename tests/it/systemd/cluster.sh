@@ -2,6 +2,7 @@
 # Three empty machines become a cluster, run a service, are upgraded, rebooted and removed.
 . "$(dirname "$0")/lib.sh"
 containers() { for number in 1 2 3; do on $number pgrep httpd || true; done; }
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 runs() { on "$1" sh -c 'cat /proc/$(systemctl show --value --property MainPID shoal)/exe' | cmp - "$2"; }
 labels() { shoal node inspect --format '{{.Spec.Labels}}' m1 m2 m3; }
 up 1 2 3

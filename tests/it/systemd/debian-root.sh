@@ -7,6 +7,7 @@ root=$target/debian-root-$(sha256sum <"$0" | head -c 8)
 mkdir -p "$target"
 exec 9>"$target/debian-root.lock"
 flock 9
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 if [ ! -d "$root" ]; then
     packages=systemd,systemd-sysv,libpam-systemd,dbus,openssh-server,sudo,iproute2,iputils-ping,procps,curl,kmod
     packages+=,ufw,firewalld,nftables,iptables,systemd-resolved

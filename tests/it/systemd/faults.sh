@@ -19,6 +19,7 @@ END
 chmod +x "$LAB/bin/ssh"
 
 refuses 'expected \[USER@\]HOST' shoal machine init -- '-oProxyCommand=touch x'
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 echo '$shoal install' >"$LAB/break"
 refuses 'm1: the connection broke' shoal machine init root@m1
 rm "$LAB/break"
@@ -55,6 +56,7 @@ refuses 'No space left on device' add
 has_no_binary
 on 2 umount /usr/local/bin
 
+# shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 echo 'cat >$part' >"$LAB/break"
 refuses 'm2: the connection broke' add
 has_no_binary
@@ -68,6 +70,7 @@ on 2 shoal leave --force
 
 # The cluster has no network yet, but the blocked port is found.
 on 2 nft 'add table inet provider { chain in { type filter hook input priority 0; udp dport 4789 drop; }; }'
+# shellcheck disable=SC2016 # The backticks in single quotes are plain text.
 refuses 'UDP port 4789 is blocked between `m2` and `m1`' add
 on 2 nft delete table inet provider
 says 'm2 is a worker' add

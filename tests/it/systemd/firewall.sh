@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # Two machines behind one of Debian's firewalls: FIREWALL is ufw, firewalld or nftables.
 . "$(dirname "$0")/lib.sh"
 
@@ -56,7 +57,9 @@ eventually is_closed 1:8080
 run_advice 1 "$said"
 eventually get 1:8080
 eventually prints hello on 1 shoal exec attached timeout 2 wget -qO- web
+# shellcheck disable=SC2016 # The backticks in single quotes are plain text.
 says '`m2`, port 8080/tcp is closed' on 1 shoal net check
+# shellcheck disable=SC2016 # The backticks in single quotes are plain text.
 says '`m2`, port 8080/tcp is closed' on 1 sh -c 'shoal doctor || true'
 
 on 1 shoal network create local

@@ -1,2 +1,3 @@
+# shellcheck shell=bash
 FIREWALL=firewalld
 . "$(dirname "$0")/firewall.sh"

@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # What the tests on machines with systemd share. To run one by hand: SHOAL=/path/to/shoal tests/it/systemd/NAME.sh
 set -Eeuo pipefail
 

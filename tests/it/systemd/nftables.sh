@@ -1,2 +1,3 @@
+# shellcheck shell=bash
 FIREWALL=nftables
 . "$(dirname "$0")/firewall.sh"

@@ -1,2 +1,3 @@
+# shellcheck shell=bash
 FIREWALL=ufw
 . "$(dirname "$0")/firewall.sh"

@@ -10,6 +10,7 @@ boot=$(boot_id 2)
 all_refuse() {
     local command
     for command in 'reboot --force m1' 'rm --force --purge m1' upgrade; do
+        # shellcheck disable=SC2086 # `command` is a command line.
         refuses "the machine at root@m2 is not this node: it is $1" shoal machine $command
     done
 }

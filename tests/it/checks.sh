@@ -1,0 +1,40 @@
+# shellcheck shell=dash
+# The functions that the shell scripts of all tests share. They must work in both dash and bash.
+
+# A script may change these two after it has read this file.
+soon_seconds=60
+soon_pause=0.1
+
+# `attempt COMMAND…` is one attempt of `soon`. A script may define it differently, to run the command in a subshell or
+# to hide its output.
+attempt() { "$@" 2>/dev/null; }
+
+# `soon COMMAND…` repeats the command until it succeeds. When the time is up it runs the command once more, and shows
+# its errors.
+soon() {
+    local soon_deadline
+    soon_deadline=$(($(date +%s) + soon_seconds))
+    while [ "$(date +%s)" -lt "$soon_deadline" ]; do
+        attempt "$@" && return
+        sleep "$soon_pause"
+    done
+    "$@" && return
+    printf 'still failing after %s s: %.300s\n' "$soon_seconds" "$*" >&2
+    return 1
+}
+
+# `no_match ARGUMENT…` succeeds if grep has read all of its files and found nothing. `! grep` would also pass if a file
+# is missing. It tries again after an error, because a running daemon can replace a file during the search.
+no_match() {
+    local code
+    for _ in 1 2 3; do
+        code=0
+        grep "$@" >&2 || code=$?
+        [ "$code" = 2 ] || break
+    done
+    [ "$code" = 1 ] || { echo "no_match: grep has ended with $code: $*" >&2; return 1; }
+}
+
+# `one_line TEXT` prints the words of the text with one space between them.
+# shellcheck disable=SC2086 # Splitting the text into words is the purpose.
+one_line() { (set -f; echo $1); }
