@@ -49,8 +49,11 @@ ledger() {
     awk -v "name=$1" -v "ask=$2" '
         $1 == "begin" { begun = 1; fewest = count }
         $1 == "lost" { for (id in node) if (node[id] == $2) { delete node[id]; excused++; count-- } }
-        # A global task has no other node to go to, so its place is lost even if the update had just emptied it.
-        $1 == "lost" && name == "global" { excused = 1 }
+        # A global task has no other node to go to. Its place is also lost if the update had just emptied it on that very node,
+        # and it is excused only until that node serves again.
+        name == "global" && $2 == name && $1 == "down" { emptied = $3 }
+        name == "global" && $1 == "lost" { lost = $2; if (emptied == lost) excused = 1 }
+        name == "global" && $2 == name && $1 == "up" && $3 == lost { excused = 0 }
         $2 == name && $1 == "up" && !($4 in node) { node[$4] = $3; version[$4] = $5; count++ }
         $2 == name && $1 == "down" && $4 in node { delete node[$4]; count-- }
         begun && count + excused < fewest { fewest = count + excused }

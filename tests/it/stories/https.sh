@@ -70,7 +70,10 @@ load() {
       loaders+=($!)
     done
   done
-  sleep 1
+  # h2load prints this line when it has its first connection.
+  for node in manager1 manager2 manager3; do
+    for kind in --h1 -m1; do soon grep -q '^TLS Protocol' "load.$node$kind"; done
+  done
 }
 # Sets `failed`. A request without an answer counts as failed, and so do those that its client had yet to send.
 unload() {
@@ -124,8 +127,7 @@ worker_dies() {
   load
   host kill worker2
   # The managers wait long for the node, so only the proxies' own nodes can have noticed.
-  sleep 3
-  is 2 lines names manager1 shop.test -m 2
+  soon is 2 lines names manager1 shop.test -m 2
   has Ready docker node ls -f name=worker2
   unload 'a dead worker'
   # Each client has one request open at a time, and none may hang.
