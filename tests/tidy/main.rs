@@ -16,10 +16,13 @@ const FILE_LINES_MAX: usize = 800;
 const ATOMIC_FILE: &str = "shoal-atomic-file";
 /// Every crate that starts tasks may depend on this one.
 const SPAWN: &str = "shoal-spawn";
+/// Every crate that retries may depend on this one.
+const BACKOFF: &str = "shoal-backoff";
 /// Which crate of ours may depend on which. Transitive arrows need not be repeated, but are allowed.
 const ARROWS: &[(&str, &[&str])] = &[
     (ATOMIC_FILE, &[]),
     (SPAWN, &[]),
+    (BACKOFF, &[]),
     ("shoal-units", &[]),
     ("shoal-wire", &["shoal-units"]),
     ("shoal-model", &["shoal-units"]),
@@ -141,8 +144,8 @@ const ANYTHING: &[&str] = &["shoal-tests", "shoal-chaos", "shoal-playground"];
 const PLAYGROUND_USERS: &[&str] = &["shoal-client", "shoal-tests", "shoal-chaos"];
 /// Crates without a clock, randomness, threads or I/O.
 const PURE: &[(&str, &[&str])] = &[
-    ("shoal-model", &[ATOMIC_FILE, SPAWN, "tokio", "rand", "nix", "libc"]),
-    ("shoal-scheduler", &[ATOMIC_FILE, SPAWN, "tokio", "rand", "nix", "libc", "tracing"]),
+    ("shoal-model", &[ATOMIC_FILE, SPAWN, BACKOFF, "tokio", "rand", "nix", "libc"]),
+    ("shoal-scheduler", &[ATOMIC_FILE, SPAWN, BACKOFF, "tokio", "rand", "nix", "libc", "tracing"]),
 ];
 
 fn root() -> PathBuf {
@@ -178,9 +181,10 @@ fn arrows_point_at_something_purer() {
     for (name, dependencies) in dependencies() {
         for dependency in dependencies.iter().filter(|name| name.starts_with("shoal-")) {
             let may = match allowed.get(name.as_str()) {
-                Some(allowed) => {
-                    [ATOMIC_FILE, SPAWN].iter().chain(*allowed).any(|name| name == dependency)
-                }
+                Some(allowed) => [ATOMIC_FILE, SPAWN, BACKOFF]
+                    .iter()
+                    .chain(*allowed)
+                    .any(|name| name == dependency),
                 None => ANYTHING.contains(&name.as_str()),
             };
             let playground = dependency == "shoal-playground";
