@@ -34,7 +34,7 @@ mod agents;
 mod api;
 mod beside;
 mod busy;
-#[path = "../../it/busybox.rs"]
+#[path = "../../tests/it/busybox.rs"]
 #[expect(clippy::unwrap_used, reason = "shared with the tests; writes to memory only")]
 mod busybox;
 mod cluster;

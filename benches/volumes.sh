@@ -6,7 +6,7 @@
 # It needs root, and at full size 25 GiB in TMPDIR, which should be on ext4.
 set -eEo pipefail
 program=$(realpath "$1") percent=${2:-100} parts=${*:3}
-repository=$(realpath "$(dirname "$0")/../..")
+repository=$(realpath "$(dirname "$0")/..")
 work=$(mktemp -d) times=$(mktemp -d -p /dev/shm)
 export SHOAL_PLAYGROUND=$work/playground LC_ALL=C
 cd "$work"

@@ -481,13 +481,13 @@ fn bench(name: &str, further: &[&str]) -> Result<()> {
     run(&mut command)
 }
 
-/// Runs `tests/benches/volumes.sh` with the `dist` profile.
+/// Runs `benches/volumes.sh` with the `dist` profile.
 fn bench_volumes(args: &[&str]) -> Result<()> {
     require_root()?;
     install_packages(&[("rsync", "rsync")])?;
     run(&mut cargo(&["build", "--profile", "dist", "--package", "shoal-cli", "--bin", "shoal"]))?;
     let shoal = example("", "dist")?.with_file_name("shoal");
-    run(Command::new(root().join("tests/benches/volumes.sh")).arg(shoal).args(args))
+    run(Command::new(root().join("benches/volumes.sh")).arg(shoal).args(args))
 }
 
 /// Builds the product and the program that makes the guest, and runs that.
@@ -523,6 +523,6 @@ fn example(name: &str, profile: &str) -> Result<PathBuf> {
 fn measurer() -> Result<Command> {
     require_root()?;
     let mut build = cargo(&["build", "--profile", "dist", "--package", "shoal-cli", "--package"]);
-    run(build.args(["shoal-tests", "--bin", "shoal", "--example", "measure"]))?;
+    run(build.args(["shoal-benches", "--bin", "shoal", "--example", "measure"]))?;
     Ok(Command::new(example("measure", "dist")?))
 }
