@@ -11,13 +11,13 @@ mod hosts;
 mod keys;
 mod life;
 mod overlay;
+#[path = "../../../tests/own_main.rs"]
+mod own_main;
 mod paths;
 mod traffic;
 
+use own_main::Test;
 use std::process::ExitCode;
-
-/// A test and its name.
-type Test = (&'static str, fn());
 
 /// The harness is our own, so that the same binary can be netd.
 fn main() -> ExitCode {
@@ -29,38 +29,9 @@ fn main() -> ExitCode {
         bench::run();
         return ExitCode::SUCCESS;
     }
-    let lists: [&[Test]; 5] =
-        [traffic::TESTS, life::TESTS, keys::TESTS, paths::TESTS, overlay::TESTS];
-    let tests: Vec<Test> = lists.into_iter().flatten().copied().collect();
-    if args.iter().any(|arg| arg == "--list") {
-        for (name, _) in tests {
-            println!("{name}: test");
-        }
-        return ExitCode::SUCCESS;
-    }
-    let filters: Vec<&String> = args[1..].iter().filter(|arg| !arg.starts_with('-')).collect();
-    let mut failed = 0;
-    let (mut ran, mut skipped) = (0, 0);
-    for (name, test) in tests {
-        if !filters.is_empty() && !filters.iter().any(|filter| name.contains(filter.as_str())) {
-            continue;
-        }
-        if hosts::on_kernel() && USERSPACE_ONLY.contains(&name) {
-            println!("test {name} ... skipped: it is about the userspace device");
-            skipped += 1;
-            continue;
-        }
-        let began = std::time::Instant::now();
-        let outcome = std::panic::catch_unwind(test);
-        ran += 1;
-        let word = if outcome.is_ok() { "ok" } else { "FAILED" };
-        println!("test {name} ... {word} ({:.1} s)", began.elapsed().as_secs_f64());
-        failed += u32::from(outcome.is_err());
-    }
-    let word = if failed == 0 { "ok" } else { "FAILED" };
-    let passed = ran - failed;
-    println!("\ntest result: {word}. {passed} passed; {failed} failed; {skipped} ignored");
-    if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    let ignored = if hosts::on_kernel() { USERSPACE_ONLY } else { &[] };
+    let groups = [traffic::TESTS, life::TESTS, keys::TESTS, paths::TESTS, overlay::TESTS];
+    own_main::run_all(&groups, ignored)
 }
 
 /// Tests of what the kernel's device does not do: end, and start again.

@@ -2,6 +2,8 @@
 
 #![expect(clippy::unwrap_used, reason = "a test ends at what it did not expect")]
 
+#[path = "../../../../tests/own_main.rs"]
+mod own_main;
 #[path = "../../../engine/tests/it/shared.rs"]
 mod shared;
 mod site;
@@ -14,5 +16,5 @@ fn main() -> ExitCode {
     if let Some(code) = shared::as_shim() {
         return code;
     }
-    shared::run_all(&[tasks::TESTS])
+    own_main::run_all(&[tasks::TESTS], &[])
 }

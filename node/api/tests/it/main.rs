@@ -11,6 +11,8 @@ mod containers;
 mod dialect;
 mod docker_cli;
 mod harness;
+#[path = "../../../../tests/own_main.rs"]
+mod own_main;
 mod refusals;
 #[path = "../../../engine/tests/it/shared.rs"]
 mod shared;
@@ -21,5 +23,5 @@ fn main() -> ExitCode {
     if let Some(code) = shared::as_shim() {
         return code;
     }
-    shared::run_all(&[containers::TESTS, dialect::TESTS, docker_cli::TESTS, refusals::TESTS])
+    own_main::run_all(&[containers::TESTS, dialect::TESTS, docker_cli::TESTS, refusals::TESTS], &[])
 }

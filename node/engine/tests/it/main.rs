@@ -10,6 +10,8 @@ mod containers;
 mod freeze;
 mod objects;
 mod options;
+#[path = "../../../../tests/own_main.rs"]
+mod own_main;
 mod restart;
 mod shared;
 mod support;
@@ -27,12 +29,15 @@ fn main() -> ExitCode {
     if std::env::args().nth(1).as_deref() == Some("freezer") {
         return freeze::engine_process();
     }
-    shared::run_all(&[
-        freeze::TESTS,
-        containers::TESTS,
-        options::TESTS,
-        objects::TESTS,
-        restart::TESTS,
-        bench::TESTS,
-    ])
+    own_main::run_all(
+        &[
+            freeze::TESTS,
+            containers::TESTS,
+            options::TESTS,
+            objects::TESTS,
+            restart::TESTS,
+            bench::TESTS,
+        ],
+        &[],
+    )
 }

@@ -1,15 +1,12 @@
-//! Shared by the engine, agent and API tests: their harness, the image, and the sweep after a test. Each of them
+//! Shared by the engine, agent and API tests: the shim, the image, and the sweep after a test. Each of them
 //! includes this file.
 
 use shoal_engine::EngineOptions;
 use shoal_overlay_net::InstanceTag;
-use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::Instant;
 
-/// A test: its name and what it does.
-pub(crate) type Test = (&'static str, fn());
+pub(crate) use crate::own_main::Test;
 
 /// This program as a shim or as netd, if that is what it was started as.
 pub(crate) fn as_shim() -> Option<ExitCode> {
@@ -23,36 +20,6 @@ pub(crate) fn as_shim() -> Option<ExitCode> {
         let bundle = args.nth(1).map(PathBuf::from).unwrap_or_default();
         shoal_runtime::shim_main(shoal_runtime::ShimArgs { bundle })
     })
-}
-
-/// Runs the tests whose names contain the first argument; `--list` lists.
-pub(crate) fn run_all(groups: &[&[Test]]) -> ExitCode {
-    let args: Vec<String> = std::env::args().skip(1).collect();
-    let filter = args.iter().find(|arg| !arg.starts_with('-'));
-    let tests = groups.iter().copied().flatten();
-    let wanted =
-        tests.filter(|(name, _)| filter.is_none_or(|filter| name.contains(filter.as_str())));
-    if args.iter().any(|arg| arg == "--list") {
-        wanted.for_each(|(name, _)| println!("{name}: test"));
-        return ExitCode::SUCCESS;
-    }
-    if !nix::unistd::geteuid().is_root() {
-        println!("skipped: these tests need root");
-        return ExitCode::SUCCESS;
-    }
-    let (mut ran, mut failed) = (0, 0);
-    for (name, test) in wanted {
-        let started = Instant::now();
-        let passed = std::panic::catch_unwind(AssertUnwindSafe(test)).is_ok();
-        let word = if passed { "ok" } else { "FAILED" };
-        println!("test {name} ... {word} ({:?})", started.elapsed());
-        ran += 1;
-        failed += u32::from(!passed);
-    }
-    let word = if failed == 0 { "ok" } else { "FAILED" };
-    let passed = ran - failed;
-    println!("\ntest result: {word}. {passed} passed; {failed} failed; 0 ignored");
-    if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Runs a test's future on a runtime like the daemon's.
