@@ -57,9 +57,18 @@ async fn finds(test: &TestCluster, host: &str, flags: &[&str], expected: &[&str]
     .await;
 }
 
+/// Without a daemon to ask, `doctor` looks at the default data root and configuration. The machine's own may be on
+/// overlayfs, or belong to a real daemon.
+async fn hide_the_machines_daemon(test: &TestCluster, host: &str) {
+    let script = "for dir in /var/lib /etc/shoal /etc/docker; do \
+        [ ! -d $dir ] || mount -t tmpfs -o size=20g empty $dir; done";
+    test.cluster().host(host).unwrap().run(["sh", "-ec", script]).await.unwrap();
+}
+
 #[test]
 fn root_doctor_finds_a_taken_port_and_a_full_disk_and_needs_no_daemon() {
     with_hosts(1, 0, &[], async |test| {
+        hide_the_machines_daemon(test, "manager1").await;
         finds(test, "manager1", &[], &[]).await;
 
         let pid = test.cluster().host("manager1").unwrap().init_pid.unwrap();
