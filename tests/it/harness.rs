@@ -4,7 +4,6 @@ use crate::busybox::busybox_root;
 use serde_json::{Value, json};
 use shoal_playground::{Cluster, ClusterOptions, DaemonOptions, PlaygroundError};
 use std::collections::BTreeMap;
-use std::io::Write;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -14,8 +13,11 @@ pub(crate) const CHECKS: &str = include_str!("checks.sh");
 
 /// Longest time for anything in a test to come about.
 pub(crate) const SOON: Duration = Duration::from_secs(30);
-/// How often a condition is looked at again.
-const POLL_PERIOD: Duration = Duration::from_millis(20);
+/// The pause before a condition is looked at again is this part of the time that it has taken so far. Most looks start a
+/// client, so a long wait with short pauses would take the processors from the daemons that it waits for.
+const POLL_DIVISOR: u32 = 20;
+const POLL_PAUSE_MIN: Duration = Duration::from_millis(20);
+const POLL_PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// The `shoal` program: beside the test program, where cargo puts it.
 pub(crate) fn shoal_program() -> PathBuf {
@@ -117,10 +119,10 @@ pub(crate) fn with_program<F>(
     test.failed = outcome.is_err();
     test.remove();
     if let Err(panic) = outcome {
-        // Right below the hosts' logs. The test runner shows it only when all other tests have ended.
+        // Once more below the hosts' logs, where a reader looks first.
         let reason = panic.downcast_ref::<String>().map(String::as_str);
         let reason = reason.or_else(|| panic.downcast_ref().copied()).unwrap_or_default();
-        drop(writeln!(std::io::stderr(), "--- failure\n{reason}"));
+        eprintln!("--- failure\n{reason}");
         resume_unwind(panic);
     }
 }
@@ -359,8 +361,7 @@ impl TestCluster {
                 let log = std::fs::read_to_string(host.log_path()).unwrap_or_default();
                 let tail: Vec<_> = log.lines().rev().take(40).collect();
                 let text = tail.into_iter().rev().collect::<Vec<_>>().join("\n");
-                // To the stream itself: the output of print macros is captured and shown much later.
-                drop(writeln!(std::io::stderr(), "--- log of {}\n{text}", host.name));
+                eprintln!("--- log of {}\n{text}", host.name);
             }
         }
         let runtime = self.runtime.clone();
@@ -405,7 +406,8 @@ pub(crate) async fn within<T>(
             Err(last) => last,
         };
         assert!(start.elapsed() < limit, "not within {limit:?}: {what}; last seen: {last}");
-        tokio::time::sleep(POLL_PERIOD).await;
+        let pause = (start.elapsed() / POLL_DIVISOR).clamp(POLL_PAUSE_MIN, POLL_PAUSE_MAX);
+        tokio::time::sleep(pause).await;
     }
 }
 
