@@ -16,7 +16,7 @@ concurrency:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 90
     # The tests need Debian's packages and root. They make namespaces, control groups and overlay mounts, and the last
     # can't be made on a container's own file system.
     container:
@@ -27,32 +27,12 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      # Docker's clients and actionlint are built from their Go modules.
-      - uses: actions/setup-go@v6
-        with:
-          go-version: stable
-          cache: false
-      - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: ./.github/actions/tools
       - run: .ci/run
-
-  check:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 60
-    container: rust:1-bookworm
-    steps:
-      - uses: actions/checkout@v6
-        with:
-          persist-credentials: false
-      - uses: actions/setup-go@v6
-        with:
-          go-version: stable
-          cache: false
-      - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
-      - run: cargo xtask check
 
   package:
     if: github.ref_type == 'tag'
-    needs: [test, check]
+    needs: test
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     container: rust:1-bookworm

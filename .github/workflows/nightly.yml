@@ -1,0 +1,31 @@
+name: Nightly
+
+# The lanes that `.ci/run` has no time for, each on a machine of its own.
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  lane:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 300
+    strategy:
+      fail-fast: false
+      matrix:
+        # c900aa98 is the release 0.1.0, from which every version upgrades.
+        lane: [ci, long, clients, soak, upgrade c900aa98, guest, fuzz 5]
+    container:
+      image: rust:1-bookworm
+      options: --privileged --cgroupns=host --init
+      volumes: [/tmp, /var/tmp]
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+          fetch-depth: 0
+      - uses: ./.github/actions/tools
+      - run: cargo xtask ${{ matrix.lane }}
