@@ -10,25 +10,21 @@ fn root_alerts_are_signed_retried_and_silenced_and_keep_their_id_when_the_leader
 }
 
 #[test]
-#[ignore = "long: loses the quorum twice"]
 fn root_a_manager_without_a_leader_alerts_by_itself_and_the_heartbeat_stops() {
     story(3, "worker1 quorum");
 }
 
 #[test]
-#[ignore = "long: waits for the down limit and for a late copy"]
 fn root_alerts_tell_of_a_lost_node_and_a_broken_mesh() {
     story(1, "manager1 nodes");
 }
 
 #[test]
-#[ignore = "long: waits for a node's readings"]
 fn root_alerts_tell_of_a_node_that_is_short_of_memory_or_disk() {
     story(1, "manager1 shortages");
 }
 
 #[test]
-#[ignore = "long: a job hangs only after a minute"]
 fn root_alerts_tell_of_services_jobs_certificates_backups_and_other_receivers() {
     story(1, "manager1 services");
 }
@@ -44,13 +40,11 @@ fn root_alerts_tell_of_a_router_that_stays_closed() {
 }
 
 #[test]
-#[ignore = "long: needs Alertmanager"]
 fn root_alertmanager_has_exactly_the_lasting_alerts_even_after_its_restart() {
     story(1, "manager1 alertmanager");
 }
 
 #[test]
-#[ignore = "long: waits for eight conditions and a failover"]
 fn root_alerts_tell_of_volumes_whose_data_is_at_risk() {
     story(1, "manager1 volumes");
 }

@@ -9,13 +9,11 @@ fn root_real_load_adds_replicas_and_a_deployment_keeps_them() {
 }
 
 #[test]
-#[ignore = "long: waits for a new leader and for the delay"]
 fn root_the_count_outlasts_rollbacks_and_a_leader_and_falls_when_the_load_ends() {
     story(3, 1, "automation fall");
 }
 
 #[test]
-#[ignore = "long: waits for several updates"]
 fn root_a_service_follows_its_tag_but_not_to_an_image_that_was_rolled_back() {
     story(1, 0, "automation follow");
 }

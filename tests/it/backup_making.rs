@@ -19,7 +19,6 @@ fn root_a_check_finds_a_missing_pack_and_holds_no_backup_up() {
 }
 
 #[test]
-#[ignore = "long: needs today's restic"]
 fn root_todays_restic_checks_a_repository_too() {
     let variables = [("TODAYS", "yes".to_owned())];
     with_cluster(1, 0, async |test| tell(test, "backup_making checks", &variables).await);

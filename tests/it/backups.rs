@@ -9,31 +9,26 @@ fn root_a_database_that_is_being_written_comes_back_from_a_folder() {
 }
 
 #[test]
-#[ignore = "long: needs today's rclone and restic"]
 fn root_two_versions_of_restic_share_a_repository_on_s3() {
     story(1, 2, "s3");
 }
 
 #[test]
-#[ignore = "long: needs today's rclone and restic"]
 fn root_two_versions_of_restic_share_a_repository_on_sftp() {
     story(1, 2, "sftp");
 }
 
 #[test]
-#[ignore = "long: needs today's restic"]
 fn root_a_damaged_or_hostile_repository_changes_nothing() {
     story(1, 1, "damage");
 }
 
 #[test]
-#[ignore = "long: six faults in the middle of a transfer"]
 fn root_backups_and_restores_outlive_crashes_power_cuts_leaders_and_full_disks() {
     with_disks(3, 2, async |test| tell(test, "backups faults", &[]).await);
 }
 
 #[test]
-#[ignore = "long: wipes all machines"]
 fn root_state_images_and_volumes_come_back_on_empty_machines() {
     story(1, 2, "disaster");
 }
@@ -44,19 +39,16 @@ fn root_a_backup_without_snapshots_is_of_one_moment_and_its_pause_is_bounded() {
 }
 
 #[test]
-#[ignore = "long: freezes a task for seconds"]
 fn root_a_long_freeze_fails_no_probe_and_ends_with_its_daemon() {
     pauses(0, "long");
 }
 
 #[test]
-#[ignore = "long: makes a small disk"]
 fn root_a_backup_never_fills_the_disk_of_its_volume() {
     pauses(1, "room");
 }
 
 #[test]
-#[ignore = "long: makes a database of 1 GiB"]
 fn root_postgresql_is_backed_up_under_pgbench_and_comes_back_sound() {
     pauses(0, "postgres");
 }

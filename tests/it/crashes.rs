@@ -53,7 +53,6 @@ async fn has_come(dir: &Path, bytes: u64, client: &mut tokio::process::Child) {
 }
 
 #[test]
-#[ignore = "takes half a minute: cargo xtask long"]
 fn root_daemon_killed_during_a_pull_leaves_nothing_half_visible() {
     with_hosts(1, 0, &["--insecure-registry", REGISTRY], async |test| {
         let registry = Registry::start(test, Users::Open).await;

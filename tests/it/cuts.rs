@@ -112,13 +112,11 @@ fn root_names_are_right_soon_after_a_short_cut() {
 }
 
 #[test]
-#[ignore = "takes half a minute: cargo xtask long"]
 fn root_names_are_right_soon_after_a_cut_of_half_a_minute() {
     names_survive_a_cut_of(Duration::from_secs(30));
 }
 
 #[test]
-#[ignore = "takes two minutes: cargo xtask long"]
 fn root_names_are_right_soon_after_a_cut_of_two_minutes() {
     names_survive_a_cut_of(Duration::from_secs(120));
 }

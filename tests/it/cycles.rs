@@ -237,7 +237,6 @@ fn root_cycles_of_networks_and_services_leave_nothing_behind() {
 }
 
 #[test]
-#[ignore = "takes minutes: cargo xtask long"]
 fn root_two_hundred_cycles_of_networks_and_services_leave_nothing_behind() {
     cycles_leave_nothing_behind(200);
 }

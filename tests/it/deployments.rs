@@ -72,7 +72,6 @@ fn root_of_two_deployments_at_once_one_wins_whole() {
 }
 
 #[test]
-#[ignore = "takes half a minute: cargo xtask long"]
 fn root_a_stack_larger_than_a_raft_entry_counts_whole_or_not_at_all() {
     let script = r#"
         head -c 900000 /dev/urandom >data

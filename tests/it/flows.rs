@@ -166,7 +166,6 @@ fn root_flows_outlive_daemons_managers_keys_and_updates_of_others() {
 }
 
 #[test]
-#[ignore = "takes half a minute: cargo xtask long"]
 fn root_nothing_is_lost_while_authority_unlock_key_and_wireguard_keys_rotate() {
     netcheck::with_cluster(3, 2, async |test| {
         let udp = format!("{PORT}:{PORT}/udp");
@@ -180,7 +179,6 @@ fn root_nothing_is_lost_while_authority_unlock_key_and_wireguard_keys_rotate() {
 }
 
 #[test]
-#[ignore = "long: its clients take all processors"]
 fn root_no_new_connection_fails_while_authority_unlock_key_and_wireguard_keys_rotate() {
     netcheck::with_cluster(3, 2, async |test| {
         test.allow_slow_restarts().await;
@@ -204,7 +202,6 @@ async fn rotate_everything(test: &TestCluster) {
 }
 
 #[test]
-#[ignore = "long: the race needs many rotations"]
 fn root_no_datagram_is_lost_when_both_ends_change_their_keys_at_once() {
     netcheck::with_cluster(1, 2, async |test| {
         let udp = format!("{PORT}:{PORT}/udp");
@@ -251,7 +248,6 @@ async fn change_keys(test: &TestCluster) {
 }
 
 #[test]
-#[ignore = "takes half a minute: cargo xtask long"]
 fn root_connections_are_spread_evenly_or_stick_to_a_task() {
     netcheck::with_cluster(1, 2, async |test| {
         test.cluster_mut().add_host("client", CLIENT_NUMBER).await.unwrap();
@@ -375,7 +371,6 @@ fn root_updated_tasks_finish_their_flows_and_get_no_new_connection_after_their_s
 const ROUNDS: usize = 4;
 
 #[test]
-#[ignore = "takes half a minute: cargo xtask long"]
 fn root_no_connection_loses_its_first_packet_while_other_services_change() {
     netcheck::with_cluster(1, 2, async |test| {
         let stage = Stage::set(test, 3, "worker1", &[]).await;

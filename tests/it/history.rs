@@ -9,7 +9,6 @@ fn root_events_and_the_logs_of_removed_tasks_outlive_restarts_and_name_their_aut
 }
 
 #[test]
-#[ignore = "long: waits for a dead node and a new leader, and fills a disk"]
 fn root_the_history_outlives_a_dead_node_a_dead_leader_and_a_full_disk() {
     with_cluster(3, 1, async |test| tell(test, "history_faults", &[]).await);
 }

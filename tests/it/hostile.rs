@@ -328,7 +328,6 @@ fn root_a_stolen_worker_harms_nobody_else() {
 }
 
 #[test]
-#[ignore = "takes a minute or more: cargo xtask long"]
 fn root_a_removed_worker_gets_nothing() {
     with_cluster(2, 2, async |test| {
         let own = steal(test, "worker2").await;

@@ -48,7 +48,6 @@ fn root_a_full_disk_fails_commit_push_and_load_cleanly() {
 }
 
 #[test]
-#[ignore = "takes half a minute: cargo xtask long"]
 fn root_a_daemon_killed_in_commit_push_save_or_load_leaves_nothing_half_made() {
     let script = r#"
         # Kills the daemon as soon as the command has a temporary file, or else after its end.

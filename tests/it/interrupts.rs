@@ -187,7 +187,6 @@ fn root_kept_demo_ends_with_commands_that_work() {
 }
 
 #[test]
-#[ignore = "takes half a minute: cargo xtask long"]
 fn root_interrupted_demo_leaves_nothing() {
     with_hosts(1, 0, &[], async |test| {
         // While hosts start, and in the middle of its steps.

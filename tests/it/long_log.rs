@@ -50,7 +50,6 @@ fn write_many(test: &TestCluster, host: &str) {
 }
 
 #[test]
-#[ignore = "takes half a minute: cargo xtask long"]
 fn root_managers_start_again_when_the_beginning_of_their_log_is_gone() {
     with_cluster(3, 0, async |test| {
         let set = ["swarm", "update", "--snapshot-interval", "100"];

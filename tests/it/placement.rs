@@ -26,7 +26,6 @@ fn root_a_rebalance_that_was_given_up_is_not_reported_as_level() {
 }
 
 #[test]
-#[ignore = "long: waits for a dead worker, and for its return to be stable"]
 fn root_a_worker_that_returns_gets_its_share_and_no_request_fails() {
     with_cluster(1, 2, async |test| {
         crate::flow::import(test).await;

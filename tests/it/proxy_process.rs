@@ -8,19 +8,16 @@ fn root_the_proxy_has_no_privileges_and_outlives_crashes_and_daemons() {
 }
 
 #[test]
-#[ignore = "long: waits for the proxy's next try at its ports"]
 fn root_the_holder_of_a_port_that_routes_need_is_named() {
     play("ports");
 }
 
 #[test]
-#[ignore = "long: copies the binary, and keeps the proxy busy"]
 fn root_an_upgrade_of_the_proxy_fails_no_request() {
     play("upgrade");
 }
 
 #[test]
-#[ignore = "long: a proxy may be silent for 30 s"]
 fn root_a_hung_proxy_is_replaced_and_none_outlives_its_socket() {
     play("hang");
 }

@@ -213,7 +213,6 @@ fn root_any_user_of_a_container_can_read_through_the_mounted_socket_also_after_a
 }
 
 #[test]
-#[ignore = "long: needs Traefik 3, and a Prometheus with Docker's discovery"]
 fn root_traefik_and_prometheus_discover_containers_and_services_through_the_read_only_socket() {
     with_cluster(1, 0, async |test| {
         let objects = r#"

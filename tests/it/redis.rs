@@ -322,7 +322,6 @@ async fn victim(
 }
 
 #[test]
-#[ignore = "takes half a minute: cargo xtask long"]
 fn root_redis_cluster_fails_over_when_a_host_is_killed() {
     assert!(Path::new("/usr/bin/redis-server").exists(), "Debian's redis-server is installed");
     netcheck::with_cluster(3, 2, async |test| {

@@ -15,7 +15,6 @@ fn root_a_web_server_is_published_edited_and_followed() {
 }
 
 #[test]
-#[ignore = "long: run by `cargo xtask long`"]
 fn root_a_database_outlives_its_container() {
     play("database");
 }
@@ -41,13 +40,11 @@ fn root_a_container_manages_the_engine_through_its_socket() {
 }
 
 #[test]
-#[ignore = "long: run by `cargo xtask long`"]
 fn root_compose_runs_the_examples_and_leaves_nothing() {
     play("compose");
 }
 
 #[test]
-#[ignore = "long: run by `cargo xtask long`"]
 fn root_commands_cope_with_300_containers() {
     play("crowd");
 }
@@ -64,7 +61,6 @@ fn root_applications_are_built_from_dockerfiles() {
 }
 
 #[test]
-#[ignore = "long: run by `cargo xtask long`"]
 fn root_debian_packages_become_images_like_the_official_ones() {
     // Only this machine reaches Debian's mirror, and its hosts don't.
     let mut prepare = std::process::Command::new("sh");

@@ -127,7 +127,6 @@ fn root_no_request_fails_while_the_leader_reboots() {
 }
 
 #[test]
-#[ignore = "long: five reboots, and its clients take all processors"]
 fn root_no_request_fails_while_all_five_hosts_reboot() {
     netcheck::with_cluster(3, 2, async |test| {
         let hosts = ["manager1", "worker1", "manager2", "worker2", "manager3"];

@@ -86,7 +86,6 @@ fn root_a_member_with_a_managers_host_name_works_but_gets_none_of_its_tasks() {
 }
 
 #[test]
-#[ignore = "seven daemons take up to half a minute"]
 fn root_seven_members_share_a_network_namespace() {
     let script = r#"
         member 1; on 1 init --advertise-addr 127.0.0.1

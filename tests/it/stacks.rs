@@ -307,7 +307,6 @@ fn root_docker_and_shoal_take_over_each_others_stacks() {
 }
 
 #[test]
-#[ignore = "takes minutes, and needs the packages of eight images"]
 fn root_example_stacks_are_deployed_updated_and_removed() {
     let examples = concat!("examples=", env!("CARGO_MANIFEST_DIR"), "/../examples\n");
     with_cluster(1, 2, async |test| {

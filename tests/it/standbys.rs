@@ -10,50 +10,42 @@ fn root_a_volume_fails_over_on_the_operators_word_and_its_old_data_is_kept_aside
 }
 
 #[test]
-#[ignore = "long: waits for a fence"]
 fn root_a_volume_fails_over_by_itself_and_never_has_two_writers() {
     story(1, 3, "cut_cable");
 }
 
 #[test]
-#[ignore = "long: run by `cargo xtask long`"]
 fn root_copies_are_quiet_when_idle_keep_their_bandwidth_and_leave_the_task_its_room() {
     story(1, 3, "idle dead_standby bandwidth room");
 }
 
 #[test]
-#[ignore = "long: run by `cargo xtask long`"]
 fn root_a_last_copy_is_never_cleaned_up_and_copies_that_are_off_hold_up_no_reboot() {
     story(1, 2, "unasked_copy machine_rm copies_off");
 }
 
 #[test]
-#[ignore = "long: many restarts"]
 fn root_copies_and_failovers_outlast_crashes_power_cuts_and_leaders() {
     story(3, 3, "faults");
 }
 
 #[test]
-#[ignore = "long: run by `cargo xtask long`"]
 fn root_a_node_without_room_or_with_a_damaged_image_never_has_an_empty_volume() {
     story(1, 2, "full_disk damaged_image");
 }
 
 #[test]
-#[ignore = "long: run by `cargo xtask long`"]
 fn root_hostile_snapshots_reach_nothing_and_never_count() {
     story_without_disks(1, 2, "on_btrfs hostile");
 }
 
 #[test]
-#[ignore = "long: run by `cargo xtask long`"]
 fn root_volumes_on_a_btrfs_data_root_are_subvolumes_and_fail_over_without_an_image() {
     story_without_disks(1, 3, "on_btrfs native");
 }
 
 /// `FAILOVERS` is their number.
 #[test]
-#[ignore = "long: thirty failovers"]
 fn root_postgresql_and_sqlite_keep_every_row_of_the_copy_in_random_failovers() {
     story(1, 3, "databases");
 }

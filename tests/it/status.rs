@@ -9,13 +9,11 @@ fn root_status_fails_only_while_something_is_wrong_in_a_cluster_and_outside() {
 }
 
 #[test]
-#[ignore = "long: waits for the patience of several conditions"]
 fn root_a_condition_outlives_its_leader_and_a_lone_follower_reports_the_lost_quorum() {
     with_cluster(3, 1, async |test| play(test, "status outages", &[]).await);
 }
 
 #[test]
-#[ignore = "long: needs Prometheus"]
 fn root_prometheus_scrapes_the_cluster_and_fires_the_example_rules() {
     let flags = ["--metrics-addr", "127.0.0.1:9323", "--min-free-memory", "99"];
     with_hosts(1, 0, &flags, async |test| {

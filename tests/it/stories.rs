@@ -35,19 +35,16 @@ fn root_the_acme_account_the_sites_keys_and_the_local_root_are_replaced_by_a_com
 }
 
 #[test]
-#[ignore = "long: waits for two-minute certificates to be renewed"]
 fn root_acme_certificates_are_issued_renewed_and_replaced_when_revoked() {
     with_cluster(1, 1, async |test| tell(test, "acme issued renewed revoked", &[]).await);
 }
 
 #[test]
-#[ignore = "long: needs Pebble and Knot"]
 fn root_acme_copes_with_wrong_names_wildcards_and_an_authority_in_trouble() {
     with_cluster(1, 1, async |test| tell(test, "acme elsewhere wildcards down", &[]).await);
 }
 
 #[test]
-#[ignore = "long: kills the leader at each step of an order"]
 fn root_acme_orders_and_limits_outlive_their_leader() {
     with_cluster(3, 1, async |test| tell(test, "acme killed limited", &[]).await);
 }
@@ -86,37 +83,31 @@ fn root_settings_of_a_container_are_added_and_removed_and_probes_steer_its_traff
 }
 
 #[test]
-#[ignore = "long: run by `cargo xtask long`"]
 fn root_a_stack_is_deployed_changed_pruned_and_removed() {
     story("stack");
 }
 
 #[test]
-#[ignore = "long: Docker's client watches each result for five seconds"]
 fn root_updates_are_paused_aborted_and_rolled_back_by_their_own_settings() {
     story("rollbacks");
 }
 
 #[test]
-#[ignore = "long: run by `cargo xtask long`"]
 fn root_a_canary_gets_its_share_of_the_routes_only_until_it_is_aborted_or_promoted() {
     story("canary");
 }
 
 #[test]
-#[ignore = "long: run by `cargo xtask long`"]
 fn root_a_locked_cluster_gets_new_keys_and_outlives_its_quorum() {
     story("keys");
 }
 
 #[test]
-#[ignore = "long: waits for a down limit that no busy machine reaches by accident"]
 fn root_each_kind_of_update_keeps_its_promise_when_a_worker_or_the_leader_dies() {
     story("faults worker_dies leader_dies");
 }
 
 #[test]
-#[ignore = "long: starts some hundred containers"]
 fn root_each_kind_of_update_keeps_its_promise_without_health_image_room_or_rest() {
     with_hosts(3, 2, &["--insecure-registry", REGISTRY], async |test| {
         test.cluster().join_all().await.unwrap();
@@ -137,13 +128,11 @@ fn root_a_route_answers_over_https_on_each_ingress_node_from_tasks_in_any_networ
 }
 
 #[test]
-#[ignore = "long: twenty updates"]
 fn root_no_request_of_a_route_fails_in_twenty_rolling_updates() {
     https(3, 2, "https updates");
 }
 
 #[test]
-#[ignore = "long: restarts five daemons"]
 fn root_no_request_of_a_route_fails_while_daemons_restart_and_few_when_a_worker_dies() {
     https(3, 2, "https restarts worker_dies");
 }

@@ -27,7 +27,6 @@ fn root_long_output_without_a_newline_takes_no_memory() {
 }
 
 #[test]
-#[ignore = "writes and reads a gigabyte"]
 fn root_gigabyte_without_a_newline_takes_no_memory() {
     one_line(1024);
 }

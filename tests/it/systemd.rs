@@ -4,9 +4,8 @@ use crate::harness::shoal_program;
 use std::process::{Command, Stdio};
 
 macro_rules! machines_test {
-    ($(#[$attribute:meta])* $name:ident, $script:literal) => {
+    ($name:ident, $script:literal) => {
         #[test]
-        $(#[$attribute])*
         fn $name() {
             play($script);
         }
@@ -14,40 +13,16 @@ macro_rules! machines_test {
 }
 
 machines_test!(root_install_and_uninstall_change_only_what_is_needed, "install");
-machines_test!(
-    #[ignore = "takes a minute or more: cargo xtask long"]
-    root_three_machines_form_a_cluster_are_upgraded_and_removed,
-    "cluster"
-);
-machines_test!(
-    #[ignore = "takes a minute or more: cargo xtask long"]
-    root_the_same_command_finishes_the_job_after_a_failure,
-    "faults"
-);
+machines_test!(root_three_machines_form_a_cluster_are_upgraded_and_removed, "cluster");
+machines_test!(root_the_same_command_finishes_the_job_after_a_failure, "faults");
 machines_test!(root_a_label_leads_no_machine_command_to_another_machine, "wrong_machine");
 machines_test!(root_only_a_shutdown_stops_containers_and_it_does_so_cleanly, "shutdown");
 machines_test!(root_networkd_and_resolved_work_beside_shoal, "neighbours");
 machines_test!(root_nodes_and_published_ports_work_behind_ufw, "ufw");
-machines_test!(
-    #[ignore = "takes a minute or more: cargo xtask long"]
-    root_nodes_and_published_ports_work_behind_firewalld,
-    "firewalld"
-);
-machines_test!(
-    #[ignore = "takes a minute or more: cargo xtask long"]
-    root_nodes_and_published_ports_work_behind_nftables_conf,
-    "nftables"
-);
-machines_test!(
-    #[ignore = "takes minutes"]
-    root_no_request_fails_while_five_machines_reboot,
-    "reboots"
-);
-machines_test!(
-    #[ignore = "takes minutes"]
-    root_machine_commands_survive_being_killed,
-    "kills"
-);
+machines_test!(root_nodes_and_published_ports_work_behind_firewalld, "firewalld");
+machines_test!(root_nodes_and_published_ports_work_behind_nftables_conf, "nftables");
+machines_test!(root_no_request_fails_while_five_machines_reboot, "reboots");
+machines_test!(root_machine_commands_survive_being_killed, "kills");
 
 fn play(script: &str) {
     let script = format!("{}/it/systemd/{script}.sh", env!("CARGO_MANIFEST_DIR"));

@@ -74,7 +74,6 @@ fn root_update_goes_on_when_the_leader_dies() {
 }
 
 #[test]
-#[ignore = "waits for a down limit that no busy machine reaches by accident"]
 fn root_update_goes_on_when_a_worker_dies() {
     with_cluster(1, 1, async |test| {
         test.allow_slow_restarts().await;

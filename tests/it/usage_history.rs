@@ -9,19 +9,16 @@ fn root_a_manager_shows_the_usage_of_any_node_and_prunes_its_disk() {
 }
 
 #[test]
-#[ignore = "long: waits for a lost quorum"]
 fn root_usage_and_prune_need_no_quorum() {
     story(2, 1, "usage no_quorum");
 }
 
 #[test]
-#[ignore = "long: waits for a file's last block to fill"]
 fn root_a_full_disk_is_only_a_gap_in_the_usage() {
     story(1, 0, "usage full_disk");
 }
 
 #[test]
-#[ignore = "long: measures for 30 s"]
 fn root_the_usage_of_100_containers_costs_half_a_percent_of_a_core() {
     story(1, 0, "usage cost");
 }

@@ -14,13 +14,11 @@ fn root_a_volume_moves_under_its_writer_and_old_data_goes_only_when_it_may() {
 }
 
 #[test]
-#[ignore = "long: twelve moves"]
 fn root_a_move_outlives_a_killed_daemon_and_its_leader_at_each_step() {
     moves_on_disks(3, "daemons");
 }
 
 #[test]
-#[ignore = "long: eight moves"]
 fn root_a_move_outlives_a_power_cut_at_each_step() {
     moves_on_disks(1, "power");
 }
@@ -41,25 +39,21 @@ fn root_a_move_with_snapshots_outlives_a_power_cut_at_each_step() {
 }
 
 #[test]
-#[ignore = "long: waits for the down limit in eight moves"]
 fn root_a_move_outlives_a_cut_cable_at_each_step() {
     moves(1, "cables");
 }
 
 #[test]
-#[ignore = "long: run by `cargo xtask long`"]
 fn root_a_move_fails_cleanly_at_a_full_target_and_leaves_a_full_holder() {
     moves(1, "disks");
 }
 
 #[test]
-#[ignore = "long: waits for the down limit"]
 fn root_the_data_of_a_switch_that_a_reset_has_replaced_is_set_aside() {
     moves_on_disks(1, "replaced");
 }
 
 #[test]
-#[ignore = "long: waits for twice the fence timeout"]
 fn root_a_volume_with_copies_is_fenced_in_place_and_waits_for_managers_after_a_reboot() {
     with_disks(1, 2, async |test| {
         test.fence_quickly().await;
@@ -68,7 +62,6 @@ fn root_a_volume_with_copies_is_fenced_in_place_and_waits_for_managers_after_a_r
 }
 
 #[test]
-#[ignore = "long: makes a database of 1 GiB"]
 fn root_postgresql_moves_under_pgbench_and_loses_no_row() {
     moves(1, "postgres");
 }

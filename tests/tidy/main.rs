@@ -3,6 +3,7 @@
 mod api_page;
 mod book;
 mod circles;
+mod profiles;
 
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -139,7 +140,8 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("shoal-cli", &["shoal-client", "shoal-daemon", "shoal-runtime"]),
 ];
 /// Crates that may use all others.
-const ANYTHING: &[&str] = &["shoal-tests", "shoal-benches", "shoal-xtask", "shoal-chaos", "shoal-playground"];
+const ANYTHING: &[&str] =
+    &["shoal-tests", "shoal-benches", "shoal-xtask", "shoal-chaos", "shoal-playground"];
 /// Nothing but the command line and the tests uses the playground.
 const PLAYGROUND_USERS: &[&str] = &["shoal-client", "shoal-tests", "shoal-chaos"];
 /// Crates without a clock, randomness, threads or I/O.

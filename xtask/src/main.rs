@@ -15,19 +15,23 @@ mod upgrade;
 mod web;
 
 use anyhow::{Context, Result, bail};
+use clients::Variables;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
-use suite::Suite;
+use suite::{LONG_PROFILE, Suite, Tests};
 
 const USAGE: &str = "\
 usage: cargo xtask COMMAND
 
-  test [FILTER…]   install what the tests need, build, run every test; a test that can't run is a failure
-  long [FILTER…]   the tests across hosts that take minutes, which `test` leaves out
+  test             install what the tests need, build, and run a real test of every capability
+  test WORD…       the same for the tests with a WORD in their name, in whichever profile they are
+  test --profile NAME
+                   the same for a profile of .config/nextest.toml: data, access, availability, compatibility or long
+  long [FILTER…]   the profile `long`, one test at a time: more faults, heavy loads and other people's judges
   clients [FILTER…]
                    the scenes of tests/it/scenes with today's Docker client, Compose and libraries (needs Go, or
                    ready programs in the variables that CONTRIBUTING.md names)
-  escape           attack the container boundary (docs/explanations/security.md); also part of `test`
+  escape           attack the container boundary (docs/explanations/security.md); also part of `ci`
   soak [MINUTES] [SEED]
                    random faults on four hosts, for 15 minutes by default; a failure keeps the seed and the logs
   upgrade [COMMIT] five hosts under load go on to a made-up next version; with COMMIT, also from it to this checkout
@@ -35,8 +39,8 @@ usage: cargo xtask COMMAND
   stacks SHOAL DIR count the stack and Compose files below DIR that the program SHOAL takes, beside Docker's tools
                    (docs/reference/compatibility.md)
   fast [FILTER…]   the tests that need neither root nor packages
-  check            format, lints, documentation, the book, unused dependencies, the dashboard's types, the workflow for
-                   GitHub (installs its tools)
+  check            format, lints, documentation, the book, unused dependencies, shell scripts, the dashboard's types, lints
+                   and unit tests, the workflows for GitHub (installs its tools)
   web              build the dashboard into web/dist, for the next build of `shoal` to embed (needs Node.js and npm)
   book             render docs/ into target/book (installs mdbook if it is missing)
   deny             licences, bans, sources, and advisories if they can be fetched (installs cargo-deny if it is missing)
@@ -60,7 +64,7 @@ usage: cargo xtask COMMAND
                    time the first build and rebuilds of these commits and of HEAD
   bench report     run the benchmarks of docs/reference/measurements.md, and write its table and chart
   bench redraw     only write them, from the figures in measurements.tsv
-  ci               deny, check without clippy and rustdoc, test, and short cases with today's buildx, Compose and SDK
+  ci               deny, check, all tests but those of `long`, and short cases with today's buildx, Compose and SDK
   guest [CASE…] [-- TEST…]
                    tests on Debian's kernel in a QEMU virtual machine: cgroup v2, and
                    WireGuard in the kernel (downloads the kernel; `--list` shows the cases)
@@ -118,6 +122,8 @@ const PACKAGES: &[(&str, &str)] = &[
 /// What the machine of `guest` is made with.
 const GUEST_PACKAGES: &[(&str, &str)] =
     &[("qemu-system-x86", "qemu-system-x86_64"), ("kmod", "depmod")];
+/// What the profiles of CI need besides.
+const CI_PACKAGES: &[(&str, &str)] = &[("knot", "knotd")];
 /// What only the long tests need.
 const LONG_PACKAGES: &[(&str, &str)] = &[
     ("docker-compose", "docker-compose"),
@@ -129,7 +135,6 @@ const LONG_PACKAGES: &[(&str, &str)] = &[
     ("haproxy", "haproxy"),
     ("nghttp2-client", "h2load"),
     ("mosquitto", "mosquitto"),
-    ("knot", "knotd"),
     ("rsync", "rsync"),
     ("mosquitto-clients", "mosquitto_pub"),
     ("dpkg-dev", "dpkg-scanpackages"),
@@ -140,19 +145,18 @@ const VIRTUALENV_PACKAGE: (&str, &str) = ("virtualenv", "virtualenv");
 /// Docker's client. One scene needs Debian's, even if another one is first in `PATH`.
 const DOCKER_PACKAGE: (&str, &str) = ("docker.io", "/usr/bin/docker");
 
-/// The ignored tests that `ci` runs all the same: they need programs that Debian does not have, or take long.
-const ALSO_IN_CI: [&str; 4] = [
-    "scenes::root_everyday_buildx",
-    "scenes::root_everyday_compose",
-    "scenes::root_everyday_sdk",
-    "update_faults::root_update_goes_on_when_a_worker_dies",
-];
+/// The scenes that `ci` plays with today's clients.
+const EVERYDAY_SCENES: &str = "scenes::root_everyday_";
 
 /// Crates whose tests need neither root nor packages.
 const FAST: &[&str] = &[
     "shoal-atomic-file",
     "shoal-spawn",
+    "shoal-units",
     "shoal-model",
+    "shoal-wire",
+    "shoal-compose",
+    "shoal-dockerfile",
     "shoal-traefik",
     "shoal-formats",
     "shoal-scheduler",
@@ -167,11 +171,15 @@ fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let words: Vec<&str> = args.iter().map(String::as_str).collect();
     let outcome = match words.as_slice() {
-        ["test", filters @ ..] => test(filters),
+        ["test"] => Tests::everyday().and_then(|tests| test(&tests)),
+        ["test", "--profile", name] => Tests::of_profile(name).and_then(|tests| test(&tests)),
+        ["test", words @ ..] if !words.iter().any(|word| word.starts_with('-')) => {
+            test(&Tests::named(words))
+        }
         ["long", filters @ ..] => long(filters),
         ["clients", filters @ ..] => clients(filters),
         ["fast", filters @ ..] => fast(filters),
-        ["escape"] => test(&["escape::"]),
+        ["escape"] => test(&Tests::named(&["escape::"])),
         ["soak", numbers @ ..] if numbers.len() <= 2 => soak(numbers),
         ["upgrade"] => upgrade(None),
         ["upgrade", commit] => upgrade(Some(commit)),
@@ -215,7 +223,10 @@ fn root() -> PathBuf {
 
 fn run(command: &mut Command) -> Result<()> {
     let words: Vec<_> = std::iter::once(command.get_program()).chain(command.get_args()).collect();
-    let line = words.iter().map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ");
+    // A set of tests can fill pages.
+    let words = words.iter().map(|word| word.to_string_lossy());
+    let words = words.map(|word| if word.contains('\n') { "…".into() } else { word });
+    let line = words.collect::<Vec<_>>().join(" ");
     println!("\n$ {line}");
     let status = command.status().with_context(|| format!("failed to run `{line}`"))?;
     if !status.success() {
@@ -309,16 +320,41 @@ fn require_root() -> Result<()> {
     Ok(())
 }
 
-fn test(filters: &[&str]) -> Result<()> {
+/// Runs `tests`, and installs only what the profiles that they are in need.
+fn test(tests: &Tests) -> Result<()> {
     require_root()?;
     install_packages(&[])?;
-    if filters.is_empty() {
+    let suite = Suite::build()?;
+    if suite.has(&tests.and(&Tests::named(&["systemd::"])))? {
         make_debian_root()?;
     }
-    if filters.is_empty() || filters.iter().any(|filter| filter.contains("traefik")) {
-        proxy::traefik()?;
+    let mut command = suite.command(tests)?;
+    if suite.has(&tests.and(&Tests::of_profile(LONG_PROFILE)?))? {
+        command.envs(install_for_long()?);
+    } else if suite.has(&tests.without(&Tests::everyday()?))? {
+        install(CI_PACKAGES)?;
+        command.envs(witnesses_for_ci(Vec::new())?);
     }
-    Suite::build()?.run(filters)
+    run(&mut command)
+}
+
+/// Fetches the programs from outside of Debian that the profiles of CI need, and returns the environment in which the
+/// tests find them and `further` ones.
+fn witnesses_for_ci(mut further: Vec<PathBuf>) -> Result<Variables> {
+    further.push(proxy::traefik()?);
+    further.push(tools::pebble("pebble")?);
+    further.push(tools::pebble("pebble-challtestsrv")?);
+    Ok(vec![("PATH", tools::path_with(&further)?.into()), ("SHOAL_RESTIC", tools::restic()?)])
+}
+
+/// Installs what the long tests need, and returns the environment in which they find it.
+fn install_for_long() -> Result<Variables> {
+    install(&[CI_PACKAGES, LONG_PACKAGES].concat())?;
+    let mut programs = proxy::judges()?;
+    programs.push(tools::rclone()?);
+    let mut variables = witnesses_for_ci(programs)?;
+    variables.push(("SHOAL_PROMETHEUS", tools::prometheus()));
+    Ok(variables)
 }
 
 /// The tests with systemd would do this themselves, but then it would slow down the tests that run beside them.
@@ -326,20 +362,24 @@ fn make_debian_root() -> Result<()> {
     run(&mut Command::new(root().join("tests/it/systemd/debian-root.sh")))
 }
 
-/// Clippy and rustdoc take ten minutes, so they are a job of their own, which runs `check`.
 fn ci() -> Result<()> {
     require_root()?;
     deny::deny()?;
     check_without_compiler()?;
-    install_packages(&[VIRTUALENV_PACKAGE])?;
-    let fetch = || {
-        make_debian_root()?;
-        proxy::traefik()?;
-        clients::install_everyday()
+    let compile = || {
+        check_with_compiler()?;
+        Suite::build()
     };
-    let (suite, installed) = side_by_side(Suite::build, fetch)?;
-    suite.run(&[])?;
-    suite.run_ignored(&ALSO_IN_CI, installed)
+    let fetch = || {
+        install_packages(&[CI_PACKAGES, &[VIRTUALENV_PACKAGE]].concat())?;
+        make_debian_root()?;
+        Ok((witnesses_for_ci(Vec::new())?, clients::install_everyday()?))
+    };
+    let (suite, (witnesses, clients)) = side_by_side(compile, fetch)?;
+    // A run of their own, because all other tests use Debian's client. The second run's times are the ones that stay.
+    let mut scenes = suite.command(&Tests::named(&[EVERYDAY_SCENES]))?;
+    run(scenes.envs(clients).args(["--run-ignored", "only"]))?;
+    run(suite.command(&Tests::of_ci()?)?.envs(witnesses))
 }
 
 /// Runs both to their end. The error is that of the first, if it has one.
@@ -361,48 +401,31 @@ fn book() -> Result<()> {
 
 fn long(filters: &[&str]) -> Result<()> {
     require_root()?;
-    install_packages(LONG_PACKAGES)?;
-    let suite = Suite::build()?;
-    proxy::judge(&suite, filters)?;
-    let mut command = suite.multi_host();
-    let pebble = ["pebble", "pebble-challtestsrv"].map(tools::pebble);
-    let programs = pebble.into_iter().chain([tools::rclone(), proxy::traefik()]);
-    let programs = programs.collect::<Result<Vec<_>>>()?;
-    command.env("PATH", tools::path_with(&programs)?).env("SHOAL_RESTIC", tools::restic()?);
-    command.env("SHOAL_PROMETHEUS", tools::prometheus());
-    command.args(["--test-threads=1", "--ignored", "--nocapture", "--skip", "soak::"]);
-    // The scenes among them need the programs of `clients`.
-    for name in [
-        "upgrade::",
-        "scenes::root_everyday",
-        "scenes::root_libraries",
-        "scenes::root_buildx",
-        "scenes::root_shoal_builds",
-    ] {
-        command.args(["--skip", name]);
-    }
-    run(command.args(filters))
+    install_packages(&[])?;
+    let variables = install_for_long()?;
+    let tests = Tests::of_profile(LONG_PROFILE)?.and(&Tests::named(filters));
+    run(Suite::build()?.command_in_turn(&tests)?.envs(variables))
 }
 
 fn clients(filters: &[&str]) -> Result<()> {
     require_root()?;
     install_packages(&[LONG_PACKAGES, CLIENT_PACKAGES].concat())?;
     let installed = clients::install_all()?;
-    let mut command = Suite::build()?.multi_host();
-    command.envs(installed).args(["--test-threads=1", "--include-ignored"]);
-    run(command.args(if filters.is_empty() { &["scenes::", "docker::"] } else { filters }))
+    let words = if filters.is_empty() { &["scenes::root_", "docker::root_"] } else { filters };
+    run(Suite::build()?.command_in_turn(&Tests::named(words))?.envs(installed))
 }
 
 fn upgrade(commit: Option<&str>) -> Result<()> {
     require_root()?;
     install_packages(&[])?;
-    let mut command = Suite::build()?.multi_host();
-    command.env("SHOAL_NEXT", upgrade::build_next()?);
+    let suite = Suite::build()?;
+    let mut variables = vec![("SHOAL_NEXT", upgrade::build_next()?)];
+    let mut tests = Tests::named(&["upgrade::root_"]);
     match commit {
-        Some(commit) => command.env("SHOAL_OLD", upgrade::build_commit(commit)?),
-        None => command.args(["--skip", "root_an_older_cluster"]),
-    };
-    run(command.args(["--test-threads=1", "--include-ignored", "--nocapture", "upgrade::"]))
+        Some(commit) => variables.push(("SHOAL_OLD", upgrade::build_commit(commit)?)),
+        None => tests = tests.without(&Tests::named(&["root_an_older_cluster"])),
+    }
+    run(suite.command_in_turn(&tests)?.envs(variables))
 }
 
 fn soak(numbers: &[&str]) -> Result<()> {
@@ -411,13 +434,12 @@ fn soak(numbers: &[&str]) -> Result<()> {
     }
     require_root()?;
     install_packages(&[])?;
-    let mut command = Suite::build()?.multi_host();
-    command.envs(["SHOAL_SOAK_MINUTES", "SHOAL_SOAK_SEED"].into_iter().zip(numbers));
-    run(command.args(["--ignored", "--nocapture", "soak::"]))
+    let mut command = Suite::build()?.command_in_turn(&Tests::named(&["soak::"]))?;
+    run(command.envs(["SHOAL_SOAK_MINUTES", "SHOAL_SOAK_SEED"].into_iter().zip(numbers)))
 }
 
 fn fast(filters: &[&str]) -> Result<()> {
-    let mut command = cargo(&["test"]);
+    let mut command = suite::nextest("run")?;
     for name in FAST {
         command.args(["--package", name]);
     }
@@ -426,6 +448,10 @@ fn fast(filters: &[&str]) -> Result<()> {
 
 fn check() -> Result<()> {
     check_without_compiler()?;
+    check_with_compiler()
+}
+
+fn check_with_compiler() -> Result<()> {
     let lints = ["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"];
     // Not with the profile `test`, which makes clippy see programs only as tests.
     run(cargo(&lints).env(UNWIND.0, UNWIND.1))?;
@@ -458,7 +484,7 @@ fn workflows() -> Result<()> {
             return Ok(());
         }
     };
-    run(lint.current_dir(root()).arg(".github/workflows/ci.yml"))
+    run(lint.current_dir(root()))
 }
 
 fn bench(name: &str, further: &[&str]) -> Result<()> {

@@ -1,6 +1,5 @@
 //! The HTTPS proxy before other people's judges, and beside its rivals.
 
-use crate::suite::Suite;
 use crate::{cargo, example, install, is_installed, run, tools};
 use anyhow::{Context, Result};
 use std::path::PathBuf;
@@ -22,16 +21,13 @@ const BENCH_PACKAGES: &[(&str, &str)] = &[
 const RIVALS: [(&str, &str); 2] = [("caddy", "2.11.2"), TRAEFIK];
 const TRAEFIK: (&str, &str) = ("traefik", "3.7.1");
 
-/// Runs the ignored tests of the proxy.
-pub(crate) fn judge(suite: &Suite, filters: &[&str]) -> Result<()> {
+/// Installs the judges of the proxy's long tests, and returns the paths of those that Debian does not have.
+pub(crate) fn judges() -> Result<Vec<PathBuf>> {
     install(JUDGE_PACKAGES)?;
-    let programs = GO_JUDGES.iter().map(|(name, package)| tools::go_program(name, package));
-    let mut command = suite.program("proxy/tests/outside/main.rs")?;
-    command.env("PATH", tools::path_with(&programs.collect::<Result<Vec<_>>>()?)?);
-    run(command.args(["--test-threads=1", "--ignored", "--nocapture"]).args(filters))
+    GO_JUDGES.iter().map(|(name, package)| tools::go_program(name, package)).collect()
 }
 
-/// The path of Traefik, which judges the routes of its labels. That test looks for this version below `target`.
+/// The path of Traefik, which judges the routes of its labels.
 pub(crate) fn traefik() -> Result<PathBuf> {
     rival(TRAEFIK)
 }

@@ -1,164 +1,131 @@
-//! Builds all test programs in one call of cargo, and runs them.
+//! Builds the tests, chooses among them, and gives them to nextest.
 //!
-//! The multi-host tests mostly wait for timeouts and elections, so most other programs run beside them.
+//! `.config/nextest.toml` sorts the tests into profiles, and says how many run at a time and for how long.
 
-use crate::clients::Variables;
-use crate::{cargo_for_tests, run, web};
-use anyhow::{Context, Result, ensure};
-use serde_json::Value;
-use std::io::Read;
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::thread::ScopedJoinHandle;
+use crate::{UNWIND, cargo, cargo_for_tests, output, root, run, tools, web, without_package};
+use anyhow::{Context, Result, bail};
+use std::process::Command;
 
-/// Multi-host tests that run at a time. Two cores carry this many clusters without starving one.
-const CLUSTERS_MAX: &str = "3";
+const NEXTEST_VERSION: &str = "0.9.132";
+const CONFIG: &str = ".config/nextest.toml";
+/// nextest's slots for each core. The configuration says how many of them a test takes.
+const SLOTS_PER_CORE: usize = 6;
+/// More clusters than this many cores carry would wait for the disk, and for locks of the kernel.
+const CORES_MAX: usize = 8;
 
-/// When a test program runs.
-#[derive(Clone, Copy, PartialEq)]
-enum Turn {
-    /// Beside the multi-host tests.
-    Beside,
-    /// Also beside them, at the lowest priority: simulated time does not mind.
-    Idle,
-    /// After them, since it has short real timeouts (elections), and keeps all cores busy.
-    Alone,
-    /// Together at the end: these have short real timeouts too (probes), but mostly wait.
-    Last,
+/// The profiles that CI runs and the README's command does not.
+const CI_PROFILES: [&str; 4] = ["data", "access", "availability", "compatibility"];
+/// The profile that runs every night.
+pub(crate) const LONG_PROFILE: &str = "long";
+
+/// A set of tests, in [nextest's language](https://nexte.st/docs/filtersets/).
+#[derive(Clone)]
+pub(crate) struct Tests(String);
+
+impl Tests {
+    pub(crate) fn all() -> Self {
+        Self("all()".to_owned())
+    }
+
+    /// The tests with any of these words in their names, or all tests if there is no word.
+    pub(crate) fn named(words: &[&str]) -> Self {
+        let each = words.iter().map(|word| Self(format!("test(~{word})")));
+        each.reduce(|one, other| one.or(&other)).unwrap_or_else(Self::all)
+    }
+
+    /// The tests of a profile. One that is also in `long` belongs only to that.
+    pub(crate) fn of_profile(name: &str) -> Result<Self> {
+        let listed = Self::listed_in(name)?;
+        if name == LONG_PROFILE {
+            return Ok(listed);
+        }
+        Ok(listed.without(&Self::listed_in(LONG_PROFILE)?))
+    }
+
+    fn listed_in(name: &str) -> Result<Self> {
+        let text = std::fs::read_to_string(root().join(CONFIG)).context(CONFIG)?;
+        let config = toml::de::DeTable::parse(&text).context(CONFIG)?;
+        let profile = config.get_ref().get("profile").and_then(|all| all.get_ref().get(name));
+        let filter = profile.and_then(|profile| profile.get_ref().get("default-filter"));
+        let Some(filter) = filter.and_then(|filter| filter.get_ref().as_str()) else {
+            bail!("there is no profile `{name}`: use {} or {LONG_PROFILE}", CI_PROFILES.join(", "));
+        };
+        Ok(Self(filter.to_owned()))
+    }
+
+    /// The tests of CI.
+    pub(crate) fn of_ci() -> Result<Self> {
+        Ok(Self::all().without(&Self::of_profile(LONG_PROFILE)?))
+    }
+
+    /// The tests of the README's command: those that are in no profile.
+    pub(crate) fn everyday() -> Result<Self> {
+        let mut tests = Self::of_ci()?;
+        for name in CI_PROFILES {
+            tests = tests.without(&Self::listed_in(name)?);
+        }
+        Ok(tests)
+    }
+
+    pub(crate) fn and(&self, other: &Self) -> Self {
+        Self(format!("({}) & ({})", self.0, other.0))
+    }
+
+    pub(crate) fn without(&self, other: &Self) -> Self {
+        Self(format!("({}) - ({})", self.0, other.0))
+    }
+
+    fn or(&self, other: &Self) -> Self {
+        Self(format!("({}) | ({})", self.0, other.0))
+    }
 }
 
-/// The test programs of the workspace.
-pub(crate) struct Suite {
-    multi_host: Program,
-    others: Vec<Program>,
-}
-
-struct Program {
-    executable: PathBuf,
-    source: PathBuf,
-    package_dir: PathBuf,
-}
+/// The test programs of the workspace, once they are built.
+pub(crate) struct Suite(());
 
 impl Suite {
     /// Also builds `shoal` and the other programs that tests start. Always the whole workspace: another selection of
     /// packages has other features, and would compile the dependencies again.
     pub(crate) fn build() -> Result<Self> {
         web::build_if_stale()?;
-        let output = cargo_for_tests(&["build", "--workspace", "--bins", "--tests"])
-            .args(["--example", "shim", "--example", "netd", "--example", "serve"])
-            .arg("--message-format=json-render-diagnostics")
-            .stderr(Stdio::inherit())
-            .output()
-            .context("failed to run cargo")?;
-        ensure!(output.status.success(), "failed to build the tests");
-        let messages = String::from_utf8_lossy(&output.stdout);
-        let mut others: Vec<_> = messages.lines().filter_map(Program::announced_by).collect();
-        others.sort_by(|one, other| one.source.cmp(&other.source));
-        let found = others
-            .iter()
-            .position(|program| program.source == program.package_dir.join("it/main.rs"));
-        let multi_host = others.remove(found.context("cargo did not build `tests/it`")?);
-        Ok(Self { multi_host, others })
+        let mut build = cargo_for_tests(&["build", "--workspace", "--bins", "--tests"]);
+        run(build.args(["--example", "shim", "--example", "netd", "--example", "serve"]))?;
+        Ok(Self(()))
     }
 
-    /// The command that runs the multi-host tests.
-    pub(crate) fn multi_host(&self) -> Command {
-        let mut command = self.multi_host.command();
-        command.env("RUST_TEST_THREADS", CLUSTERS_MAX);
-        command
+    /// Whether `tests` has any test.
+    pub(crate) fn has(&self, tests: &Tests) -> Result<bool> {
+        let mut list = self.nextest("list", tests)?;
+        Ok(!output(list.args(["--message-format", "oneline", "--cargo-quiet"]))?.is_empty())
     }
 
-    /// The command that runs the test program whose source ends with `path`.
-    pub(crate) fn program(&self, path: &str) -> Result<Command> {
-        let found = self.others.iter().find(|program| program.source.ends_with(path));
-        Ok(found.with_context(|| format!("cargo did not build `{path}`"))?.command())
+    /// The command that runs `tests` side by side. It fails if there are none.
+    pub(crate) fn command(&self, tests: &Tests) -> Result<Command> {
+        let cores = std::thread::available_parallelism()?.get().min(CORES_MAX);
+        let mut command = self.nextest("run", tests)?;
+        command.env("NEXTEST_TEST_THREADS", (cores * SLOTS_PER_CORE).to_string());
+        Ok(command)
     }
 
-    /// Runs these ignored multi-host tests. A name that matches no test is an error, so none is left out unnoticed.
-    pub(crate) fn run_ignored(&self, names: &[&str], variables: Variables) -> Result<()> {
-        let listed = self.multi_host().args(["--list", "--ignored"]).output()?;
-        let listed = String::from_utf8_lossy(&listed.stdout);
-        for name in names {
-            let exists = listed.lines().any(|line| line.strip_suffix(": test") == Some(name));
-            ensure!(exists, "there is no ignored test `{name}`");
-        }
-        run(self.multi_host().envs(variables).args(["--ignored", "--exact"]).args(names))
+    /// The command that runs `tests` one at a time, also the ignored ones, and shows what they print.
+    pub(crate) fn command_in_turn(&self, tests: &Tests) -> Result<Command> {
+        let mut command = self.nextest("run", tests)?;
+        command.args(["--run-ignored", "all", "--no-capture"]);
+        Ok(command)
     }
 
-    /// Runs every program with `args`, even after one has failed.
-    pub(crate) fn run(&self, args: &[&str]) -> Result<()> {
-        let of = |turn| self.others.iter().filter(move |program| program.turn() == turn);
-        let mut multi_host = self.multi_host().args(args).spawn()?;
-        let mut failed =
-            run_lanes(vec![of(Turn::Beside).collect(), of(Turn::Idle).collect()], args);
-        if !multi_host.wait()?.success() {
-            failed.push(self.multi_host.source.display().to_string());
-        }
-        failed.extend(run_lanes(vec![of(Turn::Alone).collect()], args));
-        failed.extend(run_lanes(of(Turn::Last).map(|program| vec![program]).collect(), args));
-        ensure!(failed.is_empty(), "tests failed in:\n  {}", failed.join("\n  "));
-        println!("\nAll {} test programs passed.", self.others.len() + 1);
-        Ok(())
+    fn nextest(&self, verb: &str, tests: &Tests) -> Result<Command> {
+        let mut command = nextest(verb)?;
+        command.args(["--cargo-profile", "test", "--workspace", "--bins", "--tests"]);
+        command.arg("--filterset").arg(&tests.0).env(UNWIND.0, UNWIND.1);
+        Ok(command)
     }
 }
 
-/// Runs the lanes side by side, and the programs of each in order. Returns the failures.
-fn run_lanes(lanes: Vec<Vec<&Program>>, args: &[&str]) -> Vec<String> {
-    let failure = |program: &Program| {
-        Some(format!("{}: {}", program.source.display(), program.run(args).err()?))
-    };
-    std::thread::scope(|scope| {
-        let start = |lane: Vec<_>| {
-            scope.spawn(move || lane.into_iter().filter_map(failure).collect::<Vec<_>>())
-        };
-        let running: Vec<_> = lanes.into_iter().map(start).collect();
-        let end = |lane: ScopedJoinHandle<'_, _>| {
-            lane.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-        };
-        running.into_iter().flat_map(end).collect()
-    })
-}
-
-impl Program {
-    fn announced_by(message: &str) -> Option<Self> {
-        let message: Value = serde_json::from_str(message).ok()?;
-        let program = Self {
-            executable: message["executable"].as_str()?.into(),
-            source: message["target"]["src_path"].as_str()?.into(),
-            package_dir: Path::new(message["manifest_path"].as_str()?).parent()?.into(),
-        };
-        (message["profile"]["test"] == true).then_some(program)
-    }
-
-    fn turn(&self) -> Turn {
-        match self.package_dir.file_name().and_then(|name| name.to_str()) {
-            Some("chaos") => Turn::Idle,
-            Some("manager" | "proxy") => Turn::Alone,
-            Some("overlay-net" | "transport") => Turn::Last,
-            _ => Turn::Beside,
-        }
-    }
-
-    fn command(&self) -> Command {
-        let mut command = Command::new(&self.executable);
-        if self.turn() == Turn::Idle {
-            command = Command::new("nice");
-            command.arg("-n19").arg(&self.executable);
-        }
-        command.current_dir(&self.package_dir).stdin(Stdio::null());
-        command
-    }
-
-    /// Prints the output in one piece, so that it does not mix with that of the multi-host tests.
-    fn run(&self, args: &[&str]) -> Result<()> {
-        let (mut reader, writer) = std::io::pipe()?;
-        let mut child =
-            self.command().args(args).stdout(writer.try_clone()?).stderr(writer).spawn()?;
-        let mut output = Vec::new();
-        reader.read_to_end(&mut output)?;
-        let (status, output) = (child.wait()?, String::from_utf8_lossy(&output));
-        println!("\nRan {}\n{output}", self.source.display());
-        ensure!(status.success(), "{status}");
-        Ok(())
-    }
+/// `cargo nextest VERB`. nextest is installed if this machine lacks it.
+pub(crate) fn nextest(verb: &str) -> Result<Command> {
+    let mut command = Command::new(tools::rust_program("cargo-nextest", NEXTEST_VERSION)?);
+    command.env("CARGO", cargo(&[]).get_program()).current_dir(root());
+    without_package(&mut command).args(["nextest", verb]);
+    Ok(command)
 }

@@ -34,7 +34,6 @@ fn root_in_random_clusters_everybody_reaches_exactly_what_the_rule_says() {
 }
 
 #[test]
-#[ignore = "long: ten new clusters; `SHOAL_ACCESS_SEED` repeats a run"]
 fn root_in_many_more_random_clusters_everybody_reaches_what_the_rule_says() {
     let chosen = std::env::var("SHOAL_ACCESS_SEED").ok().map(|seed| seed.parse().unwrap());
     let first: u64 = chosen.unwrap_or_else(|| rand::random::<u32>().into());

@@ -151,7 +151,6 @@ fn root_git_urls_reach_neither_programs_nor_files_of_the_host() {
 }
 
 #[test]
-#[ignore = "long: git fills 2 GiB of memory"]
 fn root_a_repository_that_names_a_billion_files_gets_an_error() {
     scene(
         r#"
@@ -234,7 +233,6 @@ fn root_a_daemon_killed_during_a_build_leaves_nothing_half_made() {
 }
 
 #[test]
-#[ignore = "long: run by `cargo xtask long`"]
 fn root_a_daemon_killed_in_every_step_leaves_nothing_half_made() {
     killed(1);
 }
@@ -263,7 +261,6 @@ fn root_a_full_disk_fails_a_build_clearly_until_there_is_room() {
 }
 
 #[test]
-#[ignore = "long: run by `cargo xtask long`"]
 fn root_a_build_fails_clearly_at_each_file_that_the_disk_refuses() {
     starved("nr_inodes", "iused", "", 1);
 }

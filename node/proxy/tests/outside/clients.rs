@@ -35,7 +35,6 @@ fn a_client_that_also_knows_a_larger_curve_is_not_asked_for_it() {
 }
 
 #[test]
-#[ignore = "needs h2spec"]
 fn h2spec_passes_at_least_as_many_cases_as_with_caddy() {
     let (mut site, tasks) = Site::echoing();
     // h2spec sends the name that it connects to.
@@ -53,7 +52,6 @@ fn h2spec_passes_at_least_as_many_cases_as_with_caddy() {
 }
 
 #[test]
-#[ignore = "needs testssl.sh, and takes minutes"]
 fn testssl_finds_nothing_above_low() {
     let (mut site, tasks) = Site::echoing();
     // These headers are the choice of a route's owner, and testssl counts their lack against the server.
@@ -76,7 +74,6 @@ fn testssl_finds_nothing_above_low() {
 }
 
 #[test]
-#[ignore = "needs grpcurl"]
 fn grpcurl_gets_its_messages_and_trailers() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let site = Site::new(runtime.block_on(crate::grpc::start_task()));
@@ -105,7 +102,6 @@ const PAGE: &str = "<script type=module>
 </script>";
 
 #[test]
-#[ignore = "needs Chromium"]
 fn a_browser_gets_http2_a_web_socket_and_events() {
     let tasks = Tasks::start(|head, wire| match head.target() {
         "/" => Some(()).inspect(|()| wire.answer(200, "Content-Type: text/html\r\n", PAGE)),

@@ -283,10 +283,7 @@ impl Traefik {
             dir.display(),
             api.port
         );
-        let installed =
-            Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/traefik-3.7.1/bin/traefik");
-        let mut command =
-            Command::new(if installed.exists() { installed } else { "traefik".into() });
+        let mut command = Command::new("traefik");
         let child = command.args(flags.split(' ')).stdin(Stdio::null()).spawn();
         let process = Process(
             child.expect("Traefik 3 is on the PATH, or `cargo xtask test` has installed it"),
