@@ -41,7 +41,8 @@ function Frame({ session }: { session: Session }) {
   status.use();
   outage.use();
   useEffect(watchStatus, []);
-  useEffect(() => (inCluster() ? watchCluster() : undefined), [inCluster()]);
+  const isInCluster = inCluster();
+  useEffect(() => (isInCluster ? watchCluster() : undefined), [isInCluster]);
   useEffect(() => {
     setMenuOpen(false);
     scrollTo(0, 0);

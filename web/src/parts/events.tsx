@@ -57,6 +57,7 @@ function useEvents(about: About, type: string[]) {
       stopped = true;
       stop();
     };
+    // eslint-disable-next-line react-hooks/exhaustive-deps -- `about` is a new object in each render, so its text is compared.
   }, [JSON.stringify(about), type]);
   return shown;
 }

@@ -50,6 +50,7 @@ function useLines(key: string, source: LogSource, search: string) {
       stopped = true;
       stop();
     };
+    // eslint-disable-next-line react-hooks/exhaustive-deps -- `source` is a new function in each render, and `key` stands for it.
   }, [key, search]);
   return shown;
 }
@@ -90,6 +91,7 @@ export function Logs(props: { id: string; source: LogSource; exits?: Numbered[] 
   useLayoutEffect(() => {
     const element = box.current!;
     element.scrollTop = element.scrollHeight - (paused ? fromEnd.current : 0);
+    // eslint-disable-next-line react-hooks/exhaustive-deps -- A paused log scrolls only when it shows older lines.
   }, [paused ? limit : lines]);
   const scrolled = () => {
     const { scrollHeight, scrollTop, clientHeight } = box.current!;

@@ -20,6 +20,7 @@ export function Terminal({ target }: { target: { task: string } | { container: s
       left = true;
       close();
     };
+    // eslint-disable-next-line react-hooks/exhaustive-deps -- `target` is a new object in each render, which must not restart the shell.
   }, [attempt]);
   const words = "task" in target ? `svc exec -it ${target.task}` : `exec -it ${target.container}`;
   return (

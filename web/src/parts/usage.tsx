@@ -28,10 +28,11 @@ export const latest = (series: V1["UsageSeries"] | undefined, measure: Measure) 
 export function Usage({ of }: { of: Query }) {
   const [span, setSpan] = useState<keyof typeof SPANS>("1 h");
   const usage = useUsage({ ...of, seconds: SPANS[span], points: 360 });
+  const byPart = !of?.node;
   // The page renders with each change in the cluster, and the canvases need not.
   const charts = useMemo(
-    () => usage.data && <Charts history={usage.data} byPart={!of?.node} />,
-    [usage.data],
+    () => usage.data && <Charts history={usage.data} byPart={byPart} />,
+    [usage.data, byPart],
   );
   const spans = Object.keys(SPANS) as (keyof typeof SPANS)[];
   const aside = <Choice label="Time span" options={spans} value={span} onChange={setSpan} />;

@@ -40,7 +40,8 @@ export function useLoad<T>(
     const abort = new AbortController();
     let timer: ReturnType<typeof setTimeout> | undefined;
     let [running, wanted] = [false, false];
-    const reload = throttled(RELOAD_GAP_MS, async () => {
+    const reload = throttled(RELOAD_GAP_MS, () => void loadOnce());
+    const loadOnce = async () => {
       wanted = true;
       if (running || document.hidden || abort.signal.aborted) return;
       [running, wanted] = [true, false];
@@ -55,14 +56,17 @@ export function useLoad<T>(
       const waitMs = result.error && !noRetry ? RETRY_MS : everyMs;
       if (wanted) reload();
       else if (waitMs) timer = setTimeout(reload, waitMs);
-    });
+    };
     latest.current.reload = reload;
     document.addEventListener("visibilitychange", () => wanted && reload(), {
       signal: abort.signal,
     });
     return () => abort.abort();
+    // eslint-disable-next-line react-hooks/exhaustive-deps -- Only another question may end the load that is running.
   }, [key]);
-  useEffect(() => latest.current.reload(), [key, actionsDone.use(), ...on]);
+  const actionCount = actionsDone.use();
+  // eslint-disable-next-line react-hooks/exhaustive-deps -- The caller chooses what else causes a reload.
+  useEffect(() => latest.current.reload(), [key, actionCount, ...on]);
 
   return state.key === key ? state : {};
 }

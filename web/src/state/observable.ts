@@ -14,14 +14,19 @@ export class Observable<T> {
 
   /** A hook: the component renders again whenever the value is replaced. */
   use(): T {
-    const [, setSeen] = useState(this.value);
-    useLayoutEffect(() => {
-      this.listeners.add(setSeen);
-      setSeen(this.value);
-      return () => void this.listeners.delete(setSeen);
-    }, [this]);
-    return this.value;
+    // eslint-disable-next-line react-hooks/rules-of-hooks -- This class is no component, and this method is a hook.
+    return useObservable(this, this.listeners);
   }
+}
+
+function useObservable<T>(observable: { value: T }, listeners: Set<(value: T) => void>): T {
+  const [, setSeen] = useState(observable.value);
+  useLayoutEffect(() => {
+    listeners.add(setSeen);
+    setSeen(observable.value);
+    return () => void listeners.delete(setSeen);
+  }, [observable, listeners]);
+  return observable.value;
 }
 
 /** Wraps `work` so that it runs soon after each call, but at most once in `gapMs`. */

@@ -109,7 +109,7 @@ function Dialog({ action }: { action: Action<string> }) {
   const words = action.command(values).filter((it): it is string => !!it);
   return (
     <Modal label={title} onClose={close}>
-      <form class="flow" onSubmit={submit}>
+      <form class="flow" onSubmit={(event) => void submit(event)}>
         <h2>{title}</h2>
         {action.text && <p>{action.text}</p>}
         {fields.map(([key, field]) => (

@@ -31,6 +31,8 @@ export function Chart(props: Props) {
   const plot = useRef<uPlot | null>(null);
   const [pointed, setPointed] = useState<number | null | undefined>(null);
   const data: uPlot.AlignedData = [times, ...lines.map((line) => line.values)];
+  const isDark = dark.use();
+  const names = lines.map((line) => line.name).join();
 
   useEffect(() => {
     const element = box.current!;
@@ -44,7 +46,9 @@ export function Chart(props: Props) {
       observer.disconnect();
       made.destroy();
     };
-  }, [dark.use(), lines.map((line) => line.name).join()]);
+    // eslint-disable-next-line react-hooks/exhaustive-deps -- Only other colours or lines need a new plot.
+  }, [isDark, names]);
+  // eslint-disable-next-line react-hooks/exhaustive-deps -- `data` is a new array in each render, and new values come with new times.
   useEffect(() => plot.current?.setData(data), [times]);
 
   const shown = ({ values }: Line) =>

@@ -50,7 +50,7 @@ export function Command({ line }: { line: string }) {
   const rest = printable(line).replace(/^shoal(?= )/, "");
   const prefix = line.startsWith("shoal ") ? start : "";
   const text = prefix + rest;
-  const copy = () => navigator.clipboard.writeText(text).then(() => setCopied(text));
+  const copy = () => void navigator.clipboard.writeText(text).then(() => setCopied(text));
   return (
     <div class="command">
       <code>
