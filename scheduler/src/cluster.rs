@@ -92,7 +92,7 @@ impl Cluster {
         {
             self.record_failure(task.service_id, node_id, task.status.at);
         }
-        // An unassigned task with a node is one of a global service; it takes its place when it is assigned.
+        // A task of a global service has its node before it is assigned. It counts for that node only once it is assigned.
         let assigned = task.occupies_node() && task.status.state >= TaskState::Assigned;
         let entry = task.node_id.filter(|_| assigned).map(|node_id| self.entry_of(task, node_id));
         let service = self.services.get(&task.service_id);

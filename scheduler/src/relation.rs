@@ -27,7 +27,7 @@ impl Relation {
         self.declared_by.as_ref().unwrap_or(&self.affinity.service)
     }
 
-    /// Otherwise it is apart.
+    /// Whether the affinity is `--near`. If not, it is `--apart`.
     pub fn is_near(&self) -> bool {
         self.affinity.kind == AffinityKind::Near
     }
@@ -37,7 +37,8 @@ impl Relation {
         !self.affinity.is_preference
     }
 
-    /// Nobody knows where the nodes without the label are. So they are neither near nor apart from each other.
+    /// The place that the node belongs to. The location of nodes without the label is unknown, so they count neither as
+    /// near each other nor as apart.
     pub fn place_of(&self, node: &Node) -> Place {
         let Some(label) = &self.affinity.label else { return Place::Node(node.id) };
         match node.spec.labels.get(label) {
@@ -46,8 +47,8 @@ impl Relation {
         }
     }
 
-    /// Whether the tasks on this node count. Those of a lost node would attract tasks to nothing, and would keep their
-    /// own replacements out of their place.
+    /// Whether the tasks on this node count for affinities. Those of a lost node do not: they would attract other tasks in
+    /// vain, and keep their own replacements away.
     pub fn counts(node: &Node) -> bool {
         !node.is_down() && !node.is_shutting_down()
     }

@@ -46,7 +46,7 @@ pub fn schedule(cluster: &mut Cluster, requests: &[TaskRequest], now: Timestamp)
             }
         }
     }
-    // The reasons are those that hold when everything else has its place.
+    // The refusals are computed last, so that they describe the cluster after all other tasks are placed.
     for group in left {
         freed.clear();
         freed.extend(group.iter().filter(|r| !cluster.is_placed(r)));
@@ -140,7 +140,8 @@ fn place_group(
             break;
         }
     }
-    // Ranking passes over the nodes that are short of disk. They are the last resort for the tasks that they had.
+    // Ranking skips nodes that are short of disk space. A task that has found no other node may still return to such a
+    // node if it ran there before.
     for request in free {
         if let Some(node_id) = request.last_node.filter(|_| !cluster.is_placed(request)) {
             place_pinned(cluster, request, &[node_id], placements);

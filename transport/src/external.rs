@@ -1,6 +1,6 @@
 //! Has certificates signed by a service outside the cluster, in CFSSL's protocol over mutual TLS.
 //!
-//! The service is not believed: its answer must be the certificate that was asked for, and one that nodes accept.
+//! The service's answer is checked: it must be the certificate that was asked for, and one that nodes accept.
 
 use crate::ca::{BACKDATE, SigningRequest, Subject};
 use crate::files::pem;
@@ -164,7 +164,7 @@ fn check(der: &[u8], order: &Order<'_>) -> Result<(), ExternalError> {
     }
     let validity = parsed.tbs_certificate.validity;
     let [from, until] = [validity.not_before, validity.not_after].map(|it| it.to_unix_duration());
-    // A node takes its certificate to be backdated, and would renew a shorter one too late.
+    // A node assumes that its certificate is backdated, and would renew one with a shorter life too late.
     if until.saturating_sub(from) < BACKDATE * 2 {
         return Err(ExternalError::Life);
     }

@@ -41,13 +41,14 @@ pub fn relay(plain: Plain<'_>, carrier: Carrier) -> BoxFuture<'_, io::Result<()>
         let (source, sink) = tokio::io::split(plain);
         let (from_peer, to_peer) = tokio::io::split(carrier);
         let (to_peer, window) = (Mutex::new(to_peer), Semaphore::new(WINDOW_FRAMES));
-        // The queue has one more slot than the window, for the frame that ends the stream.
+        // Reserve one more slot than the window, for the frame that ends the stream, so that a full window can't block the
+        // close.
         let (queue, queued) = mpsc::channel(WINDOW_FRAMES + 1);
         let mut receiving = pin!(receive(from_peer, queue, &window));
         let mut delivering = pin!(deliver(queued, sink, &to_peer));
         let mut sending = pin!(send(source, &to_peer, &window));
         let (mut delivered, mut sent, mut is_taken) = (None, None, false);
-        // An end that has failed waits for no `TAKEN`: its peer may have failed too.
+        // After a failure this end does not wait for `TAKEN`, because its peer may have failed too.
         while !matches!(
             (&delivered, &sent, is_taken),
             (Some(_), Some(_), true) | (Some(Err(_)), Some(_), _) | (_, Some(Err(_)), _)
@@ -58,7 +59,7 @@ pub fn relay(plain: Plain<'_>, carrier: Carrier) -> BoxFuture<'_, io::Result<()>
                 _ = window.acquire_many(WINDOW_FRAMES as u32), if sent.is_some() && !is_taken => is_taken = true,
                 is_whole = &mut receiving => {
                     let mut patience = pin!(tokio::time::sleep(LINGER_MAX));
-                    // Sending goes on, because it may hold the lock.
+                    // `sending` is still polled, because it may hold the lock on `to_peer` that `delivering` needs.
                     while delivered.is_none() {
                         tokio::select! {
                             outcome = &mut delivering => delivered = Some(outcome),
@@ -72,8 +73,8 @@ pub fn relay(plain: Plain<'_>, carrier: Carrier) -> BoxFuture<'_, io::Result<()>
                 }
             }
         }
-        // Closing with unread bytes could reset the carrier, and take the last of ours along. Delivery goes on,
-        // because it may hold the lock.
+        // The carrier is read to its end, because closing it with unread bytes could reset it and lose the last bytes that
+        // we sent. `delivering` is still polled, because it may hold the lock on `to_peer`.
         let closing = async {
             drop(to_peer.lock().await.shutdown().await);
             receiving.await
@@ -107,7 +108,7 @@ async fn receive(
         if from_peer.read_exact(&mut data).await.is_err() {
             break;
         }
-        // A closed queue means that `plain` takes no more. It may still have something to say.
+        // A closed queue is no error. It means that `plain` takes no more data, but it may still send some.
         if let Err(mpsc::error::TrySendError::Full(_)) = queue.try_send(data) {
             break;
         }

@@ -11,7 +11,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// A join takes milliseconds. This long after its first call a peer counts as silent again.
+/// A peer that has made a call is protected for this long, and then counts as silent again. A join takes only
+/// milliseconds.
 const CALL_GRACE: Duration = Duration::from_secs(2);
 
 #[derive(Default)]

@@ -410,7 +410,8 @@ impl Channel {
     /// Makes a call with one request message and one response message.
     pub async fn ask<M: Message + Default>(&self, path: &str, request: impl Message) -> Result<M> {
         let (output, mut input) = self.call(path, &[]).await?;
-        // A refusal may come first, and says more.
+        // The other side may refuse the call before it reads the request. Its status then explains more than a failure to
+        // send.
         drop(output.send(request).await);
         drop(output);
         let answer = input.one().await?;

@@ -72,7 +72,8 @@ fn environment(node: &Node) -> Result<Vec<String>> {
         if value.is_null() {
             all.insert(name.to_owned());
         } else if let Some(text) = value.reported(value.text()) {
-            // Compose has no placeholders, so its files hand templates to other programs.
+            // Compose has no placeholders of its own. A template in its files is therefore meant for another program, and
+            // is escaped.
             let escaped = template::escape_foreign(text);
             if escaped.is_some() {
                 value.warn("it is not a valid template, and is passed on as it is written");

@@ -384,7 +384,8 @@ fn in_order(mut left: Vec<(&Node, Service)>) -> Vec<Service> {
             service.dependencies.iter().find_map(|on| waiting.get(&on.service).copied())
         };
         if left.iter().all(|(_, it)| awaited(it).is_some()) {
-            // Every service waits for another, so this many steps end inside a cycle.
+            // Every remaining service waits for another. After as many steps as there are services, the walk must be
+            // inside a cycle.
             let at = (0..left.len()).fold(0, |at, _| awaited(&left[at].1).unwrap_or(at));
             let (node, service) = &mut left[at];
             node.get("depends_on")
@@ -394,7 +395,8 @@ fn in_order(mut left: Vec<(&Node, Service)>) -> Vec<Service> {
         }
         let mut ready: Vec<_>;
         (ready, left) = left.into_iter().partition(|(_, it)| awaited(it).is_none());
-        // A service that is apart from another would otherwise take all nodes before that one has any.
+        // Services with an affinity come last. One that must be apart from another could otherwise take all nodes before
+        // the other has any.
         ready.sort_by_key(|(_, it)| it.spec.shoal.near.len() + it.spec.shoal.apart.len() > 0);
         ordered.extend(ready.into_iter().map(|(_, service)| service));
     }

@@ -140,7 +140,7 @@ impl<'a> Fields<'a> {
 
     /// Any key may begin with `x-`, so one of Shoal's that is misplaced or misspelt would be dropped without a word.
     fn warn_if_mistaken(&self, key: &str, node: &Node) {
-        // A short key may have only one slip, or else a user's `x-notes` would pass for `x-routes`.
+        // A short key may differ by only one letter, or a user's own `x-notes` would be taken for a misspelt `x-routes`.
         let slips_max = if key.len() <= "x-routes".len() { 1 } else { 2 };
         let is_close = |it: &&str| {
             it.starts_with("x-")

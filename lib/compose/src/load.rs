@@ -317,7 +317,7 @@ impl Loader<'_, '_> {
         for section in SECTIONS {
             for (name, node) in fields.entries(section) {
                 let own = root.section(section)?;
-                // Two files may well include the same third.
+                // Two files may include the same third file.
                 if let Some(own) =
                     own.get(name).filter(|own| yaml::write(own, false) != yaml::write(node, false))
                 {
@@ -337,7 +337,7 @@ impl Loader<'_, '_> {
             let mut found = Variables::new();
             let listed = files.reported(files.items()).unwrap_or_default();
             each(listed, |file| self.env_file(file, &mut found));
-            // The conversion names a section of the wrong shape.
+            // A section of the wrong shape is skipped here. The conversion reports it later.
             let Ok(entries) = service.section(section) else { continue };
             for (name, value) in found {
                 entries.entry(name).or_insert_with(|| files.with_text(value));
@@ -389,7 +389,7 @@ pub(crate) fn top_level(root: &Node) -> Result<Fields<'_>> {
     let mut fields = Fields::of(root)?;
     fields.text("version");
     fields.text("name");
-    // Loading has moved it into the other sections.
+    // `load` has already merged the included files into the other sections.
     fields.take("include");
     fields.disregard("models", "Shoal runs no models");
     Ok(fields)

@@ -217,7 +217,7 @@ impl<'a> Declared<'a> {
         fields.done();
         spec.labels_to_settings().map_err(|err| node.error(err))?;
         sources.iter().flatten().try_for_each(|source| source.text().map(drop))?;
-        // The file that is kept with a version has lost the `content` of its secrets.
+        // The file that is stored with a stack's version no longer has the `content` of its secrets.
         let count = sources.iter().flatten().count();
         if count > 1 || (count == 0 && !node.is_standalone()) {
             return Err(

@@ -200,7 +200,7 @@ pub(crate) fn attachments(
 fn network_mode(node: &Node, has_networks: bool) -> Result<Option<&str>> {
     match node.text()? {
         "" | "default" => {}
-        // This is how traffic is forced through a VPN or a proxy.
+        // People use these modes to force traffic through a VPN or a proxy, so ignoring them would not be safe.
         shared if shared.starts_with("service:") || shared.starts_with("container:") => {
             return Err(node.error(
                 "not supported: a task has a network namespace of its own, so its traffic would \
@@ -353,7 +353,7 @@ fn written(node: &Node) -> Result<Written> {
                 fields.required("target", node)?.text()?,
                 fields.text("protocol").filter(|it| !it.is_empty()).unwrap_or("tcp"),
             );
-            // A hint for readers.
+            // This key only informs whoever reads the file, so it is accepted and has no effect.
             fields.text("app_protocol");
             let mode = fields.word("mode", &[PublishMode::Ingress, PublishMode::Host]);
             settings.publish_mode = mode.unwrap_or_default();

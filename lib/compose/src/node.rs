@@ -66,7 +66,7 @@ pub(crate) enum Body {
 }
 
 impl Node {
-    /// Another value in the same place.
+    /// A node with another value, and with this node's file, line and key.
     pub(crate) fn with(&self, body: Body) -> Self {
         Self {
             source: self.source.clone(),
@@ -81,7 +81,7 @@ impl Node {
         self.with(Body::Text(text.into()))
     }
 
-    /// A mapping in the same place.
+    /// A mapping of these texts, with this node's file, line and key.
     pub(crate) fn with_texts(&self, pairs: &[(&str, &str)]) -> Self {
         let entries = pairs.iter().map(|(key, text)| ((*key).to_owned(), self.with_text(*text)));
         self.with(Body::Map(entries.collect()))

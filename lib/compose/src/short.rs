@@ -87,7 +87,7 @@ fn hosts(node: &mut Node) -> Result<()> {
     let Body::Map(entries) = &mut node.body else { return Ok(()) };
     let mut lines = Vec::new();
     for (host, addresses) in entries {
-        // Each line repeats the name.
+        // The host's name is copied into one line for each address, so it is checked first.
         addresses.with_text(host).name()?;
         list(addresses)?;
         for address in addresses.items()? {
@@ -169,7 +169,7 @@ fn volume(node: &mut Node) -> Result<()> {
                     (long.section("bind")?, "propagation", node.with_text(option))
                 }
                 "z" | "Z" => (long.section("bind")?, "selinux", node.with_text(option)),
-                // Swarm ignores it too.
+                // An unknown option is only a warning, because Swarm ignores it too.
                 _ => {
                     let hint =
                         suggestion(option, ["ro", "nocopy", "rshared", "rslave", "rprivate"]);

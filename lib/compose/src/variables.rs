@@ -143,7 +143,8 @@ impl<'a> Interpolation<'a> {
                 Some(value) => {
                     let mut after = lines.clone();
                     let template = unquoted(value, &mut after.by_ref().map(|(line, _)| line));
-                    // A quote that is never closed has read the rest of the file, and each line may have one.
+                    // An unclosed quote is searched for to the end of the file, and every line could have one. So that
+                    // search counts against the budget.
                     let cost = if template.is_ok() { 0 } else { text.len() };
                     self.files.spend(cost).map_err(|err| Error::Invalid(placed(&err)))?;
                     let lookup = |name: &str| outer.get(name).or_else(|| found.get(name)).cloned();

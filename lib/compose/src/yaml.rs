@@ -102,7 +102,8 @@ fn tag_of(node: &Node, tag: Option<&saphyr_parser::Tag>) -> Result<Option<Tag>> 
         (false, "override") => Ok(Some(Tag::Override)),
         (true, "binary") => Err(node.error("`!!binary` is not supported: write the text itself")),
         (true, _) => Ok(None),
-        // Without the tag that was meant, the value would be merged with the one that it was to replace.
+        // A tag that looks like a misspelt `!reset` or `!override` is an error. Ignoring it would merge the value with the
+        // one that it was meant to replace.
         (false, other) => match suggestion(other, ["reset", "override"]).as_str() {
             "" => {
                 node.warn(format!("the tag `!{other}` has no effect"));

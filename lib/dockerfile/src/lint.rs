@@ -153,7 +153,7 @@ pub fn lint(file: &Dockerfile, around: &Surroundings) -> Result<Vec<Finding>> {
     for instruction in &file.instructions {
         linter.form(instruction);
         linter.meaning(instruction);
-        // The rules ignore mistakes, and so also the end of the budget.
+        // The rules ignore all errors, including an exhausted budget, so the budget is checked here.
         around.budget.check()?;
     }
     linter.findings.sort_by_key(|finding| finding.lines);

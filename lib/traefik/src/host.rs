@@ -98,7 +98,7 @@ impl<'a> Site<'_, 'a> {
         let mut live: Vec<&Entry<'a>> = Vec::new();
         for entry in entries {
             let hides = |earlier: &&&Entry<'a>| {
-                // An own route does not take the place of a guard below it.
+                // A route of Shoal's own does not hide a guarded router for a path below it.
                 let is_unguarded = entry.opening().is_some_and(|found| !is_guarded(&found.options));
                 let is_before = earlier.rank > entry.rank
                     || (earlier.claim.region == entry.claim.region && self.is_named(earlier));
@@ -275,7 +275,7 @@ impl<'a> Site<'_, 'a> {
         Some(Refusal::conflict(format!("it is a route of service `{}`", own.service_name)))
     }
 
-    /// Reports on an entry. A twin for plain HTTP is not worth a line.
+    /// Adds an entry's outcome to the report. The twin of a route, which only redirects plain HTTP, is left out.
     fn tell(&self, entry: &Entry<'a>, refusal: Option<Refusal>, out: &mut Translation) {
         if entry.is_redirect || !self.is_named(entry) {
             return;

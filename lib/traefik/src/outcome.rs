@@ -1,4 +1,4 @@
-//! What the labels of a cluster come to.
+//! The result of translating the labels of a cluster.
 
 use shoal_model::ServiceId;
 use shoal_model::route::{RouteKey, RouteSpec};

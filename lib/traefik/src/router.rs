@@ -91,7 +91,8 @@ pub(crate) fn claims<'a>(
         }
         for term in terms {
             let claim = router.claim(term, &judged);
-            // The narrow claim stays too, since an own route may replace the one for the whole host.
+            // The router's narrow claim is kept as well, because a route of Shoal's own may replace the claim on the whole
+            // host.
             if router.client_certificates().is_some() {
                 claims.push(Claim {
                     region: Region::default(),
@@ -364,8 +365,8 @@ fn read_target<'a>(service: Definition<'a>, notes: &mut Vec<String>) -> Result<T
     if target.port == 0 { Err(NO_PORT.to_owned()) } else { Ok(target) }
 }
 
-/// Closes the claims of one service that 0.1.0 did not open, so that an upgrade opens nothing that nobody has seen. The
-/// others keep to what the proxies of that version can match.
+/// Closes the claims of one service that 0.1.0 did not open, so that an upgrade opens no route that the user has not
+/// reviewed. The other claims are limited to what the proxies of that version can match.
 fn keep_to_what_was_open(scope: &Scope<'_>, source: &Source, claims: &mut [Claim<'_>]) {
     let has = |claim: &Claim<'_>, key| {
         claim.source.routers.get(claim.router).is_some_and(|section| section.contains_key(key))
@@ -374,7 +375,7 @@ fn keep_to_what_was_open(scope: &Scope<'_>, source: &Source, claims: &mut [Claim
         let host = claim.term.host.clone();
         claims.iter().filter(move |other| other.term.host == host)
     };
-    // That version opened no route of a service if it could not honour a router that may have guarded something.
+    // Version 0.1.0 opened none of a service's routes if it could not honour one router that may have been a guard.
     let closed_all = claims.iter().any(|claim| {
         let is_twin = claim.ports != Ports::Secure
             && others(claim)

@@ -150,7 +150,8 @@ impl<'a> Extractor<'a> {
             Kind::CharDevice => node(SFlag::S_IFCHR)?,
             Kind::BlockDevice => node(SFlag::S_IFBLK)?,
         }
-        // If the container has swapped it, a program of its own must not get this entry's owner and mode.
+        // The container may have swapped the new entry for a program of its own, which must not get this entry's owner and
+        // mode.
         let made = parent.child(name)?.filter(|made| made.kind() == Some(entry.kind));
         unless_read_only(set_metadata(&made.ok_or(Errno::ESTALE)?, entry))
     }

@@ -62,7 +62,7 @@ impl<R: BufRead> Filter<R> {
             }
             match input.write(self.source.fill_buf()?) {
                 Err(err) if err.kind() == ErrorKind::WouldBlock => {}
-                // The end of the source or of the program. The exit code tells which.
+                // Either the source or the program has ended. The program's exit code shows which.
                 Ok(0) | Err(_) => self.input = None,
                 Ok(count) => self.source.consume(count),
             }

@@ -99,7 +99,7 @@ impl Tree {
             let free = format!(".removing-{}", self.moved);
             self.moved += 1;
             match renameat(dir, name, &self.top, free.as_str()) {
-                // The content has something of that name.
+                // The tree that is being removed already has an entry of this name, so try the next name.
                 Err(Errno::EEXIST | Errno::ENOTEMPTY | Errno::ENOTDIR) => {}
                 other => return other,
             }

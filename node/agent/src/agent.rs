@@ -241,7 +241,7 @@ impl AgentHandle {
 
     /// Lets a fenced task move as soon as it has exited, without waiting for slower containers.
     async fn keep_reporting_exits(&self) -> Infallible {
-        // The start of a container that has not run yet may be under way.
+        // A container that has not run yet counts as one that may run, because its start may be under way.
         let may_run = |phase: &ContainerPhase| !matches!(phase, ContainerPhase::Exited(_));
         loop {
             tokio::time::sleep(EXITS_POLL_PERIOD).await;
@@ -270,7 +270,7 @@ impl AgentHandle {
     }
 
     async fn tell(&self, announcement: Announcement) -> bool {
-        // A session that ends drops `done`, and the next one gets the announcement again.
+        // If the session ends, it drops `done`. The announcement is then sent again, to the next session.
         loop {
             let (done, told) = oneshot::channel();
             let sent = self.announcements.send((announcement, done)).await.is_ok();

@@ -82,7 +82,7 @@ impl EngineRuntime {
     ) -> Result<ContainerId, RuntimeError> {
         let mut config = config(task, None)?;
         crate::hardware::grant(task, &mut config);
-        // The labels of a task would make other tools take it for one.
+        // With a task's labels, other tools would mistake this container for a task.
         config.labels.clear();
         config.owner = Owner::Rehearsal;
         config.host.network_mode = shoal_engine::NetworkMode::None;

@@ -57,7 +57,7 @@ impl FileDir {
             return Ok(None);
         }
         self.mount()?;
-        // A template changes with the files that it quotes.
+        // Every file is compared, because a templated file changes when the files that it includes do.
         for (place, file) in files.iter().enumerate() {
             let (path, data) = (self.file(place), &file.content.data.0);
             if !fs::read(&path).is_ok_and(|old| old == *data) {

@@ -31,7 +31,8 @@ pub(crate) fn grant(task: &Task, config: &mut ContainerConfig) {
     }
     if task.spec.node_network == Some(NodeNetwork::Host) {
         host.network_mode = NetworkMode::Host;
-        // The program listens on the node itself. The ports only keep two such tasks apart.
+        // The program listens directly on the node, so nothing is forwarded. Its published ports only keep the scheduler
+        // from putting two such tasks on one node.
         host.port_bindings.clear();
     }
     // Local networks get their interfaces first.

@@ -266,7 +266,7 @@ struct Feed<'a> {
     applying: Option<BoxFuture<'a, Result<Version, SinkError>>>,
     /// A version that is in force, and waits for its turn in `draining`.
     undrained: Option<Version>,
-    /// Yields a version when the leader may hear of it. Later states are applied meanwhile.
+    /// Yields a version once it may be acknowledged to the leader. Later states are applied in the meantime.
     draining: Option<BoxFuture<'a, Version>>,
     failures: u32,
     retry_at: Option<Instant>,

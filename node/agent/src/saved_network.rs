@@ -31,7 +31,8 @@ impl SavedNetwork {
         let mut base = self.base.lock().await;
         if let Some((before, checksum)) = &*base {
             let changes = state.changes_since(before);
-            // With this limit, a save writes about the square root of the records on average, which is the least.
+            // The whole state is written again once the changes exceed this limit. A save then writes about the square
+            // root of the number of records on average, which is the least possible.
             let records = state.services.len() + state.endpoints.len() + state.daemons.len();
             if changes.len().pow(2) < records {
                 return self.save_changes(*checksum, state, changes).await;

@@ -69,7 +69,7 @@ impl Assignment {
         }
         match self.task.desired {
             TaskState::Remove => Wanted::Gone,
-            // The managers have given the task up: it may have been replaced.
+            // The managers count the task as ended, and may have replaced it already.
             _ if self.task.status.state.is_terminal() => Wanted::Shutdown,
             TaskState::Running => Wanted::Running,
             desired if desired > TaskState::Running => Wanted::Shutdown,
@@ -616,7 +616,7 @@ impl Driver {
         if exit.at == Timestamp::default() {
             exit.at = now;
         }
-        // A new agent has no lease yet, so that alone says nothing about why the container ended.
+        // A new agent has no lease yet, so a missing lease alone does not show that fencing ended the container.
         let lost_lease = exit.interrupted && !self.has_lease(task);
         let excuse = match (exit.fenced, rebooted, lost_lease) {
             (true, _, _) | (false, false, true) => Some(FENCED),
@@ -653,7 +653,7 @@ impl Driver {
         self.forget_unreadiness();
         self.status.ready = false;
         self.status.container = Some(exit.status(id));
-        // A new daemon also finds exits that are on record already, and those that the managers have asked for.
+        // A restarted daemon also finds exits that are recorded already, or that the managers asked for.
         let is_known = self.status.exits.last().is_some_and(|last| last.container_id == Some(id));
         if is_known || self.status.state.is_terminal() || task.desired > TaskState::Running {
             return;

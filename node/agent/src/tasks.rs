@@ -359,7 +359,8 @@ impl Tasks {
         let id = task.id;
         let known = state.tasks.get(&id).map(|sender| sender.borrow().clone());
         if standstill::holds(&state.standstill, &task) {
-            // A task that runs goes on as it is, and gets only the files that a reboot may have taken from it.
+            // The new assignment may be outdated. A known task stays as it was, apart from getting back files that a
+            // reboot has removed.
             let Some(known) = known.as_ref().filter(|known| !known.forgotten) else { return };
             task = Task::clone(&known.task);
         }
@@ -450,7 +451,7 @@ impl Tasks {
     pub(crate) async fn volumes(&self) -> NodeVolumes {
         let runtime = &self.0.shared.runtime;
         let now = self.0.shared.clock.now();
-        // In this order a volume that is made meanwhile counts as present.
+        // With this order of the calls, a volume that is created in between counts as present.
         let known = async {
             let removed = runtime.removed_volumes(now).await?;
             let present: BTreeSet<_> = runtime.volumes().await?.into_iter().collect();
@@ -467,7 +468,8 @@ impl Tasks {
                 let removed = removed.into_iter().filter(told).collect();
                 let mut present = Vec::from_iter(present);
                 if present.len() > VOLUMES_REPORTED_MAX {
-                    // Managers only care for the volumes of tasks. Anonymous ones have the longest names, and go first.
+                    // The managers only need the volumes of tasks. Anonymous volumes have the longest names, so they are
+                    // left out first.
                     present.sort_by_key(String::len);
                     present.truncate(VOLUMES_REPORTED_MAX);
                     present.sort();

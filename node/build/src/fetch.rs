@@ -32,7 +32,8 @@ const GIT_MEMORY_BYTES_MAX: u64 = 2 << 30;
 /// A server can make `git` print without end.
 const GIT_OUTPUT_BYTES_MAX: u64 = 64 << 10;
 const SSH_SETTING: &str = "core.sshCommand";
-/// No settings and no keys of this machine. As in BuildKit any server is believed, unless `/etc/ssh/ssh_known_hosts` differs.
+/// Runs ssh without this machine's settings and keys. As in BuildKit, any host key is accepted unless
+/// `/etc/ssh/ssh_known_hosts` has another for that server.
 const BARE_SSH: &str = "ssh -F /dev/null -o IdentityFile=none -o BatchMode=yes -o PreferredAuthentications=publickey \
     -o UserKnownHostsFile=/dev/null -o StrictHostKeyChecking=accept-new -o LogLevel=ERROR \
     -o ConnectTimeout=30 -o ServerAliveInterval=40";

@@ -337,7 +337,8 @@ impl Job<'_> {
         if known.is_some_and(|known| (known.created, known.image.as_ref()) == (found.created, id)) {
             stage.advance(&miss.key, text, self.time(found.created), files);
         } else {
-            // Only this build has chosen to trust its imports. Their records just keep their layers from being swept.
+            // Only this build has chosen to trust the caches that it imports. Their steps are stored under another key,
+            // which other builds don't find, and which only keeps their layers from being removed.
             let own_key = if is_imported { miss.key.imported() } else { miss.key.clone() };
             self.remember(stage, (miss, own_key), found.created, files).await?;
         }

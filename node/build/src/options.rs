@@ -221,7 +221,7 @@ impl CacheExport {
             match (key.as_str(), value.as_str()) {
                 ("image-manifest" | "oci-mediatypes", "true") => {}
                 ("ref", _) | ("compression", "gzip") if kind == "registry" => {}
-                // The client keeps the list of its layout.
+                // These options are handled by the client, which keeps the index of its own layout.
                 ("dest" | "tag" | "reset", _) | ("compression", "uncompressed")
                     if kind == "local" => {}
                 ("mode", "min" | "max") => export.has_all_stages = value == "max",

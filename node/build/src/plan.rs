@@ -35,7 +35,7 @@ pub(crate) struct StagePlan {
 
 impl Plan {
     pub(crate) fn new(text: &str, options: &BuildOptions) -> Result<Self> {
-        // Each platform has a plan of its own.
+        // The text counts against the budget each time, because each platform has a plan of its own.
         options.budget.keep(text.len())?;
         let file = Dockerfile::parse(text)?;
         let is_strict = CheckOptions::of(&file, &options.args)?.is_fatal;

@@ -55,7 +55,7 @@ impl Grep {
             }
         };
         let found = lines.ready_chunks(BATCH_LINES_MAX).then(search);
-        // The work is only lost while the daemon stops.
+        // A search fails only while the daemon shuts down, and its lines are then dropped.
         found.flat_map(|batch| stream::iter(batch.unwrap_or_default())).boxed()
     }
 

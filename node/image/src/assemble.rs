@@ -185,7 +185,8 @@ impl Assembly {
             role.assign(index, &id, old.is_none());
             let notes = index.notes_mut(&id);
             notes.origin = origin;
-            // Services may be pinned to the same image in other blobs.
+            // Services may be pinned to the old manifest, which describes the same image with other blobs. So its digest
+            // is remembered.
             notes.shared.twins.extend(old.filter(|old| *old != manifest));
             Ok(self.inner.lease(&id, holder))
         })

@@ -52,7 +52,8 @@ impl Codec {
     }
 }
 
-/// Writes the compressed form of a blob to a temporary file, and verifies the blob. Blocks. `None`: `wanted` said no.
+/// Writes the compressed form of a blob to a temporary file, and verifies the blob. Blocks. Returns `None` if `wanted` has
+/// returned false in the meantime.
 pub(crate) fn compress(
     content: &Arc<Content>,
     blob: &Digest,

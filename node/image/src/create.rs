@@ -167,7 +167,7 @@ impl Role {
             Self::Step if is_new => index.notes_mut(id).standing = Standing::Step,
             Self::Step => {}
             Self::Listed { names, parent } => {
-                // Only an older image can be a parent, so there are no circles.
+                // Only an image that already existed can be a parent, so the parents never form a circle.
                 if is_new {
                     index.notes_mut(id).parent =
                         parent.filter(|parent| *index.standing(parent) == Standing::Listed);

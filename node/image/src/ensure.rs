@@ -248,7 +248,7 @@ impl ImageStore {
         match self.ensure_layer(layer, below, None, None, &none).await {
             Ok(info) => Ok(info),
             Err(EnsureError::Layer(err)) => Err(err),
-            // Without a registry there is nothing to ask.
+            // No registry was passed, so this error can't occur.
             Err(EnsureError::Registry(_)) => Err(LayerError::Cancelled),
         }
     }

@@ -1,7 +1,7 @@
 //! The list of images: one small file, replaced atomically.
 //!
-//! Its first line carries the format version and the digest of the rest, so that a truncated or altered file is noticed
-//! and never half believed.
+//! Its first line has the format version and the digest of the rest, so that a truncated or altered file is noticed and no
+//! part of it is used.
 
 use crate::compress::Codec;
 use crate::content::{Content, ContentError, TmpPath};
@@ -226,7 +226,8 @@ impl Index {
         let stage = || Staged::write(&path, &bytes, 0o644, Durability::Synced);
         let shrinks = || fs::metadata(&path).is_ok_and(|old| old.len() > bytes.len() as u64);
         let staged = match stage() {
-            // Removing images is the way out of a full disk. The list before is about to be replaced anyway.
+            // The user must be able to remove images when the disk is full. Deleting the previous list makes room, and it
+            // was about to be replaced anyway.
             Err(err) if is_disk_full(&err) && shrinks() => {
                 fs::remove_file(content.root().join(BEFORE_FILE))
                     .or(Err(err))

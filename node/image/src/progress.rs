@@ -79,7 +79,7 @@ pub enum LayerState {
 }
 
 impl LayerState {
-    /// Docker's word for it.
+    /// The status text that Docker shows for it.
     pub fn status(&self) -> Cow<'static, str> {
         Cow::Borrowed(match self {
             Self::Pending => "Pulling fs layer",

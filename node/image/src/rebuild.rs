@@ -1,7 +1,7 @@
-//! A new list of images in place of a damaged one: from the list before the last change, and from what the store holds.
+//! Rebuilds a damaged list of images, from the list before the last change and from the blobs in the store.
 //!
-//! A blob is believed by its digest alone, so whatever is found is whole. Names are in no blob: those of the older list
-//! come back, others are lost.
+//! A blob is accepted only if it matches its digest, so every image that is found is intact. Blobs contain no image names.
+//! The names in the older list are therefore restored, and newer ones are lost.
 
 use crate::content::{Content, ContentError, sync_dir};
 use crate::index::{INDEX_FILE, ImageRecord, Index};

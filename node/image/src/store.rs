@@ -26,7 +26,7 @@ pub struct ImageStoreOptions {
     /// Where everything is kept: `<data-root>/images`.
     pub root: PathBuf,
     pub registries: crate::registry::settings::SharedRegistrySettings,
-    /// Takes the place of [`LAYERS_AT_ONCE_MAX`].
+    /// Overrides [`LAYERS_AT_ONCE_MAX`].
     pub layers_at_once: Option<std::num::NonZeroU16>,
     /// Extra certificate authorities as Docker keeps them: `<dir>/<host[:port]>/*.crt`.
     pub certs_dir: Option<PathBuf>,
@@ -365,7 +365,7 @@ impl Inner {
     }
 
     pub(crate) fn hold(self: &Arc<Self>, names: Vec<Digest>) -> Hold {
-        // Behind the writer's lock, so that a collection that runs sees the hold or is over.
+        // The writer's lock is taken first, so that a garbage collection either sees this hold or has already finished.
         let _writer = locked(&self.writer);
         let mut uses = locked(&self.uses);
         for name in &names {
@@ -415,7 +415,7 @@ impl Inner {
             if let Some(old) = index.images.insert(id.clone(), record)
                 && old.manifest != manifest
             {
-                // Services may be pinned to the form that the image had.
+                // Services may be pinned to the image's old manifest or indexes, so their digests are remembered.
                 let shared = &mut index.notes_mut(id).shared;
                 shared
                     .twins

@@ -125,7 +125,7 @@ pub struct Variants {
     /// The image's index, or its manifest if it has no index.
     pub(crate) top: Stored,
     pub list: Vec<Variant>,
-    /// Where the one that can run is in the list.
+    /// The position in the list of the variant that this machine can run.
     own: usize,
 }
 

@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// How often a request is sent at most. It may be what makes the tasks crash.
+/// How often a request is sent at most. The request itself may be what makes the tasks crash.
 const SENDINGS_MAX: u32 = 3;
 /// Between two rounds over all tasks.
 const PAUSE: Duration = Duration::from_millis(250);

@@ -59,7 +59,8 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A number of places. The second half is kept for addresses that have few, so that greedy ones shut nobody out.
+/// A limit on connections or requests, counted in places. The second half of the places is reserved for addresses that
+/// hold few, so that a few greedy clients can't shut others out.
 pub(crate) struct Places {
     total: usize,
     each: usize,

@@ -102,8 +102,8 @@ impl Link {
         self.orders.patience_ms.store(patience.unwrap_or_default().as_millis() as u64, Relaxed);
     }
 
-    /// Until the next request, the connection ends in order. Otherwise it is reset, because an orderly close keeps our
-    /// port for a minute, and a client that cancels requests could use up all ports.
+    /// Has the connection closed in the orderly way if it ends before the next request. At other times it is reset,
+    /// because an orderly close occupies our port for a minute, and a client that cancels requests could use up all ports.
     pub(crate) fn close_gently(&self) {
         self.orders.closes_gently.store(true, Relaxed);
     }
@@ -219,7 +219,8 @@ impl AsyncWrite for Wire {
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         if !self.orders.closes_gently.load(Relaxed) {
-            // The reset follows. A task that answered an orderly end before it would leave our port taken.
+            // No orderly close is sent, because the connection is about to be reset. If the task answered such a close
+            // first, our port would stay occupied.
             return Poll::Ready(Ok(()));
         }
         self.get_mut().stream()?.poll_shutdown(context)

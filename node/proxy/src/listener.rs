@@ -204,7 +204,7 @@ async fn run<F: Future>(
         tokio::select! {
             biased;
             end = served => return end,
-            // Nobody tells us when a shorter limit begins to apply.
+            // Nothing wakes this loop when a shorter time limit begins to apply, so it wakes up by itself to look.
             () = sleep_until(deadline.min(now + idle.min(limits.client_silence))) => {}
             () = stopping(&mut is_stopping), if !has_announced => {
                 has_announced = true;

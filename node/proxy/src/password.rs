@@ -92,7 +92,8 @@ impl Users {
         // An unknown name takes as long as a wrong password.
         let hash = user.or(self.0.values().next()).ok_or(StatusCode::UNAUTHORIZED)?.hash.clone();
         let proof = digest(&SHA256, &[hash.as_bytes(), &password].concat()).as_ref().to_vec();
-        // Whoever may not wait for a hash learns nothing from `known` either. Otherwise guesses would cost nothing.
+        // This limit also applies to passwords that are cached in `known`. Otherwise a client could test guesses against
+        // the cache without ever waiting for a hash.
         let gate = checker.gate(client).ok_or(StatusCode::TOO_MANY_REQUESTS)?;
         let passage = gate.acquire_owned().await;
         let place = checker.queue.take(Some(client)).ok_or(StatusCode::TOO_MANY_REQUESTS)?;
@@ -103,7 +104,8 @@ impl Users {
             return Ok(name);
         }
         let turn = Arc::clone(&checker.turn);
-        // The gate stays shut even if the client leaves, since the lack of a quick answer has told it enough.
+        // The check goes on in a task that holds the client's gate, even if the client leaves. A client could otherwise
+        // hang up at once, because the lack of a quick answer already shows that its guess is not cached.
         let checking = shoal_spawn::spawn(async move {
             let _held = (place, passage, turn.acquire_owned().await);
             let checked = shoal_spawn::spawn_blocking(move || verify(&password, &hash)).await;

@@ -163,7 +163,8 @@ impl Passage<'_> {
         if let Some(redirect) = self.redirect(&head) {
             return Ok(redirect);
         }
-        // Only now it is known for whom a trusted proxy speaks.
+        // Behind a trusted proxy, the real client is known only now. The request is counted against that client's limit
+        // instead.
         if self.connection.place.address() != Some(self.client.address) {
             ticket.place = None;
             let place = shared.requests.take(Some(self.client.address));

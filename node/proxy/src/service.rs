@@ -71,7 +71,8 @@ impl Service {
         sticky: Option<&[u8]>,
         tried: &[Arc<Task>],
     ) -> Option<Lease> {
-        // The lease is taken while this is borrowed, so whoever removes the task sees it.
+        // The lease is taken while `members` is borrowed, so code that removes the task afterwards is sure to see the
+        // lease.
         let members = self.members.borrow();
         let is_new = |task: &&Arc<Task>| !tried.iter().any(|other| Arc::ptr_eq(task, other));
         let all = || members.groups.iter().flatten().filter(is_new);

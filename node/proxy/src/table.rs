@@ -114,7 +114,8 @@ impl Table {
         gone.flat_map(|(_, service)| service.update(&Backends::default())).collect()
     }
 
-    /// What has become of a route of an earlier table. A request that passed other guards must not follow it.
+    /// The route that replaces `old`, a route of an earlier table. `None` if its guards have changed, because a request
+    /// that passed the old ones must not use it.
     pub(crate) fn successor(&self, old: &Route) -> Option<Arc<Route>> {
         let new = self.routes.get(&old.key)?;
         let is_alike = new.source.options == old.source.options

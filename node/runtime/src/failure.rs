@@ -33,7 +33,7 @@ pub enum Stage {
 }
 
 impl Stage {
-    /// The word for messages.
+    /// Its name in messages.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Bundle => "bundle",

@@ -39,7 +39,8 @@ pub(crate) async fn make(context: &Context, id: OperationId) -> Result<MadeBacku
     let mut seat = context.rounds.join(id, volume, others);
     let (policy, restic) = open_own(context, &order)?;
     restic.keep_out_of(context.data_root()).await?;
-    // No task is disturbed, and no room is taken from it, for a repository that does not open or is locked.
+    // The repository is opened and its locks are awaited first. If that fails, no task has been paused and no disk space
+    // taken.
     let begun = prepare(context, &restic).await?;
     restic.await_locks().await?;
     let id_tag = format!("{ID}={}", volume.id);
@@ -64,7 +65,7 @@ pub(crate) async fn make(context: &Context, id: OperationId) -> Result<MadeBacku
             return Err(err);
         }
     };
-    // A snapshot without a freeze is of one instant only with itself.
+    // Without a freeze, a snapshot shows one instant only of its own volume, and not of the whole group.
     let is_frozen = !policy.pause_max.is_zero();
     let is_instant = split.is_none() && (is_frozen || (others.is_empty() && !still.is_live()));
     let mut tags = vec![TAG.to_owned(), format!("{NAME}={}", volume.name), id_tag, backup_tag];

@@ -96,7 +96,7 @@ async fn run(
     for run in engine.volume_runs(volume).into_iter().filter(|run| run.is_task) {
         tasks.extend(engine.inspect(&run.container.to_string()).await);
     }
-    // A task that only reads the volume is hardly the one with the database.
+    // A task that writes the volume is preferred, because it is more likely to be the database.
     let task = tasks
         .iter()
         .max_by_key(|task| task.mounts.iter().any(|mount| mount.name == volume && mount.writable));

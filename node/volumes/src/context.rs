@@ -135,7 +135,8 @@ impl Context {
         let unavailable = |why: &str| VolumeError::Unavailable(format!("node `{node_id}` {why}"));
         let peer = peer.ok_or_else(|| unavailable("has no known address"))?;
         if method == Method::VolumeSnapshot {
-            // No snapshot leaves before the volume has its mark for the next reboot.
+            // Before any snapshot is sent, the volume is marked, so that after a reboot it stays closed until a manager
+            // confirms it.
             self.engine.volume_confirm(&self.volume().name).await?;
         }
         let opening = async {

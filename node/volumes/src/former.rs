@@ -22,7 +22,7 @@ async fn settle_all(context: &Context, all: Vec<FormerData>) {
     context.report(|report| {
         report.former.retain(|(epoch, _)| all.iter().any(|it| it.epoch == *epoch))
     });
-    // Data that is in use must not hold up the other.
+    // All are handled side by side, so that data which is still in use does not hold up the rest.
     join_all(all.iter().map(|former| context.insist(move || settle(context, former).boxed())))
         .await;
 }
@@ -51,13 +51,15 @@ async fn settle(context: &Context, former: &FormerData) -> Result<()> {
 /// Renames the volume that still has the name, if it is that data and not a new one of the user's.
 async fn set_aside(context: &Context, former: &FormerData, stamp: Stamp) -> Result<Option<String>> {
     let volume = context.volume();
-    // The switch to this data was made, but another operation replaced it before this node had put it in place.
+    // The leader may have switched the volume to this data, and another operation may have replaced it before this node
+    // had put it in place. It is then still staged.
     let staged = context.engine.volume_staged().await?;
     if let Some(staged) = staged.iter().find(|it| it.is_sealed && it.stamp == Some(stamp)) {
         return Ok(Some(context.engine.volume_set_staged_aside(staged.operation).await?));
     }
     let Some(local) = context.engine.volume_local(&volume.name).await? else { return Ok(None) };
-    // A node that died before its first order has no stamp. Data is never discarded on such a guess.
+    // Data of the first epoch has no stamp if its node died before its first order. Taking unstamped data for it is a
+    // guess, so that is allowed only for data that is kept.
     let may_lack_stamp = former.epoch == 1
         && former.fate == Fate::Keep
         && former.aside_as.is_none()

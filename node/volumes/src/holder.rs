@@ -74,7 +74,7 @@ async fn try_activate(context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// Puts the new data in place, however long that takes. The user hears what is in the way.
+/// Puts the new data in place, however long that takes. Whatever prevents it is reported to the user.
 pub(crate) async fn activate(context: &Context) {
     let (mut retries, mut failed) = (Retries::default(), None);
     while let Err(err) = try_activate(context).await {
@@ -164,12 +164,13 @@ async fn adopt(context: &Context) -> Result<Option<LocalVolume>> {
     };
     let step = volume.status.operation.as_ref().map(|it| it.step);
     let is_ours = match local.stamp.filter(|it| it.volume_id == stamp.volume_id) {
-        // A later epoch is found by a cluster that was restored from a backup.
+        // The stamp can have a later epoch than the order, if the cluster was restored from a backup.
         Some(found) => {
             found.epoch >= stamp.epoch && (found == stamp || step != Some(Step::Activating))
         }
-        // The first epoch has whatever its first task found. A later one may have been put back by hand. But a
-        // volume that somebody has made anew must never overwrite the standby copies.
+        // Data without a stamp is accepted in the first epoch, where it is whatever the first task found, and in a later
+        // one if it may have been put back by hand. It is never accepted while standby copies exist, because a volume that
+        // somebody has made anew would overwrite them.
         None => {
             let is_first = stamp.epoch == 1;
             (is_first || (step.is_none() && !volume.status.awaits_data))

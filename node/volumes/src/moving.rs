@@ -125,7 +125,7 @@ async fn send(
     loop {
         let began = Instant::now();
         let stepped = sending.step().await;
-        // A pass that breaks after a long time has got somewhere.
+        // A pass that ran for a long time before it broke has made progress, so the move does not count as stuck.
         attempts.stuck_since.take_if(|_| began.elapsed() > UNREACHABLE_MAX);
         if !attempts.go_on(context, operation, stepped).await {
             return;
@@ -143,7 +143,7 @@ pub(crate) async fn receive(
     let mut refusal = None;
     while let Some(stream) = streams.recv().await {
         let served = match serve(context, operation, stream, receiver.clone(), &mut refusal).await {
-            // It is the holder that waits and tries again.
+            // After a passing error the target just waits for the next stream. It is the holder that tries again.
             Err(err) if !err.is_lasting() => continue,
             served => served,
         };
@@ -425,7 +425,7 @@ async fn serve_snapshot(
         }
         Ok(false) => {}
         Err(err @ VolumeError::Stream(_)) => return Err(err),
-        // The holder hears of it at its next offer.
+        // The holder is told of this failure in the answer to its next offer.
         Err(err) => {
             *refusal = Some(format!("the target can't receive a snapshot: {}", chain(&err)))
         }
@@ -446,7 +446,8 @@ async fn accept(context: &Context, id: OperationId, offer: Offer) -> Result<Opti
         Offer::Last | Offer::LastSnapshot if staged.is_sealed => {
             context.report_progress(id, Progress::Finished)
         }
-        // Only a cluster that was restored from a backup takes a step back. The tasks may have run since.
+        // An early pass for sealed data means that the cluster was restored from a backup. The tasks may have run since
+        // the data was sealed.
         Offer::Early | Offer::EarlySnapshot | Offer::Settled if staged.is_sealed => {
             return Err(VolumeError::Failed("the cluster was restored during the move".to_owned()));
         }

@@ -64,8 +64,8 @@ impl Space {
     }
 }
 
-/// Returns when less than `reserve_bytes` are free. The size of a backup is only its repository's word, and running
-/// databases need the rest of the room more.
+/// Returns once less than `reserve_bytes` are free. The size that a repository states for a backup may be wrong, and
+/// running databases need the remaining space more than a restore does.
 pub(crate) async fn crowded(data_root: &Path, reserve_bytes: u64) {
     while Space::of(data_root).is_none_or(|disk| disk.free_bytes >= reserve_bytes) {
         sleep(SPACE_WATCH_PERIOD).await;

@@ -175,7 +175,8 @@ fn unkept(
                 || entry.is_from_future(now)
                 || recently.since(entry.at) < all_for
                 || spared.iter().any(|start| entry.id.starts_with(start))
-                // Nobody knows which instants the missing volume keeps.
+                // If a volume of the group is missing, it is unknown which instants that volume keeps. So all instants are
+                // kept.
                 || (!is_whole_group && entry.instant.is_some())
         }));
         let real = entries.iter().rev().filter(|entry| !entry.is_from_future(now));

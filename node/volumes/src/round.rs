@@ -38,7 +38,7 @@ pub(crate) struct Rounds {
     running: Arc<Mutex<BTreeMap<OperationId, Weak<Round>>>>,
 }
 
-/// A volume's place in a round. The others don't wait for a volume that has dropped it.
+/// A volume's membership in a round. Once it is dropped, the other volumes no longer wait for this one.
 pub(crate) struct Seat {
     engine: EngineHandle,
     /// The names of all volumes of the group that have backups.

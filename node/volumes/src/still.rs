@@ -173,7 +173,7 @@ async fn freeze(engine: &EngineHandle, stills: &[&Still]) -> Result<Duration, St
     let Some(pause_max) = stills.iter().map(|still| still.pause_max).min() else {
         return Ok(Duration::ZERO);
     };
-    // One snapshot is of one instant by itself.
+    // A single volume needs no freeze if it has a snapshot, which is atomic, or if its live files are read.
     if matches!(stills, [Still { way: Way::Snapshot { .. } | Way::Live(_), .. }]) {
         return Ok(Duration::ZERO);
     }
@@ -476,7 +476,8 @@ impl Space {
 /// The store of a volume, and the free space below which a snapshot must go. Blocks.
 fn snapshot_reserve(home: &Path) -> Result<(Store, u64), EngineError> {
     let store = Store::open(home)?;
-    // Freeing the space takes a moment, so it begins early. But a disk that is nearly full already needs its backups too.
+    // Freeing a snapshot's space takes a moment, so the reserve is doubled. It is at most half of the free space, because
+    // a disk that is nearly full needs its backups too.
     let reserve_bytes = (store.room()?.reserve_bytes * 2).min(unpromised_bytes(&store)? / 2);
     Ok((store, reserve_bytes))
 }

@@ -59,7 +59,8 @@ impl Tidy {
     async fn copies(&mut self) -> Result<()> {
         let Some(orders) = self.newest() else { return Ok(()) };
         if self.forgetter.0 != orders.stream {
-            // Another leader may be that of a cluster which was restored from an older backup.
+            // The forgetter starts over with each new stream, whose leader may belong to a cluster that was restored from
+            // an older backup.
             self.forgetter = (orders.stream, Forgetter::new());
         }
         let volumes = orders.volumes.iter().map(|order| &order.volume);

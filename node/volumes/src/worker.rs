@@ -35,7 +35,7 @@ pub(crate) async fn run(context: Context, inbox: Inbox, holdings: Holdings, rehe
     let is_holder = context.volume().node_id == own;
     let data = async {
         if context.volume().status.doubt.is_some() {
-            // The record may be wrong, so the data is not stamped, opened, copied or removed on its word.
+            // The cluster's record of this volume may be wrong, so the data is not stamped, opened, copied or removed.
             context.note_looked_at_data();
         } else if is_holder {
             holder::activate(context).await;

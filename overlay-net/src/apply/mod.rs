@@ -280,7 +280,7 @@ impl DataPlane {
         if what.is_empty() {
             return Ok(0);
         }
-        // Without the counter, nothing is skipped.
+        // If the counter can't be read, no flow is skipped.
         let count = self.counters().await.ok().and_then(|all| Some(all.get(plan::UDP_FLOWS)?.0));
         if count.is_some() && count == in_force.idle_udp_count {
             what.resting.clear();

@@ -185,7 +185,8 @@ impl Names {
         }
         match self.netd.execute(request).await {
             Ok(()) => self.hang_ups.store(0, Ordering::Relaxed),
-            // If netd has really exited, the next one is told everything again.
+            // If netd has really exited, the next one gets the whole state again. One that keeps hanging up is too old for
+            // the request.
             Err(NetdError::Lost) => {
                 if self.hang_ups.fetch_add(1, Ordering::Relaxed) + 1 == HANG_UPS_MAX {
                     tracing::warn!(

@@ -13,7 +13,8 @@ pub const DOCKER0: &str = "docker0";
 /// Enabled while one of our daemons uses the bridge, even as a user-defined bridge.
 const ROUTE_LOCALNET: &str = "/proc/sys/net/ipv4/conf/docker0/route_localnet";
 
-/// Whether a Docker runs in this network namespace, or that can't be told. It listens in `EXEC_ROOT/libnetwork`.
+/// Whether a Docker daemon runs in this network namespace. Also true if that can't be determined. Docker listens in
+/// `EXEC_ROOT/libnetwork`.
 pub fn docker_may_run() -> bool {
     std::fs::read("/proc/thread-self/net/unix")
         .map_or(true, |sockets| String::from_utf8_lossy(&sockets).contains("/libnetwork/"))

@@ -156,7 +156,7 @@ impl LocalNet {
     /// When the kernel refuses; nothing is left then.
     pub async fn create_netns(&self, path: &Path) -> Result<(), LocalNetError> {
         if path.exists() {
-            // The name may still be that of a retired one: a container that is started again.
+            // The name may still belong to a retired namespace, if its container is started again.
             let _clearing = self.clearing.lock().await;
             self.forget_retired(path);
             netns::delete(path.to_owned()).await?;
@@ -185,7 +185,7 @@ impl LocalNet {
         let mut retired = self.retired.lock().unwrap_or_else(PoisonError::into_inner);
         retired.push(path.to_owned());
         if retired.len() > 1 {
-            // The call that retired the first one started the timer.
+            // The timer is running already: the call that retired the first namespace started it.
             return;
         }
         drop(retired);

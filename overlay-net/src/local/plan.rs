@@ -107,7 +107,7 @@ impl Transport {
         }
     }
 
-    /// The word in Docker's API.
+    /// Its name in Docker's API.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Tcp => "tcp",

@@ -143,7 +143,7 @@ fn held(request: &PortRequest<'_>, address: IpAddr, socket: Option<OwnedFd>) -> 
 /// Binds without listening: a packet that slips past NAT gets a reset, not a backlog.
 fn hold(transport: Transport, at: SocketAddr) -> io::Result<(u16, Option<OwnedFd>)> {
     let socket = match bind_socket(transport, at, true, false) {
-        // Connections of a former holder in TIME_WAIT must not keep the port.
+        // Connections of the port's former holder may still be in TIME_WAIT, and must not keep us from binding it.
         Err(err) if err.kind() == io::ErrorKind::AddrInUse && transport == Transport::Tcp => {
             bind_shared(transport, at, true)?
         }

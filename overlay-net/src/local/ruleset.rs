@@ -99,7 +99,7 @@ pub(super) fn table(family: Family, policy: &HostPolicy, bridges: &[BridgeSpec])
                 [Side::Destination, Side::Source]
                     .map(|side| from().within(side, LOOPBACK).ends(Verdict::Drop)),
             );
-            // Nothing on the bridge could answer 127.0.0.1.
+            // A container could not send its answer to the host's 127.0.0.1, so that source address is masqueraded.
             hide.push(
                 Rule::default().output_is(&bridge.name).within(Side::Source, LOOPBACK).masquerade(),
             );
@@ -137,7 +137,8 @@ pub(super) fn table(family: Family, policy: &HostPolicy, bridges: &[BridgeSpec])
 fn publishing_rules(family: Family, hook: ChainHook) -> Vec<Rule> {
     let spare = |side, net| Rule::default().within(side, net).ends(Verdict::Accept);
     let mut rules = match family {
-        // A neighbour can send to our 127.0.0.1. The kernel drops that only if it stays the destination.
+        // Another machine can send packets to our 127.0.0.1. The kernel drops them only if that stays their destination,
+        // so they are not translated.
         Family::V4 if hook == ChainHook::Prerouting => vec![spare(Side::Destination, LOOPBACK)],
         Family::V4 => Vec::new(),
         // These can't be routed to a container. netd's proxy serves them.

@@ -123,7 +123,7 @@ impl KernelDevice {
         Ok(())
     }
 
-    /// Also updates `moved`. Without `found`, the device has the peers that it was told.
+    /// Also updates `moved`. If `found` is `None`, the device is assumed to have the peers that were last configured.
     fn changes_to(
         &mut self,
         wanted: &BTreeMap<NodeId, DevicePeer>,

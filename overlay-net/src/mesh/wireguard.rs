@@ -42,7 +42,8 @@ pub(super) enum Change {
 /// Gives the device its key and its port; 0 is any port. A changed key ends all sessions.
 pub(super) fn set_identity(name: &str, key: &Redacted<[u8; 32]>, port: u16) -> io::Result<()> {
     let before = read_device(name)?;
-    // Port zero, too: one that turned out to be taken must not be tried again.
+    // The port is also set if it is zero. Otherwise the kernel would try the earlier port again, which has turned out to
+    // be taken.
     set(name, vec![DeviceAttribute::PrivateKey(key.0), DeviceAttribute::ListenPort(port)])?;
     match before.private_key {
         Some(known) if known.0 == key.0 => Ok(()),

@@ -182,7 +182,8 @@ impl Worker {
         // The file is written first, so that a key that was used is never forgotten.
         self.keep_keys(Keys::switch).await?;
         let used = make_device(&mut self.backend, &self.options, &self.keys, false).await;
-        // Peers that learn of this forget the old key, so they must first have heard from us with the new one.
+        // The new key is announced only now. Peers that learn of it forget the old key, so they must first have received a
+        // packet with the new one.
         self.describe();
         used?;
         tracing::info!("the node switched to its new WireGuard key");

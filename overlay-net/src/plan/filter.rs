@@ -511,7 +511,7 @@ fn add_network(network: &NetNetwork, names: &LinkNames, sets: &mut Sets, chains:
         if !network.internal {
             sets.put_net("outside", subnet, None);
         }
-        // The members of the ingress network are strangers to each other.
+        // The members of a network may reach each other, except in the ingress network.
         if !network.ingress {
             let own = Rule::default().address_within(Side::Destination, subnet);
             rules.push(own.ends(Verdict::Accept));

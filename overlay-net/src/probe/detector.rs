@@ -220,8 +220,8 @@ impl Detector {
         peers.div_ceil(PEERS_PER_TURN).min(most).max(1)
     }
 
-    /// Ends a rest. All peers then count as if they had answered at the full rate until now, so that those who are gone
-    /// fall silent together: a node that is cut off must see that before it suspects the first.
+    /// Ends a rest. All peers then count as if they had answered until now, so that the unreachable ones fall silent at
+    /// the same time. A node that is itself cut off can then notice that before it suspects any single peer.
     fn stir(&mut self, now: Duration) {
         self.stirred_at = now;
         if !std::mem::take(&mut self.rests) {
@@ -345,7 +345,7 @@ impl Detector {
             .map(|peer| peer.heard_at + peer.allowance(&self.options, self.options.silence_max))
             // A peer can only be past its deadline without being suspected if this node assumes that it is cut off.
             .filter(|deadline| *deadline > now);
-        // The traffic that ends a rest is looked for in each period, however the probes are spread.
+        // While resting, the detector wakes at least once in each period, to look for traffic that ends the rest.
         probes.chain(silences).chain(self.rests.then_some(now + self.asked.period)).min()
     }
 

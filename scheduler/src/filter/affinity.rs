@@ -37,7 +37,7 @@ impl<'a> Presence<'a> {
         Self { relation, tasks }
     }
 
-    /// The tasks in the node's place.
+    /// How many of the tasks count as near the node, by the label of the affinity.
     pub(crate) fn beside(&self, node: &Node) -> u32 {
         self.tasks.get(&self.relation.place_of(node)).copied().unwrap_or(0)
     }

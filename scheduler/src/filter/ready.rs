@@ -1,4 +1,4 @@
-//! The node is heard of and takes tasks.
+//! The filter for nodes that are up and take tasks.
 
 use super::rule::{Filter, names};
 use crate::node::{Candidate, NodeEntry};

@@ -119,7 +119,8 @@ fn write_index(dir: &Path, digest: &Digest, size: u64) -> io::Result<()> {
     let blobs = dir.join("blobs");
     sync_dir(&blobs.join(digest.algorithm().name()))?;
     sync_dir(&blobs)?;
-    // Two builds may export to one layout, and `replace` wants one writer. Not every file system has locks.
+    // Two builds may export to the same layout, but `replace` allows only one writer. A failure to lock is ignored,
+    // because some file systems have no locks.
     let turn = std::fs::File::open(dir)?;
     drop(turn.lock());
     let top = IndexEntry {

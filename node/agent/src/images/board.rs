@@ -122,7 +122,7 @@ impl Board {
             self.got(ask.piece);
         } else if let Some(slot) = self.offered.get_mut(&ask.piece) {
             slot.asked = false;
-            // A peer that did not answer may fail again, so the others get the first try.
+            // A peer that did not answer may fail again. It is paused for longer, so that other peers are asked first.
             let pause = if turn.is_some() { TAKEN_PAUSE_MS } else { 2 * FAILED_PAUSE_MS };
             for bid in slot.bids.iter_mut().filter(|bid| bid.peer == ask.peer) {
                 bid.paused_until_ms = now_ms + pause;
@@ -135,7 +135,8 @@ impl Board {
         self.vouchers.get(&blob)?.first().copied()
     }
 
-    /// A voucher whose hashes exclude another origin. It must be dropped if the transfer stalls.
+    /// An origin whose hashes are being followed although another origin announces different ones. It must be dropped if
+    /// the transfer stalls.
     pub(super) fn blocker(&self) -> Option<NodeId> {
         self.offered.iter().find_map(|(piece, slot)| {
             let vouched = self.vouched(piece.blob, slot)?;

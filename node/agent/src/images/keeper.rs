@@ -84,7 +84,7 @@ impl Keeper {
                         told = holdings;
                     }
                 }
-                // The leader answers every list with a new order.
+                // Sending the list again makes the leader send new orders.
                 () = self.outdated.notified() => stream.send(&told).await.map_err(broken)?,
                 heard = stream.recv::<Result<ImageDirectives, RpcError>>() => {
                     let Some(heard) = heard.map_err(broken)? else { return Ok(()) };

@@ -16,8 +16,8 @@ impl NeedsFile {
         Self(FileDisk::durable(agent_folder, "needs"))
     }
 
-    /// Nothing is needed if no leader has ever said so. A file that can't be read is an error, because the caller
-    /// would otherwise remove what it lists.
+    /// Loads the saved needs, which are empty if no leader has ever sent any. A file that can't be read is an error,
+    /// because the caller would otherwise remove the images and volumes that it lists.
     pub(super) async fn load(&self) -> Result<Needs, RpcError> {
         let unknown = |reason: String| {
             let text = format!(

@@ -112,7 +112,7 @@ pub(super) struct Idle {
 
 /// The next image to remove. `pressed`: the disk has passed its high mark, and is not down to the low one yet.
 pub(super) fn victim(idle: &[Idle], keep: Duration, pressed: bool) -> Option<usize> {
-    // An image must be called idle twice, because a single order may be older than a task that has just arrived.
+    // The leader must have listed an image as idle twice. A single order could be older than a task that has just arrived.
     let confirmed = idle.iter().enumerate().filter(|(_, it)| !it.time.is_zero());
     let due = confirmed.filter(|(_, it)| pressed || (it.need == Need::Nothing && it.time >= keep));
     due.min_by_key(|(_, it)| (it.need, std::cmp::Reverse(it.time))).map(|(at, _)| at)

@@ -134,7 +134,7 @@ impl PieceServer {
                 let inventory = blocking(move || store.inventory(&digest)).await?;
                 let inventory =
                     inventory.map_err(|err| unavailable(chain(&err)))?.ok_or_else(refusal)?;
-                // Another call may have been faster.
+                // Another call may have offered the image in the meantime.
                 let piece_store =
                     self.offered(&image).unwrap_or_else(|| PieceStore::new(inventory, &[]));
                 self.offer(&image, &piece_store);

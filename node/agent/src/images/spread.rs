@@ -172,7 +172,8 @@ impl Spread {
             Some(digest) => digest.clone(),
             None => {
                 let Ok(mut naming) = names::claims(&link, &name).await else { return Ok(false) };
-                // A worker's rival image must not keep a task from starting.
+                // If a manager made the image, only its claim counts. Another image of that name on a worker must not keep
+                // a task from starting.
                 if let Some(naming) = naming.as_mut().filter(|it| it.rank == Rank::MadeOnManager) {
                     naming.claims.truncate(1);
                 }
@@ -303,7 +304,7 @@ impl Spread {
             let renew = async {
                 loop {
                     tokio::time::sleep(RELEASE_PERIOD).await;
-                    // The nodes report the consequences of a failure.
+                    // A failure is ignored here, because the nodes report it if they then can't get the image.
                     drop(release().await);
                 }
             };

@@ -124,7 +124,8 @@ impl Transfer {
             failure = self.keep_asking() => Err(failure),
         };
         if ended.is_err() {
-            // The next node need not wait for this one.
+            // The leader is told that this node has given up, so that the next node need not wait for it to use the
+            // registry.
             locked(&self.state).registry = RegistryUse::Unable;
             drop(self.ask_leader().await);
         }

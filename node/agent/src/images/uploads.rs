@@ -48,8 +48,8 @@ impl Uploads {
         let fresh = self.open.iter().filter(|upload| is_fresh(upload));
         let own = self.open.iter().filter(|upload| upload.peer == new.peer).count();
         let wait_us = self.spent_until_us.saturating_sub(now_us);
-        // The end of an upload may be heard after the peer's next request.
-        // No peer counts for more than an honest one asks for, so that none can take all places.
+        // A peer's next request may arrive before the end of its last upload is noticed. Each peer counts for no more
+        // uploads than an honest one asks for, so that no peer can use up the limit.
         let counts = |(at, upload): &(usize, &Upload)| {
             let earlier = fresh.clone().take(*at).filter(|it| it.peer == upload.peer);
             upload.peer == new.peer || earlier.count() < ASKED_PER_PEER_MAX

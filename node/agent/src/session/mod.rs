@@ -165,7 +165,8 @@ impl SessionLoop {
                 // The good-bye ends the session, so the last statuses go before it.
                 self.report(open).await?;
                 open.send(&announcement.message()).await?;
-                // The leader ends the stream once it has read the good-bye. Another session would take it back.
+                // The leader ends the stream once it has read the good-bye. No new session is opened afterwards, because
+                // that would undo the good-bye.
                 while let Ok(Some(_)) = open.receiver.recv::<ManagerMessage>().await {}
                 confirm(done);
                 return std::future::pending().await;

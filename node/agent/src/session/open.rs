@@ -157,7 +157,7 @@ impl Open {
     pub(super) fn doubtful_at(&self) -> Option<Instant> {
         let wait = match self.confirmed {
             true => self.heartbeat_period.min(ANSWER_WAIT_MAX),
-            // A new leader is busy with all the other nodes that arrive.
+            // A new leader gets more time, because all other nodes connect to it at the same moment.
             false => self.heartbeat_period,
         };
         Some(self.asked.first()?.at + wait)

@@ -111,7 +111,7 @@ impl Search {
                             refused.insert(addr);
                         }
                     },
-                    // Once the session has ended, the node can't afford long pauses any more.
+                    // The session has changed or ended, so the search goes back to its shortest pause.
                     Ok(()) = state.changed() => {
                         round = ROUND_MIN;
                         next_round = next_round.min(Instant::now() + self.delay(&mut random));

@@ -33,7 +33,8 @@ use tokio::sync::mpsc;
 const LINE_WAIT_MAX: Duration = Duration::from_secs(120);
 /// The same for the logs of removed containers, while the live lines wait behind them.
 const REMOVED_LINE_WAIT_MAX: Duration = Duration::from_secs(10);
-/// What each line adds to these times again. A node without a task earns nothing, or any worker could hold up any log.
+/// How much each line extends these times. Only the lines of a node with a task extend them, or any worker could hold up
+/// any log.
 const WAIT_PER_LINE: Duration = Duration::from_millis(100);
 
 pub(super) fn routes() -> Vec<Route> {

@@ -161,7 +161,7 @@ impl Job {
         self.state.borrow().end.as_ref()?.1.clone().err()
     }
 
-    /// About what it holds in memory.
+    /// Roughly how many bytes of memory it holds.
     pub(crate) fn bytes(&self) -> usize {
         let record = self.record().encoded_len();
         self.state.borrow().update_bytes + record

@@ -53,7 +53,7 @@ impl Session {
         mut chunks: mpsc::Receiver<io::Result<Bytes>>,
     ) -> Result<u64> {
         let ((output, mut input), mut bytes) = (self.exporter(exporter).await?, 0);
-        // The client ends the call early only to fail.
+        // If the client ends the call before all data is sent, that is always a failure.
         let mut end = std::pin::pin!(input.end());
         let sending = async move {
             while let Some(chunk) = chunks.recv().await.transpose()? {
@@ -171,7 +171,7 @@ impl Client for Session {
         shoal_spawn::spawn(async move {
             let reading = layout::read(&session.channel, id, &digest, &sender);
             if let Err(status) = session.job.unless_cancelled(reading).await {
-                // A reader that has left wants no error either.
+                // If the reader has gone, nobody needs the error either.
                 drop(sender.send(Err(status.into())).await);
             }
         });

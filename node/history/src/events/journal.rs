@@ -112,7 +112,7 @@ impl Journal {
             });
             let serial = |it: &Result<Record, _>| it.as_ref().map_or(Timestamp(0), |it| it.serial);
             let past = by_time(lanes.into(), serial);
-            // What was written since the subscription comes by that.
+            // Records that were written after the subscription began arrive through it, so they are left out here.
             let past = past.try_filter(move |record| future::ready(record.serial <= newest));
             let new = stream::unfold(query.follow.then_some(followed), |followed| async {
                 let mut followed = followed?;

@@ -1,7 +1,8 @@
-//! Decides which events are noise. Those go to files of their own, where they displace only each other.
+//! Decides which events are noise, that is, which ones keep repeating. Noise is kept in files of its own, so it never
+//! pushes other events out.
 //!
-//! Each source, and the node as a whole, has a leaky bucket. *Invariant:* what is admitted within a day fits into
-//! [`DAY_BYTES_MAX`].
+//! Each source of events has a leaky bucket, and so has the node as a whole. All events that are admitted within a day fit
+//! into [`DAY_BYTES_MAX`].
 
 use super::record::SERVICE_NAME_LABEL;
 use shoal_engine::Event;
@@ -18,7 +19,7 @@ const NODE_BUCKET: Duration = Duration::from_secs(12 * 3600);
 /// A source's bucket holds 48 events, and loses one in ten minutes.
 const SOURCE_EVENT: Duration = Duration::from_secs(600);
 const SOURCE_BUCKET: Duration = Duration::from_secs(48 * 600);
-/// Sources that are told apart.
+/// The most sources that have a bucket of their own.
 const SOURCES_MAX: usize = 4_096;
 
 /// Each bucket is the time at which it will be empty.
@@ -36,7 +37,8 @@ impl Quota {
         let source = self.sources.get(&key).map_or(now, |empty_at| now.max(*empty_at));
         let cost = NODE_BUCKET.mul_f64(bytes as f64 / NODE_BUCKET_BYTES as f64);
         let node = now.max(self.node).plus(cost);
-        // The fuller the node's bucket, the quieter a source must be. So many noisy ones leave room for a rare event.
+        // The two buckets share one limit: the fuller the node's is, the emptier the source's must be. So even many noisy
+        // sources leave room for a rare event.
         let levels = source.since(now).div_duration_f64(SOURCE_BUCKET)
             + node.since(now).div_duration_f64(NODE_BUCKET);
         let is_admitted = levels <= 1.0;
@@ -44,18 +46,19 @@ impl Quota {
             self.node = node;
         }
         if self.sources.len() >= SOURCES_MAX {
-            // The quieter half is forgotten.
+            // The table is full, so the half of the sources with the emptiest buckets is forgotten.
             let mut levels: Vec<_> = self.sources.values().copied().collect();
             let median = *levels.select_nth_unstable(SOURCES_MAX / 2).1;
             self.sources.retain(|_, empty_at| *empty_at > median);
         }
-        // Noise counts too, so a source stays noisy until it has paused.
+        // Events that are not admitted fill the source's bucket too, so a source stays noisy until it pauses.
         self.sources.insert(key, source.min(now.plus(SOURCE_BUCKET)).plus(SOURCE_EVENT));
         is_admitted
     }
 }
 
-/// What repeats in noise. A crash loop or `run --rm` has a new container each time, but the same service or image.
+/// The part of an event that stays the same when it repeats. A crash loop or `run --rm` has a new container each time, but
+/// the same service or image.
 fn source(event: &Event) -> impl std::hash::Hash {
     let attribute = |key: &str| event.attributes.get(key);
     // An anonymous volume has no attribute `name`, and a new id each time.

@@ -76,7 +76,8 @@ fn attributes(event: &Event) -> BTreeMap<String, String> {
     for (key, value) in ranked {
         let (key, value) = (text(key), text(value));
         let lowercase = key.to_ascii_lowercase();
-        // A reload lists the daemon's settings. The author has a field, which no label can forge.
+        // The event of a reload lists the daemon's settings, which are not kept. Nor is an attribute `author`: the record
+        // has a field for the author, which no label can forge.
         let is_hidden = (event.kind == EventType::Daemon && key != "name" && key != "count")
             || key == "author"
             || SECRET_WORDS.iter().any(|word| lowercase.contains(word));

@@ -16,7 +16,7 @@ pub fn machine_reading() -> io::Result<Reading> {
     Ok(reading(&fs::read_to_string("/proc/stat")?, &fs::read_to_string("/proc/meminfo")?))
 }
 
-/// What the kernel does not tell is zero.
+/// Reads the machine's counters. One that the kernel does not provide is zero.
 pub(super) fn counters() -> Counters {
     let reading = machine_reading().unwrap_or_default();
     let pages = fs::read_to_string("/proc/vmstat").unwrap_or_default();

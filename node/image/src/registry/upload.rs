@@ -97,7 +97,7 @@ impl Registry {
                     upload.chunk_bytes = if fits { CHUNK_BYTES } else { CHUNK_BYTES_MIN };
                     continue;
                 }
-                // The registry has lost the upload, or counts otherwise.
+                // The registry has lost the upload, or disagrees about its offset. The upload starts again.
                 Some(StatusCode::NOT_FOUND | StatusCode::RANGE_NOT_SATISFIABLE)
                     if upload.location.is_some() =>
                 {

@@ -50,7 +50,8 @@ impl Frozen {
         let bundle = shim.bundle();
         let exchange = async {
             match conn.send(request).await {
-                // A shim that has exited with its container has said so first.
+                // The shim may have exited together with its container. It has then sent its answer before, which can
+                // still be read.
                 Err(err) if err.kind() == std::io::ErrorKind::BrokenPipe => {}
                 sent => sent.map_err(|source| bundle.gone_or("ask", source))?,
             }

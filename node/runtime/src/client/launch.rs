@@ -54,7 +54,7 @@ async fn spawn_as_init(mut command: Command) -> io::Result<Child> {
         let child = unshare(CloneFlags::CLONE_NEWPID)
             .map_err(io::Error::from)
             .and_then(|()| command.spawn());
-        // Our copy of the shim's socket would hide its death.
+        // `command` holds a copy of the shim's end of the socket. While that is open, the shim's death would go unnoticed.
         drop(command);
         // Without a receiver the connection is closed too, and the shim exits.
         drop(sender.send(child));

@@ -126,7 +126,7 @@ fn supervise(program: Pid, kill_daemons: bool) -> i32 {
     while !kill_daemons && !orphans().is_empty() && ended.elapsed() < DETACH_GRACE {
         std::thread::sleep(DETACH_PAUSE);
     }
-    // The children of each generation become ours when it dies.
+    // When a process is killed, its children become ours. So this repeats until none is left.
     loop {
         let mut killed = orphans();
         killed.retain(|pid| kill(*pid, Signal::SIGKILL).is_ok());

@@ -222,7 +222,7 @@ fn build_root(
     };
     let own_groups = context.cgroup.dirs();
     if !cgroup_namespace {
-        // Without a namespace, the groups themselves are bound: they must be there.
+        // Without a cgroup namespace, the container's own groups are bind-mounted, so they must exist by now.
         wait_placed()?;
     }
     let prepared = mounts::prepare(

@@ -17,7 +17,7 @@ pub enum StreamKind {
 }
 
 impl StreamKind {
-    /// The word in the file.
+    /// Its name in the log file.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Stdout => "stdout",

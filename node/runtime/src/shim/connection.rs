@@ -227,7 +227,8 @@ impl Connection {
     pub(super) fn hand_over(&self) {
         // The kernel counts each piece with its own overhead, which is less than the piece.
         let room = 2 * (self.output.len() + OUTPUT_BYTES_MAX);
-        // Without the right to pass the machine's limit, the client is waited for.
+        // Only a privileged process may exceed the machine's limit. If the buffer stays smaller, the shim waits for the
+        // client.
         setsockopt(&self.stream, SndBufForce, &room)
             .or_else(|_| setsockopt(&self.stream, SndBuf, &room))
             .ok();

@@ -179,7 +179,7 @@ impl Shim {
             }
         }
         if let Err(error) = self.cgroup.freeze(true) {
-            // Half-frozen is worse than running.
+            // A container that is partly frozen is worse than one that runs, so it is thawed again.
             self.break_freeze("the container's processes did not stop");
             drop(self.cgroup.freeze(false));
             return Err(error.into());

@@ -27,7 +27,7 @@ pub(crate) async fn send(holdings: Holdings) {
                     wanted.swap_remove(place);
                     kept.push(job);
                 }
-                // Its successor must not find it still at work on the snapshots.
+                // The job is awaited, so that it no longer works on the snapshots when its successor starts.
                 None => {
                     job.stop.cancel();
                     drop(job.task.await);

@@ -77,7 +77,8 @@ impl Holder {
                 periods.push(every);
             }
         }
-        // The lanes of a volume that has given up its snapshots end before the next freeze can delay that.
+        // This comes before the next freeze, which could delay ending the lanes of a volume that has given up its
+        // snapshots.
         self.arrange_lanes();
         let Some(every) = periods.into_iter().min() else {
             self.taken_for.clear();
@@ -92,7 +93,8 @@ impl Holder {
         for member in &mut self.members {
             member.prune().await;
         }
-        // However slow the disk is, the task has it to itself for a part of the time.
+        // The pause is at least a quarter of the period, so that the task has even a slow disk to itself for part of the
+        // time.
         self.due_in(every).max(every / 4).min(CHECK_PERIOD)
     }
 

@@ -63,7 +63,7 @@ pub(super) struct Track {
     pub(super) store: Store,
     /// The time up to which all lanes together have used the volume's bandwidth.
     pub(super) used_until: Arc<Mutex<Instant>>,
-    /// What the standby may have. From its first offer on, these are two at most.
+    /// The snapshots that the standby may have. After its first offer there are at most two.
     pub(super) pins: Vec<Pin>,
     /// `btrfs send` has failed on a difference.
     pub(super) needs_all: bool,
@@ -124,7 +124,8 @@ impl Lane {
             opened.iter().flatten().map(|opened| &opened.offered).collect();
         let is_common = |name: &&String| offers.iter().all(|offered| offered.contains(name));
         let common = offers.first().and_then(|first| first.iter().find(is_common)).cloned();
-        // A volume whose offer is missing may have only the instant that the last round has left pinned.
+        // If a volume's offer is missing, its standby may have no other instant than the one that the last round has
+        // pinned.
         let is_complete = offers.len() == opened.len();
         let mut planned = Vec::new();
         for ((track, opened), snapshots) in self.tracks.iter_mut().zip(opened).zip(snapshots) {

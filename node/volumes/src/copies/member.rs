@@ -63,7 +63,8 @@ impl Member {
             return Err(VolumeError::Failed(text.to_owned()));
         }
         if self.newest.is_none() {
-            // Once a copy exists, the volume may fail over while this machine is off.
+            // Once a copy exists, the volume may fail over while this machine is off. So it is marked first, to stay
+            // closed after a reboot until a manager confirms it.
             self.ctx.engine.volume_confirm(&volume.name).await?;
         }
         Ok(Some(policy.every))

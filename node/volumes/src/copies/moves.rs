@@ -84,7 +84,7 @@ impl Outgoing {
                 }
                 let name = wire::name(snapshot);
                 if pass == Pass::Early {
-                    // One that a killed `btrfs send` still has open goes later.
+                    // A failure is ignored: a snapshot that a killed `btrfs send` still has open is removed later.
                     drop(store.keep_only(parent.as_slice()));
                 }
                 store.snapshot(&name)?;

@@ -1,7 +1,7 @@
 //! A standby copy on the disk. Everything here blocks.
 //!
-//! `copies/VOLUME` has a record and the stores that it names. Only what the record names is a copy. All else is left
-//! from a stream that broke, and goes before the next one.
+//! `copies/VOLUME` has a record, and the btrfs stores that the record names. Anything else in there is left from a stream
+//! that broke, and is removed before the next stream.
 
 use super::moment::Moment;
 use crate::error::{Result, VolumeError};

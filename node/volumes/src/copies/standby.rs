@@ -39,7 +39,7 @@ pub(crate) async fn keep(ctx: &Context) -> Infallible {
 /// Takes one snapshot from the holder.
 pub(crate) async fn receive(ctx: &Context, mut stream: RpcStream) -> Result<()> {
     let received = exchange(ctx, &mut stream).await;
-    // The holder knows why a stream broke.
+    // A broken stream is not reported here, because the holder knows its cause.
     if !matches!(received, Err(VolumeError::Stream(_))) {
         ctx.report(|report| report.copy_problem = received.as_ref().err().map(|err| chain(err)));
     }
@@ -170,7 +170,7 @@ async fn feed(stream: &mut RpcStream, store: &Store, mut input: Option<ChildStdi
             }
         };
         checksum.add(&data);
-        // An image is its own bound.
+        // A btrfs image has a fixed size. Only a store directly on the node's disk could fill that disk.
         if !store.is_image() {
             let room = store.room()?;
             if room.free_bytes < room.reserve_bytes {
@@ -185,7 +185,7 @@ async fn feed(stream: &mut RpcStream, store: &Store, mut input: Option<ChildStdi
                 (unsynced_bytes, synced_at) = (0, Instant::now());
             }
         }
-        // A program that has stopped reading says why itself.
+        // If the program has stopped reading, its own error explains why.
         if let Some(pipe) = &mut input
             && pipe.write_all(&data).await.is_err()
         {

@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::io::AsyncReadExt as _;
 use tokio::process::{Child, ChildStdout, Command};
 
-/// What a pipe holds.
+/// The capacity of a pipe.
 const PIECE_BYTES_MAX: usize = 64 << 10;
 
 /// The snapshots that a standby can take a difference to, the newest first.

@@ -346,7 +346,8 @@ impl Restic {
         let (mut process, _, stdout) =
             self.jail_for(&call).start().await.map_err(|err| self.unstarted(&err))?;
         let (ended, consumed) = tokio::join!(process.finish(call.silence_max), consume(stdout));
-        // Once `consume` has closed the pipe, restic dies of SIGPIPE without a word.
+        // If `consume` fails and closes the pipe, restic dies of SIGPIPE and prints nothing. So anything that it has
+        // printed is the real cause.
         if consumed.is_err() && !ended.said.trim().is_empty() {
             self.check("restore from", &ended)?;
         }
@@ -419,7 +420,8 @@ impl Restic {
             is_hostile: true,
         });
         jail.binds.extend(folder.into_iter().chain(call.bind.clone()));
-        // Somebody waits for a list or a restore, and other nodes wait for the short calls that hold a lock.
+        // Only these long calls get a low priority. A user waits for a list or a restore, and other nodes wait for the
+        // short calls that hold a lock.
         let command = call.args.iter().find(|arg| !arg.starts_with('-'));
         jail.gives_way |=
             command.is_some_and(|command| ["backup", "prune", "check"].contains(&command.as_str()));

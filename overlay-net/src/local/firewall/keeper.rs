@@ -16,7 +16,7 @@ const READ_AGAIN: Duration = Duration::from_secs(10);
 /// How long the gate outlasts a firewall. `ufw reload` turns the firewall off for a moment.
 const RELOAD_GRACE: Duration = Duration::from_secs(3);
 
-/// One daemon's dealings with the host's firewall. Cheap to clone. All methods block.
+/// Keeps this daemon's rules in line with the host's firewall. Cheap to clone. All methods block.
 #[derive(Clone)]
 pub struct FirewallKeeper(Arc<Shared>);
 
