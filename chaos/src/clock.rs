@@ -1,7 +1,8 @@
 //! Time and ids from the simulation.
 
 use shoal_agent::AgentClock;
-use shoal_manager::consensus::{IdSource, WallClock};
+use shoal_manager::consensus::WallClock;
+use shoal_manager::rules::IdSource;
 use shoal_model::Timestamp;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};

@@ -1,11 +1,13 @@
 //! The seam between manager logic and Raft: propose facts, wait for linearizable reads, follow leadership, change members.
 //!
 //! [`crate::raft::RaftHandle`] is the real implementation. Nothing here knows which Raft library stands behind it, and
-//! nothing here asks the machine for the time or for randomness: both are injected.
+//! nothing here asks the machine for the time: the clock is injected.
 
+use crate::rules::{Effect, Failure, rpc_error};
 use async_trait::async_trait;
 use shoal_model::command::{Rejection, StoreAction};
 use shoal_model::node::KeyDigest;
+use shoal_model::rpc::ErrorCode;
 use shoal_model::session::ManagerPeer;
 use shoal_model::{Author, NodeId, RaftNodeId, Timestamp, Version};
 use std::net::SocketAddr;
@@ -16,23 +18,6 @@ use tokio::sync::watch;
 pub trait WallClock: Send + Sync + 'static {
     /// The time now.
     fn now(&self) -> Timestamp;
-}
-
-/// The source of new ids. The simulation injects a seeded one.
-pub trait IdSource: Send + Sync + 'static {
-    /// Returns 128 random bits.
-    fn bits(&self) -> u128;
-
-    /// The secret half of a join token: 128 bits as 25 digits of base 36.
-    fn secret(&self) -> shoal_model::cluster::Redacted<String> {
-        shoal_transport::JoinToken::secret_from_bits(self.bits())
-    }
-
-    /// A new unlock key.
-    fn unlock_key(&self) -> shoal_model::cluster::UnlockKey {
-        let halves = [self.bits().to_le_bytes(), self.bits().to_le_bytes()];
-        shoal_model::cluster::Redacted(std::array::from_fn(|at| halves[at / 16][at % 16]))
-    }
 }
 
 /// This manager's view of the leadership.
@@ -146,6 +131,50 @@ impl ProposeError {
             | Self::Shutdown { .. }
             | Self::Unknown { .. } => false,
         }
+    }
+}
+
+impl From<ProposeError> for Failure {
+    fn from(err: ProposeError) -> Self {
+        let effect = match &err {
+            // A manager that stops leaves the others to go on.
+            ProposeError::NotLeader { .. }
+            | ProposeError::Shutdown { .. }
+            | ProposeError::NoQuorum { is_lasting: false, .. } => Effect::NoneYet,
+            ProposeError::Unknown { .. } => Effect::Unknown,
+            ProposeError::Rejected(_)
+            | ProposeError::NoQuorum { .. }
+            | ProposeError::TooLarge { .. }
+            | ProposeError::TooManyActions { .. }
+            | ProposeError::FeatureLevel { .. }
+            | ProposeError::Membership { .. } => Effect::None,
+        };
+        Self { error: rpc_error(propose_code(&err), &err), effect }
+    }
+}
+
+const fn propose_code(err: &ProposeError) -> ErrorCode {
+    match err {
+        ProposeError::Rejected(rejection) => rejection_code(rejection),
+        ProposeError::NotLeader { .. } => ErrorCode::NotLeader,
+        ProposeError::NoQuorum { .. } | ProposeError::Shutdown { .. } => ErrorCode::Unavailable,
+        ProposeError::Unknown { .. } => ErrorCode::OutcomeUnknown,
+        ProposeError::TooLarge { .. } | ProposeError::TooManyActions { .. } => {
+            ErrorCode::ResourceExhausted
+        }
+        ProposeError::FeatureLevel { .. } | ProposeError::Membership { .. } => {
+            ErrorCode::FailedPrecondition
+        }
+    }
+}
+
+const fn rejection_code(rejection: &Rejection) -> ErrorCode {
+    match rejection {
+        Rejection::Stale { .. } | Rejection::DoesNotFit { .. } => ErrorCode::Conflict,
+        Rejection::NotFound(_) => ErrorCode::NotFound,
+        Rejection::Exists(_) | Rejection::NameTaken { .. } => ErrorCode::AlreadyExists,
+        Rejection::TokenUsedUp => ErrorCode::PermissionDenied,
+        Rejection::Invalid { .. } => ErrorCode::FailedPrecondition,
     }
 }
 

@@ -20,16 +20,15 @@
 //!   Correctness never depends on a lock, because the store rejects a write that was computed from an old version. A
 //!   write that has lost such a conflict tries again, and briefly holds other writes back so that it does not lose
 //!   again.
-//! * `deployment` has the pure decisions about a stack. A new version of a stack is validated on a copy of the store,
-//!   and then committed in one entry.
-//! * `progress` computes whether a service has converged.
-//! * `expansion` computes what the placeholders of a service expand to, and bounds the size of all its tasks together.
-//! * `allocator` chooses subnets, addresses, virtual addresses, published ports and mesh addresses. It consists of
-//!   functions of a view and a request, without state, clock or random numbers. A store that still matches the view
-//!   accepts any allocation that was computed from it.
 //!
 //! # Deciding
 //!
+//! * [`rules`] has the decisions, as pure functions that import only the store. `control` and `loops` both call them, and
+//!   `loops` never imports `control`.
+//! * `rules::deployment` has the decisions about a stack. A new version of a stack is validated on a copy of the store,
+//!   and then committed in one entry.
+//! * `rules::allocator` chooses subnets, addresses, virtual addresses, published ports and mesh addresses. A store that
+//!   still matches the view accepts any allocation that was computed from it.
 //! * `loops` has the deployer, the orchestrator, the scheduler's loop, the allocator's loop, the enforcer and the
 //!   reaper. Each is a pure function of a view, and they share one runner. They run only on the leader and never call
 //!   each other. Each starts with a full pass, then follows the watch queue, and repeats the full pass at least every
@@ -61,17 +60,17 @@
 //!
 //! # Volumes
 //!
-//! `volumes` sends each node its orders about volumes and receives its reports. `loops::volumes` drives operations,
-//! standby copies, backups and failover.
+//! `loops::volume_stream` sends each node its orders about volumes and receives its reports, which `volume_feeds` holds.
+//! `loops::volumes` drives operations, standby copies, backups and failover.
 //!
 //! * The store lets the holder of a volume change only together with a new epoch, and only while no task can write to
 //!   it. It assigns no second writer to a volume that has one.
-//! * `volumes/group.rs` finds the volumes that must be copied and restored as of the same instant, such as those of one
-//!   database.
-//! * `volumes/failover.rs` decides both whether to fail over and whether failover is shown as armed, so the two can't
-//!   disagree.
-//! * `volumes/stamps.rs` compares the store's records with what nodes find on their disks.
-//! * `volumes/protection.rs` lets a spec end the backups or the copies of a volume only if it turns them off
+//! * `rules/volumes/group.rs` finds the volumes that must be copied and restored as of the same instant, such as those of
+//!   one database.
+//! * `rules/volumes/failover.rs` decides both whether to fail over and whether failover is shown as armed, so the two
+//!   can't disagree.
+//! * `rules/volumes/stamps.rs` compares the store's records with what nodes find on their disks.
+//! * `rules/volumes/protection.rs` lets a spec end the backups or the copies of a volume only if it turns them off
 //!   explicitly.
 //!
 //! # Certificates and roles
@@ -92,7 +91,6 @@
 #![forbid(unsafe_code)]
 
 mod alerts;
-pub mod allocator;
 pub mod automation;
 pub mod ca_server;
 mod certificates;
@@ -101,21 +99,20 @@ pub mod conditions;
 pub mod consensus;
 pub mod context;
 pub mod control;
-mod deployment;
 pub mod dispatcher;
-mod expansion;
 mod images;
 mod issuer;
 pub mod loops;
 pub mod manager;
 pub mod netfeed;
-mod progress;
+mod quorum;
 pub mod raft;
 pub mod role_manager;
+pub mod rules;
 mod single_use;
 pub mod store;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
-pub mod volumes;
+pub mod volume_feeds;
 
 pub use manager::{Manager, ManagerHandle, ManagerOptions, Start};

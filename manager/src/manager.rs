@@ -24,7 +24,7 @@ pub use system::{RandomIds, SystemClock};
 use crate::alerts::{self, Books};
 use crate::ca_server::CaServer;
 use crate::conditions::lost_quorum;
-use crate::consensus::{Consensus, IdSource, Leadership, ProposeError, WallClock};
+use crate::consensus::{Consensus, Leadership, ProposeError, WallClock};
 use crate::context::Context;
 use crate::control::ControlApi;
 use crate::dispatcher::Dispatcher;
@@ -34,6 +34,7 @@ use crate::raft::{
     Disk, KeyError, Placement, RaftHandle, RaftKey, RaftOptions, StartError, Timing,
 };
 use crate::role_manager::RoleManager;
+use crate::rules::IdSource;
 use crate::store::{Entity, State, Store, WatchItem, role_now};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;

@@ -1,7 +1,8 @@
 //! Support for tests: a consensus of one in memory, a clock and ids that repeat. Not in the release binary: it needs the
 //! feature `testing`, which only dev-dependencies turn on.
 
-use crate::consensus::{Consensus, IdSource, Leadership, Member, ProposeError, WallClock};
+use crate::consensus::{Consensus, Leadership, Member, ProposeError, WallClock};
+use crate::rules::IdSource;
 use crate::store::Store;
 use async_trait::async_trait;
 use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, Command, Outcome, StoreAction};

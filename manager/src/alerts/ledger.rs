@@ -2,7 +2,7 @@
 
 use super::send::SendError;
 use super::sightings::{Key, Sightings, key};
-use crate::consensus::IdSource;
+use crate::rules::IdSource;
 use shoal_model::Timestamp;
 use shoal_model::alert::{Alert, Ledger, Message, ReceiverSpec, Silence, Transition, Trouble};
 use shoal_model::condition::{Condition, Severity};

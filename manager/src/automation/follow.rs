@@ -5,7 +5,7 @@
 use super::notes::{self, Field, News};
 use super::outside::Outside;
 use crate::context::Context;
-use crate::control::{Failure, service};
+use crate::rules::{Failure, service};
 use crate::store::State;
 use shoal_model::automation::Note;
 use shoal_model::command::{Object, StoreAction};

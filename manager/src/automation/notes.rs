@@ -1,8 +1,8 @@
 //! Tells the user of problems and of their end, without a write for every attempt.
 
 use crate::context::Context;
-use crate::control::Failure;
-use crate::control::service::written;
+use crate::rules::Failure;
+use crate::rules::service::written;
 use crate::store::State;
 use shoal_model::automation::{Automation, Note};
 use shoal_model::{Service, ServiceId};

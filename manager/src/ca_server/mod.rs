@@ -9,9 +9,9 @@ mod tests;
 
 use crate::consensus::Leadership;
 use crate::context::Context;
-use crate::control::{Effect, Failure, rpc_error};
 use crate::issuer::{IssueError, Issuer};
 use crate::role_manager::manager_peers;
+use crate::rules::{Effect, Failure, rpc_error};
 use crate::single_use;
 use crate::store::{State, role_now};
 use serde::{Serialize, de::DeserializeOwned};

@@ -2,8 +2,7 @@
 
 use super::plan;
 use super::settings::issuers_write;
-use crate::consensus::IdSource;
-use crate::loops::Pass;
+use crate::rules::{IdSource, Pass};
 use crate::store::State;
 use shoal_model::certificate::{Certificate, Issuers, Source};
 use shoal_model::command::{Object, ObjectKey, StoreAction};

@@ -3,7 +3,7 @@
 use super::order::Attempt;
 use super::{books, plan};
 use crate::context::Context;
-use crate::loops::Pass;
+use crate::rules::Pass;
 use crate::store::{Change, Entity, State, WatchItem};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;

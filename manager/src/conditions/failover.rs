@@ -1,7 +1,7 @@
 //! The rules for the failover of volumes, and for data that the cluster has lost track of.
 
 use super::scene::{About, Finding, MINUTE, PATIENCE, Scene, listed};
-use crate::volumes::{failover, group, stamps};
+use crate::rules::volumes::{failover, group, stamps};
 use shoal_model::Volume;
 use shoal_model::condition::{ConditionKind as Kind, Severity};
 use std::time::Duration;

@@ -3,7 +3,7 @@
 use super::scene::listed;
 use crate::consensus::{Leadership, Member};
 use crate::context::Context;
-use crate::control::quorum::probe;
+use crate::quorum::probe;
 use shoal_model::NodeId;
 use shoal_model::condition::{Condition, ConditionKind, Severity, Subject};
 use shoal_transport::Connector;

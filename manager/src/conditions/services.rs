@@ -3,9 +3,9 @@
 use super::jobs;
 use super::replicas::{Place, Replicas, count, places};
 use super::scene::{About, Cause, DAY, Finding, HOUR, PATIENCE, Scene};
-use crate::control::crashes::Crashes;
-use crate::loops::orchestrator::{Obstacle, obstacle};
-use crate::volumes::{nested, writers};
+use crate::rules::crashes::Crashes;
+use crate::rules::orchestrator::{Obstacle, obstacle};
+use crate::rules::volumes::{nested, writers};
 use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
 use shoal_model::history::Rollout;
 use shoal_model::task::ExitCause;

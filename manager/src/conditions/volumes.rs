@@ -2,7 +2,7 @@
 
 use super::backups::{self, Protected};
 use super::scene::{About, Finding, PATIENCE, Scene};
-use crate::volumes::stamps;
+use crate::rules::volumes::stamps;
 use shoal_model::Volume;
 use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
 use std::time::Duration;

@@ -1,9 +1,8 @@
 //! The receivers of alerts, and silences. No answer holds a key, or more of a URL than its server.
 
-use super::error::Failure;
 use super::handler::{Call, Handler};
-use super::validate;
 use crate::alerts::send;
+use crate::rules::{Failure, validate};
 use crate::store::State;
 use shoal_model::Meta;
 use shoal_model::alert::{Ledger, Message, Receiver, Silence};

@@ -1,8 +1,8 @@
 //! Certificates and their settings. No answer holds a key.
 
-use super::error::Failure;
 use super::handler::{Call, Handler};
 use crate::certificates::{check_settings, issuers_write, rotate};
+use crate::rules::Failure;
 use crate::store::State;
 use shoal_model::certificate::{Certificate, Issuers, Source};
 use shoal_model::command::{Object, StoreAction};

@@ -1,10 +1,9 @@
 //! Settings of the cluster, its join tokens, its unlock key and its authority.
 
-use super::error::{Failure, no_cluster, rpc_error};
 use super::handler::{Call, Handler};
-use super::validate;
 use crate::context::Context;
 use crate::issuer::Issuer;
+use crate::rules::{Failure, no_cluster, rpc_error, validate};
 use crate::single_use;
 use crate::store::State;
 use shoal_model::cluster::{JoinSecret, RootCa, RootRotation};

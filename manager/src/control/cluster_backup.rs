@@ -1,8 +1,7 @@
 //! The policy and the records of the backups of the cluster's own state. The leader's daemon makes them.
 
-use super::error::{Failure, no_cluster};
 use super::handler::{Call, Handler};
-use super::validate;
+use crate::rules::{Failure, no_cluster, validate};
 use crate::store::State;
 use shoal_model::Cluster;
 use shoal_model::command::{Object, StoreAction};

@@ -1,9 +1,9 @@
 //! Executes requests on the leader.
 
 use super::answer::Answer;
-use super::error::Failure;
 use super::handler::{Call, Handler};
 use crate::context::Context;
+use crate::rules::Failure;
 use crate::store::State;
 use shoal_model::NodeId;
 use shoal_model::control::{ControlRequest, Response as _};

@@ -1,14 +1,13 @@
 //! `svc explain`: why tasks are not where the user wants them, and what would help.
 
-use super::crashes::{Account, Crashes};
-use super::error::Failure;
 use super::handler::{Call, Handler};
-use super::service::serves;
-use crate::loops::orchestrator::{Obstacle, obstacle};
 use crate::loops::scheduler::{cluster_of, request_of};
-use crate::progress;
+use crate::rules::crashes::{Account, Crashes};
+use crate::rules::orchestrator::{Obstacle, obstacle};
+use crate::rules::task::serves;
+use crate::rules::volumes::failover;
+use crate::rules::{Failure, progress};
 use crate::store::{State, slot_of};
-use crate::volumes::failover;
 use shoal_model::control::request::ExplainService;
 use shoal_model::control::{Explanation, TaskExplanation};
 use shoal_model::spec::RestartCondition;
@@ -72,7 +71,7 @@ fn explain(state: &State, service: &Service, now: Timestamp) -> Explanation {
     for problem in hosts.iter().filter_map(|host| state.certificate_by_name(host)?.problem(now)) {
         summary = format!("{summary}\n{problem}");
     }
-    if let Some(found) = crate::volumes::nested::of(state, service) {
+    if let Some(found) = crate::rules::volumes::nested::of(state, service) {
         summary = format!("{summary}\n{}\n{}", found.reason(), found.way_out(state));
     }
     Explanation { summary, tasks }

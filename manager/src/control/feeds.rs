@@ -1,7 +1,7 @@
 //! The leader's information about the nodes' networks that is not in the store.
 
-use super::error::Failure;
 use super::handler::{Call, Handler};
+use crate::rules::Failure;
 use crate::store::State;
 use shoal_model::control::NodeNetworkView;
 use shoal_model::control::request::{NetworkCheck, RotateNetworkKeys};

@@ -1,10 +1,10 @@
 //! Finds an object by what a user has typed. As in Docker, a whole id counts first, then a name, then the beginning of
 //! an id.
 
-use super::error::Failure;
 use super::handler::{Call, Handler};
 use super::{network, node, service};
-use crate::volumes::failover::with_verdict;
+use crate::rules::Failure;
+use crate::rules::volumes::failover::with_verdict;
 use shoal_model::control::request::{
     FindNetwork, FindNode, FindSecret, FindService, FindTask, FindVolume,
 };

@@ -1,10 +1,10 @@
 //! Where a request is executed: here, if this manager leads, else on the leader.
 
 use super::answer::Answer;
-use super::error::{Effect, Failure, level_refusal, rpc_error};
-use super::quorum;
 use crate::consensus::Leadership;
 use crate::context::Context;
+use crate::quorum;
+use crate::rules::{Effect, Failure, level_refusal, rpc_error};
 use crate::store::{State, role_now};
 use futures_util::future::BoxFuture;
 use shoal_model::codec::{self, CodecError};

@@ -1,7 +1,7 @@
 //! The leader's side of a request.
 
-use super::error::Failure;
 use crate::context::Context;
+use crate::rules::Failure;
 use crate::store::State;
 use shoal_model::NodeId;
 use shoal_model::control::Request;

@@ -1,11 +1,11 @@
 //! Networks: list, create, remove; addresses of containers that no service owns.
 
-use super::error::{Failure, no_cluster};
 use super::handler::{Call, Handler};
-use super::validate;
-use crate::allocator::{self, Addresses};
 use crate::claims::{Checked, Lane, Reporter};
 use crate::netfeed;
+use crate::rules::allocator::Addresses;
+use crate::rules::network::creation;
+use crate::rules::{Failure, no_cluster, validate};
 use crate::store::State;
 use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, Object, ObjectKey, StoreAction};
 use shoal_model::control::NetworkView;
@@ -13,7 +13,7 @@ use shoal_model::control::request::{
     AttachContainer, CreateNetwork, DetachContainer, GetNetwork, ListNetworks, RemoveNetwork,
 };
 use shoal_model::netstate::{EndpointId, NetKey, NetRecord};
-use shoal_model::network::{Attachment, NetworkAttachment, NetworkSpec};
+use shoal_model::network::{Attachment, NetworkAttachment};
 use shoal_model::rpc::ErrorCode;
 use shoal_model::{Cluster, ContainerId, Meta, Network, NetworkId, NodeId, NodeState, Service};
 use std::collections::BTreeSet;
@@ -133,41 +133,6 @@ impl Handler for DetachContainer {
             })
             .await
     }
-}
-
-/// The actions that create a network; none if it already exists.
-pub(crate) fn creation(
-    state: &State,
-    id: NetworkId,
-    spec: &NetworkSpec,
-) -> Result<Vec<StoreAction>, Failure> {
-    if let Some(stored) = state.network(id) {
-        if stored.spec == *spec {
-            return Ok(Vec::new());
-        }
-        let name = &stored.spec.name;
-        let message = format!("network id `{id}` belongs to network `{name}`");
-        return Err(Failure::new(ErrorCode::AlreadyExists, message));
-    }
-    validate::network(spec)?;
-    if let Some(holder) = state.network_by_name(&spec.name) {
-        let message =
-            format!("network with name {} already exists (ID `{}`)", spec.name, holder.id);
-        return Err(Failure::new(ErrorCode::AlreadyExists, message));
-    }
-    if let Some(other) = state.ingress_network().filter(|_| spec.ingress) {
-        let message =
-            format!("ingress network `{}` is already present: remove it first", other.spec.name);
-        return Err(Failure::new(ErrorCode::AlreadyExists, message));
-    }
-    let cluster = state.cluster().ok_or_else(no_cluster)?;
-    let network = Network {
-        id,
-        meta: Meta::default(),
-        spec: spec.clone(),
-        subnets: allocator::subnets::choose(state, cluster, spec)?,
-    };
-    Ok(vec![StoreAction::Create(Object::Network(Box::new(network)))])
 }
 
 /// The network, if nothing uses it.

@@ -1,20 +1,20 @@
 //! Nodes: list, labels, availability, role, removal.
 
-use super::error::Failure;
 use super::forward::ControlApi;
 use super::handler::{Call, Handler};
-use super::{quorum, validate};
 use crate::claims::Lane;
 use crate::consensus::Member;
 use crate::context::Context;
+use crate::quorum;
+use crate::rules::task::orphan;
+use crate::rules::{Failure, validate};
 use crate::store::{State, role_now};
 use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, Object, ObjectKey, StoreAction};
 use shoal_model::control::request::{GetNode, ListNodes, RemoveNode, UpdateNode};
 use shoal_model::control::{LeaveRequest, NodeView};
 use shoal_model::rpc::RpcError;
 use shoal_model::{
-    Availability, Cluster, Node, NodeId, NodeRole, NodeState, NodeStatus, Task, TaskState,
-    TaskStatus, Timestamp,
+    Availability, Cluster, Node, NodeId, NodeRole, NodeState, NodeStatus, Timestamp,
 };
 use shoal_transport::{RpcStream, StreamError};
 use std::time::Duration;
@@ -244,21 +244,6 @@ fn wanted_managers(state: &State) -> usize {
 fn orphan_tasks(state: &State, node_id: NodeId, now: Timestamp, reason: &str) -> Vec<StoreAction> {
     let live = state.tasks_by_node(node_id).filter(|task| !task.status.state.is_terminal());
     live.flat_map(|task| orphan(task, now, reason)).collect()
-}
-
-/// Marks a task as orphaned, without waiting for its node's report.
-pub(crate) fn orphan(task: &Task, now: Timestamp, reason: &str) -> [StoreAction; 2] {
-    let status = TaskStatus {
-        state: TaskState::Orphaned,
-        at: now,
-        message: reason.to_owned(),
-        ready: false,
-        ..task.status.clone()
-    };
-    [
-        StoreAction::SetTaskStatus { task_id: task.id, status: Box::new(status) },
-        StoreAction::SetDesired { task_id: task.id, desired: TaskState::Shutdown },
-    ]
 }
 
 pub(super) fn view(state: &State, node: &Node, members: &[Member]) -> NodeView {

@@ -1,12 +1,12 @@
 //! `node drain --plan` and `node what-if`: drains a node, or lets it die, on a copy of the store.
 
-use super::error::Failure;
 use super::handler::{Call, Handler};
 use super::plan::{moves_only, outcome, refusal, with_forecast};
 use super::volume_data::replacement;
 use crate::loops::forecast::Forecast;
+use crate::rules::Failure;
+use crate::rules::volumes::failover;
 use crate::store::{State, holds_node};
-use crate::volumes::failover;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{PlanDrain, PlanNodeLoss, ReplaceVolumeData};
 use shoal_model::control::{LostVolume, NodeLoss, ServicePlan};

@@ -1,15 +1,15 @@
 //! `--plan`: makes changes on a copy of the store, by the code that makes them in earnest, and reports the outcome.
 
-use super::error::{Failure, rpc_error};
 use super::handler::{Call, Handler};
-use super::validate::REPLICAS_MAX;
-use super::{detours, labels, network, secret, service, steer};
+use super::steer;
 use crate::consensus::ProposeError;
-use crate::expansion::{OWN_SPECS_BYTES_MAX, own_bytes, task_count};
 use crate::loops::forecast::Forecast;
-use crate::netfeed::is_lost;
+use crate::rules::expansion::{OWN_SPECS_BYTES_MAX, own_bytes, task_count};
+use crate::rules::task::is_lost;
+use crate::rules::validate::REPLICAS_MAX;
+use crate::rules::volumes::review;
+use crate::rules::{Failure, detours, labels, network, rpc_error, secret, service};
 use crate::store::State;
-use crate::volumes::review;
 use shoal_model::command::{Object, Rejection, StoreAction};
 use shoal_model::control::request::{CreateService, PlanChanges, UpdateSecret};
 use shoal_model::control::{PlannedTask, ServicePlan, TaskStep};
@@ -175,7 +175,7 @@ fn make_changes(
                 let (spec, data) = (new.spec.clone(), Some(new.data.clone()));
                 let version = stored.meta.version;
                 let update = UpdateSecret { id: new.id, version, spec, data, new_revision: true };
-                secret::update(&update, Call { state, ..call })
+                super::secret::update(&update, Call { state, ..call })
             }
         })?;
     }

@@ -1,11 +1,11 @@
 //! `svc rebalance`: asks the leader's loop to level services, and tells what their affinities and moves do.
 
-use super::error::Failure;
 use super::handler::{Call, Handler};
 use super::plan::{moves_only, outcome, refusal, with_forecast};
-use super::service::{live_service, written};
 use crate::loops::rebalancer::{is_updating, recent_failure};
 use crate::loops::scheduler::{cluster_of, request_of};
+use crate::rules::Failure;
+use crate::rules::service::{live_service, written};
 use crate::store::State;
 use shoal_model::command::StoreAction;
 use shoal_model::control::ServicePlan;

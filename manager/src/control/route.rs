@@ -1,9 +1,9 @@
 //! Routes as users see them.
 
-use super::error::Failure;
 use super::handler::{Call, Handler};
-use super::service::serves;
 use crate::netfeed::{Traffic, is_ingress_node};
+use crate::rules::Failure;
+use crate::rules::task::serves;
 use crate::store::{Route, State};
 use shoal_model::control::request::ListRoutes;
 use shoal_model::control::{RouteBackend, RouteView};
@@ -108,7 +108,7 @@ pub(super) fn explain(state: &State, service: &Service, traffic: &Traffic) -> Ve
     if !routes.is_empty() {
         lines.extend(node_problems(state, traffic));
     }
-    lines.extend(super::labels::explain(state, service.id));
+    lines.extend(crate::rules::labels::explain(state, service.id));
     lines
 }
 

@@ -1,21 +1,14 @@
 //! Secrets and configs: create, update, remove, list. No answer holds the data of a secret.
 
-use super::error::Failure;
 use super::handler::{Call, Handler};
-use super::{service, validate};
+use crate::rules::Failure;
+use crate::rules::secret::{creation, replacement};
 use crate::store::State;
-use crate::volumes::changes;
+use shoal_model::Secret;
 use shoal_model::cluster::Redacted;
-use shoal_model::command::{Object, ObjectKey, StoreAction};
+use shoal_model::command::{ObjectKey, StoreAction};
 use shoal_model::control::request::{CreateSecret, ListSecrets, RemoveSecret, UpdateSecret};
-use shoal_model::rpc::ErrorCode;
-use shoal_model::secret::{OnChange, Revision, SecretKind, SecretSpec};
-use shoal_model::volume::rehearsal::Rehearsals;
-use shoal_model::{Meta, Secret, Service, TaskState, Timestamp, Volume, codec};
-use std::collections::BTreeSet;
-
-/// A secret and its services are written in one command. The rest of it is for its framing.
-const UPDATE_BYTES_MAX: usize = crate::raft::COMMAND_BYTES_MAX - (64 << 10);
+use shoal_model::secret::{Revision, SecretKind};
 
 impl Handler for ListSecrets {
     async fn handle(self, call: Call<'_>) -> Result<Vec<Secret>, Failure> {
@@ -92,22 +85,6 @@ impl Handler for RemoveSecret {
     }
 }
 
-pub(crate) fn creation(state: &State, request: &CreateSecret) -> Result<Vec<StoreAction>, Failure> {
-    let CreateSecret { id, spec, data } = request.clone();
-    validate::secret(&spec, &data.0)?;
-    let newest = Revision { number: 1, data };
-    let secret = Secret { id, meta: Meta::default(), spec: *spec, newest, older: Vec::new() };
-    let (kind, name) = (secret.spec.kind, &request.spec.name);
-    match state.secret_by_name(kind, name) {
-        None => Ok(vec![StoreAction::Create(Object::Secret(Box::new(secret)))]),
-        Some(holder) if holder.id == id => Ok(Vec::new()),
-        Some(_) => Err(Failure::new(
-            ErrorCode::AlreadyExists,
-            format!("{kind} {name} already exists: `shoal {kind} update` gives it new data"),
-        )),
-    }
-}
-
 pub(super) fn update(request: &UpdateSecret, call: Call<'_>) -> Result<Vec<StoreAction>, Failure> {
     let UpdateSecret { id, version, spec, data, new_revision } = request;
     let kind = spec.kind.as_str();
@@ -128,107 +105,4 @@ pub(super) fn update(request: &UpdateSecret, call: Call<'_>) -> Result<Vec<Store
         return Err(Failure::out_of_date(kind, &spec.name));
     }
     replacement(call.state, stored, spec, data, &|_| false, call.context.clock.now())
-}
-
-/// The actions that give a secret its spec, and `data` as a new revision. That rolls its users, except for those that
-/// are spared.
-pub(crate) fn replacement(
-    state: &State,
-    stored: &Secret,
-    spec: &SecretSpec,
-    data: Option<&Redacted<Vec<u8>>>,
-    is_spared: &dyn Fn(&Service) -> bool,
-    now: Timestamp,
-) -> Result<Vec<StoreAction>, Failure> {
-    validate::secret(spec, &data.unwrap_or(&stored.newest.data).0)?;
-    let mut secret = Secret { spec: spec.clone(), ..Secret::clone(stored) };
-    let mut services = Vec::new();
-    if let Some(data) = data {
-        let next = Revision { number: stored.newest.number + 1, data: data.clone() };
-        secret.older.push(std::mem::replace(&mut secret.newest, next));
-        if state.is_traefik_file(&secret) {
-            validate::traefik_file(&secret)?;
-        }
-        for user in state.secret_users(stored.id) {
-            validate::task_files(state, &user.spec, Some(&secret))?;
-        }
-        if spec.on_change == OnChange::Restart {
-            services = rolled(state, &secret, is_spared, now);
-            let needed = needed_revisions(state, &secret, &services);
-            secret.older.retain(|revision| needed.contains(&revision.number));
-            trim_histories(&mut services, &secret);
-        } else {
-            secret.older.clear();
-        }
-    }
-    // Services first: the store checks that none of them is left behind.
-    let services = services.into_iter().map(|service| Object::Service(Box::new(service)));
-    let objects = services.chain([Object::Secret(Box::new(secret))]);
-    let mut actions: Vec<_> = objects.map(StoreAction::Update).collect();
-    if data.is_some_and(|data| state.changes_backup_password(stored, &data.0)) {
-        actions.extend(without_proofs(state, &spec.name).map(changes::update));
-    }
-    Ok(actions)
-}
-
-/// The volumes whose rehearsals were made with this secret, without them. They prove nothing about a new password, and so
-/// the next one begins at once.
-fn without_proofs<'a>(state: &'a State, secret: &'a str) -> impl Iterator<Item = Volume> + 'a {
-    let rehearsed = state.volumes().filter(move |volume| {
-        let backup = volume.policy.backup.as_ref();
-        backup.is_some_and(|policy| policy.repository.secret == secret)
-            && volume.status.rehearsals != Rehearsals::default()
-    });
-    rehearsed.map(|volume| {
-        let mut volume = Volume::clone(volume);
-        volume.status.rehearsals = Rehearsals::default();
-        volume
-    })
-}
-
-/// The users of the secret, updated to its newest revision. A job gets it when the user runs the job again.
-/// Those that are spared are written back as they are.
-fn rolled(
-    state: &State,
-    secret: &Secret,
-    is_spared: &dyn Fn(&Service) -> bool,
-    now: Timestamp,
-) -> Vec<Service> {
-    let users = state.secret_users(secret.id).filter(|user| user.spec.job.is_none());
-    let updated = users.map(|user| {
-        if is_spared(user) {
-            return user.clone();
-        }
-        let mut spec = user.spec.clone();
-        for used in spec.task.container.secrets.iter_mut().filter(|used| used.id == secret.id) {
-            used.revision = secret.newest.number;
-        }
-        let mut changed = service::changed(user, spec, now);
-        if user.update_status.as_ref().is_some_and(|status| status.held) {
-            changed.update_status.clone_from(&user.update_status);
-        }
-        changed
-    });
-    updated.collect()
-}
-
-/// The services forget their oldest versions until the update fits into a command, or none is left to forget.
-fn trim_histories(services: &mut [Service], secret: &Secret) {
-    let taken = codec::encode(secret).map_or(0, |bytes| bytes.len());
-    let room = UPDATE_BYTES_MAX.saturating_sub(taken);
-    while !codec::encode(&*services).is_ok_and(|bytes| bytes.len() <= room) {
-        if services.iter_mut().filter_map(|it| it.history.forget_oldest()).count() == 0 {
-            break;
-        }
-    }
-}
-
-/// The revisions that a wanted task, a service or its rollback gets once `updated` is in the store.
-fn needed_revisions(state: &State, secret: &Secret, updated: &[Service]) -> BTreeSet<u64> {
-    let services =
-        state.services().map(|old| updated.iter().find(|it| it.id == old.id).unwrap_or(old));
-    let of_services = services.flat_map(Service::specs).map(|spec| &spec.task);
-    let of_tasks = state.tasks().filter(|it| it.desired <= TaskState::Running).map(|it| &*it.spec);
-    let pins = of_services.chain(of_tasks).filter_map(|spec| spec.revision_of(secret.id));
-    pins.map(|pin| secret.revision(pin).number).collect()
 }

@@ -1,15 +1,14 @@
 //! Stacks: stage the pieces of a version, commit it, roll back, read, forget.
 
-use super::error::{Effect, Failure, rpc_error};
 use super::handler::{Call, Handler};
-use super::{plan, service};
+use super::plan;
+use super::stack_commit::{next_stack, trial};
 use crate::context::Context;
-use crate::deployment::commit::{next_stack, trial};
-use crate::deployment::order::Order;
-use crate::deployment::steps::Steps;
 use crate::loops::deployer::EXPIRY;
 use crate::loops::forecast::Forecast;
-use crate::progress;
+use crate::rules::deployment::order::Order;
+use crate::rules::deployment::steps::Steps;
+use crate::rules::{Effect, Failure, progress, rpc_error, service};
 use crate::store::State;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{

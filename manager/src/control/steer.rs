@@ -1,11 +1,10 @@
 //! The user's hand on a service: pause, resume or abort its update, return to an earlier version, run a job now.
 
-use super::canary;
-use super::error::Failure;
 use super::handler::{Call, Handler};
-use super::service::{live_service, pinned, update, written};
+use crate::rules::service::{live_service, pinned, update, written};
+use crate::rules::volumes::protection::for_rollback;
+use crate::rules::{Failure, canary};
 use crate::store::State;
-use crate::volumes::protection::for_rollback;
 use shoal_model::command::StoreAction;
 use shoal_model::control::Steering;
 use shoal_model::control::request::SteerService;
@@ -148,6 +147,6 @@ fn run(stored: &Service, request: u64, now: Timestamp) -> Decision {
         return Ok(Vec::new());
     }
     let mut service = stored.clone();
-    super::service::request_run(&mut service, request, now)?;
+    crate::rules::service::request_run(&mut service, request, now)?;
     Ok(vec![written(service)])
 }

@@ -1,7 +1,7 @@
 //! Tasks.
 
-use super::error::Failure;
 use super::handler::{Call, Handler};
+use crate::rules::Failure;
 use shoal_model::Task;
 use shoal_model::control::request::{GetTask, ListRepairedTasks, ListTasks};
 use std::sync::Arc;

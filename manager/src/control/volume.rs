@@ -1,15 +1,14 @@
 //! Volumes of the cluster: list, removal, policies and backups.
 
-use super::error::Failure;
 use super::handler::{Call, Handler};
-use super::validate;
-use crate::store::State;
-use crate::volumes::changes::{
+use crate::rules::volumes::changes::{
     backed_up_with, fail_backup, keep_snapshots, operation_name, set_policy, update, want_backup,
 };
-use crate::volumes::failover::with_verdict;
-use crate::volumes::placement::check_layout;
-use crate::volumes::writers;
+use crate::rules::volumes::failover::with_verdict;
+use crate::rules::volumes::placement::check_layout;
+use crate::rules::volumes::writers;
+use crate::rules::{Failure, validate};
+use crate::store::State;
 use shoal_model::command::{ObjectKey, StoreAction};
 use shoal_model::control::request::{
     BackUpVolume, CheckRepository, GetBackupCredentials, ListVolumes, RemoveVolume, UpdateVolume,

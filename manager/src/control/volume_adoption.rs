@@ -1,15 +1,13 @@
 //! The operator's decisions where the disks know more than the records: which data is the volume, and which node is off.
 
-use super::error::Failure;
 use super::handler::{Call, Handler};
-use super::validate;
 use super::volume::local_volume;
 use super::volume_data::{await_silence, begin, check_holder, check_stamps, has_begun};
-use crate::consensus::IdSource;
+use crate::rules::volumes::changes::operation;
+use crate::rules::volumes::placement::{check_storage, mates};
+use crate::rules::volumes::{group, stamps};
+use crate::rules::{Failure, IdSource, validate};
 use crate::store::State;
-use crate::volumes::changes::operation;
-use crate::volumes::placement::{check_storage, mates};
-use crate::volumes::{group, stamps};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{AdoptVolume, DeclareNodeOff, ReplaceVolumeData};
 use shoal_model::volume::found::LocalData;

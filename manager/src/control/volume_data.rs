@@ -1,18 +1,16 @@
 //! The requests that begin and cancel operations on a volume's data. The leader's loop takes all further steps.
 
-use super::error::Failure;
 use super::handler::{Call, Handler};
-use super::validate;
 use super::volume::{backup_cancellation, local_volume, refuse_operation};
-use crate::consensus::IdSource;
 use crate::context::Context;
-use crate::store::State;
-use crate::volumes::changes::{end_operation, operation, operation_name, update};
-use crate::volumes::placement::{
+use crate::rules::volumes::changes::{end_operation, operation, operation_name, update};
+use crate::rules::volumes::placement::{
     check_apart, check_storage, check_tasks, company, lacks_programs, mates, rank, summary,
 };
-use crate::volumes::restore::check_alone;
-use crate::volumes::{failover, stamps};
+use crate::rules::volumes::restore::check_alone;
+use crate::rules::volumes::{failover, stamps};
+use crate::rules::{Failure, IdSource, validate};
+use crate::store::State;
 use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::control::request::{
     AcknowledgeFailover, CancelVolumeOperation, ReplaceVolumeData, RestoreNewVolume,

@@ -1,15 +1,14 @@
 //! The requests that choose backups and restore them, or rehearse that.
 
-use super::error::Failure;
 use super::handler::{Call, Handler};
-use super::validate;
 use super::volume::local_volume;
 use super::volume_data::{await_silence, check_stamps, creation, replacement};
 use crate::context::Context;
+use crate::rules::volumes::changes::update;
+use crate::rules::volumes::restore::{Member, Obstacle, Part, Plan, Planner};
+use crate::rules::volumes::{rehearsal, restore_target};
+use crate::rules::{Failure, validate};
 use crate::store::State;
-use crate::volumes::changes::update;
-use crate::volumes::restore::{Member, Obstacle, Part, Plan, Planner};
-use crate::volumes::{rehearsal, restore_target};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{
     RehearseVolume, ReplaceVolumeData, RestoreNewVolume, RestoreVolumes,

@@ -1,8 +1,8 @@
 //! Which tasks a node must receive, and when it must be notified of a change.
 
-use super::files;
+use crate::rules::task_files;
+use crate::rules::volumes::stamps::standstill;
 use crate::store::{Change, Entity, State};
-use crate::volumes::stamps::standstill;
 use shoal_model::command::ObjectKey;
 use shoal_model::session::{
     AssignmentChange, AssignmentsKind, AssignmentsMessage, CHANGES_PER_MESSAGE_MAX,
@@ -123,7 +123,7 @@ pub fn complete(
     holds: Holds<'_>,
 ) -> Vec<AssignmentsMessage> {
     let tasks = || state.tasks_by_node(node_id).map(|it| &**it).filter(|it| belongs(it, node_id));
-    let files = files::of_tasks(state, tasks());
+    let files = task_files::of_tasks(state, tasks());
     let changes = files.into_iter().chain(tasks().flat_map(|task| told(state, task, holds)));
     let standstill = standstill(state, node_id);
     let messages = messages(AssignmentsKind::Complete, changes, sequence).into_iter();
@@ -142,7 +142,7 @@ pub fn incremental(
 ) -> Vec<AssignmentsMessage> {
     let tasks: Vec<_> = tasks.into_iter().collect();
     let stored = tasks.iter().filter_map(|id| state.task(*id)).map(|task| &**task);
-    let files = files::of_tasks(state, stored.filter(|task| belongs(task, node_id)));
+    let files = task_files::of_tasks(state, stored.filter(|task| belongs(task, node_id)));
     let changes = tasks.into_iter().flat_map(|id| changes_of(state, node_id, id, holds));
     messages(AssignmentsKind::Incremental, files.into_iter().chain(changes), sequence)
 }

@@ -18,7 +18,6 @@
 
 pub mod assignments;
 mod backlog;
-pub(crate) mod files;
 mod gate;
 mod leases;
 mod live;

@@ -4,9 +4,10 @@ mod claims;
 mod gate;
 
 use super::Dispatcher;
-use crate::consensus::{Consensus, IdSource, Leadership, Member, ProposeError, WallClock};
+use crate::consensus::{Consensus, Leadership, Member, ProposeError, WallClock};
 use crate::context::Context;
 use crate::netfeed::NetFeeds;
+use crate::rules::IdSource;
 use crate::store::Store;
 use async_trait::async_trait;
 use shoal_model::command::{Command, Object, ObjectKey, Outcome, StoreAction};
@@ -160,7 +161,7 @@ impl Fixture {
             clock: Arc::new(Fixed),
             ids: Arc::new(Counter(AtomicU64::new(1))),
             netfeeds: NetFeeds::new(),
-            volume_feeds: crate::volumes::VolumeFeeds::default(),
+            volume_feeds: crate::volume_feeds::VolumeFeeds::default(),
             lost_quorum: Default::default(),
             budgets: crate::claims::Budgets::default(),
             turns: Arc::default(),

@@ -1,7 +1,7 @@
 //! The images that the nodes have announced.
 
+use crate::rules::volumes::rehearsal;
 use crate::store::{State, role_now};
-use crate::volumes::rehearsal;
 use shoal_model::digest::Digest;
 use shoal_model::images::{BUILDER_LABEL, HeldImage};
 use shoal_model::reference::Reference;

@@ -3,12 +3,12 @@
 //! The enforcer only ends tasks; the orchestrator makes their replacements. It leaves the tasks of unreachable nodes
 //! alone: a drain reaches them when they come back.
 
-use super::runner::{Moment, Pass, Reconciler};
-use crate::consensus::IdSource;
+use super::runner::Reconciler;
+use crate::rules::task::placement_admits;
+use crate::rules::{IdSource, Moment, Pass};
 use crate::store::{Change, Entity, State};
 use shoal_model::command::StoreAction;
-use shoal_model::{Availability, Node, NodeId, Task, TaskState};
-use shoal_scheduler::{constraint, platform_matches};
+use shoal_model::{Node, NodeId, Task, TaskState};
 use std::collections::BTreeSet;
 
 /// The leader's loop that ends tasks on nodes that may no longer run them.
@@ -20,14 +20,6 @@ pub struct Enforcer {
 /// Whether `node` may go on running a task with this placement, whatever its load.
 pub fn node_admits(node: &Node, task: &Task) -> bool {
     placement_admits(node, &task.spec.placement)
-}
-
-/// Whether the availability, the platform and the labels of `node` allow tasks with this placement to stay.
-pub(crate) fn placement_admits(node: &Node, placement: &shoal_model::spec::Placement) -> bool {
-    node.spec.availability != Availability::Drain
-        && platform_matches(&placement.platforms, node)
-        && constraint::parse(&placement.constraints)
-            .is_ok_and(|all| all.iter().all(|constraint| constraint.matches(node)))
 }
 
 /// Ends the tasks that the node must not have any more.

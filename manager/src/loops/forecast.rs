@@ -5,9 +5,9 @@
 use super::enforcer::Enforcer;
 use super::orchestrator::Orchestrator;
 use super::reaper::Reaper;
-use super::runner::{Moment, Pass, Reconciler as _};
+use super::runner::Reconciler as _;
 use super::scheduler::SchedulerLoop;
-use crate::consensus::IdSource;
+use crate::rules::{IdSource, Moment, Pass};
 use crate::store::{Entity, State, holds_node};
 use shoal_model::command::{Command, Outcome, Rejection, StoreAction};
 use shoal_model::{
@@ -119,7 +119,7 @@ impl Forecast {
         }
         for (id, fewest) in &mut self.serving_min {
             let tasks = self.state.tasks_by_service(*id);
-            let serves = |it: &&Arc<Task>| crate::netfeed::in_rotation(&self.state, it);
+            let serves = |it: &&Arc<Task>| crate::rules::task::in_rotation(&self.state, it);
             *fewest = (tasks.filter(serves).count() as u64).min(*fewest);
         }
         let unseen = std::mem::take(&mut self.unseen).into_iter();

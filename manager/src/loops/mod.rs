@@ -27,15 +27,13 @@ pub mod reaper;
 pub(crate) mod rebalancer;
 mod runner;
 pub mod scheduler;
-mod shutdown;
 mod silence;
 mod slowdown;
 #[cfg(test)]
 mod tests;
+pub(crate) mod volume_stream;
 mod volume_waits;
 mod volumes;
-
-pub use runner::{Moment, Pass};
 
 use crate::alerts;
 use crate::conditions::Memory;
@@ -54,7 +52,7 @@ pub async fn run_all(context: Context) {
     loops.spawn(runner::run(context.clone(), slowdown::SlowdownLoop::default()).boxed());
     loops.spawn(crate::certificates::run(context.clone()));
     loops.spawn(alerts::run(context.clone(), alerts::Books::of_cluster(&context)));
-    loops.spawn(crate::volumes::stream::run(context.clone()).boxed());
+    loops.spawn(volume_stream::run(context.clone()).boxed());
     let volumes = volumes::VolumeLoop::new(context.volume_feeds.clone());
     loops.spawn(runner::run(context.clone(), volumes).boxed());
     let netfeeds = context.netfeeds.clone();

@@ -1,11 +1,12 @@
 //! The thin part of a loop: wait, plan, propose.
 
-use crate::consensus::{IdSource, ProposeError};
+use crate::consensus::ProposeError;
 use crate::context::Context;
+use crate::rules::{IdSource, Moment, Pass};
 use crate::store::{Change, State, WatchItem, Watcher};
 use futures_util::future::OptionFuture;
+use shoal_model::Author;
 use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, StoreAction};
-use shoal_model::{Author, Timestamp};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -27,31 +28,6 @@ const RETRY_PERIOD: Duration = Duration::from_millis(100);
 /// Refusals of whole batches in a row after which actions are proposed one by one, so that one bad action does not
 /// hold up the others.
 const REFUSED_BATCHES_MAX: u32 = 3;
-
-/// The time of a pass.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Moment {
-    /// The wall clock: compared with stored times.
-    pub wall: Timestamp,
-    /// Since the loop started, by a clock that never jumps: for waits that protect data.
-    pub elapsed: Duration,
-}
-
-/// The decisions of one pass.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Pass {
-    /// Changes to propose, in order.
-    pub actions: Vec<StoreAction>,
-    /// Plan again after this long even if nothing changes.
-    pub wake_after: Option<Duration>,
-}
-
-impl Pass {
-    /// Plans again after `wait`, or earlier if that was asked for already.
-    pub(crate) fn wake_after(&mut self, wait: Duration) {
-        self.wake_after = Some(self.wake_after.map_or(wait, |earlier| earlier.min(wait)));
-    }
-}
 
 /// A control loop's decisions, without its I/O.
 pub(crate) trait Reconciler: Send + 'static {

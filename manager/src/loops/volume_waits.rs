@@ -1,13 +1,13 @@
 //! Why the scheduler keeps a task from its volumes although a node may fit. The texts are stored with the task, so they
 //! hold nothing that changes with time.
 
-use super::shutdown::is_on_down_node;
-use crate::consensus::IdSource;
+use crate::rules::IdSource;
+use crate::rules::task::is_on_down_node;
+use crate::rules::volumes::changes::{operation, operation_name, set_policy};
+use crate::rules::volumes::placement::check_layout;
+use crate::rules::volumes::protection::followed;
+use crate::rules::volumes::stamps;
 use crate::store::{State, holds_node, slot_of};
-use crate::volumes::changes::{operation, operation_name, set_policy};
-use crate::volumes::placement::check_layout;
-use crate::volumes::protection::followed;
-use crate::volumes::stamps;
 use shoal_model::spec::OnPartition;
 use shoal_model::task::{Refusal, RefusalKind};
 use shoal_model::volume::{BtrfsSupport, Source, Step, declaration};

@@ -1,8 +1,9 @@
 //! The first entries of a new cluster: its object with authority and tokens, and its first manager.
 
 use crate::ca_server::new_node;
-use crate::consensus::{IdSource, WallClock};
-use crate::control::validate::{self, Invalid};
+use crate::consensus::WallClock;
+use crate::rules::IdSource;
+use crate::rules::validate::{self, Invalid};
 use shoal_model::cluster::{JoinSecret, RootCa};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::CertificateResponse;

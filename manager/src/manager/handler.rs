@@ -1,8 +1,8 @@
 //! Routes the streams of the control port.
 
 use super::ManagerHandle;
+use crate::loops::volume_stream::serve as serve_volumes;
 use crate::store::role_now;
-use crate::volumes::stream::serve as serve_volumes;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use shoal_model::NodeRole;

@@ -2,13 +2,14 @@
 
 use super::member::{self, MemberRecord, RecordError};
 use crate::ca_server::new_node;
-use crate::consensus::{IdSource, WallClock};
+use crate::consensus::WallClock;
 use crate::issuer::{IssueError, Issuer};
 use crate::raft::{self, Disk, Envelope, KeyError, OpenError, RaftKey};
 use crate::role_manager::manager_peers;
+use crate::rules::IdSource;
+use crate::rules::volumes::changes::after_recovery;
 use crate::store::snapshot::{ImportError, Importer, export};
 use crate::store::{State, Violation, check_invariants, role_now};
-use crate::volumes::changes::after_recovery;
 use shoal_model::cluster::UnlockKey;
 use shoal_model::codec::CodecError;
 use shoal_model::command::{Command, Object, Outcome, Rejection, StoreAction};

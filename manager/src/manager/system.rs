@@ -1,6 +1,7 @@
 //! Time and ids of a real machine.
 
-use crate::consensus::{IdSource, WallClock};
+use crate::consensus::WallClock;
+use crate::rules::IdSource;
 use shoal_model::Timestamp;
 use std::time::{Duration, SystemTime};
 

@@ -24,9 +24,8 @@ mod tests;
 
 pub use catalogue::view;
 pub use ingress::is_ingress_node;
-pub(crate) use records::is_lost;
+pub use records::is_reachable;
 pub(crate) use records::record;
-pub use records::{in_rotation, is_reachable};
 pub use term::NotConfirmed;
 pub(crate) use term::{FeedTerm, Leases};
 pub use traffic::{RouteTraffic, Traffic};

@@ -1,6 +1,7 @@
 //! Pure conversion of stored objects into records for nodes.
 
 use super::ingress;
+use crate::rules::task::{in_rotation, is_lost, served_when_last_heard};
 use crate::store::{State, role_now};
 use shoal_model::netstate::{
     EndpointId, GUARDED_PORT_MIN, NetDaemon, NetEndpoint, NetKey, NetLease, NetNetwork, NetNode,
@@ -8,25 +9,14 @@ use shoal_model::netstate::{
 };
 use shoal_model::spec::PublishMode;
 use shoal_model::{
-    AddressLease, Attachment, Network, Node, NodeDescription, NodeId, NodeRole, NodeState, Service,
-    Task, TaskState,
+    AddressLease, Attachment, Network, Node, NodeDescription, NodeId, NodeRole, Service, Task,
+    TaskState,
 };
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 /// The longest host name that Linux takes.
 const HOSTNAME_BYTES_MAX: usize = 64;
-
-/// Whether `task` takes new connections: it runs, is healthy, and is to stay, on a node that was not lost.
-pub fn in_rotation(state: &State, task: &Task) -> bool {
-    served_when_last_heard(task) && task.node_id.is_some_and(|node_id| !is_lost(state, node_id))
-}
-
-fn served_when_last_heard(task: &Task) -> bool {
-    task.desired == TaskState::Running
-        && task.status.state == TaskState::Running
-        && task.status.ready
-}
 
 /// Whether other nodes send connections to `task`: it has addresses in networks, or ports on every node.
 pub fn is_reachable(task: &Task) -> bool {
@@ -40,11 +30,6 @@ fn is_ingress(port: &shoal_model::spec::PortConfig) -> bool {
 /// Whether the service is reached by ports on every node.
 pub(super) fn has_ingress(service: &Service) -> bool {
     service.ports.iter().any(is_ingress)
-}
-
-/// Whether the node is gone, or has been silent long enough that its tasks are replaced.
-pub(crate) fn is_lost(state: &State, node_id: NodeId) -> bool {
-    state.node(node_id).is_none_or(|node| node.status.state == NodeState::Down)
 }
 
 /// The record of `key` as `state` has it; `None`: there is nothing to send.

@@ -8,7 +8,7 @@ use super::journal::{Journal, LogImage};
 use super::leadership::{self, Watcher};
 use super::log_store::LogStore;
 use super::network::{AddressBook, Network};
-use super::options::{COMMAND_BYTES_MAX, RaftOptions, Timing};
+use super::options::{RaftOptions, Timing};
 use super::reads::ReadRounds;
 use super::roster::Roster;
 use super::runtime::Executor;
@@ -21,6 +21,7 @@ use super::types::{Payload, Proposal, TypeConfig};
 use super::writer::WriterHandle;
 use super::{LogError, Raft};
 use crate::consensus::{Leadership, ProposeError, WallClock};
+use crate::store::bounds::COMMAND_BYTES_MAX;
 use crate::store::{State, Store};
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::error::{

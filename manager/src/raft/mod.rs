@@ -43,7 +43,7 @@ pub use disk::{Disk, DiskFile, RealDisk};
 pub use envelope::{Envelope, OpenError};
 pub use error::{LogError, StartError};
 pub use handle::RaftHandle;
-pub use options::{COMMAND_BYTES_MAX, RaftOptions, Timing};
+pub use options::{RaftOptions, Timing};
 pub use runtime::{Placement, Priority, RaftRuntime, SetPriority};
 pub(crate) use seed::seed;
 pub use slow_syncs::SyncStats;

@@ -14,9 +14,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Maximum bytes of one encoded command: 4 MiB.
-pub const COMMAND_BYTES_MAX: usize = 4 << 20;
-
 /// Bytes of commands since the last snapshot that call for the next one before its time: 32 MiB, or as many as the last
 /// snapshot has where that is more, so that snapshots never write more than the log does.
 pub(crate) const LOG_BYTES_BEFORE_SNAPSHOT: usize = 32 << 20;

@@ -1,7 +1,7 @@
 //! A node with a manager's certificate asks for its place in Raft.
 
 use super::RoleManager;
-use crate::control::Failure;
+use crate::rules::Failure;
 use crate::store::State;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::{RaftJoinRequest, RaftJoinResponse};

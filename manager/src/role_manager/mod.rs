@@ -12,7 +12,7 @@ mod tests;
 
 use crate::consensus::{Leadership, Member, ProposeError};
 use crate::context::Context;
-use crate::control::quorum_loss;
+use crate::quorum;
 use crate::store::{Entity, State, WatchItem};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::level::{self, FEATURE_LEVEL};
@@ -234,7 +234,7 @@ fn leaving_step(state: &State, members: &[Member], own: NodeId) -> Option<Step> 
         |id: NodeId| state.node(id).is_some_and(|node| node.spec.role == NodeRole::Manager);
     if let Some(member) = members.iter().find(|member| !wanted(member.node_id)) {
         let node_id = member.node_id;
-        if let Some(reason) = quorum_loss(members, node_id, |id| state.node_name(id)) {
+        if let Some(reason) = quorum::loss(members, node_id, |id| state.node_name(id)) {
             return Some(Step::Wait { node_id, reason });
         }
         if node_id == own {

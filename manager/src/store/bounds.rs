@@ -1,7 +1,10 @@
-//! Size limits for one object.
+//! Size limits for one object, and for one command.
 
 use shoal_model::codec::{self, CodecError};
 use shoal_model::{NodeSpec, ServiceSpec};
+
+/// Maximum bytes of one encoded command: 4 MiB.
+pub const COMMAND_BYTES_MAX: usize = 4 << 20;
 
 /// Maximum bytes of one encoded service spec: 1 MiB, as the log entry of a task carries a copy of it.
 pub const SERVICE_SPEC_BYTES_MAX: usize = 1 << 20;

@@ -5,8 +5,8 @@ use shoal_agent::images::Spread;
 use shoal_api::{InitOptions, StateRepository};
 use shoal_engine::EngineHandle;
 use shoal_manager::ManagerHandle;
-use shoal_manager::consensus::IdSource as _;
 use shoal_manager::manager::{RandomIds, write_backup};
+use shoal_manager::rules::IdSource as _;
 use shoal_manager::store::State;
 use shoal_model::control::ControlRequest;
 use shoal_model::control::request::{

@@ -2,7 +2,7 @@
 
 use super::{Fixture, NODE, heartbeat, next};
 use crate::consensus::{Consensus, Leadership};
-use crate::netfeed::is_lost;
+use crate::rules::task::is_lost;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::netstate::{NetFeedMessage, NetFeedRequest};
 use shoal_model::network::{

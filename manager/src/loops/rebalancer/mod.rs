@@ -9,8 +9,7 @@ mod search;
 
 pub(crate) use search::{is_updating, recent_failure};
 
-use super::runner::{Moment, Pass};
-use crate::consensus::IdSource;
+use crate::rules::{IdSource, Moment, Pass};
 use crate::store::{Change, Entity, State};
 use search::{Finding, Mandate};
 use shoal_model::placement::Rebalance;

@@ -1,10 +1,9 @@
 //! The steps of one move: start the new task, wait until it has proved itself, stop the old one.
 
 use super::search::{is_updating, movable};
-use crate::consensus::IdSource;
-use crate::loops::orchestrator::{is_current, probation_left, task_for_slot};
-use crate::loops::runner::{Moment, Pass};
-use crate::loops::shutdown::is_on_down_node;
+use crate::rules::orchestrator::{is_current, probation_left, task_for_slot};
+use crate::rules::task::is_on_down_node;
+use crate::rules::{IdSource, Moment, Pass};
 use crate::store::{State, holds_node};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::placement::{FailedMove, Move, Rebalance};

@@ -1,7 +1,7 @@
 //! Whether a task of a service should move, and whether it may do so yet.
 
-use crate::loops::orchestrator::is_current;
-use crate::netfeed::in_rotation;
+use crate::rules::orchestrator::is_current;
+use crate::rules::task::in_rotation;
 use crate::store::State;
 use shoal_model::placement::{AffinityKind, FailedMove};
 use shoal_model::{Node, Service, Task, TaskState, Timestamp};

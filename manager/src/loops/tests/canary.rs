@@ -2,8 +2,9 @@
 
 use super::scripts::step;
 use super::world::World;
-use crate::control::service::{try_out, update};
-use crate::{netfeed, progress};
+use crate::netfeed;
+use crate::rules::progress;
+use crate::rules::service::{try_out, update};
 use shoal_model::control::Phase;
 use shoal_model::network::NetworkAttachment;
 use shoal_model::route::RouteSpec;

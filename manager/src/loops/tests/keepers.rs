@@ -5,7 +5,7 @@
 
 use super::world::{Host, World};
 use crate::claims::volume_reports;
-use crate::volumes::orders::orders;
+use crate::rules::volumes::orders::orders;
 use shoal_model::volume::checks::{CheckVerdict, Share};
 use shoal_model::volume::feed::{Held, Progress, VolumeReport};
 use shoal_model::volume::status::MadeBackup;

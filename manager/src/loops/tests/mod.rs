@@ -21,6 +21,7 @@ mod volume_faults;
 mod volume_groups;
 mod volume_operations;
 mod volume_steps;
+mod volume_stream;
 mod volumes;
 mod world;
 mod writers;

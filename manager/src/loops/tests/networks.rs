@@ -2,7 +2,7 @@
 
 use super::scripts::{check, step};
 use super::world::World;
-use crate::allocator;
+use crate::rules::allocator;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::{Service, TaskState};
 use std::sync::atomic::Ordering;

@@ -5,7 +5,7 @@ use super::world::World;
 use crate::consensus::Consensus as _;
 use crate::context::Context;
 use crate::control::ControlApi;
-use crate::netfeed::in_rotation;
+use crate::rules::task::in_rotation;
 use crate::store::Store;
 use crate::testing::{CountingIds, LocalConsensus, ManualClock};
 use proptest::prelude::*;

@@ -1,9 +1,10 @@
 //! The loops as they run: on tokio, over an in-memory consensus.
 
-use crate::consensus::{Consensus, IdSource, Leadership, Member, ProposeError, WallClock};
+use crate::consensus::{Consensus, Leadership, Member, ProposeError, WallClock};
 use crate::context::Context;
 use crate::loops::orchestrator::Orchestrator;
 use crate::loops::{run_while_leading, runner};
+use crate::rules::IdSource;
 use crate::store::{State, Store};
 use async_trait::async_trait;
 use shoal_model::command::{Command, Object, Outcome, StoreAction};
@@ -176,7 +177,7 @@ fn context(consensus: &Arc<Alone>, cancel: &CancellationToken) -> Context {
         clock: Arc::new(Still),
         ids: Arc::new(Counter(AtomicU64::new(100))),
         netfeeds: crate::netfeed::NetFeeds::new(),
-        volume_feeds: crate::volumes::VolumeFeeds::default(),
+        volume_feeds: crate::volume_feeds::VolumeFeeds::default(),
         lost_quorum: Default::default(),
         budgets: crate::claims::Budgets::default(),
         turns: Arc::default(),

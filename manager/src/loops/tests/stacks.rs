@@ -1,11 +1,12 @@
 //! Deployments of stacks: order, failures, and what others do meanwhile.
 
 use super::world::World;
-use crate::deployment::commit::{next_stack, trial};
-use crate::deployment::steps::Steps;
+use crate::control::stack_commit::{next_stack, trial};
 use crate::loops::deployer::{Deployer, EXPIRY};
 use crate::loops::forecast::Forecast;
-use crate::loops::runner::{Moment, Reconciler as _};
+use crate::loops::runner::Reconciler as _;
+use crate::rules::Moment;
+use crate::rules::deployment::steps::Steps;
 use crate::testing::CountingIds;
 use shoal_model::cluster::Redacted;
 use shoal_model::command::{Object, ObjectKey, StoreAction};

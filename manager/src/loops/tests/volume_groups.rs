@@ -2,7 +2,7 @@
 
 use super::scripts::{check, step};
 use super::world::World;
-use crate::volumes::failover;
+use crate::rules::volumes::failover;
 use shoal_model::RaftNodeId;
 use shoal_model::command::StoreAction;
 use shoal_model::node::ManagerStatus;

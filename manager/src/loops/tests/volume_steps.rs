@@ -1,9 +1,9 @@
 //! The steps of scripts that concern volumes. The user's commands go through the real handlers.
 
 use super::world::World;
-use crate::consensus::IdSource as _;
-use crate::control::{Failure, secret, volume, volume_data};
-use crate::volumes::failover;
+use crate::control::{volume, volume_data};
+use crate::rules::volumes::failover;
+use crate::rules::{Failure, IdSource as _, secret};
 use shoal_model::cluster::Redacted;
 use shoal_model::command::StoreAction;
 use shoal_model::control::request::{

@@ -1,18 +1,17 @@
 //! A world of one state, the real reconcilers, and hosts whose containers are followed as they really are.
 
 use super::keepers::Keepers;
-use crate::allocator;
-use crate::allocator::Addresses;
-use crate::consensus::IdSource;
 use crate::loops::allocator::AllocatorLoop;
 use crate::loops::conditions::ConditionLoop;
 use crate::loops::deployer::Deployer;
 use crate::loops::enforcer::Enforcer;
 use crate::loops::orchestrator::Orchestrator;
 use crate::loops::reaper::Reaper;
-use crate::loops::runner::{Moment, Reconciler};
+use crate::loops::runner::Reconciler;
 use crate::loops::scheduler::SchedulerLoop;
 use crate::loops::volumes::VolumeLoop;
+use crate::rules::allocator::Addresses;
+use crate::rules::{IdSource, Moment, allocator};
 use crate::store::{State, check_invariants, holds_node};
 use shoal_model::command::{Command, Object, ObjectKey, Outcome, StoreAction};
 use shoal_model::condition::ConditionKind;

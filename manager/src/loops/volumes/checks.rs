@@ -3,7 +3,7 @@
 
 use super::backups::{is_possible, outcome};
 use super::scene::Scene;
-use crate::loops::runner::Pass;
+use crate::rules::Pass;
 use crate::store::State;
 use shoal_model::volume::checks::{CheckRecord, Checks};
 use shoal_model::volume::place::{Place, is_same_place};

@@ -2,11 +2,11 @@
 //! enough others are whole.
 
 use super::scene::Scene;
-use crate::loops::enforcer::placement_admits;
-use crate::loops::runner::Pass;
-use crate::volumes::changes::operation;
-use crate::volumes::group;
-use crate::volumes::placement::{
+use crate::rules::Pass;
+use crate::rules::task::placement_admits;
+use crate::rules::volumes::changes::operation;
+use crate::rules::volumes::group;
+use crate::rules::volumes::placement::{
     check_layout, check_storage, companions, lacks_programs, rank, summary,
 };
 use shoal_model::volume::status::StandbyCopy;

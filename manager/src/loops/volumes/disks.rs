@@ -1,7 +1,7 @@
 //! Keeps each node's list of stray data in line with what it has found on its disk, and with the records of volumes.
 
+use crate::rules::volumes::stamps::take_report;
 use crate::store::{Change, Entity, State};
-use crate::volumes::stamps::take_report;
 use shoal_model::command::StoreAction;
 use shoal_model::volume::found::FoundData;
 use shoal_model::{NodeId, Volume, level};

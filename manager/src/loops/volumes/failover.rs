@@ -2,9 +2,9 @@
 //! the fence has run out. See docs/explanations/task-model.md.
 
 use super::scene::Scene;
-use crate::loops::orchestrator::{DownNodes, NodePresence};
-use crate::loops::runner::Pass;
-use crate::volumes::failover::automatic;
+use crate::rules::Pass;
+use crate::rules::orchestrator::{DownNodes, NodePresence};
+use crate::rules::volumes::failover::automatic;
 use shoal_model::spec::OnPartition;
 use shoal_model::volume::{Operation, Source};
 use shoal_model::{Task, TaskState, Volume, VolumeId};

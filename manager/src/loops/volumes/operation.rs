@@ -2,12 +2,12 @@
 //! gives the operation up, which opens the volume again on its holder.
 
 use super::scene::Scene;
-use crate::control::orphan;
-use crate::loops::runner::Pass;
-use crate::volumes::changes::{end_operation, forget_history};
-use crate::volumes::failover::instant;
-use crate::volumes::placement::{check_tasks, mates};
-use crate::volumes::stamps;
+use crate::rules::Pass;
+use crate::rules::task::orphan;
+use crate::rules::volumes::changes::{end_operation, forget_history};
+use crate::rules::volumes::failover::instant;
+use crate::rules::volumes::placement::{check_tasks, mates};
+use crate::rules::volumes::stamps;
 use shoal_model::command::StoreAction;
 use shoal_model::volume::feed::Progress;
 use shoal_model::volume::status::{FormerData, PastFailover};

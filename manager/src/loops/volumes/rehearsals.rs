@@ -1,9 +1,9 @@
 //! When a rehearsal is due, which node does it, and how it has ended.
 
 use super::scene::Scene;
-use crate::loops::runner::Pass;
-use crate::volumes::group;
-use crate::volumes::rehearsal::Setup;
+use crate::rules::Pass;
+use crate::rules::volumes::group;
+use crate::rules::volumes::rehearsal::Setup;
 use shoal_model::volume::rehearsal::{FailedRehearsal, Proof, Rehearsal, Rehearsals, Verdict};
 use shoal_model::{NodeState, Timestamp, Volume};
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! The inputs of a decision about a volume.
 
 use crate::claims::{Heard, NodeReports};
-use crate::consensus::IdSource;
+use crate::rules::IdSource;
 use crate::store::State;
 use shoal_model::volume::feed::{Held, Progress};
 use shoal_model::{NodeId, OperationId, Timestamp, Volume};

@@ -1,11 +1,11 @@
 //! Brings into a volume what its nodes report and what its services declare.
 
 use super::scene::Scene;
-use crate::loops::runner::Pass;
-use crate::netfeed::in_rotation;
-use crate::volumes::changes::{forget_history, keep_snapshots, set_policy};
-use crate::volumes::stamps::confirmed_epoch;
-use crate::volumes::{group, protection};
+use crate::rules::Pass;
+use crate::rules::task::in_rotation;
+use crate::rules::volumes::changes::{forget_history, keep_snapshots, set_policy};
+use crate::rules::volumes::stamps::confirmed_epoch;
+use crate::rules::volumes::{group, protection};
 use shoal_model::volume::{Fate, Step};
 use shoal_model::{NodeId, Volume, level};
 use std::time::Duration;

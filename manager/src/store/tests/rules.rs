@@ -311,7 +311,7 @@ fn a_volume_changes_its_holder_only_by_a_switch_after_its_tasks_have_ended() {
         let mut volume = shoal_model::Volume::clone(log.state.volumes().next().unwrap());
         let id = shoal_model::OperationId::from_bits(1);
         let mut operation =
-            crate::volumes::changes::operation(id, Source::Empty, new, Default::default());
+            crate::rules::volumes::changes::operation(id, Source::Empty, new, Default::default());
         (operation.step, volume.node_id, volume.epoch) = (step, node_id, epoch);
         volume.status.operation = Some(operation);
         if step == Step::Activating {

@@ -3,7 +3,7 @@
 use super::scrape::Scrape;
 use prometheus_client::metrics::MetricType::{Counter, Gauge};
 use shoal_manager::conditions::replicas;
-use shoal_manager::netfeed::in_rotation;
+use shoal_manager::rules::task::in_rotation;
 use shoal_manager::store::State;
 use shoal_model::condition::{Condition, Severity};
 use shoal_model::netstate::STACK_LABEL;

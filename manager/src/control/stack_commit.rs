@@ -1,0 +1,372 @@
+//! Checks a whole version before anything of it counts, and makes the stack that names it.
+
+use crate::consensus::ProposeError;
+use crate::loops::forecast::Forecast;
+use crate::rules::deployment::order::{is_restart_due, live, note_restarts};
+use crate::rules::deployment::steps::{Decision, Steps, is_in_the_way, is_of};
+use crate::rules::volumes::writers;
+use crate::rules::{Failure, labels, service};
+use crate::store::State;
+use shoal_model::control::request::DeployStack;
+use shoal_model::control::{Deployed, StackChange};
+use shoal_model::rpc::ErrorCode;
+use shoal_model::stack::{
+    Content, Deployment, DeploymentState, Item, Member, STACK_BYTES_MAX, SecretData, Stack,
+    StackNetwork, StackSecret, StackVersion, Stage,
+};
+use shoal_model::{Author, Meta, ServiceId, ServiceSpec, StackId};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+const SERVICES_MAX: usize = 1_000;
+const ITEMS_MAX: usize = 20_000;
+
+/// Earlier versions that a stack keeps. Together they have at most [`STACK_BYTES_MAX`], and the last completed one
+/// always stays.
+const EARLIER_VERSIONS_MAX: usize = 10;
+
+/// Maximum number of errors that one refusal lists.
+const ERRORS_MAX: usize = 20;
+
+/// The stack once the version counts. `request` has its id, its options, and the deployment that it follows.
+///
+/// # Errors
+/// Another deployment was committed since the caller read the stack.
+pub(crate) fn next_stack(
+    state: &State,
+    steps: &Steps<'_>,
+    request: &DeployStack,
+    author: Option<Arc<Author>>,
+) -> Result<Stack, Failure> {
+    let (name, before) = (steps.name, state.stack_by_name(steps.name));
+    if before.map(|stack| stack.current.deployment_id) != request.follows {
+        let what = before.map_or_else(
+            || "was removed".to_owned(),
+            |stack| format!("got version {} from another deployment", stack.current.number),
+        );
+        let text = format!("stack `{name}` {what} while this one was prepared: deploy again");
+        return Err(Failure::new(ErrorCode::Conflict, text));
+    }
+    let mut current = StackVersion {
+        number: 1,
+        deployment_id: request.id,
+        created_at: steps.now,
+        author: author.clone(),
+        parts: u32::try_from(steps.items.len()).unwrap_or(u32::MAX),
+        bytes: steps.items.iter().map(|item| item.bytes()).sum(),
+        restores: request.restores,
+        state: DeploymentState::Preparing,
+    };
+    let mut earlier = before.map(|stack| stack.earlier.clone()).unwrap_or_default();
+    // A version that has completed stays a target for rollbacks, also if deploying it again does not complete. So its
+    // completed record is kept among the earlier ones, under the same number.
+    let last = before.map(|stack| {
+        let completed = earlier.pop_if(|it| it.number == stack.current.number);
+        let is_needed = stack.current.state != DeploymentState::Completed;
+        completed.filter(|_| is_needed).unwrap_or_else(|| stack.current.clone())
+    });
+    match last {
+        Some(old) if has_content_of(state, steps, &old) => {
+            if old.state == DeploymentState::Completed {
+                earlier.push(old.clone());
+            }
+            let StackVersion { deployment_id, bytes, state, .. } = current;
+            current = StackVersion { deployment_id, bytes, state, ..old };
+        }
+        Some(mut old) => {
+            current.number = old.number + 1;
+            if old.state.is_running() {
+                old.state = DeploymentState::Superseded;
+            }
+            earlier.push(old);
+            trim(&mut earlier);
+        }
+        None => {}
+    }
+    let mut due_restarts = before.map(|stack| stack.due_restarts.clone()).unwrap_or_default();
+    due_restarts.retain(|id, _| live(state, *id).is_some());
+    Ok(Stack {
+        id: before.map_or(StackId::from_bits(request.id.bits()), |stack| stack.id),
+        meta: before.map_or_else(Meta::default, |stack| stack.meta),
+        name: name.to_owned(),
+        current,
+        earlier,
+        deployment: Deployment { author, ..deployment(state, steps, request) },
+        due_restarts,
+    })
+}
+
+fn deployment(state: &State, steps: &Steps<'_>, request: &DeployStack) -> Deployment {
+    let members = steps.services().into_iter().map(|service| {
+        let stored = state.service_by_name(&service.spec.name);
+        Member {
+            name: service.spec.name.clone(),
+            id: stored.map(|it| it.id),
+            earlier_specs: stored.map(|it| it.history.replaced),
+            stage: Stage::Waiting,
+        }
+    });
+    Deployment {
+        options: request.options,
+        started_at: steps.now,
+        members: members.collect(),
+        obsolete: if request.options.prune { left_out(state, steps) } else { Vec::new() },
+        ..Deployment::default()
+    }
+}
+
+/// The services of the stack that the version does not name.
+fn left_out(state: &State, steps: &Steps<'_>) -> Vec<ServiceId> {
+    let names = steps.items.iter().filter_map(|item| match &item.content {
+        Content::Service(service) => Some(&service.spec.name),
+        Content::Disabled(name) => Some(name),
+        Content::File(_) | Content::Network(_) | Content::Secret(_) => None,
+    });
+    let kept: BTreeSet<_> = names.collect();
+    let own = state.live_services().filter(|service| is_of(steps.name, &service.spec.labels));
+    own.filter(|service| !kept.contains(&service.spec.name)).map(|service| service.id).collect()
+}
+
+/// Whether the new version declares the same as `old`, so that the history needs no second copy of it.
+fn has_content_of(state: &State, steps: &Steps<'_>, old: &StackVersion) -> bool {
+    let as_stored = |item: &Item| {
+        let mut item = item.clone();
+        if let Content::Secret(secret) = &mut item.content
+            && let SecretData::New(data) = &secret.data
+            && let Some(stored) = state.secret_by_name(secret.spec.kind, &secret.spec.name)
+            && stored.newest.data == *data
+        {
+            secret.data = SecretData::Written { id: stored.id, revision: stored.newest.number };
+        }
+        if let Content::Service(service) = &mut item.content {
+            service.spec.registry_auth = None;
+        }
+        item.content
+    };
+    let old = state.parts_of(old.deployment_id).map(|part| as_stored(&part.item));
+    old.eq(steps.items.iter().map(|item| as_stored(item)))
+}
+
+fn trim(earlier: &mut Vec<StackVersion>) {
+    let is_completed = |version: &&StackVersion| version.state == DeploymentState::Completed;
+    let needed = earlier.iter().rfind(is_completed).map(|version| version.number);
+    while earlier.len() > EARLIER_VERSIONS_MAX
+        || earlier.iter().map(|version| version.bytes).sum::<u64>() > STACK_BYTES_MAX
+    {
+        let Some(oldest) = earlier.iter().position(|it| Some(it.number) != needed) else { break };
+        earlier.remove(oldest);
+    }
+}
+
+/// Takes every step of the deployment of `stack` on `copy`, without waiting for dependencies.
+///
+/// # Errors
+/// One line for each item that the store would refuse.
+pub(crate) fn trial(
+    copy: &mut Forecast,
+    steps: &Steps<'_>,
+    mut stack: Stack,
+) -> Result<Deployed, Failure> {
+    check_shape(steps, &stack.current)?;
+    let at_start = copy.state.clone();
+    let StackVersion { number, restores, .. } = stack.current;
+    let mut outcome = Deployed { number, restores, ..Deployed::default() };
+    each(steps, |item| match &item.content {
+        Content::Network(network) => try_network(copy, steps, network, item, &mut outcome),
+        Content::Secret(secret) => try_secret(copy, steps, secret, &mut outcome),
+        Content::File(_) | Content::Service(_) | Content::Disabled(_) => Ok(()),
+    })?;
+    let (services, obsolete) = (steps.services(), stack.deployment.obsolete.clone());
+    let prune = |copy: &mut Forecast, before: Option<&ServiceSpec>| {
+        let old = obsolete.iter().filter_map(|id| live(&copy.state, *id));
+        let due = old.filter(|old| before.is_none_or(|new| is_in_the_way(&copy.state, old, new)));
+        let actions = due.map(service::removal).collect();
+        apply(copy, Ok(actions))
+    };
+    let left_out = left_out(&copy.state, steps);
+    let mut said = BTreeSet::new();
+    each(steps, |item| {
+        let Some(service) = item.service() else { return Ok(()) };
+        prune(copy, Some(&service.spec))?;
+        let (name, before) = (&service.spec.name, copy.state.clone());
+        let mut warnings = check_renaming(&before, &left_out, &service.spec)?;
+        apply(copy, steps.service(&before, service, is_restart_due(&stack, &before, name)))?;
+        warnings.extend(steps.review(&before, service));
+        warnings.retain(|text| said.insert(text.clone()));
+        outcome.warnings.extend(warnings.iter().map(|text| placed(item, text)));
+        note_restarts(&mut stack, &services, name, &before, &copy.state);
+        // A plan also lists the services that stay as they are.
+        if let Some(id) = copy.state.service_by_name(name).map(|service| service.id) {
+            copy.serving_min.entry(id).or_insert(u64::MAX);
+        }
+        Ok(())
+    })?;
+    prune(copy, None)?;
+    // A router may use a middleware of a service that is released after its own.
+    outcome.warnings.extend(labels::warnings(at_start.translation(), copy.state.translation()));
+    Ok(outcome)
+}
+
+/// Refuses a spec that takes over the volume of a service which the version leaves out and does not prune. That is what a
+/// renamed service looks like, and both would run on the same files. A path of the host is often no data, so it gets a
+/// warning.
+fn check_renaming(
+    state: &State,
+    left_out: &[ServiceId],
+    spec: &ServiceSpec,
+) -> Result<Vec<String>, Failure> {
+    let mut warnings = Vec::new();
+    for old in left_out.iter().filter_map(|id| live(state, *id)) {
+        let describe = |what: String| {
+            let old_name = &old.spec.name;
+            format!(
+                "service `{}` would write {what} beside `{old_name}`, which this version of the stack no \
+                 longer has: add `--prune`, which stops `{old_name}` first, or keep both in the file",
+                spec.name
+            )
+        };
+        if let Some(volume) = writers::taken_volume(state, old, spec) {
+            return Err(Failure::precondition(describe(format!("volume `{volume}`"))));
+        }
+        let path = writers::taken_path(state, old, spec);
+        warnings.extend(path.map(|path| describe(format!("the path `{path}`"))));
+    }
+    Ok(warnings)
+}
+
+/// The loop relies on this: names are unique, dependencies form no cycle, and all objects carry the stack's label.
+fn check_shape(steps: &Steps<'_>, version: &StackVersion) -> Result<(), Failure> {
+    if version.bytes > STACK_BYTES_MAX
+        || steps.items.len() > ITEMS_MAX
+        || steps.services().len() > SERVICES_MAX
+    {
+        return Err(Failure::invalid(format!(
+            "a stack has at most {SERVICES_MAX} services, {ITEMS_MAX} objects and {STACK_BYTES_MAX} bytes: split it"
+        )));
+    }
+    let mut seen = BTreeSet::new();
+    each(steps, |item| {
+        let (kind, name, labels) = match &item.content {
+            Content::Network(it) if !it.is_external => ("network", &it.spec.name, &it.spec.labels),
+            Content::Secret(it) if it.data != SecretData::External => {
+                (it.spec.kind.as_str(), &it.spec.name, &it.spec.labels)
+            }
+            Content::Service(it) => ("service", &it.spec.name, &it.spec.labels),
+            _ => return Ok(()),
+        };
+        let mut dependencies = item.service().into_iter().flat_map(|it| &it.dependencies);
+        let why = match dependencies.find(|it| !seen.contains(&("service", it.service.clone()))) {
+            Some(it) => format!("depends on `{}`, which must be listed before it", it.service),
+            None if !seen.insert((kind, name.clone())) => "is listed twice".to_owned(),
+            None if !is_of(steps.name, labels) => "lacks the label of the stack".to_owned(),
+            None => return Ok(()),
+        };
+        Err(Failure::invalid(format!("{kind} `{name}` {why}")))
+    })
+}
+
+/// Checks every item, and goes on after an error so that one run reports several.
+fn each(
+    steps: &Steps<'_>,
+    mut check: impl FnMut(&Item) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let errors = steps.items.iter().filter_map(|item| {
+        let Failure { error, .. } = check(item).err()?;
+        Some((error.code, placed(item, &error.message)))
+    });
+    let (codes, lines): (Vec<_>, Vec<_>) = errors.take(ERRORS_MAX).unzip();
+    codes.first().map_or(Ok(()), |code| Err(Failure::new(*code, lines.join("\n"))))
+}
+
+fn placed(item: &Item, text: &str) -> String {
+    if item.place.is_empty() { text.to_owned() } else { format!("{}: {text}", item.place) }
+}
+
+fn apply(copy: &mut Forecast, decision: Decision) -> Result<(), Failure> {
+    copy.apply(decision?).map_err(|rejection| ProposeError::Rejected(rejection).into())
+}
+
+fn try_network(
+    copy: &mut Forecast,
+    steps: &Steps<'_>,
+    network: &StackNetwork,
+    item: &Item,
+    outcome: &mut Deployed,
+) -> Result<(), Failure> {
+    let (wanted, name) = (&network.spec, &network.spec.name);
+    let actions = steps.network(&copy.state, network)?;
+    let Some(found) = copy.state.network_by_name(name) else {
+        outcome.changes.push(StackChange::NewNetwork(name.clone()));
+        return apply(copy, Ok(actions));
+    };
+    if network.is_external {
+        return Ok(());
+    }
+    let mut warn = |text: String| outcome.warnings.push(placed(item, &text));
+    let (has, is_own) = (&found.spec, is_of(steps.name, &found.spec.labels));
+    if !is_own {
+        warn(format!(
+            "network `{name}` does not belong to this stack, and is shared: mark it `external`"
+        ));
+    }
+    let has_pool = |pool: &shoal_model::network::IpamConfig| {
+        has.ipam.contains(pool)
+            || (has.ipam.is_empty() && pool.subnet == ipnet::IpNet::V4(found.subnets.ipv4))
+    };
+    let settings = [
+        ("internal", wanted.internal == has.internal),
+        ("attachable", wanted.attachable == has.attachable),
+        ("enable_ipv6", !wanted.ipv6 || has.ipv6),
+        ("driver_opts", wanted.options == has.options),
+        ("driver", wanted.local == has.local),
+        ("ipam", wanted.ipam.iter().all(has_pool)),
+        ("labels", wanted.labels == has.labels || !is_own),
+    ];
+    for (key, _) in settings.into_iter().filter(|(_, is_same)| !is_same) {
+        warn(format!(
+            "`{key}` of network `{name}` can't change, and stays: give the network another name, or remove the stack"
+        ));
+    }
+    Ok(())
+}
+
+fn try_secret(
+    copy: &mut Forecast,
+    steps: &Steps<'_>,
+    secret: &StackSecret,
+    outcome: &mut Deployed,
+) -> Result<(), Failure> {
+    let (kind, name) = (secret.spec.kind, secret.spec.name.clone());
+    let revision = |state: &State| state.secret_by_name(kind, &name).map(|it| it.newest.number);
+    let (before, actions) = (revision(&copy.state), steps.secret(&copy.state, secret)?);
+    if secret.data == SecretData::Unknown && steps.is_rollback {
+        outcome.warnings.push(format!(
+            "{kind} `{name}` can't be restored, because the cluster no longer has that data: it keeps its present data"
+        ));
+    }
+    if let Some(stored) = copy.state.secret_by_name(kind, &name)
+        && let SecretData::New(data) = &secret.data
+        && *data != stored.newest.data
+    {
+        if steps.keeps_for_backups(&copy.state, stored) {
+            outcome
+                .warnings
+                .push(format!("{kind} `{name}` keeps its present data, because backups need it"));
+        } else if copy.state.changes_backup_password(stored, &data.0) {
+            outcome.warnings.push(format!(
+                "{kind} `{name}` gets another password, but the repositories of the backups keep theirs: unless you \
+                 have run `restic key add`, no backup can be made or restored until the old password is deployed again"
+            ));
+        }
+    }
+    if actions.is_empty() {
+        return Ok(());
+    }
+    apply(copy, Ok(actions))?;
+    outcome.changes.push(match before {
+        None => StackChange::NewSecret(kind, name),
+        _ if before == revision(&copy.state) => StackChange::NewLabels(kind, name),
+        _ => StackChange::NewData(kind, name, secret.spec.on_change.clone()),
+    });
+    Ok(())
+}

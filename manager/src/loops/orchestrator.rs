@@ -1,0 +1,153 @@
+//! The loop that makes and replaces the tasks of services.
+//!
+//! It remembers which services need a decision, and for how long nodes have been down. The decision itself is
+//! [`plan_service`]. One loop decides everything about the tasks of a service, because two loops that both see an empty
+//! place would fill it twice.
+
+use super::runner::{FULL_PASS_PERIOD, Reconciler};
+use super::silence::Silence;
+use crate::rules::orchestrator::plan_service;
+use crate::rules::{IdSource, Moment, Pass};
+use crate::store::{Change, Entity, State};
+use shoal_model::{Node, ServiceId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// A wall clock that gains more than this between two passes has jumped.
+const CLOCK_GAIN_MAX: Duration = Duration::from_secs(1);
+
+/// A longer time between two passes means that the leader's process stood still.
+const PASS_GAP_MAX: Duration = FULL_PASS_PERIOD.saturating_add(Duration::from_secs(5));
+
+/// The leader's loop that creates and replaces the tasks of services.
+#[derive(Debug, Default)]
+pub struct Orchestrator {
+    dirty: BTreeSet<ServiceId>,
+    silence: Silence,
+    /// When services must be looked at again.
+    alarms: BTreeMap<ServiceId, Duration>,
+    last_pass: Option<Moment>,
+    /// When the loop began, last stalled, or saw the wall clock jump forward, by its own clock.
+    jumped_at: Duration,
+    ignores_deadlines: bool,
+}
+
+impl Orchestrator {
+    /// For a forecast, which is to show where an update gets stuck, and not what its deadline does afterwards.
+    pub(crate) fn without_deadlines() -> Self {
+        Self { ignores_deadlines: true, ..Self::default() }
+    }
+
+    fn node_changed(&mut self, before: Option<&Node>, after: Option<&Node>, state: &State) {
+        let seen = |node: &Node| {
+            (
+                node.status.state,
+                node.spec.availability,
+                node.spec.labels.clone(),
+                node.role,
+                node.description.clone(),
+                node.status.addr.clone(),
+            )
+        };
+        let same = match (before, after) {
+            (Some(before), Some(after)) => seen(before) == seen(after),
+            (None, _) | (_, None) => false,
+        };
+        let Some(node) = after.or(before) else {
+            return;
+        };
+        if same {
+            return;
+        }
+        let here = state.tasks_by_node(node.id).map(|task| task.service_id);
+        self.dirty.extend(here);
+        self.dirty.extend(state.services_global().map(|service| service.id));
+    }
+
+    /// For how long the loop has not stalled and the wall clock has not jumped forward.
+    fn watch_clock(&mut self, now: Moment) -> Duration {
+        let is_steady = self.last_pass.replace(now).is_some_and(|last| {
+            let gap = now.elapsed.saturating_sub(last.elapsed);
+            gap <= PASS_GAP_MAX && now.wall.since(last.wall) <= gap + CLOCK_GAIN_MAX
+        });
+        if !is_steady {
+            self.jumped_at = now.elapsed;
+        }
+        now.elapsed.saturating_sub(self.jumped_at)
+    }
+}
+
+impl Reconciler for Orchestrator {
+    const NAME: &'static str = "orchestrator";
+
+    fn reset(&mut self, state: &State) {
+        self.dirty = state.services().map(|service| service.id).collect();
+    }
+
+    fn note(&mut self, change: &Change, state: &State) {
+        match (&change.before, &change.after) {
+            (_, Some(Entity::Service(service))) => {
+                self.dirty.insert(service.id);
+            }
+            (_, Some(Entity::Task(task))) | (Some(Entity::Task(task)), None) => {
+                self.dirty.insert(task.service_id);
+            }
+            (before, Some(Entity::Node(node))) => {
+                let before = before.as_ref().and_then(Entity::as_node);
+                self.node_changed(before.map(|node| &**node), Some(node), state);
+            }
+            (Some(Entity::Node(node)), None) => self.node_changed(Some(node), None, state),
+            _ => {}
+        }
+    }
+
+    fn plan(&mut self, state: &State, now: Moment, ids: &dyn IdSource) -> Pass {
+        let down_for = self.silence.watch(state, now.elapsed);
+        let steady_for = (!self.ignores_deadlines).then(|| self.watch_clock(now));
+        let mut dirty = std::mem::take(&mut self.dirty);
+        let due = |at: &Duration| *at <= now.elapsed;
+        dirty.extend(self.alarms.iter().filter(|(_, at)| due(at)).map(|(id, _)| *id));
+        let mut pass = Pass::default();
+        for id in dirty {
+            self.alarms.remove(&id);
+            let Some(service) = state.service(id) else {
+                continue;
+            };
+            let own = plan_service(state, service, now, steady_for, &down_for, ids);
+            pass.actions.extend(own.actions);
+            if let Some(wait) = own.wake_after {
+                self.alarms.insert(id, now.elapsed.saturating_add(wait));
+            }
+        }
+        if let Some(next) = self.alarms.values().min() {
+            pass.wake_after(next.saturating_sub(now.elapsed));
+        }
+        pass
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, Moment, Orchestrator};
+    use shoal_model::Timestamp;
+
+    #[test]
+    fn a_jump_forward_or_a_stall_restarts_an_updates_deadline() {
+        let mut orchestrator = Orchestrator::default();
+        for (wall_s, elapsed_s, steady_s) in [
+            (100, 5, 0),
+            (110, 15, 10),
+            (900, 16, 0),
+            (903, 19, 3),
+            (50, 20, 4),
+            (80, 50, 34),
+            (3_680, 3_650, 0),
+        ] {
+            let now = Moment {
+                wall: Timestamp::from_seconds(wall_s),
+                elapsed: Duration::from_secs(elapsed_s),
+            };
+            assert_eq!(orchestrator.watch_clock(now).as_secs(), steady_s, "{wall_s}");
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! Serves [`shoal_model::rpc::Method::VolumeFeed`]: whole orders out, whole reports in.
+
+use crate::claims::{Lane, NodeReports, found_data, volume_reports};
+use crate::context::Context;
+use crate::rules::volumes::orders::{orders, parties};
+use crate::rules::volumes::stamps::take_report;
+use crate::store::{Change, Entity, State, WatchItem};
+use crate::volume_feeds::Feed;
+use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_model::volume::feed::VolumeReports;
+use shoal_model::volume::found::FoundData;
+use shoal_model::{NodeId, Volume};
+use shoal_transport::{RpcReceiver, RpcSender, RpcStream, StreamError};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Shortest time between two lists of orders. The first change after a pause is sent at once.
+const ORDERS_PERIOD: Duration = Duration::from_millis(20);
+
+/// How often reports that exceed their node's write budget are tried again.
+const BUDGET_PERIOD: Duration = Duration::from_millis(100);
+
+/// Lets nodes open their feeds, and wakes those that a change concerns, until this manager leads no more.
+pub(crate) async fn run(context: Context) {
+    let (mut watcher, feeds) = (context.store.watch(), &context.volume_feeds);
+    feeds.set_term(Some(context.cancel.clone()));
+    while let Some(Some(item)) = context.cancel.run_until_cancelled(watcher.next()).await {
+        let state = context.store.view();
+        match item {
+            WatchItem::Changes(batch) => feeds.wake(&concerned(&state, &batch.changes)),
+            WatchItem::Resync => feeds.wake(&state.nodes().map(|node| node.id).collect()),
+        }
+    }
+    feeds.set_term(None);
+}
+
+/// The nodes whose orders may differ after these changes.
+fn concerned(state: &State, changes: &[Change]) -> BTreeSet<NodeId> {
+    let (mut nodes, mut affects_repositories) = (BTreeSet::new(), false);
+    let wanted = |it: &Option<Entity>| it.as_ref()?.as_volume()?.status.backups.wanted;
+    let seen = |it: &Option<Entity>| {
+        let node = it.as_ref()?.as_node()?;
+        Some((node.is_down(), node.description.as_ref()?.bulk_addr))
+    };
+    for change @ Change { before, after, .. } in changes {
+        match change.newest() {
+            Some(Entity::Volume(_)) => {
+                let versions = before.iter().chain(after).filter_map(Entity::as_volume);
+                nodes.extend(versions.flat_map(|volume| parties(volume)));
+                affects_repositories |= wanted(before) != wanted(after);
+            }
+            Some(Entity::Node(node)) if seen(before) != seen(after) => {
+                nodes.extend(state.volumes_concerning(node.id).flat_map(|volume| parties(volume)));
+                affects_repositories = true;
+            }
+            Some(Entity::Secret(_)) => affects_repositories = true,
+            _ => {}
+        }
+    }
+    if affects_repositories {
+        let is_busy =
+            |it: &&Arc<Volume>| it.status.backups.wanted.is_some() || it.status.operation.is_some();
+        nodes.extend(state.volumes().filter(is_busy).flat_map(|volume| parties(volume)));
+    }
+    nodes
+}
+
+/// Serves one node's stream until it ends.
+pub(crate) async fn serve(
+    context: &Context,
+    node_id: NodeId,
+    mut stream: RpcStream,
+) -> Result<(), StreamError> {
+    let refusal = Err(RpcError::new(ErrorCode::NotLeader, "this manager is not the leader"));
+    let Some(feed) = context.volume_feeds.open(node_id) else {
+        return stream.reply::<()>(&refusal).await;
+    };
+    // After a reboot, the first orders let a holder write again. They must not come from a leader that is deposed.
+    let result = if context.consensus.read_barrier().await.is_ok() {
+        let (sender, receiver) = stream.split();
+        tokio::select! {
+            result = send(context, &feed, sender) => result,
+            result = receive(context, &feed, receiver) => result,
+            () = feed.cancel.cancelled() => Ok(()),
+        }
+    } else {
+        stream.reply::<()>(&refusal).await
+    };
+    context.volume_feeds.report(&feed, None);
+    result
+}
+
+async fn send(context: &Context, feed: &Feed, mut sender: RpcSender) -> Result<(), StreamError> {
+    let mut sent = None;
+    loop {
+        let orders = orders(&context.store.view(), feed.node_id);
+        if sent.as_ref() != Some(&orders.volumes) {
+            sender.send(&orders).await?;
+            sent = Some(orders.volumes);
+            tokio::time::sleep(ORDERS_PERIOD).await;
+        }
+        feed.wake.notified().await;
+    }
+}
+
+/// Reads on while a list waits for the node's budget: a report says how old a copy is, and so must not queue.
+async fn receive(
+    context: &Context,
+    feed: &Arc<Feed>,
+    mut receiver: RpcReceiver,
+) -> Result<(), StreamError> {
+    let mut passed = Arc::new(NodeReports::new());
+    let mut newest = Arc::clone(&passed);
+    let mut unpaid = None;
+    loop {
+        tokio::select! {
+            frame = receiver.recv() => {
+                let Some(VolumeReports { reports, found }) = frame? else { return Ok(()) };
+                unpaid = found.map(found_data).or(unpaid);
+                let now = context.clock.now();
+                newest = Arc::new(volume_reports(&context.store.view(), feed.node_id, reports, now));
+            }
+            () = tokio::time::sleep(BUDGET_PERIOD), if newest != passed || unpaid.is_some() => {}
+        }
+        if let Some(found) = unpaid.take_if(|found| is_found_paid(context, feed.node_id, found)) {
+            context.volume_feeds.report_found(feed, found);
+        }
+        if newest != passed && is_paid(context, feed.node_id, &passed, &newest) {
+            passed = Arc::clone(&newest);
+            context.volume_feeds.report(feed, Some(Arc::clone(&passed)));
+        }
+    }
+}
+
+/// Charges the node for the volumes about which it says something new, as each may be written whole.
+fn is_paid(context: &Context, node_id: NodeId, before: &NodeReports, after: &NodeReports) -> bool {
+    let state = context.store.view();
+    let news = after.iter().filter(|(id, heard)| before.get(*id) != Some(*heard));
+    let volumes: Vec<&Volume> =
+        news.filter_map(|(id, _)| state.volume(*id).map(|it| &**it)).collect();
+    context.budgets.admit(node_id, Lane::Volumes, &volumes).is_ok()
+}
+
+/// Charges the node for its whole record, if what it has found changes that.
+fn is_found_paid(context: &Context, node_id: NodeId, found: &[FoundData]) -> bool {
+    let state = context.store.view();
+    let Some(node) = state.node(node_id) else { return true };
+    let actions = take_report(&state, node, found, &mut BTreeSet::new());
+    actions.is_empty() || context.budgets.admit(node_id, Lane::Volumes, &actions).is_ok()
+}

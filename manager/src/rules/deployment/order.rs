@@ -1,0 +1,129 @@
+//! The order of a deployment: which service may be released, and which must restart because of another.
+
+use crate::rules::progress;
+use crate::store::State;
+use shoal_model::control::{MemberView, Phase, ServiceProgress};
+use shoal_model::stack::{Condition, Dependency, Stack, StackService, Stage};
+use shoal_model::{Service, ServiceId, Timestamp};
+use std::collections::BTreeMap;
+
+/// What is known about the members of a deployment at one moment.
+pub(crate) struct Order<'a> {
+    /// The declared services, in the order of the deployment's members.
+    pub(crate) services: Vec<&'a StackService>,
+    /// For each member that is released and exists, its progress and whether its tasks have started.
+    observed: Vec<Option<(ServiceProgress, bool)>>,
+    positions: BTreeMap<&'a str, usize>,
+}
+
+impl<'a> Order<'a> {
+    pub(crate) fn new(state: &'a State, stack: &Stack, now: Timestamp) -> Self {
+        let parts = state.parts_of(stack.current.deployment_id);
+        let services: Vec<_> = parts.filter_map(|part| part.item.service()).collect();
+        let observed = stack.deployment.members.iter().map(|member| {
+            let is_released = matches!(member.stage, Stage::Released | Stage::Failed(_));
+            let service = live(state, member.id.filter(|_| is_released)?)?;
+            let progress = progress::of(state, service, now);
+            let has_started = has_started(service, &progress);
+            Some((progress, has_started))
+        });
+        let names = services.iter().map(|service| service.spec.name.as_str());
+        Self { positions: names.zip(0..).collect(), observed: observed.collect(), services }
+    }
+
+    pub(crate) fn progress(&self, index: usize) -> Option<&ServiceProgress> {
+        self.observed.get(index)?.as_ref().map(|(progress, _)| progress)
+    }
+
+    /// The dependencies of a member that are not ready, each with whether it never will be.
+    pub(crate) fn obstacles(&self, stack: &Stack, index: usize) -> Vec<(&'a Dependency, bool)> {
+        let all = self.services.get(index).copied().into_iter().flat_map(|it| &it.dependencies);
+        let obstacles = all.filter_map(|dependency| {
+            let other = *self.positions.get(dependency.service.as_str())?;
+            match stack.deployment.members.get(other)?.stage {
+                Stage::Converged => None,
+                Stage::Released if self.is_ready(stack, other, dependency.condition) => None,
+                Stage::Waiting | Stage::Released => Some((dependency, false)),
+                Stage::Failed(_) | Stage::Skipped(_) => Some((dependency, true)),
+            }
+        });
+        obstacles.collect()
+    }
+
+    fn is_ready(&self, stack: &Stack, index: usize, condition: Condition) -> bool {
+        let observed = self.observed.get(index).and_then(Option::as_ref);
+        let serves = observed.is_some_and(|(progress, _)| progress.phase == Phase::Settling);
+        let has_started = observed.is_some_and(|(_, has_started)| *has_started);
+        serves
+            || (condition == Condition::Started && (stack.deployment.options.eager || has_started))
+    }
+
+    fn awaited(&self, stack: &Stack, index: usize) -> Vec<String> {
+        let open = self.obstacles(stack, index).into_iter().filter(|(_, never)| !never);
+        open.map(|(dependency, _)| dependency.service.clone()).collect()
+    }
+
+    /// Describes a member's status in one line for the user.
+    pub(crate) fn status(&self, stack: &Stack, index: usize, stage: &Stage) -> String {
+        match stage {
+            Stage::Waiting => {
+                let names = self.awaited(stack, index);
+                if names.is_empty() {
+                    return "waiting".to_owned();
+                }
+                format!("waiting for {}", names.join(", "))
+            }
+            Stage::Released => self.progress(index).map(ToString::to_string).unwrap_or_default(),
+            Stage::Converged => "converged".to_owned(),
+            Stage::Failed(why) | Stage::Skipped(why) => why.clone(),
+        }
+    }
+
+    pub(crate) fn views(&self, stack: &Stack) -> Vec<MemberView> {
+        let members = stack.deployment.members.iter().enumerate();
+        let views = members.map(|(index, member)| MemberView {
+            member: member.clone(),
+            status: self.status(stack, index, &member.stage),
+            waits_for: self.awaited(stack, index),
+            progress: self.progress(index).cloned(),
+        });
+        views.collect()
+    }
+}
+
+/// A job that has only started has not done its work, so it is waited for until it completes.
+fn has_started(service: &Service, progress: &ServiceProgress) -> bool {
+    let is_updating = service.update_status.as_ref().is_some_and(|it| it.state.is_moving());
+    service.spec.job.is_none() && !is_updating && progress.started >= progress.desired.max(1)
+}
+
+/// The service, unless it is gone or being removed.
+pub(crate) fn live(state: &State, id: ServiceId) -> Option<&Service> {
+    state.service(id).map(|service| &**service).filter(|service| !service.pending_delete)
+}
+
+/// Whether the service `name` has to restart because a dependency got new tasks.
+pub(crate) fn is_restart_due(stack: &Stack, state: &State, name: &str) -> bool {
+    state.service_by_name(name).is_some_and(|service| {
+        stack.due_restarts.get(&service.id) >= Some(&service.spec.task.force_update)
+    })
+}
+
+/// Records that the service `name` was released, which has turned the state `before` into `after`.
+pub(crate) fn note_restarts(
+    stack: &mut Stack,
+    services: &[&StackService],
+    name: &str,
+    before: &State,
+    after: &State,
+) {
+    let Some(new) = after.service_by_name(name) else { return };
+    stack.due_restarts.remove(&new.id);
+    if before.service_by_name(name).is_some_and(|old| old.spec.task == new.spec.task) {
+        return;
+    }
+    let follows = |dependency: &Dependency| dependency.restart && dependency.service == name;
+    let followers = services.iter().filter(|it| it.dependencies.iter().any(follows));
+    let followers = followers.filter_map(|it| after.service_by_name(&it.spec.name));
+    stack.due_restarts.extend(followers.map(|it| (it.id, it.spec.task.force_update)));
+}

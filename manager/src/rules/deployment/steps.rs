@@ -1,0 +1,250 @@
+//! The writes that give one network, secret or service what a version declares. None is needed twice.
+
+use crate::rules::volumes::{protection, review, writers};
+use crate::rules::{Failure, IdSource, detours, network, progress, secret, service, validate};
+use crate::store::State;
+use shoal_model::command::StoreAction;
+use shoal_model::control::Phase;
+use shoal_model::control::request::CreateSecret;
+use shoal_model::netstate::STACK_LABEL;
+use shoal_model::secret::{OnChange, SecretRef};
+use shoal_model::service::UpdateState;
+use shoal_model::spec::MountKind;
+use shoal_model::stack::{Content, Item, SecretData, StackNetwork, StackSecret, StackService};
+use shoal_model::{
+    Labels, NetworkId, Secret, SecretId, Service, ServiceId, ServiceSpec, Timestamp,
+};
+
+pub(crate) type Decision = Result<Vec<StoreAction>, Failure>;
+
+/// Computes the actions that deploy one version of the stack `name`.
+pub(crate) struct Steps<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) items: Vec<&'a Item>,
+    /// An old version has the ids of networks that may have been removed, and an id is never used twice.
+    pub(crate) is_rollback: bool,
+    pub(crate) now: Timestamp,
+    pub(crate) ids: &'a dyn IdSource,
+}
+
+/// Whether the labels make their object a member of the stack.
+pub(crate) fn is_of(stack: &str, labels: &Labels) -> bool {
+    labels.get(STACK_LABEL).is_some_and(|name| name == stack)
+}
+
+impl<'a> Steps<'a> {
+    pub(crate) fn services(&self) -> Vec<&'a StackService> {
+        self.items.iter().filter_map(|item| item.service()).collect()
+    }
+
+    /// Decides what to do for a network of the stack. A network that exists stays as it is.
+    pub(crate) fn network(&self, state: &State, wanted: &StackNetwork) -> Decision {
+        let name = &wanted.spec.name;
+        let Some(found) = state.network_by_name(name) else {
+            if wanted.is_external {
+                return Err(absent("network", name));
+            }
+            let id = self.is_rollback.then(|| NetworkId::from_bits(self.ids.bits()));
+            return network::creation(state, id.unwrap_or(wanted.id), &wanted.spec);
+        };
+        // Projects of Compose share a network by giving it the same `name`. A generated name is never shared on purpose.
+        if !wanted.is_external && name.starts_with(&format!("{}_", self.name)) {
+            self.check_owner(name, &found.spec.labels)?;
+        }
+        if !wanted.is_external && wanted.spec.internal && !found.spec.internal {
+            return Err(Failure::precondition(format!(
+                "network `{name}` exists and is not `internal`: give the network another name, or remove the stack"
+            )));
+        }
+        Ok(Vec::new())
+    }
+
+    /// New data does not roll the stack's own services: each gets it with its other changes, when it is released.
+    pub(crate) fn secret(&self, state: &State, wanted: &StackSecret) -> Decision {
+        let StackSecret { spec, data } = wanted;
+        let (kind, name) = (spec.kind, &spec.name);
+        let (stored, data) = match (state.secret_by_name(kind, name), data) {
+            (None, SecretData::External) => return Err(absent(kind.as_str(), name)),
+            (Some(_), SecretData::External | SecretData::Written { .. }) => return Ok(Vec::new()),
+            (None, SecretData::New(data)) => {
+                let (id, spec) = (SecretId::from_bits(self.ids.bits()), Box::new(spec.clone()));
+                return secret::creation(state, &CreateSecret { id, spec, data: data.clone() });
+            }
+            (None, SecretData::Unknown) if !self.is_rollback => {
+                return Err(Failure::precondition(format!(
+                    "{kind} `{name}` does not exist, so it has no data to keep: give it `content`, or use `shoal stack deploy`"
+                )));
+            }
+            (None, SecretData::Written { .. } | SecretData::Unknown) => {
+                return Err(Failure::precondition(format!(
+                    "{kind} `{name}` was removed, and its data can't be restored: deploy the files instead"
+                )));
+            }
+            (Some(stored), SecretData::New(data)) => (stored, Some(data)),
+            (Some(stored), SecretData::Unknown) => (stored, None),
+        };
+        self.check_owner(name, &stored.spec.labels)?;
+        if stored.spec.templated != spec.templated {
+            return Err(Failure::precondition(format!(
+                "`template_driver` of {kind} `{name}` can't change: choose another name"
+            )));
+        }
+        let data = data.filter(|data| **data != stored.newest.data);
+        let data = data.filter(|_| !self.keeps_for_backups(state, stored));
+        if data.is_none() && stored.spec == *spec {
+            return Ok(Vec::new());
+        }
+        let is_spared = |user: &Service| is_of(self.name, &user.spec.labels);
+        secret::replacement(state, stored, spec, data, &is_spared, self.now)
+    }
+
+    /// Whether the secret keeps its data in this deployment. An old password would not open the repository any more.
+    pub(crate) fn keeps_for_backups(&self, state: &State, stored: &Secret) -> bool {
+        self.is_rollback && state.backup_secret_user(stored).is_some()
+    }
+
+    /// The warnings about the volumes and the routes of a service that gets its new spec next.
+    pub(crate) fn review(&self, state: &State, wanted: &StackService) -> Vec<String> {
+        let mut spec = self.linked(state, &wanted.spec);
+        if let Some(stored) = state.service_by_name(&spec.name) {
+            spec = self.successor(state, stored, spec, wanted.keeps_replicas, false);
+        }
+        [review::warnings(state, &spec, self.is_rollback), detours::warnings(state, &spec)].concat()
+    }
+
+    /// Gives a service its new spec. `restart`: it gets new tasks even if its spec is the same.
+    pub(crate) fn service(&self, state: &State, wanted: &StackService, restart: bool) -> Decision {
+        let name = &wanted.spec.name;
+        let named = |Failure { error, .. }| {
+            Failure::new(error.code, format!("service `{name}`: {}", error.message))
+        };
+        let mut spec = self.linked(state, &wanted.spec);
+        if self.is_rollback {
+            spec = protection::for_rollback(state, &spec);
+        }
+        let Some(stored) = state.service_by_name(name) else {
+            let id = ServiceId::from_bits(self.ids.bits());
+            return service::creation(state, id, &spec, self.now).map_err(named);
+        };
+        self.check_owner(name, &stored.spec.labels)?;
+        if stored.canary().is_some() {
+            return Err(crate::rules::canary::undecided(stored));
+        }
+        if stored.spec.mode_name() != spec.mode_name() {
+            return Err(Failure::precondition(format!(
+                "the mode of a service can't change: remove it first with `shoal svc rm {name}`"
+            )));
+        }
+        let spec = self.successor(state, stored, spec, wanted.keeps_replicas, restart);
+        // Even the same spec resumes a paused update, and clears the record of a failed one.
+        let update = stored.update_status.as_ref().map(|status| status.state);
+        let is_well = matches!(update, None | Some(UpdateState::Updating | UpdateState::Completed));
+        if spec == stored.spec && is_well {
+            return Ok(Vec::new());
+        }
+        let mut stored = Service::clone(stored);
+        // A stack's versions may reach further back than those of its service.
+        if self.is_rollback {
+            stored.automation.note_rollback(&stored.spec, &spec);
+        }
+        service::update(state, &stored, spec, false, self.now).map_err(named)
+    }
+
+    fn successor(
+        &self,
+        state: &State,
+        stored: &Service,
+        mut spec: ServiceSpec,
+        keeps_replicas: bool,
+        restart: bool,
+    ) -> ServiceSpec {
+        let old = &stored.spec;
+        if keeps_replicas {
+            spec.mode = old.mode.clone();
+        }
+        spec.registry_auth = spec.registry_auth.or_else(|| old.registry_auth.clone());
+        let has_failed = || matches!(progress::of(state, stored, self.now).phase, Phase::Failed(_));
+        // A deployment never runs a job that has a schedule.
+        let is_forced = old.schedule.is_none() && (restart || (old.job.is_some() && has_failed()));
+        spec.task.force_update = old.task.force_update.saturating_add(is_forced.into());
+        let mut spec = service::pinned(state, &spec, Some(old));
+        // A rollback writes old data as a new revision. A service that still has that data needs no new tasks.
+        let is_stale = |used: &SecretRef| {
+            state.secret(used.id).is_some_and(|secret| {
+                is_of(self.name, &secret.spec.labels)
+                    && secret.spec.on_change == OnChange::Restart
+                    && secret.revision(used.revision).data != secret.newest.data
+            })
+        };
+        // New data is no reason for a job to do its work again. Its next run gets the newest anyway.
+        if old.job.is_none() && spec.task.container.secrets.iter().any(is_stale) {
+            for used in &mut spec.task.container.secrets {
+                used.revision = state.secret(used.id).map_or(used.revision, |it| it.newest.number);
+            }
+        }
+        spec
+    }
+
+    /// The spec with the ids that its networks, secrets and configs have now. Validation reports the missing ones.
+    fn linked(&self, state: &State, spec: &ServiceSpec) -> ServiceSpec {
+        let present = |id: NetworkId| {
+            let declared = self.items.iter().find_map(|item| match &item.content {
+                Content::Network(network) if network.id == id => Some(&network.spec.name),
+                _ => None,
+            });
+            declared.and_then(|name| state.network_by_name(name)).map_or(id, |found| found.id)
+        };
+        let mut spec = spec.clone();
+        let task = &mut spec.task;
+        task.networks.iter_mut().for_each(|it| it.network_id = present(it.network_id));
+        task.local_networks.iter_mut().for_each(|it| it.network_id = present(it.network_id));
+        let options = std::mem::take(&mut task.network_options).into_iter();
+        task.network_options = options.map(|(id, options)| (present(id), options)).collect();
+        for used in &mut task.container.secrets {
+            used.id = state.secret_by_name(used.kind, &used.name).map_or(used.id, |it| it.id);
+        }
+        spec
+    }
+
+    /// Checks that an existing object belongs to this stack, because others are never taken over.
+    fn check_owner(&self, name: &str, labels: &Labels) -> Result<(), Failure> {
+        if is_of(self.name, labels) {
+            return Ok(());
+        }
+        Err(Failure::precondition(format!(
+            "`{name}` exists, but does not belong to stack `{}`: remove it, or choose another name; \
+             a network, secret or config can also be `external`",
+            self.name
+        )))
+    }
+}
+
+/// Whether the obsolete service `old` has to be pruned before `new` is released, because it has a port, a route or data of it.
+pub(crate) fn is_in_the_way(state: &State, old: &Service, new: &ServiceSpec) -> bool {
+    let is_taken = |number| number != 0 && old.ports.iter().any(|it| it.published == number);
+    let shares_port = new.endpoint.ports.iter().any(|port| is_taken(port.published));
+    let mut conflicts = validate::label_conflicts(state, new).into_iter();
+    let is_held = |key| state.own_route(key).is_some_and(|route| route.service.id == old.id);
+    let shares_route = new.routes.iter().any(|route| is_held(&route.key))
+        || conflicts.any(|conflict| [conflict.holder, conflict.claimant].contains(&old.spec.name));
+    shares_port
+        || shares_route
+        || writers::taken_volume(state, old, new).is_some()
+        || written_data(new).any(|data| written_data(&old.spec).any(|it| it == data))
+}
+
+/// The names of the volumes and the paths of the host that the tasks may write to.
+fn written_data(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
+    let mounts = spec.task.container.mounts.iter().filter(|mount| !mount.read_only);
+    let paths = mounts.filter_map(|mount| match &mount.kind {
+        MountKind::Bind { source, .. } => Some(source.as_str()),
+        MountKind::Volume { .. } | MountKind::Tmpfs { .. } => None,
+    });
+    paths.chain(spec.task.named_volumes())
+}
+
+fn absent(kind: &str, name: &str) -> Failure {
+    Failure::precondition(format!(
+        "the external {kind} `{name}` does not exist in the cluster: create it first"
+    ))
+}

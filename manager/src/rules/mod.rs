@@ -1,0 +1,40 @@
+//! The manager's decisions, as pure functions of a view of the store.
+//!
+//! The control API and the control loops both call these, so a rule holds whoever makes the change. Of the manager's
+//! modules, a rule imports only [`crate::store`]. It does no I/O and has no clock and no random numbers: the time and an
+//! [`IdSource`] are arguments. `tests/tidy` checks this.
+//!
+//! * [`validate`] checks a user's spec. A refusal of any rule is a `Failure`.
+//! * `service`, `canary`, `secret` and `network` compute the writes that create, update and remove those objects.
+//! * `deployment` has the steps of a stack's deployment, and their order.
+//! * [`orchestrator`] decides which tasks a service needs. Like every decision of a loop, that is a [`Pass`].
+//! * [`allocator`] chooses subnets, addresses and published ports.
+//! * `volumes` has the rules for placing, protecting, restoring and failing over volumes.
+//! * [`task`] says whether a task serves, and whether it may stay on its node.
+//! * `expansion` fills the placeholders of a spec, and `task_files` those of a task's secrets and configs.
+//! * `progress` says whether a service has converged, and `crashes` whether it is in a crash loop.
+//! * `detours` and `labels` warn of ways around a route's guard, and of Traefik's labels that have no effect.
+
+pub mod allocator;
+pub(crate) mod canary;
+pub(crate) mod crashes;
+pub(crate) mod deployment;
+pub(crate) mod detours;
+pub(crate) mod expansion;
+mod failure;
+mod ids;
+pub(crate) mod labels;
+pub(crate) mod network;
+pub mod orchestrator;
+mod pass;
+pub(crate) mod progress;
+pub(crate) mod secret;
+pub(crate) mod service;
+pub mod task;
+pub(crate) mod task_files;
+pub mod validate;
+pub(crate) mod volumes;
+
+pub(crate) use failure::{Effect, Failure, level_refusal, no_cluster, rpc_error};
+pub use ids::IdSource;
+pub use pass::{Moment, Pass};

@@ -1,0 +1,355 @@
+//! The changes of a service: what creating, updating, rolling back and removing it write, and when they are refused.
+
+use super::volumes::{protection, writers};
+use super::{Failure, allocator, canary, expansion, validate};
+use crate::store::State;
+use shoal_model::cluster::LEASE_MARGIN_MS;
+use shoal_model::command::{Object, StoreAction};
+use shoal_model::history::History;
+use shoal_model::placement::Rebalance;
+use shoal_model::reference::Reference;
+use shoal_model::rpc::ErrorCode;
+use shoal_model::schedule::Runs;
+use shoal_model::service::UpdateStatus;
+use shoal_model::{Meta, Service, ServiceId, ServiceSpec, Timestamp};
+use std::sync::Arc;
+
+pub(crate) fn written(service: Service) -> StoreAction {
+    StoreAction::Update(Object::Service(Box::new(service)))
+}
+
+/// Marks the service as being removed.
+pub(crate) fn removal(stored: &Service) -> StoreAction {
+    written(Service { pending_delete: true, ..stored.clone() })
+}
+
+/// The actions that give a service a spec whose secrets are pinned.
+pub(crate) fn update(
+    state: &State,
+    stored: &Service,
+    spec: ServiceSpec,
+    rollback: bool,
+    now: Timestamp,
+) -> Result<Vec<StoreAction>, Failure> {
+    let spec = if rollback { protection::for_rollback(state, &spec) } else { spec };
+    check_update(state, stored, &spec)?;
+    let ends =
+        canary::ended_by(state, stored, &spec, rollback, replaces_tasks(&stored.spec, &spec))?;
+    let is_forced = spec.task.force_update > stored.spec.task.force_update;
+    let mut service = changed(stored, spec, now);
+    if rollback {
+        mark_rollback(&mut service);
+    } else if is_forced && service.spec.schedule.is_some() {
+        // Docker's client has no other way to ask for a run.
+        let request = service.spec.task.force_update;
+        request_run(&mut service, request, now)?;
+    }
+    let mut actions = allocator::service::fill(state, &mut service)?;
+    actions.push(written(service));
+    actions.extend(ends);
+    Ok(actions)
+}
+
+/// Works like [`update`], but holds the update at a canary that gets `percent` of the requests.
+pub(crate) fn try_out(
+    state: &State,
+    stored: &Service,
+    spec: ServiceSpec,
+    percent: u8,
+    now: Timestamp,
+) -> Result<Vec<StoreAction>, Failure> {
+    check_update(state, stored, &spec)?;
+    let status = canary::status(state, stored, &spec, percent, now)?;
+    let mut service = Service { update_status: Some(status), ..changed(stored, spec, now) };
+    let mut actions = allocator::service::fill(state, &mut service)?;
+    actions.push(written(service));
+    Ok(actions)
+}
+
+fn check_update(state: &State, stored: &Service, spec: &ServiceSpec) -> Result<(), Failure> {
+    validate::service(spec, down_limit_min(state))?;
+    check_change(&stored.spec, spec)?;
+    validate::near_rules(state, spec)?;
+    check_networks(state, spec)?;
+    validate::declared_repositories(state, spec)?;
+    writers::check(state, spec).map_err(Failure::precondition)?;
+    check_size(state, spec)?;
+    validate::task_files(state, spec, None)?;
+    Ok(())
+}
+
+/// Adds a run of a scheduled job, which the orchestrator begins.
+pub(crate) fn request_run(
+    service: &mut Service,
+    request: u64,
+    now: Timestamp,
+) -> Result<(), Failure> {
+    let name = &service.spec.name;
+    let Some(schedule) = &service.spec.schedule else {
+        return Err(Failure::precondition(format!(
+            "service `{name}` has no schedule: `shoal svc update --force {name}` runs it again"
+        )));
+    };
+    if service.runs.is_busy(schedule.overlap) {
+        return Err(Failure::precondition(format!(
+            "job `{name}` has a run that has not ended: wait for it, or use `--overlap replace`"
+        )));
+    }
+    service.runs.add(now, Some(request), schedule.overlap);
+    Ok(())
+}
+
+/// The actions that create a service; none if it already exists.
+pub(crate) fn creation(
+    state: &State,
+    id: ServiceId,
+    spec: &ServiceSpec,
+    now: Timestamp,
+) -> Result<Vec<StoreAction>, Failure> {
+    if let Some(stored) = state.service(id) {
+        if stored.spec == pinned(state, spec, Some(&stored.spec)) && !stored.pending_delete {
+            return Ok(Vec::new());
+        }
+        let message = format!("service id `{id}` belongs to service `{}`", stored.spec.name);
+        return Err(Failure::new(ErrorCode::AlreadyExists, message));
+    }
+    validate::service(spec, down_limit_min(state))?;
+    refuse_taken_name(state, id, &spec.name)?;
+    validate::near_rules(state, spec)?;
+    check_networks(state, spec)?;
+    validate::declared_repositories(state, spec)?;
+    writers::check(state, spec).map_err(Failure::precondition)?;
+    check_size(state, spec)?;
+    let spec = pinned(state, spec, None);
+    validate::task_files(state, &spec, None)?;
+    let handled_until = spec.schedule.as_ref().map(|_| now).unwrap_or_default();
+    let mut service = Service {
+        id,
+        meta: Meta::default(),
+        spec,
+        previous_spec: None,
+        vips: Vec::new(),
+        ports: Vec::new(),
+        spec_version: 1,
+        update_status: None,
+        pending_delete: false,
+        rebalance: Rebalance::default(),
+        rerun_at: None,
+        automation: Default::default(),
+        history: History::default(),
+        runs: Runs { handled_until, log: Vec::new() },
+    };
+    let mut actions = allocator::service::fill(state, &mut service)?;
+    actions.push(StoreAction::Create(Object::Service(Box::new(service))));
+    Ok(actions)
+}
+
+/// The spec with a revision for each secret. Those of `before` stay, so that scaling does not undo a rollback.
+/// `--force` and a new run of a job take the newest. An autoscaled service keeps its replicas.
+pub(crate) fn pinned(
+    state: &State,
+    spec: &ServiceSpec,
+    before: Option<&ServiceSpec>,
+) -> ServiceSpec {
+    let pin = |kept: Option<&ServiceSpec>| {
+        let mut spec = spec.clone();
+        spec.keep_autoscaled_replicas(before);
+        // Docker's client turns `nginx` into `nginx:latest` with every update. That must not replace the tasks.
+        let image = |spec: &ServiceSpec| Reference::parse(&spec.task.container.image).ok();
+        if let Some(old) = before.filter(|old| image(old).is_some() && image(old) == image(&spec)) {
+            spec.task.container.image.clone_from(&old.task.container.image);
+        }
+        // The request may have come through a machine without tzdata.
+        if let Some((new, old)) =
+            spec.schedule.as_mut().zip(before.and_then(|it| it.schedule.as_ref()))
+            && new.zone.name == old.zone.name
+            && !new.zone.is_known()
+        {
+            new.zone.clone_from(&old.zone);
+        }
+        for used in &mut spec.task.container.secrets {
+            let newest = state.secret(used.id).map_or(0, |secret| secret.newest.number);
+            used.revision = kept.and_then(|it| it.task.revision_of(used.id)).unwrap_or(newest);
+        }
+        // Clients differ in the empty objects that they send. That alone does not make a new version.
+        if let Some(old) = before
+            && (ServiceSpec { omitted: old.omitted, ..spec.clone() }) == *old
+        {
+            return old.clone();
+        }
+        spec
+    };
+    let kept = pin(before);
+    let renews = before.is_some_and(|old| {
+        old.task.force_update < spec.task.force_update
+            || (spec.job.is_some() && replaces_tasks(old, &kept))
+    });
+    if renews { pin(None) } else { kept }
+}
+
+fn check_size(state: &State, spec: &ServiceSpec) -> Result<(), Failure> {
+    let refuse = |why| Failure::invalid(format!("`TaskTemplate`: {why}"));
+    expansion::own_bytes(state, spec).map(drop).map_err(refuse)
+}
+
+/// Checks the routes, and that the networks exist and are user-defined.
+fn check_networks(state: &State, spec: &ServiceSpec) -> Result<(), Failure> {
+    validate::routes(state, spec)?;
+    let removed = state.cluster().is_some_and(|cluster| cluster.spec.manual_ingress);
+    let is_routed_only = spec.needs_ingress_network() && !spec.endpoint.has_ingress_ports();
+    if is_routed_only && removed && state.ingress_network().is_none() {
+        return Err(Failure::precondition(
+            "`Routes`: no ingress network is present: create one with `shoal network create -d \
+             overlay --ingress ingress`, or give the service a network",
+        ));
+    }
+    if spec.endpoint.has_ingress_ports() && removed && state.ingress_network().is_none() {
+        return Err(Failure::precondition(
+            "`EndpointSpec.Ports`: no ingress network is present: create one with `shoal network \
+             create -d overlay --ingress ingress`, or publish with `mode=host`",
+        ));
+    }
+    for local in &spec.task.local_networks {
+        let stored =
+            state.network(local.network_id).map(|it| (&it.spec.name, it.spec.local.as_ref()));
+        if stored != Some((&local.name, Some(&local.definition))) {
+            return Err(Failure::not_found("network", &local.name));
+        }
+    }
+    for (place, attachment) in spec.task.networks.iter().enumerate() {
+        let field = format!("TaskTemplate.Networks[{place}].Target");
+        let id = attachment.network_id;
+        let Some(network) = state.network(id) else {
+            let message = format!("`{field}`: network `{id}` does not exist");
+            return Err(Failure::new(ErrorCode::NotFound, message));
+        };
+        if network.spec.local.is_some() {
+            return Err(Failure::invalid(format!(
+                "`{field}`: `{}` is not an overlay network",
+                network.spec.name
+            )));
+        }
+        if network.spec.ingress {
+            return Err(Failure::invalid(format!(
+                "`{field}`: `{}` carries published ports only: create a network (`shoal network \
+                 create`) and use that instead",
+                network.spec.name
+            )));
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn live_service(state: &State, id: ServiceId) -> Result<&Arc<Service>, Failure> {
+    state
+        .service(id)
+        .filter(|service| !service.pending_delete)
+        .ok_or_else(|| Failure::not_found("service", id))
+}
+
+fn refuse_taken_name(state: &State, id: ServiceId, name: &str) -> Result<(), Failure> {
+    match state.service_by_name(name) {
+        Some(holder) if holder.id != id => Err(Failure::new(
+            ErrorCode::AlreadyExists,
+            format!(
+                "`Name`: service {name} already exists, as `{}`: choose another, or update or remove that service",
+                holder.id
+            ),
+        )),
+        Some(_) | None => Ok(()),
+    }
+}
+
+pub(crate) fn previous_spec(stored: &Service) -> Result<ServiceSpec, Failure> {
+    let name = &stored.spec.name;
+    let status = stored.update_status.as_ref();
+    let why = match status.filter(|status| status.state.is_rollback()) {
+        Some(status) => format!("it is already running that spec ({})", status.message),
+        None => "it has never been updated".to_owned(),
+    };
+    stored.previous_spec.as_deref().cloned().ok_or_else(|| {
+        Failure::precondition(format!(
+            "service `{name}` has no previous spec to roll back to: {why}"
+        ))
+    })
+}
+
+/// Checks that an update changes neither the service's name nor its mode.
+fn check_change(old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Failure> {
+    if old.name != new.name {
+        return Err(Failure::invalid(format!(
+            "`Name`: `{}`: a service can't be renamed (it is `{}`): create a new one",
+            new.name, old.name
+        )));
+    }
+    if old.schedule.is_some() != new.schedule.is_some() {
+        return Err(Failure::invalid(
+            "`Labels.shoal.schedule`: a service can't gain or lose its schedule: create a new one, \
+             or suspend it with `--schedule @never`",
+        ));
+    }
+    let (old, new) = (old.mode_name(), new.mode_name());
+    if old != new {
+        return Err(Failure::invalid(format!(
+            "`Mode`: a service can't change between {old} and {new}: create a new one"
+        )));
+    }
+    Ok(())
+}
+
+/// Running tasks are out of date: their spec, the ports that they publish, or what their node does without managers.
+/// A job also runs again when it is scaled.
+fn replaces_tasks(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    // A task gets its addresses only when it is placed.
+    let gains_address =
+        old.task.networks.is_empty() && !old.needs_ingress_network() && new.needs_ingress_network();
+    old.task != new.task
+        || gains_address
+        || old.endpoint.ports != new.endpoint.ports
+        || old.effective_on_partition() != new.effective_on_partition()
+        || (new.job.is_some() && old.mode != new.mode)
+}
+
+/// The service with its new spec. The count of task versions moves only when tasks are replaced.
+pub(crate) fn changed(stored: &Service, spec: ServiceSpec, now: Timestamp) -> Service {
+    let replaces_tasks = spec.schedule.is_none() && replaces_tasks(&stored.spec, &spec);
+    let mut service = stored.clone();
+    let [old_times, new_times] =
+        [&stored.spec, &spec].map(|it| it.schedule.as_ref().map(|it| (&it.times, &it.zone.name)));
+    if old_times != new_times {
+        // The past times of a new schedule were not missed.
+        service.runs.handled_until = service.runs.handled_until.max(now);
+    }
+    if stored.spec != spec {
+        service.previous_spec = Some(Box::new(service.set_spec(spec, false, now)));
+    }
+    // Any change lets an update go on that a failure has paused, and forgets how an earlier one ended.
+    let is_paused = |status: &UpdateStatus| status.state.is_paused() && !status.held;
+    if replaces_tasks && service.spec.job.is_some() {
+        service.rerun_at = Some(now);
+    } else if replaces_tasks || stored.update_status.as_ref().is_some_and(is_paused) {
+        service.update_status = Some(UpdateStatus::updating(now));
+    } else {
+        service.update_status.take_if(|status| !status.state.is_moving() && !status.held);
+    }
+    if replaces_tasks {
+        service.spec_version = service.spec_version.saturating_add(1);
+        // A failed move says nothing about the new tasks.
+        service.rebalance.failure = None;
+    }
+    service
+}
+
+/// Marks the update in progress as a rollback that the user requested.
+fn mark_rollback(service: &mut Service) {
+    let asked = "rollback requested by the user".to_owned();
+    service.update_status = service
+        .update_status
+        .take()
+        .map(|status| UpdateStatus::rolling_back(status.started_at, asked));
+}
+
+/// The lowest down limit that the cluster itself could have.
+fn down_limit_min(state: &State) -> u64 {
+    state.cluster().map_or(0, |cluster| cluster.spec.lease_ms.saturating_add(LEASE_MARGIN_MS))
+}

@@ -1,0 +1,131 @@
+//! Secrets and configs, and the references of services to them. No refusal quotes data.
+
+use super::{Invalid, ensure, labels, list_bound, no_nul};
+use crate::rules::expansion::{FileValues, TEMPLATED_FILES_BYTES_MAX, task_count};
+use crate::store::State;
+use shoal_model::certificate::{SECRET_LABEL, Source};
+use shoal_model::container::Signal;
+use shoal_model::secret::{OnChange, SecretKind, SecretSpec, TASK_FILES_BYTES_MAX};
+use shoal_model::{ContainerSpec, Secret, ServiceSpec, template};
+use shoal_transport::ca::site::Site;
+use std::collections::BTreeSet;
+
+const FIELD: &str = "TaskTemplate.ContainerSpec";
+const NAME_CHARS_MAX: usize = 64;
+
+pub(crate) fn secret(spec: &SecretSpec, data: &[u8]) -> Result<(), Invalid> {
+    let SecretSpec { kind, name, .. } = spec;
+    let is_edge = |letter: char| letter.is_ascii_alphanumeric();
+    let well_formed = name.chars().all(|letter| is_edge(letter) || "-_.".contains(letter))
+        && name.starts_with(is_edge)
+        && name.ends_with(is_edge);
+    ensure(well_formed && name.len() <= NAME_CHARS_MAX, "Name", || {
+        format!(
+            "`{}` is an invalid name for a {kind}: use at most {NAME_CHARS_MAX} letters, digits, `-`, `_` and `.`, \
+             beginning and ending with a letter or digit",
+            name.escape_debug()
+        )
+    })?;
+    labels("Labels", &spec.labels)?;
+    if let OnChange::Signal(name) = &spec.on_change {
+        name.parse::<Signal>().map_err(|err| Invalid::new(OnChange::LABEL, err.to_string()))?;
+    }
+    ensure((1..kind.bytes_max()).contains(&data.len()), "Data", || {
+        format!("{kind} data must be larger than 0 and less than {} bytes", kind.bytes_max())
+    })?;
+    if spec.labels.contains_key(SECRET_LABEL) {
+        ensure(*kind == SecretKind::Secret, SECRET_LABEL, || {
+            "readers see the data of a config: put the certificate and its key in a secret"
+                .to_owned()
+        })?;
+        Site::from_bundle(data, Source::Secret(name.clone())).map_err(|why| {
+            Invalid::new(
+                "Data",
+                format!("secret `{name}` has the label `{SECRET_LABEL}`, but {why}"),
+            )
+        })?;
+    }
+    if spec.templated {
+        template::check_file(data).map_err(|why| Invalid::new("Data", why))?;
+    }
+    Ok(())
+}
+
+/// Checks that each file has a target path of its own.
+pub(super) fn targets(spec: &ContainerSpec) -> Result<(), Invalid> {
+    list_bound(&format!("{FIELD}.Secrets"), &spec.secrets)?;
+    let mut taken: BTreeSet<_> = spec
+        .mounts
+        .iter()
+        .map(|mount| &mount.target)
+        .chain(spec.image_mounts.iter().map(|mount| &mount.target))
+        .map(|target| SecretKind::Config.path_of(target))
+        .collect();
+    for used in &spec.secrets {
+        let field = format!("{FIELD}.{}s.File", used.kind.field());
+        let target = &used.target;
+        no_nul(&field, target)?;
+        let is_file = !matches!(target.rsplit('/').next(), Some("" | "."));
+        ensure(is_file && target.split('/').all(|part| part != ".."), &field, || {
+            format!("`{}`: use the name or path of a file, without `..`", target.escape_debug())
+        })?;
+        ensure(used.mode <= 0o777, &field, || {
+            format!("mode {:#o}: use permission bits only, such as 0440", used.mode)
+        })?;
+        ensure(taken.insert(used.path()), &field, || {
+            format!("`{}` has a conflicting target: `{}` is used twice", used.name, used.path())
+        })?;
+    }
+    Ok(())
+}
+
+/// The tasks of the service could have their files, with the newest revision of `changed`.
+pub(crate) fn task_files(
+    state: &State,
+    spec: &ServiceSpec,
+    changed: Option<&Secret>,
+) -> Result<(), Invalid> {
+    if let Some(used) = state.missing_secret(spec) {
+        let problem = format!("{} not found: {} (id {})", used.kind, used.name, used.id);
+        return Err(Invalid::new(format!("{FIELD}.{}s", used.kind.field()), problem));
+    }
+    let (container, name) = (&spec.task.container, &spec.name);
+    let data_of = |used: &shoal_model::secret::SecretRef| {
+        let newer = changed.filter(|it| it.id == used.id).map(|it| &it.newest);
+        Some(newer.unwrap_or(state.secret(used.id)?.revision(used.revision)).data.0.as_slice())
+    };
+    let values = FileValues::new(container, data_of);
+    let longest = |it: template::Placeholder<'_>| Some(it.longest(spec));
+    let (count, mut bytes, mut templated_bytes) = (task_count(state, spec), 0, 0);
+    for used in &container.secrets {
+        let Some((secret, data)) = state.secret(used.id).zip(data_of(used)) else { continue };
+        let mut size = data.len();
+        if secret.spec.templated {
+            let filled =
+                values.fill((used.kind, data), &spec.labels, longest, &mut templated_bytes);
+            let filled = filled.map_err(|why| {
+                let place = format!("{} `{}` in service `{name}`", used.kind, used.name);
+                Invalid::new(FIELD, format!("{place}: {why}"))
+            })?;
+            size = size.max(filled.len());
+        }
+        bytes += size;
+        ensure(bytes <= TASK_FILES_BYTES_MAX, FIELD, || {
+            format!(
+                "the secrets and configs of `{name}` have over {TASK_FILES_BYTES_MAX} bytes: use a volume"
+            )
+        })?;
+        // A service without tasks counts as one, since this check runs its templates too.
+        ensure(
+            templated_bytes.saturating_mul(count.max(1)) <= TEMPLATED_FILES_BYTES_MAX,
+            FIELD,
+            || {
+                format!(
+                    "the templated secrets and configs of the {count} tasks of `{name}` have over \
+             {TEMPLATED_FILES_BYTES_MAX} bytes: move the large parts into files that are not templates"
+                )
+            },
+        )?;
+    }
+    Ok(())
+}

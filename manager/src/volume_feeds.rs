@@ -1,0 +1,131 @@
+//! The open streams about volumes, one for each node, and what each has last reported.
+
+use crate::claims::NodeReports;
+use shoal_model::volume::found::FoundData;
+use shoal_model::{NodeId, Opaque, Volume};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+
+/// The feeds of this manager, while it leads. Clones share them.
+#[derive(Debug, Clone, Default)]
+pub struct VolumeFeeds(Opaque<Shared>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    term: Mutex<Option<Term>>,
+    /// Rings for the volume loop when reports have changed.
+    bell: Arc<Notify>,
+}
+
+#[derive(Debug)]
+struct Term {
+    cancel: CancellationToken,
+    feeds: BTreeMap<NodeId, (Arc<Feed>, Arc<NodeReports>)>,
+    /// The nodes whose reports the loop has not taken yet.
+    news: BTreeSet<NodeId>,
+    /// What nodes have found on their disks, until the loop takes it.
+    found: BTreeMap<NodeId, Vec<FoundData>>,
+}
+
+/// One stream.
+#[derive(Debug)]
+pub(crate) struct Feed {
+    pub(crate) node_id: NodeId,
+    /// The node's orders may have changed.
+    pub(crate) wake: Notify,
+    pub(crate) cancel: CancellationToken,
+}
+
+impl VolumeFeeds {
+    fn term(&self) -> MutexGuard<'_, Option<Term>> {
+        self.0.term.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// This manager leads until `cancel`, which ends all streams. `None`: it leads no more.
+    pub(crate) fn set_term(&self, cancel: Option<CancellationToken>) {
+        *self.term() = cancel.map(|cancel| Term {
+            cancel,
+            feeds: BTreeMap::new(),
+            news: BTreeSet::new(),
+            found: BTreeMap::new(),
+        });
+    }
+
+    /// Opens a feed, and ends the node's earlier one. `None`: this manager does not lead.
+    pub(crate) fn open(&self, node_id: NodeId) -> Option<Arc<Feed>> {
+        let mut guard = self.term();
+        let term = guard.as_mut()?;
+        let feed =
+            Arc::new(Feed { node_id, wake: Notify::new(), cancel: term.cancel.child_token() });
+        if let Some((earlier, _)) = term.feeds.insert(node_id, (Arc::clone(&feed), Arc::default()))
+        {
+            earlier.cancel.cancel();
+            term.news.insert(node_id);
+            self.0.bell.notify_one();
+        }
+        Some(feed)
+    }
+
+    /// Replaces the reports of the feed's node, unless that has a newer feed. `None` closes the feed: what a node has
+    /// said counts only while it can still take it back.
+    pub(crate) fn report(&self, feed: &Arc<Feed>, reports: Option<Arc<NodeReports>>) {
+        let mut guard = self.term();
+        let Some(term) = guard.as_mut() else { return };
+        if term.feeds.get(&feed.node_id).is_some_and(|(open, _)| Arc::ptr_eq(open, feed)) {
+            match reports {
+                Some(reports) => term.feeds.insert(feed.node_id, (Arc::clone(feed), reports)),
+                None => term.feeds.remove(&feed.node_id),
+            };
+            term.news.insert(feed.node_id);
+            self.0.bell.notify_one();
+        }
+    }
+
+    /// Passes on what the feed's node has found on its disk, unless that node has a newer feed.
+    pub(crate) fn report_found(&self, feed: &Arc<Feed>, found: Vec<FoundData>) {
+        let mut guard = self.term();
+        let Some(term) = guard.as_mut() else { return };
+        if term.feeds.get(&feed.node_id).is_some_and(|(open, _)| Arc::ptr_eq(open, feed)) {
+            term.found.insert(feed.node_id, found);
+            self.0.bell.notify_one();
+        }
+    }
+
+    /// What nodes have found on their disks since the last call.
+    pub(crate) fn take_found(&self) -> BTreeMap<NodeId, Vec<FoundData>> {
+        self.term().as_mut().map(|term| std::mem::take(&mut term.found)).unwrap_or_default()
+    }
+
+    /// Has the orders of these nodes looked at again.
+    pub(crate) fn wake(&self, nodes: &BTreeSet<NodeId>) {
+        if let Some(term) = &*self.term() {
+            nodes
+                .iter()
+                .filter_map(|id| term.feeds.get(id))
+                .for_each(|(feed, _)| feed.wake.notify_one());
+        }
+    }
+
+    pub(crate) fn bell(&self) -> Arc<Notify> {
+        Arc::clone(&self.0.bell)
+    }
+
+    /// The whole reports of each node that has said something new since the last call.
+    pub(crate) fn take_news(&self) -> Vec<(NodeId, Arc<NodeReports>)> {
+        let mut guard = self.term();
+        let Some(term) = guard.as_mut() else { return Vec::new() };
+        let news = std::mem::take(&mut term.news).into_iter();
+        news.map(|id| (id, term.feeds.get(&id).map(|it| Arc::clone(&it.1)).unwrap_or_default()))
+            .collect()
+    }
+
+    /// Whether the holder says that it does not have the volume's data.
+    pub(crate) fn is_missing(&self, volume: &Volume) -> bool {
+        let guard = self.term();
+        let heard =
+            guard.as_ref().and_then(|term| term.feeds.get(&volume.node_id)?.1.get(&volume.id));
+        heard.is_some_and(|it| it.epoch == volume.epoch && it.held.is_none())
+    }
+}
