@@ -12,18 +12,22 @@ use crate::store::{State, role_now};
 use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, Object, ObjectKey, StoreAction};
 use shoal_model::control::request::{GetNode, ListNodes, RemoveNode, UpdateNode};
 use shoal_model::control::{LeaveRequest, NodeView};
-use shoal_model::rpc::RpcError;
+use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::{
     Availability, Cluster, Node, NodeId, NodeRole, NodeState, NodeStatus, Timestamp,
 };
 use shoal_transport::{RpcStream, StreamError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long the removal of a node that is up waits for its tasks to stop.
-const EMPTY_WAIT_MAX: Duration = Duration::from_secs(15);
-/// How often the tasks are checked during that wait.
-const EMPTY_PERIOD: Duration = Duration::from_millis(50);
+/// How long the removal of a node waits in all: for the end of its demotion, and for its tasks to stop. A manager that
+/// has forwarded the request must still be waiting then.
+const REMOVAL_WAIT_MAX: Duration = Duration::from_secs(15);
+/// The part of that time that the demotion may take.
+const DEMOTION_WAIT_MAX: Duration = Duration::from_secs(10);
+/// How often the store is checked during those waits.
+const REMOVAL_PERIOD: Duration = Duration::from_millis(50);
 
 impl Handler for ListNodes {
     async fn handle(self, call: Call<'_>) -> Result<Vec<NodeView>, Failure> {
@@ -86,7 +90,9 @@ impl Handler for UpdateNode {
 impl Handler for RemoveNode {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
         let Self { id, force } = self;
-        let Call { context, state, repeated, .. } = call;
+        let Call { context, repeated, .. } = call;
+        let end = Instant::now() + REMOVAL_WAIT_MAX;
+        let state = context.after_demotion(id).await?;
         let Some(node) = state.node(id) else {
             if repeated {
                 return Ok(());
@@ -94,8 +100,7 @@ impl Handler for RemoveNode {
             return Err(Failure::not_found("node", id));
         };
         let name = node.display_name();
-        let in_raft = context.consensus.members().iter().any(|m| m.node_id == id);
-        if node.manager.is_some() || node.spec.role == NodeRole::Manager || in_raft {
+        if node.spec.role == NodeRole::Manager {
             return Err(Failure::precondition(format!(
                 "node `{name}` is a cluster manager and is a member of the raft cluster: demote it first \
                  (`shoal node demote {name}`)"
@@ -109,7 +114,7 @@ impl Handler for RemoveNode {
             )));
         }
         if up {
-            context.empty(id).await?;
+            context.empty(id, end).await?;
         }
         let state = context.store.view();
         let mut actions = orphan_tasks(&state, id, context.clock.now(), "the node was removed");
@@ -183,18 +188,45 @@ impl ControlApi {
 }
 
 impl Context {
+    /// A view in which the node is not on its way from manager to worker. A demotion is acknowledged before the node has
+    /// left Raft, so the user's next command may come earlier than that.
+    async fn after_demotion(&self, id: NodeId) -> Result<Arc<State>, Failure> {
+        let end = Instant::now() + DEMOTION_WAIT_MAX;
+        loop {
+            // If the demoted node is this leader, it hands over. The view then fails, and its successor gets the request.
+            let state = self.fresh_view().await?;
+            let members = self.consensus.members();
+            let is_in_raft = members.iter().any(|member| member.node_id == id);
+            let is_leaving = state.node(id).is_some_and(|node| {
+                node.spec.role == NodeRole::Worker && (node.manager.is_some() || is_in_raft)
+            });
+            if !is_leaving {
+                return Ok(state);
+            }
+            if Instant::now() >= end {
+                let obstacle = quorum::loss(&members, id, |id| state.node_name(id));
+                let message = format!(
+                    "node `{}` is demoted, but has not left the managers yet: {}",
+                    state.node_name(id),
+                    obstacle.as_deref().unwrap_or("try again")
+                );
+                return Err(Failure::new(ErrorCode::Unavailable, message));
+            }
+            tokio::time::sleep(REMOVAL_PERIOD).await;
+        }
+    }
+
     /// Moves the tasks off a live node before it is removed, because nothing would stop them afterwards. Tasks that
-    /// have not ended after [`EMPTY_WAIT_MAX`] are left to the user who forces the removal.
-    async fn empty(&self, id: NodeId) -> Result<(), Failure> {
+    /// have not ended at `end` are left to the user who forces the removal.
+    async fn empty(&self, id: NodeId, end: Instant) -> Result<(), Failure> {
         self.drain(id).await?;
         let holds = || {
             let state = self.store.view();
             let lives = state.node(id).is_some_and(|node| node.status.state != NodeState::Down);
             lives && state.tasks_by_node(id).any(|task| task.occupies_node())
         };
-        let end = Instant::now() + EMPTY_WAIT_MAX;
         while holds() && Instant::now() < end {
-            tokio::time::sleep(EMPTY_PERIOD).await;
+            tokio::time::sleep(REMOVAL_PERIOD).await;
         }
         Ok(())
     }

@@ -312,6 +312,23 @@ async fn a_stopped_leader_is_a_pause_for_those_who_ask_others() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_manager_can_be_removed_right_after_its_demotion() {
+    // The first host is the leader, and the last one a follower.
+    for demoted in [0, 2] {
+        let mut hosts = cluster_of_three().await;
+        let id = hosts[demoted].node_id();
+        let removal = RemoveNode { id, force: true };
+        assert_eq!(hosts[1].ask(removal.clone()).await, Err(ErrorCode::FailedPrecondition));
+        hosts[1].set_role(id, NodeRole::Worker).await.unwrap();
+        hosts[1].ask(removal).await.unwrap();
+        assert_eq!(hosts[1].ask(GetNode(id)).await, Err(ErrorCode::NotFound));
+        for host in &mut hosts {
+            host.stop().await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_removed_node_gets_no_new_certificate() {
     let mut first = Host::new();
     first.found().await;
