@@ -9,6 +9,7 @@ mod plan;
 mod progress;
 pub mod request;
 mod response;
+mod review;
 mod view;
 mod watch;
 
@@ -19,6 +20,7 @@ pub use progress::{
 };
 pub use request::{ControlRequest, Request, Steering};
 pub use response::{ControlResponse, PAGE_ITEMS_MAX, Response};
+pub use review::{PlannedChange, Review};
 pub use view::{
     Explanation, NetworkView, NodeNetworkView, NodeRefusal, NodeView, RouteBackend, RouteView,
     ServiceView, TaskExplanation,

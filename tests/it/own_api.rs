@@ -116,6 +116,9 @@ fn calls<'a>(image: &'a str, task: &'a str) -> Vec<(&'a str, &'a str, &'a str, &
         ("get /nodes/{name}/disk", "worker1", "", ""),
         ("post /nodes/{name}/prune", "worker1", "", "{}"),
         ("get /nodes/{name}/what-if", "worker1", "", ""),
+        ("get /nodes/{name}/held-volumes", "worker1", "", ""),
+        ("post /volumes/{name}/policy/review", "data", "", "{}"),
+        ("get /images/pin", "", "?name=busybox", ""),
         ("post /routes/traefik/plan", "", "", "{}"),
         ("post /plan/drain", "", "", r#"{"Nodes":["worker1"]}"#),
         ("post /plan/rebalance", "", "", "{}"),
@@ -123,15 +126,22 @@ fn calls<'a>(image: &'a str, task: &'a str) -> Vec<(&'a str, &'a str, &'a str, &
         ("get /receivers", "", "", ""),
         ("post /silences", "", "", r#"{"Subject":"stuck","Seconds":60}"#),
         ("get /silences", "", "", ""),
+        ("post /nodes/{name}/drain", "worker1", "", r#"{"Force":true}"#),
     ]
 }
 
 /// Errors of `/shoal/v1` have a code, and those of Docker's API only a message.
 fn errors_have_codes(test: &TestCluster) {
     let worker = test.cluster().host("worker1").unwrap().socket();
+    let volume = request(test, "GET /shoal/v1/volumes/data", "").1;
+    let holder = serde_json::from_str::<shoal_wire::v1::volume::Volume>(&volume).unwrap().node;
     for ((status, text), expected) in [
         (request(test, "GET /shoal/v1/services/none/runs", ""), (404, ErrorCode::NotFound)),
         (request(test, "GET /shoal/v1/volumes?all=1", ""), (400, ErrorCode::InvalidArgument)),
+        (
+            request(test, &format!("POST /shoal/v1/nodes/{holder}/drain"), "{}"),
+            (400, ErrorCode::ForceNeeded),
+        ),
         (request_at(&worker, "GET /shoal/v1/volumes", ""), (503, ErrorCode::NotAManager)),
     ] {
         assert_eq!((status, serde_json::from_str::<Error>(&text).unwrap().code), expected);

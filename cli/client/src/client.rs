@@ -20,7 +20,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use shoal_model::error::{chain, printable};
 pub(crate) use shoal_wire::docker::system::AuthConfig;
-use shoal_wire::docker::value::ErrorResponse;
+use shoal_wire::docker::value::{ErrorResponse, Updated};
 use shoal_wire::v1::limit::Limit;
 use shoal_wire::v1::{self, ERROR_CODE_HEADER, Endpoint, ErrorCode};
 use std::io;
@@ -265,6 +265,12 @@ impl Call {
     /// Sends the request and waits for its whole response.
     pub(crate) async fn send(self) -> Result<()> {
         self.bytes().await.map(drop)
+    }
+
+    /// Sends a request that Docker answers without a body, and returns the warnings that Shoal may have put there.
+    pub(crate) async fn warnings(self) -> Result<Vec<String>> {
+        let answer: Updated = serde_json::from_slice(&self.bytes().await?).unwrap_or_default();
+        Ok(answer.warnings.unwrap_or_default())
     }
 
     /// Sends the request and decodes its response.

@@ -8,6 +8,9 @@ use std::process::ExitCode;
 /// Exit code of a command that SIGINT ended, as shells have it.
 pub(crate) const INTERRUPTED: u8 = 130;
 
+/// Why a daemon of 0.1.0 gives neither a refusal nor a warning.
+pub(crate) const OLD_DAEMON: &str = "the daemon is too old to check what this does to your data";
+
 /// A failed command.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CliError {
@@ -76,6 +79,25 @@ impl CliError {
 
     pub(crate) fn refused(text: &str) -> Self {
         Self::Refused(text.to_owned())
+    }
+
+    /// The daemon's code, if the error is the daemon's answer.
+    pub(crate) const fn code(&self) -> Option<ErrorCode> {
+        if let Self::Daemon { code, .. } = self { Some(*code) } else { None }
+    }
+
+    /// Whether the daemon lacks the object, or the route.
+    pub(crate) const fn is_not_found(&self) -> bool {
+        matches!(self.code(), Some(ErrorCode::NotFound | ErrorCode::NoSuchImage))
+    }
+
+    /// For a check that a daemon of 0.1.0 has no route for, about an object that is known to exist. The client has no
+    /// rule of its own to go by, so the command stops and names another way.
+    pub(crate) fn or_old_daemon(self, other_way: &str) -> Self {
+        if !self.is_not_found() {
+            return self;
+        }
+        Self::Refused(format!("{OLD_DAEMON}: upgrade it, or {other_way}"))
     }
 
     /// Prints the message and returns the exit code.

@@ -3,7 +3,8 @@
 use super::scene::{Cause, PATIENCE};
 use crate::store::{State, holds_node};
 use shoal_model::task::ExitRecord;
-use shoal_model::{NodeId, Service, ServiceMode, Task, TaskState, Timestamp};
+use shoal_model::volume::SlotKey;
+use shoal_model::{Availability, NodeId, Service, ServiceMode, Task, TaskState, Timestamp};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -101,6 +102,9 @@ impl<'a> Place<'a> {
     /// What keeps it from serving, in the words of the scheduler or of a node.
     pub(super) fn cause(&self) -> Option<Cause> {
         let newest = self.wanted().next_back().or(self.tasks.last().copied())?;
+        if let Some(cause) = self.drained_holder(newest) {
+            return Some(cause);
+        }
         let refusals = newest.status.refusals.iter();
         if let Some(refusal) = refusals.max_by_key(|it| it.nodes) {
             return Some(refusal.into());
@@ -116,6 +120,25 @@ impl<'a> Place<'a> {
                 Cause::Quoted,
             ),
         )
+    }
+
+    /// Docker's client drains a node without a place for a warning, so this is where its user learns what has happened.
+    fn drained_holder(&self, task: &Task) -> Option<Cause> {
+        let slot = SlotKey { service_id: task.service_id, slot: task.slot };
+        let drained = self.state.nodes().filter(|node| {
+            task.node_id.is_none()
+                && node.spec.availability == Availability::Drain
+                && !node.is_down()
+        });
+        let volume =
+            drained.flat_map(|node| self.state.volumes_by_node(node.id)).find(|volume| {
+                volume.bound_slots.contains(&slot) && task.spec.mount_of(&volume.name).is_some()
+            })?;
+        Some(Cause::Own(format!(
+            "node `{}` is drained, and has its volume `{}`; activate the node, or move the volume",
+            self.state.node_name(volume.node_id),
+            volume.name
+        )))
     }
 
     fn is_heard(&self, task: &Task) -> bool {

@@ -39,6 +39,8 @@ impl Context {
             ControlRequest::AddSilence(it) => it.handle(call).await?.into_frames(),
             ControlRequest::RemoveSilence(it) => it.handle(call).await?.into_frames(),
             ControlRequest::ReviewService(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::ReviewChange(it) => it.handle(call).await?.into_frames(),
+            ControlRequest::ListHeldVolumes(it) => it.handle(call).await?.into_frames(),
             ControlRequest::PlanLabelRoutes(it) => it.handle(call).await?.into_frames(),
             ControlRequest::ListRoutes(it) => it.handle(call).await?.into_frames(),
             ControlRequest::GetCluster(it) => it.handle(call).await?.into_frames(),

@@ -81,8 +81,14 @@ impl ControlApi {
         user: Option<String>,
         request: ControlRequest,
     ) -> Result<Answer, RpcError> {
-        check_level(&self.context.store.view(), &request)?;
         let mut request = ForwardedRequest { caller, user, repeated: false, request };
+        let state = self.context.store.view();
+        if is_guard(&request.request) && state.feature_level() < request.request.feature_level() {
+            let answer = self.execute_on(&state, self.node_id, request).await;
+            return answer.map_err(|failure| failure.error);
+        }
+        check_level(&state, &request.request)?;
+        drop(state);
         let deadline = Instant::now() + LEADER_WAIT_MAX;
         let mut leadership = self.context.consensus.leadership();
         loop {
@@ -147,15 +153,24 @@ impl ControlApi {
         answer.map_err(|failure| forwarded_error(&failure))
     }
 
-    /// Checks rights in the very state that the request is executed on. The request may have waited for a leader, and
-    /// its `forwarder` may not know of a demotion yet.
     async fn execute(
         &self,
         forwarder: NodeId,
         forwarded: ForwardedRequest,
     ) -> Result<Answer, Failure> {
-        let ForwardedRequest { caller, user, repeated, request } = forwarded;
         let state = self.context.fresh_view().await?;
+        self.execute_on(&state, forwarder, forwarded).await
+    }
+
+    /// Checks rights in the very state that the request is executed on. The request may have waited for a leader, and
+    /// its `forwarder` may not know of a demotion yet.
+    async fn execute_on(
+        &self,
+        state: &State,
+        forwarder: NodeId,
+        forwarded: ForwardedRequest,
+    ) -> Result<Answer, Failure> {
+        let ForwardedRequest { caller, user, repeated, request } = forwarded;
         let needed = if is_of_any_node(&request) { NodeRole::Worker } else { NodeRole::Manager };
         for (id, needed) in [(forwarder, NodeRole::Manager), (caller, needed)] {
             let role = state.node(id).map(|node| role_now(node));
@@ -172,7 +187,7 @@ impl ControlApi {
             node_name: state.node_name(forwarder),
         });
         let context = Context { author: author.map(Arc::new), ..self.context.clone() };
-        context.execute(&state, caller, request, repeated).await
+        context.execute(state, caller, request, repeated).await
     }
 
     async fn forward(
@@ -210,6 +225,17 @@ impl ControlApi {
             Err(_) => Err(unknown("the leader did not answer in time")),
         }
     }
+}
+
+/// Whether the request only asks for refusals and warnings. During an upgrade the leader may not know it, and the user
+/// must not lose them. So until the cluster has the request's level, this manager answers from its own copy of the store.
+const fn is_guard(request: &ControlRequest) -> bool {
+    matches!(
+        request,
+        ControlRequest::ReviewChange(_)
+            | ControlRequest::ReviewService(_)
+            | ControlRequest::ListHeldVolumes(_)
+    )
 }
 
 /// Refuses requests and settings that some node does not support. The leader may be that node, and could not read the request.

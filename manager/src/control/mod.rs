@@ -14,6 +14,7 @@ mod explain;
 mod feeds;
 mod find;
 pub mod forward;
+mod guards;
 mod handler;
 mod labels;
 mod network;

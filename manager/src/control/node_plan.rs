@@ -5,6 +5,7 @@ use super::plan::{moves_only, outcome, refusal, with_forecast};
 use super::volume_data::replacement;
 use crate::loops::forecast::Forecast;
 use crate::rules::Failure;
+use crate::rules::guards::nodes::held_volumes;
 use crate::rules::volumes::failover;
 use crate::store::{State, holds_node};
 use shoal_model::command::{Object, StoreAction};
@@ -113,10 +114,9 @@ fn move_volumes(
     node_id: NodeId,
     goes_on: &dyn Fn() -> bool,
 ) -> Result<(), Failure> {
-    let is_held = |it: &&Arc<Volume>| !it.bound_slots.is_empty() && !it.used_by.is_empty();
     while goes_on() {
         let state = copy.state.clone();
-        let Some(volume) = state.volumes_by_node(node_id).filter(is_held).last() else { break };
+        let Some(volume) = held_volumes(&state, node_id).last() else { break };
         let request = ReplaceVolumeData {
             volume_id: volume.id,
             id: OperationId::from_bits(call.context.ids.bits()),

@@ -7,7 +7,7 @@ use crate::rules::service::{
 };
 use crate::rules::task::serves;
 use crate::rules::volumes::review;
-use crate::rules::{Failure, detours, labels, validate};
+use crate::rules::{Failure, detours, guards, labels, validate};
 use crate::store::State;
 use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, ObjectKey, StoreAction};
 use shoal_model::control::ServiceView;
@@ -15,6 +15,7 @@ use shoal_model::control::request::{
     CreateService, GetService, ListServices, RemoveService, ReviewService, UpdateService,
 };
 use shoal_model::{Service, ServiceId, ServiceMode, Task, TaskState, Timestamp};
+use std::collections::BTreeSet;
 
 impl Handler for ListServices {
     async fn handle(self, call: Call<'_>) -> Result<Vec<ServiceView>, Failure> {
@@ -104,7 +105,11 @@ impl Handler for ReviewService {
         }
         let before = call.state.service_by_name(&self.spec.name).map(|service| &service.spec);
         let spec = pinned(call.state, &self.spec, before);
-        let mut warnings = review::warnings(call.state, &spec, self.rollback);
+        let mut warnings = Vec::new();
+        if !self.rollback {
+            warnings.extend(guards::services::warnings(call.state, &self.spec, &BTreeSet::new()));
+        }
+        warnings.extend(review::warnings(call.state, &spec, self.rollback));
         warnings.extend(detours::warnings(call.state, &spec));
         warnings.extend(labels::review(call.state, &spec));
         Ok(warnings)

@@ -2,6 +2,7 @@
 
 mod automation;
 mod canary;
+mod guards;
 mod labels;
 mod networks;
 mod secrets;

@@ -13,6 +13,7 @@
 //! * [`task`] says whether a task serves, and whether it may stay on its node.
 //! * `expansion` fills the placeholders of a spec, and `task_files` those of a task's secrets and configs.
 //! * `progress` says whether a service has converged, and `crashes` whether it is in a crash loop.
+//! * `guards` has the refusals that `force` overrides, and the warnings that every client shows with a change.
 //! * `detours` and `labels` warn of ways around a route's guard, and of Traefik's labels that have no effect.
 
 pub mod allocator;
@@ -22,6 +23,7 @@ pub(crate) mod deployment;
 pub(crate) mod detours;
 pub(crate) mod expansion;
 mod failure;
+pub(crate) mod guards;
 mod ids;
 pub(crate) mod labels;
 pub(crate) mod network;

@@ -3,6 +3,7 @@
 use super::plan::{NodeLoss, ServicePlan};
 use super::progress::{Deployed, ServiceProgress, StackView};
 use super::response::Response;
+use super::review::{PlannedChange, Review};
 use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, RouteView, ServiceView};
 use crate::alert::{Receiver, ReceiverSpec, Silence, SilenceSpec};
 use crate::certificate::{AcmeSettings, Certificate, Issuers, KeyKind};
@@ -452,7 +453,7 @@ requests! {
         location: String,
         outcome: Result<(), String>,
     } -> ();
-    /// What the user should know about the volumes and the labels before a service gets this spec. Nothing is written.
+    /// What the user should know before a service gets this spec. Nothing is written.
     ReviewService {
         spec: Box<ServiceSpec>,
         /// The spec is an earlier one of the service.
@@ -465,6 +466,14 @@ requests! {
     PlanLabelRoutes {
         settings: Box<crate::traefik::TraefikSettings>,
     } -> Vec<crate::traefik::LabelRoute>;
+    /// Whether a change may be made, and what the user should know about it. Nothing is written.
+    ReviewChange {
+        change: PlannedChange,
+        /// The user accepts what the change would be refused for.
+        force: bool,
+    } -> Review;
+    /// The volumes that must be moved off this node before it is drained, because replicas are bound to them.
+    ListHeldVolumes(NodeId) -> Vec<Volume>;
 }
 
 impl ControlRequest {

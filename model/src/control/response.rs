@@ -2,6 +2,7 @@
 
 use super::plan::{NodeLoss, ServicePlan};
 use super::progress::{Deployed, ServiceProgress, StackView};
+use super::review::Review;
 use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, RouteView, ServiceView};
 use crate::alert::{Receiver, Silence};
 use crate::certificate::{Certificate, Issuers};
@@ -76,6 +77,7 @@ pub enum ControlResponse {
     Warnings(Vec<String>),
     /// Part of a list of what Traefik's labels open.
     LabelRoutes(Vec<LabelRoute>),
+    Review(Box<Review>),
 }
 
 /// A value that answers a request.
@@ -199,6 +201,7 @@ response!(StackItems(Vec<Item>));
 response!(Deployed(Box<Deployed>));
 response!(Warnings(Vec<String>));
 response!(LabelRoutes(Vec<LabelRoute>));
+response!(Review(Box<Review>));
 
 fn pages<T: Serialize>(items: Vec<T>, page: fn(Vec<T>) -> ControlResponse) -> Vec<ControlResponse> {
     let mut frames = Vec::new();

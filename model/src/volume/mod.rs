@@ -24,7 +24,7 @@ pub use status::{Fate, Layout, Operation, Source, Step, VolumeStatus};
 
 use crate::codec::Added;
 use crate::spec::MountKind;
-use crate::{Labels, Meta, NodeId, ServiceId, TaskSpec, Timestamp, VolumeId};
+use crate::{Labels, Meta, NodeId, Service, ServiceId, ServiceMode, TaskSpec, Timestamp, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -163,6 +163,34 @@ impl Volume {
             volume.shared = mount.is_shared(plugins);
         }
         volume
+    }
+
+    /// Those of the `services` that use the volume now: first the bound slots, as in `db.1`, and then the services that
+    /// bind no slot to it.
+    pub fn users<'a>(&self, services: impl IntoIterator<Item = &'a Service>) -> Vec<String> {
+        // A name with placeholders is matched by the text before the first of them.
+        let is_named = |name: &str| match name.split_once("{{") {
+            Some((start, _)) => self.name.starts_with(start),
+            None => name == self.name,
+        };
+        let mut slots = Vec::new();
+        let mut unbound = Vec::new();
+        for service in services {
+            let spec = &service.spec;
+            // A binding outlasts its mount.
+            if service.pending_delete || !spec.task.named_volumes().any(is_named) {
+                continue;
+            }
+            let own = self.bound_slots.iter().filter(|key| key.service_id == service.id);
+            let replicas = own.filter(|key| key.slot > 0);
+            slots.extend(replicas.map(|key| format!("{}.{}", spec.name, key.slot)));
+            let has_used = self.used_by.iter().any(|slot| slot.service == spec.name);
+            if spec.mode == ServiceMode::Global || (self.is_shared() && has_used) {
+                unbound.push(spec.name.clone());
+            }
+        }
+        slots.extend(unbound);
+        slots
     }
 
     /// Whether the data is on storage that all nodes reach. This object then stands for one node's way to it, and binds

@@ -10,11 +10,11 @@ use futures_util::stream::BoxStream;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use shoal_model::control::request::{
     FindNetwork, FindNode, FindSecret, FindService, FindTask, GetCluster, ListNetworks, ListNodes,
-    ListRepairedTasks, ListServices, ListTasks, ListVolumes,
+    ListRepairedTasks, ListServices, ListTasks, ListVolumes, ReviewChange,
 };
 use shoal_model::control::{
-    ControlRequest, NetworkView, NodeView, Request, Response, ServiceView, WatchEvent,
-    WatchRequest, only_match,
+    ControlRequest, NetworkView, NodeView, PlannedChange, Request, Response, ServiceView,
+    WatchEvent, WatchRequest, only_match,
 };
 use shoal_model::rpc::RpcError;
 use shoal_model::secret::SecretKind;
@@ -78,6 +78,20 @@ pub(crate) async fn ask<R: Request>(api: &Api, request: R) -> ApiResult<R::Respo
     Ok(Response::from_frames(frames)?)
 }
 
+/// Has the leader judge a change that is about to be made, and returns its warnings. A refusal is an error with the code
+/// `force_needed`.
+pub(crate) async fn review(
+    api: &Api,
+    change: PlannedChange,
+    force: bool,
+) -> ApiResult<Vec<String>> {
+    let review = ask(api, ReviewChange { change, force }).await?;
+    match review.refusal {
+        Some(refusal) => Err(ApiError::bad_request(refusal).with_code(ErrorCode::ForceNeeded)),
+        None => Ok(review.warnings),
+    }
+}
+
 /// Whether the leader answers the request without a write, and without a look at the data of any secret. All other
 /// requests need the right to write, whichever route makes them. That includes every one that brings a spec along,
 /// because a spec is checked by running its templates.
@@ -99,6 +113,7 @@ const fn only_looks(request: &ControlRequest) -> bool {
             | Is::GetTask(_)
             | Is::FindTask(_)
             | Is::ListVolumes(_)
+            | Is::ListHeldVolumes(_)
             | Is::FindVolume(_)
             | Is::ListNetworks(_)
             | Is::GetNetwork(_)

@@ -16,3 +16,11 @@ impl<T: serde::Serialize> IntoResponse for Json<T> {
         }
     }
 }
+
+/// The answer of a route for which Docker sends no body. Warnings get one, which Docker's clients ignore.
+pub(crate) fn done(warnings: Vec<String>) -> Response {
+    if warnings.is_empty() {
+        return http::StatusCode::OK.into_response();
+    }
+    Json(shoal_wire::docker::value::Updated { warnings: Some(warnings) }).into_response()
+}

@@ -10,20 +10,6 @@ import { changeSpec } from "./change";
 
 const change = ({ ID }: Node, edit: (spec: NodeSpec) => void) => changeSpec(`/nodes/${ID}`, edit);
 
-/** Refuses, as `node drain` does, to stop tasks that can run nowhere else. */
-async function refuseIfHeld({ ID }: Node) {
-  const volumes = await v1("get", "/volumes");
-  // The task of a global service has the slot 0. It ends with the drain, and has nowhere else to go.
-  const held = volumes
-    .filter((it) => it.NodeID === ID && it.NodeState !== "down" && it.UsedBy.length)
-    .filter((it) => it.BoundSlots.some(({ Slot }) => Slot > 0));
-  if (!held.length) return;
-  const names = held.map((it) => `\`${it.Name}\``).join(", ");
-  throw new Error(
-    `Tasks have their data on this node: ${names}. Move it first with \`shoal node drain --move-volumes\`, or agree that these tasks stop.`,
-  );
-}
-
 export const drain = (node: Node): Action<"force"> => ({
   verb: "Drain",
   object: nodeName(node.ID),
@@ -38,8 +24,8 @@ export const drain = (node: Node): Action<"force"> => ({
   command: ({ force }) => ["node", "drain", force && "--force", nodeName(node.ID)],
   preview: () => <Preview load={() => v1("post", "/plan/drain", { body: { Nodes: [node.ID] } })} />,
   async run({ force }) {
-    if (!force) await refuseIfHeld(node);
-    return change(node, (spec) => (spec.Availability = "drain"));
+    const body = { Force: !!force };
+    return (await v1("post", "/nodes/{name}/drain", { name: node.ID, body })).Warnings.join("\n");
   },
 });
 

@@ -1,7 +1,7 @@
 // What can be done to a service.
 
-import { ApiError, docker, v1 } from "../api/client";
-import type { Platform, Service, ServiceSpec } from "../api/docker";
+import { docker, v1 } from "../api/client";
+import type { Service, ServiceSpec } from "../api/docker";
 import { imageName } from "../format";
 import { Preview } from "../parts/plan";
 import { go } from "../state/route";
@@ -66,28 +66,6 @@ export function rebalance(service?: Service): Action {
   };
 }
 
-interface Distribution {
-  Descriptor: { digest: string };
-  Platforms: { architecture: string; os: string }[];
-}
-
-/** Finds what the name stands for now, so that all tasks run the same image, as `svc update` does. */
-async function pin(
-  name: string,
-): Promise<{ image: string; platforms?: Platform[]; note?: string }> {
-  if (name.includes("@")) return { image: name };
-  try {
-    const path = name.split("/").map(encodeURIComponent).join("/");
-    const found = await docker<Distribution>("GET", `/distribution/${path}/json`);
-    const platforms = found.Platforms.map((it) => ({ Architecture: it.architecture, OS: it.os }));
-    return { image: `${name}@${found.Descriptor.digest}`, platforms };
-  } catch (error) {
-    // With 409, the nodes have different images under this name.
-    if (!(error instanceof ApiError) || error.status === 409) throw error;
-    return { image: name, note: `Each node looks \`${name}\` up by itself: ${error.message}` };
-  }
-}
-
 export function setImage(service: Service): Action<"image" | "canary"> {
   const { Name, TaskTemplate } = service.Spec;
   return {
@@ -108,12 +86,14 @@ export function setImage(service: Service): Action<"image" | "canary"> {
       Name,
     ],
     async run(values) {
-      const { image, platforms, note } = await pin(values.image.trim());
-      const edit: Edit = ({ TaskTemplate: it }) => {
-        it.ContainerSpec.Image = image;
-        if (platforms) it.Placement = { ...it.Placement, Platforms: platforms };
+      const name = values.image.trim();
+      const pinned = await v1("get", "/images/pin", { query: { name } });
+      const edit: Edit = ({ TaskTemplate: task }) => {
+        task.ContainerSpec.Image = pinned.Image ?? name;
+        if (pinned.Image) task.Placement = { ...task.Placement, Platforms: pinned.Platforms };
       };
-      return (await change(service, edit, { shoalCanary: values.canary })) || note;
+      const warnings = await change(service, edit, { shoalCanary: values.canary });
+      return [pinned.Warning, warnings].filter(Boolean).join("\n");
     },
   };
 }

@@ -4,9 +4,10 @@ use crate::args::ListArgs;
 use crate::args::cluster::{Availability, NodeCommand, NodeUpdateArgs, Role};
 use crate::client::Client;
 use crate::commands::change::{Attempt, until_current};
+use crate::commands::container::print_warnings;
 use crate::commands::volume::drain;
 use crate::commands::{describe_each, filtered, for_each, placement, print, style, tasks};
-use crate::error::{CliError, Result};
+use crate::error::{CliError, OLD_DAEMON, Result};
 use crate::render;
 use crate::render::human::capitalised;
 use crate::render::list::{self, Column, Row};
@@ -14,7 +15,7 @@ use crate::spec::parse;
 use serde_json::{Value, json};
 use shoal_wire::docker::node::{Node, NodeRole, NodeSpec, NodeState};
 use shoal_wire::docker::system::SwarmInfo;
-use shoal_wire::docker::value::Updated;
+use shoal_wire::v1::review::{DRAIN, NodeDrain};
 use shoal_wire::v1::volume::DECLARE_OFF;
 
 const COLUMNS: &[Column] = &[
@@ -54,13 +55,13 @@ pub(crate) async fn dispatch(client: &Client, command: NodeCommand) -> Result<()
         }
         NodeCommand::Drain { nodes, move_volumes, force, plan: false } => {
             let all = for_each(&nodes, async |name| {
-                let id = resolved(client, name).await?;
-                match (move_volumes, force) {
-                    (true, _) => drain::move_away(client, &id).await?,
-                    (false, true) => drain::warn(client, &id).await,
-                    (false, false) => drain::refuse_if_held(client, &id).await?,
+                let node: Node =
+                    client.get(&["nodes", &resolved(client, name).await?]).json().await?;
+                if move_volumes {
+                    drain::move_away(client, &node.id).await?;
                 }
-                set_availability(client, name, Availability::Drain).await
+                drain_one(client, &node.id, force).await?;
+                print(&format!("{name}\n"))
             });
             drain::interruptible(all).await
         }
@@ -88,21 +89,35 @@ pub(crate) async fn dispatch(client: &Client, command: NodeCommand) -> Result<()
         NodeCommand::Rm { force, nodes } => {
             for_each(&nodes, async |name| remove(client, name, force).await).await
         }
-        NodeCommand::Update(args) => {
-            if args.availability == Some(Availability::Drain) {
-                drain::warn(client, &resolved(client, &args.node).await?).await;
-            }
-            update(client, args).await
-        }
+        NodeCommand::Update(args) => update(client, args).await,
     }
 }
 
+async fn drain_one(client: &Client, id: &str, force: bool) -> Result<()> {
+    let mut round = 0;
+    let drained = until_current(async || {
+        round += 1;
+        Attempt::of(round, client.v1(&DRAIN, &[id]).body(&NodeDrain { force }).send().await)
+    });
+    match drained.await {
+        Ok(answer) => print_warnings(&answer.warnings),
+        Err(error) if error.is_not_found() && force => {
+            let set = |spec: &mut NodeSpec| {
+                spec.availability = Some(super::swarm::availability(Availability::Drain));
+                Ok(true)
+            };
+            change(client, id, set).await?;
+            print_warnings(&[OLD_DAEMON.to_owned()]);
+        }
+        Err(error) => {
+            return Err(error.or_old_daemon("look at `shoal node drain --plan`, and add --force"));
+        }
+    }
+    Ok(())
+}
+
 async fn remove(client: &Client, name: &str, force: bool) -> Result<()> {
-    let (options, notes) = ([("force", force)], drain::left_on(client, name).await);
-    let body = client.delete(&["nodes", name]).query(&options).bytes().await?;
-    // The answer has a body only for a former manager.
-    let answer: Updated = serde_json::from_slice(&body).unwrap_or_default();
-    answer.warnings.iter().flatten().chain(&notes).for_each(|text| eprintln!("WARNING: {text}"));
+    print_warnings(&client.delete(&["nodes", name]).query(&[("force", force)]).warnings().await?);
     print(&format!("{name}\n"))
 }
 
@@ -190,8 +205,9 @@ pub(crate) async fn change(
         let version = node.version.index;
         let options = [("version", version)];
         let updated =
-            client.post(&["nodes", &id, "update"]).query(&options).body(&spec).send().await;
-        Attempt::of(version, updated.map(|()| true))
+            client.post(&["nodes", &id, "update"]).query(&options).body(&spec).warnings().await;
+        let printed = updated.map(|warnings| print_warnings(&warnings));
+        Attempt::of(version, printed.map(|()| true))
     })
     .await
 }

@@ -1,12 +1,12 @@
-//! Pins the image of a service to the one that the cluster or a registry has under the name now, so that all tasks run
-//! the same image.
+//! Has the daemon pin the image of a service to the one that the cluster or a registry has under the name now, so that
+//! all tasks run the same image.
 
 use crate::client::{AuthConfig, Client};
 use crate::error::{CliError, Result};
 use shoal_model::reference::Reference;
-use shoal_wire::docker::image::DistributionInspect;
 use shoal_wire::docker::service::ServiceSpec;
 use shoal_wire::docker::task_spec::Platform;
+use shoal_wire::v1::image::{ImageQuery, PIN, PinnedImage};
 
 /// The image that a name stands for.
 #[derive(Clone)]
@@ -16,39 +16,20 @@ pub(crate) struct Pin {
 }
 
 impl Pin {
-    /// Looks up `image`. If the registry can't resolve it, the name is left unchanged, with a warning. A name
-    /// that nodes disagree on is an error.
+    /// Looks up `image`, and prints the daemon's warning. `None`: the name stays as it is.
     pub(crate) async fn ask(
         client: &Client,
         image: &str,
         auth: Option<AuthConfig>,
     ) -> Result<Option<Self>> {
-        // Invalid and already pinned names are left to the daemon.
-        let Some(reference) = Reference::parse(image).ok().filter(|it| it.digest().is_none())
-        else {
-            return Ok(None);
+        let call = client.v1(&PIN, &[]).query(&ImageQuery { name: image.to_owned() });
+        let answer = match call.with(|call| call.registry_auth(auth.clone())).send().await {
+            Err(error) if error.is_not_found() => ask_old_daemon(client, image, auth).await?,
+            answer => answer?,
         };
-        match Self::find(client, &reference, auth).await {
-            Ok(pin) => Ok(Some(pin)),
-            Err(err @ CliError::Daemon { status: 409, .. }) => Err(err),
-            Err(err) => {
-                eprintln!("{}", warning(&reference.familiar(), &err.to_string()));
-                Ok(None)
-            }
-        }
-    }
-
-    /// Like [`Self::ask`], but any failure is an error.
-    pub(crate) async fn find(
-        client: &Client,
-        reference: &Reference,
-        auth: Option<AuthConfig>,
-    ) -> Result<Self> {
-        let name = reference.familiar();
-        let call = client.get(&["distribution", &name, "json"]).registry_auth(auth);
-        let found = call.json::<DistributionInspect>().await?;
-        let image = format!("{name}@{}", found.descriptor.digest);
-        Ok(Self { image, platforms: platforms(&found) })
+        let PinnedImage { image, platforms, warning } = answer;
+        warning.iter().for_each(|warning| eprintln!("{warning}"));
+        Ok(image.map(|image| Self { image, platforms }))
     }
 
     /// Makes the service run exactly that.
@@ -59,19 +40,21 @@ impl Pin {
     }
 }
 
-/// The machines that the image is for, so that no other gets a task.
-fn platforms(found: &DistributionInspect) -> Vec<Platform> {
-    let platforms = found.platforms.iter().map(|platform| Platform {
-        architecture: platform.architecture.clone(),
-        os: platform.os.clone(),
-    });
-    platforms.collect()
-}
-
-/// Docker's words, and why.
-fn warning(image: &str, reason: &str) -> String {
-    format!(
-        "image {image} could not be accessed on a registry to record its digest. Each node will access {image} \
-         independently, possibly leading to different nodes running different versions of the image.\n({reason})"
-    )
+/// A daemon of 0.1.0 has only Docker's route. It does not say which failures are harmless, so each one is an error.
+async fn ask_old_daemon(
+    client: &Client,
+    image: &str,
+    auth: Option<AuthConfig>,
+) -> Result<PinnedImage> {
+    let reference = Reference::parse(image).ok().filter(|reference| reference.digest().is_none());
+    let Some(name) = reference.map(|reference| reference.familiar()) else {
+        return Ok(PinnedImage::default());
+    };
+    let found = client.get(&["distribution", &name, "json"]).registry_auth(auth).json().await;
+    found.map(|found| PinnedImage::new(&name, found)).map_err(|error| {
+        CliError::Refused(format!(
+            "failed to pin image `{name}`: {error}\nTo go on without a digest, add --no-resolve-image, or \
+             for a stack --resolve-image never."
+        ))
+    })
 }

@@ -175,13 +175,7 @@ async fn print_join_command(client: &Client, role: Role) -> Result<()> {
 }
 
 pub(crate) async fn leave(client: &Client, args: LeaveArgs) -> Result<()> {
-    let volumes = super::volume::drain::mounted_here(client).await;
-    client.post(&["swarm", "leave"]).query(&[("force", args.force)]).send().await?;
-    for name in volumes {
-        eprintln!(
-            "WARNING: volume `{name}` stays on this machine, and its tasks wait for it or fail \
-             over to an older copy: on a manager, `shoal svc explain` shows the ways out"
-        );
-    }
+    let call = client.post(&["swarm", "leave"]).query(&[("force", args.force)]);
+    super::container::print_warnings(&call.warnings().await?);
     print("Node left the swarm.\n")
 }

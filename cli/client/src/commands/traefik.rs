@@ -10,11 +10,6 @@ use crate::spec::settings::set;
 use shoal_wire::docker::settings::ClusterSettings;
 use shoal_wire::v1::route::{LabelRoute, PLAN_LABEL_ROUTES};
 
-const UNSEEN: &str = "\
-Shoal can't see Traefik's own settings. A middleware on an entry point, a constraint, or a firewall
-in front of Traefik may have protected the routes that open, and will not do so here.
-";
-
 /// Writes the flags that were given into `settings`. Returns whether there were any.
 pub(super) fn apply(settings: &mut ClusterSettings, flags: &TraefikFlags) -> bool {
     let mut is_given = flags.traefik_exposed_by_default.is_some();
@@ -40,14 +35,14 @@ pub(super) async fn review(
     force: bool,
 ) -> Result<()> {
     let plan = async || client.v1(&PLAN_LABEL_ROUTES, &[]).body(&*settings).send().await;
-    let routes = plan().await?;
-    print(&format!("{}{UNSEEN}", render(&routes)))?;
+    let shown = plan().await?;
+    print(&format!("{}{}\n", render(&shown.routes), shown.warnings.join("\n")))?;
     if !force {
         if !prune::confirm()? {
             let text = "nothing was changed: answer `y`, or use `--force` in a script";
             return Err(CliError::Refused(text.to_owned()));
         }
-        if plan().await? != routes {
+        if plan().await? != shown {
             let text = "the labels have changed since the list was made: run the command again";
             return Err(CliError::Refused(text.to_owned()));
         }

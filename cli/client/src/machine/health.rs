@@ -7,6 +7,7 @@ use futures_util::{StreamExt as _, stream};
 use shoal_wire::docker::node::{Node, NodeState};
 use shoal_wire::docker::service::Service;
 use shoal_wire::v1::mesh::{CHECK, MeshCheck, PeerPath};
+use shoal_wire::v1::placement::{NodeLoss, WHAT_IF};
 use shoal_wire::v1::progress::PROGRESS;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -92,40 +93,16 @@ fn broken_paths(check: &MeshCheck) -> Vec<String> {
     found
 }
 
-/// Why the cluster has no quorum while the node `id` is away. `None`: it keeps it.
-pub(super) fn quorum_loss(nodes: &[Node], id: &str) -> Option<String> {
-    let managers: Vec<_> = nodes.iter().filter(|node| node.manager_status.is_some()).collect();
-    let left = managers.iter().filter(|node| node.id != id && is_reachable_manager(node)).count();
-    let (all, needed) = (managers.len(), managers.len() / 2 + 1);
-    (left < needed && managers.iter().any(|node| node.id == id)).then(|| {
-        format!("the quorum would be lost: {left} of {all} managers would be left, and it takes {needed}")
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use shoal_wire::docker::node::{ManagerStatus, Reachability};
-
-    /// Each letter is a node: a `r`eachable or `u`nreachable manager, or a `w`orker. The first one goes away.
-    fn keeps_quorum(letters: &str) -> bool {
-        let node = |(number, letter): (usize, char)| {
-            let reachability =
-                if letter == 'r' { Reachability::Reachable } else { Reachability::Unreachable };
-            let status = ManagerStatus { reachability, ..ManagerStatus::default() };
-            let manager_status = (letter != 'w').then_some(status);
-            Node { id: number.to_string(), manager_status, ..Node::default() }
-        };
-        quorum_loss(&letters.chars().enumerate().map(node).collect::<Vec<_>>(), "0").is_none()
+/// Why the cluster has no quorum while `node` is away, by the leader's count. `None`: it keeps it.
+pub(super) async fn quorum_loss(cluster: &Cluster, node: &Node) -> Result<Option<String>> {
+    let node = cluster.node(&node.id).await?;
+    // The cluster does without the vote of any other node already.
+    if !is_reachable_manager(&node) {
+        return Ok(None);
     }
-
-    #[test]
-    fn a_manager_may_go_only_if_a_majority_stays() {
-        for letters in ["wr", "wrru", "rrr", "urr", "rrrr", "rrrru"] {
-            assert!(keeps_quorum(letters), "{letters}");
-        }
-        for letters in ["r", "rww", "rr", "rru", "rrru", "rrruu"] {
-            assert!(!keeps_quorum(letters), "{letters}");
-        }
-    }
+    let loss = retry(async || cluster.client.v1(&WHAT_IF, &[&node.id]).send().await).await?;
+    Ok((!loss.keeps_quorum).then(|| {
+        let NodeLoss { managers, managers_left, .. } = loss;
+        format!("the quorum would be lost: {managers_left} of {managers} managers would be left, and it takes a majority")
+    }))
 }

@@ -48,12 +48,15 @@ pub(super) async fn reboot(flags: &GlobalFlags, args: &RebootArgs) -> Result<()>
 }
 
 async fn check_quorum(cluster: &Cluster, node: &Node, force: bool) -> Result<()> {
-    match quorum_loss(&cluster.nodes().await?, &node.id) {
-        Some(loss) if !force => Err(CliError::Refused(format!(
+    if force {
+        return Ok(());
+    }
+    match quorum_loss(cluster, node).await? {
+        Some(loss) => Err(CliError::Refused(format!(
             "{loss}. Add managers or bring them back; or use --force, and the cluster replaces no \
              task until this machine is back"
         ))),
-        _ => Ok(()),
+        None => Ok(()),
     }
 }
 

@@ -15,8 +15,7 @@ use crate::error::{CliError, Result};
 use shoal_model::NodeId;
 use shoal_wire::docker::node::{Availability, Node, NodeRole, NodeState};
 use shoal_wire::docker::task::{Task, TaskState};
-use shoal_wire::docker::value::Updated;
-use shoal_wire::v1::volume::LIST;
+use shoal_wire::v1::review::{CHECK_REMOVAL, MachineRemoval};
 use std::time::Duration;
 
 const DEMOTION_MAX: Duration = Duration::from_secs(60);
@@ -48,7 +47,7 @@ async fn remove_one(cluster: &mut Cluster, id: &str, args: &RemoveArgs) -> Resul
     let (node, mut others) = (cluster.node(id).await?, cluster.nodes().await?);
     others.retain(|other| other.id != id);
     if !args.force {
-        refuse_loss(cluster, &node, &others, args.purge).await?;
+        check_removal(cluster, id, args.purge).await?;
     }
     let machine = machine_of(cluster, &node).await.map_err(|error| {
         CliError::Refused(format!(
@@ -108,50 +107,17 @@ async fn machine_of(cluster: &Cluster, node: &Node) -> Result<Option<Machine>> {
 
 async fn remove_record(cluster: &Cluster, id: &str) -> Result<()> {
     let delete =
-        async || cluster.client.delete(&["nodes", id]).query(&[("force", true)]).bytes().await;
-    // The answer has a body only for a former manager.
-    let answer: Updated = serde_json::from_slice(&retry(delete).await?).unwrap_or_default();
-    answer.warnings.iter().flatten().for_each(|text| say("WARNING", text));
+        async || cluster.client.delete(&["nodes", id]).query(&[("force", true)]).warnings().await;
+    retry(delete).await?.iter().for_each(|text| say("WARNING", text));
     Ok(())
 }
 
-async fn refuse_loss(cluster: &Cluster, node: &Node, others: &[Node], purge: bool) -> Result<()> {
-    if others.is_empty() {
-        return Err(CliError::refused(
-            "it is the last node: removing it deletes the cluster's services and secrets. Use \
-             --force to do that",
-        ));
-    }
-    let volumes = retry(async || cluster.client.v1(&LIST, &[]).send().await).await?;
-    // No slot is bound to the volume of a global or a removed service, but a purge deletes its data too.
-    let held =
-        volumes.iter().filter(|it| it.node_id == node.id && (purge || !it.bound_slots.is_empty()));
-    let is_ready =
-        |id: &str| others.iter().any(|it| it.id == id && it.status.state == NodeState::Ready);
-    for volume in &volumes {
-        let has_copy = volume.copies.iter().any(|it| it.node_id == node.id && it.as_of.is_some());
-        let way_out = if has_copy && (volume.awaits_data || !is_ready(&volume.node_id)) {
-            "has a standby copy there, which may be all that is left of it: use `shoal volume failover`"
-        } else if purge && volume.former.iter().any(|it| it.node_id == node.id) {
-            "has earlier data set aside there: remove that with `shoal volume rm` on the machine"
-        } else {
-            continue;
-        };
-        return Err(CliError::Refused(format!(
-            "volume `{}` {way_out}, or use --force",
-            volume.name
-        )));
-    }
-    let names: Vec<_> = held.map(|volume| format!("`{}`", volume.name)).collect();
-    if names.is_empty() {
-        return Ok(());
-    }
-    Err(CliError::Refused(format!(
-        "services keep their data on it, in the volumes {}: move each with `shoal volume move \
-         NAME@{}`, or use --force",
-        names.join(", "),
-        name(node)
-    )))
+/// The leader refuses if data would be lost with the machine.
+async fn check_removal(cluster: &Cluster, id: &str, purge: bool) -> Result<()> {
+    let removal = MachineRemoval { purge };
+    let check = async || cluster.client.v1(&CHECK_REMOVAL, &[id]).body(&removal).send().await;
+    let other_way = "look at `shoal volume ls --cluster`, and add --force";
+    retry(check).await.map_err(|error| error.or_old_daemon(other_way))
 }
 
 /// Turns to another manager, for this command and for the user's later ones.

@@ -86,7 +86,9 @@ impl<'a> Turn<'a> {
         let nodes = cluster.nodes().await?;
         // With one or two managers, a restart of a few seconds can't be avoided.
         let is_silent = |it: &Node| it.manager_status.is_some() && !is_reachable_manager(it);
-        if let Some(loss) = quorum_loss(&nodes, &node.id).filter(|_| nodes.iter().any(is_silent)) {
+        if nodes.iter().any(is_silent)
+            && let Some(loss) = quorum_loss(cluster, node).await?
+        {
             return Err(CliError::Refused(format!("{loss}. Bring the other managers back first")));
         }
         let key = cluster.unlock_key(node).await?;

@@ -123,7 +123,8 @@ objects! {
         traefik_labels: Option<bool>,
         /// A new cluster has `closed`. One from 0.1.0 has no value until its operator chooses, and is open.
         cloud_metadata: Option<CloudMetadata>,
-        /// False while a cluster of 0.1.0 keeps the routes that it had opened. True ends that for good.
+        /// False while a cluster of 0.1.0 keeps the routes that it had opened. True ends that for good. A change of the
+        /// settings for labels that opens a route is refused unless it comes with true.
         traefik_reviewed: Option<bool>,
         /// A service needs no label `traefik.enable`.
         traefik_exposed_by_default: Option<bool>,

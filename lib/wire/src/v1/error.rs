@@ -54,6 +54,9 @@ pub enum ErrorCode {
     Internal,
     /// It is in doubt which backup is meant. The message lists the candidates: repeat the request with a choice.
     ChoiceNeeded,
+    /// The change would stop tasks that have data, lose data, or open something to the internet. The message names
+    /// what, and the field with which the request accepts that.
+    ForceNeeded,
     /// A code of a later version, or an answer without a code.
     #[serde(other)]
     Unknown,

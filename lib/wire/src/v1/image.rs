@@ -1,6 +1,8 @@
 //! Images between nodes, and the contents of registries.
 
 use super::endpoint::{Endpoint, Method};
+use crate::define::objects;
+use crate::docker::task_spec::Platform;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -9,6 +11,13 @@ const REGISTRY_AUTH: &[(&str, &str)] =
 
 pub const PUSH: Endpoint<Pushed, ImageQuery> =
     Endpoint::new(Method::Post, "/images/push", "Brings an image to every node that is not down.");
+pub const PIN: Endpoint<PinnedImage, ImageQuery> = Endpoint::new(
+    Method::Get,
+    "/images/pin",
+    "Finds the image that a name stands for now, so that all tasks of a service run the same one. It fails if nodes \
+     have different images under the name.",
+)
+.headers(REGISTRY_AUTH);
 pub const SECOND_COPY: Endpoint<SecondCopy> = Endpoint::new(
     Method::Get,
     "/services/{name}/second-copy",
@@ -98,4 +107,27 @@ pub struct Referrer {
 pub struct Deleted {
     /// The repository with the digest.
     pub deleted: String,
+}
+
+objects! {
+    /// What a service's spec gets in place of an image's name.
+    pub struct PinnedImage {
+        /// The name with its digest. Null if the name is to stay as it is.
+        image: Option<String>,
+        /// The machines that the image is for, as in `Placement.Platforms`.
+        platforms: Vec<Platform>,
+        /// Why the name was not found, and what follows from that.
+        warning: Option<String>,
+    }
+}
+
+impl PinnedImage {
+    /// The image that Docker's `GET /distribution/{name}/json` has `found`.
+    pub fn new(name: &str, found: crate::docker::image::DistributionInspect) -> Self {
+        let platforms = found.platforms.into_iter();
+        let platforms =
+            platforms.map(|found| Platform { architecture: found.architecture, os: found.os });
+        let image = Some(format!("{name}@{}", found.descriptor.digest));
+        Self { image, platforms: platforms.collect(), warning: None }
+    }
 }

@@ -22,6 +22,7 @@ pub mod placement;
 pub mod plan;
 pub mod progress;
 pub mod restore;
+pub mod review;
 pub mod route;
 pub mod service;
 pub mod stack;

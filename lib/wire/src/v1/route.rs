@@ -9,11 +9,20 @@ use serde::{Deserialize, Serialize};
 pub const ROUTES: Endpoint<Vec<RouteStatus>, RoutesQuery> =
     Endpoint::new(Method::Get, "/routes", "Lists the routes, by host and path.");
 
-pub const PLAN_LABEL_ROUTES: Endpoint<Vec<LabelRoute>, (), ClusterSettings> = Endpoint::new(
+pub const PLAN_LABEL_ROUTES: Endpoint<LabelPlan, (), ClusterSettings> = Endpoint::new(
     Method::Post,
     "/routes/traefik/plan",
     "Lists what Traefik's labels would open and keep closed with these settings of the cluster. It changes nothing.",
 );
+
+/// What Traefik's labels would come to.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct LabelPlan {
+    pub routes: Vec<LabelRoute>,
+    /// What the user should know before accepting the routes.
+    pub warnings: Vec<String>,
+}
 
 /// What becomes of one alternative of a router's rule.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]

@@ -424,11 +424,11 @@ pub struct NewOperation {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct BackupsQuery {
-    /// The repository.
-    pub from: String,
+    /// The repository. The default is that of `volume`.
+    pub from: Option<String>,
     /// The name of the secret with its credentials. The default is the one that the cluster knows for it, or `backup`.
     pub secret: Option<String>,
-    /// Only the backups of volumes with this name.
+    /// Only the backups under this volume's name, without those of the cluster's other volumes with that name.
     pub volume: Option<String>,
     /// The node that reads the repository. Without it, the nodes that back up to it are tried, and then managers.
     pub node: Option<String>,

@@ -354,3 +354,17 @@ fn certificates_backups_and_copies_are_late() {
          !",
     );
 }
+
+#[test]
+fn a_drain_that_stops_a_task_with_data_is_named_as_the_cause() {
+    check(
+        "service db 1 volume=data
+         drain a
+         wait 30
+         ! replicas_missing:db:critical
+         says node `a` is drained, and has its volume `data`
+         active a
+         wait 10
+         !",
+    );
+}

@@ -23,6 +23,12 @@ const SUBNET_SIZE_MAX: u8 = 29;
 const NS_PER_MS: u64 = 1_000_000;
 const NS_PER_S: u64 = 1_000_000_000;
 
+/// Whether the user accepts the routes that Traefik's labels open with these settings.
+pub(crate) fn accepts_label_routes(body: &wire::SwarmSpec) -> bool {
+    let mut body = body.clone();
+    body.labels_to_settings().is_ok() && body.shoal.traefik_reviewed == Some(true)
+}
+
 /// Reads the settings, and the authority that the user brings. Absent or zero fields keep their value from `base`,
 /// except for labels and external authorities.
 pub(crate) fn read_spec(

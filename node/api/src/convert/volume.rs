@@ -15,10 +15,7 @@ use shoal_model::volume::{
     Source, Step, VolumePolicy,
 };
 use shoal_model::zone::Zone;
-use shoal_model::{
-    Node, NodeId, NodeState, Service, ServiceId, ServiceMode, ServiceSpec, Timestamp, Volume,
-    VolumeId,
-};
+use shoal_model::{Node, NodeId, NodeState, Service, ServiceId, Timestamp, Volume, VolumeId};
 use shoal_wire::docker::volume_policy as settings;
 use shoal_wire::go::non_empty;
 use shoal_wire::v1::restore;
@@ -53,25 +50,6 @@ impl Surroundings {
             None => HolderState::Removed,
         }
     }
-
-    fn users(&self, volume: &Volume) -> Vec<String> {
-        // A binding outlasts its mount. A name with placeholders is matched by the text before the first of them.
-        let mounts = |spec: &ServiceSpec| {
-            spec.task.named_volumes().any(|name| match name.split_once("{{") {
-                Some((start, _)) => volume.name.starts_with(start),
-                None => name == volume.name,
-            })
-        };
-        let slots = volume.bound_slots.iter().filter(|it| it.slot > 0).filter_map(|slot| {
-            let spec = &self.services.get(&slot.service_id)?.spec;
-            mounts(spec).then(|| format!("{}.{}", spec.name, slot.slot))
-        });
-        let unbound = self.services.values().map(|it| &it.spec).filter(|spec| {
-            let has_used = volume.used_by.iter().any(|it| it.service == spec.name);
-            (spec.mode == ServiceMode::Global || volume.is_shared() && has_used) && mounts(spec)
-        });
-        slots.chain(unbound.map(|spec| spec.name.clone())).collect()
-    }
 }
 
 /// Without `around`, what other objects would tell stays empty.
@@ -102,7 +80,7 @@ pub(crate) fn write(volume: Volume, around: Option<&Surroundings>, now: Timestam
         epoch: volume.epoch,
         created_at: rfc3339(volume.meta.created_at),
         bound_slots: volume.bound_slots.iter().map(slot).collect(),
-        used_by: around.map(|it| it.users(&volume)).unwrap_or_default(),
+        used_by: around.map(|around| volume.users(around.services.values())).unwrap_or_default(),
         materialized: volume.materialized,
         awaits_data: status.awaits_data,
         in_doubt: status.doubt.is_some(),

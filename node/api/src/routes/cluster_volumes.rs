@@ -11,14 +11,17 @@ use crate::error::{ApiError, ApiResult};
 use crate::state::Api;
 use crate::time;
 use http::StatusCode;
+use shoal_model::control::PlannedChange;
 use shoal_model::control::request::{
     AcknowledgeFailover, AdoptVolume, BackUpVolume, CancelVolumeOperation, CheckRepository,
-    DeclareNodeOff, FindVolume, RemoveVolume, ReplaceVolumeData, UpdateVolume,
+    DeclareNodeOff, FindVolume, ListHeldVolumes, RemoveVolume, ReplaceVolumeData, UpdateVolume,
 };
 use shoal_model::volume::found::LocalData;
 use shoal_model::volume::status::BackupChoice;
 use shoal_model::volume::{Repository, Source};
 use shoal_model::{NodeId, OperationId, Volume, VolumeId};
+use shoal_wire::docker::volume_policy::VolumePolicy;
+use shoal_wire::v1::review::{HELD_VOLUMES, REVIEW_POLICY, Warnings};
 use shoal_wire::v1::volume::{self as wire, OperationKind};
 
 /// A shorter start of an id could be taken for a name, and then another volume's data would be replaced.
@@ -30,6 +33,8 @@ pub(super) fn routes() -> Vec<Route> {
         v1(&wire::INSPECT, Read, inspect),
         v1(&wire::REMOVE, Write, remove),
         v1(&wire::SET_POLICY, Write, set_policy),
+        v1(&REVIEW_POLICY, Write, review_policy),
+        v1(&HELD_VOLUMES, Read, held),
         v1(&wire::START, Write, start),
         v1(&wire::CANCEL, Write, cancel),
         v1(&wire::ADOPT, Write, adopt),
@@ -65,6 +70,20 @@ async fn set_policy(api: Api, call: V1<(), wire::PolicyChange>) -> ApiResult<()>
     let before = Box::new(volume::read_policy(call.body.before, &at.field("Before"))?);
     let policy = Box::new(volume::read_policy(call.body.policy, &at.field("Policy"))?);
     ask(&api, UpdateVolume { id: find(&api, &call.name).await?.id, before, policy }).await
+}
+
+async fn review_policy(api: Api, call: V1<(), VolumePolicy>) -> ApiResult<Warnings> {
+    let policy = Box::new(volume::read_policy(call.body, &Place::root(Dialect::Shoal))?);
+    let change = PlannedChange::VolumePolicy { id: find(&api, &call.name).await?.id, policy };
+    Ok(Warnings { warnings: cluster::review(&api, change, false).await? })
+}
+
+async fn held(api: Api, call: V1) -> ApiResult<Vec<wire::Volume>> {
+    let node_id = cluster::node(&api, &call.name).await?.node.id;
+    let around = surroundings(&api).await?;
+    let volumes = ask(&api, ListHeldVolumes(node_id)).await?;
+    let now = time::now();
+    Ok(volumes.into_iter().map(|held| volume::write(held, Some(&around), now)).collect())
 }
 
 async fn start(api: Api, call: V1<(), wire::NewOperation>) -> ApiResult<()> {

@@ -4,6 +4,7 @@ use crate::convert::image_in::{self, body_reader, registry_auth, with_tag};
 use crate::convert::image_out::{self, progress_lines};
 use crate::edge::caller::Permission::{ReadSensitive, Write};
 use crate::edge::table::{Route, get, post};
+use crate::edge::v1::{V1, v1};
 use crate::error::{ApiError, ApiResult, chain};
 use crate::json::Json;
 use crate::request::Params;
@@ -17,8 +18,9 @@ use http::{HeaderMap, StatusCode};
 use shoal_engine::EngineError;
 use shoal_http::RequestError;
 use shoal_image::{Import, PROGRESS_EVENTS_MAX, ProgressSink, PullError, Reference, RegistryAuth};
-use shoal_wire::docker::image::SearchResult;
+use shoal_wire::docker::image::{DistributionInspect, SearchResult};
 use shoal_wire::docker::progress::Message;
+use shoal_wire::v1::image::{ImageQuery, PIN, PinnedImage};
 use tokio::io::AsyncRead;
 use tokio::sync::mpsc;
 use tokio_util::io::StreamReader;
@@ -30,6 +32,7 @@ pub(super) fn routes() -> Vec<Route> {
         get("/images/search", ReadSensitive, search),
         get("/images/get", ReadSensitive, save_many),
         get("/distribution/{*rest}", ReadSensitive, distribution),
+        v1(&PIN, ReadSensitive, pin),
     ]
 }
 
@@ -42,14 +45,43 @@ async fn distribution(
     let Some(name) = rest.strip_suffix("/json") else {
         return Err(ApiError::not_found(format!("page not found: GET /distribution/{rest}")));
     };
-    let auth = registry_auth(&headers);
+    Ok(Json(resolve(&api, name, registry_auth(&headers)).await?).into_response())
+}
+
+/// Decides what a service's spec gets for an image's name. A registry that does not answer only costs a warning, as with
+/// Docker's client. A name that nodes disagree on is an error.
+async fn pin(api: Api, call: V1<ImageQuery>) -> ApiResult<PinnedImage> {
+    // An invalid name is left to the validation of the spec.
+    let reference = Reference::parse(&call.query.name).ok();
+    let Some(reference) = reference.filter(|reference| reference.digest().is_none()) else {
+        return Ok(PinnedImage::default());
+    };
+    let name = reference.familiar();
+    match resolve(&api, &name, registry_auth(&call.headers)).await {
+        Ok(found) => Ok(PinnedImage::new(&name, found)),
+        Err(err) if err.status() == StatusCode::CONFLICT => Err(err),
+        Err(err) => {
+            let warning = format!(
+                "image {name} could not be accessed on a registry to record its digest. Each node will access {name} \
+                 independently, possibly leading to different nodes running different versions of the image.\n({err})"
+            );
+            Ok(PinnedImage { warning: Some(warning), ..PinnedImage::default() })
+        }
+    }
+}
+
+/// The image that the cluster has under `name`, or else the one in its registry.
+async fn resolve(
+    api: &Api,
+    name: &str,
+    auth: Option<RegistryAuth>,
+) -> ApiResult<DistributionInspect> {
     if let Ok(name) = Reference::parse(name)
         && let Some(found) = api.cluster.resolve_image(name, auth.clone()).await?
     {
-        return Ok(Json(image_out::distribution(&found)).into_response());
+        return Ok(image_out::distribution(&found));
     }
-    let found = api.engine.image_distribution(name, auth).await?;
-    Ok(Json(image_out::distribution(&found)).into_response())
+    Ok(image_out::distribution(&api.engine.image_distribution(name, auth).await?))
 }
 
 async fn search(State(api): State<Api>, params: Params, headers: HeaderMap) -> ApiResult {

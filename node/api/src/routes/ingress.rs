@@ -10,7 +10,7 @@ use crate::error::{ApiError, ApiResult};
 use crate::state::Api;
 use shoal_model::certificate::CertificateState;
 use shoal_model::control::request::{ListRoutes, PlanLabelRoutes};
-use shoal_model::control::{RouteBackend, RouteView};
+use shoal_model::control::{PlannedChange, RouteBackend, RouteView};
 use shoal_model::route::{Host, RouteTls};
 use shoal_model::traefik::LabelRoute;
 use shoal_wire::docker::settings::ClusterSettings;
@@ -26,10 +26,7 @@ async fn list(api: Api, call: V1<wire::RoutesQuery>) -> ApiResult<Vec<wire::Rout
     Ok(ask(&api, ListRoutes { host }).await?.into_iter().map(write).collect())
 }
 
-async fn plan_label_routes(
-    api: Api,
-    call: V1<(), ClusterSettings>,
-) -> ApiResult<Vec<wire::LabelRoute>> {
+async fn plan_label_routes(api: Api, call: V1<(), ClusterSettings>) -> ApiResult<wire::LabelPlan> {
     let base = cluster::cluster(&api).await?.spec;
     let settings = convert::traefik::read(&call.body, &base, &Place::root(Dialect::Shoal))?;
     let write = |route: LabelRoute| wire::LabelRoute {
@@ -39,8 +36,10 @@ async fn plan_label_routes(
         open: route.state.is_open(),
         detail: route.detail,
     };
-    let routes = ask(&api, PlanLabelRoutes { settings: Box::new(settings) }).await?;
-    Ok(routes.into_iter().map(write).collect())
+    let settings = Box::new(settings);
+    let routes = ask(&api, PlanLabelRoutes { settings: settings.clone() }).await?;
+    let warnings = cluster::review(&api, PlannedChange::TraefikLabels(settings), true).await?;
+    Ok(wire::LabelPlan { routes: routes.into_iter().map(write).collect(), warnings })
 }
 
 fn write(view: RouteView) -> wire::RouteStatus {

@@ -5,18 +5,19 @@ use crate::cluster::{self, ask};
 use crate::convert::node as convert;
 use crate::edge::caller::Permission::{Read, Write};
 use crate::edge::table::{Route, delete, get, post};
+use crate::edge::v1::{V1, v1};
 use crate::error::ApiResult;
-use crate::json::Json;
+use crate::json::{Json, done};
 use crate::request::{Filters, Params, labels_match, passes};
 use crate::state::Api;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
-use http::{HeaderMap, StatusCode, header};
-use shoal_model::Labels;
-use shoal_model::control::NodeView;
+use http::{HeaderMap, header};
 use shoal_model::control::request::{RemoveNode, UpdateNode};
+use shoal_model::control::{NodeView, PlannedChange};
+use shoal_model::{Availability, Labels};
 use shoal_wire::docker::node::{NodeSpec, NodeState};
-use shoal_wire::docker::value::Updated;
+use shoal_wire::v1::review::{CHECK_REMOVAL, DRAIN, MachineRemoval, NodeDrain, Warnings};
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -24,6 +25,8 @@ pub(super) fn routes() -> Vec<Route> {
         get("/nodes/{id}", Read, inspect),
         delete("/nodes/{id}", Write, remove),
         post("/nodes/{id}/update", Write, update),
+        v1(&DRAIN, Write, drain),
+        v1(&CHECK_REMOVAL, Write, check_removal),
     ]
 }
 
@@ -72,21 +75,35 @@ async fn update(
 ) -> ApiResult {
     let version = super::swarm::version(&params)?;
     let spec = convert::read_spec(body, &at)?;
-    let id = cluster::node(&api, &id).await?.node.id;
-    let spec = Box::new(spec);
-    ask(&api, UpdateNode { id, version, spec }).await?;
-    Ok(StatusCode::OK.into_response())
+    let node = cluster::node(&api, &id).await?.node;
+    let mut warnings = Vec::new();
+    if spec.availability == Availability::Drain && node.spec.availability != Availability::Drain {
+        // Docker refuses no drain.
+        warnings = cluster::review(&api, PlannedChange::Drain(node.id), true).await?;
+    }
+    ask(&api, UpdateNode { id: node.id, version, spec: Box::new(spec) }).await?;
+    Ok(done(warnings))
 }
 
 async fn remove(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
     let id = cluster::node(&api, &id).await?.node.id;
     let force = params.flag("force");
-    let formers = cluster::cluster(&api).await?.former_managers;
+    let warnings = cluster::review(&api, PlannedChange::RemoveNode(id), force).await?;
     ask(&api, RemoveNode { id, force }).await?;
-    let Some(former) = formers.iter().find(|former| former.node_id == id) else {
-        return Ok(StatusCode::OK.into_response());
-    };
-    let warnings = Some(vec![format!("the join tokens were rotated: {}", former.advice())]);
-    // Docker answers with no body here, and its clients ignore one.
-    Ok(Json(Updated { warnings }).into_response())
+    Ok(done(warnings))
+}
+
+async fn drain(api: Api, call: V1<(), NodeDrain>) -> ApiResult<Warnings> {
+    let node = cluster::node(&api, &call.name).await?.node;
+    let warnings = cluster::review(&api, PlannedChange::Drain(node.id), call.body.force).await?;
+    let mut spec = Box::new(node.spec);
+    spec.availability = Availability::Drain;
+    ask(&api, UpdateNode { id: node.id, version: node.meta.version, spec }).await?;
+    Ok(Warnings { warnings })
+}
+
+async fn check_removal(api: Api, call: V1<(), MachineRemoval>) -> ApiResult<()> {
+    let id = cluster::node(&api, &call.name).await?.node.id;
+    let removal = PlannedChange::RemoveMachine { id, purge: call.body.purge };
+    cluster::review(&api, removal, false).await.map(drop)
 }

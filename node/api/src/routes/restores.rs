@@ -27,6 +27,7 @@ use shoal_model::{NodeId, OperationId, Timestamp, Volume};
 use shoal_transport::RpcStream;
 use shoal_wire::v1::restore::{self as wire, BackupStanding, Preference};
 use shoal_wire::v1::{ErrorCode as Code, volume};
+use std::collections::BTreeSet;
 use std::io;
 
 /// The leader asks for the list of the named volume, and then for those of its group.
@@ -134,16 +135,7 @@ async fn request(
     body: wire::NewRestore,
 ) -> ApiResult<RestoreVolumes> {
     let name = source.map(|(named, _)| named.name.as_str());
-    let volume = source.and_then(|(_, volume)| volume.as_ref());
-    let own = volume.and_then(repositories::of_volume).map(|own| own.location.clone());
-    let location = body.from.or(own).ok_or_else(|| {
-        let lack = match (name, volume) {
-            (Some(name), Some(_)) => format!("volume `{name}` has no settings for backups"),
-            (Some(name), None) => format!("the cluster has no volume `{name}`"),
-            (None, _) => "no volume is named".to_owned(),
-        };
-        ApiError::bad_request(format!("{lack}: name the repository with --from"))
-    })?;
+    let location = location(body.from, source)?;
     let until = time::parse_time("At", body.at.as_deref().unwrap_or_default(), time::now())?;
     let pick = match (body.snapshot, body.prefer) {
         (Some(start), None) if until.is_none() => Pick::Snapshot(start),
@@ -165,6 +157,22 @@ async fn request(
         force: body.force,
         lists: Vec::new(),
         listed_at: Timestamp::default(),
+    })
+}
+
+/// The repository that the user has named in `from`, or else that of the volume.
+fn location(from: Option<String>, source: Option<&Found>) -> ApiResult<String> {
+    let volume = source.and_then(|(_, volume)| volume.as_ref());
+    let own = volume.and_then(repositories::of_volume).map(|own| own.location.clone());
+    from.or(own).ok_or_else(|| {
+        let lack = match source {
+            Some((named, Some(_))) => {
+                format!("volume `{}` has no settings for backups", named.name)
+            }
+            Some((named, None)) => format!("the cluster has no volume `{}`", named.name),
+            None => "no volume is named".to_owned(),
+        };
+        ApiError::bad_request(format!("{lack}: name the repository with --from"))
     })
 }
 
@@ -211,11 +219,34 @@ fn write_chosen(backup: ListedBackup, notes: Vec<String>) -> wire::ChosenBackup 
 
 async fn backups(api: Api, call: V1<volume::BackupsQuery>) -> ApiResult<Vec<volume::ListedBackup>> {
     let volume::BackupsQuery { from, secret, volume, node } = call.query;
-    let repository = repositories::named(&api, from, secret, volume.as_deref()).await?;
+    let source = match volume {
+        Some(text) => Some(match find_if_known(&api, &text).await {
+            // A name that several nodes have stands for all their volumes.
+            Err(err)
+                if err.status() == StatusCode::BAD_REQUEST
+                    && from.is_some()
+                    && !text.contains('@') =>
+            {
+                (NamedVolume { name: text, id: None }, None)
+            }
+            found => found?,
+        }),
+        None => None,
+    };
+    let location = location(from, source.as_ref())?;
+    let name = source.as_ref().map(|(named, _)| named.name.clone());
+    let repository = repositories::named(&api, location, secret, name.as_deref()).await?;
     let reader = node_id(&api, node).await?;
-    let listed = repositories::list(&api, &ListKey { repository, volume }, reader).await?;
+    let key = ListKey { repository, volume: name };
+    let mut listed = repositories::list(&api, &key, reader).await?;
+    let volumes = cluster::volumes(&api).await?;
+    if let Some(id) = source.and_then(|(named, _)| named.id) {
+        let others = volumes.iter().map(|volume| volume.id).filter(|other| *other != id);
+        let others: BTreeSet<_> = others.collect();
+        listed.retain(|backup| backup.volume_id.is_none_or(|maker| !others.contains(&maker)));
+    }
     let mut standings = vec![Standing::Foreign; listed.len()];
-    for volume in cluster::volumes(&api).await? {
+    for volume in volumes {
         let named = listed.iter().enumerate().filter(|(_, backup)| backup.volume == volume.name);
         let (indexes, named): (Vec<usize>, Vec<&ListedBackup>) = named.unzip();
         for (index, entry) in

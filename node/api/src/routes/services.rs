@@ -19,15 +19,12 @@ use shoal_model::control::ServiceView;
 use shoal_model::control::request::{CreateService, RemoveService, ReviewService, UpdateService};
 use shoal_model::error::printable;
 use shoal_model::network::NetworkSpec;
-use shoal_model::placement::AFFINITIES_MAX;
-use shoal_model::spec::{OnPartition, UpdateOrder};
 use shoal_model::task::NESTED_VOLUMES_MAX;
 use shoal_model::zone::Zone;
-use shoal_model::{NetworkId, ServiceId, ServiceMode, ServiceSpec, fence};
+use shoal_model::{NetworkId, ServiceId, ServiceSpec};
 use shoal_wire::docker::service as wire;
 use shoal_wire::docker::settings::{AS_FIELDS, CANARY};
 use shoal_wire::docker::value::Updated;
-use std::collections::BTreeSet;
 
 /// Maximum bytes of the credentials of a service.
 const REGISTRY_AUTH_BYTES_MAX: usize = 16 << 10;
@@ -77,19 +74,14 @@ fn matches(view: &ServiceView, filters: &Filters) -> bool {
         && labels_match(&service.spec.labels, filters.get("label"))
 }
 
-/// Warnings about what is new in `spec`: the cost of fencing, labels of Traefik, affinities to services that don't exist,
-/// and ports that this node's firewall closes. `siblings` names the services that are deployed together with it.
-pub(super) async fn spec_warnings(
+/// The warnings that only this machine can give: about the volumes of its copy of the image, and about new ports that
+/// its firewall closes. All others are the leader's.
+pub(super) async fn local_warnings(
     api: &Api,
     spec: &ServiceSpec,
     before: Option<&ServiceSpec>,
-    siblings: &BTreeSet<String>,
-) -> ApiResult<Vec<String>> {
-    let mut warnings = fencing_warnings(api, spec, before).await?;
-    warnings.extend(affinity_warnings(api, spec, before, siblings).await?);
-    warnings.extend(traefik_warnings(api, spec, before).await?);
-    warnings.extend(replicas_warning(spec, before));
-    warnings.extend(image_volume_warnings(api, spec));
+) -> Vec<String> {
+    let mut warnings = image_volume_warnings(api, spec);
     let is_new = |port: &_| !before.is_some_and(|before| before.endpoint.ports.contains(port));
     let ports: Vec<_> = spec.endpoint.ports.iter().filter(|port| is_new(*port)).collect();
     let is_newly_routed = !spec.routes.is_empty() && before.is_none_or(|it| it.routes.is_empty());
@@ -99,7 +91,7 @@ pub(super) async fn spec_warnings(
             closed.map(|text| format!("on this node (`shoal net check` shows all), {text}")),
         );
     }
-    Ok(warnings)
+    warnings
 }
 
 /// Names the volumes of the image that would cover a part of a named volume. If this node lacks the image, the task's node
@@ -120,128 +112,6 @@ pub(super) fn image_volume_warnings(api: &Api, spec: &ServiceSpec) -> Vec<String
     paths.filter_map(warning).take(NESTED_VOLUMES_MAX).collect()
 }
 
-/// The leader's warnings about the volumes, the routes and the labels of a service that is about to get `spec`.
-async fn leader_warnings(
-    api: &Api,
-    spec: &ServiceSpec,
-    before: Option<&ServiceSpec>,
-    rollback: bool,
-) -> ApiResult<Vec<String>> {
-    let matters = |spec: &ServiceSpec| {
-        spec.task.named_volumes().next().is_some()
-            || !spec.routes.is_empty()
-            || spec.has_traefik_labels()
-    };
-    if !matters(spec) && !before.is_some_and(matters) {
-        return Ok(Vec::new());
-    }
-    match ask(api, ReviewService { spec: Box::new(spec.clone()), rollback }).await {
-        // During an upgrade the leader may not know this request yet.
-        Err(err) if !err.status().is_server_error() => Ok(Vec::new()),
-        answer => answer,
-    }
-}
-
-/// An affinity may name a service that comes later. But with a typing error, a rule of apart would protect nothing.
-async fn affinity_warnings(
-    api: &Api,
-    spec: &ServiceSpec,
-    before: Option<&ServiceSpec>,
-    siblings: &BTreeSet<String>,
-) -> ApiResult<Vec<String>> {
-    let mut warnings = Vec::new();
-    // The leader refuses a spec that has more.
-    for affinity in spec.affinities.iter().take(AFFINITIES_MAX) {
-        let name = &affinity.service;
-        let is_old = before.is_some_and(|before| before.affinities.contains(affinity));
-        if is_old || *name == spec.name || siblings.contains(name) {
-            continue;
-        }
-        match cluster::service(api, name).await {
-            Ok(found) if found.service.spec.name == *name => {}
-            Err(err) if err.status().is_server_error() => return Err(err),
-            // The name may also be the beginning of one id or of several.
-            Ok(_) | Err(_) => warnings.push(format!(
-                "`{}` has `{affinity}`, but there is no service `{name}` yet",
-                spec.name
-            )),
-        }
-    }
-    Ok(warnings)
-}
-
-/// Says that the replicas in `spec` have no effect. That is no error, because `docker stack deploy` always sends them.
-fn replicas_warning(spec: &ServiceSpec, before: Option<&ServiceSpec>) -> Option<String> {
-    let (asked, kept) = (spec.autoscaled_replicas()?, before?.autoscaled_replicas()?);
-    (asked != kept).then(|| {
-        format!(
-            "`{}` is autoscaled, so it does not get {asked} replicas: change the range of \
-             `--autoscale` or of the label `shoal.autoscale`",
-            spec.name
-        )
-    })
-}
-
-/// Says once that the cluster does not read a service's labels for Traefik. If it does, the leader warns of the rest.
-async fn traefik_warnings(
-    api: &Api,
-    spec: &ServiceSpec,
-    before: Option<&ServiceSpec>,
-) -> ApiResult<Vec<String>> {
-    let has_router = |spec: &ServiceSpec| {
-        let mut names = spec.labels.keys().chain(spec.task.container.labels.keys());
-        names.any(|name| name.starts_with("traefik.http.routers."))
-    };
-    let is_first = has_router(spec) && !before.is_some_and(has_router);
-    if !is_first || cluster::cluster(api).await?.spec.traefik_labels {
-        return Ok(Vec::new());
-    }
-    let hint = "the cluster does not read Traefik's labels: unless you run Traefik, use \
-                `shoal swarm update --traefik-labels`";
-    Ok(vec![hint.to_owned()])
-}
-
-/// Warns of the costs of fencing, but only when `spec` has it and the spec `before` did not.
-async fn fencing_warnings(
-    api: &Api,
-    spec: &ServiceSpec,
-    before: Option<&ServiceSpec>,
-) -> ApiResult<Vec<String>> {
-    let is_fenced = |spec: &ServiceSpec| spec.effective_on_partition() == OnPartition::Stop;
-    let conflicts =
-        |spec: &ServiceSpec| is_fenced(spec) && spec.update.order == UpdateOrder::StartFirst;
-    let (name, mut warnings) = (&spec.name, Vec::new());
-    if is_fenced(spec) && !before.is_some_and(is_fenced) {
-        let after = fence::signal_after(cluster::cluster(api).await?.heartbeats().fence_timeout);
-        let is_bound =
-            spec.mode == ServiceMode::Global || spec.task.named_volumes().next().is_some();
-        let needless =
-            if is_bound { "; they can't move to another node, so `keep` is safe" } else { "" };
-        warnings.push(format!(
-            "`{name}` has `--on-partition stop`: its tasks are stopped after {after:?} without \
-             contact to the managers, and all of them stop if the managers lose their quorum{needless}"
-        ));
-    }
-    let fails_over = |spec: &ServiceSpec, volume: &str| {
-        spec.volumes.get(volume).and_then(|it| it.copies.as_ref()?.failover_within).is_some()
-    };
-    for volume in spec.volumes.keys().filter(|it| fails_over(spec, it)) {
-        if !before.is_some_and(|before| fails_over(before, volume)) {
-            warnings.push(format!(
-                "volume `{volume}` fails over by itself: `{name}` is stopped when its node loses \
-                 contact with the managers, also if they only lose their quorum"
-            ));
-        }
-    }
-    if conflicts(spec) && !before.is_some_and(conflicts) {
-        warnings.push(format!(
-            "`{name}` is updated stop-first although it asks for start-first: `--on-partition \
-             stop` never runs a slot twice"
-        ));
-    }
-    Ok(warnings)
-}
-
 async fn create(
     State(api): State<Api>,
     headers: HeaderMap,
@@ -256,8 +126,8 @@ async fn create(
     if spec.name.is_empty() {
         spec.name = generated_name(id);
     }
-    warnings.extend(spec_warnings(&api, &spec, None, &BTreeSet::new()).await?);
-    warnings.extend(leader_warnings(&api, &spec, None, false).await?);
+    warnings.extend(local_warnings(&api, &spec, None).await);
+    warnings.extend(ask(&api, ReviewService { spec: spec.clone(), rollback: false }).await?);
     let id = ask(&api, CreateService { id, spec }).await?;
     let answer = wire::ServiceCreated { id: id.to_string(), warnings: warnings.take_or_null() };
     Ok((StatusCode::CREATED, Json(answer)).into_response())
@@ -378,11 +248,11 @@ async fn update(
     };
     spec.registry_auth = registry_auth.or_else(|| kept.and_then(|kept| kept.registry_auth.clone()));
     if !rollback {
-        warnings.extend(spec_warnings(&api, &spec, Some(&stored.spec), &BTreeSet::new()).await?);
+        warnings.extend(local_warnings(&api, &spec, Some(&stored.spec)).await);
     }
     let next = if rollback { stored.previous_spec.as_deref() } else { Some(&*spec) };
     if let Some(next) = next {
-        warnings.extend(leader_warnings(&api, next, Some(&stored.spec), rollback).await?);
+        warnings.extend(ask(&api, ReviewService { spec: Box::new(next.clone()), rollback }).await?);
     }
     let request = UpdateService { id, version, spec, rollback, canary };
     ask(&api, request).await?;

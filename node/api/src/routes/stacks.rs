@@ -1,7 +1,7 @@
 //! Stacks, and the progress of services. The leader decides everything: this only converts, and sends in pieces.
 
 use super::rollouts::write_plan;
-use super::services::{checked_registry_auth, complete, network_names, spec_warnings};
+use super::services::{checked_registry_auth, complete, local_warnings, network_names};
 use crate::body::{Dialect, Place, Typed};
 use crate::cluster::{self, ask};
 use crate::convert::{local_network, secret, service_spec, stack_out};
@@ -18,7 +18,7 @@ use http::StatusCode;
 use shoal_model::control::request::{
     DeployStack, GetProgress, GetStack, GetStackVersion, RemoveStack, RollBackStack, StageStack,
 };
-use shoal_model::control::{Deployed, ServiceView};
+use shoal_model::control::{Deployed, PlannedChange, ServiceView};
 use shoal_model::secret::{OnChange, SecretKind, SecretSpec};
 use shoal_model::spec::NodeNetwork;
 use shoal_model::stack::{
@@ -86,7 +86,9 @@ async fn deploy(State(api): State<Api>, Path(name): Path<String>, body: Body) ->
         present: cluster::services(&api).await?,
         warnings: Vec::new(),
     };
-    let (pieces, items) = stack::pieces(reader.items(body).await?);
+    let items = reader.items(body).await?;
+    reader.warnings.extend(review(&api, &items).await?);
+    let (pieces, items) = stack::pieces(items);
     let (id, mut staged) = (DeploymentId::from_bits(rand::random()), 0);
     for items in pieces {
         let first = staged;
@@ -96,6 +98,21 @@ async fn deploy(State(api): State<Api>, Path(name): Path<String>, body: Body) ->
     let request = DeployStack { name, id, follows, staged, items, options, restores: None, plan };
     let deployed = ask(&api, request).await?;
     Ok(Json(answer(id, deployed, reader.warnings, &reader.networks)).into_response())
+}
+
+/// The leader's warnings about the services among `items`.
+async fn review(api: &Api, items: &[Item]) -> ApiResult<Vec<String>> {
+    let names = items.iter().filter_map(|item| Some(item.service()?.spec.name.clone()));
+    let names: BTreeSet<_> = names.collect();
+    let services = items.iter().filter(|item| item.service().is_some()).cloned();
+    let (mut pieces, last) = stack::pieces(services.collect());
+    pieces.push(last);
+    let mut warnings = Vec::new();
+    for services in pieces {
+        let change = PlannedChange::Stack { services, names: names.clone() };
+        warnings.extend(cluster::review(api, change, false).await?);
+    }
+    Ok(warnings)
 }
 
 fn read_options(options: &wire::DeployOptions) -> DeployOptions {
@@ -152,9 +169,8 @@ impl Reader<'_> {
         {
             add(it.place.clone(), read_secret(kind, it))?;
         }
-        let names = body.services.iter().map(|it| it.spec.name.clone()).collect();
         for service in body.services {
-            add(service.place.clone(), self.service(service, &names).await)?;
+            add(service.place.clone(), self.service(service).await)?;
         }
         for name in body.disabled {
             add(String::new(), Ok(Content::Disabled(name)))?;
@@ -183,11 +199,7 @@ impl Reader<'_> {
         Ok(Content::Network(Box::new(StackNetwork { id, spec, is_external: false })))
     }
 
-    async fn service(
-        &mut self,
-        service: wire::StackService,
-        siblings: &BTreeSet<String>,
-    ) -> ApiResult<Content> {
+    async fn service(&mut self, service: wire::StackService) -> ApiResult<Content> {
         let at = Place::root(Dialect::Shoal);
         let read = service_spec::read(service.spec, &at)?;
         let keeps_replicas = read.lacks_replicas;
@@ -196,12 +208,7 @@ impl Reader<'_> {
             spec.registry_auth = checked_registry_auth(auth)?;
         }
         let before = self.present.iter().map(|it| &it.service.spec).find(|it| it.name == spec.name);
-        let kept = before.filter(|_| keeps_replicas).map(|it| it.mode.clone());
-        let effective = shoal_model::ServiceSpec {
-            mode: kept.unwrap_or_else(|| spec.mode.clone()),
-            ..spec.clone()
-        };
-        at.warnings().extend(spec_warnings(self.api, &effective, before, siblings).await?);
+        at.warnings().extend(local_warnings(self.api, &spec, before).await);
         self.warn(&service.place, at.warnings().take());
         let dependencies = service.depends_on.into_iter().map(|it| Dependency {
             service: it.service,

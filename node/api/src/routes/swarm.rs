@@ -7,20 +7,23 @@ use crate::convert::mirror::Mirror as _;
 use crate::edge::caller::Permission::{ReadSensitive, Write};
 use crate::edge::table::{Route, get, post};
 use crate::error::{ApiError, ApiResult};
-use crate::json::Json;
+use crate::json::{Json, done};
 use crate::ops::{InitOptions, JoinOptions, LocalState};
 use crate::request::Params;
 use crate::state::Api;
 use axum::extract::State;
 use axum::response::IntoResponse;
 use http::StatusCode;
+use shoal_engine::ListFilter;
 use shoal_model::cluster::Redacted;
+use shoal_model::control::PlannedChange;
 use shoal_model::control::request::UpdateCluster;
 use shoal_model::rpc::ErrorCode;
 use shoal_model::{ClusterSpec, NodeRole, NodeState, Version};
 use shoal_wire::docker::settings::AS_FIELDS;
 use shoal_wire::docker::swarm::{InitRequest, JoinRequest, JoinTokens, SwarmSpec};
 use shoal_wire::docker::value::Sensitive;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// How long `init` waits for the node to be ready, and how often it looks.
@@ -146,11 +149,29 @@ async fn leave(State(api): State<Api>, params: Params) -> ApiResult {
     if !force && api.cluster.local().state == LocalState::Inactive {
         return Err(ApiError::unavailable("This node is not part of a swarm"));
     }
+    let warnings = volumes_left_behind(&api).await;
     api.cluster.leave(force).await.map_err(|err| match err.code {
         ErrorCode::FailedPrecondition => ApiError::unavailable(err.message),
         _ => err.into(),
     })?;
-    Ok(StatusCode::OK.into_response())
+    Ok(done(warnings))
+}
+
+/// Names the volumes on this machine's disk that its running tasks mount. The engine is asked, because a node may
+/// leave without any manager.
+async fn volumes_left_behind(api: &Api) -> Vec<String> {
+    let running = api.engine.list_shared(ListFilter::default()).await.unwrap_or_default();
+    let tasks = running.iter().filter(|container| container.config.owner.task().is_some());
+    let mounts = tasks.flat_map(|container| container.mounts.iter());
+    let named = mounts.filter(|mount| mount.driver() == "local" && !mount.anonymous);
+    let names: BTreeSet<_> = named.map(|mount| &mount.name).collect();
+    let warning = |name| {
+        format!(
+            "volume `{name}` stays on this machine, and its tasks wait for it or fail over to an \
+             older copy: on a manager, `shoal svc explain` shows the ways out"
+        )
+    };
+    names.into_iter().map(warning).collect()
 }
 
 /// The version that a change was made from.
@@ -168,7 +189,13 @@ async fn update(
 ) -> ApiResult {
     require_manager(&api)?;
     let current = cluster::cluster(&api).await?;
+    let accepts_routes = convert::accepts_label_routes(&body);
     let (spec, signing_ca) = convert::read_spec(body, &current.spec, &at)?;
+    if spec.traefik_labels && (!current.spec.traefik_labels || spec.traefik != current.spec.traefik)
+    {
+        let change = PlannedChange::TraefikLabels(Box::new(spec.traefik.clone()));
+        cluster::review(&api, change, accepts_routes).await?;
+    }
     let unseals = current.spec.autolock && !spec.autolock;
     let request = UpdateCluster {
         version: version(&params)?,

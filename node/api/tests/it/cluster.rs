@@ -260,6 +260,8 @@ impl State {
                 self.networks.remove(&id);
                 ControlResponse::Done
             }
+            ControlRequest::ReviewService(_) => ControlResponse::Warnings(Vec::new()),
+            ControlRequest::ReviewChange(_) => ControlResponse::Review(Box::default()),
             ControlRequest::ListTasks(_) => ControlResponse::Tasks(Vec::new()),
             ControlRequest::ListVolumes(_) => ControlResponse::Volumes(Vec::new()),
             ControlRequest::ListSecrets(_) => ControlResponse::Secrets(Vec::new()),

@@ -1,7 +1,7 @@
 //! `stack deploy`: builds the images, and hands the whole stack to the leader in one request.
 
 use super::objects;
-use super::{files, images, rights, volumes, watch};
+use super::{files, images, rights, watch};
 use crate::args::stack::DeployArgs;
 use crate::client::{Client, protocol};
 use crate::commands::{print, registry};
@@ -29,7 +29,6 @@ pub(super) async fn deploy(client: &Client, args: &DeployArgs) -> Result<()> {
         status => status?.versions.pop().map(|version| version.deployment_id),
     };
     let present: Vec<docker::Service> = client.get(&["services"]).json().await?;
-    volumes::warnings(client, &stack.services, &present).await.iter().for_each(objects::warn);
     let built = images::build_all(client, args, &stack.services).await?;
     // The user's credentials may always be sent to the daemon that this client talks to.
     let credentials = |image: &str| registry::credentials(image).unwrap_or_default();

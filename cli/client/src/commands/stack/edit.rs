@@ -1,6 +1,6 @@
 //! Deploys a text that was edited in the dashboard. The page gets no use of this machine's files, variables or logins.
 
-use super::{deploy, images, objects, volumes};
+use super::{deploy, images, objects};
 use crate::args::stack::Resolve;
 use crate::client::{Client, protocol};
 use crate::error::Result;
@@ -32,8 +32,7 @@ pub(crate) async fn deploy_edit(client: &Client, name: &str, edit: Edit) -> Resu
     deploy::check_prune(&stack, &options)?;
     leave_out_unwritten(client, &mut stack).await?;
     let present: Vec<docker::Service> = client.get(&["services"]).json().await?;
-    let mut warnings = std::mem::take(&mut stack.warnings);
-    warnings.extend(volumes::warnings(client, &stack.services, &present).await);
+    let warnings = std::mem::take(&mut stack.warnings);
     // Whoever changes one line does not expect a newer image in every other service.
     let (services, built) = (&mut stack.services, BTreeSet::new());
     images::pin_all(client, Resolve::Changed, services, &present, &built, |_| None).await?;

@@ -13,6 +13,7 @@ use shoal_compose::{Build, Pull, Service};
 use shoal_model::reference::Reference;
 use shoal_wire::docker::service as docker;
 use shoal_wire::docker::value::{Labels, Ulimit};
+use shoal_wire::v1::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Builds what has to be built, each image once. Returns their names.
@@ -51,10 +52,10 @@ pub(super) async fn build_all(
 
 async fn exists(client: &Client, image: &str) -> bool {
     let Ok(reference) = Reference::parse(image) else { return true };
-    let found =
-        Pin::find(client, &reference, registry::credentials(image).unwrap_or_default()).await;
+    let call = client.get(&["distribution", &reference.familiar(), "json"]);
+    let found = call.registry_auth(registry::credentials(image).unwrap_or_default()).send().await;
     // If nodes disagree on the name, there is more than one.
-    matches!(found, Ok(_) | Err(CliError::Daemon { status: 409, .. }))
+    matches!(found, Ok(()) | Err(CliError::Daemon { code: ErrorCode::OutOfDate, .. }))
 }
 
 /// A build of a Compose file as one of `shoal build`, whose environment variables apply to it too.

@@ -10,7 +10,6 @@ mod objects;
 mod remove;
 mod rights;
 mod versions;
-mod volumes;
 mod watch;
 
 pub(crate) use edit::deploy_edit;

@@ -113,7 +113,7 @@ async fn make(client: &Client, volume: &Volume, detach: bool) -> Result<()> {
     outcome
 }
 
-/// Says what becomes of the other volumes of the group, and returns those that the backup `id` takes along.
+/// Names and returns the other volumes of the group that the backup `id` takes along.
 async fn taken_along(client: &Client, volume: &Volume, id: &String) -> Result<Vec<Volume>> {
     let mut along = Vec::new();
     for other in &volume.together {
@@ -126,11 +126,6 @@ async fn taken_along(client: &Client, volume: &Volume, id: &String) -> Result<Ve
         if other.running_backup.as_ref() == Some(id) || ended.contains(&Some(id)) {
             eprintln!("{name}: it is backed up too, because a task writes both");
             along.push(other);
-        } else if other.policy.backup.is_none() {
-            eprintln!(
-                "WARNING: a task also writes volume `{name}`, which has no backups: back it up too, or say that \
-                 the two don't belong together with `shoal volume update --apart`"
-            );
         }
     }
     Ok(along)

@@ -43,14 +43,6 @@ pub(super) async fn update(client: &Client, args: &UpdateArgs) -> Result<()> {
              the data is copied, and then stop once, briefly."
         );
     }
-    let fails_over = policy.copies.as_ref().is_some_and(|copies| copies.failover_within_ms > 0);
-    if args.settings.failover_within.is_some() && fails_over {
-        eprintln!(
-            "WARNING: from now on the tasks of `{name}` are stopped when their node loses contact \
-             with the managers. That includes the managers losing their quorum, even if the node \
-             is healthy. A failover loses the writes since the last copy, and nobody is asked."
-        );
-    }
     if args.target.detach {
         return Ok(());
     }

@@ -2,12 +2,14 @@
 
 use crate::client::Client;
 use crate::commands::change::{Attempt, until_current};
+use crate::commands::container::print_warnings;
 use crate::commands::converge::{Changes, LOOK_AGAIN, patiently};
 use crate::commands::{print, until_interrupted};
-use crate::error::{CliError, INTERRUPTED, Result};
+use crate::error::{CliError, INTERRUPTED, OLD_DAEMON, Result};
 use crate::render::volumes;
 use shoal_model::OperationId;
 use shoal_wire::docker::volume_policy::{Settings, VolumePolicy};
+use shoal_wire::v1::review::REVIEW_POLICY;
 use shoal_wire::v1::volume::{
     HolderState, INSPECT, OperationKind, PolicyChange, SET_POLICY, Volume,
 };
@@ -70,14 +72,28 @@ pub(super) async fn change_policy(
         let mut change =
             PolicyChange { before: volume.policy.clone(), policy: volume.policy.clone() };
         work(&mut change.policy)?;
+        let warnings = policy_warnings(client, &volume.id, &change).await?;
         let written = if change.policy == change.before {
             Ok(())
         } else {
             patiently(|| client.v1(&SET_POLICY, &[&volume.id]).body(&change).send()).await
         };
+        if written.is_ok() {
+            print_warnings(&warnings);
+        }
         Attempt::of(round, written.map(|()| (volume, change.policy)))
     })
     .await
+}
+
+async fn policy_warnings(client: &Client, id: &str, change: &PolicyChange) -> Result<Vec<String>> {
+    match patiently(|| client.v1(&REVIEW_POLICY, &[id]).body(&change.policy).send()).await {
+        Ok(answer) => Ok(answer.warnings),
+        Err(error) if error.is_not_found() => {
+            Ok(Vec::from_iter((change.policy != change.before).then(|| OLD_DAEMON.to_owned())))
+        }
+        Err(error) => Err(error),
+    }
 }
 
 /// One volume, as it changes.

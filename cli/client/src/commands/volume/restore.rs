@@ -1,6 +1,6 @@
 //! `volume backups`, `volume restore` and `volume fetch`. The leader chooses the backup, and this asks the user if it can't.
 
-use super::follow::{self, find, how_to_cancel, interruptible, new_id};
+use super::follow::{self, how_to_cancel, interruptible, new_id};
 use crate::archive;
 use crate::args::volume::{BackupsArgs, ChoiceFlags, FetchArgs, Prefer, RestoreArgs};
 use crate::client::{Client, protocol};
@@ -17,7 +17,7 @@ use shoal_model::Timestamp;
 use shoal_wire::v1::restore::{
     BACKUP_HEADER, ChosenBackup, FILE, FileQuery, NewRestore, Preference, RESTORE, Restores,
 };
-use shoal_wire::v1::volume::{BACKUPS, BackupsQuery, LIST, ListedBackup, Volume};
+use shoal_wire::v1::volume::{BACKUPS, BackupsQuery, LIST, Volume};
 use shoal_wire::v1::{ErrorCode, word};
 use std::io::{self, IsTerminal as _};
 use std::time::SystemTime;
@@ -37,15 +37,13 @@ const COLUMNS: &[Column] = &[
 ];
 
 pub(super) async fn list_backups(client: &Client, args: &BackupsArgs) -> Result<()> {
-    let (name, known) = match &args.volume {
-        Some(name) => (Some(name.as_str()), find_if_known(client, name).await?),
-        None => (None, None),
+    let query = BackupsQuery {
+        from: args.repository.from.clone(),
+        secret: args.repository.secret.clone(),
+        volume: args.volume.clone(),
+        node: args.node.clone(),
     };
-    let query = query(args, name, known.as_ref())?;
-    let mut listed = client.v1(&BACKUPS, &[]).query(&query).send().await?;
-    if let Some(known) = &known {
-        leave_out_namesakes(client, known, &mut listed).await?;
-    }
+    let listed = client.v1(&BACKUPS, &[]).query(&query).send().await?;
     let now: Timestamp = SystemTime::now().into();
     let rows = list::rows(listed.iter().map(|it| {
         json!({
@@ -211,44 +209,4 @@ fn time(choice: &ChoiceFlags) -> Result<Option<String>> {
     let expected = "expected a time such as 2026-03-01T14:00, or a span such as 2h";
     let at = crate::local_time::parse(text, SystemTime::now().into());
     Ok(Some(at.ok_or_else(|| parse::invalid("--at", text, expected))?.rfc3339()))
-}
-
-async fn find_if_known(client: &Client, name: &str) -> Result<Option<Volume>> {
-    match find(client, name).await {
-        Err(CliError::Daemon { status: 404, .. }) if !name.contains('@') => Ok(None),
-        found => found.map(Some),
-    }
-}
-
-/// Leaves out the backups of other nodes' volumes with the same name, such as those of other replicas.
-async fn leave_out_namesakes(
-    client: &Client,
-    volume: &Volume,
-    listed: &mut Vec<ListedBackup>,
-) -> Result<()> {
-    let all = patiently(|| client.v1(&LIST, &[]).send()).await?;
-    let others = Vec::from_iter(all.into_iter().map(|it| it.id).filter(|id| *id != volume.id));
-    listed.retain(|it| it.volume_id.as_ref().is_none_or(|id| !others.contains(id)));
-    Ok(())
-}
-
-fn query(args: &BackupsArgs, name: Option<&str>, known: Option<&Volume>) -> Result<BackupsQuery> {
-    let policy = known.and_then(|volume| volume.policy.backup.as_ref());
-    let from = args.repository.from.clone().or(policy.map(|policy| policy.to.clone())).ok_or_else(
-        || {
-            let name = name.unwrap_or_default();
-            let rest = "name the repository with --from";
-            CliError::Refused(match known {
-                Some(_) => format!("volume `{name}` has no settings for backups: {rest}"),
-                None => format!("the cluster has no volume `{name}`: {rest}"),
-            })
-        },
-    )?;
-    let volume = known.map(|volume| volume.name.as_str()).or(name).map(str::to_owned);
-    Ok(BackupsQuery {
-        from,
-        secret: args.repository.secret.clone(),
-        volume,
-        node: args.node.clone(),
-    })
 }

@@ -1,0 +1,125 @@
+//! The warnings about what is new in the spec of a service.
+
+use crate::store::State;
+use shoal_model::placement::AFFINITIES_MAX;
+use shoal_model::spec::{OnPartition, UpdateOrder};
+use shoal_model::{ServiceMode, ServiceSpec, fence};
+use std::collections::BTreeSet;
+
+/// Each warning is given once, when the service gets the setting. `siblings` names the services that are deployed
+/// together with it. `spec` need not be valid.
+pub(crate) fn warnings(
+    state: &State,
+    spec: &ServiceSpec,
+    siblings: &BTreeSet<String>,
+) -> Vec<String> {
+    let before = live_spec(state, &spec.name);
+    let mut warnings = fencing_warnings(state, spec, before);
+    warnings.extend(affinity_warnings(state, spec, before, siblings));
+    warnings.extend(traefik_warning(state, spec, before));
+    warnings.extend(replicas_warning(spec, before));
+    warnings
+}
+
+fn live_spec<'a>(state: &'a State, name: &str) -> Option<&'a ServiceSpec> {
+    let service = state.service_by_name(name).filter(|service| !service.pending_delete)?;
+    Some(&service.spec)
+}
+
+/// Names the costs of fencing.
+fn fencing_warnings(
+    state: &State,
+    spec: &ServiceSpec,
+    before: Option<&ServiceSpec>,
+) -> Vec<String> {
+    let is_fenced = |spec: &ServiceSpec| spec.effective_on_partition() == OnPartition::Stop;
+    let name = &spec.name;
+    let mut warnings = Vec::new();
+    if is_fenced(spec) && !before.is_some_and(is_fenced) {
+        let after = fence::signal_after(state.heartbeats().fence_timeout);
+        let is_bound =
+            spec.mode == ServiceMode::Global || spec.task.named_volumes().next().is_some();
+        let needless =
+            if is_bound { "; they can't move to another node, so `keep` is safe" } else { "" };
+        warnings.push(format!(
+            "`{name}` has `--on-partition stop`: its tasks are stopped after {after:?} without \
+             contact to the managers, and all of them stop if the managers lose their quorum{needless}"
+        ));
+    }
+    let fails_over = |spec: &ServiceSpec, volume: &str| {
+        spec.volumes
+            .get(volume)
+            .and_then(|policy| policy.copies.as_ref()?.failover_within)
+            .is_some()
+    };
+    for volume in spec.volumes.keys().filter(|volume| fails_over(spec, volume)) {
+        if !before.is_some_and(|before| fails_over(before, volume)) {
+            warnings.push(format!(
+                "volume `{volume}` fails over by itself: `{name}` is stopped when its node loses \
+                 contact with the managers, also if they only lose their quorum"
+            ));
+        }
+    }
+    let conflicts =
+        |spec: &ServiceSpec| is_fenced(spec) && spec.update.order == UpdateOrder::StartFirst;
+    if conflicts(spec) && !before.is_some_and(conflicts) {
+        warnings.push(format!(
+            "`{name}` is updated stop-first although it asks for start-first: `--on-partition \
+             stop` never runs a slot twice"
+        ));
+    }
+    warnings
+}
+
+/// An affinity may name a service that comes later. But with a typing error, `--apart` would protect nothing.
+fn affinity_warnings(
+    state: &State,
+    spec: &ServiceSpec,
+    before: Option<&ServiceSpec>,
+    siblings: &BTreeSet<String>,
+) -> Vec<String> {
+    let mut warnings = Vec::new();
+    // Validation refuses a spec that has more.
+    for affinity in spec.affinities.iter().take(AFFINITIES_MAX) {
+        let name = &affinity.service;
+        let is_old = before.is_some_and(|before| before.affinities.contains(affinity));
+        let exists =
+            *name == spec.name || siblings.contains(name) || live_spec(state, name).is_some();
+        if !is_old && !exists {
+            warnings.push(format!(
+                "`{}` has `{affinity}`, but there is no service `{name}` yet",
+                spec.name
+            ));
+        }
+    }
+    warnings
+}
+
+/// Says that the cluster does not read a service's labels for Traefik.
+fn traefik_warning(
+    state: &State,
+    spec: &ServiceSpec,
+    before: Option<&ServiceSpec>,
+) -> Option<String> {
+    let has_router = |spec: &ServiceSpec| {
+        let mut names = spec.labels.keys().chain(spec.task.container.labels.keys());
+        names.any(|name| name.starts_with("traefik.http.routers."))
+    };
+    let is_first = has_router(spec) && !before.is_some_and(has_router);
+    let hint = "the cluster does not read Traefik's labels: unless you run Traefik, use \
+                `shoal swarm update --traefik-labels`";
+    (is_first && state.traefik_settings().is_none()).then(|| hint.to_owned())
+}
+
+/// Says that the replicas in `spec` have no effect. That is no error, because `docker stack deploy` always sends them.
+fn replicas_warning(spec: &ServiceSpec, before: Option<&ServiceSpec>) -> Option<String> {
+    let asked = spec.autoscaled_replicas()?;
+    let kept = before?.autoscaled_replicas()?;
+    (asked != kept).then(|| {
+        format!(
+            "`{}` is autoscaled, so it does not get {asked} replicas: change the range of \
+             `--autoscale` or of the label `shoal.autoscale`",
+            spec.name
+        )
+    })
+}

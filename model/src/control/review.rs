@@ -1,0 +1,51 @@
+//! Changes that the leader judges before they are made, and its verdict.
+
+use crate::stack::Item;
+use crate::traefik::TraefikSettings;
+use crate::volume::VolumePolicy;
+use crate::{NodeId, VolumeId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// A change that a user is about to make.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PlannedChange {
+    Drain(NodeId),
+    /// The node's record is removed, and its machine is left as it is.
+    RemoveNode(NodeId),
+    /// The node is drained, leaves the cluster, and is uninstalled.
+    RemoveMachine {
+        id: NodeId,
+        /// Its data is deleted too.
+        purge: bool,
+    },
+    /// The cluster reads Traefik's labels with these settings.
+    TraefikLabels(Box<TraefikSettings>),
+    /// A stack is deployed.
+    Stack {
+        /// One of the [pieces](crate::stack::pieces) of its services.
+        services: Vec<Item>,
+        /// The names of the services in all pieces.
+        names: BTreeSet<String>,
+    },
+    VolumePolicy {
+        id: VolumeId,
+        policy: Box<VolumePolicy>,
+    },
+}
+
+/// The verdict on a [`PlannedChange`].
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Review {
+    /// Why the change must not be made without `force`, with the ways out.
+    pub refusal: Option<String>,
+    /// What the user should know if the change is made.
+    pub warnings: Vec<String>,
+}
+
+impl Review {
+    /// Allows the change.
+    pub const fn warn(warnings: Vec<String>) -> Self {
+        Self { refusal: None, warnings }
+    }
+}
