@@ -26,6 +26,7 @@ use shoal_wire::v1::{self, ERROR_CODE_HEADER, Endpoint, ErrorCode};
 use std::io;
 use std::marker::PhantomData;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use tokio_util::codec::{FramedRead, LinesCodec};
 use tokio_util::io::StreamReader;
 
@@ -50,6 +51,8 @@ pub(crate) struct Client {
     /// Requests go on to the node of this task.
     task: Option<String>,
     pool: Option<Arc<Pool>>,
+    /// Shared with the clones that the requests carry.
+    has_had_answer: Arc<AtomicBool>,
 }
 
 impl Client {
@@ -64,6 +67,7 @@ impl Client {
             is_trusted: true,
             task: None,
             pool: None,
+            has_had_answer: Arc::default(),
         })
     }
 
@@ -77,6 +81,7 @@ impl Client {
             is_trusted: false,
             task: None,
             pool: None,
+            has_had_answer: Arc::default(),
         }
     }
 
@@ -95,6 +100,11 @@ impl Client {
         let manager = Self { task: None, ..self.clone() };
         let query = v1::service::TunnelQuery { port: port.and_then(std::num::NonZeroU16::new) };
         manager.v1(&v1::service::TUNNEL, &[task]).query(&query).raw().upgrade().await
+    }
+
+    /// Whether the daemon has answered any request of this client.
+    pub(crate) fn has_had_answer(&self) -> bool {
+        self.has_had_answer.load(Ordering::Relaxed)
     }
 
     fn answer_bytes_max(&self) -> usize {
@@ -329,6 +339,7 @@ impl Call {
         Box::pin(async move {
             let client = self.client.clone();
             let response = self.exchange().await?;
+            client.has_had_answer.store(true, Ordering::Relaxed);
             if response.status() >= StatusCode::BAD_REQUEST {
                 return Err(refused(&client, response).await);
             }
@@ -382,9 +393,11 @@ fn unencodable(err: impl std::error::Error) -> CliError {
 
 /// The error that a failed answer carries: `{"message": …}`, as everywhere in Docker's API.
 async fn refused(client: &Client, response: Response<Incoming>) -> CliError {
-    let status = response.status().as_u16();
+    let status = response.status();
     let word = response.headers().get(ERROR_CODE_HEADER).and_then(|word| word.to_str().ok());
-    let code = word.map_or(ErrorCode::Unknown, ErrorCode::from_word);
+    // Docker's daemon sends no code, and a later version may send one that is unknown here.
+    let code = word.map(ErrorCode::from_word).filter(|code| *code != ErrorCode::Unknown);
+    let code = code.unwrap_or(ErrorCode::of_status(status.as_u16()));
     let body = match whole(response, client.answer_bytes_max()).await {
         Ok(body) => body,
         Err(error) => return error,

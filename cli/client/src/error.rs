@@ -1,6 +1,7 @@
 //! Errors of client commands, and their exit codes.
 
 use crate::program::with_own_hints;
+use hyper::StatusCode;
 use shoal_model::error::chain;
 use shoal_wire::v1::ErrorCode;
 use std::process::ExitCode;
@@ -14,9 +15,9 @@ pub(crate) const OLD_DAEMON: &str = "the daemon is too old to check what this do
 /// A failed command.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CliError {
-    /// The daemon answered with an error.
+    /// The daemon answered with an error. Commands go by its code; the status is only passed on to the dashboard.
     #[error("Error response from daemon: {message}")]
-    Daemon { status: u16, code: ErrorCode, message: String },
+    Daemon { status: StatusCode, code: ErrorCode, message: String },
     /// There is no answer at all.
     #[error(
         "cannot connect to the shoal daemon at {socket}: {cause}\nIs it running? Start it with \
@@ -73,8 +74,12 @@ impl CliError {
     }
 
     /// An error of the daemon that has only the general code of its status.
-    pub(crate) fn daemon(status: u16, message: impl Into<String>) -> Self {
-        Self::Daemon { status, code: ErrorCode::of_status(status), message: message.into() }
+    pub(crate) fn daemon(status: StatusCode, message: impl Into<String>) -> Self {
+        Self::Daemon {
+            status,
+            code: ErrorCode::of_status(status.as_u16()),
+            message: message.into(),
+        }
     }
 
     pub(crate) fn refused(text: &str) -> Self {

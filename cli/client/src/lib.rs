@@ -51,6 +51,7 @@ mod spec;
 mod terminal;
 mod ui;
 mod volume_programs;
+mod wait;
 
 pub use doctor::{DaemonSetup, ReadSetup};
 pub use error::usage;

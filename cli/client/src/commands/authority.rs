@@ -7,6 +7,7 @@ use crate::error::{CliError, Result};
 use crate::spec::parse::{self, given};
 use crate::spec::settings::{self, set};
 use crate::terminal;
+use crate::wait::{Changes, Look, retry, wait_until};
 use shoal_wire::docker::labels::BLOCKS_OR_NONE;
 use shoal_wire::docker::node::{Node, NodeState};
 use shoal_wire::docker::settings::AS_FIELDS;
@@ -164,10 +165,10 @@ pub(super) async fn ca(client: &Client, args: CaArgs) -> Result<()> {
 /// Waits for the rotation to end, and for the nodes that are up to drop the former root.
 async fn await_rotation(client: &Client, quiet: bool) -> Result<Swarm> {
     let mut before = Vec::new();
-    loop {
-        let swarm = inspect(client).await?;
+    wait_until(Changes::every(PROGRESS_PERIOD), async || {
+        let swarm = retry(client, || inspect(client)).await?;
         let rotating = swarm.root_rotation_in_progress;
-        let nodes: Vec<Node> = client.get(&["nodes"]).json().await?;
+        let nodes: Vec<Node> = retry(client, || client.get(&["nodes"]).json()).await?;
         let late = nodes.into_iter().filter(|node| {
             let held = node.description.tls_info.as_ref().map(|it| &it.trust_root);
             held != Some(&swarm.tls_info.trust_root)
@@ -178,12 +179,13 @@ async fn await_rotation(client: &Client, quiet: bool) -> Result<Swarm> {
         };
         let late: Vec<_> = late.map(name).collect();
         if !rotating && late.is_empty() {
-            return Ok(swarm);
+            return Ok(Look::Done(swarm));
         }
         if !quiet && !late.is_empty() && late != before {
             eprintln!("waiting for {}", late.join(", "));
         }
         before = late;
-        tokio::time::sleep(PROGRESS_PERIOD).await;
-    }
+        Ok(Look::Pending)
+    })
+    .await
 }

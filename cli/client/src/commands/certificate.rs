@@ -5,6 +5,8 @@ use crate::client::{Client, protocol};
 use crate::commands::{for_each, print, print_objects};
 use crate::error::{CliError, Result};
 use crate::render::list::{self, Column, ListStyle};
+use crate::wait::{Changes, Look, retry, wait_until};
+use hyper::StatusCode;
 use serde_json::json;
 use shoal_model::error::printable;
 use shoal_wire::v1::certificate::{
@@ -13,7 +15,7 @@ use shoal_wire::v1::certificate::{
 };
 use std::collections::BTreeSet;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 /// A rotation is followed until no certificate has ended its own for this long.
 const ROTATION_SILENCE_MAX: Duration = Duration::from_secs(600);
@@ -37,7 +39,9 @@ pub(crate) async fn dispatch(client: &Client, command: CertCommand) -> Result<()
             let all = client.v1(&LIST, &[]).send().await?;
             let find = |host: &String| {
                 let found = all.iter().find(|it| it.host.eq_ignore_ascii_case(host));
-                found.ok_or_else(|| CliError::daemon(404, format!("no such certificate: {host}")))
+                found.ok_or_else(|| {
+                    CliError::daemon(StatusCode::NOT_FOUND, format!("no such certificate: {host}"))
+                })
             };
             print_objects(&hosts.iter().map(find).collect::<Result<Vec<_>>>()?, &format)
         }
@@ -89,8 +93,8 @@ async fn rotate(client: &Client, kinds: Vec<KeyKind>, detach: bool) -> Result<()
 async fn follow_rotation(client: &Client) -> Result<Vec<String>> {
     let mut fewest = usize::MAX;
     let mut deadline = Instant::now();
-    loop {
-        let all = client.v1(&LIST, &[]).send().await?.into_iter();
+    wait_until(Changes::every(ROTATION_POLL_PERIOD), async || {
+        let all = retry(client, || client.v1(&LIST, &[]).send()).await?.into_iter();
         let (left, ended): (Vec<_>, Vec<_>) = all.partition(|certificate| certificate.rotating);
         if left.len() < fewest && !left.is_empty() {
             eprintln!("Certificates that are still to be replaced or revoked: {}", left.len());
@@ -114,10 +118,11 @@ async fn follow_rotation(client: &Client) -> Result<Vec<String>> {
                     certificate.host
                 )
             });
-            return Ok(lines.chain(refusals).collect());
+            return Ok(Look::Done(lines.chain(refusals).collect()));
         }
-        sleep(ROTATION_POLL_PERIOD).await;
-    }
+        Ok(Look::Pending)
+    })
+    .await
 }
 
 async fn ls(client: &Client, style: &ListStyle<'_>) -> Result<()> {

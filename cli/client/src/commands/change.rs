@@ -1,6 +1,7 @@
 //! Changes of objects that others may change at the same time.
 
 use crate::error::{CliError, Result};
+use shoal_wire::v1::ErrorCode;
 
 /// Maximum attempts for a change that conflicts with concurrent ones.
 const CHANGES_MAX: usize = 10;
@@ -20,7 +21,7 @@ impl<T> Attempt<T> {
     pub(crate) fn of(version: u64, written: Result<T>) -> Result<Self> {
         match written {
             Ok(done) => Ok(Self::Done(done)),
-            Err(error @ CliError::Daemon { status: 409, .. }) => {
+            Err(error @ CliError::Daemon { code: ErrorCode::OutOfDate, .. }) => {
                 Ok(Self::Refused { version, error })
             }
             Err(error) => Err(error),

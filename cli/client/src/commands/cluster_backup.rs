@@ -2,11 +2,11 @@
 
 use crate::args::cluster::StateBackupFlags;
 use crate::client::Client;
-use crate::commands::converge::patiently;
 use crate::commands::volume::new_id;
 use crate::commands::{print, short_id};
 use crate::error::{CliError, Result};
 use crate::render::volumes::{size, verdict};
+use crate::wait::{Changes, Look, retry, wait_until};
 use shoal_wire::v1::cluster_backup::{
     BACK_UP, CHECK, ClusterBackupPolicy, ClusterBackups, INSPECT, SET_POLICY, TURN_OFF,
 };
@@ -16,7 +16,7 @@ use std::time::Duration;
 const LOOK_PERIOD: Duration = Duration::from_millis(200);
 
 pub(super) async fn turn_off(client: &Client) -> Result<()> {
-    patiently(|| client.v1(&TURN_OFF, &[]).send()).await?;
+    retry(client, || client.v1(&TURN_OFF, &[]).send()).await?;
     print("The cluster's state is no longer backed up. Its backups stay.\n")
 }
 
@@ -34,7 +34,7 @@ pub(super) async fn back_up(
         ));
     }
     if policy != before {
-        patiently(|| client.v1(&SET_POLICY, &[]).body(&policy).send()).await?;
+        retry(client, || client.v1(&SET_POLICY, &[]).body(&policy).send()).await?;
         let when = policy.schedule.as_ref().map(|times| format!("on the schedule `{times}` (UTC)"));
         let when = when.unwrap_or_else(|| "only on request: there is no --schedule".to_owned());
         eprintln!("The cluster's state is backed up to {} from now on, {when}.", policy.to);
@@ -43,38 +43,36 @@ pub(super) async fn back_up(
     if only_checks {
         return check(client, &request).await;
     }
-    patiently(|| client.v1(&BACK_UP, &[]).body(&request).send()).await?;
-    loop {
+    retry(client, || client.v1(&BACK_UP, &[]).body(&request).send()).await?;
+    let now = wait_until(Changes::every(LOOK_PERIOD), async || {
         let now = inspect(client).await?;
-        if let Some(made) = now.last_backup.filter(|it| it.id == request.id) {
-            made.warning.iter().for_each(|text| eprintln!("WARNING: {text}"));
-            let (snapshot, all, new) =
-                (short_id(&made.snapshot), size(made.size_bytes), size(made.added_bytes));
-            return print(&format!(
-                "The cluster's state is backed up as snapshot {snapshot}: {all}, of which {new} is new.\n"
-            ));
-        }
-        if now.running_backup.as_ref() != Some(&request.id) {
-            let failed = now.failed_backup.filter(|it| it.id == request.id);
-            let why = failed
-                .map_or("another backup or other settings have replaced it".to_owned(), |it| {
-                    it.reason
-                });
-            return Err(CliError::Refused(format!(
-                "the backup of the cluster's state failed: {why}"
-            )));
-        }
-        tokio::time::sleep(LOOK_PERIOD).await;
+        let is_made = now.last_backup.as_ref().is_some_and(|made| made.id == request.id);
+        let is_running = now.running_backup.as_ref() == Some(&request.id);
+        Ok(if is_running && !is_made { Look::Pending } else { Look::Done(now) })
+    })
+    .await?;
+    if let Some(made) = now.last_backup.filter(|it| it.id == request.id) {
+        made.warning.iter().for_each(|text| eprintln!("WARNING: {text}"));
+        let (snapshot, all, new) =
+            (short_id(&made.snapshot), size(made.size_bytes), size(made.added_bytes));
+        return print(&format!(
+            "The cluster's state is backed up as snapshot {snapshot}: {all}, of which {new} is new.\n"
+        ));
     }
+    let failed = now.failed_backup.filter(|failed| failed.id == request.id);
+    let replaced = || "another backup or other settings have replaced it".to_owned();
+    let why = failed.map_or_else(replaced, |failed| failed.reason);
+    Err(CliError::Refused(format!("the backup of the cluster's state failed: {why}")))
 }
 
 async fn check(client: &Client, request: &NewBackup) -> Result<()> {
-    patiently(|| client.v1(&CHECK, &[]).body(request).send()).await?;
-    let mut now = inspect(client).await?;
-    while now.checks.running.is_some() || now.running_rehearsal.is_some() {
-        tokio::time::sleep(LOOK_PERIOD).await;
-        now = inspect(client).await?;
-    }
+    retry(client, || client.v1(&CHECK, &[]).body(request).send()).await?;
+    let now = wait_until(Changes::every(LOOK_PERIOD), async || {
+        let now = inspect(client).await?;
+        let is_running = now.checks.running.is_some() || now.running_rehearsal.is_some();
+        Ok(if is_running { Look::Pending } else { Look::Done(now) })
+    })
+    .await?;
     let checked = verdict(&now.checks, "the cluster's state").map_err(CliError::Refused)?;
     print(&checked)?;
     match now.failed_rehearsal {
@@ -87,7 +85,7 @@ async fn check(client: &Client, request: &NewBackup) -> Result<()> {
 }
 
 async fn inspect(client: &Client) -> Result<ClusterBackups> {
-    patiently(|| client.v1(&INSPECT, &[]).send()).await
+    retry(client, || client.v1(&INSPECT, &[]).send()).await
 }
 
 fn changed(old: ClusterBackupPolicy, flags: StateBackupFlags) -> ClusterBackupPolicy {

@@ -8,8 +8,10 @@ use crate::error::{CliError, Result};
 use crate::render::{containers, human, list};
 use crate::spec;
 use futures_util::{StreamExt, stream};
+use hyper::StatusCode;
 use shoal_wire::docker::container::{Change, ContainerInspect, ContainerSummary, WaitResponse};
 use shoal_wire::docker::value::Updated;
+use shoal_wire::v1::ErrorCode;
 use std::path::PathBuf;
 use std::time::SystemTime;
 
@@ -65,7 +67,7 @@ async fn call_each(
     let mut answers =
         stream::iter(names).map(|name| call(name).json::<Updated>()).buffered(at_once);
     for_each(names, async |name| match answers.next().await.transpose() {
-        Err(CliError::Daemon { status: 404, message, .. }) if may_be_gone => {
+        Err(CliError::Daemon { code: ErrorCode::NotFound, message, .. }) if may_be_gone => {
             eprintln!("{message}");
             Ok(())
         }
@@ -103,7 +105,7 @@ pub(crate) async fn exit_code(
         let gone = || CliError::Protocol("the daemon exited before the container".to_owned());
         let answer = answers.next().await.ok_or_else(gone)??;
         match answer.error.map(|error| error.message).filter(|text| !text.is_empty()) {
-            Some(message) => Err(CliError::daemon(500, message)),
+            Some(message) => Err(CliError::daemon(StatusCode::INTERNAL_SERVER_ERROR, message)),
             None => Ok(answer.status_code),
         }
     })

@@ -41,8 +41,9 @@ pub(super) async fn create_container(
     let options = [("name", flags.name.as_deref()), ("platform", platform)];
     let create = || client.post(&["containers", "create"]).query(&options).body(&body).json();
     let created: ContainerCreated = match create().await {
-        Err(CliError::Daemon { status: 404, .. })
-            if flags.pull == PullPolicy::Missing
+        Err(error)
+            if error.is_not_found()
+                && flags.pull == PullPolicy::Missing
                 && image::is_missing(client, flags.image(), platform).await =>
         {
             if !flags.quiet {

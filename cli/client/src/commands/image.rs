@@ -16,6 +16,7 @@ use shoal_model::reference::{Reference, split_tag};
 use shoal_model::spec::Platform;
 use shoal_wire::docker::container::IdResponse;
 use shoal_wire::docker::image::{self as wire, HistoryItem, ImageSummary, Removed, SearchResult};
+use shoal_wire::v1::ErrorCode;
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -112,7 +113,7 @@ pub(super) async fn is_missing(client: &Client, image: &str, platform: Option<&s
     let platforms = platforms(platform.map(str::to_owned).as_slice());
     let found =
         client.get(&["images", image, "json"]).repeated("platform", &platforms).send().await;
-    matches!(found, Err(CliError::Daemon { status: 404, .. }))
+    found.is_err_and(|error| error.is_not_found())
 }
 
 pub(crate) async fn images(client: &Client, mut args: ImagesArgs) -> Result<()> {
@@ -186,7 +187,11 @@ pub(crate) async fn rmi(client: &Client, args: RmiArgs) -> Result<()> {
     for_each(&args.images, async |name| {
         let call = client.delete(&["images", name]).query(&query);
         match call.repeated("platforms", &platforms(&args.platform)).json::<Vec<Removed>>().await {
-            Err(CliError::Daemon { status: 404, message, .. }) if args.force => {
+            Err(CliError::Daemon {
+                code: ErrorCode::NotFound | ErrorCode::NoSuchImage,
+                message,
+                ..
+            }) if args.force => {
                 eprintln!("{message}");
                 Ok(())
             }

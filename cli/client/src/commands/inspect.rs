@@ -4,7 +4,9 @@ use crate::args::container::InspectArgs;
 use crate::client::Client;
 use crate::commands::inspect_each;
 use crate::error::{CliError, Result};
+use hyper::StatusCode;
 use serde_json::Value;
+use shoal_wire::v1::ErrorCode;
 
 /// The kinds of objects that `inspect` tries, in Docker's order.
 const KINDS: [&str; 9] =
@@ -29,12 +31,17 @@ async fn first(client: &Client, name: &str, kind: Option<&str>, size: bool) -> R
         };
         // The JSON is kept as the daemon wrote it, because a type would drop the fields that it lacks.
         match call.json().await {
-            // 503: not part of a cluster, so it has no such objects.
-            Err(CliError::Daemon { status: 404 | 503, .. }) if kind.is_none() => {}
+            Err(error) if kind.is_none() && error.is_not_found() => {}
+            // The objects of a cluster are out of this daemon's reach.
+            Err(CliError::Daemon {
+                code: ErrorCode::NotAManager | ErrorCode::Unavailable | ErrorCode::OutcomeUnknown,
+                ..
+            }) if kind.is_none() => {}
             // Not every name can be that of an image.
-            Err(CliError::Daemon { status: 400, .. }) if kind.is_none() && tried == "image" => {}
+            Err(CliError::Daemon { code: ErrorCode::InvalidArgument, .. })
+                if kind.is_none() && tried == "image" => {}
             outcome => return outcome,
         }
     }
-    Err(CliError::daemon(404, format!("No such object: {name}")))
+    Err(CliError::daemon(StatusCode::NOT_FOUND, format!("No such object: {name}")))
 }

@@ -11,6 +11,7 @@ use crate::render::list::{self, Column};
 use crate::spec;
 use serde_json::json;
 use shoal_wire::docker::network::{Network, NetworkCreated, NetworkDisconnect};
+use shoal_wire::v1::ErrorCode;
 
 const COLUMNS: &[Column] =
     &[("NETWORK ID", "ID"), ("NAME", "Name"), ("DRIVER", "Driver"), ("SCOPE", "Scope")];
@@ -30,7 +31,7 @@ pub(crate) async fn dispatch(client: &Client, command: NetworkCommand) -> Result
         NetworkCommand::Rm { force, networks } => {
             for_each(&networks, async |name| {
                 match client.delete(&["networks", name]).send().await {
-                    Err(CliError::Daemon { status: 404, .. }) if force => Ok(()),
+                    Err(CliError::Daemon { code: ErrorCode::NotFound, .. }) if force => Ok(()),
                     Err(err) => Err(err),
                     Ok(()) => print(&format!("{name}\n")),
                 }

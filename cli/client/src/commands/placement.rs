@@ -1,19 +1,23 @@
 //! `svc rebalance`, `node drain --plan` and `node what-if`.
 
-use super::converge::{Changes, LOOK_AGAIN, patiently, until_interrupted};
+use super::converge::until_interrupted;
 use super::{plan, print};
 use crate::args::service::RebalanceArgs;
 use crate::client::Client;
 use crate::error::{CliError, Result};
 use crate::render;
 use crate::render::plan::printable;
+use crate::wait::{Changes, Look, retry, wait_until};
 use shoal_wire::docker::service::{Service, UpdateState};
 use shoal_wire::v1::placement::{
     DrainRequest, PLAN_DRAIN, PLAN_REBALANCE, REBALANCE, RebalanceRequest, WHAT_IF,
 };
 use shoal_wire::v1::plan::{ServicePlan, TaskStep};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
+/// Each look may read all services, and the watch announces every step.
+const LOOK_PERIOD: Duration = Duration::from_secs(2);
 const LEVEL: &str = "No task would be better off on another node.\n";
 
 pub(super) async fn rebalance(client: &Client, args: RebalanceArgs) -> Result<()> {
@@ -33,11 +37,11 @@ pub(super) async fn rebalance(client: &Client, args: RebalanceArgs) -> Result<()
 /// The named services, or all.
 async fn chosen(client: &Client, names: &[String]) -> Result<Vec<Service>> {
     if names.is_empty() {
-        return patiently(|| client.get(&["services"]).json()).await;
+        return retry(client, || client.get(&["services"]).json()).await;
     }
     let mut services = Vec::new();
     for name in names {
-        services.push(patiently(|| client.get(&["services", name]).json()).await?);
+        services.push(retry(client, || client.get(&["services", name]).json()).await?);
     }
     Ok(services)
 }
@@ -45,9 +49,9 @@ async fn chosen(client: &Client, names: &[String]) -> Result<Vec<Service>> {
 /// Reports the moves until the leader has ended all requests.
 async fn follow(client: &Client, request: &RebalanceRequest, before: &[Service]) -> Result<()> {
     let versions: BTreeMap<_, _> = before.iter().map(|it| (&it.id, it.version.index)).collect();
-    let mut changes = Changes::of(client, "service", "").await;
+    let changes = Changes::watch(client, "service", None).await.or_every(LOOK_PERIOD);
     let mut told = BTreeMap::new();
-    let services = loop {
+    let services = wait_until(changes, async || {
         let mut services = chosen(client, &request.services).await?;
         // The status of a service that the request has passed over is that of an earlier one.
         services.retain(|it| {
@@ -59,11 +63,10 @@ async fn follow(client: &Client, request: &RebalanceRequest, before: &[Service])
                 eprintln!("{name}: {moved} moved so far");
             }
         }
-        if !services.iter().any(|it| it.shoal.rebalance.requested) {
-            break services;
-        }
-        changes.after_a_pause(LOOK_AGAIN * 4).await;
-    };
+        let is_running = services.iter().any(|service| service.shoal.rebalance.requested);
+        Ok(if is_running { Look::Pending } else { Look::Done(services) })
+    })
+    .await?;
     for (name, moved) in &told {
         print(&format!("{name}: moved {moved} {}\n", if *moved == 1 { "task" } else { "tasks" }))?;
     }
@@ -83,7 +86,7 @@ async fn confirm_level(
     request: &RebalanceRequest,
     services: &[Service],
 ) -> Result<()> {
-    let plan = patiently(|| client.v1(&PLAN_REBALANCE, &[]).body(request).send()).await?;
+    let plan = retry(client, || client.v1(&PLAN_REBALANCE, &[]).body(request).send()).await?;
     let moves = |it: &&ServicePlan| it.tasks.iter().any(|task| task.step == TaskStep::Move);
     let uneven: BTreeSet<_> = plan.services.iter().filter(moves).map(|it| &it.name).collect();
     // A plan passes over the services that are being updated.

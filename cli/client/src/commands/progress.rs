@@ -5,6 +5,7 @@ use crate::commands::print;
 use crate::error::{CliError, Result};
 use crate::render::human::size;
 use futures_util::StreamExt;
+use hyper::StatusCode;
 use shoal_wire::docker::progress::{Aux, Message};
 use std::io::IsTerminal;
 
@@ -67,6 +68,6 @@ impl Progress {
 pub(crate) fn unless_error(said: Message) -> Result<Message> {
     match said.error_detail.as_ref().map_or(&said.error, |detail| &detail.message).as_str() {
         "" if said.error_detail.is_none() => Ok(said),
-        message => Err(CliError::daemon(500, message)),
+        message => Err(CliError::daemon(StatusCode::INTERNAL_SERVER_ERROR, message)),
     }
 }

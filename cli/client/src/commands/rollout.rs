@@ -8,13 +8,13 @@ use crate::error::{CliError, Result};
 use crate::local_time;
 use crate::render::list::{self, Column, ListStyle};
 use crate::render::{human, plan};
+use crate::wait::{Changes, Look, retry, wait_until};
 use serde_json::{Value, json};
 use shoal_wire::docker::service::{Service, UpdateState};
 use shoal_wire::v1::service::{
     DIFF, DiffQuery, HISTORY, RUN_NOW, RUNS, RunState, STEER, SteerAction, SteerQuery,
 };
 use shoal_wire::v1::word;
-use std::time::Duration;
 
 const VERSION_COLUMNS: &[Column] = &[
     ("VERSION", "Version"),
@@ -31,9 +31,6 @@ const RUN_COLUMNS: &[Column] = &[
     ("STATE", "State"),
     ("DURATION", "Duration"),
 ];
-
-/// Between two looks at a run that is waited for.
-const RUN_POLL_PERIOD: Duration = Duration::from_millis(250);
 
 fn time(text: &str) -> Option<String> {
     human::parse(text).map(|at| local_time::rfc3339(at, false))
@@ -135,19 +132,21 @@ pub(super) async fn run_now(client: &Client, service: &str, detach: bool) -> Res
         return Ok(());
     }
     until_interrupted(async {
-        loop {
-            let runs = client.v1(&RUNS, &[service]).send().await?.runs;
+        let changes = Changes::watch(client, "service,task", Some(service)).await;
+        wait_until(changes, async || {
+            let runs = retry(client, || client.v1(&RUNS, &[service]).send()).await?.runs;
             match runs.iter().find(|run| run.run == number).map(|run| run.state) {
-                Some(RunState::Waiting | RunState::Running) => tokio::time::sleep(RUN_POLL_PERIOD).await,
-                Some(RunState::Completed) => return Ok(()),
+                Some(RunState::Waiting | RunState::Running) => Ok(Look::Pending),
+                Some(RunState::Completed) => Ok(Look::Done(())),
                 state => {
                     let state = state.as_ref().map_or_else(|| "forgotten".to_owned(), word);
-                    return Err(CliError::NotConverged(format!(
+                    Err(CliError::NotConverged(format!(
                         "job {service}: run {number} ended as `{state}`: see `shoal svc ps {service}`"
-                    )));
+                    )))
                 }
             }
-        }
+        })
+        .await
     })
     .await
 }

@@ -10,6 +10,7 @@ use crate::spec::parse;
 use futures_util::StreamExt as _;
 use shoal_wire::docker::service::Service;
 use shoal_wire::docker::task::Task;
+use shoal_wire::v1::ErrorCode;
 use shoal_wire::v1::log::{
     LogLine, LogStream, LogsLine, LogsQuery, SERVICE_LOGS, STACK_LOGS, TASK_LOGS,
 };
@@ -19,7 +20,7 @@ pub(super) async fn of_service(client: &Client, args: LogsArgs) -> Result<()> {
     let (endpoint, service_id, spec) = match client.get(&["services", name]).json::<Service>().await
     {
         Ok(service) => (&SERVICE_LOGS, service.id, service.spec.task_template),
-        Err(CliError::Daemon { status: 404, .. }) => {
+        Err(CliError::Daemon { code: ErrorCode::NotFound, .. }) => {
             let task = client.get(&["tasks", name]).json::<Task>().await?;
             (&TASK_LOGS, task.service_id, task.spec)
         }

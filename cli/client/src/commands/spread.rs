@@ -5,6 +5,7 @@ use crate::client::Client;
 use crate::commands::print;
 use crate::error::{CliError, Result};
 use crate::render::human::size;
+use crate::wait::{Changes, Look, is_retryable, wait_until};
 use shoal_wire::v1::image::{CopyProgress, ImageQuery, NodePush, PUSH, SECOND_COPY, SecondCopy};
 use std::time::{Duration, Instant};
 
@@ -43,8 +44,12 @@ pub(super) async fn push(client: &Client, args: TransferArgs) -> Result<()> {
 /// Waits until the images of a service that no registry has are on two nodes. If that does not happen, it warns and
 /// returns: the service itself runs well.
 pub(super) async fn await_second_copy(client: &Client, service: &str, quiet: bool) {
-    let (began, mut active, mut is_told) = (Instant::now(), Instant::now(), quiet);
-    loop {
+    let began = Instant::now();
+    let mut active = began;
+    let mut is_told = quiet;
+    let ended = wait_until(Changes::every(COPY_POLL), async || {
+        let unknown =
+            || format!("the managers can't tell whether the image of `{service}` is on two nodes");
         let warning = match client.v1(&SECOND_COPY, &[service]).send().await {
             Ok(SecondCopy::Missing { image, holder, progress }) => {
                 if progress == CopyProgress::Transferring {
@@ -62,19 +67,19 @@ pub(super) async fn await_second_copy(client: &Client, service: &str, quiet: boo
                 };
                 if progress == CopyProgress::Impossible {
                     let why = "no other manager of its architecture is up";
-                    return eprintln!("WARNING: {}", warning(why));
+                    return Ok(Look::Done(Some(warning(why))));
                 }
                 warning("no manager has finished a copy (is its disk nearly full?)")
             }
-            Ok(SecondCopy::Unknown) | Err(CliError::Daemon { status: 503, .. }) => {
-                format!("the managers can't tell whether the image of `{service}` is on two nodes")
-            }
+            Ok(SecondCopy::Unknown) => unknown(),
+            Err(error) if is_retryable(&error, client.has_had_answer()) => unknown(),
             // An older daemon does not know the question.
-            Ok(SecondCopy::Done) | Err(_) => return,
+            Ok(SecondCopy::Done) | Err(_) => return Ok(Look::Done(None)),
         };
-        if active.elapsed() > COPY_IDLE_MAX || began.elapsed() > COPY_WAIT_MAX {
-            return eprintln!("WARNING: {warning}");
-        }
-        tokio::time::sleep(COPY_POLL).await;
+        let is_late = active.elapsed() > COPY_IDLE_MAX || began.elapsed() > COPY_WAIT_MAX;
+        Ok(if is_late { Look::Done(Some(warning)) } else { Look::Pending })
+    });
+    if let Ok(Some(warning)) = ended.await {
+        eprintln!("WARNING: {warning}");
     }
 }

@@ -10,6 +10,7 @@ use crate::render::usage::{self, NodeUsage, Sample};
 use futures_util::{StreamExt, stream};
 use shoal_wire::docker::container::{ContainerSummary, Top};
 use shoal_wire::docker::stats::Stats;
+use shoal_wire::v1::ErrorCode;
 use shoal_wire::v1::usage::USAGE;
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -94,7 +95,8 @@ async fn read_local(client: &Client, args: &StatsArgs, first: bool) -> Result<No
     while let Some(answer) = answers.next().await {
         match answer {
             // The container has stopped or was removed in the meantime.
-            Err(CliError::Daemon { status: 404 | 409, .. }) if !first || args.names.is_empty() => {}
+            Err(CliError::Daemon { code: ErrorCode::NotFound | ErrorCode::Conflict, .. })
+                if !first || args.names.is_empty() => {}
             answer => node.containers.push(answer?),
         }
     }

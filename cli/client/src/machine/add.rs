@@ -3,7 +3,7 @@
 use super::binary::Binaries;
 use super::cluster::{Cluster, is_leader, is_reachable_manager, name};
 use super::health::absence;
-use super::progress::{describe, failure, retry, say, wait_for, within};
+use super::progress::{describe, failure, say, wait_for, within};
 use super::remote::{INACTIVE, Machine};
 use crate::args::GlobalFlags;
 use crate::args::cluster::Role;
@@ -11,6 +11,7 @@ use crate::args::machine::AddArgs;
 use crate::commands::print;
 use crate::error::{CliError, Result};
 use crate::volume_programs::Needs;
+use crate::wait::{Changes, Look, wait_until};
 use futures_util::{StreamExt as _, stream};
 use shoal_model::node::FULL_MESH_LABEL;
 use shoal_wire::docker::node::{Node, NodeRole};
@@ -20,7 +21,7 @@ use shoal_wire::v1::ErrorCode;
 use shoal_wire::v1::cluster::{self as v1, CREATE_TOKEN, CreateTokenQuery};
 use shoal_wire::v1::mesh::{CHECK, MeshCheck, NodeCheck, PeerPath};
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 const MACHINES_AT_ONCE_MAX: usize = 4;
 const JOIN_MAX: Duration = Duration::from_secs(120);
@@ -86,7 +87,7 @@ async fn add_one(
         machine.install(binaries).await?;
     }
     // Before the join, so that the node reports them from the start.
-    let needs = retry(async || Needs::of_cluster(&cluster.client).await).await?;
+    let needs = cluster.retry(async || Needs::of_cluster(&cluster.client).await).await?;
     for program in needs.programs(args.role == Role::Manager) {
         machine.provide(program).await;
     }
@@ -138,9 +139,9 @@ async fn join(cluster: &Cluster, machine: &Machine, args: &AddArgs) -> Result<()
     let role = if args.role == Role::Manager { v1::Role::Manager } else { v1::Role::Worker };
     let query = CreateTokenQuery { role };
     let create = async || cluster.client.v1(&CREATE_TOKEN, &[]).query(&query).send().await;
-    let token = retry(create).await?.token;
+    let token = cluster.retry(create).await?.token;
     let end = Instant::now() + ELECTION_MAX;
-    loop {
+    wait_until(Changes::every(JOIN_PAUSE), async || {
         let leader = wait_for("a leader", ELECTION_MAX, async || {
             let leader = cluster.nodes().await?.into_iter().find(is_leader);
             leader
@@ -155,11 +156,12 @@ async fn join(cluster: &Cluster, machine: &Machine, args: &AddArgs) -> Result<()
                     let hint = format!("check that it may reach UDP port {port} of {host}");
                     return Err(CliError::Refused(format!("{message}\n{hint}")));
                 }
-                sleep(JOIN_PAUSE).await;
+                Ok(Look::Pending)
             }
-            outcome => return outcome,
+            outcome => outcome.map(Look::Done),
         }
-    }
+    })
+    .await
 }
 
 async fn join_at(machine: &Machine, addr: &str, token: &str, args: &AddArgs) -> Result<()> {

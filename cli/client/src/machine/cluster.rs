@@ -1,6 +1,6 @@
 //! The cluster that the user's context names, and the way from its nodes to their machines.
 
-use super::progress::{failure, retry, say};
+use super::progress::{LOOK_MAX, failure, say, within};
 use super::remote::{LOCKED, Machine};
 use super::ssh::Ssh;
 use crate::args::GlobalFlags;
@@ -9,6 +9,7 @@ use crate::commands::node::change;
 use crate::commands::swarm::membership;
 use crate::connection::destination::Destination;
 use crate::error::{CliError, Result};
+use crate::wait;
 use shoal_model::NodeId;
 use shoal_model::error::printable;
 use shoal_wire::docker::node::{Node, NodeSpec, Reachability};
@@ -84,13 +85,18 @@ impl Cluster {
         Ok(())
     }
 
+    /// [Retries](wait::retry) a request. Each attempt has a deadline, because an ssh connection may hang for ever.
+    pub(super) async fn retry<T>(&self, mut request: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+        wait::retry(&self.client, async || within(LOOK_MAX, request()).await).await
+    }
+
     pub(super) async fn nodes(&self) -> Result<Vec<Node>> {
-        retry(async || self.client.get(&["nodes"]).json().await).await
+        self.retry(async || self.client.get(&["nodes"]).json().await).await
     }
 
     /// By name or id.
     pub(super) async fn node(&self, name: &str) -> Result<Node> {
-        retry(async || self.client.get(&["nodes", name]).json().await).await
+        self.retry(async || self.client.get(&["nodes", name]).json().await).await
     }
 
     pub(super) async fn change(&self, id: &str, edit: impl Fn(&mut NodeSpec)) -> Result<()> {
@@ -99,7 +105,7 @@ impl Cluster {
             edit(spec);
             Ok(*spec != before)
         };
-        retry(async || change(&self.client, id, &differs).await).await.map(drop)
+        self.retry(async || change(&self.client, id, &differs).await).await.map(drop)
     }
 
     /// Sets a label, unless the node has it already.
@@ -175,7 +181,7 @@ impl Cluster {
             return Ok(None);
         }
         let ask = async || self.client.get(&["swarm", "unlockkey"]).json::<UnlockKey>().await;
-        Ok(Some(retry(ask).await?).filter(|key| !key.unlock_key.0.is_empty()))
+        Ok(Some(self.retry(ask).await?).filter(|key| !key.unlock_key.0.is_empty()))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Whether the cluster can spare a node, and whether it has recovered from that node's absence.
 
 use super::cluster::{Cluster, is_reachable_manager, name};
-use super::progress::{retry, say, wait_for};
+use super::progress::{say, wait_for};
 use crate::error::{CliError, Result};
 use futures_util::{StreamExt as _, stream};
 use shoal_wire::docker::node::{Node, NodeState};
@@ -20,7 +20,8 @@ pub(super) struct Baseline(BTreeMap<String, u64>);
 
 impl Baseline {
     pub(super) async fn of(cluster: &Cluster) -> Result<Self> {
-        let known = retry(async || problems(cluster, &cluster.nodes().await?).await).await?;
+        let known =
+            cluster.retry(async || problems(cluster, &cluster.nodes().await?).await).await?;
         known.keys().for_each(|problem| say("WARNING", problem));
         Ok(Self(known))
     }
@@ -100,7 +101,8 @@ pub(super) async fn quorum_loss(cluster: &Cluster, node: &Node) -> Result<Option
     if !is_reachable_manager(&node) {
         return Ok(None);
     }
-    let loss = retry(async || cluster.client.v1(&WHAT_IF, &[&node.id]).send().await).await?;
+    let loss =
+        cluster.retry(async || cluster.client.v1(&WHAT_IF, &[&node.id]).send().await).await?;
     Ok((!loss.keeps_quorum).then(|| {
         let NodeLoss { managers, managers_left, .. } = loss;
         format!("the quorum would be lost: {managers_left} of {managers} managers would be left, and it takes a majority")

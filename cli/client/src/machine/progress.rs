@@ -1,18 +1,16 @@
 //! Reports of progress and failure, and waiting for a condition.
 
 use crate::error::{CliError, Result};
+use crate::wait::{Changes, Look, wait_until};
 use shoal_model::error::printable;
-use shoal_wire::v1::ErrorCode;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 const LINE_CHARS_MAX: usize = 600;
 const LINES_MAX: usize = 30;
 const POLL_PERIOD: Duration = Duration::from_millis(250);
 /// Longest time for one look at a condition.
-const LOOK_MAX: Duration = Duration::from_secs(40);
-/// Long enough for an election.
-const RETRY_MAX: Duration = Duration::from_secs(30);
+pub(super) const LOOK_MAX: Duration = Duration::from_secs(40);
 
 /// Prints what is happening to a machine.
 pub(super) fn say(machine: &str, text: &str) {
@@ -54,31 +52,15 @@ pub(super) async fn wait_for<T>(
     mut look: impl AsyncFnMut() -> Result<T>,
 ) -> Result<T> {
     let end = Instant::now() + limit;
-    loop {
-        match within(LOOK_MAX, look()).await {
-            Ok(found) => return Ok(found),
-            Err(last) if Instant::now() >= end => {
-                let (seconds, last) = (limit.as_secs(), describe(&last));
-                return Err(CliError::Refused(format!("waited {seconds} s for {what}: {last}")));
-            }
-            Err(_) => sleep(POLL_PERIOD).await,
+    wait_until(Changes::every(POLL_PERIOD), async || match within(LOOK_MAX, look()).await {
+        Ok(found) => Ok(Look::Done(found)),
+        Err(last) if Instant::now() >= end => {
+            let seconds = limit.as_secs();
+            Err(CliError::Refused(format!("waited {seconds} s for {what}: {}", describe(&last))))
         }
-    }
-}
-
-/// Repeats a request while the leader changes or the connection is down. It must be safe to repeat.
-pub(super) async fn retry<T>(mut request: impl AsyncFnMut() -> Result<T>) -> Result<T> {
-    let attempt = async || match request().await {
-        Err(
-            error @ (CliError::Protocol(_)
-            | CliError::Daemon {
-                code: ErrorCode::Unavailable | ErrorCode::OutcomeUnknown,
-                ..
-            }),
-        ) => Err(error),
-        outcome => Ok(outcome),
-    };
-    wait_for("the cluster", RETRY_MAX, attempt).await?
+        Err(_) => Ok(Look::Pending),
+    })
+    .await
 }
 
 #[cfg(test)]

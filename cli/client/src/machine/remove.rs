@@ -4,7 +4,7 @@
 
 use super::cluster::{Cluster, Found, is_reachable_manager, name};
 use super::health::Baseline;
-use super::progress::{describe, failure, retry, say, wait_for};
+use super::progress::{describe, failure, say, wait_for};
 use super::remote::{INACTIVE, LEAVING_FILE, Machine, SHOAL};
 use crate::args::GlobalFlags;
 use crate::args::machine::RemoveArgs;
@@ -108,7 +108,7 @@ async fn machine_of(cluster: &Cluster, node: &Node) -> Result<Option<Machine>> {
 async fn remove_record(cluster: &Cluster, id: &str) -> Result<()> {
     let delete =
         async || cluster.client.delete(&["nodes", id]).query(&[("force", true)]).warnings().await;
-    retry(delete).await?.iter().for_each(|text| say("WARNING", text));
+    cluster.retry(delete).await?.iter().for_each(|text| say("WARNING", text));
     Ok(())
 }
 
@@ -117,7 +117,7 @@ async fn check_removal(cluster: &Cluster, id: &str, purge: bool) -> Result<()> {
     let removal = MachineRemoval { purge };
     let check = async || cluster.client.v1(&CHECK_REMOVAL, &[id]).body(&removal).send().await;
     let other_way = "look at `shoal volume ls --cluster`, and add --force";
-    retry(check).await.map_err(|error| error.or_old_daemon(other_way))
+    cluster.retry(check).await.map_err(|error| error.or_old_daemon(other_way))
 }
 
 /// Turns to another manager, for this command and for the user's later ones.

@@ -79,7 +79,7 @@ impl From<CliError> for Failure {
     fn from(error: CliError) -> Self {
         match error {
             CliError::Daemon { status, code, message } => {
-                Self { status, code, message, needs_login: false }
+                Self { status: status.as_u16(), code, message, needs_login: false }
             }
             CliError::Usage(_) | CliError::Refused(_) | CliError::EmptyName => {
                 Self::invalid(chain(&error))

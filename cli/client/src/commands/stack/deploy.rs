@@ -10,6 +10,7 @@ use base64::prelude::{BASE64_URL_SAFE, Engine as _};
 use shoal_compose::{Condition, Service, Stack};
 use shoal_model::secret::SecretKind;
 use shoal_wire::docker::service as docker;
+use shoal_wire::v1::ErrorCode;
 use shoal_wire::v1::stack::{
     DEPLOY, Dependency, DependencyCondition, DeployOptions, DeployRequest, Deployed, StackNetwork,
     StackSecret, StackService,
@@ -25,7 +26,7 @@ pub(super) async fn deploy(client: &Client, args: &DeployArgs) -> Result<()> {
     check_prune(&stack, &options)?;
     // Read first, so that a deployment that overtakes this one during its builds is not overwritten.
     let follows = match watch::status(client, &args.stack).await {
-        Err(CliError::Daemon { status: 404, .. }) => None,
+        Err(CliError::Daemon { code: ErrorCode::NotFound, .. }) => None,
         status => status?.versions.pop().map(|version| version.deployment_id),
     };
     let present: Vec<docker::Service> = client.get(&["services"]).json().await?;
@@ -63,9 +64,18 @@ pub(super) fn drop_repeated(warnings: &mut Vec<String>, told: &[String]) {
 
 fn refusal(error: CliError) -> CliError {
     match error {
-        CliError::Daemon { status: 400 | 404 | 409, message, .. } => {
-            CliError::Refused(format!("{message}\nNothing was changed."))
-        }
+        CliError::Daemon {
+            code:
+                ErrorCode::InvalidArgument
+                | ErrorCode::FailedPrecondition
+                | ErrorCode::ResourceExhausted
+                | ErrorCode::NotFound
+                | ErrorCode::AlreadyExists
+                | ErrorCode::OutOfDate
+                | ErrorCode::Conflict,
+            message,
+            ..
+        } => CliError::Refused(format!("{message}\nNothing was changed.")),
         other => other,
     }
 }

@@ -2,11 +2,12 @@
 
 use super::objects::{Object, check_name, of_stack, warn};
 use crate::client::Client;
-use crate::commands::converge::{Changes, LOOK_AGAIN};
 use crate::commands::print;
 use crate::error::{CliError, Result};
+use crate::wait::{Changes, Look, retry, wait_until};
 use shoal_wire::docker::node::{Node, NodeState};
 use shoal_wire::docker::task::{Task, TaskState};
+use shoal_wire::v1::ErrorCode;
 use shoal_wire::v1::stack::FORGET;
 use shoal_wire::v1::volume::LIST;
 use std::ops::RangeInclusive;
@@ -51,7 +52,7 @@ pub(super) async fn remove(client: &Client, stack: &str, detach: bool) -> Result
 async fn remove_one(client: &Client, kind: &str, object: &Object) -> Result<()> {
     print(&format!("Removing {kind} {}\n", object.name()))?;
     match client.delete(&[&format!("{kind}s"), &object.id]).send().await {
-        Err(CliError::Daemon { status: 404, .. }) => Ok(()),
+        Err(CliError::Daemon { code: ErrorCode::NotFound, .. }) => Ok(()),
         other => other,
     }
 }
@@ -67,18 +68,16 @@ async fn tasks_ended(client: &Client, services: &[Object]) -> Result<()> {
     if services.is_empty() {
         return Ok(());
     }
-    let mut changes = Changes::open(client, "").await;
-    loop {
-        let mut nodes: Vec<Node> = client.get(&["nodes"]).json().await?;
+    wait_until(Changes::watch(client, "service,task", None).await, async || {
+        let mut nodes: Vec<Node> = retry(client, || client.get(&["nodes"]).json()).await?;
         nodes.retain(|node| node.status.state != NodeState::Down);
         let is_alive = |task: &Task| {
             ALIVE.contains(&task.status.state)
                 && services.iter().any(|service| service.id == task.service_id)
                 && nodes.iter().any(|node| node.id == task.node_id)
         };
-        if !client.get(&["tasks"]).json::<Vec<Task>>().await?.iter().any(is_alive) {
-            return Ok(());
-        }
-        changes.after_a_pause(LOOK_AGAIN).await;
-    }
+        let tasks: Vec<Task> = retry(client, || client.get(&["tasks"]).json()).await?;
+        Ok(if tasks.iter().any(is_alive) { Look::Pending } else { Look::Done(()) })
+    })
+    .await
 }

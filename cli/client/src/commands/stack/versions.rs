@@ -8,6 +8,7 @@ use crate::error::{CliError, Result};
 use crate::local_time;
 use crate::render::list::{self, ListStyle};
 use crate::render::plan::printable;
+use crate::wait::retry;
 use serde::Serialize;
 use shoal_model::Timestamp;
 use shoal_wire::v1::stack::{CONTENT, ContentQuery, ROLL_BACK, RollbackRequest, StackContent};
@@ -97,7 +98,7 @@ pub(super) async fn roll_back(
 }
 
 pub(super) async fn wait(client: &Client, stack: &str, quiet: bool) -> Result<()> {
-    let status = crate::commands::converge::patiently(|| watch::status(client, stack)).await?;
+    let status = retry(client, || watch::status(client, stack)).await?;
     let id = status.versions.last().map(|it| it.deployment_id.as_str()).unwrap_or_default();
     watch::follow(client, stack, id, false, quiet).await
 }

@@ -4,13 +4,15 @@ use super::board::Board;
 use super::objects::warn;
 use crate::args::stack::WaitFlags;
 use crate::client::Client;
-use crate::commands::converge::{self, Changes, LOOK_AGAIN};
+use crate::commands::converge;
 use crate::commands::explain::harmless;
 use crate::commands::reasons::Reasons;
 use crate::commands::{plan, print, spread};
 use crate::error::{CliError, Result};
 use crate::render::list;
 use crate::spec::parse;
+use crate::wait::{Changes, Look, retry, wait_until};
+use shoal_wire::v1::ErrorCode;
 use shoal_wire::v1::plan::Plan;
 use shoal_wire::v1::progress::{PROGRESS, Phase};
 use shoal_wire::v1::stack::{
@@ -93,43 +95,45 @@ struct Watcher<'a> {
 
 impl Watcher<'_> {
     async fn run(&mut self, deployment_id: &str) -> Result<()> {
-        let mut changes = Changes::open(self.client, "").await;
-        loop {
-            let status = match converge::patiently(|| status(self.client, self.stack)).await {
-                Err(CliError::Daemon { status: 404, .. }) => {
-                    return Err(self.lost("it was removed"));
-                }
-                status => status?,
-            };
-            let current = status.versions.last().cloned().unwrap_or_default();
-            if current.deployment_id != deployment_id {
-                let own = status.versions.iter().find(|it| it.deployment_id == deployment_id);
-                if own.is_some_and(|own| own.state == DeploymentState::Completed) {
-                    return Ok(());
-                }
-                let why =
-                    format!("another deployment has taken over, with version {}", current.version);
-                return Err(self.lost(&why));
+        let changes = Changes::watch(self.client, "service,task", None).await;
+        wait_until(changes, async || self.look(deployment_id).await).await
+    }
+
+    async fn look(&mut self, deployment_id: &str) -> Result<Look<()>> {
+        let status = match retry(self.client, || status(self.client, self.stack)).await {
+            Err(CliError::Daemon { code: ErrorCode::NotFound, .. }) => {
+                return Err(self.lost("it was removed"));
             }
-            self.show(&status).await?;
-            let waiting = || status.services.iter().filter(|it| it.stage == Stage::Waiting);
-            match current.state {
-                DeploymentState::Preparing => {}
-                DeploymentState::Releasing if !self.detach => {}
-                DeploymentState::Releasing if !is_held_up(&status) => {}
-                _ => {
-                    self.board.clear();
-                    for it in waiting().filter(|_| self.detach && !self.quiet) {
-                        eprintln!("Service {} is {}; the cluster goes on", it.name, it.status);
-                    }
-                    return self.verdict(&status);
-                }
+            status => status?,
+        };
+        let current = status.versions.last().cloned().unwrap_or_default();
+        if current.deployment_id != deployment_id {
+            let own = status.versions.iter().find(|it| it.deployment_id == deployment_id);
+            if own.is_some_and(|own| own.state == DeploymentState::Completed) {
+                return Ok(Look::Done(()));
             }
-            // Only changes of services and tasks are announced, and the last steps of a deployment make none.
-            let mut progress = status.services.iter().filter_map(|it| it.progress.as_ref());
-            let is_busy = !self.detach && progress.any(|it| it.phase == Phase::Converging);
-            changes.after_a_pause(if is_busy { LOOK_AGAIN } else { converge::SOON }).await;
+            let why =
+                format!("another deployment has taken over, with version {}", current.version);
+            return Err(self.lost(&why));
         }
+        self.show(&status).await?;
+        let waiting = || status.services.iter().filter(|it| it.stage == Stage::Waiting);
+        match current.state {
+            DeploymentState::Preparing => {}
+            DeploymentState::Releasing if !self.detach => {}
+            DeploymentState::Releasing if !is_held_up(&status) => {}
+            _ => {
+                self.board.clear();
+                for it in waiting().filter(|_| self.detach && !self.quiet) {
+                    eprintln!("Service {} is {}; the cluster goes on", it.name, it.status);
+                }
+                return self.verdict(&status).map(Look::Done);
+            }
+        }
+        // Only changes of services and tasks are announced, and the last steps of a deployment make none.
+        let mut progress = status.services.iter().filter_map(|it| it.progress.as_ref());
+        let is_busy = !self.detach && progress.any(|it| it.phase == Phase::Converging);
+        Ok(if is_busy { Look::Pending } else { Look::Soon })
     }
 
     fn lost(&mut self, why: &str) -> CliError {

@@ -1,12 +1,14 @@
 //! `volume backup`
 
-use super::follow::{Watch, apply, change_policy, find, how_to_cancel, interruptible, new_id};
+use super::follow::{
+    Step, apply, change_policy, find, how_to_cancel, interruptible, new_id, watch,
+};
 use crate::args::volume::{BackupArgs, BackupFlags};
 use crate::client::Client;
-use crate::commands::converge::patiently;
 use crate::commands::print;
 use crate::error::{CliError, Result};
 use crate::render::volumes::{size, snapshot_id, span, verdict};
+use crate::wait::retry;
 use shoal_wire::docker::volume_policy::VolumePolicy;
 use shoal_wire::v1::volume::{BACK_UP, CHECK, FinishedBackup, HolderState, NewBackup, Volume};
 
@@ -70,32 +72,32 @@ fn set(policy: &mut VolumePolicy, flags: &BackupFlags, name: &str) -> Result<()>
 
 async fn check(client: &Client, volume: &Volume, detach: bool) -> Result<()> {
     let request = NewBackup { id: new_id()? };
-    patiently(|| client.v1(&CHECK, &[&volume.id]).body(&request).send()).await?;
+    retry(client, || client.v1(&CHECK, &[&volume.id]).body(&request).send()).await?;
     if detach {
         return Ok(());
     }
-    let mut watch = Watch::new(client, &volume.id);
-    loop {
-        let now = watch.next().await?;
+    watch(client, &volume.id, |now| {
         let last = now.checks.last.as_ref().map(|check| &check.id);
         if now.checks.running.is_none() || last == Some(&request.id) {
             let what = format!("volume `{}`", now.name);
-            return print(&verdict(&now.checks, &what).map_err(CliError::Refused)?);
+            return print(&verdict(&now.checks, &what).map_err(CliError::Refused)?).map(Step::Done);
         }
-        watch.say(&now, held_up(&now, &format!("checking the repository on {}", now.node)));
-    }
+        Ok(Step::Pending(held_up(now, &format!("checking the repository on {}", now.node))))
+    })
+    .await
 }
 
 async fn make(client: &Client, volume: &Volume, detach: bool) -> Result<()> {
-    let mut watch = Watch::new(client, &volume.id);
     // The request would replace a backup that is running, and that one may lack the latest writes.
-    let mut now = watch.next().await?;
-    while now.running_backup.is_some() && !detach {
-        watch.say(&now, held_up(&now, "waiting for the backup that is running"));
-        now = watch.next().await?;
-    }
+    let now = watch(client, &volume.id, |now| {
+        if now.running_backup.is_some() && !detach {
+            return Ok(Step::Pending(held_up(now, "waiting for the backup that is running")));
+        }
+        Ok(Step::Done(now.clone()))
+    })
+    .await?;
     let request = NewBackup { id: new_id()? };
-    patiently(|| client.v1(&BACK_UP, &[&volume.id]).body(&request).send()).await?;
+    retry(client, || client.v1(&BACK_UP, &[&volume.id]).body(&request).send()).await?;
     let along = taken_along(client, &now, &request.id).await?;
     if detach {
         return Ok(());
@@ -133,24 +135,20 @@ async fn taken_along(client: &Client, volume: &Volume, id: &String) -> Result<Ve
 
 /// Waits for the end of the backup `id`, and shows it.
 async fn follow(client: &Client, volume: &Volume, id: &String) -> Result<()> {
-    let mut watch = Watch::new(client, &volume.id);
-    loop {
-        let now = watch.next().await?;
+    watch(client, &volume.id, |now| {
         if let Some(made) = now.last_backup.as_ref().filter(|made| made.id == *id) {
-            return report(&now, made);
+            return report(now, made).map(Step::Done);
         }
         let why = match now.failed_backup.as_ref().filter(|failed| failed.id == *id) {
             Some(failed) => failed.reason.as_str(),
             None if now.running_backup.as_ref() != Some(id) => {
                 "it was given up, because the volume or its settings have changed"
             }
-            None => {
-                watch.say(&now, held_up(&now, &format!("backing up on {}", now.node)));
-                continue;
-            }
+            None => return Ok(Step::Pending(held_up(now, &format!("backing up on {}", now.node)))),
         };
-        return Err(CliError::Refused(format!("the backup of `{}` failed: {why}", now.name)));
-    }
+        Err(CliError::Refused(format!("the backup of `{}` failed: {why}", now.name)))
+    })
+    .await
 }
 
 fn held_up(volume: &Volume, text: &str) -> String {

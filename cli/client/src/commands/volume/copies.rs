@@ -1,6 +1,6 @@
 //! `volume update`
 
-use super::follow::{Watch, apply, change_policy, find, interruptible, stopped};
+use super::follow::{Step, apply, change_policy, find, interruptible, stopped, watch};
 use crate::args::volume::{CopyFlags, UpdateArgs};
 use crate::client::Client;
 use crate::commands::print;
@@ -131,9 +131,8 @@ fn set_size(policy: &mut VolumePolicy, flags: &CopyFlags, name: &str) -> Result<
 
 /// Waits until the volume is as safe as its policy asks.
 async fn wait(client: &Client, before: &Volume, has_copies: bool) -> Result<()> {
-    let (mut watch, mut fine_at) = (Watch::new(client, &before.id), Instant::now());
-    loop {
-        let now = watch.next().await?;
+    let mut fine_at = Instant::now();
+    watch(client, &before.id, |now| {
         let name = &now.name;
         let what = if has_copies { "copies" } else { "snapshots" };
         if !needs_snapshots(&now.policy) || (has_copies && now.policy.copies.is_none()) {
@@ -146,28 +145,29 @@ async fn wait(client: &Client, before: &Volume, has_copies: bool) -> Result<()> 
                 "the conversion of `{name}` failed: {why}\nThe data is as it was, and has no {what}."
             )));
         }
-        let Some(step) = awaited(&now) else {
+        let Some(step) = awaited(now) else {
             let stop = ended.filter(|_| !now.used_by.is_empty()).map(|it| stopped(it.stopped_ms));
             let nodes = Vec::from_iter(now.copies.iter().map(|it| it.node.as_str())).join(", ");
             let armed = if now.failover_armed { " Failover is armed." } else { "" };
             let stop = stop.unwrap_or_default();
             if !has_copies {
-                return print(&format!("Volume `{name}` has snapshots.{stop}\n"));
+                return print(&format!("Volume `{name}` has snapshots.{stop}\n")).map(Step::Done);
             }
-            return print(&format!("Volume `{name}` is copied to {nodes}.{armed}{stop}\n"));
+            return print(&format!("Volume `{name}` is copied to {nodes}.{armed}{stop}\n")).map(Step::Done);
         };
-        watch.say(&now, step);
-        let patience = if now.problem.is_some() { VERDICT_MAX } else { PROBLEM_MAX };
-        match problem(&now) {
+        let grace = if now.problem.is_some() { VERDICT_MAX } else { PROBLEM_MAX };
+        match problem(now) {
             None => fine_at = Instant::now(),
-            Some(why) if fine_at.elapsed() > patience => {
+            Some(why) if fine_at.elapsed() > grace => {
                 return Err(CliError::Refused(format!(
                     "volume `{name}`: {why}\nThe settings are stored, and the cluster keeps trying."
                 )));
             }
             Some(_) => {}
         }
-    }
+        Ok(Step::Pending(step))
+    })
+    .await
 }
 
 fn awaited(volume: &Volume) -> Option<String> {

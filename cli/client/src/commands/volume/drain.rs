@@ -2,8 +2,8 @@
 
 use super::{follow, replace};
 use crate::client::Client;
-use crate::commands::converge::patiently;
 use crate::error::{CliError, Result};
+use crate::wait::retry;
 use shoal_wire::v1::review::HELD_VOLUMES;
 use shoal_wire::v1::volume::Volume;
 
@@ -29,7 +29,7 @@ pub(crate) async fn move_away(client: &Client, node_id: &str) -> Result<()> {
 }
 
 async fn held(client: &Client, node_id: &str) -> Result<Vec<Volume>> {
-    let volumes = patiently(|| client.v1(&HELD_VOLUMES, &[node_id]).send()).await;
+    let volumes = retry(client, || client.v1(&HELD_VOLUMES, &[node_id]).send()).await;
     volumes.map_err(|error| error.or_old_daemon("move each volume with `shoal volume move`"))
 }
 

@@ -3,10 +3,10 @@
 use crate::client::Client;
 use crate::commands::change::{Attempt, until_current};
 use crate::commands::container::print_warnings;
-use crate::commands::converge::{Changes, LOOK_AGAIN, patiently};
 use crate::commands::{print, until_interrupted};
 use crate::error::{CliError, INTERRUPTED, OLD_DAEMON, Result};
 use crate::render::volumes;
+use crate::wait::{Changes, Look, is_retryable, retry, retry_for, wait_until};
 use shoal_model::OperationId;
 use shoal_wire::docker::volume_policy::{Settings, VolumePolicy};
 use shoal_wire::v1::review::REVIEW_POLICY;
@@ -31,7 +31,7 @@ pub(crate) fn new_id() -> Result<String> {
 }
 
 pub(super) async fn find(client: &Client, name: &str) -> Result<Volume> {
-    patiently(|| client.v1(&INSPECT, &[name]).send()).await
+    retry(client, || client.v1(&INSPECT, &[name]).send()).await
 }
 
 /// Ctrl-C only ends the waiting. It is a failure, so that a script does not go on as if the work were done.
@@ -76,7 +76,7 @@ pub(super) async fn change_policy(
         let written = if change.policy == change.before {
             Ok(())
         } else {
-            patiently(|| client.v1(&SET_POLICY, &[&volume.id]).body(&change).send()).await
+            retry(client, || client.v1(&SET_POLICY, &[&volume.id]).body(&change).send()).await
         };
         if written.is_ok() {
             print_warnings(&warnings);
@@ -87,7 +87,7 @@ pub(super) async fn change_policy(
 }
 
 async fn policy_warnings(client: &Client, id: &str, change: &PolicyChange) -> Result<Vec<String>> {
-    match patiently(|| client.v1(&REVIEW_POLICY, &[id]).body(&change.policy).send()).await {
+    match retry(client, || client.v1(&REVIEW_POLICY, &[id]).body(&change.policy).send()).await {
         Ok(answer) => Ok(answer.warnings),
         Err(error) if error.is_not_found() => {
             Ok(Vec::from_iter((change.policy != change.before).then(|| OLD_DAEMON.to_owned())))
@@ -96,74 +96,63 @@ async fn policy_warnings(client: &Client, id: &str, change: &PolicyChange) -> Re
     }
 }
 
-/// One volume, as it changes.
-pub(super) struct Watch<'a> {
-    client: &'a Client,
-    id: &'a str,
-    changes: Option<Changes>,
-    said: String,
+/// How the work on a volume stands.
+pub(super) enum Step<T> {
+    Done(T),
+    /// What is going on. It is shown unless it is empty, or was shown last.
+    Pending(String),
 }
 
-impl<'a> Watch<'a> {
-    pub(super) fn new(client: &'a Client, id: &'a str) -> Self {
-        Self { client, id, changes: None, said: String::new() }
-    }
-
-    /// The volume: at once the first time, and then after a change or a short while.
-    pub(super) async fn next(&mut self) -> Result<Volume> {
-        match &mut self.changes {
-            Some(changes) => changes.after_a_pause(LOOK_AGAIN).await,
-            None => self.changes = Some(Changes::of(self.client, "volume", "").await),
-        }
-        let began = Instant::now();
-        loop {
-            match self.client.v1(&INSPECT, &[self.id]).send().await {
-                Err(
-                    error @ (CliError::Daemon { status: 503, .. }
-                    | CliError::Connect { .. }
-                    | CliError::Protocol(_)),
-                ) => {
-                    if began.elapsed() > NO_ANSWER_MAX {
-                        let hint = "What has begun goes on: see `shoal volume ls --cluster`";
-                        return Err(CliError::Refused(format!("{error}\n{hint}")));
-                    }
-                    tokio::time::sleep(LOOK_AGAIN).await;
+/// Gives `judge` the volume at once, and then after each change, until it is done or fails.
+pub(super) async fn watch<T>(
+    client: &Client,
+    id: &str,
+    mut judge: impl FnMut(&Volume) -> Result<Step<T>>,
+) -> Result<T> {
+    let mut shown = String::new();
+    wait_until(Changes::watch(client, "volume", None).await, async || {
+        let volume =
+            match retry_for(client, NO_ANSWER_MAX, || client.v1(&INSPECT, &[id]).send()).await {
+                Err(error) if is_retryable(&error, client.has_had_answer()) => {
+                    let hint = "What has begun goes on: see `shoal volume ls --cluster`";
+                    return Err(CliError::Refused(format!("{error}\n{hint}")));
                 }
-                Err(CliError::Daemon { status: 404, .. }) => {
+                Err(error) if error.is_not_found() => {
                     return Err(CliError::refused("the volume was removed from the cluster"));
                 }
-                answer => return answer,
+                answer => answer?,
+            };
+        match judge(&volume)? {
+            Step::Done(found) => return Ok(Look::Done(found)),
+            Step::Pending(text) if text.is_empty() || text == shown => {}
+            Step::Pending(text) => {
+                eprintln!("{}: {text}", volume.name);
+                shown = text;
             }
         }
-    }
-
-    /// Shows a step, unless it is the one that was shown last.
-    pub(super) fn say(&mut self, volume: &Volume, text: String) {
-        if text != self.said {
-            eprintln!("{}: {text}", volume.name);
-            self.said = text;
-        }
-    }
+        Ok(Look::Pending)
+    })
+    .await
 }
 
 /// Shows the steps of the operation `id` and its result.
 pub(super) async fn operation(client: &Client, before: &Volume, id: &str) -> Result<()> {
-    let mut watch = Watch::new(client, &before.id);
-    let (mut volume, ended) = loop {
-        let volume = watch.next().await?;
-        if let Some(ended) = volume.last_operation.clone().filter(|it| it.id == id) {
-            break (volume, ended);
+    let (volume, ended) = watch(client, &before.id, |volume| {
+        if let Some(ended) = volume.last_operation.clone().filter(|ended| ended.id == id) {
+            return Ok(Step::Done((volume.clone(), ended)));
         }
-        let Some(operation) = volume.operation.as_ref().filter(|it| it.id == id) else {
+        let Some(operation) = volume.operation.as_ref().filter(|running| running.id == id) else {
             return Err(CliError::Refused(format!(
                 "another operation on volume `{0}` has taken the place of this one: see `shoal \
                  volume inspect --cluster {0}`",
                 volume.name
             )));
         };
-        watch.say(&volume, volumes::step(&volume, operation));
-    };
-    let (name, kind) = (volume.name.clone(), word(&ended.kind));
+        Ok(Step::Pending(volumes::step(volume, operation)))
+    })
+    .await?;
+    let name = &volume.name;
+    let kind = word(&ended.kind);
     if let Some(why) = &ended.error {
         let state = if volume.awaits_data {
             "The volume has no data: repeat the command, or use `shoal volume rm --cluster`."
@@ -184,15 +173,17 @@ pub(super) async fn operation(client: &Client, before: &Volume, id: &str) -> Res
     let began = Instant::now();
     // Another operation may have ended between `before` and the beginning of this one.
     let replaced = volume.former.iter().map(|former| former.epoch).max().max(Some(before.epoch));
-    while let Some(former) = volume.former.iter().find(|it| it.kept && Some(it.epoch) == replaced) {
+    watch(client, &before.id, |volume| {
+        let kept =
+            volume.former.iter().find(|former| former.kept && Some(former.epoch) == replaced);
+        let Some(former) = kept else { return Ok(Step::Done(())) };
         let is_coming = before.node_state == Some(HolderState::Ready) && former.name.is_none();
-        if !is_coming || began.elapsed() > ASIDE_WAIT_MAX {
-            print(&format!("{}\n", volumes::set_aside(&volume, former)))?;
-            break;
+        if is_coming && began.elapsed() <= ASIDE_WAIT_MAX {
+            return Ok(Step::Pending(String::new()));
         }
-        volume = watch.next().await?;
-    }
-    Ok(())
+        print(&format!("{}\n", volumes::set_aside(volume, former))).map(Step::Done)
+    })
+    .await
 }
 
 pub(super) fn stopped(ms: u64) -> String {

@@ -20,6 +20,7 @@ use crate::render::list::{self, Column};
 use crate::render::{disk_usage, human, volumes};
 use crate::spec::parse;
 use shoal_wire::docker::volume::{Volume, VolumeCreate, VolumeList};
+use shoal_wire::v1::ErrorCode;
 use shoal_wire::v1::volume::{INSPECT, LIST, REMOVE, SET_ASIDE};
 use std::time::{Duration, SystemTime};
 
@@ -85,7 +86,10 @@ pub(crate) async fn dispatch(client: &Client, command: VolumeCommand) -> Result<
 
 /// Adds to "no such volume" where it is, if the cluster knows that.
 async fn or_elsewhere<T>(client: &Client, name: &str, answer: Result<T>) -> Result<T> {
-    let Err(CliError::Daemon { status: 404, code, mut message }) = answer else { return answer };
+    let Err(CliError::Daemon { status, code: code @ ErrorCode::NotFound, mut message }) = answer
+    else {
+        return answer;
+    };
     let asked = tokio::time::timeout(HINT_WAIT_MAX, client.v1(&INSPECT, &[name]).send()).await;
     if let Ok(Ok(volume)) = asked {
         let node = volume.node;
@@ -93,7 +97,7 @@ async fn or_elsewhere<T>(client: &Client, name: &str, answer: Result<T>) -> Resu
             " on this node; the cluster has it on `{node}`: see `shoal volume inspect --cluster {name}`"
         );
     }
-    Err(CliError::Daemon { status: 404, code, message })
+    Err(CliError::Daemon { status, code, message })
 }
 
 async fn ls(client: &Client, args: ListArgs) -> Result<()> {
@@ -146,7 +150,7 @@ async fn ls_cluster(client: &Client, args: ListArgs) -> Result<()> {
 async fn ls_set_aside(client: &Client) -> Result<()> {
     let all = match client.v1(&SET_ASIDE, &[]).send().await {
         // A manager of 0.1.0 has no such list.
-        Err(CliError::Daemon { status: 404, .. }) => Vec::new(),
+        Err(CliError::Daemon { code: ErrorCode::NotFound, .. }) => Vec::new(),
         answer => answer?,
     };
     if all.is_empty() {

@@ -3,10 +3,11 @@
 use super::follow::{self, find, how_to_cancel, interruptible, new_id};
 use crate::args::volume::{AdoptArgs, PlaceFlags, ReplaceArgs, VolumeArg};
 use crate::client::Client;
-use crate::commands::converge::patiently;
 use crate::commands::print;
 use crate::error::{CliError, Result};
 use crate::render::volumes;
+use crate::wait::retry;
+use shoal_wire::v1::ErrorCode;
 use shoal_wire::v1::volume::{
     ACKNOWLEDGE, ADOPT, Adoption, CANCEL, LIST, NewOperation, OperationKind, START, StandbyCopy,
     Volume,
@@ -23,7 +24,7 @@ async fn start(
     let PlaceFlags { ref node, node_is_off, force } = *place;
     let request =
         NewOperation { id: new_id()?, kind, node: node.clone(), node_is_off, force, backup: None };
-    patiently(|| client.v1(&START, &[&volume.id]).body(&request).send()).await?;
+    retry(client, || client.v1(&START, &[&volume.id]).body(&request).send()).await?;
     Ok(request.id)
 }
 
@@ -44,7 +45,7 @@ pub(super) async fn move_to(
     detach: bool,
 ) -> Result<()> {
     let place = PlaceFlags { node, node_is_off: false, force: false };
-    let before = patiently(|| client.v1(&LIST, &[]).send()).await?;
+    let before = retry(client, || client.v1(&LIST, &[]).send()).await?;
     let id = start(client, volume, OperationKind::Move, &place).await?;
     follow_all(client, (volume, &id), &before, detach).await
 }
@@ -56,7 +57,7 @@ pub(super) async fn follow_all(
     before: &[Volume],
     detach: bool,
 ) -> Result<()> {
-    let all = patiently(|| client.v1(&LIST, &[]).send()).await?;
+    let all = retry(client, || client.v1(&LIST, &[]).send()).await?;
     let began = all.iter().filter_map(latest).find(|(own, _)| *own == id).map(|(_, at)| at);
     let mut others = Vec::new();
     for other in all.iter().filter(|other| other.id != volume.id) {
@@ -110,7 +111,7 @@ async fn replace(
     kind: OperationKind,
     args: &ReplaceArgs,
 ) -> Result<()> {
-    let before = patiently(|| client.v1(&LIST, &[]).send()).await?;
+    let before = retry(client, || client.v1(&LIST, &[]).send()).await?;
     let id = start(client, volume, kind, &args.place).await?;
     let following = follow_all(client, (volume, &id), &before, args.target.detach);
     interruptible(following, &how_to_cancel(&args.target.volume)).await
@@ -118,16 +119,16 @@ async fn replace(
 
 pub(super) async fn adopt(client: &Client, args: AdoptArgs) -> Result<()> {
     let AdoptArgs { from, node, node_is_off, force, target } = args;
-    let before = patiently(|| client.v1(&LIST, &[]).send()).await?;
+    let before = retry(client, || client.v1(&LIST, &[]).send()).await?;
     let request = Adoption { id: new_id()?, node, from, node_is_off, force };
     let (volume, name) = match find(client, &target.volume).await {
         Ok(volume) => (volume.clone(), volume.id),
-        Err(CliError::Daemon { status: 404, .. }) => {
+        Err(CliError::Daemon { code: ErrorCode::NotFound, .. }) => {
             (Volume { id: request.id.clone(), ..Volume::default() }, target.volume.clone())
         }
         Err(error) => return Err(error),
     };
-    patiently(|| client.v1(&ADOPT, &[&name]).body(&request).send()).await?;
+    retry(client, || client.v1(&ADOPT, &[&name]).body(&request).send()).await?;
     let following = follow_all(client, (&volume, &request.id), &before, target.detach);
     interruptible(following, &how_to_cancel(&target.volume)).await
 }
@@ -137,7 +138,7 @@ pub(super) async fn acknowledge(client: &Client, name: &str) -> Result<()> {
     let Some(at) = &volume.unseen_failover_at else {
         return print(&format!("Volume `{}` has no failover to acknowledge.\n", volume.name));
     };
-    patiently(|| client.v1(&ACKNOWLEDGE, &[&volume.id]).send()).await?;
+    retry(client, || client.v1(&ACKNOWLEDGE, &[&volume.id]).send()).await?;
     print(&format!(
         "The failover of `{}` at {} is acknowledged.\n",
         volume.name,
@@ -155,6 +156,6 @@ pub(super) async fn cancel(client: &Client, name: &str) -> Result<()> {
     let Some(what) = operation.or(backup).or(check) else {
         return Err(CliError::Refused(format!("no operation on volume `{name}` is under way")));
     };
-    patiently(|| client.v1(&CANCEL, &[&volume.id]).send()).await?;
+    retry(client, || client.v1(&CANCEL, &[&volume.id]).send()).await?;
     print(&format!("The {what} of `{}` is cancelled.\n", volume.name))
 }

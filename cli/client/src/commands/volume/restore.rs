@@ -4,12 +4,12 @@ use super::follow::{self, how_to_cancel, interruptible, new_id};
 use crate::archive;
 use crate::args::volume::{BackupsArgs, ChoiceFlags, FetchArgs, Prefer, RestoreArgs};
 use crate::client::{Client, protocol};
-use crate::commands::converge::patiently;
 use crate::commands::print;
 use crate::error::{CliError, Result};
 use crate::render::list::{self, Column, ListStyle};
 use crate::render::{human, volumes};
 use crate::spec::parse;
+use crate::wait::retry;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use futures_util::FutureExt as _;
 use serde_json::json;
@@ -78,7 +78,7 @@ pub(super) async fn restore(client: &Client, args: &RestoreArgs) -> Result<()> {
         node_is_off: args.place.node_is_off,
         force: args.place.force,
     };
-    let before = patiently(|| client.v1(&LIST, &[]).send()).await?;
+    let before = retry(client, || client.v1(&LIST, &[]).send()).await?;
     let mut restores = begin(client, &request).await?;
     if let Some(answer) = ask(&restores, args.all) {
         match answer?.as_str() {
@@ -102,7 +102,7 @@ pub(super) async fn restore(client: &Client, args: &RestoreArgs) -> Result<()> {
 
 /// Sends the request, and shows what has begun. A doubt about one volume comes back as it does with `--all`.
 async fn begin(client: &Client, request: &NewRestore) -> Result<Restores> {
-    let restores = match patiently(|| client.v1(&RESTORE, &[]).body(request).send()).await {
+    let restores = match retry(client, || client.v1(&RESTORE, &[]).body(request).send()).await {
         Err(CliError::Daemon { code: code @ ErrorCode::ChoiceNeeded, message, .. }) => Restores {
             refused: vec![shoal_wire::v1::Error { code, message }],
             ..Restores::default()

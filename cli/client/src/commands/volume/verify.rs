@@ -1,18 +1,18 @@
 //! `volume verify`
 
-use super::follow::{Watch, find, interruptible, new_id};
+use super::follow::{Step, find, interruptible, new_id, watch};
 use crate::args::volume::VolumeArg;
 use crate::client::Client;
-use crate::commands::converge::patiently;
 use crate::commands::print;
 use crate::error::{CliError, Result};
 use crate::render::volumes::{snapshot_id, span};
+use crate::wait::retry;
 use shoal_wire::v1::restore::{NewRehearsal, REHEARSE};
 
 pub(super) async fn verify(client: &Client, args: &VolumeArg) -> Result<()> {
     let volume = find(client, &args.volume).await?;
     let request = NewRehearsal { id: new_id()? };
-    patiently(|| client.v1(&REHEARSE, &[&volume.id]).body(&request).send()).await?;
+    retry(client, || client.v1(&REHEARSE, &[&volume.id]).body(&request).send()).await?;
     if args.detach {
         return Ok(());
     }
@@ -20,9 +20,7 @@ pub(super) async fn verify(client: &Client, args: &VolumeArg) -> Result<()> {
 }
 
 async fn await_end(client: &Client, volume_id: &str, id: &str) -> Result<()> {
-    let mut watch = Watch::new(client, volume_id);
-    loop {
-        let volume = watch.next().await?;
+    watch(client, volume_id, |volume| {
         let name = &volume.name;
         if let Some(proof) = volume.last_rehearsal.as_ref().filter(|proof| proof.id == id) {
             return print(&format!(
@@ -30,18 +28,17 @@ async fn await_end(client: &Client, volume_id: &str, id: &str) -> Result<()> {
                 snapshot_id(&proof.snapshot),
                 proof.node,
                 span(proof.took_ms)
-            ));
+            ))
+            .map(Step::Done);
         }
         let why = match volume.failed_rehearsal.as_ref().filter(|failure| failure.id == id) {
             Some(failure) => failure.reason.as_str(),
             None if volume.running_rehearsal.as_deref() != Some(id) => {
                 "another has taken its place, or the settings have changed"
             }
-            None => {
-                watch.say(&volume, "rehearsing a restore".to_owned());
-                continue;
-            }
+            None => return Ok(Step::Pending("rehearsing a restore".to_owned())),
         };
-        return Err(CliError::Refused(format!("the rehearsal of `{name}` failed: {why}")));
-    }
+        Err(CliError::Refused(format!("the rehearsal of `{name}` failed: {why}")))
+    })
+    .await
 }

@@ -1,0 +1,180 @@
+//! The one loop in which the client waits, and the one rule for which errors are worth another attempt.
+
+use crate::client::{Chunks, Client};
+use crate::error::{CliError, Result};
+use futures_util::StreamExt as _;
+use shoal_wire::v1::ErrorCode;
+use shoal_wire::v1::watch::{WATCH, WatchQuery};
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+/// The least time between two looks, so that a burst of changes counts as one.
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+/// A watch does not announce everything that a command waits for, so it looks again after this time anyway.
+const WATCH_PERIOD: Duration = Duration::from_millis(500);
+/// The pause between two attempts at a request.
+const RETRY_PERIOD: Duration = Duration::from_millis(250);
+/// How long a request is repeated. That is long enough for an election.
+const RETRY_MAX: Duration = Duration::from_secs(30);
+
+/// The result of one look at what a command waits for.
+pub(crate) enum Look<T> {
+    Done(T),
+    /// Look again after the next change.
+    Pending,
+    /// The end is near and will not be announced, so look again without waiting for a change.
+    Soon,
+}
+
+/// Says when to look again.
+pub(crate) struct Changes {
+    /// The daemon's watch. `None` if there is none, or if it has ended.
+    watch: Option<Chunks>,
+    /// The longest time between two looks.
+    period: Duration,
+}
+
+impl Changes {
+    /// Watches objects of some `kinds`, such as `service,task`. With a `service`, only that one and its tasks count.
+    pub(crate) async fn watch(client: &Client, kinds: &str, service: Option<&str>) -> Self {
+        let query = WatchQuery {
+            kinds: Some(kinds.to_owned()),
+            service: service.map(str::to_owned),
+            since: None,
+            changes_only: true,
+        };
+        let watch = client.v1(&WATCH, &[]).query(&query).raw().chunks().await.ok();
+        Self { watch, period: WATCH_PERIOD }
+    }
+
+    /// Goes only by time, for what the watch does not show.
+    pub(crate) const fn every(period: Duration) -> Self {
+        Self { watch: None, period }
+    }
+
+    /// Sets the longest time between two looks.
+    pub(crate) fn or_every(self, period: Duration) -> Self {
+        Self { period, ..self }
+    }
+
+    /// Returns whether a change was announced before `end`.
+    async fn next_before(&mut self, end: Instant) -> bool {
+        if let Some(watch) = &mut self.watch {
+            match timeout_at(end, watch.next()).await {
+                Ok(Some(Ok(_))) => return true,
+                Ok(Some(Err(_)) | None) => self.watch = None,
+                Err(_) => return false,
+            }
+        }
+        sleep_until(end).await;
+        false
+    }
+}
+
+/// Calls `look` at once, and then after each change, until it is done or fails.
+pub(crate) async fn wait_until<T>(
+    mut changes: Changes,
+    mut look: impl AsyncFnMut() -> Result<Look<T>>,
+) -> Result<T> {
+    loop {
+        let longest = match look().await? {
+            Look::Done(found) => return Ok(found),
+            Look::Pending => changes.period,
+            Look::Soon => PAUSE_MIN,
+        };
+        let began = Instant::now();
+        changes.next_before(began + longest).await;
+        while Instant::now() < began + PAUSE_MIN {
+            changes.next_before(began + PAUSE_MIN).await;
+        }
+    }
+}
+
+/// Repeats a request while its error [`is_retryable`], for up to 30 s. The request must be safe to repeat.
+pub(crate) async fn retry<T>(
+    client: &Client,
+    request: impl AsyncFnMut() -> Result<T>,
+) -> Result<T> {
+    retry_for(client, RETRY_MAX, request).await
+}
+
+/// Works like [`retry`], but returns the last error after `limit`.
+pub(crate) async fn retry_for<T>(
+    client: &Client,
+    limit: Duration,
+    mut request: impl AsyncFnMut() -> Result<T>,
+) -> Result<T> {
+    let end = Instant::now() + limit;
+    let attempt = async || match request().await {
+        Err(error) if is_retryable(&error, client.has_had_answer()) && Instant::now() < end => {
+            Ok(Look::Pending)
+        }
+        outcome => outcome.map(Look::Done),
+    };
+    wait_until(Changes::every(RETRY_PERIOD), attempt).await
+}
+
+/// Whether the same request may succeed later: the leader is changing, or the daemon is restarting.
+///
+/// A connection that fails counts only if the daemon `has_answered` before. Otherwise the address or the login is
+/// probably wrong, and the user should hear that at once.
+pub(crate) const fn is_retryable(error: &CliError, has_answered: bool) -> bool {
+    match error {
+        CliError::Connect { .. } | CliError::Protocol(_) => has_answered,
+        _ => matches!(error.code(), Some(ErrorCode::Unavailable | ErrorCode::OutcomeUnknown)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::stream;
+    use hyper::StatusCode;
+    use hyper::body::Bytes;
+
+    /// A wait that went by this period would fail the test.
+    const NEVER: Duration = Duration::from_secs(3_600);
+
+    #[test]
+    fn the_code_decides_about_another_attempt_and_not_the_status() {
+        let status = StatusCode::SERVICE_UNAVAILABLE;
+        let error = |code| CliError::Daemon { status, code, message: String::new() };
+        assert!(is_retryable(&error(ErrorCode::Unavailable), false));
+        assert!(is_retryable(&error(ErrorCode::OutcomeUnknown), false));
+        assert!(!is_retryable(&error(ErrorCode::NotAManager), true));
+    }
+
+    #[test]
+    fn a_broken_connection_is_tried_again_only_if_the_daemon_has_answered() {
+        let refused = CliError::Connect { socket: String::new(), cause: String::new() };
+        for error in [refused, CliError::Protocol(String::new())] {
+            assert!(is_retryable(&error, true));
+            assert!(!is_retryable(&error, false));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_change_leads_to_the_next_look() {
+        let change = stream::iter([Ok(Bytes::new())]).chain(stream::pending());
+        look_twice(Changes { watch: Some(change.boxed()), period: NEVER }, || Look::Pending).await;
+    }
+
+    #[tokio::test]
+    async fn a_near_end_is_not_waited_for_on_the_watch() {
+        let silence = stream::pending().boxed();
+        look_twice(Changes { watch: Some(silence), period: NEVER }, || Look::Soon).await;
+    }
+
+    #[tokio::test]
+    async fn a_wait_goes_on_by_time_when_its_watch_ends() {
+        let ended = stream::empty().boxed();
+        look_twice(Changes { watch: Some(ended), period: PAUSE_MIN }, || Look::Pending).await;
+    }
+
+    async fn look_twice(changes: Changes, first: fn() -> Look<()>) {
+        let mut looks = [first(), Look::Done(())].into_iter();
+        let wait = wait_until(changes, async || Ok(looks.next().unwrap()));
+        tokio::time::timeout(Duration::from_secs(60), wait).await.unwrap().unwrap();
+        assert!(looks.next().is_none());
+    }
+}
