@@ -38,6 +38,11 @@ for text in 'to shop:80, no guard' 'basic-auth of 1 user' 'lacks `traefik.enable
   '`office@file` is not defined' "can't see Traefik's own settings"; do
   refused "$text" answer n
 done
+# The leader insists on the answer, whichever client asks.
+socket() { curl -s --unix-socket "${DOCKER_HOST#unix://}" --noproxy '*' "$@"; }
+version=$(socket http://shoal/swarm | python3 -c 'import json, sys; print(json.load(sys.stdin)["Version"]["Index"])')
+has 'would open `shop.test`' socket -H 'Content-Type: application/json' -d '{"Labels":{"shoal.traefik-labels":"true"}}' \
+  "http://shoal/swarm/update?version=$version"
 is '' shoal route ls -q
 refused 'config `missing` does not exist' answer y --traefik-config missing
 has 'allow 192.0.2.0/24' answer y --traefik-config dynamic

@@ -53,6 +53,10 @@ soon is 'kept kept' shoal svc exec shop_db cat /data/file /wal/file
 is 'shop_data manager1 shop_db.1 shop_wal manager1 shop_db.1' \
     shoal volume ls --cluster --format '{{.Name}} {{.Node}} {{.UsedBy}}'
 refused 'is not drained' shoal node drain --move-volumes manager1
+# Docker's route refuses no drain, and its answer has the leader's warning.
+has 'its tasks stop until' shoal node update --availability drain manager1
+shoal node activate manager1
+soon is 'kept kept' shoal svc exec shop_db cat /data/file /wal/file
 
 # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
 refused 'together with `shop_data`' shoal volume reset shop_wal
