@@ -36,6 +36,7 @@ pub mod ca;
 mod caller;
 pub mod endpoint;
 pub mod external;
+pub mod feed;
 pub mod files;
 pub mod identity;
 pub mod import;

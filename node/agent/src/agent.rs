@@ -23,6 +23,7 @@ use shoal_model::node::{DiskShortage, NodeDescription};
 use shoal_model::session::ManagerPeer;
 use shoal_model::{NodeRole, TaskId, TaskStatus};
 use shoal_transport::Connector;
+use shoal_transport::feed::Leaders;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -347,6 +348,11 @@ impl AgentHandle {
     /// Whether managers are reached.
     pub fn session_state(&self) -> watch::Receiver<SessionState> {
         self.state.clone()
+    }
+
+    /// The leader that this node has its session with, now and after each change.
+    pub fn leaders(&self) -> Leaders {
+        crate::presence::leaders(self.session_state())
     }
 
     /// The managers, the last leader first.

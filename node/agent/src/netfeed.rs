@@ -6,7 +6,7 @@
 use crate::clock::AgentClock;
 use crate::lease::Lease;
 use crate::network::{AgentNetwork, NetworkSink, SinkError};
-use crate::presence::SessionState;
+use crate::presence::{SessionState, leaders};
 use crate::saved_network::SavedNetwork;
 use crate::session::until;
 use futures_util::future::BoxFuture;
@@ -14,10 +14,10 @@ use shoal_model::Version;
 use shoal_model::ingress::{ProxyReport, REPORT_PERIOD};
 use shoal_model::netstate::{NetFeedMessage, NetFeedRequest, NetState, NetUpdate};
 use shoal_model::rpc::Method;
-use shoal_transport::{Connector, Expect, RpcSender, StreamError, TransportError};
+use shoal_transport::feed::{Feed, follow_leader};
+use shoal_transport::{Connector, RpcSender, RpcStream, StreamError};
 use std::collections::BTreeSet;
 use std::convert::Infallible;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -26,12 +26,6 @@ use tracing::{debug, warn};
 
 /// The timeout for sending one message.
 const SEND_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Wait before the feed is opened again with the same manager; doubles up to [`REOPEN_MAX`].
-const REOPEN_MIN: Duration = Duration::from_millis(50);
-
-/// The longest wait before the feed is opened again.
-const REOPEN_MAX: Duration = Duration::from_secs(2);
 
 /// The wait before retrying a state that could not be applied. It doubles up to `RETRY_MAX`.
 const RETRY_MIN: Duration = Duration::from_millis(100);
@@ -49,11 +43,9 @@ const FIRST_LEASE_WAIT: Duration = Duration::from_secs(10);
 /// in a row are shorter than a lease, which is as long as the leader waits.
 const DRAIN_MAX: Duration = Duration::from_secs(4);
 
-/// Why a feed ended or did not begin.
+/// Why a feed ended.
 #[derive(Debug, thiserror::Error)]
-enum FeedError {
-    #[error(transparent)]
-    Transport(#[from] TransportError),
+pub(crate) enum FeedError {
     #[error("the network feed stream failed")]
     Stream(#[from] StreamError),
     #[error("the manager did not accept a message in time")]
@@ -125,39 +117,24 @@ pub(crate) struct FeedLoop {
 impl FeedLoop {
     /// Runs until it is dropped, or the session's loop is gone.
     pub(crate) async fn run(mut self) {
-        let mut wait = REOPEN_MIN;
         loop {
-            let told = |state: &SessionState| *state != SessionState::Searching;
-            let (addr, manager) = match self.session.wait_for(told).await.map(|state| *state) {
-                Ok(SessionState::Open { addr, manager }) => (addr, manager),
-                Ok(SessionState::Searching) => continue,
-                Ok(SessionState::Removed) => {
-                    self.clear().await;
-                    if self.session.changed().await.is_err() {
-                        return;
-                    }
-                    continue;
-                }
-                Err(_) => return,
-            };
             let mut session = self.session.clone();
-            let moved = session.wait_for(|state| *state != SessionState::Open { addr, manager });
-            let mut served = false;
-            tokio::select! {
-                _ = moved => {
-                    wait = REOPEN_MIN;
-                    continue;
-                }
-                ended = self.feed(addr, manager, &mut served) => {
-                    let Err(err) = ended;
-                    debug!(%addr, err = &err as &dyn std::error::Error, "network feed ended");
-                }
+            let removal =
+                async { session.wait_for(|state| *state == SessionState::Removed).await.is_ok() };
+            let following = follow_leader(&self, &*self.connector, leaders(self.session.clone()));
+            let is_removed = tokio::select! {
+                biased;
+                is_removed = removal => is_removed,
+                () = following => false,
+            };
+            if !is_removed {
+                return;
             }
-            if served {
-                wait = REOPEN_MIN;
+            self.session = session;
+            self.clear().await;
+            if self.session.changed().await.is_err() {
+                return;
             }
-            tokio::time::sleep(wait).await;
-            wait = (wait * 2).min(REOPEN_MAX);
         }
     }
 
@@ -179,16 +156,19 @@ impl FeedLoop {
             wait = (wait * 2).min(RETRY_MAX);
         }
     }
+}
 
-    async fn feed(
+impl Feed for FeedLoop {
+    const METHOD: Method = Method::NetFeed;
+    type Error = FeedError;
+
+    async fn exchange(
         &self,
-        addr: SocketAddr,
-        manager: Expect,
-        served: &mut bool,
+        stream: RpcStream,
+        has_received: &mut bool,
     ) -> Result<Infallible, FeedError> {
-        let stream = self.connector.open(addr, manager, Method::NetFeed).await?;
         let (sender, mut receiver) = stream.split();
-        let mut feed = Feed {
+        let mut feed = OpenFeed {
             sender,
             sink: &*self.network.sink,
             saved: &self.network.saved,
@@ -220,7 +200,7 @@ impl FeedLoop {
                 }
                 message = receiver.recv::<NetFeedMessage>() => {
                     let message = message?.ok_or(FeedError::Ended)?;
-                    *served = true;
+                    *has_received = true;
                     feed.take(message).await?;
                 }
                 applied = finished(&mut feed.applying) => feed.finished(applied),
@@ -252,7 +232,7 @@ async fn finished<T>(work: &mut Option<BoxFuture<'_, T>>) -> T {
 }
 
 /// One open feed.
-struct Feed<'a> {
+struct OpenFeed<'a> {
     sender: RpcSender,
     sink: &'a dyn NetworkSink,
     saved: &'a SavedNetwork,
@@ -272,7 +252,7 @@ struct Feed<'a> {
     retry_at: Option<Instant>,
 }
 
-impl Feed<'_> {
+impl OpenFeed<'_> {
     async fn send(&mut self, request: &NetFeedRequest) -> Result<(), FeedError> {
         tokio::time::timeout(SEND_TIMEOUT, self.sender.send(request))
             .await

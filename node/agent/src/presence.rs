@@ -2,8 +2,10 @@
 
 use shoal_model::session::NodeMessage;
 use shoal_transport::Expect;
+use shoal_transport::feed::{Leader, Leaders};
 use std::net::SocketAddr;
 use std::time::Duration;
+use tokio::sync::watch;
 
 /// Whether managers are reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -14,6 +16,19 @@ pub enum SessionState {
     Open { addr: SocketAddr, manager: Expect },
     /// The managers report that this node was removed from the cluster.
     Removed,
+}
+
+/// The manager that a session is open with is the leader. The stream ends with the session's loop.
+pub(crate) fn leaders(mut session: watch::Receiver<SessionState>) -> Leaders {
+    session.mark_changed();
+    Box::pin(futures_util::stream::unfold(session, |mut session| async {
+        session.changed().await.ok()?;
+        let leader = match *session.borrow_and_update() {
+            SessionState::Open { addr, manager } => Some(Leader { addr, expect: manager }),
+            SessionState::Searching | SessionState::Removed => None,
+        };
+        Some((leader, session))
+    }))
 }
 
 #[derive(Debug, Clone, Copy)]

@@ -1,24 +1,20 @@
 //! The stream to the leader: orders come in, and reports go out. It has no timer while it is open.
 
 use crate::context::{Noted, Reports};
-use crate::error::Result;
-use futures_util::StreamExt as _;
-use futures_util::stream::BoxStream;
 use shoal_engine::EngineHandle;
 use shoal_model::error::chain;
 use shoal_model::rpc::Method;
 use shoal_model::volume::feed::{VolumeOrder, VolumeOrders, VolumeReport, VolumeReports};
 use shoal_model::volume::found::{FOUND_MAX, FoundData};
-use shoal_transport::{Connector, Expect, RpcSender, StreamError};
+use shoal_transport::feed::Feed;
+use shoal_transport::{RpcSender, RpcStream, StreamError};
 use std::convert::Infallible;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// The wait before the stream is opened again with the same manager. It doubles up to [`REOPEN_MAX`].
-const REOPEN_MIN: Duration = Duration::from_millis(50);
-const REOPEN_MAX: Duration = Duration::from_secs(2);
+/// The pause before a disk that could not be read is tried again.
+const READ_AGAIN_PAUSE: Duration = Duration::from_secs(2);
 
 /// The newest orders. `None` until a leader has sent any, which is different from having none.
 pub(crate) type Orders = Option<Arc<Received>>;
@@ -29,46 +25,22 @@ pub(crate) struct Received {
     pub(crate) volumes: Vec<VolumeOrder>,
 }
 
-/// Yields the manager with which the node has a session, or `None`, at the start and after each change.
-pub type Leaders = BoxStream<'static, Option<(SocketAddr, Expect)>>;
-
-pub(crate) struct Feed {
+/// This node's end of the feed. Without a leader the last orders stay in force.
+pub(crate) struct VolumeFeed {
     pub(crate) engine: EngineHandle,
-    pub(crate) calls: Arc<dyn Connector>,
     pub(crate) orders: watch::Sender<Orders>,
     pub(crate) reports: Reports,
 }
 
-impl Feed {
-    /// Runs until `leaders` ends. Without a leader the last orders stay in force.
-    pub(crate) async fn run(self, mut leaders: Leaders) {
-        let mut next = leaders.next().await;
-        while let Some(leader) = next {
-            next = tokio::select! {
-                next = leaders.next() => next,
-                never = self.stay_with(leader) => match never {},
-            };
-        }
-    }
-
-    async fn stay_with(&self, leader: Option<(SocketAddr, Expect)>) -> Infallible {
-        let Some((addr, expect)) = leader else { return std::future::pending().await };
-        let mut wait = REOPEN_MIN;
-        loop {
-            let Err(err) = self.exchange(addr, expect, &mut wait).await;
-            tracing::debug!(%addr, err = chain(&err), "the volume feed ended");
-            tokio::time::sleep(wait).await;
-            wait = (wait * 2).min(REOPEN_MAX);
-        }
-    }
+impl Feed for VolumeFeed {
+    const METHOD: Method = Method::VolumeFeed;
+    type Error = StreamError;
 
     async fn exchange(
         &self,
-        addr: SocketAddr,
-        expect: Expect,
-        wait: &mut Duration,
-    ) -> Result<Infallible> {
-        let stream = self.calls.open(addr, expect, Method::VolumeFeed).await?;
+        stream: RpcStream,
+        has_received: &mut bool,
+    ) -> Result<Infallible, StreamError> {
         let (mut sender, mut receiver) = stream.split();
         let sending = self.send(&mut sender);
         let number = self.orders.borrow().as_ref().map_or(0, |last| last.stream + 1);
@@ -83,15 +55,17 @@ impl Feed {
                     Ok(None) => return StreamError::Truncated,
                     Err(err) => return err,
                 }
-                *wait = REOPEN_MIN;
+                *has_received = true;
             }
         };
         tokio::select! {
-            err = sending => Err(err.into()),
-            err = receiving => Err(err.into()),
+            err = sending => Err(err),
+            err = receiving => Err(err),
         }
     }
+}
 
+impl VolumeFeed {
     /// Sends the reports after each change, and with them what is on the disk if that has changed.
     async fn send(&self, sender: &mut RpcSender) -> StreamError {
         let (mut reports, mut disk) =
@@ -110,7 +84,7 @@ impl Feed {
                 // `self` has both senders, so neither can fail.
                 _ = reports.changed() => {}
                 _ = disk.changed() => is_found_due = true,
-                () = tokio::time::sleep(REOPEN_MAX), if is_found_due => {}
+                () = tokio::time::sleep(READ_AGAIN_PAUSE), if is_found_due => {}
             }
         }
     }

@@ -3,7 +3,7 @@
 use crate::commands::Turn;
 use crate::context::{Context, Hello, Noted, Reports};
 use crate::copies;
-use crate::feed::{Feed, Leaders, Orders, Received};
+use crate::feed::{Orders, Received, VolumeFeed};
 use crate::holdings::Holdings;
 use crate::rehearsal::Rehearser;
 use crate::round::Rounds;
@@ -18,6 +18,7 @@ use shoal_model::volume::feed::{VolumeOrder, VolumeReport};
 use shoal_model::volume::status::FormerData;
 use shoal_model::{NodeId, Volume, VolumeId};
 use shoal_spawn::AbortOnDropHandle;
+use shoal_transport::feed::{Leaders, follow_leader};
 use shoal_transport::{Connector, Expect, PeerIdentity, RpcStream, StreamError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -101,7 +102,7 @@ impl Keeper {
                 shoal_spawn::spawn_on(&transfers, copying),
             ]
             .map(AbortOnDropHandle::new);
-            Feed { engine, calls, orders, reports }.run(leaders).await;
+            follow_leader(&VolumeFeed { engine, orders, reports }, &*calls, leaders).await;
         })
     }
 

@@ -57,7 +57,6 @@ mod worker;
 
 pub use context::Context;
 pub use error::{Result, VolumeError};
-pub use feed::Leaders;
 pub use keeper::{Keeper, Link};
 pub use restic::installed_programs;
 pub use restore::{list_backups, serve_backups, serve_file};

@@ -7,7 +7,6 @@ use super::ports::{QuicPorts, any_port};
 use crate::machine::{KnownManagers, Machine, MeshPlace, Overlay, PortError, PortOptions, Ports};
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
-use shoal_agent::agent::SessionState;
 use shoal_agent::images::Spread;
 use shoal_agent::{AgentHandle, EngineRuntime, TaskRuntime};
 use shoal_api::TaskTunnels;
@@ -88,19 +87,9 @@ impl Machine for LinuxMachine {
         ports: &dyn Ports,
         agent: &AgentHandle,
     ) -> BoxFuture<'static, ()> {
-        let mut session = agent.session_state();
-        session.mark_changed();
-        let leaders = futures_util::stream::unfold(session, |mut session| async {
-            session.changed().await.ok()?;
-            let leader = match *session.borrow_and_update() {
-                SessionState::Open { addr, manager } => Some((addr, manager)),
-                SessionState::Searching | SessionState::Removed => None,
-            };
-            Some((leader, session))
-        });
         self.keeper.run(Link {
             node_id,
-            leaders: Box::pin(leaders),
+            leaders: agent.leaders(),
             calls: ports.calls(),
             peers: ports.long_calls(),
             transfers: ports.transfers(),
