@@ -100,6 +100,7 @@ pub mod consensus;
 pub mod context;
 pub mod control;
 pub mod dispatcher;
+pub mod events;
 mod images;
 mod issuer;
 pub mod loops;

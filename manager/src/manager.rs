@@ -324,6 +324,11 @@ impl ManagerHandle {
         Box::pin(crate::automation::run(self.parts.context.clone(), outside))
     }
 
+    /// Passes the cluster's events from now on to `sink`.
+    pub fn send_events(&self, sink: Arc<dyn crate::events::EventSink>) {
+        crate::events::start(&self.parts.context, sink);
+    }
+
     /// How the disk of its Raft log has behaved.
     pub fn sync_stats(&self) -> crate::raft::SyncStats {
         self.parts.raft.sync_stats()

@@ -47,6 +47,7 @@ pub mod control;
 pub mod device;
 pub mod digest;
 pub mod error;
+pub mod event;
 pub mod fence;
 mod go_template;
 pub mod hash;

@@ -241,6 +241,21 @@ fn source_files(dir: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
+/// The events of the cluster come from the manager, and meet those of the engine in `node/history`.
+#[test]
+fn the_engine_has_no_events_of_the_cluster() {
+    const WORDS: [&str; 4] =
+        ["Scope::Swarm", "EventType::Task", "EventType::Stack", "EventType::Condition"];
+    let mut files = Vec::new();
+    source_files(&root().join("node/engine/src"), &mut files);
+    assert!(!files.is_empty(), "no file was found");
+    files.retain(|path| {
+        let text = std::fs::read_to_string(path).expect("text");
+        WORDS.iter().any(|word| text.contains(word))
+    });
+    assert!(files.is_empty(), "these name events of the cluster: {files:?}");
+}
+
 #[test]
 fn no_file_is_too_long_to_read() {
     let mut files = Vec::new();

@@ -28,6 +28,7 @@ use nix::sys::socket::{MsgFlags, recv};
 use shoal_build::buildkit::Service as Buildkit;
 use shoal_build::{BuildError, Builder, CacheUsage, PruneOptions};
 use shoal_engine::EngineHandle;
+use shoal_history::events::NodeEvents;
 use std::convert::Infallible;
 use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::sync::Arc;
@@ -61,6 +62,7 @@ const CLUSTER_PATHS: [&str; 9] =
 pub struct ApiOptions {
     pub listeners: Vec<Listener>,
     pub engine: EngineHandle,
+    pub events: NodeEvents,
     pub cluster: Arc<dyn ClusterOps>,
     /// Version of Shoal.
     pub version: String,
@@ -117,6 +119,7 @@ impl ApiServer {
                 builder,
                 buildkit: Arc::new(buildkit),
                 engine: options.engine,
+                events: options.events,
                 cluster: options.cluster,
                 version: options.version.into(),
                 git_commit: options.git_commit.into(),

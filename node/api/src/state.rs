@@ -3,6 +3,7 @@
 use crate::edge::caller::Caller;
 use crate::ops::ClusterOps;
 use shoal_engine::EngineHandle;
+use shoal_history::events::NodeEvents;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -13,6 +14,7 @@ pub(crate) struct Api {
     /// The client of the connection that this copy serves.
     pub(crate) caller: Caller,
     pub(crate) engine: EngineHandle,
+    pub(crate) events: NodeEvents,
     pub(crate) builder: Arc<shoal_build::Builder>,
     pub(crate) buildkit: Arc<shoal_build::buildkit::Service>,
     pub(crate) cluster: Arc<dyn ClusterOps>,

@@ -43,7 +43,7 @@ pub(crate) struct Daemon {
     pub(crate) tunnels: TaskTunnels,
     pub(crate) resource_calls: shoal_api::ResourceCalls,
     pub(crate) usage: Recorder,
-    pub(crate) journal: shoal_history::events::Journal,
+    pub(crate) events: shoal_history::events::NodeEvents,
     pub(crate) disk: DiskWatch,
     pub(crate) status: crate::status::Reporter,
     pub(crate) proxy: shoal_ingress::ProxyHandle,
@@ -154,7 +154,7 @@ impl ClusterOps for Daemon {
         node: Option<(NodeId, SocketAddr)>,
         query: shoal_history::events::Query,
     ) -> Result<shoal_history::events::Frames, RpcError> {
-        let Some((node_id, addr)) = node else { return self.journal.read(query).await };
+        let Some((node_id, addr)) = node else { return self.events.journal().read(query).await };
         let calls = self.lifecycle.state().require_member()?.ports.calls();
         let stream = self.open(calls, node_id, addr, Method::Events).await?;
         crate::linux::journal::ask(stream, &query).await

@@ -192,8 +192,8 @@ async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), 
     }
     let engine = start_engine(options, false).await?;
     let (node, id) = (node_options(options)?, roots::engine_id(data_root));
-    let journal = crate::linux::journal::start(&engine, &id, &node.hostname).await;
-    let journal = journal.map_err(|err| format!("failed to start the journal's thread: {err}"))?;
+    let events = crate::linux::events::start(&engine, &id, &node.hostname).await;
+    let events = events.map_err(|err| format!("failed to start the journal's thread: {err}"))?;
     if !options.live_restore {
         let stopped = engine.stop_leftovers(boot).await;
         stopped.map_err(|err| format!("failed to start the engine: {}", chain(&err)))?;
@@ -212,7 +212,7 @@ async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), 
         usage: usage.clone(),
         proxy: proxy.clone(),
         disk: disk.clone(),
-        journal: journal.clone(),
+        events: events.clone(),
         engine: engine.clone(),
         spread: spread.clone(),
         keeper: shoal_volumes::Keeper::new(engine.clone(), rehearsals.with_spread(spread.clone())),
@@ -233,7 +233,7 @@ async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), 
             tunnels,
             resource_calls,
             usage,
-            journal,
+            events,
             disk,
             status,
             proxy,
@@ -262,6 +262,7 @@ async fn run(
     let server = ApiServer::new(ApiOptions {
         listeners,
         engine: engine.clone(),
+        events: daemon.events.clone(),
         cluster: daemon.clone(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         git_commit: option_env!("SHOAL_GIT_COMMIT").unwrap_or("unknown").to_owned(),
@@ -318,7 +319,7 @@ async fn run(
         tracing::warn!("the metrics server exited with an error");
     }
     engine.shutdown().await;
-    daemon.journal.flush().await;
+    daemon.events.journal().flush().await;
     Ok(())
 }
 

@@ -284,7 +284,7 @@ pub struct ContainerInfo {
 impl ContainerInfo {
     /// An event about it, of this moment.
     pub(crate) fn event(&self, action: &str) -> Event {
-        Event::of_container(self.id, &self.name, &self.config, action)
+        crate::event::of_container(self.id, &self.name, &self.config, action)
     }
 }
 

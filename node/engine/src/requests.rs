@@ -194,6 +194,9 @@ pub struct ArchivePutOptions {
     pub copy_uid_gid: bool,
 }
 
+/// Is shown each event of an engine. Containers wait for it, so it must never block.
+pub type EventTap = Box<dyn Fn(&std::sync::Arc<shoal_model::event::Event>) + Send>;
+
 /// Which events are wanted.
 #[derive(Debug, Clone, Default)]
 pub struct EventFilter {

@@ -13,14 +13,12 @@ use crate::state::Api;
 use crate::stream::{json_records, json_stream_type, v1_lines};
 use crate::time::{now, parse_time};
 use axum::extract::State;
-use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt as _, TryStreamExt as _, future};
 use http::Uri;
-use shoal_engine::event::EVENT_FILTER_KEYS;
-use shoal_engine::{EngineError, Event, EventFilter, EventType, Scope};
-use shoal_history::events::{Frame, Query};
-use shoal_model::netstate::STACK_LABEL;
-use shoal_model::{NodeId, Timestamp};
+use shoal_engine::EventFilter;
+use shoal_history::events::Query;
+use shoal_model::NodeId;
+use shoal_model::event::EVENT_FILTER_KEYS;
 use shoal_wire::v1::event::{EVENTS, EventsQuery, TAIL_EVENTS_MAX};
 
 /// The query goes to every node, and is compared with every event there.
@@ -41,8 +39,7 @@ async fn own_events(State(api): State<Api>, params: Params, headers: http::Heade
         let text = format!("`since` time ({since}) cannot be after `until` time ({until})");
         return Err(ApiError::bad_request(text));
     }
-    let (horizon, recent) = api.engine.events_from_memory(filter.clone()).await?;
-    let events = from_files(&api, &filter, horizon).await.chain(recent);
+    let events = api.events.listen(filter.clone()).await?;
     // A reader's filters are applied again after the redaction. Otherwise they would confirm a guess of a hidden text.
     let (caller, version) = (api.caller.clone(), params.version);
     let visible = events.map_ok(move |event| caller.visible(event));
@@ -52,42 +49,6 @@ async fn own_events(State(api): State<Api>, params: Params, headers: http::Heade
     });
     let media_type = json_stream_type(&headers, version);
     Ok(json_records(&api, media_type, lines.map_err(ApiError::from).boxed()))
-}
-
-/// Docker's events from before `horizon`, which the engine has forgotten. Docker has none of them at all, so a journal
-/// that can't be read does not fail the request.
-async fn from_files(
-    api: &Api,
-    filter: &EventFilter,
-    horizon: Timestamp,
-) -> BoxStream<'static, Result<Event, EngineError>> {
-    if filter.since.is_none_or(|since| since >= horizon) {
-        return stream::empty().boxed();
-    }
-    let EventFilter { since, until, filters } = filter.clone();
-    let query = Query { since, until, filters, ..Query::default() };
-    let frames = stream::iter(api.cluster.events(None, query).await).flatten();
-    let old = frames.filter_map(move |frame| {
-        future::ready(match frame {
-            Ok(Frame::Record(it)) if it.event.time < horizon => as_dockers(it.event).map(Ok),
-            Ok(_) | Err(_) => None,
-        })
-    });
-    old.boxed()
-}
-
-/// `None` for what only the journal records.
-fn as_dockers(mut event: Event) -> Option<Event> {
-    if event.scope == Scope::Swarm {
-        event.attributes.remove(STACK_LABEL);
-    }
-    match (event.kind, event.scope, event.author.clone()) {
-        (EventType::Task | EventType::Stack | EventType::Condition, ..)
-        | (EventType::Volume, Scope::Swarm, _) => None,
-        (EventType::Daemon, ..) => (event.action == "reload").then_some(event),
-        (_, Scope::Swarm, Some(author)) => Some(event.with("author", &*author)),
-        _ => Some(event),
-    }
 }
 
 async fn cluster_events(State(api): State<Api>, uri: Uri) -> ApiResult {

@@ -103,7 +103,8 @@ async fn version(State(api): State<Api>) -> ApiResult {
 const OVERVIEW_TIMEOUT: Duration = Duration::from_secs(2);
 
 async fn info(State(api): State<Api>, version: ApiVersion) -> ApiResult {
-    let engine = api.engine.info().await?;
+    let mut engine = api.engine.info().await?;
+    engine.event_listeners += api.events.listeners();
     let local = api.cluster.local();
     let mut out = wire::Info {
         n_fd: std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count),

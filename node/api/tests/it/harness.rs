@@ -8,6 +8,7 @@ use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use shoal_api::{ApiOptions, ApiServer, Listener};
 use shoal_engine::{EngineHandle, ListFilter, RemoveOptions};
+use shoal_history::events::NodeEvents;
 use std::path::{Path, PathBuf};
 use std::process::Output;
 use std::sync::Arc;
@@ -43,6 +44,7 @@ impl Server {
         let server = ApiServer::new(ApiOptions {
             listeners: vec![listener],
             engine: engine.clone(),
+            events: NodeEvents::start(&engine).await.unwrap(),
             cluster: cluster.clone(),
             version: "0.1.0".to_owned(),
             git_commit: "abc".to_owned(),

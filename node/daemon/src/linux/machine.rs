@@ -29,7 +29,7 @@ pub(crate) struct LinuxMachine {
     pub(crate) tunnels: TaskTunnels,
     pub(crate) usage: shoal_history::usage::Recorder,
     pub(crate) resource_calls: shoal_api::ResourceCalls,
-    pub(crate) journal: shoal_history::events::Journal,
+    pub(crate) events: shoal_history::events::NodeEvents,
     pub(crate) disk: DiskWatch,
     pub(crate) proxy: shoal_ingress::ProxyHandle,
     pub(crate) overlay: OverlaySettings,
@@ -45,7 +45,7 @@ impl Machine for LinuxMachine {
             spread: self.spread.clone(),
             keeper: self.keeper.clone(),
             tunnels: self.tunnels.clone(),
-            journal: self.journal.clone(),
+            journal: self.events.journal().clone(),
             usage: self.usage.clone(),
             resource_calls: self.resource_calls.clone(),
         };
@@ -109,12 +109,7 @@ impl Machine for LinuxMachine {
     }
 
     fn announce_changes(&self, manager: &ManagerHandle) {
-        let (store, consensus) = (manager.store().clone(), Arc::downgrade(manager.consensus()));
-        let since = std::time::SystemTime::now().into();
-        shoal_spawn::spawn(super::events::announce(self.engine.clone(), store.watch(), since));
-        let (engine, journal) = (self.engine.clone(), self.journal.clone());
-        shoal_spawn::spawn(super::journal::record_changes(journal.clone(), store.watch(), since));
-        shoal_spawn::spawn(super::events::announce_managers(engine, journal, store, consensus));
+        manager.send_events(Arc::new(super::events::ManagerEvents(self.events.clone())));
     }
 
     async fn resources(&self) -> Resources {

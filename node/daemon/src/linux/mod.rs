@@ -2,7 +2,7 @@
 
 pub(crate) mod bulk_port;
 mod disk;
-mod events;
+pub(crate) mod events;
 mod ingress;
 pub(crate) mod journal;
 mod log_reader;

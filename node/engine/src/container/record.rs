@@ -37,7 +37,7 @@ impl ContainerRecord {
 
     /// An event about this container, with Docker's attributes.
     pub(crate) fn event(&self, action: &str) -> Event {
-        Event::of_container(self.id, &self.name, &self.config, action)
+        crate::event::of_container(self.id, &self.name, &self.config, action)
     }
 
     /// The host name inside the container. The default is its short id.

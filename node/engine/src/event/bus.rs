@@ -1,42 +1,23 @@
-//! The event bus: a bounded history, and a bounded queue for each listener.
+//! The actor that puts the engine's events into one order, and hands them to listeners.
 
 use crate::actors::{AbortOnPanic, MAILBOX_CAPACITY, message};
-use crate::error::{EngineError, Result};
-use crate::event::{EVENT_FILTER_KEYS, Event};
-use crate::requests::EventFilter;
+use crate::error::Result;
+use crate::event::recent::{RecentEvents, Subscription};
+use crate::requests::{EventFilter, EventTap};
 use actix::{Actor, Addr, Context, Handler};
-use futures_util::StreamExt as _;
-use futures_util::stream::{self, BoxStream};
-use shoal_model::Timestamp;
-use std::collections::VecDeque;
+use shoal_model::event::Event;
 use std::sync::Arc;
-use tokio::sync::broadcast;
-
-/// Events that can be replayed with `since`.
-const REPLAY_EVENTS_MAX: usize = 1024;
-/// Bytes of their texts. Every event of a container repeats its labels, which may be long.
-const REPLAY_BYTES_MAX: usize = 16 << 20;
-/// Events that a listener may lag behind.
-const LISTENER_EVENTS_MAX: usize = 1024;
 
 /// Remembers and forwards events.
 pub(crate) struct EventBus {
-    past: VecDeque<Arc<Event>>,
-    past_bytes: usize,
-    sender: broadcast::Sender<Arc<Event>>,
+    recent: RecentEvents,
     tap: Option<Tap>,
     _guard: AbortOnPanic,
 }
 
 impl EventBus {
     pub(crate) fn new() -> Self {
-        Self {
-            past: VecDeque::with_capacity(REPLAY_EVENTS_MAX),
-            past_bytes: 0,
-            sender: broadcast::Sender::new(LISTENER_EVENTS_MAX),
-            tap: None,
-            _guard: AbortOnPanic::default(),
-        }
+        Self { recent: RecentEvents::default(), tap: None, _guard: AbortOnPanic::default() }
     }
 }
 
@@ -60,45 +41,32 @@ impl Handler<Publish> for EventBus {
         if let Some(Tap(tap)) = &self.tap {
             tap(&event);
         }
-        self.past_bytes += event.text_bytes();
-        while (self.past.len() == REPLAY_EVENTS_MAX || self.past_bytes > REPLAY_BYTES_MAX)
-            && let Some(oldest) = self.past.pop_front()
-        {
-            self.past_bytes -= oldest.text_bytes();
-        }
-        self.past.push_back(Arc::clone(&event));
-        // With no listeners, the event can be dropped.
-        drop(self.sender.send(event));
+        self.recent.push(event);
     }
 }
 
 /// Is shown every event before any listener, beginning with the past ones. It must not block.
-pub(crate) struct Tap(pub(crate) Box<dyn Fn(&Event) + Send>);
+pub(crate) struct Tap(pub(crate) EventTap);
 message!(Tap => ());
 
 impl Handler<Tap> for EventBus {
     type Result = ();
 
     fn handle(&mut self, tap: Tap, _: &mut Self::Context) {
-        self.past.iter().for_each(|event| tap.0(event));
+        self.recent.past().for_each(|event| tap.0(event));
         self.tap = Some(tap);
     }
 }
 
-/// Subscribes to past events since a given time, and to new ones.
-struct Listen {
-    replay: bool,
-}
-type Listening = (Vec<Arc<Event>>, broadcast::Receiver<Arc<Event>>);
-message!(Listen => Listening);
+/// Subscribes to the events that pass a filter.
+pub(crate) struct Listen(pub(crate) EventFilter);
+message!(Listen => Result<Subscription>);
 
 impl Handler<Listen> for EventBus {
-    type Result = actix::MessageResult<Listen>;
+    type Result = Result<Subscription>;
 
-    fn handle(&mut self, message: Listen, _: &mut Self::Context) -> Self::Result {
-        // Replay and subscription happen in one message, so that no event falls between them.
-        let past = if message.replay { self.past.iter().cloned().collect() } else { Vec::new() };
-        actix::MessageResult((past, self.sender.subscribe()))
+    fn handle(&mut self, Listen(filter): Listen, _: &mut Self::Context) -> Self::Result {
+        self.recent.subscribe(filter)
     }
 }
 
@@ -110,7 +78,7 @@ impl Handler<CountListeners> for EventBus {
     type Result = usize;
 
     fn handle(&mut self, _: CountListeners, _: &mut Self::Context) -> usize {
-        self.sender.receiver_count()
+        self.recent.listeners()
     }
 }
 
@@ -123,49 +91,4 @@ pub(crate) fn publish(bus: &Addr<EventBus>, event: Event) -> impl Future<Output 
             tracing::debug!("an event came after the bus had stopped");
         }
     }
-}
-
-/// The time before which the bus remembers nothing, and a stream of events.
-pub(crate) async fn listen(
-    bus: &Addr<EventBus>,
-    filter: EventFilter,
-) -> Result<(Timestamp, BoxStream<'static, Result<Event>>)> {
-    if let Some(key) = filter.filters.keys().find(|key| !EVENT_FILTER_KEYS.contains(&key.as_str()))
-    {
-        return Err(EngineError::invalid("filter", format!("'{key}'")));
-    }
-    let replay = filter.since.is_some() || filter.until.is_some();
-    let (past, receiver) = bus.send(Listen { replay }).await?;
-    let oldest = past.iter().map(|event| event.time).min().unwrap_or_else(crate::clock::now);
-    let EventFilter { since, until, filters } = filter;
-    let left = until.map(|until| until.since(crate::clock::now()));
-    let live = stream::unfold(Some(receiver), |receiver| async move {
-        let mut receiver = receiver?;
-        match receiver.recv().await {
-            Ok(event) => Some((Ok(event), Some(receiver))),
-            Err(broadcast::error::RecvError::Closed) => None,
-            Err(broadcast::error::RecvError::Lagged(missed)) => {
-                Some((Err(EngineError::EventsMissed { missed }), None))
-            }
-        }
-    });
-    // The deadline only ends the waiting. Past events are delivered in full, however long that takes.
-    let live = match left {
-        None => live.boxed(),
-        Some(left) => live.take_until(tokio::time::sleep(left)).boxed(),
-    };
-    let past = stream::iter(past.into_iter().map(Ok));
-    let wanted = move |event: &Event| {
-        since.is_none_or(|since| event.time >= since)
-            && until.is_none_or(|until| event.time <= until)
-            && event.matches(&filters)
-    };
-    let all = past.chain(live).filter_map(move |event| {
-        let event = match event {
-            Ok(event) => wanted(&event).then(|| Ok((*event).clone())),
-            Err(err) => Some(Err(err)),
-        };
-        std::future::ready(event)
-    });
-    Ok((oldest, all.boxed()))
 }

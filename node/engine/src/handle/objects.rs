@@ -10,7 +10,7 @@ use crate::handle::list::{NamePatterns, labels_match};
 use crate::host;
 use crate::images::{self, Pull, PullRequest, image_error, image_event};
 use crate::info::{EngineInfo, VolumeInfo};
-use crate::requests::{EventFilter, LogKeeper, Pruned, VolumeCreate};
+use crate::requests::{EventFilter, EventTap, LogKeeper, Pruned, VolumeCreate};
 use crate::volume::mounts::VolumeRequest;
 use crate::volume::{EnsureVolume, GetVolume, ListVolumes};
 use futures_util::stream::BoxStream;
@@ -413,22 +413,11 @@ impl EngineHandle {
     /// # Errors
     /// A bad filter.
     pub async fn events(&self, filter: EventFilter) -> Result<BoxStream<'static, Result<Event>>> {
-        Ok(self.events_from_memory(filter).await?.1)
+        Ok(self.engine.env.events.send(bus::Listen(filter)).await??.into_stream())
     }
 
-    /// Like [`Self::events`], and with `since` also tells the time before which no event is buffered.
-    ///
-    /// # Errors
-    /// A bad filter.
-    pub async fn events_from_memory(
-        &self,
-        filter: EventFilter,
-    ) -> Result<(shoal_model::Timestamp, BoxStream<'static, Result<Event>>)> {
-        bus::listen(&self.engine.env.events, filter).await
-    }
-
-    /// Shows `tap` the buffered events, and then each new one. Containers wait for it, so it must never block.
-    pub async fn tap_events(&self, tap: Box<dyn Fn(&Event) + Send>) {
+    /// Shows `tap` the buffered events, and then each new one. It replaces an earlier tap.
+    pub async fn tap_events(&self, tap: EventTap) {
         if self.engine.env.events.send(bus::Tap(tap)).await.is_err() {
             tracing::debug!("a tap came after the bus had stopped");
         }

@@ -4,10 +4,12 @@
 
 mod journal;
 mod lane;
+mod node_events;
 mod query;
 mod quota;
 mod record;
 
 pub use journal::{Frames, Journal};
+pub use node_events::NodeEvents;
 pub use query::{Frame, Query, node_of};
-pub use record::{NODE_ID_LABEL, Record, SERVICE_NAME_LABEL};
+pub use record::Record;

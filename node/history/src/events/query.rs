@@ -1,8 +1,8 @@
 //! What a node is asked, and what it answers. Both travel as JSON, so a field that is added needs a default.
 
-use super::record::{NODE_ID_LABEL, Record, SERVICE_NAME_LABEL};
+use super::record::Record;
 use serde::{Deserialize, Serialize};
-use shoal_engine::{Event, EventType, Scope};
+use shoal_model::event::{Event, EventType, NODE_ID_LABEL, SERVICE_NAME_LABEL, Scope};
 use shoal_model::netstate::STACK_LABEL;
 use shoal_model::{NodeId, Timestamp};
 use std::collections::BTreeMap;

@@ -4,9 +4,8 @@
 //! Each source of events has a leaky bucket, and so has the node as a whole. All events that are admitted within a day fit
 //! into [`DAY_BYTES_MAX`].
 
-use super::record::SERVICE_NAME_LABEL;
-use shoal_engine::Event;
 use shoal_model::Timestamp;
+use shoal_model::event::{Event, SERVICE_NAME_LABEL};
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
@@ -69,7 +68,7 @@ fn source(event: &Event) -> impl std::hash::Hash {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shoal_engine::EventType;
+    use shoal_model::event::EventType;
 
     const BYTES: usize = 700;
 

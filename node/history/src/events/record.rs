@@ -1,16 +1,11 @@
 //! An event as it is kept: without secrets, and of a bounded size.
 
 use serde::{Deserialize, Serialize};
-use shoal_engine::{Event, EventType};
 use shoal_model::Timestamp;
 use shoal_model::error::printable;
+use shoal_model::event::{Event, EventType};
 use shoal_model::quote::Quote;
 use std::collections::BTreeMap;
-
-/// Names the service of a container's or a task's event.
-pub const SERVICE_NAME_LABEL: &str = "com.docker.swarm.service.name";
-/// Names the node of a task's or a volume's event.
-pub const NODE_ID_LABEL: &str = "com.docker.swarm.node.id";
 
 const TEXT_CHARS_MAX: usize = 256;
 const ATTRIBUTES_BYTES_MAX: usize = 2 << 10;
@@ -94,6 +89,7 @@ fn attributes(event: &Event) -> BTreeMap<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use shoal_model::event::SERVICE_NAME_LABEL;
 
     #[test]
     fn of_a_command_line_only_the_program_is_kept() {

@@ -1,0 +1,124 @@
+//! Joins the events of a node's engine and of its manager, as Docker's `GET /events` shows them.
+
+use super::journal::Journal;
+use super::query::{Frame, Query};
+use futures_util::future::{self, BoxFuture};
+use futures_util::stream::{self, BoxStream, StreamExt as _};
+use parking_lot::Mutex;
+use shoal_engine::{EngineError, EngineHandle, EventFilter, RecentEvents};
+use shoal_model::Timestamp;
+use shoal_model::event::{Event, EventType, Scope};
+use shoal_model::netstate::STACK_LABEL;
+use std::io;
+use std::sync::Arc;
+
+type Events = BoxStream<'static, Result<Event, EngineError>>;
+
+/// All events of one node: the latest in memory, and the older ones in its journal. Clones share both.
+#[derive(Debug, Clone)]
+pub struct NodeEvents {
+    journal: Journal,
+    recent: Arc<Mutex<RecentEvents>>,
+}
+
+impl NodeEvents {
+    /// Starts the journal. It gets the events that the engine has had so far, and all later ones.
+    ///
+    /// # Errors
+    /// The journal's thread can't be started.
+    pub fn start(engine: &EngineHandle) -> BoxFuture<'_, io::Result<Self>> {
+        Box::pin(async move {
+            let journal = Journal::start(&engine.options().data_root)?;
+            let events = Self { journal, recent: Arc::default() };
+            let shared = events.clone();
+            let tap = move |event: &Arc<Event>| {
+                shared.journal.write(event, None);
+                shared.recent.lock().push(Arc::clone(event));
+            };
+            engine.tap_events(Box::new(tap)).await;
+            Ok(events)
+        })
+    }
+
+    /// The node's journal.
+    pub const fn journal(&self) -> &Journal {
+        &self.journal
+    }
+
+    /// Shows an event of the cluster to the listeners, if Docker has such an event. It is not written to the journal.
+    pub fn announce(&self, event: &Event) {
+        if let Some(event) = as_dockers(event.clone()) {
+            self.recent.lock().push(Arc::new(event));
+        }
+    }
+
+    /// How many streams of [`Self::listen`] are open.
+    pub fn listeners(&self) -> usize {
+        self.recent.lock().listeners()
+    }
+
+    /// Docker's events that pass the filter: the past ones if it names a time, and then the new ones.
+    ///
+    /// # Errors
+    /// The filter has an unknown key.
+    pub fn listen(&self, filter: EventFilter) -> BoxFuture<'_, Result<Events, EngineError>> {
+        Box::pin(async move {
+            let subscription = self.recent.lock().subscribe(filter.clone())?;
+            let horizon = subscription.horizon();
+            let recent = subscription.into_stream();
+            Ok(self.older_than(horizon, filter).await.chain(recent).boxed())
+        })
+    }
+
+    /// The events that are no longer in memory. Docker has none of them at all, so a journal that can't be read does not
+    /// fail the request.
+    async fn older_than(&self, horizon: Timestamp, filter: EventFilter) -> Events {
+        let EventFilter { since, until, filters } = filter;
+        if since.is_none_or(|since| since >= horizon) {
+            return stream::empty().boxed();
+        }
+        let query = Query { since, until, filters, ..Query::default() };
+        let frames = stream::iter(self.journal.read(query).await).flatten();
+        let events = frames.filter_map(move |frame| {
+            future::ready(match frame {
+                Ok(Frame::Record(record)) if record.event.time < horizon => {
+                    as_dockers(record.event)
+                }
+                Ok(_) | Err(_) => None,
+            })
+        });
+        events.map(Ok).boxed()
+    }
+}
+
+/// The event with the attributes that Docker's API shows. `None` for what only the journal records.
+fn as_dockers(mut event: Event) -> Option<Event> {
+    if event.scope == Scope::Swarm {
+        event.attributes.remove(STACK_LABEL);
+    }
+    match (event.kind, event.scope, event.author.clone()) {
+        (EventType::Task | EventType::Stack | EventType::Condition, ..)
+        | (EventType::Volume, Scope::Swarm, _) => None,
+        (EventType::Daemon, ..) => (event.action == "reload").then_some(event),
+        (_, Scope::Swarm, Some(author)) => Some(event.with("author", &*author)),
+        _ => Some(event),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn docker_sees_the_author_of_a_service_but_no_stack_and_no_task() {
+        let of_cluster = |kind| {
+            let event = Event::new(kind, "update", "id", Timestamp(1)).with(STACK_LABEL, "shop");
+            Event { scope: Scope::Swarm, ..event.by(Some("ann@one".into())) }
+        };
+        let shown = as_dockers(of_cluster(EventType::Service)).unwrap();
+        assert_eq!(shown.attributes, [("author".to_owned(), "ann@one".to_owned())].into());
+        for kind in [EventType::Task, EventType::Stack, EventType::Condition, EventType::Volume] {
+            assert_eq!(as_dockers(of_cluster(kind)), None);
+        }
+    }
+}
