@@ -106,6 +106,7 @@ mod issuer;
 pub mod loops;
 pub mod manager;
 pub mod netfeed;
+pub mod nodes;
 mod quorum;
 pub mod raft;
 pub mod role_manager;

@@ -6,6 +6,7 @@
 
 mod bootstrap;
 mod handler;
+mod host;
 mod member;
 mod place;
 mod recovery;
@@ -16,12 +17,14 @@ mod tests;
 mod ticks;
 
 pub use bootstrap::{Founding, FoundingError, FoundingRequest, found};
+pub use host::Host;
 pub use member::{RecordError, forget};
 pub use place::RaftJoinError;
 pub use recovery::{Recovery, RecoveryError, read_backup, renew_backup, write_backup};
 pub use system::{RandomIds, SystemClock};
 
 use crate::alerts::{self, Books};
+use crate::automation::{self, Sources};
 use crate::ca_server::CaServer;
 use crate::conditions::lost_quorum;
 use crate::consensus::{Consensus, Leadership, ProposeError, WallClock};
@@ -48,6 +51,7 @@ use shoal_model::rpc::RpcError;
 use shoal_model::session::ManagerPeer;
 use shoal_model::{Cluster, ClusterSpec, NodeId, RaftNodeId};
 use shoal_transport::Connector;
+use shoal_transport::query::Nodes;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -83,6 +87,8 @@ pub struct ManagerOptions {
     pub ids: Arc<dyn IdSource>,
     /// Seam: decides election timeouts.
     pub seed: u64,
+    /// Without a host the manager asks no node, has no events, and neither scales services nor follows tags.
+    pub host: Option<Host>,
 }
 
 /// How a manager begins.
@@ -197,6 +203,7 @@ impl Manager {
                 context,
                 options.connector,
                 (options.node_id, options.advertise),
+                options.host,
             );
             handle.spawn_loops(ticks, books);
             Ok(handle)
@@ -257,6 +264,7 @@ struct Parts {
     roles: RoleManager,
     dispatcher: Dispatcher,
     images: Tracker,
+    sources: Option<Arc<Sources>>,
     connector: Arc<dyn Connector>,
     node_id: NodeId,
     advertise: SocketAddr,
@@ -281,6 +289,7 @@ impl ManagerHandle {
         context: Context,
         connector: Arc<dyn Connector>,
         (node_id, advertise): (NodeId, SocketAddr),
+        host: Option<Host>,
     ) -> Self {
         let control = ControlApi::new(context.clone(), Arc::clone(&connector), node_id);
         let dispatcher = Dispatcher::new(context.clone());
@@ -291,6 +300,7 @@ impl ManagerHandle {
                 control,
                 dispatcher,
                 images: Tracker::new(context.clone()),
+                sources: host.map(|host| Arc::new(host.connect(&context, node_id))),
                 ca: CaServer::new(context.clone(), Arc::clone(&connector)),
                 roles: RoleManager::new(context.clone(), node_id),
                 context,
@@ -319,14 +329,9 @@ impl ManagerHandle {
         &self.parts.context.consensus
     }
 
-    /// Scales services and follows tags whenever this manager leads. The future ends when the manager stops.
-    pub fn automate(&self, outside: Arc<dyn crate::automation::Outside>) -> BoxFuture<'static, ()> {
-        Box::pin(crate::automation::run(self.parts.context.clone(), outside))
-    }
-
-    /// Passes the cluster's events from now on to `sink`.
-    pub fn send_events(&self, sink: Arc<dyn crate::events::EventSink>) {
-        crate::events::start(&self.parts.context, sink);
+    /// The way to ask the cluster's nodes. `None` if the manager has no [`Host`].
+    pub fn nodes(&self) -> Option<&Nodes> {
+        self.parts.sources.as_ref().map(|sources| &sources.nodes)
     }
 
     /// How the disk of its Raft log has behaved.
@@ -409,6 +414,9 @@ impl ManagerHandle {
         parts.tasks.spawn(loops::run_while_leading(parts.context.clone()).boxed());
         let (context, connector) = (parts.context.clone(), Arc::clone(&parts.connector));
         parts.tasks.spawn(lost_quorum::run(context, connector, parts.node_id).boxed());
+        if let Some(sources) = &parts.sources {
+            parts.tasks.spawn(automation::run(parts.context.clone(), Arc::clone(sources)).boxed());
+        }
         let dispatcher = parts.dispatcher.clone();
         parts.tasks.spawn(async move { dispatcher.run().await }.boxed());
         let roles = parts.roles.clone();

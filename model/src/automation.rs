@@ -3,12 +3,17 @@
 //! None of the settings is part of a task's spec, so a change of them replaces no task. See
 //! docs/reference/automation.md.
 
+use crate::TaskId;
 use crate::digest::Digest;
 use crate::error::printable;
+use crate::query::NodeQuery;
 use crate::reference::Reference;
+use crate::rpc::{Method, RpcError};
 use crate::spec::{Mount, MountKind};
 use crate::{ServiceMode, ServiceSpec, Timestamp};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 pub use crate::autoscale::Autoscale;
 
@@ -18,8 +23,37 @@ pub const ROLLED_BACK_MAX: usize = 32;
 /// The most characters of [`Note::text`].
 const NOTE_CHARS_MAX: usize = 600;
 
-/// What one task has used in its node's last sample. The answer to [`crate::rpc::Method::TaskLoads`] has one for
-/// each task of the request that the node has a recent sample of.
+/// Asks a node what these tasks have used. The answer leaves out a task without a recent sample.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ReadTaskLoads(pub Vec<TaskId>);
+
+impl NodeQuery for ReadTaskLoads {
+    const METHOD: Method = Method::TaskLoads;
+    type Request = Vec<TaskId>;
+    type Frame = Vec<(TaskId, TaskLoad)>;
+    type Answer = Vec<TaskLoad>;
+
+    /// The node has the loads in memory.
+    fn deadline(&self) -> Duration {
+        Duration::from_secs(2)
+    }
+
+    fn asks_down_node(&self) -> bool {
+        true
+    }
+
+    fn request(&self) -> Vec<TaskId> {
+        self.0.clone()
+    }
+
+    /// Only the tasks that were asked for count, and each of them once.
+    fn check(&self, frame: Self::Frame) -> Result<Vec<TaskLoad>, RpcError> {
+        let loads: BTreeMap<_, _> = frame.into_iter().take(self.0.len()).collect();
+        Ok(self.0.iter().filter_map(|id| loads.get(id).copied()).collect())
+    }
+}
+
+/// What one task has used in its node's last sample.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct TaskLoad {
     /// 1,000 is one busy processor.

@@ -67,6 +67,7 @@ mod opaque;
 pub mod placement;
 pub mod platform;
 pub mod probe;
+pub mod query;
 pub mod quote;
 pub mod reach;
 pub mod reference;

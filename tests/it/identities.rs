@@ -76,6 +76,7 @@ pub(crate) async fn authority(test: &TestCluster, host: &str) -> Authority {
         clock: Arc::new(SystemClock),
         ids: Arc::new(RandomIds),
         seed: 1,
+        host: None,
     })
     .await
     .unwrap();

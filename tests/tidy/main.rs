@@ -4,6 +4,7 @@ mod api_page;
 mod book;
 mod circles;
 mod profiles;
+mod traits;
 
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -86,8 +87,24 @@ const ARROWS: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "shoal-queries",
+        &[
+            "shoal-agent",
+            "shoal-build",
+            "shoal-volumes",
+            "shoal-history",
+            "shoal-engine",
+            "shoal-image",
+            "shoal-overlay-net",
+            "shoal-transport",
+            "shoal-wire",
+            "shoal-model",
+        ],
+    ),
+    (
         "shoal-api",
         &[
+            "shoal-queries",
             "shoal-buildkit",
             "shoal-wire",
             "shoal-build",
@@ -107,6 +124,8 @@ const ARROWS: &[(&str, &[&str])] = &[
         &[
             "shoal-ingress",
             "shoal-api",
+            "shoal-queries",
+            "shoal-build",
             "shoal-wire",
             "shoal-agent",
             "shoal-volumes",

@@ -43,6 +43,7 @@ pub mod import;
 pub mod join;
 pub mod limits;
 mod pool;
+pub mod query;
 pub mod renewal;
 mod root_key;
 pub mod rpc;

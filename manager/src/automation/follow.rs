@@ -3,7 +3,7 @@
 //! Only registries are asked. An image that a node has made is never taken, so no node can start an update.
 
 use super::notes::{self, Field, News};
-use super::outside::Outside;
+use super::sources::{Registries, Sources};
 use crate::context::Context;
 use crate::rules::{Failure, service};
 use crate::store::State;
@@ -41,7 +41,7 @@ enum Found {
 /// Never returns.
 pub(super) async fn run(
     context: Context,
-    outside: Arc<dyn Outside>,
+    sources: Arc<Sources>,
     lookups: Arc<Semaphore>,
     id: ServiceId,
     period: Duration,
@@ -54,7 +54,7 @@ pub(super) async fn run(
             tokio::time::sleep(period.min(BUSY_PAUSE_MAX)).await;
             continue;
         };
-        let found = tokio::time::timeout(LOOKUP_MAX, look(&*outside, &service)).await;
+        let found = tokio::time::timeout(LOOKUP_MAX, look(&*sources.registries, &service)).await;
         drop(turn);
         let outcome = match found.unwrap_or_else(|_| Err("the registry does not answer".to_owned()))
         {
@@ -98,13 +98,13 @@ fn at_rest(state: &State, id: ServiceId) -> Option<Arc<Service>> {
 
 /// # Errors
 /// Why the tag can't be followed now, in words for the user.
-async fn look(outside: &dyn Outside, service: &Service) -> Result<Found, String> {
+async fn look(registries: &dyn Registries, service: &Service) -> Result<Found, String> {
     let spec = &service.spec;
     let running = Reference::parse(&spec.task.container.image).map_err(|err| err.to_string())?;
     let (name, auth) =
         (running.without_digest(), spec.registry_auth.as_ref().map(|it| it.0.as_str()));
     let (tag, said) = (name.familiar(), |err: RpcError| err.message);
-    let digest = outside.tag_digest(&name, auth).await.map_err(said)?;
+    let digest = registries.tag_digest(&name, auth).await.map_err(said)?;
     if running.digest() == Some(&digest) {
         return Ok(Found::Nothing(News::Fine(format!(
             "the service runs the image that `{tag}` names"
@@ -124,12 +124,13 @@ async fn look(outside: &dyn Outside, service: &Service) -> Result<Found, String>
             spec.name
         );
         let Some(own) = running.digest() else { return Err(unknown) };
-        match outside.platforms(&name.with_digest(own.clone()), auth).await {
+        match registries.platforms(&name.with_digest(own.clone()), auth).await {
             Err(err) if err.code == ErrorCode::NotFound => return Err(unknown),
             known => drop(known.map_err(said)?),
         }
     }
-    let offered = outside.platforms(&name.with_digest(digest.clone()), auth).await.map_err(said)?;
+    let offered =
+        registries.platforms(&name.with_digest(digest.clone()), auth).await.map_err(said)?;
     let platforms = narrowed(&spec.task.placement.platforms, offered).ok_or_else(|| {
         format!("`{tag}` names {}, which is for none of the service's platforms", short(&digest))
     })?;

@@ -4,16 +4,17 @@
 //! service, and a cluster without these settings has no timer. What must outlive a leader is in the service.
 //!
 //! * `decision`: from loads to a number of replicas. Pure.
-//! * `scale`, `follow`: the two loops. `outside`: what they ask of nodes and registries.
+//! * `scale`, `follow`: the two loops. `sources`: what they ask of nodes and registries.
 //! * `notes`: how they tell the user.
 
 mod decision;
 mod follow;
 mod notes;
-mod outside;
 mod scale;
+mod sources;
 
-pub use outside::Outside;
+pub use sources::Registries;
+pub(crate) use sources::Sources;
 
 use crate::context::Context;
 use crate::store::{State, WatchItem};
@@ -32,12 +33,12 @@ use tokio::sync::Semaphore;
 const LOOKUPS_AT_ONCE_MAX: usize = 8;
 
 /// Runs the loops whenever this manager leads, until it stops.
-pub(crate) async fn run(context: Context, outside: Arc<dyn Outside>) {
+pub(crate) async fn run(context: Context, sources: Arc<Sources>) {
     let mut leadership = context.consensus.leadership();
     loop {
         let leads = leadership.borrow_and_update().is_leader();
         tokio::select! {
-            () = lead(&context, &outside), if leads => return,
+            () = lead(&context, &sources), if leads => return,
             changed = leadership.changed() => if changed.is_err() { return },
             () = context.cancel.cancelled() => return,
         }
@@ -45,11 +46,11 @@ pub(crate) async fn run(context: Context, outside: Arc<dyn Outside>) {
 }
 
 /// Keeps one loop running for each setting, until the store closes.
-async fn lead(context: &Context, outside: &Arc<dyn Outside>) {
+async fn lead(context: &Context, sources: &Arc<Sources>) {
     let mut watcher = context.store.watch();
     let mut loops = Loops {
         context,
-        outside,
+        sources,
         lookups: Arc::new(Semaphore::new(LOOKUPS_AT_ONCE_MAX)),
         scaling: BTreeMap::new(),
         following: BTreeMap::new(),
@@ -78,7 +79,7 @@ type Running<T> = BTreeMap<ServiceId, (T, AbortOnDropHandle<()>)>;
 
 struct Loops<'a> {
     context: &'a Context,
-    outside: &'a Arc<dyn Outside>,
+    sources: &'a Arc<Sources>,
     lookups: Arc<Semaphore>,
     scaling: Running<Autoscale>,
     following: Running<u32>,
@@ -87,15 +88,15 @@ struct Loops<'a> {
 impl Loops<'_> {
     fn review(&mut self, state: &State, id: ServiceId) {
         let spec = state.service(id).filter(|it| !it.pending_delete).map(|it| &it.spec);
-        let (context, outside) = (self.context, self.outside);
+        let (context, sources) = (self.context, self.sources);
         let settings = spec.and_then(|it| it.autoscaled_replicas().and(it.autoscale));
         keep(&mut self.scaling, id, settings, |settings| {
-            scale::run(context.clone(), Arc::clone(outside), id, settings).boxed()
+            scale::run(context.clone(), Arc::clone(sources), id, settings).boxed()
         });
         let lookups = &self.lookups;
         keep(&mut self.following, id, spec.and_then(|it| it.follow_image_s), |seconds| {
             let (period, lookups) = (Duration::from_secs(seconds.into()), Arc::clone(lookups));
-            follow::run(context.clone(), Arc::clone(outside), lookups, id, period).boxed()
+            follow::run(context.clone(), Arc::clone(sources), lookups, id, period).boxed()
         });
     }
 }

@@ -2,18 +2,19 @@
 
 use super::decision::{Report, Round, Scale, Scaler};
 use super::notes::{self, Field, News};
-use super::outside::Outside;
+use super::sources::Sources;
 use crate::context::Context;
 use crate::rules::Failure;
 use crate::rules::service::written;
 use crate::rules::task::serves;
 use crate::store::State;
 use futures_util::{StreamExt as _, stream};
-use shoal_model::automation::{Autoscale, Note};
+use shoal_model::automation::{Autoscale, Note, ReadTaskLoads};
 use shoal_model::spec::MountKind;
 use shoal_model::{
     NodeId, NodeRole, Service, ServiceId, ServiceMode, TaskId, TaskState, Timestamp,
 };
+use shoal_transport::query::Nodes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +34,7 @@ const NOTE: Field = |it| &mut it.scaling;
 /// Never returns.
 pub(super) async fn run(
     context: Context,
-    outside: Arc<dyn Outside>,
+    sources: Arc<Sources>,
     id: ServiceId,
     settings: Autoscale,
 ) {
@@ -49,7 +50,7 @@ pub(super) async fn run(
         let is_paused = status.is_some_and(|it| it.state.is_paused() && it.canary.is_none());
         let mut tasks = measurable(&state, service, settings.warm_up(), context.clock.now());
         tasks.retain(|_, _| !is_paused);
-        let reports = ask(&*outside, &state, tasks).await;
+        let reports = ask(&sources.nodes, &state, tasks).await;
         let round = Round {
             at: started.elapsed(),
             replicas,
@@ -121,20 +122,13 @@ fn measurable(
     by_node
 }
 
-/// A node is heard only about the tasks that it was asked for, and once about each.
-async fn ask(
-    outside: &dyn Outside,
-    state: &State,
-    tasks: BTreeMap<NodeId, Vec<TaskId>>,
-) -> Vec<Report> {
+async fn ask(nodes: &Nodes, state: &State, tasks: BTreeMap<NodeId, Vec<TaskId>>) -> Vec<Report> {
     let report = |(node_id, tasks): (NodeId, Vec<TaskId>)| async move {
         let Some(node) = state.node(node_id) else { return Report::default() };
-        let said = outside.loads(node, &tasks).await.unwrap_or_else(|err| {
+        let loads = nodes.ask(Some(node_id), &ReadTaskLoads(tasks)).await.unwrap_or_else(|err| {
             tracing::debug!(%node_id, %err, "a node did not report the loads of its tasks");
             Vec::new()
         });
-        let said: BTreeMap<_, _> = said.into_iter().take(tasks.len()).collect();
-        let loads = tasks.iter().filter_map(|id| said.get(id).copied()).collect();
         Report { is_manager: node.role == NodeRole::Manager, loads }
     };
     stream::iter(tasks).map(report).buffer_unordered(NODES_AT_ONCE_MAX).collect().await

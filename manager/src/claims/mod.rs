@@ -4,6 +4,8 @@
 //! A bad part is clipped or left out and the rest is kept, because an honest node with an unusual report must not lose
 //! its session or its tasks. See docs/explanations/security.md.
 //!
+//! The answer to a question is bounded by that question: see [`shoal_model::query::NodeQuery::check`].
+//!
 //! Requests to join and to leave hold no text or list that is kept. Their handlers take them apart
 //! in the same way.
 //!

@@ -104,31 +104,12 @@ impl ManagerHandle {
                 parts.context.netfeeds.handle(peer, stream).await;
                 Ok(())
             }
-            (Method::TaskLogs | Method::NetCheck | Method::Usage | Method::Reach, _)
-            | (Method::Pieces | Method::TakeImage | Method::Resources | Method::ListBackups, _)
-            | (
-                Method::ReadBackup
-                | Method::TaskLoads
-                | Method::VolumeFiles
-                | Method::VolumeSnapshot
-                | Method::Events,
-                _,
-            ) => {
+            (_, Some(_)) => {
                 let reason = "logs, reports, images and volumes are served at a node's bulk port";
                 stream.reply::<()>(&Err(RpcError::new(ErrorCode::InvalidArgument, reason))).await
             }
             // The access table rejects callers without a certificate before this point.
-            (
-                Method::Leave
-                | Method::Attach
-                | Method::Images
-                | Method::VolumeFeed
-                | Method::RaftJoin
-                | Method::Control
-                | Method::ControlWatch
-                | Method::ControlForward,
-                None,
-            ) => {
+            (_, None) => {
                 let error = RpcError::new(ErrorCode::PermissionDenied, "a certificate is required");
                 stream.reply::<()>(&Err(error)).await
             }

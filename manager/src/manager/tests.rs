@@ -82,6 +82,7 @@ impl Host {
             clock: Arc::new(SystemClock),
             ids: Arc::new(RandomIds),
             seed: u64::from(self.addr().port()),
+            host: None,
         }
     }
 

@@ -23,7 +23,7 @@ use shoal_wire::v1::ErrorCode;
 
 /// Refuses, in Docker's words, requests that only a manager can answer.
 pub(crate) fn require_manager(api: &Api) -> ApiResult<()> {
-    let local = api.cluster.local();
+    let local = api.lifecycle.local();
     if local.control_available {
         return Ok(());
     }
@@ -66,7 +66,7 @@ pub(crate) async fn ask<R: Request>(api: &Api, request: R) -> ApiResult<R::Respo
     if !only_looks(&request) {
         api.caller.require(Permission::Write, "this request")?;
     }
-    let answer = api.cluster.control(&api.caller.name, request).await?;
+    let answer = api.control.control(&api.caller.name, request).await?;
     // The first frame acknowledges a write, even if the stream breaks after it.
     let wanted = if R::Response::IS_LIST { usize::MAX } else { 1 };
     let mut frames: Vec<_> = answer.take(wanted).try_collect().await?;
@@ -141,7 +141,7 @@ pub(crate) fn watch(
 ) -> ApiResult<BoxStream<'static, Result<WatchEvent, RpcError>>> {
     require_manager(api)?;
     let caller = api.caller.clone();
-    Ok(api.cluster.watch(request)?.map_ok(move |event| caller.visible(event)).boxed())
+    Ok(api.control.watch(request)?.map_ok(move |event| caller.visible(event)).boxed())
 }
 
 /// The cluster object.
@@ -191,7 +191,7 @@ pub(crate) async fn service(api: &Api, text: &str) -> ApiResult<ServiceView> {
 
 /// A node by id, name, unique prefix of an id, or `self`.
 pub(crate) async fn node(api: &Api, text: &str) -> ApiResult<NodeView> {
-    let own = (text == "self").then(|| api.cluster.local().node_id).flatten();
+    let own = (text == "self").then(|| api.lifecycle.local().node_id).flatten();
     ask(api, FindNode(own.map_or_else(|| text.to_owned(), |id| id.to_string()))).await
 }
 

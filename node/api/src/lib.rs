@@ -46,7 +46,6 @@ mod hijack;
 mod json;
 mod keeper;
 mod metrics;
-mod neighbours;
 mod ops;
 mod ps;
 mod refusal;
@@ -70,9 +69,9 @@ pub use handover::OpenStreams;
 pub use keeper::streams_main;
 pub use metrics::{MetricsBindError, MetricsServer};
 pub use ops::{
-    ClusterOps, ControlFrames, InitOptions, JoinOptions, LocalNode, LocalState, StateRepository,
+    ControlFrames, ControlOps, ImageOps, ImagePush, InitOptions, JoinOptions, LifecycleOps,
+    LocalNode, LocalState, StateRepository, StatusOps,
 };
-pub use routes::ResourceCalls;
 pub use server::{ApiOptions, ApiServer, BuildCache};
 pub use settings::DaemonSettings;
 pub use socket_file::SocketFile;

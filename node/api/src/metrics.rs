@@ -3,7 +3,7 @@
 //! The TCP address serves nothing else, and has no authentication.
 
 use crate::connections::{self, Connection, Connections, IDLE_MAX};
-use crate::ops::ClusterOps;
+use crate::ops::StatusOps;
 use axum::Router;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
@@ -30,8 +30,8 @@ const CONNECTIONS_MAX: usize = 32;
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
 /// The answer to `GET /metrics`.
-pub(crate) async fn answer(cluster: &dyn ClusterOps) -> Response {
-    let text = cluster.metrics().await;
+pub(crate) async fn answer(status: &dyn StatusOps) -> Response {
+    let text = status.metrics().await;
     ([(header::CONTENT_TYPE, CONTENT_TYPE)], text).into_response()
 }
 
@@ -48,7 +48,7 @@ pub struct MetricsBindError {
 pub struct MetricsServer {
     listener: TcpListener,
     addr: SocketAddr,
-    cluster: Arc<dyn ClusterOps>,
+    status: Arc<dyn StatusOps>,
 }
 
 impl std::fmt::Debug for MetricsServer {
@@ -64,12 +64,12 @@ impl MetricsServer {
     /// When the kernel refuses it.
     pub async fn bind(
         addr: SocketAddr,
-        cluster: Arc<dyn ClusterOps>,
+        status: Arc<dyn StatusOps>,
     ) -> Result<Self, MetricsBindError> {
         let failed = |err| MetricsBindError { addr, err };
         let listener = TcpListener::bind(addr).await.map_err(failed)?;
         let addr = listener.local_addr().map_err(failed)?;
-        Ok(Self { listener, addr, cluster })
+        Ok(Self { listener, addr, status })
     }
 
     /// The address at which the server answers.
@@ -83,7 +83,7 @@ impl MetricsServer {
             let router = Router::new()
                 .route("/metrics", get(metrics))
                 .fallback(nothing_else)
-                .with_state(self.cluster);
+                .with_state(self.status);
             let connections = Connections::new(CONNECTIONS_MAX);
             let tracker = TaskTracker::new();
             while let Some(accepted) = stop.run_until_cancelled(self.listener.accept()).await {
@@ -130,8 +130,8 @@ async fn converse(stream: TcpStream, admitted: &Arc<Connection>, router: Router)
     }
 }
 
-async fn metrics(State(cluster): State<Arc<dyn ClusterOps>>) -> Response {
-    answer(cluster.as_ref()).await
+async fn metrics(State(status): State<Arc<dyn StatusOps>>) -> Response {
+    answer(status.as_ref()).await
 }
 
 async fn nothing_else() -> (StatusCode, &'static str) {

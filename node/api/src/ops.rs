@@ -1,27 +1,19 @@
-//! The API's interface to the daemon: the node's place in a cluster, and a way to the managers.
+//! The API's four interfaces to the daemon. The daemon implements them all, and tests stand in for a cluster with their own.
 
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
-use shoal_image::share::{Step, StepLookup};
-use shoal_image::{Digest, Distribution, Layer, Reference, RegistryAuth};
+use shoal_image::{Digest, Distribution, Reference, RegistryAuth};
 use shoal_model::cluster::{RootCa, UnlockKey};
-use shoal_model::control::{
-    ControlRequest, ControlResponse, LogLine, LogsRequest, WatchEvent, WatchRequest,
-};
-use shoal_model::images::{Needs, SecondCopy, Source};
+use shoal_model::control::{ControlRequest, ControlResponse, WatchEvent, WatchRequest};
+use shoal_model::images::{Needs, SecondCopy};
 use shoal_model::rpc::RpcError;
 use shoal_model::session::ManagerPeer;
-use shoal_model::volume::feed::{BackupQuery, ListedBackup};
 use shoal_model::{
-    Availability, Cluster, ClusterId, ClusterSpec, NodeId, NodeRole, ServiceId, TaskId,
+    Availability, Cluster, ClusterId, ClusterSpec, Node, NodeId, NodeRole, ServiceId,
 };
-use shoal_overlay_net::NodeNetCheck;
-use shoal_transport::RpcStream;
+use shoal_transport::query::Nodes;
 use shoal_wire::v1::cluster::StateSummary;
-use shoal_wire::v1::usage::Reading;
-use shoal_wire::v1::usage_history::UsageHistory;
-use std::net::{IpAddr, SocketAddr};
-use tokio::sync::mpsc;
+use std::net::IpAddr;
 
 /// The frames of an answer of the managers: one frame, or the pages of a list.
 pub type ControlFrames = BoxStream<'static, Result<ControlResponse, RpcError>>;
@@ -118,12 +110,17 @@ pub struct StateRepository {
     pub snapshot: Option<String>,
 }
 
-/// The daemon as the API sees it. One implementation wires the real thing; tests stand in for a cluster with another.
-#[async_trait]
-pub trait ClusterOps: Send + Sync + 'static {
-    /// The configuration in force.
-    fn settings(&self) -> std::sync::Arc<crate::settings::DaemonSettings>;
+/// The outcome of [`ImageOps::push_image`].
+#[derive(Debug)]
+pub struct ImagePush {
+    pub digest: Digest,
+    /// The name of each node, and the bytes that it lacked.
+    pub nodes: Vec<(String, Result<u64, RpcError>)>,
+}
 
+/// The node's membership: it founds, joins, leaves and recovers a cluster.
+#[async_trait]
+pub trait LifecycleOps: Send + Sync + 'static {
     /// Where this node stands now. Called on many requests: it must be cheap.
     fn local(&self) -> LocalNode;
 
@@ -166,6 +163,13 @@ pub trait ClusterOps: Send + Sync + 'static {
         options: Option<InitOptions>,
     ) -> Result<StateSummary, RpcError>;
 
+    /// The text of a join token: digest of the cluster's root certificate and the role's secret.
+    fn join_token(&self, cluster: &Cluster, role: NodeRole) -> String;
+}
+
+/// The way to the managers, and to the nodes.
+#[async_trait]
+pub trait ControlOps: Send + Sync + 'static {
     /// Asks the managers on behalf of `user`, whom the store records as the author of any change. The
     /// request is carried out even if the future is dropped.
     async fn control(&self, user: &str, request: ControlRequest)
@@ -177,54 +181,16 @@ pub trait ClusterOps: Send + Sync + 'static {
         request: WatchRequest,
     ) -> Result<BoxStream<'static, Result<WatchEvent, RpcError>>, RpcError>;
 
-    /// Asks the node at `addr` (its bulk port) for logs of tasks that it runs. With `follow` the node also streams
-    /// later containers of these tasks, and the tasks received on `further`. Once that channel is closed, the stream
-    /// ends when the running containers do.
-    async fn task_logs(
-        &self,
-        node_id: NodeId,
-        addr: SocketAddr,
-        request: LogsRequest,
-        further: mpsc::Receiver<Vec<TaskId>>,
-    ) -> Result<BoxStream<'static, Result<LogLine, RpcError>>, RpcError>;
-
-    /// Reads the journal of the node with this id and bulk port, or else this daemon's own.
-    async fn events(
-        &self,
-        node: Option<(NodeId, SocketAddr)>,
-        query: shoal_history::events::Query,
-    ) -> Result<shoal_history::events::Frames, RpcError>;
-
-    /// Begins a call of `Method::Reach` to the node at `addr` (its bulk port).
-    async fn reach(&self, node_id: NodeId, addr: SocketAddr) -> Result<RpcStream, RpcError>;
-
-    /// Queries the node at `addr` (its bulk port) for its paths to its peers and the rest of its network report.
-    async fn net_check(&self, node_id: NodeId, addr: SocketAddr) -> Result<NodeNetCheck, RpcError>;
-
-    /// Queries the node at `addr` (its bulk port) for its counters and those of its containers.
-    async fn usage(&self, node_id: NodeId, addr: SocketAddr) -> Result<Reading, RpcError>;
-
     /// The nodes in this manager's own copy of the store, which needs no quorum. On other nodes there are none.
-    fn known_nodes(&self) -> Vec<shoal_model::Node>;
+    fn known_nodes(&self) -> Vec<Node>;
 
-    /// Begins a call of `Method::Resources` to the node at `addr` (its bulk port).
-    async fn resources(&self, node_id: NodeId, addr: SocketAddr) -> Result<RpcStream, RpcError>;
+    /// The way to ask nodes. A node without a manager can only ask itself.
+    fn nodes(&self) -> Nodes;
+}
 
-    /// This node's share of the answer to a query about the history of usage.
-    async fn own_usage(&self, query: shoal_history::usage::Query)
-    -> Result<UsageHistory, RpcError>;
-
-    /// Has the node at `addr` (its bulk port) read the list of backups in a repository.
-    async fn list_backups(
-        &self,
-        node_id: NodeId,
-        addr: SocketAddr,
-        query: &BackupQuery,
-    ) -> Result<Vec<ListedBackup>, RpcError>;
-
-    /// Begins a call of `Method::ReadBackup` to the node at `addr` (its bulk port).
-    async fn read_backup(&self, node_id: NodeId, addr: SocketAddr) -> Result<RpcStream, RpcError>;
-
+/// The images of the cluster.
+#[async_trait]
+pub trait ImageOps: Send + Sync + 'static {
     /// The image that a service with this name would run. `None`: only the registry can tell.
     async fn resolve_image(
         &self,
@@ -232,27 +198,21 @@ pub trait ClusterOps: Send + Sync + 'static {
         auth: Option<RegistryAuth>,
     ) -> Result<Option<Distribution>, RpcError>;
 
-    /// Brings an image to these nodes. Returns its digest, and for each node the bytes that it lacked.
-    async fn push_image(
-        &self,
-        name: Reference,
-        nodes: Vec<Source>,
-    ) -> Result<(Digest, Vec<Result<u64, RpcError>>), RpcError>;
+    /// Brings an image to those of these nodes that are not down.
+    async fn push_image(&self, name: Reference, nodes: Vec<Node>) -> Result<ImagePush, RpcError>;
 
     /// The images and volumes of this node that services need. It also answers while the managers are away.
     async fn needs(&self) -> Result<Needs, RpcError>;
 
     /// Whether the images of a service would survive the loss of a node.
     async fn second_copy(&self, service_id: ServiceId) -> Result<SecondCopy, RpcError>;
+}
 
-    /// Lets other nodes have the build steps that `lookup` finds.
-    fn offer_steps(&self, lookup: StepLookup);
-
-    /// Gets a build step from another node, with its layer on `below`.
-    async fn find_step(&self, key: Digest, below: Vec<Layer>) -> Result<Option<Step>, RpcError>;
-
-    /// The text of a join token: digest of the cluster's root certificate and the role's secret.
-    fn join_token(&self, cluster: &Cluster, role: NodeRole) -> String;
+/// What the daemon reports about itself.
+#[async_trait]
+pub trait StatusOps: Send + Sync + 'static {
+    /// The configuration in force.
+    fn settings(&self) -> std::sync::Arc<crate::settings::DaemonSettings>;
 
     /// What is wrong: in the cluster if this node runs a manager, and else on this machine.
     async fn status(&self) -> Result<shoal_wire::v1::status::Status, RpcError>;

@@ -9,7 +9,7 @@ use crate::error::{ApiResult, with_v1_body};
 use crate::first_line::FirstLine;
 use crate::handover::{OpenStreams, Parking, Socket, Unfinished};
 use crate::hangup;
-use crate::ops::ClusterOps;
+use crate::ops::{ControlOps, ImageOps, LifecycleOps, StatusOps};
 use crate::routes;
 use crate::state::Api;
 use crate::upload::Rest;
@@ -63,7 +63,11 @@ pub struct ApiOptions {
     pub listeners: Vec<Listener>,
     pub engine: EngineHandle,
     pub events: NodeEvents,
-    pub cluster: Arc<dyn ClusterOps>,
+    pub builder: Arc<Builder>,
+    pub lifecycle: Arc<dyn LifecycleOps>,
+    pub control: Arc<dyn ControlOps>,
+    pub images: Arc<dyn ImageOps>,
+    pub status: Arc<dyn StatusOps>,
     /// Version of Shoal.
     pub version: String,
     /// The commit that it was built from.
@@ -107,7 +111,7 @@ struct Serving {
 impl ApiServer {
     /// Creates the server. Requests are answered once `serve` runs.
     pub fn new(options: ApiOptions) -> Self {
-        let builder = crate::neighbours::builder(options.engine.clone(), &options.cluster);
+        let builder = options.builder;
         let buildkit =
             Buildkit::new(options.engine.clone(), Arc::clone(&builder), options.git_commit.clone());
         Self {
@@ -120,7 +124,10 @@ impl ApiServer {
                 buildkit: Arc::new(buildkit),
                 engine: options.engine,
                 events: options.events,
-                cluster: options.cluster,
+                lifecycle: options.lifecycle,
+                control: options.control,
+                images: options.images,
+                status: options.status,
                 version: options.version.into(),
                 git_commit: options.git_commit.into(),
                 reader_turns: Arc::new(Semaphore::new(READER_TURNS)),
@@ -138,14 +145,6 @@ impl ApiServer {
     #[must_use]
     pub fn with_tunnels(self, tunnels: TunnelClients) -> Self {
         Self { tunnels: Some(tunnels), ..self }
-    }
-
-    /// Also answers the managers' calls about this node's usage and disk, on the current runtime, for as long as the
-    /// returned value is kept.
-    pub fn answer(&self, calls: &routes::ResourceCalls) -> impl Send + use<> {
-        let api = Arc::new(self.api.clone());
-        calls.answer_with(&api);
-        api
     }
 
     /// Serves until `stop` is cancelled; then returns the streams that can carry on.
@@ -322,7 +321,7 @@ async fn answer(table: Table, api: Api, mut request: Request) -> ApiResult {
         tunnel::confine(&api.engine, task_id, uri.path()).await?;
     }
     if CLUSTER_PATHS.contains(&uri.path().split('/').nth(1).unwrap_or_default()) {
-        api.cluster.resumed().await;
+        api.lifecycle.resumed().await;
     }
     Ok(crate::stream::typed_for(version, route(table, api, request).await))
 }

@@ -1,7 +1,7 @@
 //! State shared by the server and all handlers.
 
 use crate::edge::caller::Caller;
-use crate::ops::ClusterOps;
+use crate::ops::{ControlOps, ImageOps, LifecycleOps, StatusOps};
 use shoal_engine::EngineHandle;
 use shoal_history::events::NodeEvents;
 use std::sync::Arc;
@@ -17,7 +17,10 @@ pub(crate) struct Api {
     pub(crate) events: NodeEvents,
     pub(crate) builder: Arc<shoal_build::Builder>,
     pub(crate) buildkit: Arc<shoal_build::buildkit::Service>,
-    pub(crate) cluster: Arc<dyn ClusterOps>,
+    pub(crate) lifecycle: Arc<dyn LifecycleOps>,
+    pub(crate) control: Arc<dyn ControlOps>,
+    pub(crate) images: Arc<dyn ImageOps>,
+    pub(crate) status: Arc<dyn StatusOps>,
     pub(crate) version: Arc<str>,
     pub(crate) git_commit: Arc<str>,
     /// Bounds the requests of readers that are worked on at a time.
@@ -31,7 +34,7 @@ impl Api {
     pub(crate) fn author(&self) -> String {
         match self.caller.task {
             Some(_) => self.caller.name.to_string(),
-            None => format!("{}@{}", self.caller.name, self.cluster.settings().hostname),
+            None => format!("{}@{}", self.caller.name, self.status.settings().hostname),
         }
     }
 }

@@ -12,10 +12,11 @@
 //!   (docs/guides/recovery.md).
 //! * [`Machine`] is everything that the lifecycle needs from its machine. `linux` implements it with QUIC, the engine
 //!   and the overlay, and the simulation has an implementation of its own.
-//! * `linux/events.rs` turns the changes of a manager's store into events of the scope `swarm`.
+//! * `linux/events.rs` passes the events of the manager to the node's history.
 //! * `linux/disk.rs` watches for a nearly full disk. It removes only what can be made again.
 //! * `config` describes the flags and `daemon.json` in one table. See docs/reference/daemon.md.
-//! * `cluster_ops` connects the API to the lifecycle and the manager. `answers` bounds what other nodes answer.
+//! * `ops` implements the API's four interfaces with the lifecycle and the manager. `linux/bulk_port.rs` hands the
+//!   questions of managers to `shoal_queries`.
 //!
 //! # What it never does
 //!
@@ -30,18 +31,16 @@
 //! * A daemon that stops leaves its containers running, unless the machine is shutting down. It takes that to be so
 //!   only if systemd says it, or if it gets SIGPWR (docs/reference/systemd.md).
 
-mod answers;
-mod automation;
-mod calls;
+mod builder;
 mod clock;
 mod cluster_backup;
-mod cluster_ops;
 mod config;
 mod lifecycle;
 mod linux;
 mod logging;
 mod machine;
 mod metrics;
+mod ops;
 mod options;
 mod preflight;
 mod process;

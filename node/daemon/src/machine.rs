@@ -4,9 +4,8 @@ use crate::clock::NodeClock;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use shoal_agent::{AgentClock, AgentDisk, AgentHandle, FileDisk, NetworkSink, TaskRuntime};
-use shoal_manager::ManagerHandle;
 use shoal_manager::consensus::WallClock;
-use shoal_manager::manager::{RandomIds, SystemClock};
+use shoal_manager::manager::{Host, RandomIds, SystemClock};
 use shoal_manager::raft::{Disk, Placement, RealDisk};
 use shoal_manager::rules::IdSource;
 use shoal_model::node::DiskShortage;
@@ -82,8 +81,10 @@ pub trait Machine: Send + Sync + 'static {
     /// The capacity that the node offers to tasks.
     async fn resources(&self) -> Resources;
 
-    /// Tells this machine's clients of the changes that a manager sees, from its start on.
-    fn announce_changes(&self, _manager: &ManagerHandle) {}
+    /// What the machine does for a manager that runs on it. See [`shoal_manager::ManagerOptions::host`].
+    fn manager_host(&self, _ports: &dyn Ports) -> Option<Host> {
+        None
+    }
 
     /// Holds the manager's log and its key.
     fn raft_disk(&self) -> Arc<dyn Disk> {

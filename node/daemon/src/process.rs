@@ -3,11 +3,11 @@
 //! Runtimes: one for everything ordinary; one thread with real-time priority for Raft and the control port; one small
 //! runtime for the bulk port, so that a transfer never delays a heartbeat.
 
-use crate::cluster_ops::Daemon;
 use crate::config::{Config, Invocation};
 use crate::lifecycle::{Lifecycle, NodeRecord, agent_folder};
-use crate::linux::{DiskWatch, LinuxMachine, MemoryWatch, OverlaySettings, proxy_handle};
+use crate::linux::{DiskWatch, LinuxMachine, MemoryWatch, OverlaySettings, ThisNode, proxy_handle};
 use crate::logging::{self, Levels};
+use crate::ops::Daemon;
 use crate::options::{DaemonOptions, NodeOptions};
 use crate::roots;
 use crate::service::{self, PidFile};
@@ -15,13 +15,14 @@ use crate::status::Reporter;
 use crate::systemd;
 use shoal_agent::images::Spread;
 use shoal_api::{
-    ApiOptions, ApiServer, DaemonSettings, MetricsServer, ResourceCalls, SocketFile, TaskTunnels,
+    ApiOptions, ApiServer, DaemonSettings, Listener, MetricsServer, SocketFile, TaskTunnels,
     TunnelClients,
 };
 use shoal_engine::info::MountPoint;
 use shoal_engine::{ContainerDefaults, EngineHandle, EngineOptions, Event, EventType, ListFilter};
 use shoal_history::usage::Recorder;
 use shoal_model::error::chain;
+use shoal_queries::{Responder, Storage};
 use shoal_spawn::AbortOnDropHandle;
 use std::os::fd::{OwnedFd, RawFd};
 use std::path::{Path, PathBuf};
@@ -203,21 +204,29 @@ async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), 
     let (tunnels, tunnel_clients) = TaskTunnels::new(engine.clone());
     let disk = DiskWatch::new(data_root, options.min_free_disk_percent).await;
     let proxy = proxy_handle(&options.engine, &engine);
-    let (resource_calls, usage) = (ResourceCalls::default(), Recorder::new(data_root));
+    let responder = Responder {
+        storage: Storage {
+            engine: engine.clone(),
+            builder: crate::builder::builder(engine.clone(), &spread),
+            spread: Some(spread.clone()),
+        },
+        journal: events.journal().clone(),
+        usage: Recorder::new(data_root),
+        runtime: tokio::runtime::Handle::current(),
+    };
+    let this_node = ThisNode { responder, tunnels };
     let rehearsals = shoal_agent::EngineRuntime::new(
         engine.clone(),
         &options.engine.run_root.join("rehearsals"),
     );
     let machine = LinuxMachine {
-        usage: usage.clone(),
         proxy: proxy.clone(),
         disk: disk.clone(),
         events: events.clone(),
         engine: engine.clone(),
         spread: spread.clone(),
         keeper: shoal_volumes::Keeper::new(engine.clone(), rehearsals.with_spread(spread.clone())),
-        tunnels: tunnels.clone(),
-        resource_calls: resource_calls.clone(),
+        this_node: this_node.clone(),
         overlay,
     };
     let settings = tokio::sync::watch::Sender::new(shown(options, id, node.hostname.clone()));
@@ -225,22 +234,9 @@ async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), 
     let lifecycle = Lifecycle::open(node, Arc::new(machine));
     let watches = (disk.clone(), MemoryWatch::new(options.min_free_memory_percent));
     let status = Reporter::new(lifecycle.clone(), engine.clone(), watches, &name);
-    Ok((
-        Arc::new(Daemon {
-            lifecycle,
-            engine,
-            spread,
-            tunnels,
-            resource_calls,
-            usage,
-            events,
-            disk,
-            status,
-            proxy,
-            settings,
-        }),
-        tunnel_clients,
-    ))
+    let daemon =
+        Daemon { lifecycle, engine, spread, this_node, events, disk, status, proxy, settings };
+    Ok((Arc::new(daemon), tunnel_clients))
 }
 
 async fn run(
@@ -259,17 +255,9 @@ async fn run(
     let Daemon { lifecycle, engine, .. } = &*daemon;
     sockets.iter_mut().for_each(|socket| socket.set_needed(true));
     warn_of_lost_sockets(engine, &sockets).await;
-    let server = ApiServer::new(ApiOptions {
-        listeners,
-        engine: engine.clone(),
-        events: daemon.events.clone(),
-        cluster: daemon.clone(),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
-        git_commit: option_env!("SHOAL_GIT_COMMIT").unwrap_or("unknown").to_owned(),
-    });
+    let server = api_server(&daemon, listeners);
     let _watching = watch_resources(&daemon, &server, options);
     let backing_up = back_up_cluster(daemon.clone());
-    let automating = shoal_spawn::spawn(crate::automation::run(daemon.clone()));
     let mut measuring = None;
     if let Some(addr) = options.metrics_addr {
         let server = MetricsServer::bind(addr, daemon.clone()).await.map_err(|err| chain(&err))?;
@@ -294,7 +282,6 @@ async fn run(
     let last = &reloaded.as_ref().unwrap_or(first).options;
     resuming.abort();
     backing_up.abort();
-    automating.abort();
     lifecycle.interrupt();
     let ending = ending(&signals, last).await;
     stop_containers(&daemon, last, ending).await;
@@ -323,23 +310,35 @@ async fn run(
     Ok(())
 }
 
-/// Watches the disk, records the usage, answers the managers about both, and keeps the logs of removed tasks,
-/// until the result is dropped.
+fn api_server(daemon: &Arc<Daemon>, listeners: Vec<Listener>) -> ApiServer {
+    ApiServer::new(ApiOptions {
+        listeners,
+        engine: daemon.engine.clone(),
+        events: daemon.events.clone(),
+        builder: Arc::clone(&daemon.this_node.responder.storage.builder),
+        lifecycle: daemon.clone(),
+        control: daemon.clone(),
+        images: daemon.clone(),
+        status: daemon.clone(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        git_commit: option_env!("SHOAL_GIT_COMMIT").unwrap_or("unknown").to_owned(),
+    })
+}
+
+/// Watches the disk, records the usage, and keeps the logs of removed tasks, until the result is dropped.
 fn watch_resources(
     daemon: &Daemon,
     server: &ApiServer,
     options: &DaemonOptions,
 ) -> impl Sized + use<> {
     let disk = shoal_spawn::spawn(daemon.disk.clone().run(server.build_cache()));
-    let usage = shoal_spawn::spawn(daemon.usage.run(daemon.engine.clone(), options.usage_period));
+    let recorder = &daemon.this_node.responder.usage;
+    let usage = shoal_spawn::spawn(recorder.run(daemon.engine.clone(), options.usage_period));
     let logs = shoal_history::logs::KeptLogs::new(&options.engine.data_root);
     let pruning = shoal_spawn::spawn(logs.clone().run(daemon.disk.shortage()));
     daemon.engine.offer_removed_logs(Box::new(move |log| logs.keep(log)));
     let status = shoal_spawn::spawn(daemon.status.clone().run());
-    (
-        [disk, usage, pruning, status].map(AbortOnDropHandle::new),
-        server.answer(&daemon.resource_calls),
-    )
+    [disk, usage, pruning, status].map(AbortOnDropHandle::new)
 }
 
 fn back_up_cluster(daemon: Arc<Daemon>) -> shoal_spawn::JoinHandle<()> {

@@ -59,4 +59,4 @@ pub use context::Context;
 pub use error::{Result, VolumeError};
 pub use keeper::{Keeper, Link};
 pub use restic::installed_programs;
-pub use restore::{list_backups, serve_backups, serve_file};
+pub use restore::{list_backups, serve_file};

@@ -77,14 +77,6 @@ pub fn list_backups(query: BackupQuery) -> BoxFuture<'static, Result<Vec<ListedB
     Box::pin(async move { list(query).await.map_err(|err| refusal(&err)) })
 }
 
-/// Serves [`shoal_model::rpc::Method::ListBackups`].
-pub fn serve_backups(mut stream: RpcStream) -> BoxFuture<'static, Result<(), StreamError>> {
-    Box::pin(async move {
-        let Some(query) = stream.recv::<BackupQuery>().await? else { return Ok(()) };
-        stream.reply(&list_backups(query).await).await
-    })
-}
-
 /// Serves [`shoal_model::rpc::Method::ReadBackup`].
 pub fn serve_file(mut stream: RpcStream) -> BoxFuture<'static, Result<(), StreamError>> {
     Box::pin(async move {

@@ -1,24 +1,27 @@
 //! Autoscaling and following a tag, beside a user who changes the same service.
 
 use super::{ID, World, spec};
-use crate::automation::{self, Outside};
+use crate::automation::{self, Registries, Sources};
 use crate::consensus::{Consensus as _, Leadership};
 use crate::context::Context;
 use crate::testing::{CountingIds, ManualClock};
 use async_trait::async_trait;
-use shoal_model::automation::{Autoscale, Note, TaskLoad};
+use futures_util::future::BoxFuture;
+use shoal_model::automation::{Autoscale, Note, ReadTaskLoads, TaskLoad};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::Steering;
 use shoal_model::control::request::{SteerService, UpdateService};
 use shoal_model::digest::Digest;
 use shoal_model::reference::Reference;
-use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_model::spec::{Job, Mount, MountKind, Platform};
 use shoal_model::volume::sharing;
 use shoal_model::{
-    ClusterSpec, Node, NodeId, Service, ServiceMode, ServiceSpec, Task, TaskId, TaskState,
-    TaskStatus, Timestamp, testing,
+    ClusterSpec, NodeId, Service, ServiceMode, ServiceSpec, Task, TaskId, TaskState, TaskStatus,
+    Timestamp, testing,
 };
+use shoal_transport::query::{Nodes, OwnNode, answer};
+use shoal_transport::{RpcStream, StreamError};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -37,15 +40,20 @@ struct Answers {
 #[derive(Default)]
 struct Scripted(Mutex<Answers>);
 
-#[async_trait]
-impl Outside for Scripted {
+impl OwnNode for Scripted {
     /// Also reports each task twice, and one that is not the node's.
-    async fn loads(&self, _: &Node, tasks: &[TaskId]) -> Result<Vec<(TaskId, TaskLoad)>, RpcError> {
-        let milli_cpus = self.0.lock().unwrap().milli_cpus.ok_or_else(down)?;
-        let ids = tasks.iter().chain(tasks).copied().chain([TaskId::from_bits(999)]);
-        Ok(ids.map(|id| (id, TaskLoad { milli_cpus, memory_bytes: 0 })).collect())
+    fn serve(&self, _: Method, stream: RpcStream) -> BoxFuture<'_, Result<(), StreamError>> {
+        let milli_cpus = self.0.lock().unwrap().milli_cpus;
+        Box::pin(answer::<ReadTaskLoads>(stream, async move |tasks: Vec<TaskId>| {
+            let load = TaskLoad { milli_cpus: milli_cpus.ok_or_else(down)?, memory_bytes: 0 };
+            let ids = tasks.iter().chain(&tasks).copied().chain([TaskId::from_bits(999)]);
+            Ok(ids.map(|id| (id, load)).collect())
+        }))
     }
+}
 
+#[async_trait]
+impl Registries for Scripted {
     async fn tag_digest(&self, _: &Reference, _: Option<&str>) -> Result<Digest, RpcError> {
         self.0.lock().unwrap().tag.map(digest).ok_or_else(down)
     }
@@ -65,12 +73,12 @@ impl Outside for Scripted {
 
 struct Scene {
     world: World,
-    outside: Arc<Scripted>,
+    scripted: Arc<Scripted>,
 }
 
 impl Scene {
     async fn new(spec: ServiceSpec) -> Self {
-        let (world, outside) = (World::new(), Arc::<Scripted>::default());
+        let (world, scripted) = (World::new(), Arc::<Scripted>::default());
         let cluster = Object::Cluster(Box::new(testing::cluster(ClusterSpec::default())));
         let node = Object::Node(Box::new(testing::ready_node(NodeId::from_bits(1))));
         world.consensus.propose([cluster, node].map(StoreAction::Create).into()).await.unwrap();
@@ -79,13 +87,16 @@ impl Scene {
         let clock = Arc::new(ManualClock::new(Timestamp::from_seconds(3_600)));
         let (store, consensus) = (world.store.clone(), world.consensus.clone());
         let context = Context::new(store, consensus, clock, Arc::new(CountingIds::default()));
-        shoal_spawn::spawn(automation::run(context, outside.clone()));
-        Self { world, outside }
+        let nodes =
+            Nodes { own_id: Some(NodeId::from_bits(1)), own: scripted.clone(), others: None };
+        let sources = Sources { nodes, registries: scripted.clone() };
+        shoal_spawn::spawn(automation::run(context, Arc::new(sources)));
+        Self { world, scripted }
     }
 
     /// Changes the answers, lets `seconds` pass on the paused clock, and returns the service.
     async fn after(&self, seconds: u64, change: impl FnOnce(&mut Answers)) -> Service {
-        change(&mut self.outside.0.lock().unwrap());
+        change(&mut self.scripted.0.lock().unwrap());
         tokio::time::sleep(Duration::from_secs(seconds)).await;
         self.service()
     }

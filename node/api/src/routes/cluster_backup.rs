@@ -111,5 +111,5 @@ async fn restore(api: Api, call: V1<RestoreQuery, wire::StateSource>) -> ApiResu
         ..InitOptions::default()
     });
     let from = StateRepository { location: body.from, credentials, snapshot: body.snapshot };
-    Ok(api.cluster.restore_from(from, options).await?)
+    Ok(api.lifecycle.restore_from(from, options).await?)
 }

@@ -3,7 +3,7 @@
 //! Every node that has a task of the service has one open call, which receives new tasks. If the managers are
 //! unavailable, the lines already streaming are not affected.
 
-use super::log_lines::{Said, Subject, node_addrs};
+use super::log_lines::{Said, Subject};
 use crate::cluster;
 use crate::error::{ApiError, ApiResult};
 use crate::state::Api;
@@ -17,7 +17,6 @@ use shoal_model::control::{WatchEvent, WatchKind, WatchRequest, WatchStart};
 use shoal_model::rpc::RpcError;
 use shoal_model::{NodeId, ServiceId, Task, TaskId, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
@@ -39,13 +38,10 @@ enum Heard {
     End(Option<RpcError>),
 }
 
-/// The tasks, and where nodes are.
-type Found = (Vec<Task>, BTreeMap<NodeId, SocketAddr>);
-
 /// The managers' answer.
 struct Look {
     /// `None`: there is nothing to come.
-    found: ApiResult<Option<Found>>,
+    found: ApiResult<Option<Vec<Task>>>,
     /// A new watch, if one was wanted and came about.
     watch: Option<Watch>,
 }
@@ -68,7 +64,6 @@ struct Follower {
     service_id: ServiceId,
     request: LogsRequest,
     tasks: BTreeMap<TaskId, Followed>,
-    addrs: BTreeMap<NodeId, SocketAddr>,
     /// For each call, the channel that sends it new tasks.
     calls: BTreeMap<NodeId, mpsc::Sender<Vec<TaskId>>>,
     /// Nodes whose last call broke: that was reported, and is not reported again until a line comes.
@@ -87,7 +82,6 @@ pub(super) fn lines(
     subject: Subject,
     request: LogsRequest,
     tasks: Vec<Task>,
-    addrs: BTreeMap<NodeId, SocketAddr>,
 ) -> impl Stream<Item = Said> + Send + use<> {
     let service_id = match (subject, tasks.first()) {
         (Subject::Service(id), _) => id,
@@ -99,7 +93,6 @@ pub(super) fn lines(
         service_id,
         request,
         tasks: BTreeMap::new(),
-        addrs: BTreeMap::new(),
         calls: BTreeMap::new(),
         broken: BTreeSet::new(),
         heard: SelectAll::new(),
@@ -109,7 +102,7 @@ pub(super) fn lines(
         look_at: Instant::now(),
         over: false,
     };
-    follower.take(tasks, addrs);
+    follower.take(tasks);
     follower.open_calls();
     // A call that is made again must not begin with the last lines once more.
     if follower.request.tail.take().is_some() {
@@ -184,8 +177,8 @@ impl Follower {
             self.watch = look.watch;
         }
         match look.found {
-            Ok(Some((tasks, addrs))) => {
-                self.take(tasks, addrs);
+            Ok(Some(tasks)) => {
+                self.take(tasks);
                 self.open_calls();
                 let told = self.tasks.values().all(|task| task.told);
                 self.look_at = if told && self.watch.is_some() {
@@ -208,8 +201,7 @@ impl Follower {
         self.calls.clear();
     }
 
-    fn take(&mut self, tasks: Vec<Task>, addrs: BTreeMap<NodeId, SocketAddr>) {
-        self.addrs = addrs;
+    fn take(&mut self, tasks: Vec<Task>) {
         let there: BTreeSet<TaskId> = tasks.iter().map(|task| task.id).collect();
         // A record that is gone has no container any more.
         self.tasks.retain(|id, _| there.contains(id));
@@ -266,18 +258,8 @@ impl Follower {
         let oldest = task_ids.iter().map(shown).min().flatten();
         let request =
             LogsRequest { since: self.request.since.max(oldest), task_ids, ..self.request.clone() };
-        let api = self.api.clone();
-        let addr = self.addrs.get(&node_id).copied();
-        let asked = async move {
-            let addr = addr.ok_or_else(|| cluster::no_answer("its address is not known"))?;
-            api.cluster.task_logs(node_id, addr, request, further).await
-        };
-        let heard = stream::once(asked).flat_map(|lines| match lines {
-            Ok(lines) => {
-                lines.map(|line| line.map_or_else(|err| Heard::End(Some(err)), Heard::Line)).boxed()
-            }
-            Err(err) => stream::once(future::ready(Heard::End(Some(err)))).boxed(),
-        });
+        let lines = shoal_queries::task_logs(self.api.control.nodes(), node_id, request, further);
+        let heard = lines.map(|line| line.map_or_else(|err| Heard::End(Some(err)), Heard::Line));
         let heard = heard.chain(stream::once(future::ready(Heard::End(None))));
         self.heard.push(heard.map(move |heard| (node_id, heard)).boxed());
         self.calls.insert(node_id, sender);
@@ -347,7 +329,7 @@ async fn look_at(api: Api, subject: Subject, service_id: ServiceId, rewatch: boo
             }
             Subject::Task(id) => vec![cluster::ask(&api, GetTask(id)).await?],
         };
-        Ok((tasks, node_addrs(&api).await?))
+        Ok(tasks)
     };
     let found = match found.await {
         Ok(found) => Ok(Some(found)),

@@ -3,7 +3,6 @@
 //! A node speaks only for itself: its name is added here, and only managers are believed about the cluster's objects.
 
 use super::peers::{self, Answer, Peer};
-use crate::cluster::no_answer;
 use crate::state::Api;
 use crate::time::{now, rfc3339};
 use futures_util::stream::{self, BoxStream, SelectAll, StreamExt as _};
@@ -157,13 +156,8 @@ impl Gathering {
         if swarm_only && !peer.is_manager {
             return None;
         }
-        let place = match (peer.is_own, peer.is_down) {
-            (true, _) => Ok(None),
-            (false, true) => Err(no_answer("it is down")),
-            (false, false) => peer.place().map(Some),
-        };
-        let (cluster, query) = (Arc::clone(&self.api.cluster), Query { swarm_only, ..query });
-        Some(peers::call(async move { cluster.events(place?, query).await }))
+        let query = Query { swarm_only, ..query };
+        Some(shoal_queries::events(self.api.control.nodes(), peer.id, query))
     }
 
     fn hear(&mut self, (peer, frame): Heard) -> Option<EventLine> {

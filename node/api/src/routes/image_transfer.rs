@@ -77,7 +77,7 @@ async fn resolve(
     auth: Option<RegistryAuth>,
 ) -> ApiResult<DistributionInspect> {
     if let Ok(name) = Reference::parse(name)
-        && let Some(found) = api.cluster.resolve_image(name, auth.clone()).await?
+        && let Some(found) = api.images.resolve_image(name, auth.clone()).await?
     {
         return Ok(image_out::distribution(&found));
     }

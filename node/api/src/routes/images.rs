@@ -12,15 +12,14 @@ use crate::state::Api;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
 use http::{HeaderMap, Method, StatusCode};
-use shoal_engine::{ContainerInfo, ErrorKind, ListFilter};
-use shoal_image::{Image, Reference, Removal, Removed};
+use shoal_engine::{ContainerInfo, ListFilter};
+use shoal_image::{Image, Reference, Removal};
 use shoal_model::Timestamp;
 use shoal_tree::Glob;
 use shoal_tree::budget::Budget;
 use shoal_wire::docker::image::{Descriptor, Manifest};
 use shoal_wire::docker::usage::{PruneReport, Pruned};
 use shoal_wire::go::non_empty;
-use std::collections::BTreeMap;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -206,7 +205,7 @@ async fn remove(api: &Api, name: &str, params: &Params) -> ApiResult {
     let how = Removal {
         force: params.flag("force"),
         keep_parents: params.flag("noprune"),
-        needed: api.cluster.needs().await?.images,
+        needed: api.images.needs().await?.images,
         ..Removal::default()
     };
     Ok(Json(image_out::removed(&api.engine.image_remove(name, how).await?)).into_response())
@@ -214,58 +213,17 @@ async fn remove(api: &Api, name: &str, params: &Params) -> ApiResult {
 
 async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
     let filters = params.filters(&["dangling", "label", "label!", "until"])?;
-    let (steps, reclaimed) = prune_images(&api, &filters).await?;
+    let until = until(&filters)?;
+    let all = switch(&filters, "dangling")? == Some(false);
+    let select = |image: &Image| {
+        (all || image.repo_tags.is_empty())
+            && until.is_none_or(|until| image.created < until)
+            && labels_allow_pruning(&image_out::labels(image), &filters)
+    };
+    let needs = api.images.needs().await?;
+    let (steps, reclaimed) = api.engine.prune_images(&select, needs).await?;
     let deleted = Pruned::Images(non_empty(image_out::removed(&steps)));
     Ok(Json(PruneReport { deleted, space_reclaimed: Some(reclaimed) }).into_response())
-}
-
-/// Removes unused images: those without a tag, or, with `dangling=false`, all. An image in use keeps the names that its
-/// containers were created with, and at least one. An image that a service needs keeps all of its names. Also returns the freed bytes.
-pub(super) async fn prune_images(api: &Api, filters: &Filters) -> ApiResult<(Vec<Removed>, u64)> {
-    let (until, all) = (until(filters)?, switch(filters, "dangling")? == Some(false));
-    let containers = api.engine.list(ListFilter { all: true, ..ListFilter::default() }).await?;
-    let used: Vec<_> = containers
-        .iter()
-        .filter_map(|info| Some(Reference::parse(&info.config.image).ok()?.familiar()))
-        .collect();
-    let images = api.engine.image_list();
-    let how = Removal { needed: api.cluster.needs().await?.images, ..Removal::default() };
-    let needed = api.engine.image_store().ids_of(how.needed.keys());
-    let mut steps = Vec::new();
-    for image in images.iter().filter(|image| {
-        (all || image.repo_tags.is_empty())
-            && !needed.contains(&image.id)
-            && until.is_none_or(|until| image.created < until)
-            && labels_allow_pruning(&image_out::labels(image), filters)
-    }) {
-        let id = image.id.to_string();
-        let in_use = containers.iter().any(|info| info.image_id == id);
-        let digests = image.repo_digests.iter().filter(|_| !in_use);
-        let tags = image.repo_tags.iter().filter(|name| !(in_use && used.contains(name)));
-        for name in tags.chain(digests).chain(is_nameless(image).then_some(&id)) {
-            match api.engine.image_remove(name, how.clone()).await {
-                Err(err) if matches!(err.kind(), ErrorKind::Conflict | ErrorKind::NotFound) => {}
-                removed => steps.extend(removed?),
-            }
-        }
-    }
-    steps.extend(
-        api.engine
-            .image_store()
-            .remove_retired()
-            .await
-            .map_err(|err| ApiError::internal(crate::error::chain(&err)))?,
-    );
-    let layers = images.iter().flat_map(|image| image.layers.iter());
-    let sizes: BTreeMap<_, _> =
-        layers.map(|layer| (&layer.chain_id, layer.unpacked_bytes)).collect();
-    let freed = steps.iter().filter_map(|step| match step {
-        Removed::Deleted(id) => sizes.get(id),
-        Removed::Untagged(_) => None,
-    });
-    let reclaimed: u64 = freed.sum();
-    api.engine.emit_prune_event(shoal_engine::EventType::Image, reclaimed).await;
-    Ok((steps, reclaimed))
 }
 
 #[cfg(test)]

@@ -1,16 +1,11 @@
 //! Where the log lines of tasks come from, and how they are written.
 
-use crate::cluster;
-use crate::error::ApiResult;
-use crate::state::Api;
 use crate::stream::frame;
 use bytes::Bytes;
 use shoal_engine::StdStream;
 use shoal_model::control::LogLine;
 use shoal_model::rpc::RpcError;
 use shoal_model::{Labels, NodeId, ServiceId, TaskId};
-use std::collections::BTreeMap;
-use std::net::SocketAddr;
 
 /// The service or task that a log belongs to.
 #[derive(Debug, Clone, Copy)]
@@ -45,12 +40,6 @@ pub(super) struct LineFormat {
     pub(super) tty: bool,
     pub(super) timestamps: bool,
     pub(super) details: bool,
-}
-
-/// Where the nodes' bulk ports are.
-pub(super) async fn node_addrs(api: &Api) -> ApiResult<BTreeMap<NodeId, SocketAddr>> {
-    let nodes = cluster::nodes(api).await?.into_iter();
-    Ok(nodes.filter_map(|view| Some((view.node.id, view.node.description?.bulk_addr?))).collect())
 }
 
 /// The attributes that `--details` shows and that clients use to name the line's task.

@@ -1,7 +1,7 @@
 //! The logs of tasks and services, from the nodes that run them.
 
 use super::follow;
-use super::log_lines::{LineFormat, Subject, attributes, failure_bytes, line_bytes, node_addrs};
+use super::log_lines::{LineFormat, Subject, attributes, failure_bytes, line_bytes};
 use crate::cluster;
 use crate::edge::caller::Permission::ReadSensitive;
 use crate::edge::table::{Route, get};
@@ -12,12 +12,11 @@ use crate::stream::{output_type, streaming};
 use crate::task_list::{Origin, Row};
 use axum::extract::{Path, State};
 use bytes::Bytes;
+use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
-use futures_util::{StreamExt, future};
 use shoal_model::control::LogsRequest;
 use shoal_model::{NodeId, ServiceId, Task, TaskId};
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use tokio::sync::mpsc;
 
 pub(super) fn routes() -> Vec<Route> {
@@ -73,10 +72,8 @@ async fn logs(
         let reason = "it can't be combined with follow: leave out one of them";
         return Err(ApiError::field("until", reason));
     }
-    let nodes = node_addrs(api).await?;
     if request.follow {
-        let lines =
-            follow::lines(api, subject, request, tasks, nodes).map(move |said| said.bytes(format));
+        let lines = follow::lines(api, subject, request, tasks).map(move |said| said.bytes(format));
         return Ok(streaming(api, output_type(format.tty), lines));
     }
     let mut by_node: BTreeMap<NodeId, Vec<Task>> = BTreeMap::new();
@@ -85,20 +82,17 @@ async fn logs(
             by_node.entry(node_id).or_default().push(task);
         }
     }
-    let asked = by_node.into_iter().map(|(node_id, tasks)| {
-        let addr = nodes.get(&node_id).copied();
-        node_logs(api, node_id, addr, tasks, origin, request.clone(), format)
-    });
-    let streams = future::join_all(asked).await;
+    let streams = by_node
+        .into_iter()
+        .map(|(node_id, tasks)| node_logs(api, node_id, &tasks, origin, request.clone(), format));
     Ok(streaming(api, output_type(format.tty), stream::select_all(streams)))
 }
 
 /// The lines of one node; a node that can't be reached gives one line that says so.
-async fn node_logs(
+fn node_logs(
     api: &Api,
     node_id: NodeId,
-    addr: Option<SocketAddr>,
-    tasks: Vec<Task>,
+    tasks: &[Task],
     origin: Option<Origin>,
     mut request: LogsRequest,
     format: LineFormat,
@@ -112,25 +106,15 @@ async fn node_logs(
     let first = request.task_ids.first().copied().unwrap_or_default();
     // Nothing is followed, so nothing comes later.
     let (_, further) = mpsc::channel(1);
-    let lines = match addr {
-        Some(addr) => api.cluster.task_logs(node_id, addr, request, further).await,
-        None => Err(cluster::no_answer("its address is not known")),
-    };
+    let lines = shoal_queries::task_logs(api.control.nodes(), node_id, request, further);
     let about = move |task_id: TaskId| {
         let (service_id, task_id) =
             shown.get(&task_id).copied().unwrap_or((ServiceId::MIN, task_id));
         attributes(node_id, service_id, task_id)
     };
-    match lines {
-        Ok(lines) => lines
-            .map(move |line| match line {
-                Ok(line) => line_bytes(format, &about(line.task_id), &line),
-                Err(err) => failure_bytes(format, &about(first), node_id, &err),
-            })
-            .boxed(),
-        Err(err) => {
-            let bytes = failure_bytes(format, &about(first), node_id, &err);
-            stream::once(future::ready(bytes)).boxed()
-        }
-    }
+    let bytes = lines.map(move |line| match line {
+        Ok(line) => line_bytes(format, &about(line.task_id), &line),
+        Err(err) => failure_bytes(format, &about(first), node_id, &err),
+    });
+    bytes.boxed()
 }

@@ -1,9 +1,9 @@
 //! The logs of a stack, a service or a task as typed lines, with those of containers that were removed.
 
 use super::follow;
-use super::log_lines::{Said, Subject, node_addrs};
+use super::log_lines::{Said, Subject};
 use super::peers::{self, Peer};
-use crate::cluster::{self, no_answer};
+use crate::cluster;
 use crate::edge::caller::Permission::ReadSensitive;
 use crate::edge::table::Route;
 use crate::edge::v1::{query, v1_raw};
@@ -25,7 +25,6 @@ use shoal_wire::v1::log::{
     LogLine, LogStream, LogsLine, LogsQuery, SERVICE_LOGS, STACK_LOGS, TASK_LOGS,
 };
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
@@ -114,11 +113,9 @@ async fn answer(api: &Api, sources: Sources, request: LogsRequest) -> ApiResult 
     let past = by_time(answers.collect(), time);
     let (Sources { services, subjects, .. }, mut followed) = (sources, Vec::new());
     if request.follow {
-        let addrs = node_addrs(api).await?;
         let request = LogsRequest { removed_of: Vec::new(), ..request };
         for (subject, tasks) in subjects {
-            followed
-                .push(follow::lines(api, subject, request.clone(), tasks, addrs.clone()).boxed());
+            followed.push(follow::lines(api, subject, request.clone(), tasks).boxed());
         }
     }
     let (own, mut known) = (api.clone(), BTreeMap::new());
@@ -154,18 +151,13 @@ fn past(
     if shown.is_empty() && (request.removed_of.is_empty() || request.tail == Some(0)) {
         return None;
     }
-    // A node that only the leader can't reach may still have the last words of its tasks.
-    let is_skipped = peer.is_down && shown.is_empty();
-    let place = if is_skipped { Err(no_answer("it is down")) } else { peer.place() };
     let wait_max = if request.follow { REMOVED_LINE_WAIT_MAX } else { LINE_WAIT_MAX };
     let wait_per_line = if shown.is_empty() { Duration::ZERO } else { WAIT_PER_LINE };
     let task_ids = shown.keys().copied().collect();
     let asked = LogsRequest { task_ids, follow: false, ..request.clone() };
-    let (cluster, removed_of) = (Arc::clone(&api.cluster), request.removed_of.clone());
-    let lines = peers::call(async move {
-        // Nothing is followed, so no further task comes.
-        cluster.task_logs(node_id, place?.1, asked, mpsc::channel(1).1).await
-    });
+    let removed_of = request.removed_of.clone();
+    // Nothing is followed, so no further task comes.
+    let lines = shoal_queries::task_logs(api.control.nodes(), node_id, asked, mpsc::channel(1).1);
     let said = peers::within(lines, wait_max, wait_per_line).filter_map(move |line| {
         let source = match &line {
             Ok(line) => match line.removed_from {

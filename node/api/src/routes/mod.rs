@@ -11,7 +11,6 @@ mod cluster_volumes;
 mod container_io;
 mod container_list;
 mod containers;
-mod disk_use;
 mod events;
 mod follow;
 mod gather;
@@ -45,8 +44,6 @@ mod tasks;
 mod usage;
 mod volumes;
 mod watch;
-
-pub use resources::ResourceCalls;
 
 use crate::edge::caller::Permission::Read;
 use crate::edge::openapi;

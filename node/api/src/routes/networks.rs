@@ -75,7 +75,7 @@ async fn list(State(api): State<Api>, params: Params) -> ApiResult {
 
 /// The networks of the cluster as far as the managers answer in time.
 async fn of_cluster(api: &Api) -> Vec<NetworkView> {
-    if !api.cluster.local().control_available {
+    if !api.lifecycle.local().control_available {
         return Vec::new();
     }
     match tokio::time::timeout(MANAGERS_TIMEOUT, cluster::networks(api)).await {
@@ -95,7 +95,7 @@ async fn of_cluster(api: &Api) -> Vec<NetworkView> {
 
 /// The overlays that a worker knows.
 fn on_worker(api: &Api) -> Vec<NetworkView> {
-    let overlay = api.engine.overlay().filter(|_| !api.cluster.local().control_available);
+    let overlay = api.engine.overlay().filter(|_| !api.lifecycle.local().control_available);
     overlay.map(|overlay| network_out::views_of(&overlay.state())).unwrap_or_default()
 }
 
@@ -178,7 +178,7 @@ async fn inspect(State(api): State<Api>, Path(id): Path<String>, params: Params)
     if !wanted("swarm") {
         return Err(not_found(&id));
     }
-    if !api.cluster.local().control_available {
+    if !api.lifecycle.local().control_available {
         return inspect_on_worker(&api, &id, &params).await;
     }
     // Clients look a network up in this scope before they put its id into a service.
@@ -260,7 +260,7 @@ async fn create_in_cluster(api: &Api, spec: NetworkSpec) -> ApiResult<(String, S
 }
 
 async fn remove(State(api): State<Api>, Path(id): Path<String>) -> ApiResult {
-    let is_manager = api.cluster.local().control_available;
+    let is_manager = api.lifecycle.local().control_available;
     let shared = of_cluster(&api);
     if let Some(network) = api.engine.network_find(&id)?
         && (cluster_id(&network).is_none()
@@ -326,7 +326,7 @@ async fn called(api: &Api, id: &str) -> ApiResult<Vec<String>> {
     if let Some(network) = api.engine.network_find(id)? {
         return Ok(vec![network.name.clone(), network.id.clone()]);
     }
-    if !api.cluster.local().control_available {
+    if !api.lifecycle.local().control_available {
         return Ok(vec![id.to_owned()]);
     }
     let network = cluster::network(api, id).await?.network;

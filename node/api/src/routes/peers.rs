@@ -2,19 +2,13 @@
 
 use crate::cluster::no_answer;
 use crate::state::Api;
-use futures_util::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
-use shoal_model::error::printable;
+use futures_util::stream::{self, BoxStream, StreamExt as _};
 use shoal_model::rpc::RpcError;
-use shoal_model::{Node, NodeId, NodeState};
+use shoal_model::{Node, NodeId};
 use shoal_wire::v1::event::SilentNode;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
-
-/// How long a node may take to accept a call. One behind a NAT is reached only after a dial of 3 s has failed.
-const OPEN_TIME_MAX: Duration = Duration::from_secs(5);
-const ERROR_CHARS_MAX: usize = 1_024;
 
 /// A node's answer.
 pub(super) type Answer<T> = BoxStream<'static, Result<T, RpcError>>;
@@ -27,24 +21,20 @@ pub(super) struct Peer {
     pub(super) name: String,
     pub(super) is_own: bool,
     pub(super) is_manager: bool,
-    pub(super) is_down: bool,
-    addr: Option<SocketAddr>,
 }
 
 /// All nodes as this manager knows them, also without a quorum. On any other daemon, only that one.
 pub(super) fn all(api: &Api) -> Vec<Arc<Peer>> {
-    let own = api.cluster.local().node_id;
+    let own = api.lifecycle.local().node_id;
     let peer = |node: Node| Peer {
         id: Some(node.id),
         name: node.display_name(),
         is_own: Some(node.id) == own,
         is_manager: node.manager.is_some(),
-        is_down: node.status.state == NodeState::Down && Some(node.id) != own,
-        addr: node.description.and_then(|it| it.bulk_addr),
     };
-    let mut peers: Vec<_> = api.cluster.known_nodes().into_iter().map(peer).collect();
+    let mut peers: Vec<_> = api.control.known_nodes().into_iter().map(peer).collect();
     if !peers.iter().any(|peer| peer.is_own) {
-        let name = api.cluster.settings().hostname.clone();
+        let name = api.status.settings().hostname.clone();
         peers.push(Peer { id: own, name, is_own: true, ..Peer::default() });
     }
     peers.into_iter().map(Arc::new).collect()
@@ -56,27 +46,9 @@ pub(super) fn name(peers: &[Arc<Peer>], id: NodeId) -> String {
     peer.map_or_else(|| id.to_string(), |peer| peer.name.clone())
 }
 
-impl Peer {
-    /// Its id and its bulk port.
-    pub(super) fn place(&self) -> Result<(NodeId, SocketAddr), RpcError> {
-        self.id.zip(self.addr).ok_or_else(|| no_answer("its address is not known"))
-    }
-}
-
 pub(super) fn silent(id: Option<NodeId>, name: String, err: &RpcError) -> SilentNode {
     let node_id = id.map(|id| id.to_string()).unwrap_or_default();
-    SilentNode { node_id, node: name, error: printable(&err.message, ERROR_CHARS_MAX) }
-}
-
-/// The answer of a call that `opening` begins. A failure to begin is its only item.
-pub(super) fn call<T: Send + 'static>(
-    opening: impl Future<Output = Result<Answer<T>, RpcError>> + Send + 'static,
-) -> Answer<T> {
-    let opened = async {
-        let opened = timeout(OPEN_TIME_MAX, opening).await;
-        opened.unwrap_or_else(|_| Err(no_answer("it does not answer")))
-    };
-    stream::once(opened).try_flatten().boxed()
+    SilentNode { node_id, node: name, error: err.message.clone() }
 }
 
 /// Ends an answer at its first error, and with an error once it has been waited for longer than `most`. Each item

@@ -4,7 +4,7 @@ use crate::cluster::{self, ask};
 use crate::edge::caller::Permission::{Read, Write};
 use crate::edge::table::Route;
 use crate::edge::v1::{V1, query, v1, v1_raw};
-use crate::error::{ApiError, ApiResult, chain};
+use crate::error::{ApiError, ApiResult};
 use crate::state::Api;
 use axum::extract::{Path, Request, State};
 use axum::response::IntoResponse;
@@ -13,23 +13,18 @@ use http::{StatusCode, header};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use shoal_model::control::request::{GetNode, GetTask};
-use shoal_model::error::printable;
 use shoal_model::reach::{ReachRequest, Target};
 use shoal_model::rpc::RpcError;
-use shoal_model::{ContainerId, Node, NodeState, Task, TaskState};
-use shoal_transport::stream::{ReadHalf, Refused, StreamError, WriteHalf};
+use shoal_model::{ContainerId, NodeId, Task, TaskState};
+use shoal_queries::questions::ReachTask;
+use shoal_transport::stream::{ReadHalf, WriteHalf};
 use shoal_transport::tunnel::LINGER_MAX;
 use shoal_wire::v1::service::{CHOOSE_TASK, ChosenTask, TUNNEL, TunnelQuery};
 use std::cmp::Reverse;
 use std::pin::pin;
-use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::time::timeout;
 
-/// Longer than a node waits for a task's port.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(20);
-/// How much of a node's error message is shown.
-const ANSWER_BYTES_MAX: usize = 4 << 10;
 const PASS_BYTES: usize = 64 << 10;
 
 pub(super) fn routes() -> Vec<Route> {
@@ -56,15 +51,11 @@ async fn tunnel(
     let (task, container_id) = find(&api, &name).await?;
     let target = port.map_or(Target::Api, |port| Target::Port { container_id, port: port.get() });
     let node = ask(&api, GetNode(task.node_id.unwrap_or_default())).await?.node;
-    let opening =
-        open(&api, &node, ReachRequest { task_id: task.id, target, author: api.author() });
-    let opened = timeout(ANSWER_TIME_MAX, opening).await;
-    let halves =
-        opened.unwrap_or_else(|_| Err("it does not answer".to_owned())).map_err(|why| {
-            let text =
-                format!("cannot reach `{}` on node `{}`: {why}", task.name(), node.display_name());
-            ApiError::unavailable(printable(&text, ANSWER_BYTES_MAX))
-        })?;
+    let question = ReachTask(ReachRequest { task_id: task.id, target, author: api.author() });
+    let halves = open(&api, node.id, question).await.map_err(|err| {
+        let place = format!("`{}` on node `{}`", task.name(), node.display_name());
+        ApiError::unavailable(format!("cannot reach {place}: {err}"))
+    })?;
     shoal_spawn::spawn(api.stopping.clone().run_until_cancelled_owned(join(upgrade, halves)));
     let headers = [(header::CONNECTION, "Upgrade"), (header::UPGRADE, "tcp")];
     Ok((StatusCode::SWITCHING_PROTOCOLS, headers).into_response())
@@ -72,28 +63,11 @@ async fn tunnel(
 
 async fn open(
     api: &Api,
-    node: &Node,
-    request: ReachRequest,
-) -> Result<(ReadHalf, WriteHalf), String> {
-    if node.status.state == NodeState::Down {
-        return Err("the node is down".to_owned());
-    }
-    let addr = node.description.as_ref().and_then(|description| description.bulk_addr);
-    let addr = addr.ok_or("its address is not known")?;
-    let mut stream = api.cluster.reach(node.id, addr).await.map_err(|err| err.message)?;
-    let broken = |err| match err {
-        StreamError::Refused(Refused::UnknownMethod) => {
-            "its version of Shoal is too old for this: upgrade the node".to_owned()
-        }
-        StreamError::Refused(Refused::Access) => {
-            "it does not know this node as a manager".to_owned()
-        }
-        other => chain(&other),
-    };
-    stream.send(&request).await.map_err(broken)?;
-    let answer = stream.recv::<Result<(), RpcError>>().await.map_err(broken)?;
-    answer.ok_or("it hung up")?.map_err(|err| err.message)?;
-    stream.into_bytes().await.map_err(broken)
+    node_id: NodeId,
+    question: ReachTask,
+) -> Result<(ReadHalf, WriteHalf), RpcError> {
+    let ((), call) = api.control.nodes().open_confirmed(Some(node_id), question).await?;
+    call.into_bytes().await
 }
 
 async fn join(upgrade: OnUpgrade, (mut from_node, mut to_node): (ReadHalf, WriteHalf)) {

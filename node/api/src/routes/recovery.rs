@@ -76,7 +76,7 @@ async fn put_in_force(api: Api, key: UnlockKey) -> ApiResult<()> {
             Err(_) => {}
         }
     }
-    Ok(api.cluster.settle_keys().await?)
+    Ok(api.lifecycle.settle_keys().await?)
 }
 
 fn parse_key(text: &str) -> ApiResult<UnlockKey> {
@@ -89,17 +89,17 @@ fn parse_key(text: &str) -> ApiResult<UnlockKey> {
 }
 
 async fn unlock(State(api): State<Api>, Typed(body, _): Typed<wire::UnlockKey>) -> ApiResult {
-    if api.cluster.local().state != LocalState::Locked {
+    if api.lifecycle.local().state != LocalState::Locked {
         require_manager(&api)?;
         return Err(ApiError::new(StatusCode::CONFLICT, "swarm is not locked"));
     }
-    api.cluster.unlock(parse_key(&body.unlock_key.0)?).await?;
+    api.lifecycle.unlock(parse_key(&body.unlock_key.0)?).await?;
     Ok(StatusCode::OK.into_response())
 }
 
 async fn preview(api: Api, _: V1) -> ApiResult<StateSummary> {
     require_manager(&api)?;
-    Ok(api.cluster.preview_new_cluster().await?)
+    Ok(api.lifecycle.preview_new_cluster().await?)
 }
 
 fn backup_key(headers: &HeaderMap) -> ApiResult<UnlockKey> {
@@ -111,7 +111,7 @@ fn backup_key(headers: &HeaderMap) -> ApiResult<UnlockKey> {
 async fn backup(State(api): State<Api>, uri: Uri, headers: HeaderMap) -> ApiResult {
     let BackupQuery { force } = query(&uri)?;
     require_manager(&api)?;
-    Ok(api.cluster.backup(backup_key(&headers)?, force).await?.into_response())
+    Ok(api.lifecycle.backup(backup_key(&headers)?, force).await?.into_response())
 }
 
 async fn restore(State(api): State<Api>, uri: Uri, headers: HeaderMap, body: Body) -> ApiResult {
@@ -125,5 +125,5 @@ async fn restore(State(api): State<Api>, uri: Uri, headers: HeaderMap, body: Bod
         advertise_addr: advertise_addr.unwrap_or_default(),
         ..InitOptions::default()
     });
-    Ok(Json(api.cluster.restore(backup.into(), key, options).await?).into_response())
+    Ok(Json(api.lifecycle.restore(backup.into(), key, options).await?).into_response())
 }

@@ -13,7 +13,7 @@ use shoal_model::volume::programs::check_programs;
 use shoal_model::volume::restore::ListKey;
 use shoal_model::volume::{Source, VolumePolicy};
 use shoal_model::{Node, NodeId, NodeState, Volume};
-use std::net::SocketAddr;
+use shoal_queries::questions::ListBackups;
 
 /// Nodes that are asked to read a repository, one after the other.
 const READERS_MAX: usize = 3;
@@ -66,10 +66,10 @@ pub(super) async fn list(
     reader: Option<NodeId>,
 ) -> ApiResult<Vec<ListedBackup>> {
     let credentials = ask(api, GetBackupCredentials(key.repository.clone())).await?;
-    let query =
-        BackupQuery { repository: key.repository.clone(), credentials, volume: key.volume.clone() };
-    on_a_reader(api, key, reader, |node_id, addr| api.cluster.list_backups(node_id, addr, &query))
-        .await
+    let repository = key.repository.clone();
+    let question = ListBackups(BackupQuery { repository, credentials, volume: key.volume.clone() });
+    let nodes = api.control.nodes();
+    on_a_reader(api, key, reader, |node_id| nodes.ask(Some(node_id), &question)).await
 }
 
 /// Lets one node after the other try to `read` the repository. If all fail, the error is that of the likeliest.
@@ -77,7 +77,7 @@ pub(super) async fn on_a_reader<T, F: Future<Output = Result<T, RpcError>>>(
     api: &Api,
     key: &ListKey,
     reader: Option<NodeId>,
-    read: impl Fn(NodeId, SocketAddr) -> F,
+    read: impl Fn(NodeId) -> F,
 ) -> ApiResult<T> {
     let mut nodes: Vec<Node> =
         cluster::nodes(api).await?.into_iter().map(|view| view.node).collect();
@@ -87,16 +87,12 @@ pub(super) async fn on_a_reader<T, F: Future<Output = Result<T, RpcError>>>(
             &mut nodes,
             key,
             &cluster::volumes(api).await?,
-            api.cluster.local().node_id,
+            api.lifecycle.local().node_id,
         ),
     }
     let mut failure = None;
     for node in nodes {
-        let Some(addr) = node.description.as_ref().and_then(|description| description.bulk_addr)
-        else {
-            continue;
-        };
-        match read(node.id, addr).await {
+        match read(node.id).await {
             Ok(value) => return Ok(value),
             Err(RpcError { code, message }) => {
                 let message = format!("on node `{}`: {message}", node.display_name());

@@ -6,7 +6,7 @@ use crate::cluster::{self, ask};
 use crate::edge::caller::Permission::Write;
 use crate::edge::table::Route;
 use crate::edge::v1::{self, V1, v1, v1_raw};
-use crate::error::{ApiError, ApiResult, chain};
+use crate::error::{ApiError, ApiResult};
 use crate::state::Api;
 use crate::time;
 use axum::body::Body;
@@ -16,7 +16,6 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::{StatusCode, Uri};
 use shoal_model::control::request::{GetBackupCredentials, RehearseVolume, RestoreVolumes};
-use shoal_model::error::printable;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::volume::feed::ListedBackup;
 use shoal_model::volume::history::Standing;
@@ -24,7 +23,8 @@ use shoal_model::volume::restore::{
     BackupList, Decision, FilePart, FileQuery, Goal, ListKey, NamedVolume, Pick, RestoreAnswer,
 };
 use shoal_model::{NodeId, OperationId, Timestamp, Volume};
-use shoal_transport::RpcStream;
+use shoal_queries::questions::ReadBackupFile;
+use shoal_transport::query::Call;
 use shoal_wire::v1::restore::{self as wire, BackupStanding, Preference};
 use shoal_wire::v1::{ErrorCode as Code, volume};
 use std::collections::BTreeSet;
@@ -35,8 +35,6 @@ const ROUNDS_MAX: usize = 4;
 /// Each list is a run of restic.
 const LISTS_AT_ONCE_MAX: usize = 4;
 const PATH_BYTES_MAX: usize = 4_096;
-/// The most that is repeated of a node's words.
-const REASON_CHARS_MAX: usize = 1_000;
 
 /// All of these need the right to write, because the caller chooses the server that a secret's credentials go to.
 pub(super) fn routes() -> Vec<Route> {
@@ -317,9 +315,9 @@ async fn file(State(api): State<Api>, uri: Uri) -> ApiResult {
     let credentials = ask(&api, GetBackupCredentials(repository.clone())).await?;
     let query = FileQuery { repository, credentials, snapshot: backup.snapshot.clone(), path };
     // The first chunk is awaited, so that a missing file is an ordinary error.
-    let open = async |node_id, addr| {
-        let mut parts = api.cluster.read_backup(node_id, addr).await?;
-        parts.send(&query).await.map_err(|err| broken(&chain(&err)))?;
+    let open = async |node_id| {
+        let mut parts =
+            api.control.nodes().open(Some(node_id), ReadBackupFile(query.clone())).await?;
         Ok((next_chunk(&mut parts).await?, parts))
     };
     let (first, parts) = repositories::on_a_reader(&api, &key, reader, open).await?;
@@ -332,7 +330,7 @@ async fn file(State(api): State<Api>, uri: Uri) -> ApiResult {
 }
 
 /// A failure breaks the body off, so that no client takes a part of the file for all of it.
-fn file_body(first: Option<Vec<u8>>, parts: RpcStream) -> Body {
+fn file_body(first: Option<Vec<u8>>, parts: Call<ReadBackupFile>) -> Body {
     let Some(first) = first else { return Body::empty() };
     let rest = stream::try_unfold(parts, |mut parts| async move {
         let chunk = next_chunk(&mut parts).await.map_err(|err| {
@@ -345,21 +343,14 @@ fn file_body(first: Option<Vec<u8>>, parts: RpcStream) -> Body {
 }
 
 /// `None` once the node has said that the file is whole.
-async fn next_chunk(parts: &mut RpcStream) -> Result<Option<Vec<u8>>, RpcError> {
-    match parts.recv::<Result<FilePart, RpcError>>().await {
-        Ok(Some(Ok(FilePart::Bytes(chunk)))) => Ok(Some(chunk)),
-        Ok(Some(Ok(FilePart::End))) => Ok(None),
-        Ok(Some(Err(err))) => {
-            Err(RpcError::new(err.code, printable(&err.message, REASON_CHARS_MAX)))
+async fn next_chunk(parts: &mut Call<ReadBackupFile>) -> Result<Option<Vec<u8>>, RpcError> {
+    match parts.receive().await? {
+        Some(FilePart::Bytes(chunk)) => Ok(Some(chunk)),
+        Some(FilePart::End) => Ok(None),
+        None => {
+            Err(RpcError::new(ErrorCode::Unavailable, "the stream of the file has ended early"))
         }
-        Ok(None) => Err(broken("it has ended early")),
-        Err(err) => Err(broken(&chain(&err))),
     }
-}
-
-fn broken(why: &str) -> RpcError {
-    let why = printable(why, REASON_CHARS_MAX);
-    RpcError::new(ErrorCode::Unavailable, format!("the stream of the file broke: {why}"))
 }
 
 async fn rehearse(api: Api, call: V1<(), wire::NewRehearsal>) -> ApiResult<()> {

@@ -5,22 +5,23 @@ use crate::edge::caller::Permission::{Read, ReadSensitive, Write};
 use crate::edge::table::Route;
 use crate::edge::v1::{V1, v1};
 use crate::error::{ApiError, ApiResult};
+use crate::ops::ImagePush;
 use crate::state::Api;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use futures_util::future;
 use shoal_model::cluster::JoinSecret;
 use shoal_model::control::request::{
     CreateJoinToken, ExplainService, NetworkCheck, RotateNetworkKeys, UpdateCluster,
 };
 use shoal_model::control::{NodeNetworkView, NodeRefusal, TaskExplanation};
-use shoal_model::images::{CopyProgress, SecondCopy, Source};
+use shoal_model::images::{CopyProgress, SecondCopy};
 use shoal_model::reference::Reference;
+use shoal_model::rpc::RpcError;
 use shoal_model::task::Refusal;
-use shoal_model::{Node, NodeRole, NodeState};
+use shoal_model::{Node, NodeRole};
 use shoal_overlay_net::{NodeNetCheck, PeerCheck, PeerPath};
+use shoal_queries::questions::{CheckNetwork, ReadUsage};
 use shoal_transport::{JoinToken, ca};
 use shoal_wire::v1::{cluster as wire, image, mesh, plan, service, usage};
-use std::net::SocketAddr;
 use std::time::Duration;
 
 /// How often, and how far apart, a check asks again while a change is on its way to a node.
@@ -69,16 +70,9 @@ pub(super) fn write_refusal(Refusal { filter, reason, fix, nodes }: Refusal) -> 
 
 async fn push_image(api: Api, call: V1<image::ImageQuery>) -> ApiResult<image::Pushed> {
     let name = Reference::parse(&call.query.name).map_err(|err| ApiError::field("name", err))?;
-    let (mut names, mut sources) = (Vec::new(), Vec::new());
-    for node in nodes_by_name(&api).await?.iter().filter(|it| it.status.state != NodeState::Down) {
-        if let Ok(addr) = bulk_addr(node) {
-            let key = Some(node.public_key_digest);
-            names.push(node.display_name());
-            sources.push(Source { node_id: node.id, addr, origin: false, key });
-        }
-    }
-    let (digest, taken) = api.cluster.push_image(name, sources).await?;
-    let nodes = names.into_iter().zip(taken).map(|(node_name, taken)| match taken {
+    let nodes = nodes_by_name(&api).await?;
+    let ImagePush { digest, nodes } = api.images.push_image(name, nodes).await?;
+    let nodes = nodes.into_iter().map(|(node_name, taken)| match taken {
         Ok(bytes) => image::NodePush { node_name, bytes, error: None },
         Err(error) => image::NodePush { node_name, bytes: 0, error: Some(error.message) },
     });
@@ -91,14 +85,9 @@ async fn nodes_by_name(api: &Api) -> ApiResult<Vec<Node>> {
     Ok(nodes)
 }
 
-fn bulk_addr(node: &Node) -> ApiResult<SocketAddr> {
-    let addr = node.description.as_ref().and_then(|description| description.bulk_addr);
-    addr.ok_or_else(|| ApiError::unavailable("its address is not known"))
-}
-
 async fn second_copy(api: Api, call: V1) -> ApiResult<image::SecondCopy> {
     let service_id = cluster::service(&api, &call.name).await?.service.id;
-    Ok(match api.cluster.second_copy(service_id).await? {
+    Ok(match api.images.second_copy(service_id).await? {
         SecondCopy::Done => image::SecondCopy::Done,
         SecondCopy::Unknown => image::SecondCopy::Unknown,
         SecondCopy::Missing { image, holder, progress } => {
@@ -137,7 +126,7 @@ async fn rotate_token(api: Api, call: V1<wire::RotateTokenQuery>) -> ApiResult<w
     };
     ask(&api, request).await?;
     let changed = cluster::cluster(&api).await?;
-    Ok(wire::NewToken { token: api.cluster.join_token(&changed, role) })
+    Ok(wire::NewToken { token: api.lifecycle.join_token(&changed, role) })
 }
 
 async fn create_token(api: Api, call: V1<wire::CreateTokenQuery>) -> ApiResult<wire::NewToken> {
@@ -164,17 +153,17 @@ async fn net_check(api: Api, _: V1) -> ApiResult<mesh::MeshCheck> {
         catch_up(&mut known, &ask(&api, NetworkCheck).await?);
     }
     let nodes = nodes_by_name(&api).await?;
-    let asked = nodes.iter().map(async |node| {
-        let report = async { Ok(api.cluster.net_check(node.id, bulk_addr(node)?).await?) };
-        write_check(node, known.iter().find(|view| view.node_id == node.id), report.await)
+    let reports = api.control.nodes().ask_all(&nodes, &CheckNetwork).await;
+    let checks = reports.into_iter().map(|(node, report)| {
+        write_check(node, known.iter().find(|view| view.node_id == node.id), report)
     });
-    Ok(mesh::MeshCheck { nodes: future::join_all(asked).await })
+    Ok(mesh::MeshCheck { nodes: checks.collect() })
 }
 
 fn write_check(
     node: &Node,
     view: Option<&NodeNetworkView>,
-    report: ApiResult<NodeNetCheck>,
+    report: Result<NodeNetCheck, RpcError>,
 ) -> mesh::NodeCheck {
     let error = report.as_ref().err().map(ToString::to_string);
     let NodeNetCheck { peers, taken_ports, firewall_warnings } = report.unwrap_or_default();
@@ -237,22 +226,15 @@ fn catch_up(known: &mut [NodeNetworkView], later: &[NodeNetworkView]) {
 
 async fn usage(api: Api, _: V1) -> ApiResult<Vec<usage::NodeUsage>> {
     let nodes = nodes_by_name(&api).await?;
-    let asked = nodes.iter().map(async |node| {
-        let reading = match bulk_addr(node) {
-            // Waiting for a node that is down would hold up every reading.
-            _ if node.status.state == NodeState::Down => Err(ApiError::unavailable("it is down")),
-            Ok(addr) => api.cluster.usage(node.id, addr).await.map_err(ApiError::from),
-            Err(err) => Err(err),
-        };
-        usage::NodeUsage {
-            id: node.id.to_string(),
-            name: node.display_name(),
-            state: node.status.state.as_str().to_owned(),
-            error: reading.as_ref().err().map(ToString::to_string),
-            reading: reading.ok(),
-        }
+    let readings = api.control.nodes().ask_all(&nodes, &ReadUsage).await;
+    let rows = readings.into_iter().map(|(node, reading)| usage::NodeUsage {
+        id: node.id.to_string(),
+        name: node.display_name(),
+        state: node.status.state.as_str().to_owned(),
+        error: reading.as_ref().err().map(ToString::to_string),
+        reading: reading.ok(),
     });
-    Ok(future::join_all(asked).await)
+    Ok(rows.collect())
 }
 
 async fn rotate_keys(api: Api, call: V1<mesh::RotateKeysQuery>) -> ApiResult<()> {

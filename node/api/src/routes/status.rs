@@ -29,8 +29,8 @@ async fn once(api: Api, _: V1) -> ApiResult<Status> {
 }
 
 async fn status(api: &Api) -> ApiResult<Status> {
-    api.cluster.resumed().await;
-    Ok(api.caller.visible(api.cluster.status().await?))
+    api.lifecycle.resumed().await;
+    Ok(api.caller.visible(api.status.status().await?))
 }
 
 async fn watch(State(api): State<Api>, uri: Uri) -> ApiResult {
@@ -40,7 +40,7 @@ async fn watch(State(api): State<Api>, uri: Uri) -> ApiResult {
             drop(tokio::join!(timeout(REPEAT_PERIOD, changed), sleep(SPACING)));
         }
         // Subscribing before the reading means that no change falls between the two.
-        let changed = api.cluster.status_changed();
+        let changed = api.status.status_changed();
         let line = Bytes::from(to_json(&status(&api).await.ok()?) + "\n");
         Some((line, (api, Some(changed))))
     };

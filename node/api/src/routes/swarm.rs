@@ -42,7 +42,7 @@ pub(super) fn routes() -> Vec<Route> {
 
 async fn inspect(State(api): State<Api>, params: Params) -> ApiResult {
     let cluster = cluster::cluster(&api).await?;
-    let token = |role| Sensitive(api.cluster.join_token(&cluster, role));
+    let token = |role| Sensitive(api.lifecycle.join_token(&cluster, role));
     let mut swarm = convert::write(&cluster, params.flag(AS_FIELDS));
     swarm.join_tokens =
         Some(JoinTokens { worker: token(NodeRole::Worker), manager: token(NodeRole::Manager) });
@@ -50,7 +50,7 @@ async fn inspect(State(api): State<Api>, params: Params) -> ApiResult {
 }
 
 fn require_no_cluster(api: &Api) -> ApiResult<()> {
-    match api.cluster.local().state {
+    match api.lifecycle.local().state {
         LocalState::Inactive => Ok(()),
         LocalState::Pending => Err(ApiError::unavailable(
             "This node is already joining a swarm: wait, or leave with \"docker swarm leave \
@@ -93,10 +93,10 @@ async fn init(State(api): State<Api>, Typed(body, at): Typed<InitRequest>) -> Ap
     };
     if !options.force_new_cluster {
         require_no_cluster(&api)?;
-    } else if api.cluster.local().state != LocalState::Inactive {
+    } else if api.lifecycle.local().state != LocalState::Inactive {
         require_manager(&api)?;
     }
-    let node_id = api.cluster.init(options).await?;
+    let node_id = api.lifecycle.init(options).await?;
     // Scripts inspect the node, or create a global service, right away.
     let ready = async {
         while let Ok(view) = cluster::node(&api, "self").await
@@ -128,16 +128,16 @@ async fn join(State(api): State<Api>, Typed(body, at): Typed<JoinRequest>) -> Ap
     if options.token.0.is_empty() {
         return Err(at.error("JoinToken", "a join token is required"));
     }
-    match api.cluster.local().state {
+    match api.lifecycle.local().state {
         // A node that could not return joins again: with the same key it is the same node.
-        LocalState::Error(_) => api.cluster.join(options).await?,
+        LocalState::Error(_) => api.lifecycle.join(options).await?,
         // A member that has lost its managers may be shown the way. Any other gets Docker's refusal.
         LocalState::Active => {
-            api.cluster.join(options).await.or_else(|_| require_no_cluster(&api))?
+            api.lifecycle.join(options).await.or_else(|_| require_no_cluster(&api))?
         }
         LocalState::Inactive | LocalState::Pending | LocalState::Locked => {
             require_no_cluster(&api)?;
-            api.cluster.join(options).await?;
+            api.lifecycle.join(options).await?;
         }
     }
     Ok(StatusCode::OK.into_response())
@@ -146,11 +146,11 @@ async fn join(State(api): State<Api>, Typed(body, at): Typed<JoinRequest>) -> Ap
 async fn leave(State(api): State<Api>, params: Params) -> ApiResult {
     // A forced leave also clears away what a damaged membership has left on a node that now starts alone.
     let force = params.flag("force");
-    if !force && api.cluster.local().state == LocalState::Inactive {
+    if !force && api.lifecycle.local().state == LocalState::Inactive {
         return Err(ApiError::unavailable("This node is not part of a swarm"));
     }
     let warnings = volumes_left_behind(&api).await;
-    api.cluster.leave(force).await.map_err(|err| match err.code {
+    api.lifecycle.leave(force).await.map_err(|err| match err.code {
         ErrorCode::FailedPrecondition => ApiError::unavailable(err.message),
         _ => err.into(),
     })?;
@@ -208,7 +208,7 @@ async fn update(
     };
     ask(&api, request).await?;
     if unseals {
-        api.cluster.settle_keys().await?;
+        api.lifecycle.settle_keys().await?;
     }
     Ok(StatusCode::OK.into_response())
 }

@@ -33,12 +33,12 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 async fn metrics(State(api): State<Api>) -> Response {
-    crate::metrics::answer(api.cluster.as_ref()).await
+    crate::metrics::answer(api.status.as_ref()).await
 }
 
 async fn ping(State(api): State<Api>) -> Response {
-    let builder = if api.cluster.settings().classic_builder { "1" } else { "2" };
-    let local = api.cluster.local();
+    let builder = if api.status.settings().classic_builder { "1" } else { "2" };
+    let local = api.lifecycle.local();
     let swarm = if local.control_available {
         "active/manager".to_owned()
     } else if local.state == crate::LocalState::Active {
@@ -105,7 +105,7 @@ const OVERVIEW_TIMEOUT: Duration = Duration::from_secs(2);
 async fn info(State(api): State<Api>, version: ApiVersion) -> ApiResult {
     let mut engine = api.engine.info().await?;
     engine.event_listeners += api.events.listeners();
-    let local = api.cluster.local();
+    let local = api.lifecycle.local();
     let mut out = wire::Info {
         n_fd: std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count),
         n_goroutines: tokio::runtime::Handle::current().metrics().num_alive_tasks(),
@@ -129,7 +129,7 @@ async fn info(State(api): State<Api>, version: ApiVersion) -> ApiResult {
             }
         }
     }
-    api.cluster.settings().show(&mut out);
+    api.status.settings().show(&mut out);
     Ok(Json(out).into_response())
 }
 

@@ -52,7 +52,7 @@ async fn inspect(State(api): State<Api>, Path(name): Path<String>) -> ApiResult 
 
 /// Docker updates only the volumes of CSI plugins, and there are none. So these are its answers without any.
 async fn update(State(api): State<Api>, Path(name): Path<String>, params: Params) -> ApiResult {
-    if !api.cluster.local().control_available {
+    if !api.lifecycle.local().control_available {
         return Err(ApiError::unavailable(
             "volume update only valid for cluster volumes, but swarm is unavailable",
         ));
@@ -74,7 +74,7 @@ async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
     if params.version.before(42) {
         filters.entry("all".to_owned()).or_insert_with(|| vec!["true".to_owned()]);
     }
-    let needed = api.cluster.needs().await?.volumes;
+    let needed = api.images.needs().await?.volumes;
     let pruned = api.engine.volume_prune(filters, &needed).await?;
     let deleted = Pruned::Volumes(Some(pruned.removed));
     Ok(Json(PruneReport { deleted, space_reclaimed: Some(pruned.reclaimed_bytes) }).into_response())

@@ -2,30 +2,34 @@
 //! be here themselves: nothing below the daemon sees them.
 
 use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use ipnet::{IpNet, Ipv4Net};
-use shoal_api::{ClusterOps, ControlFrames, InitOptions, JoinOptions, LocalNode, LocalState};
+use shoal_api::{
+    ControlFrames, ControlOps, ImageOps, InitOptions, JoinOptions, LifecycleOps, LocalNode,
+    LocalState, StatusOps,
+};
 use shoal_model::cluster::{JoinSecret, Redacted, RootCa};
 use shoal_model::control::request::{
     CreateNetwork, CreateService, FindNetwork, FindNode, FindService, GetNetwork, GetNode,
     GetService, RemoveNetwork, RemoveService, UpdateCluster, UpdateNode, UpdateService,
 };
 use shoal_model::control::{
-    ControlRequest, ControlResponse, LogLine, LogsRequest, NetworkView, NodeView, ServiceView,
-    WatchEvent, WatchRequest, only_match,
+    ControlRequest, ControlResponse, NetworkView, NodeView, ServiceView, WatchEvent, WatchRequest,
+    only_match,
 };
 use shoal_model::network::{Network, NetworkSpec, Subnets};
 use shoal_model::node::{ManagerStatus, NodeDescription};
-use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_model::{
     Availability, Cluster, ClusterSpec, Meta, NetworkId, Node, NodeId, NodeRole, NodeSpec,
-    RaftNodeId, Service, ServiceId, TaskId, Timestamp, Version, testing,
+    RaftNodeId, Service, ServiceId, Timestamp, Version, testing,
 };
-use shoal_overlay_net::NodeNetCheck;
+use shoal_transport::query::{Nodes, OwnNode};
+use shoal_transport::{RpcStream, StreamError};
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::Ipv4Addr;
 use std::sync::{Mutex, PoisonError};
-use tokio::sync::mpsc;
 
 const NODE: NodeId = NodeId::from_bits(7);
 
@@ -301,11 +305,7 @@ impl FakeCluster {
 }
 
 #[async_trait]
-impl ClusterOps for FakeCluster {
-    fn settings(&self) -> std::sync::Arc<shoal_api::DaemonSettings> {
-        Default::default()
-    }
-
+impl LifecycleOps for FakeCluster {
     fn local(&self) -> LocalNode {
         if self.is_worker {
             return LocalNode { state: LocalState::Active, ..LocalNode::default() };
@@ -374,6 +374,16 @@ impl ClusterOps for FakeCluster {
         Ok(())
     }
 
+    fn join_token(&self, cluster: &Cluster, role: NodeRole) -> String {
+        match role {
+            NodeRole::Worker => cluster.worker_secret.secret.0.clone(),
+            NodeRole::Manager => cluster.manager_secret.secret.0.clone(),
+        }
+    }
+}
+
+#[async_trait]
+impl ControlOps for FakeCluster {
     async fn control(&self, _: &str, request: ControlRequest) -> Result<ControlFrames, RpcError> {
         let frames = self.lock().answer(request)?;
         Ok(stream::iter(frames).map(Ok).boxed())
@@ -388,80 +398,26 @@ impl ClusterOps for FakeCluster {
         Ok(stream::iter([event]).chain(stream::pending()).boxed())
     }
 
-    async fn task_logs(
-        &self,
-        _: NodeId,
-        _: SocketAddr,
-        _: LogsRequest,
-        _: mpsc::Receiver<Vec<TaskId>>,
-    ) -> Result<BoxStream<'static, Result<LogLine, RpcError>>, RpcError> {
-        Err(error(ErrorCode::Unavailable, "not reachable"))
-    }
-
-    async fn events(
-        &self,
-        _: Option<(NodeId, SocketAddr)>,
-        _: shoal_history::events::Query,
-    ) -> Result<shoal_history::events::Frames, RpcError> {
-        Err(error(ErrorCode::Unavailable, "there is no journal"))
-    }
-
-    async fn reach(
-        &self,
-        _: NodeId,
-        _: SocketAddr,
-    ) -> Result<shoal_transport::RpcStream, RpcError> {
-        Err(error(ErrorCode::Unavailable, "not reachable"))
-    }
-
-    async fn net_check(&self, _: NodeId, _: SocketAddr) -> Result<NodeNetCheck, RpcError> {
-        Err(error(ErrorCode::Unavailable, "not reachable"))
-    }
-
-    async fn usage(
-        &self,
-        _: NodeId,
-        _: SocketAddr,
-    ) -> Result<shoal_wire::v1::usage::Reading, RpcError> {
-        Err(error(ErrorCode::Unavailable, "not reachable"))
-    }
-
-    fn known_nodes(&self) -> Vec<shoal_model::Node> {
+    fn known_nodes(&self) -> Vec<Node> {
         Vec::new()
     }
 
-    async fn resources(
-        &self,
-        id: NodeId,
-        addr: SocketAddr,
-    ) -> Result<shoal_transport::RpcStream, RpcError> {
-        self.reach(id, addr).await
+    fn nodes(&self) -> Nodes {
+        Nodes { own_id: None, own: std::sync::Arc::new(Silent), others: None }
     }
+}
 
-    async fn own_usage(
-        &self,
-        _: shoal_history::usage::Query,
-    ) -> Result<shoal_wire::v1::usage_history::UsageHistory, RpcError> {
-        Err(error(ErrorCode::Unavailable, "not recorded"))
+/// Hangs up on every question.
+struct Silent;
+
+impl OwnNode for Silent {
+    fn serve(&self, _: Method, _: RpcStream) -> BoxFuture<'_, Result<(), StreamError>> {
+        Box::pin(async { Ok(()) })
     }
+}
 
-    async fn list_backups(
-        &self,
-        _: NodeId,
-        _: SocketAddr,
-        _: &shoal_model::volume::feed::BackupQuery,
-    ) -> Result<Vec<shoal_model::volume::feed::ListedBackup>, RpcError> {
-        Err(error(ErrorCode::Unavailable, "not reachable"))
-    }
-
-    async fn read_backup(
-        &self,
-        _: NodeId,
-        _: SocketAddr,
-    ) -> Result<shoal_transport::RpcStream, RpcError> {
-        Err(error(ErrorCode::Unavailable, "not reachable"))
-    }
-
+#[async_trait]
+impl ImageOps for FakeCluster {
     async fn resolve_image(
         &self,
         _: shoal_image::Reference,
@@ -473,8 +429,8 @@ impl ClusterOps for FakeCluster {
     async fn push_image(
         &self,
         _: shoal_image::Reference,
-        _: Vec<shoal_model::images::Source>,
-    ) -> Result<(shoal_image::Digest, Vec<Result<u64, RpcError>>), RpcError> {
+        _: Vec<Node>,
+    ) -> Result<shoal_api::ImagePush, RpcError> {
         Err(RpcError::new(ErrorCode::Unavailable, "there is no other node"))
     }
 
@@ -488,22 +444,12 @@ impl ClusterOps for FakeCluster {
     ) -> Result<shoal_model::images::SecondCopy, RpcError> {
         Ok(shoal_model::images::SecondCopy::Done)
     }
+}
 
-    fn offer_steps(&self, _: shoal_image::share::StepLookup) {}
-
-    async fn find_step(
-        &self,
-        _: shoal_image::Digest,
-        _: Vec<shoal_image::Layer>,
-    ) -> Result<Option<shoal_image::share::Step>, RpcError> {
-        Ok(None)
-    }
-
-    fn join_token(&self, cluster: &Cluster, role: NodeRole) -> String {
-        match role {
-            NodeRole::Worker => cluster.worker_secret.secret.0.clone(),
-            NodeRole::Manager => cluster.manager_secret.secret.0.clone(),
-        }
+#[async_trait]
+impl StatusOps for FakeCluster {
+    fn settings(&self) -> std::sync::Arc<shoal_api::DaemonSettings> {
+        Default::default()
     }
 
     async fn status(&self) -> Result<shoal_wire::v1::status::Status, RpcError> {

@@ -45,7 +45,11 @@ impl Server {
             listeners: vec![listener],
             engine: engine.clone(),
             events: NodeEvents::start(&engine).await.unwrap(),
-            cluster: cluster.clone(),
+            builder: Arc::new(shoal_build::Builder::new(engine.clone())),
+            lifecycle: cluster.clone(),
+            control: cluster.clone(),
+            images: cluster.clone(),
+            status: cluster.clone(),
             version: "0.1.0".to_owned(),
             git_commit: "abc".to_owned(),
         });

@@ -29,34 +29,7 @@ impl RpcHandler for ControlHandler {
             | Method::RaftVote
             | Method::RaftPreVote
             | Method::RaftTransferLeader => manager.handle(peer, method, stream).await,
-            Method::Join
-            | Method::Readmit
-            | Method::RenewCertificate
-            | Method::Session
-            | Method::Leave
-            | Method::NetFeed
-            | Method::Attach
-            | Method::RaftSnapshot
-            | Method::RaftJoin
-            | Method::RaftMembers
-            | Method::Control
-            | Method::ControlWatch
-            | Method::ControlForward
-            | Method::TaskLogs
-            | Method::Events
-            | Method::NetCheck
-            | Method::Usage
-            | Method::TaskLoads
-            | Method::Resources
-            | Method::Images
-            | Method::Pieces
-            | Method::TakeImage
-            | Method::VolumeFeed
-            | Method::VolumeFiles
-            | Method::VolumeSnapshot
-            | Method::ListBackups
-            | Method::ReadBackup
-            | Method::Reach => {
+            _ => {
                 let work = async move { manager.handle(peer, method, stream).await };
                 if shoal_spawn::spawn_on(&self.ordinary, work).await.is_err() {
                     tracing::debug!(?method, "a call was cancelled by shutdown");
@@ -85,7 +58,7 @@ impl RpcHandler for ControlHandler {
 }
 
 /// Replies that the caller has reached the wrong place.
-pub(crate) async fn refuse(mut stream: RpcStream, why: &str) {
+async fn refuse(mut stream: RpcStream, why: &str) {
     let error = RpcError::new(ErrorCode::NotLeader, why);
     // A caller that is gone needs no answer.
     drop(stream.reply::<()>(&Err(error)).await);

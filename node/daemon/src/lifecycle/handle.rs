@@ -232,11 +232,6 @@ impl Lifecycle {
         self.node.state.get()
     }
 
-    /// Ends once [`Self::state`] has changed after this call.
-    pub(crate) fn state_changed(&self) -> BoxFuture<'static, ()> {
-        self.node.state.changed()
-    }
-
     /// Runs a transition in its own task, so that it finishes even if the API drops the request when its client hangs
     /// up.
     fn run<T: Send + 'static>(

@@ -113,9 +113,9 @@ pub(super) async fn start_manager(
         clock: node.machine.wall_clock(),
         ids: node.machine.ids(),
         seed: node.machine.seed(),
+        host: node.machine.manager_host(ports),
     });
     let manager = manager.await?;
-    node.machine.announce_changes(&manager);
     node.state.set_role(Role::Manager(manager));
     Ok(())
 }

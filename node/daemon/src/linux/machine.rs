@@ -1,17 +1,18 @@
 //! Implements `Machine` with the real network, engine and disks.
 
-use super::bulk_port::BulkHandler;
+use super::bulk_port::{BulkHandler, ThisNode};
 use super::disk::DiskWatch;
+use super::events::ManagerEvents;
 use super::overlay::{Addresses, OverlaySettings};
 use super::ports::{QuicPorts, any_port};
+use super::registries::EngineRegistries;
 use crate::machine::{KnownManagers, Machine, MeshPlace, Overlay, PortError, PortOptions, Ports};
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use shoal_agent::images::Spread;
 use shoal_agent::{AgentHandle, EngineRuntime, TaskRuntime};
-use shoal_api::TaskTunnels;
 use shoal_engine::EngineHandle;
-use shoal_manager::ManagerHandle;
+use shoal_manager::manager::Host;
 use shoal_model::error::chain;
 use shoal_model::node::DiskShortage;
 use shoal_model::volume::{BtrfsSupport, Programs};
@@ -26,9 +27,7 @@ pub(crate) struct LinuxMachine {
     pub(crate) engine: EngineHandle,
     pub(crate) spread: Spread,
     pub(crate) keeper: Keeper,
-    pub(crate) tunnels: TaskTunnels,
-    pub(crate) usage: shoal_history::usage::Recorder,
-    pub(crate) resource_calls: shoal_api::ResourceCalls,
+    pub(crate) this_node: ThisNode,
     pub(crate) events: shoal_history::events::NodeEvents,
     pub(crate) disk: DiskWatch,
     pub(crate) proxy: shoal_ingress::ProxyHandle,
@@ -39,15 +38,11 @@ pub(crate) struct LinuxMachine {
 impl Machine for LinuxMachine {
     fn open_ports(&self, options: PortOptions) -> Result<Arc<dyn Ports>, PortError> {
         let bulk = BulkHandler {
-            engine: self.engine.clone(),
             managers: options.managers.clone(),
             control: options.control.clone(),
             spread: self.spread.clone(),
             keeper: self.keeper.clone(),
-            tunnels: self.tunnels.clone(),
-            journal: self.events.journal().clone(),
-            usage: self.usage.clone(),
-            resource_calls: self.resource_calls.clone(),
+            this_node: self.this_node.clone(),
         };
         Ok(Arc::new(QuicPorts::open(options, Arc::new(bulk), Some(self.spread.clone()))?))
     }
@@ -108,8 +103,16 @@ impl Machine for LinuxMachine {
         Some(shoal_volumes::installed_programs())
     }
 
-    fn announce_changes(&self, manager: &ManagerHandle) {
-        manager.send_events(Arc::new(super::events::ManagerEvents(self.events.clone())));
+    fn manager_host(&self, ports: &dyn Ports) -> Option<Host> {
+        let engine = self.engine.clone();
+        Some(Host {
+            own_node: Arc::new(self.this_node.clone()),
+            calls: ports.calls(),
+            long_calls: ports.long_calls(),
+            mesh: Box::new(move |node_id| engine.overlay()?.mesh_address(node_id)),
+            registries: Arc::new(EngineRegistries { engine: self.engine.clone() }),
+            events: Arc::new(ManagerEvents(self.events.clone())),
+        })
     }
 
     async fn resources(&self) -> Resources {

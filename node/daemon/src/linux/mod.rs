@@ -1,11 +1,9 @@
 //! The real machine: QUIC on threads of its own, the engine, and the kernel's networks.
 
-pub(crate) mod bulk_port;
+mod bulk_port;
 mod disk;
 pub(crate) mod events;
 mod ingress;
-pub(crate) mod journal;
-mod log_reader;
 mod machine;
 mod memory;
 mod neighbours;
@@ -13,9 +11,9 @@ mod overlay;
 pub(crate) mod ports;
 mod priority;
 mod proxy;
-pub(crate) mod task_logs;
-pub(crate) mod usage;
+mod registries;
 
+pub(crate) use bulk_port::ThisNode;
 pub(crate) use disk::{DiskWatch, disk_shortage};
 pub(crate) use machine::LinuxMachine;
 pub(crate) use memory::MemoryWatch;

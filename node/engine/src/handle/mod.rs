@@ -5,6 +5,7 @@ pub(crate) mod filters;
 pub(crate) mod freeze;
 pub(crate) mod halt;
 pub(crate) mod handover;
+pub(crate) mod image_prune;
 pub(crate) mod inside;
 pub(crate) mod join;
 pub(crate) mod list;

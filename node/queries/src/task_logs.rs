@@ -1,6 +1,6 @@
 //! Reads the logs of this node's tasks, across all of their containers.
 
-use super::log_reader::{LogReader, failed};
+use crate::log_reader::{LogReader, failed};
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream, SelectAll};
 use shoal_engine::{

@@ -1,49 +1,20 @@
-//! Asks nodes and registries for the leader, which scales services and follows tags.
+//! Asks registries for the leader, which follows the tags of images.
 
-use crate::cluster_ops::Daemon;
-use crate::linux::usage;
 use async_trait::async_trait;
+use shoal_engine::EngineHandle;
 use shoal_image::{Digest, PullError, Reference, RegistryAuth, RegistryError};
-use shoal_manager::automation::Outside;
-use shoal_model::automation::TaskLoad;
+use shoal_manager::automation::Registries;
 use shoal_model::error::chain;
-use shoal_model::rpc::{ErrorCode, Method, RpcError};
+use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::spec::Platform;
-use shoal_model::{Node, TaskId};
-use std::sync::Arc;
-use std::time::Duration;
 
-/// The timeout for a node's loads, which it has in memory.
-const LOADS_MAX: Duration = Duration::from_secs(2);
-
-/// Serves each manager that this node runs. Never returns.
-pub(crate) async fn run(daemon: Arc<Daemon>) {
-    loop {
-        let changed = daemon.lifecycle.state_changed();
-        let manager = daemon.lifecycle.state().require_manager();
-        if let Ok(automating) = manager.map(|(manager, _)| manager.automate(daemon.clone())) {
-            automating.await;
-        }
-        changed.await;
-    }
+/// Uses the engine's mirrors, proxies and certificates.
+pub(super) struct EngineRegistries {
+    pub(super) engine: EngineHandle,
 }
 
 #[async_trait]
-impl Outside for Daemon {
-    async fn loads(
-        &self,
-        node: &Node,
-        tasks: &[TaskId],
-    ) -> Result<Vec<(TaskId, TaskLoad)>, RpcError> {
-        if node.id == self.lifecycle.state().require_member()?.node_id {
-            return Ok(usage::task_loads(&self.usage, tasks));
-        }
-        let addr = node.description.as_ref().and_then(|it| it.bulk_addr);
-        let addr =
-            addr.ok_or_else(|| RpcError::new(ErrorCode::Unavailable, "its address is not known"))?;
-        self.ask(node.id, addr, Method::TaskLoads, &tasks, LOADS_MAX).await
-    }
-
+impl Registries for EngineRegistries {
     async fn tag_digest(&self, name: &Reference, auth: Option<&str>) -> Result<Digest, RpcError> {
         let found = self.engine.image_store().tag_digest(name, credentials(auth)).await;
         found.map_err(|err| refusal(&err))
@@ -55,7 +26,7 @@ impl Outside for Daemon {
         auth: Option<&str>,
     ) -> Result<Vec<Platform>, RpcError> {
         let found = self.engine.image_store().distribution(name, credentials(auth)).await;
-        found.map(|it| it.platforms).map_err(|err| refusal(&err))
+        found.map(|image| image.platforms).map_err(|err| refusal(&err))
     }
 }
 

@@ -16,9 +16,9 @@ const LINE_BYTES_MAX: usize = 1 << 20;
 
 /// Opens each log only when its turn has come.
 #[derive(Clone)]
-pub(super) struct LogReader {
-    pub(super) engine: EngineHandle,
-    pub(super) options: LogOptions,
+pub(crate) struct LogReader {
+    pub(crate) engine: EngineHandle,
+    pub(crate) options: LogOptions,
     grep: Option<Grep>,
 }
 
@@ -28,7 +28,7 @@ enum Source {
 }
 
 impl LogReader {
-    pub(super) fn new(engine: EngineHandle, request: &LogsRequest) -> Result<Self, RpcError> {
+    pub(crate) fn new(engine: EngineHandle, request: &LogsRequest) -> Result<Self, RpcError> {
         let options = LogOptions {
             follow: request.follow,
             stdout: request.stdout,
@@ -41,14 +41,14 @@ impl LogReader {
     }
 
     /// The logs of a task's containers, one after the other. Only the last container can still be running.
-    pub(super) fn in_turn(&self, containers: Vec<String>, task_id: TaskId) -> Lines {
+    pub(crate) fn in_turn(&self, containers: Vec<String>, task_id: TaskId) -> Lines {
         let reader = self.clone();
         let read = move |id| reader.clone().read(Source::Container(id, task_id));
         stream::iter(containers).then(read).flatten().boxed()
     }
 
     /// For each slot of these services, the logs of its removed containers as one. A tail counts them together.
-    pub(super) async fn of_removed(&self, services: &[ServiceId]) -> Vec<Lines> {
+    pub(crate) async fn of_removed(&self, services: &[ServiceId]) -> Vec<Lines> {
         if services.is_empty() {
             return Vec::new();
         }
@@ -164,6 +164,6 @@ fn whole_lines(
     entries.map(Some).chain(stream::iter([None])).map(join).flat_map(stream::iter).boxed()
 }
 
-pub(super) fn failed(err: EngineError) -> RpcError {
+pub(crate) fn failed(err: EngineError) -> RpcError {
     RpcError::new(ErrorCode::Internal, chain(&err))
 }

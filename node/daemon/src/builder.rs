@@ -1,21 +1,21 @@
 //! Joins the build cache of this node to those of the other nodes.
 
-use crate::ops::ClusterOps;
 use futures_util::future::BoxFuture;
+use shoal_agent::images::Spread;
 use shoal_build::{Builder, CachedStep, StepSource};
 use shoal_engine::EngineHandle;
 use shoal_image::share::Step;
 use shoal_image::{Digest, Layer};
 use std::sync::Arc;
 
-struct Neighbours(Arc<dyn ClusterOps>);
+struct Neighbours(Spread);
 
 /// A builder that gives steps to the cluster and takes steps from it.
-pub(crate) fn builder(engine: EngineHandle, cluster: &Arc<dyn ClusterOps>) -> Arc<Builder> {
+pub(crate) fn builder(engine: EngineHandle, spread: &Spread) -> Arc<Builder> {
     let builder = Arc::new(Builder::new(engine));
-    builder.set_neighbours(Arc::new(Neighbours(Arc::clone(cluster))));
+    builder.set_neighbours(Arc::new(Neighbours(spread.clone())));
     let weak = Arc::downgrade(&builder);
-    cluster.offer_steps(Box::new(move |key| {
+    spread.offer_steps(Box::new(move |key| {
         let builder = weak.upgrade();
         Box::pin(async move {
             let (CachedStep { created, layer, lease }, _) = builder?.cached_step(&key).await?;

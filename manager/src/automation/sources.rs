@@ -1,27 +1,22 @@
-//! The seam to nodes and registries, which a manager can't reach by itself.
+//! Where the automation gets its facts from: nodes and registries.
 
 use async_trait::async_trait;
-use shoal_model::automation::TaskLoad;
 use shoal_model::digest::Digest;
 use shoal_model::reference::Reference;
 use shoal_model::rpc::RpcError;
 use shoal_model::spec::Platform;
-use shoal_model::{Node, TaskId};
+use shoal_transport::query::Nodes;
+use std::sync::Arc;
 
-/// What the daemon does for the leader. `auth` is [`shoal_model::ServiceSpec::registry_auth`]. The messages of errors
-/// are shown to all users.
+pub(crate) struct Sources {
+    pub(crate) nodes: Nodes,
+    pub(crate) registries: Arc<dyn Registries>,
+}
+
+/// Looks up images with the node's settings for registries. `auth` is [`shoal_model::ServiceSpec::registry_auth`]. The
+/// messages of errors are shown to all users.
 #[async_trait]
-pub trait Outside: Send + Sync {
-    /// Asks a node for the loads of these tasks, and gives up after a few seconds. The answer is not checked yet.
-    ///
-    /// # Errors
-    /// The node does not answer.
-    async fn loads(
-        &self,
-        node: &Node,
-        tasks: &[TaskId],
-    ) -> Result<Vec<(TaskId, TaskLoad)>, RpcError>;
-
+pub trait Registries: Send + Sync {
     /// The digest that the tag of `name` has in its registry.
     ///
     /// # Errors

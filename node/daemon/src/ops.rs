@@ -1,0 +1,209 @@
+//! The daemon as the API sees it: each request goes to the lifecycle, the local manager or another node.
+
+use crate::cluster_backup::ClusterBackups;
+use crate::lifecycle::{Lifecycle, join_token};
+use crate::linux::{DiskWatch, ThisNode};
+use crate::metrics;
+use async_trait::async_trait;
+use futures_util::stream::{self, BoxStream};
+use shoal_agent::images::Spread;
+use shoal_api::{
+    ControlFrames, ControlOps, DaemonSettings, ImageOps, ImagePush, InitOptions, JoinOptions,
+    LifecycleOps, LocalNode, LocalState, StatusOps,
+};
+use shoal_engine::EngineHandle;
+use shoal_image::{Distribution, Reference, RegistryAuth};
+use shoal_manager::nodes::image_target;
+use shoal_model::cluster::UnlockKey;
+use shoal_model::control::{ControlRequest, WatchEvent, WatchRequest};
+use shoal_model::error::chain;
+use shoal_model::images::{Needs, SecondCopy};
+use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_model::{Cluster, Node, NodeId, NodeRole, ServiceId};
+use shoal_transport::query::{Nodes, checked_error};
+use shoal_wire::v1::cluster::StateSummary;
+use std::sync::Arc;
+
+pub(crate) struct Daemon {
+    pub(crate) lifecycle: Lifecycle,
+    pub(crate) engine: EngineHandle,
+    pub(crate) spread: Spread,
+    pub(crate) this_node: ThisNode,
+    pub(crate) events: shoal_history::events::NodeEvents,
+    pub(crate) disk: DiskWatch,
+    pub(crate) status: crate::status::Reporter,
+    pub(crate) proxy: shoal_ingress::ProxyHandle,
+    pub(crate) settings: tokio::sync::watch::Sender<Arc<DaemonSettings>>,
+}
+
+impl Daemon {
+    pub(crate) fn backups(&self) -> ClusterBackups<'_> {
+        ClusterBackups { lifecycle: &self.lifecycle, engine: &self.engine, spread: &self.spread }
+    }
+
+    /// Outside of a cluster no service needs anything, whatever an earlier membership has left on the disk.
+    fn this_node_now(&self) -> ThisNode {
+        let mut this_node = self.this_node.clone();
+        if self.local().state == LocalState::Inactive {
+            this_node.responder.storage.spread = None;
+        }
+        this_node
+    }
+}
+
+#[async_trait]
+impl LifecycleOps for Daemon {
+    fn local(&self) -> LocalNode {
+        self.lifecycle.local()
+    }
+
+    async fn resumed(&self) {
+        self.lifecycle.resumed().await;
+    }
+
+    async fn init(&self, options: InitOptions) -> Result<NodeId, RpcError> {
+        self.lifecycle.init(options).await
+    }
+
+    async fn join(&self, options: JoinOptions) -> Result<(), RpcError> {
+        self.lifecycle.join(options).await
+    }
+
+    async fn leave(&self, force: bool) -> Result<(), RpcError> {
+        self.lifecycle.leave(force).await
+    }
+
+    async fn unlock(&self, key: UnlockKey) -> Result<(), RpcError> {
+        self.lifecycle.unlock(key).await
+    }
+
+    async fn settle_keys(&self) -> Result<(), RpcError> {
+        self.lifecycle.settle_keys().await
+    }
+
+    async fn preview_new_cluster(&self) -> Result<StateSummary, RpcError> {
+        self.lifecycle.preview_new_cluster().await
+    }
+
+    async fn backup(&self, key: UnlockKey, force: bool) -> Result<Vec<u8>, RpcError> {
+        self.lifecycle.backup(key, force).await
+    }
+
+    async fn restore(
+        &self,
+        backup: Vec<u8>,
+        key: UnlockKey,
+        options: Option<InitOptions>,
+    ) -> Result<StateSummary, RpcError> {
+        self.lifecycle.restore(backup, key, options).await
+    }
+
+    async fn restore_from(
+        &self,
+        from: shoal_api::StateRepository,
+        options: Option<InitOptions>,
+    ) -> Result<StateSummary, RpcError> {
+        self.backups().restore(from, options).await
+    }
+
+    fn join_token(&self, cluster: &Cluster, role: NodeRole) -> String {
+        join_token(cluster, role)
+    }
+}
+
+#[async_trait]
+impl ControlOps for Daemon {
+    async fn control(
+        &self,
+        user: &str,
+        request: ControlRequest,
+    ) -> Result<ControlFrames, RpcError> {
+        let (manager, _) = self.lifecycle.state().require_manager()?;
+        let user = user.to_owned();
+        // A change of several Raft entries must not stop halfway when its client hangs up.
+        let answering =
+            shoal_spawn::spawn(async move { manager.control().answer_user(user, request).await });
+        let answer = answering
+            .await
+            .map_err(|err| RpcError::new(ErrorCode::OutcomeUnknown, chain(&err)))??;
+        Ok(Box::pin(stream::unfold(answer, async |mut answer| {
+            Some((answer.next().await?, answer))
+        })))
+    }
+
+    fn watch(
+        &self,
+        request: WatchRequest,
+    ) -> Result<BoxStream<'static, Result<WatchEvent, RpcError>>, RpcError> {
+        Ok(self.lifecycle.state().require_manager()?.0.control().watch(request))
+    }
+
+    fn known_nodes(&self) -> Vec<Node> {
+        let Ok((manager, _)) = self.lifecycle.state().require_manager() else { return Vec::new() };
+        manager.store().view().nodes().map(|node| (**node).clone()).collect()
+    }
+
+    fn nodes(&self) -> Nodes {
+        let manager = self.lifecycle.state().require_manager().ok();
+        manager.and_then(|(manager, _)| manager.nodes().cloned()).unwrap_or_else(|| Nodes {
+            own_id: self.local().node_id,
+            own: Arc::new(self.this_node_now()),
+            others: None,
+        })
+    }
+}
+
+#[async_trait]
+impl ImageOps for Daemon {
+    async fn resolve_image(
+        &self,
+        name: Reference,
+        auth: Option<RegistryAuth>,
+    ) -> Result<Option<Distribution>, RpcError> {
+        match self.lifecycle.state().require_manager() {
+            Ok(_) => self.spread.resolve(name, auth).await,
+            _ => Ok(None),
+        }
+    }
+
+    async fn push_image(&self, name: Reference, nodes: Vec<Node>) -> Result<ImagePush, RpcError> {
+        let (_, own) = self.lifecycle.state().require_manager()?;
+        let (names, targets): (Vec<_>, Vec<_>) = nodes
+            .iter()
+            .filter_map(|node| Some((node.display_name(), image_target(node)?)))
+            .unzip();
+        let (digest, outcomes) = self.spread.push(name, own, targets).await?;
+        let outcomes = outcomes.into_iter().map(|outcome| outcome.map_err(checked_error));
+        Ok(ImagePush { digest, nodes: names.into_iter().zip(outcomes).collect() })
+    }
+
+    async fn needs(&self) -> Result<Needs, RpcError> {
+        self.this_node_now().responder.storage.needs().await
+    }
+
+    async fn second_copy(&self, service_id: ServiceId) -> Result<SecondCopy, RpcError> {
+        match self.lifecycle.state().require_manager() {
+            Ok(_) => self.spread.second_copy(service_id).await,
+            _ => Ok(SecondCopy::Done),
+        }
+    }
+}
+
+#[async_trait]
+impl StatusOps for Daemon {
+    fn settings(&self) -> Arc<DaemonSettings> {
+        self.settings.borrow().clone()
+    }
+
+    async fn status(&self) -> Result<shoal_wire::v1::status::Status, RpcError> {
+        self.status.status().await
+    }
+
+    fn status_changed(&self) -> futures_util::future::BoxFuture<'static, ()> {
+        self.status.changed()
+    }
+
+    async fn metrics(&self) -> String {
+        metrics::render(&self.engine, &self.lifecycle, &self.disk, &self.proxy, &self.status).await
+    }
+}

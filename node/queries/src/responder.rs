@@ -1,0 +1,121 @@
+//! Hands each question to the code that answers it.
+
+use crate::json::{self, ResourcesRequest};
+use crate::questions::{CheckNetwork, ListBackups, ReadUsage, TEXT_LENGTH_MAX};
+use crate::storage::Storage;
+use crate::{disk, events, log_stream, prune, usage};
+use futures_util::future::BoxFuture;
+use shoal_engine::EngineHandle;
+use shoal_history::events::Journal;
+use shoal_history::usage::Recorder;
+use shoal_model::automation::ReadTaskLoads;
+use shoal_model::error::printable;
+use shoal_model::rpc::{ErrorCode, Method, RpcError};
+use shoal_overlay_net::NodeNetCheck;
+use shoal_spawn::AbortOnDropHandle;
+use shoal_transport::query::{OwnNode, answer};
+use shoal_transport::{RpcStream, StreamError};
+use tokio::runtime::Handle;
+use tokio::sync::Mutex;
+
+/// Held while the disk is measured, so that impatient clients can't multiply the load on it.
+static MEASURING: Mutex<()> = Mutex::const_new(());
+
+/// Answers the questions to this node, except for tunnels, which end in the API. The daemon decides who may ask.
+#[derive(Clone)]
+pub struct Responder {
+    pub storage: Storage,
+    pub journal: Journal,
+    pub usage: Recorder,
+    /// The daemon's ordinary runtime. Work on the disk runs there, so that it does not end with the bulk port.
+    pub runtime: Handle,
+}
+
+impl OwnNode for Responder {
+    fn serve(&self, method: Method, stream: RpcStream) -> BoxFuture<'_, Result<(), StreamError>> {
+        let engine = &self.storage.engine;
+        match method {
+            Method::NetCheck => {
+                Box::pin(answer::<CheckNetwork>(stream, async move |()| net_check(engine).await))
+            }
+            Method::Usage => Box::pin(answer::<ReadUsage>(stream, async move |()| {
+                Ok(json::write(&usage::read(engine).await?))
+            })),
+            Method::TaskLoads => Box::pin(answer::<ReadTaskLoads>(stream, async move |tasks| {
+                Ok(usage::task_loads(&self.usage, &tasks))
+            })),
+            Method::Resources => Box::pin(self.serve_resources(stream)),
+            Method::ListBackups => {
+                Box::pin(answer::<ListBackups>(stream, shoal_volumes::list_backups))
+            }
+            Method::ReadBackup => shoal_volumes::serve_file(stream),
+            Method::Events => Box::pin(events::serve(&self.journal, stream)),
+            Method::TaskLogs => Box::pin(log_stream::serve(engine, stream)),
+            _ => Box::pin(refuse(stream)),
+        }
+    }
+}
+
+impl Responder {
+    async fn serve_resources(&self, mut stream: RpcStream) -> Result<(), StreamError> {
+        let Some(request) = stream.recv::<String>().await? else { return Ok(()) };
+        let work = shoal_spawn::spawn_on(&self.runtime, self.clone().resources(request));
+        let outcome = tokio::select! {
+            biased;
+            outcome = AbortOnDropHandle::new(work) => outcome.unwrap_or_else(|_| Err(stopping())),
+            // The caller sends nothing more, so it has given up.
+            _ = stream.recv::<()>() => return Ok(()),
+        };
+        stream.reply(&outcome).await
+    }
+
+    /// Work on the disk that has begun goes on if the future is dropped.
+    async fn resources(self, request: String) -> Result<String, RpcError> {
+        let Self { storage, usage, .. } = self;
+        let work = match json::read(&request)? {
+            ResourcesRequest::Usage(query) => {
+                return Ok(json::write(&usage.query(query).await.ok_or_else(stopping)?));
+            }
+            ResourcesRequest::Disk => {
+                let turn = MEASURING.lock().await;
+                let measuring = async move {
+                    let measured = disk::measure(&storage).await;
+                    drop(turn);
+                    measured.map(|disk| json::write(&disk))
+                };
+                // It reads directories, and a slow disk must not hold up the agent, which shares this runtime.
+                shoal_spawn::spawn(shoal_spawn::poll_blocking(Box::pin(measuring)))
+            }
+            ResourcesRequest::Prune { request, author } => {
+                let engine = storage.engine.on_behalf_of(&printable(&author, TEXT_LENGTH_MAX));
+                let storage = Storage { engine, ..storage };
+                shoal_spawn::spawn(async move {
+                    prune::prune(&storage, request).await.map(|pruned| json::write(&pruned))
+                })
+            }
+        };
+        Ok(work.await.map_err(|_| stopping())??)
+    }
+}
+
+/// Reports this node's paths to its peers, and the published ports that other processes use.
+async fn net_check(engine: &EngineHandle) -> Result<NodeNetCheck, RpcError> {
+    match engine.overlay() {
+        Some(overlay) => {
+            let firewall_warnings = engine.firewall_warnings().await;
+            Ok(NodeNetCheck { firewall_warnings, ..overlay.check().await })
+        }
+        None => {
+            Err(RpcError::new(ErrorCode::Unavailable, "the node currently has no overlay network"))
+        }
+    }
+}
+
+async fn refuse(mut stream: RpcStream) -> Result<(), StreamError> {
+    let error = RpcError::new(ErrorCode::NotLeader, "this port only serves bulk transfers");
+    stream.reply::<()>(&Err(error)).await
+}
+
+fn stopping() -> RpcError {
+    RpcError::new(ErrorCode::Unavailable, "its daemon is stopping: try again")
+}

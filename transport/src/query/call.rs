@@ -1,0 +1,98 @@
+//! The frames of one question, at both ends.
+
+use crate::stream::{ReadHalf, Refused, RpcSender, RpcStream, StreamError, WriteHalf};
+use futures_util::stream::{self, BoxStream, StreamExt as _};
+use shoal_model::error::{chain, printable};
+use shoal_model::query::NodeQuery;
+use shoal_model::rpc::{ErrorCode, RpcError};
+
+/// How much of a node's error message is kept.
+const ERROR_LENGTH_MAX: usize = 1_024;
+
+/// The checked frames of a stream. An error is the last item.
+type Answers<T> = BoxStream<'static, Result<T, RpcError>>;
+
+/// A question that was sent, and whose answer has many frames. Dropping it ends the node's work.
+pub struct Call<Q> {
+    pub(super) query: Q,
+    pub(super) stream: RpcStream,
+}
+
+impl<Q: NodeQuery> Call<Q> {
+    /// Waits for the next frame, without a deadline. `None` is the end of the answer.
+    ///
+    /// # Errors
+    /// The node has sent an error or a bad frame, or the call broke.
+    pub async fn receive(&mut self) -> Result<Option<Q::Answer>, RpcError> {
+        let frame = self.stream.recv().await.map_err(|err| broken(&err))?;
+        frame.map(|frame| checked(&self.query, frame)).transpose()
+    }
+
+    /// The remaining frames. An error is the last item.
+    pub fn into_stream(self) -> Answers<Q::Answer> {
+        let next =
+            |mut call: Self| async move { Ok(call.receive().await?.map(|answer| (answer, call))) };
+        stream::try_unfold(self, next).boxed()
+    }
+
+    /// As [`Self::into_stream`], for a caller that has more to send. The node may stop once the sender is dropped.
+    pub fn split(self) -> (RpcSender, Answers<Q::Answer>) {
+        let (sender, receiver) = self.stream.split();
+        let answers =
+            stream::try_unfold((self.query, receiver), |(query, mut receiver)| async move {
+                let frame = receiver.recv().await.map_err(|err| broken(&err))?;
+                let answer = frame.map(|frame| checked(&query, frame)).transpose()?;
+                Ok(answer.map(|answer| (answer, (query, receiver))))
+            });
+        (sender, answers.boxed())
+    }
+
+    /// The byte streams below, for a call that goes on as a tunnel.
+    ///
+    /// # Errors
+    /// The call broke.
+    pub async fn into_bytes(self) -> Result<(ReadHalf, WriteHalf), RpcError> {
+        self.stream.into_bytes().await.map_err(|err| broken(&err))
+    }
+}
+
+/// The node's end of a question with one answer: reads the request, and replies with the result of `work`.
+///
+/// # Errors
+/// The call broke.
+pub async fn answer<Q: NodeQuery>(
+    mut stream: RpcStream,
+    work: impl AsyncFnOnce(Q::Request) -> Result<Q::Frame, RpcError>,
+) -> Result<(), StreamError> {
+    let Some(request) = stream.recv().await? else { return Ok(()) };
+    stream.reply(&work(request).await).await
+}
+
+/// An error that comes from a node or quotes one, bounded and safe to show.
+pub fn checked_error(RpcError { code, message }: RpcError) -> RpcError {
+    RpcError::new(code, printable(&message, ERROR_LENGTH_MAX))
+}
+
+pub(super) fn checked<Q: NodeQuery>(
+    query: &Q,
+    frame: Result<Q::Frame, RpcError>,
+) -> Result<Q::Answer, RpcError> {
+    frame.and_then(|frame| query.check(frame)).map_err(checked_error)
+}
+
+pub(super) fn broken(err: &StreamError) -> RpcError {
+    match err {
+        StreamError::Refused(Refused::UnknownMethod) => {
+            unavailable("its version of Shoal is too old for this: upgrade the node")
+        }
+        StreamError::Refused(Refused::Access) => {
+            unavailable("it does not know this node as a manager")
+        }
+        _ => unavailable(format!("its answer was cut off: {}", chain(err))),
+    }
+}
+
+/// The message may quote the reason with which the node has closed the connection.
+pub(super) fn unavailable(message: impl Into<String>) -> RpcError {
+    checked_error(RpcError::new(ErrorCode::Unavailable, message))
+}

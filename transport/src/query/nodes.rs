@@ -1,0 +1,250 @@
+//! Brings a question to a node, and keeps its deadline.
+
+use super::call::{Call, broken, checked, unavailable};
+use crate::rpc::{Connector, Expect};
+use crate::stream::{RpcStream, StreamError};
+use futures_util::future::{self, BoxFuture};
+use shoal_model::error::chain;
+use shoal_model::query::NodeQuery;
+use shoal_model::rpc::{Method, RpcError};
+use shoal_model::{Node, NodeId};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The buffer of a call within this process.
+const PIPE_BYTES: usize = 64 << 10;
+
+/// Knows where the nodes of a cluster are.
+pub trait Directory: Send + Sync {
+    /// Finds a node's bulk port.
+    ///
+    /// # Errors
+    /// The node or its address is not known, or it is down and `even_if_down` is false.
+    fn locate(&self, node_id: NodeId, even_if_down: bool) -> Result<Location, RpcError>;
+}
+
+/// Where a node's bulk port may be, and what the node must prove there.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Location {
+    /// They are tried in this order.
+    pub addrs: Vec<SocketAddr>,
+    pub expect: Expect,
+}
+
+/// Answers the questions to this node.
+pub trait OwnNode: Send + Sync {
+    /// Serves one call, as the bulk port does for a manager.
+    fn serve(&self, method: Method, stream: RpcStream) -> BoxFuture<'_, Result<(), StreamError>>;
+}
+
+/// A manager's way to the other nodes.
+#[derive(Clone)]
+pub struct OtherNodes {
+    pub directory: Arc<dyn Directory>,
+    pub calls: Arc<dyn Connector>,
+    /// Makes the calls of questions with [`NodeQuery::IS_LONG`].
+    pub long_calls: Arc<dyn Connector>,
+}
+
+/// The nodes that this one can ask. In all methods, the node `None` is this one, which need not be in a cluster.
+///
+/// This node is never down and has no deadline, because the caller would not get a better answer anywhere else. The
+/// messages of errors call the node "it", and leave its name to the caller.
+#[derive(Clone)]
+pub struct Nodes {
+    /// `None` outside of a cluster.
+    pub own_id: Option<NodeId>,
+    pub own: Arc<dyn OwnNode>,
+    /// `None` unless this node runs a manager.
+    pub others: Option<OtherNodes>,
+}
+
+impl Nodes {
+    /// Asks a question that has one answer. The deadline holds for each of the node's addresses.
+    ///
+    /// # Errors
+    /// The node's own error, or `Unavailable` if it gives no answer.
+    pub async fn ask<Q: NodeQuery>(
+        &self,
+        node: Option<NodeId>,
+        query: &Q,
+    ) -> Result<Q::Answer, RpcError> {
+        let frame = match self.other(node) {
+            Some(node_id) => self.ask_other(node_id, query).await?,
+            None => {
+                let [ours, theirs] = pipe();
+                // A failure of the serving end also shows at ours.
+                future::join(exchange(ours, query), self.own.serve(Q::METHOD, theirs)).await.0?
+            }
+        };
+        checked(query, frame)
+    }
+
+    /// Asks all of `nodes` at once. The answers have their order.
+    pub async fn ask_all<'a, Q: NodeQuery>(
+        &self,
+        nodes: &'a [Node],
+        query: &Q,
+    ) -> Vec<(&'a Node, Result<Q::Answer, RpcError>)> {
+        let mut asked = Vec::new();
+        for node in nodes {
+            asked.push(self.ask(Some(node.id), query));
+        }
+        let answers = future::join_all(asked).await;
+        nodes.iter().zip(answers).collect()
+    }
+
+    /// Sends a question whose answer is a stream. The deadline holds until it is sent.
+    ///
+    /// # Errors
+    /// The node can't be reached.
+    pub async fn open<Q: NodeQuery>(
+        &self,
+        node: Option<NodeId>,
+        query: Q,
+    ) -> Result<Call<Q>, RpcError> {
+        within(self.deadline(node, &query), self.send(node, query)).await
+    }
+
+    /// As [`Self::open`], for a node that begins its answer at once. The deadline also holds for that first frame.
+    ///
+    /// # Errors
+    /// The node's own error, or `Unavailable` if it gives no answer.
+    pub async fn open_confirmed<Q: NodeQuery>(
+        &self,
+        node: Option<NodeId>,
+        query: Q,
+    ) -> Result<(Q::Answer, Call<Q>), RpcError> {
+        let deadline = self.deadline(node, &query);
+        let opening = async {
+            let mut call = self.send(node, query).await?;
+            Ok((call.receive().await?.ok_or_else(hung_up)?, call))
+        };
+        within(deadline, opening).await
+    }
+
+    /// The node, unless it is this one.
+    fn other(&self, node: Option<NodeId>) -> Option<NodeId> {
+        node.filter(|id| Some(*id) != self.own_id)
+    }
+
+    fn deadline(&self, node: Option<NodeId>, query: &impl NodeQuery) -> Option<Duration> {
+        self.other(node).map(|_| query.deadline())
+    }
+
+    fn locate<Q: NodeQuery>(
+        &self,
+        node_id: NodeId,
+        query: &Q,
+    ) -> Result<(&dyn Connector, Location), RpcError> {
+        let others = self.others.as_ref();
+        let others = others.ok_or_else(|| unavailable("this node is not a manager"))?;
+        let connector = if Q::IS_LONG { &others.long_calls } else { &others.calls };
+        Ok((&**connector, others.directory.locate(node_id, query.asks_down_node())?))
+    }
+
+    async fn ask_other<Q: NodeQuery>(
+        &self,
+        node_id: NodeId,
+        query: &Q,
+    ) -> Result<Result<Q::Frame, RpcError>, RpcError> {
+        let (connector, Location { addrs, expect }) = self.locate(node_id, query)?;
+        let deadline = Some(query.deadline());
+        let mut failure = no_address();
+        for addr in addrs {
+            failure = match within(deadline, connect(connector, addr, expect, Q::METHOD)).await {
+                Ok(stream) => match within(deadline, exchange(stream, query)).await {
+                    Err(err) if Q::IS_REPEATABLE => err,
+                    outcome => return outcome,
+                },
+                Err(err) => err,
+            };
+        }
+        Err(failure)
+    }
+
+    async fn send<Q: NodeQuery>(
+        &self,
+        node: Option<NodeId>,
+        query: Q,
+    ) -> Result<Call<Q>, RpcError> {
+        let mut stream = match self.other(node) {
+            Some(node_id) => {
+                let (connector, location) = self.locate(node_id, &query)?;
+                connect_anywhere(connector, location, Q::METHOD).await?
+            }
+            None => self.connect_own(Q::METHOD),
+        };
+        stream.send(&query.request()).await.map_err(|err| broken(&err))?;
+        Ok(Call { query, stream })
+    }
+
+    fn connect_own(&self, method: Method) -> RpcStream {
+        let [ours, theirs] = pipe();
+        let own = Arc::clone(&self.own);
+        // A failure of the serving end also shows at ours.
+        shoal_spawn::spawn(async move { drop(own.serve(method, theirs).await) });
+        ours
+    }
+}
+
+async fn connect_anywhere(
+    connector: &dyn Connector,
+    location: Location,
+    method: Method,
+) -> Result<RpcStream, RpcError> {
+    let mut failure = no_address();
+    for addr in location.addrs {
+        match connect(connector, addr, location.expect, method).await {
+            Ok(stream) => return Ok(stream),
+            Err(err) => failure = err,
+        }
+    }
+    Err(failure)
+}
+
+async fn connect(
+    connector: &dyn Connector,
+    addr: SocketAddr,
+    expect: Expect,
+    method: Method,
+) -> Result<RpcStream, RpcError> {
+    let opened = connector.open(addr, expect, method).await;
+    opened.map_err(|err| unavailable(format!("it does not answer: {}", chain(&err))))
+}
+
+/// The outer error is the call's, and the inner one is the node's. The stream stays open until the answer has come,
+/// because a node may take its end to mean that the caller has given up.
+async fn exchange<Q: NodeQuery>(
+    mut stream: RpcStream,
+    query: &Q,
+) -> Result<Result<Q::Frame, RpcError>, RpcError> {
+    stream.send(&query.request()).await.map_err(|err| broken(&err))?;
+    stream.recv().await.map_err(|err| broken(&err))?.ok_or_else(hung_up)
+}
+
+async fn within<T>(
+    deadline: Option<Duration>,
+    work: impl Future<Output = Result<T, RpcError>>,
+) -> Result<T, RpcError> {
+    let Some(deadline) = deadline else { return work.await };
+    let late = |_| unavailable(format!("it does not answer within {} s", deadline.as_secs()));
+    tokio::time::timeout(deadline, work).await.map_err(late)?
+}
+
+/// Both ends of a call within this process.
+pub(super) fn pipe() -> [RpcStream; 2] {
+    <[_; 2]>::from(tokio::io::duplex(PIPE_BYTES)).map(|end| {
+        let (read, write) = tokio::io::split(end);
+        RpcStream::new(Box::new(read), Box::new(write))
+    })
+}
+
+fn hung_up() -> RpcError {
+    unavailable("it hung up")
+}
+
+fn no_address() -> RpcError {
+    unavailable("its address is not known")
+}
