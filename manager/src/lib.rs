@@ -39,15 +39,17 @@
 //! * `loops::rebalancer` replaces one running task at a time, and stops none before its successor has proved itself.
 //! * `loops::slowdown` lengthens the heartbeat period and the timeouts of a large cluster. All code therefore takes
 //!   these times from `State::heartbeats`.
-//! * `automation` scales services by their load and follows the tags of images. The daemon asks nodes and registries on
-//!   its behalf, and the decision itself is a pure function. A count that the autoscaler sets creates no new version of
-//!   the service, and a user's next spec does not reset it.
+//! * `automation` scales services by their load and follows the tags of images. It asks nodes and registries through the
+//!   `Host` that the daemon supplies, and the decision itself is a pure function. A count that the autoscaler sets
+//!   creates no new version of the service, and a user's next spec does not reset it.
 //!
 //! # Talking to nodes
 //!
 //! * `claims` checks and bounds everything that a node reports, and limits how much each node may make the leader
 //!   write. Messages are taken apart without `..`, so a new field does not compile until it has a rule. A bad part is
 //!   clipped or left out, and the node keeps its session and its tasks.
+//! * `nodes` tells those who ask a node something where it is, which key it has, and whether it is down. It needs no
+//!   quorum.
 //! * `dispatcher` holds the sessions of agents, sends assignments, and detects silent nodes. It delays the stop of a
 //!   task while other nodes still send connections to it. It stores nothing of its own, and heartbeats never go through
 //!   Raft.
@@ -85,6 +87,7 @@
 //! * `conditions` computes what is wrong, as one pure function, and `loops::conditions` stores the conditions that
 //!   last. Each manager detects a lost quorum by itself, because there is no leader then. Conditions only inform: no
 //!   decision depends on one. Text from another program goes into a condition's quote, and never into its reason.
+//! * `events` has the one mapping from the changes of the store to events.
 //! * `alerts` sends conditions to receivers. A message is stored before it is sent: in Raft, or in the file
 //!   `raft/alerts` if the quorum is lost. Nothing else waits for a receiver. The path of a receiver's URL may be a
 //!   secret, so no answer and no log line contains it.

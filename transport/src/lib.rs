@@ -7,6 +7,7 @@
 //!
 //! * [`rpc::Connector`] and [`rpc::RpcHandler`] make and serve calls. [`endpoint::Endpoint`] implements them over QUIC.
 //!   [`stream::RpcStream`] works over any pair of byte streams, so the simulation can supply a network of its own.
+//! * [`query`] asks a node a typed question. [`feed`] keeps a node's lasting stream open with whichever manager leads.
 //! * `caller` checks the rights of a caller, and `limits` bounds the memory and the time that its frames may take.
 //! * `identity`, `files`, `token`, `join` and `renewal` cover a node's certificate, from joining to renewal.
 //! * `ca` signs certificates, and `external` asks an authority outside the cluster to sign them. `import` reads an

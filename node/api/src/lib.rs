@@ -9,7 +9,8 @@
 //! * `edge` is where a request enters. It identifies the caller, checks the permission of the route, and redacts the
 //!   answers for a caller that may only read. See docs/reference/permissions.md.
 //! * `routes` has the handlers, and `convert` the pure conversions between Docker's JSON and our types.
-//! * `ops` is the interface to the daemon, and `cluster` sends requests to the managers.
+//! * `ops` has the interfaces to the daemon, and `cluster` sends requests to the managers. The questions to nodes are
+//!   declared in `shoal_queries`.
 //! * `routes/resources` reports the usage and the disk of any node. It works without a quorum.
 //! * `routes/reach` and `edge/tunnel` lead into a task on any node. See docs/reference/reach.md.
 //! * `task_list` adds a row for each container that a node has replaced after a crash, because Docker's users expect a

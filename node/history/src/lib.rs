@@ -5,13 +5,13 @@
 //!
 //! # Modules
 //!
-//! * `events` is the journal of events, `logs` keeps the logs of removed tasks, and `usage` samples the machine and its
-//!   containers.
+//! * `events` joins the events of the engine and of the manager, and keeps them in a journal.
+//! * `logs` keeps the logs of removed tasks, and `usage` samples the machine and its containers.
 //! * `grep` searches log lines, and `merge` joins streams that are each ordered by time.
 //!
 //! # What it never does
 //!
-//! This crate knows nothing of the cluster. It does not sync events to disk, and sampling asks no shim.
+//! This crate never calls another node. It does not sync events to disk, and sampling asks no shim.
 //!
 //! # Invariants
 //!
