@@ -463,10 +463,24 @@ fn check_without_compiler() -> Result<()> {
     run(&mut cargo(&["fmt", "--all", "--check"]))?;
     book()?;
     workflows()?;
+    shell_scripts()?;
     web::check()?;
     let mut machete = Command::new(tools::rust_program("cargo-machete", "0.9.1")?);
     // With this variable, it expects the arguments that cargo gives to a subcommand.
     run(machete.env_remove("CARGO").current_dir(root()))
+}
+
+/// Checks every shell script with shellcheck: conda-forge's if it can be had, and otherwise Debian's.
+fn shell_scripts() -> Result<()> {
+    let program = match tools::from_conda_forge("shellcheck", "0.11.0", "shellcheck") {
+        Some(program) => program,
+        None => install(&[("shellcheck", "shellcheck")]).map(|()| "shellcheck".into())?,
+    };
+    let mut find = Command::new("find");
+    find.args([".", "(", "-name", "target", "-o", "-name", "node_modules", ")", "-prune", "-o"]);
+    find.args(["(", "-name", "*.sh", "-o", "-path", "./.ci/run", "-o"]);
+    find.args(["-path", "./packaging/debian/p*", ")", "-exec"]).arg(program).args(["{}", "+"]);
+    run(find.current_dir(root()))
 }
 
 /// Checks the workflows for GitHub with actionlint.

@@ -71,6 +71,8 @@ fn add_test(debian: &Path, deb: &Path) -> Result<()> {
     for script in ["guest/reboot.sh", "guest/apparmor.sh", "it/scenes/prelude.sh"] {
         run(Command::new("cp").arg(root().join("tests").join(script)).arg(&test))?;
     }
+    // The prelude reads this from the folder above its own.
+    fs::copy(root().join("tests/it/checks.sh"), debian.join("opt/checks.sh"))?;
     let recorder = test.join("postgres");
     fs::write(&recorder, RECORDER)?;
     fs::set_permissions(&recorder, fs::Permissions::from_mode(0o755))?;
