@@ -30,9 +30,10 @@
 //! * `rules::allocator` chooses subnets, addresses, virtual addresses, published ports and mesh addresses. A store that
 //!   still matches the view accepts any allocation that was computed from it.
 //! * `loops` has the deployer, the orchestrator, the scheduler's loop, the allocator's loop, the enforcer and the
-//!   reaper. Each is a pure function of a view, and they share one runner. They run only on the leader and never call
-//!   each other. Each starts with a full pass, then follows the watch queue, and repeats the full pass at least every
-//!   30 s.
+//!   reaper. Each is a pure function of a view. They never call each other.
+//! * `runner` runs those loops, and also the ones for certificates, alerts, automation and roles. A loop runs only on the
+//!   leader. It starts with a full pass, then follows the watch queue, and repeats the full pass at least every 30 s. Slow
+//!   work, such as a request to another server, runs beside the passes as a job, which ends with the leader's term.
 //! * A task on a silent node stays wanted until its replacement has a node, or until it is fenced
 //!   (docs/explanations/task-model.md).
 //! * `loops::forecast` runs the loops on a copy of the store, to show a user what a change would do.
@@ -114,6 +115,7 @@ mod quorum;
 pub mod raft;
 pub mod role_manager;
 pub mod rules;
+mod runner;
 mod single_use;
 pub mod store;
 #[cfg(any(test, feature = "testing"))]

@@ -23,7 +23,7 @@ pub use place::RaftJoinError;
 pub use recovery::{Recovery, RecoveryError, read_backup, renew_backup, write_backup};
 pub use system::{RandomIds, SystemClock};
 
-use crate::alerts::{self, Books};
+use crate::alerts::QuorumAlerts;
 use crate::automation::{self, Sources};
 use crate::ca_server::CaServer;
 use crate::conditions::lost_quorum;
@@ -32,7 +32,7 @@ use crate::context::Context;
 use crate::control::ControlApi;
 use crate::dispatcher::Dispatcher;
 use crate::images::Tracker;
-use crate::loops::{self};
+use crate::loops;
 use crate::raft::{
     Disk, KeyError, Placement, RaftHandle, RaftKey, RaftOptions, StartError, Timing,
 };
@@ -191,7 +191,7 @@ impl Manager {
                 identity: options.connector.own_identity(),
                 ..Context::new(store, Arc::new(raft.clone()), options.clock, options.ids)
             };
-            let books = Books::of_manager(
+            let alerts = QuorumAlerts::open(
                 &context,
                 (options.node_id, raft.clone()),
                 options.disk,
@@ -205,7 +205,7 @@ impl Manager {
                 (options.node_id, options.advertise),
                 options.host,
             );
-            handle.spawn_loops(ticks, books);
+            handle.spawn_loops(ticks, alerts);
             Ok(handle)
         })
     }
@@ -408,9 +408,9 @@ impl ManagerHandle {
         })
     }
 
-    fn spawn_loops(&self, ticks: TicksFile, books: Books) {
+    fn spawn_loops(&self, ticks: TicksFile, alerts: QuorumAlerts) {
         let parts = &self.parts;
-        parts.tasks.spawn(alerts::run(parts.context.clone(), books));
+        parts.tasks.spawn(alerts.run().boxed());
         parts.tasks.spawn(loops::run_while_leading(parts.context.clone()).boxed());
         let (context, connector) = (parts.context.clone(), Arc::clone(&parts.connector));
         parts.tasks.spawn(lost_quorum::run(context, connector, parts.node_id).boxed());
@@ -420,8 +420,7 @@ impl ManagerHandle {
         let dispatcher = parts.dispatcher.clone();
         parts.tasks.spawn(async move { dispatcher.run().await }.boxed());
         let roles = parts.roles.clone();
-        let cancel = parts.context.cancel.clone();
-        parts.tasks.spawn(async move { roles.run(cancel).await }.boxed());
+        parts.tasks.spawn(async move { roles.run().await }.boxed());
         // The tasks hold the parts, and end when the parts are shut down.
         let handle = self.clone();
         parts.tasks.spawn(async move { handle.follow_settings(ticks).await }.boxed());

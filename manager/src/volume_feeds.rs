@@ -15,8 +15,8 @@ pub struct VolumeFeeds(Opaque<Shared>);
 #[derive(Debug, Default)]
 struct Shared {
     term: Mutex<Option<Term>>,
-    /// Rings for the volume loop when reports have changed.
-    bell: Arc<Notify>,
+    /// Wakes the volume loop when reports have changed.
+    wakeup: Arc<Notify>,
 }
 
 #[derive(Debug)]
@@ -63,7 +63,7 @@ impl VolumeFeeds {
         {
             earlier.cancel.cancel();
             term.news.insert(node_id);
-            self.0.bell.notify_one();
+            self.0.wakeup.notify_one();
         }
         Some(feed)
     }
@@ -79,7 +79,7 @@ impl VolumeFeeds {
                 None => term.feeds.remove(&feed.node_id),
             };
             term.news.insert(feed.node_id);
-            self.0.bell.notify_one();
+            self.0.wakeup.notify_one();
         }
     }
 
@@ -89,7 +89,7 @@ impl VolumeFeeds {
         let Some(term) = guard.as_mut() else { return };
         if term.feeds.get(&feed.node_id).is_some_and(|(open, _)| Arc::ptr_eq(open, feed)) {
             term.found.insert(feed.node_id, found);
-            self.0.bell.notify_one();
+            self.0.wakeup.notify_one();
         }
     }
 
@@ -108,8 +108,9 @@ impl VolumeFeeds {
         }
     }
 
-    pub(crate) fn bell(&self) -> Arc<Notify> {
-        Arc::clone(&self.0.bell)
+    /// Returns when reports have changed since the last call.
+    pub(crate) async fn reports_changed(&self) {
+        self.0.wakeup.notified().await;
     }
 
     /// The whole reports of each node that has said something new since the last call.

@@ -14,7 +14,8 @@ pub struct Receiver {
     pub id: ReceiverId,
     pub meta: Meta,
     pub spec: ReceiverSpec,
-    pub ledger: Ledger,
+    #[serde(rename = "ledger")]
+    pub outbox: Outbox,
 }
 
 /// What the user says about a receiver.
@@ -49,11 +50,13 @@ pub enum Form {
     Heartbeat,
 }
 
-/// What a receiver has been told, and what is on its way there.
+/// What a receiver knows, and the messages on their way there. For serde it keeps the names that the frozen formats list.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Ledger {
-    /// The conditions that the receiver holds for lasting once it has taken all of `queue`.
-    pub told: Vec<Condition>,
+#[serde(rename = "Ledger")]
+pub struct Outbox {
+    /// The conditions that the receiver believes to be active once it has taken all of `queue`.
+    #[serde(rename = "told")]
+    pub announced: Vec<Condition>,
     /// Oldest first. A message is stored before it is sent, and removed once the receiver has taken it.
     pub queue: Vec<Message>,
     /// When the receiver last took a message.

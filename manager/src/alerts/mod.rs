@@ -4,15 +4,16 @@
 //! same id. A manager without a leader does the same for the lost quorum, with a file in place of Raft. Nothing else
 //! ever waits for a receiver, and no error or log line holds the path of a receiver's URL.
 
-mod books;
+mod cluster;
 mod forms;
-mod ledger;
 mod notifier;
+mod outbox;
+mod quorum;
 mod send;
 mod sightings;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use books::{Books, FILE_NAME};
-pub(crate) use notifier::run;
+pub(crate) use cluster::ClusterAlerts;
+pub(crate) use quorum::{FILE_NAME, QuorumAlerts};
 pub(crate) use send::send;

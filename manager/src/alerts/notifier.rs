@@ -1,47 +1,57 @@
-//! The loop: it stores what is due, and keeps at most one request to each receiver under way.
+//! Keeps the outbox of each receiver up to date, and at most one request to each receiver under way.
+//!
+//! The caller stores the outboxes: the leader in Raft (`cluster`), and a manager without a leader in a file (`quorum`).
 
-use super::books::Books;
-use super::ledger::{self, Scene};
+use super::outbox::{self, Inputs};
 use super::send::{SendError, send};
 use super::sightings::{Sightings, key};
 use crate::context::Context;
+use crate::runner::Jobs;
 use crate::store::State;
 use futures_util::FutureExt as _;
-use futures_util::future::BoxFuture;
 use shoal_model::Timestamp;
-use shoal_model::alert::{Alert, Form, Ledger, Message, Receiver, Transition};
+use shoal_model::alert::{Alert, Form, Message, Outbox, Receiver, Transition};
+use shoal_model::condition::Condition;
 use shoal_model::id::{MessageId, ReceiverId};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tokio::task::JoinSet;
 use tokio::time::Instant;
-use tracing::{debug, info, warn};
+use tracing::{info, warn};
 
 /// The wait after a failed request doubles from a second up to this.
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// Bounds the wait that a receiver may ask for, and a wait for a time of the wall clock, which may jump.
-const WAIT_MAX: Duration = Duration::from_secs(600);
-/// The wait for a leader, or after a ledger could not be stored.
-const RETRY_PERIOD: Duration = Duration::from_millis(500);
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(600);
+/// The wait for a leader, or after an outbox could not be stored.
+pub(super) const RETRY_PERIOD: Duration = Duration::from_millis(500);
 /// Alertmanager forgets its alerts when it restarts, and expects its clients to repeat them.
 const ALERTMANAGER_PERIOD: Duration = Duration::from_secs(60);
 
 /// How a request has ended. The id is that of the queue's message, if it carried one.
 type Outcome = (Option<MessageId>, Result<(), SendError>);
 
-struct Notifier {
-    context: Context,
-    books: Books,
-    /// The start by both clocks, from which a time is derived that never jumps.
-    started: (Timestamp, Instant),
-    lines: BTreeMap<ReceiverId, Line>,
-    requests: JoinSet<(ReceiverId, Outcome)>,
+/// In whose name a notifier sends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sender {
+    /// The leader speaks for the cluster, so a majority must confirm it before each request.
+    Leader,
+    /// A manager speaks for itself.
+    Manager,
 }
 
-/// The requests to one receiver. A new leader may forget all of this.
+pub(super) struct Notifier {
+    context: Context,
+    sender: Sender,
+    /// The start by both clocks, from which a time is derived that never jumps.
+    started: (Timestamp, Instant),
+    sightings: Sightings,
+    deliveries: BTreeMap<ReceiverId, Delivery>,
+    requests: Jobs<ReceiverId, Outcome>,
+}
+
+/// The state of the requests to one receiver. A new leader may forget all of this.
 #[derive(Default)]
-struct Line {
-    is_busy: bool,
+struct Delivery {
     /// Kept until it is stored, so that a message which was taken is not sent again.
     outcome: Option<Outcome>,
     started_at: Option<Instant>,
@@ -49,94 +59,95 @@ struct Line {
     retry_at: Option<Instant>,
 }
 
-/// Sends the alerts of `books` until it is cancelled. For those of the cluster, the caller sees to it that this manager
-/// leads.
-pub(crate) fn run(context: Context, books: Books) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        let (cancel, started) = (context.cancel.clone(), (context.clock.now(), Instant::now()));
-        let (lines, requests) = (BTreeMap::new(), JoinSet::new());
-        let mut notifier = Notifier { context, books, started, lines, requests };
-        cancel.run_until_cancelled(notifier.follow()).await;
-        notifier.requests.shutdown().await;
-    })
+/// The result of [`Notifier::pass`].
+#[derive(Default)]
+pub(super) struct Round<'a> {
+    /// The outboxes that must be stored. Their receivers get no request until a later pass finds them stored.
+    pub(super) changed: Vec<(&'a Receiver, Outbox)>,
+    /// The time until more is due, even if nothing changes.
+    pub(super) wake_after: Option<Duration>,
 }
 
 impl Notifier {
-    async fn follow(&mut self) {
-        let mut sightings = Sightings::default();
-        loop {
-            let wait = self.pass(&mut sightings).await;
-            let timer = tokio::time::sleep(wait.unwrap_or(WAIT_MAX).min(WAIT_MAX));
-            tokio::select! {
-                biased;
-                Some(Ok((id, outcome))) = self.requests.join_next() => self.note(id, outcome),
-                () = timer, if wait.is_some() => {}
-                () = self.books.changed() => {}
-            }
+    pub(super) fn new(context: &Context, sender: Sender) -> Self {
+        Self {
+            context: context.clone(),
+            sender,
+            started: (context.clock.now(), Instant::now()),
+            sightings: Sightings::default(),
+            deliveries: BTreeMap::new(),
+            requests: Jobs::default(),
         }
     }
 
-    fn note(&mut self, receiver_id: ReceiverId, outcome: Outcome) {
-        let Some(line) = self.lines.get_mut(&receiver_id) else { return };
+    /// Waits until a request has ended, and keeps its outcome for the next pass. The wait may be cancelled.
+    pub(super) async fn request_ended(&mut self) {
+        let (receiver_id, outcome) = self.requests.next_ended().await;
+        let Some(delivery) = self.deliveries.get_mut(&receiver_id) else { return };
         match &outcome.1 {
             Ok(()) => {
-                if line.failures > 0 {
+                if delivery.failures > 0 {
                     info!(%receiver_id, "a receiver takes its alerts again");
                 }
-                (line.failures, line.retry_at) = (0, None);
+                delivery.failures = 0;
+                delivery.retry_at = None;
             }
             Err(err) => {
-                if line.failures == 0 {
+                if delivery.failures == 0 {
                     warn!(%receiver_id, %err, "a receiver does not take its alerts");
                 }
-                let backoff = Duration::from_secs(2_u64.saturating_pow(line.failures));
+                let backoff = Duration::from_secs(2_u64.saturating_pow(delivery.failures));
                 let asked = err.retry_after().unwrap_or_default().min(WAIT_MAX);
-                line.retry_at = Some(Instant::now() + backoff.min(BACKOFF_MAX).max(asked));
-                line.failures = line.failures.saturating_add(1);
+                delivery.retry_at = Some(Instant::now() + backoff.min(BACKOFF_MAX).max(asked));
+                delivery.failures = delivery.failures.saturating_add(1);
             }
         }
-        (line.is_busy, line.outcome) = (false, Some(outcome));
+        delivery.outcome = Some(outcome);
     }
 
-    /// Does what is due, and returns the time until more is.
-    async fn pass(&mut self, sightings: &mut Sightings) -> Option<Duration> {
-        let Some((state, conditions)) = self.books.read(&self.context) else {
-            return Some(RETRY_PERIOD);
-        };
-        self.lines.retain(|id, _| state.receiver(*id).is_some());
+    /// Works out the outboxes for these conditions, and starts the requests that are due. `stored` returns a receiver's
+    /// outbox as it is stored, or `None` if that receiver gets nothing from this notifier.
+    pub(super) fn pass<'a, 'c>(
+        &mut self,
+        state: &'a State,
+        conditions: impl Iterator<Item = &'c Condition>,
+        stored: impl Fn(&Receiver) -> Option<Outbox>,
+    ) -> Round<'a> {
+        self.deliveries.retain(|id, _| state.receiver(*id).is_some());
         if state.receivers().next().is_none() {
-            *sightings = Sightings::default();
-            return None;
+            self.sightings = Sightings::default();
+            return Round::default();
         }
-        let conditions = conditions.iter().map(|it| (key(it), &**it)).collect();
-        sightings.observe(&conditions, self.started.0.plus(self.started.1.elapsed()));
-        let silences = state.silences().map(|it| &**it).collect();
-        let scene = Scene { conditions, silences, sightings, now: self.context.clock.now() };
+        let conditions = conditions.map(|condition| (key(condition), condition)).collect();
+        self.sightings.observe(&conditions, self.started.0.plus(self.started.1.elapsed()));
+        let silences = state.silences().map(|silence| &**silence).collect();
+        let now = self.context.clock.now();
+        let inputs = Inputs { conditions, silences, sightings: &self.sightings, now };
+        let mut changed = Vec::new();
+        let mut unchanged = Vec::new();
         let mut waits = Vec::new();
-        for receiver in state.receivers() {
-            let Some(stored) = self.books.ledger(receiver) else { continue };
-            let mut ledger = stored.clone();
-            let line = self.lines.entry(receiver.id).or_default();
-            if let Some((sent, outcome)) = &line.outcome {
-                ledger::settle(&mut ledger, *sent, outcome, scene.now);
+        for receiver in state.receivers().map(|receiver| &**receiver) {
+            let Some(before) = stored(receiver) else { continue };
+            let mut after = before.clone();
+            let delivery = self.deliveries.entry(receiver.id).or_default();
+            if let Some((message_id, outcome)) = &delivery.outcome {
+                outbox::settle(&mut after, *message_id, outcome, now);
             }
             if receiver.spec.form != Form::Heartbeat {
                 let ids = &*self.context.ids;
-                waits.extend(ledger::compose(&mut ledger, &receiver.spec, &scene, ids));
+                waits.extend(outbox::compose(&mut after, &receiver.spec, &inputs, ids));
             }
-            // Versions are checked, so a write with an unknown outcome can't queue a change twice.
-            if ledger != stored
-                && let Err(err) =
-                    self.books.write(&self.context, &state, receiver, ledger.clone()).await
-            {
-                debug!(receiver_id = %receiver.id, %err, "a ledger could not be stored");
-                waits.push(RETRY_PERIOD);
-                continue;
+            if after == before {
+                delivery.outcome = None;
+                unchanged.push((receiver, after));
+            } else {
+                changed.push((receiver, after));
             }
-            line.outcome = None;
-            waits.extend(self.start_due(&state, receiver, ledger));
         }
-        waits.into_iter().min()
+        for (receiver, outbox) in unchanged {
+            waits.extend(self.start_due(state, receiver, outbox));
+        }
+        Round { changed, wake_after: waits.into_iter().min() }
     }
 
     /// Starts the receiver's next request if it is due, and otherwise returns the time until it is.
@@ -144,41 +155,44 @@ impl Notifier {
         &mut self,
         state: &State,
         receiver: &Receiver,
-        ledger: Ledger,
+        outbox: Outbox,
     ) -> Option<Duration> {
-        let line = self.lines.get_mut(&receiver.id).filter(|it| !it.is_busy)?;
-        let (queued, now) = (ledger.queue.into_iter().next(), Instant::now());
+        if self.requests.contains(receiver.id) {
+            return None;
+        }
+        let delivery = self.deliveries.get_mut(&receiver.id)?;
+        let queued = outbox.queue.into_iter().next();
         let period = match receiver.spec.form {
             _ if queued.is_some() => Duration::ZERO,
             Form::Heartbeat => receiver.spec.period,
-            Form::Alertmanager if !ledger.told.is_empty() => ALERTMANAGER_PERIOD,
+            Form::Alertmanager if !outbox.announced.is_empty() => ALERTMANAGER_PERIOD,
             _ => return None,
         };
-        let due_at = line.retry_at.or(line.started_at.map(|at| at + period)).unwrap_or(now);
+        let now = Instant::now();
+        let due_at = delivery.retry_at.or(delivery.started_at.map(|at| at + period)).unwrap_or(now);
         if now < due_at {
             return Some(due_at - now);
         }
-        (line.is_busy, line.started_at) = (true, Some(now));
-        let (id, sent, at) =
-            (receiver.id, queued.as_ref().map(|it| it.id), self.context.clock.now());
+        delivery.started_at = Some(now);
+        let message_id = queued.as_ref().map(|message| message.id);
+        let at = self.context.clock.now();
         let message = queued.unwrap_or_else(|| {
             let lasting = |condition| Alert { condition, transition: Transition::Began };
-            let alerts = ledger.told.into_iter().map(lasting).collect();
+            let alerts = outbox.announced.into_iter().map(lasting).collect();
             Message { id: MessageId::from_bits(self.context.ids.bits()), at, alerts }
         });
         let request = send(state, &receiver.spec, &message, at);
-        let consensus =
-            matches!(self.books, Books::Cluster(_)).then(|| self.context.consensus.clone());
+        let consensus = (self.sender == Sender::Leader).then(|| self.context.consensus.clone());
         let request = async move {
-            // A leader that is cut off must neither repeat its successor's messages nor vouch for the cluster.
+            // A leader that is cut off must not repeat its successor's messages, nor send the heartbeat of a healthy cluster.
             while let Some(consensus) = &consensus
                 && consensus.read_barrier().await.is_err()
             {
                 tokio::time::sleep(RETRY_PERIOD).await;
             }
-            (id, (sent, request.await))
+            (message_id, request.await)
         };
-        self.requests.spawn(request.boxed());
+        self.requests.start(receiver.id, request.boxed());
         None
     }
 }

@@ -1,7 +1,9 @@
 //! What a receiver is told and when, in each form.
 
 use super::forms::content;
-use super::ledger::{QUEUED_MESSAGES_MAX, Scene, TOLD_CRITICAL_RESERVE, TOLD_MAX, compose, settle};
+use super::outbox::{
+    ANNOUNCED_CRITICAL_RESERVE, ANNOUNCED_MAX, Inputs, QUEUED_MESSAGES_MAX, compose, settle,
+};
 use super::send::{SendError, send, signature};
 use super::sightings::{Sightings, key};
 use crate::store::State;
@@ -10,7 +12,7 @@ use base64::Engine as _;
 use http::StatusCode;
 use serde_json::Value;
 use shoal_model::alert::{
-    Alert, Form, Ledger, Message, ReceiverSpec, Silence, SilenceSpec, Transition,
+    Alert, Form, Message, Outbox, ReceiverSpec, Silence, SilenceSpec, Transition,
 };
 use shoal_model::cluster::Redacted;
 use shoal_model::condition::{Condition, ConditionKind, Severity, Subject};
@@ -95,7 +97,7 @@ fn a_receiver_that_is_down_gets_a_bounded_past_and_then_the_present() {
     run.spec.period = Duration::ZERO;
     let script: String = (0..50).map(|at| format!("{}:a {}: ", 2 * at, 2 * at + 1)).collect();
     run.play(&(script + "100:b"));
-    assert_eq!(run.ledger.queue.len(), QUEUED_MESSAGES_MAX);
+    assert_eq!(run.outbox.queue.len(), QUEUED_MESSAGES_MAX);
     run.is_down = false;
     let sent = run.play("200:b");
     assert!(sent.starts_with("200:+a 200:-a ") && sent.ends_with(" 200:-a 200:+b"), "{sent}");
@@ -107,11 +109,11 @@ fn a_flood_of_warnings_leaves_room_for_what_is_critical() {
     run.spec.period = Duration::ZERO;
     let mut flood: Vec<_> = (0..1_000).map(|id| condition("w", id)).collect();
     run.pass(&flood, Timestamp(0));
-    assert_eq!(run.ledger.told.len(), TOLD_MAX - TOLD_CRITICAL_RESERVE);
+    assert_eq!(run.outbox.announced.len(), ANNOUNCED_MAX - ANNOUNCED_CRITICAL_RESERVE);
     assert_eq!(run.pass(&flood, Timestamp(0)), None);
     flood.push(condition("C", 1_000));
     run.pass(&flood, Timestamp(0));
-    assert_eq!(run.ledger.told.last().unwrap().name, "C");
+    assert_eq!(run.outbox.announced.last().unwrap().name, "C");
 }
 
 #[test]
@@ -124,12 +126,12 @@ fn only_an_old_message_that_is_called_invalid_gives_way_and_is_told_again() {
         let mut run = Run { is_down: true, ..Run::default() };
         run.play("0:a 100:ab");
         let status = StatusCode::from_u16(status).unwrap();
-        let (sent, now) = (Some(run.ledger.queue[0].id), Timestamp::from_seconds(seconds));
-        settle(&mut run.ledger, sent, &Err(SendError::Status { status, retry_after: None }), now);
-        assert!(run.ledger.trouble.is_some());
+        let (sent, now) = (Some(run.outbox.queue[0].id), Timestamp::from_seconds(seconds));
+        settle(&mut run.outbox, sent, &Err(SendError::Status { status, retry_after: None }), now);
+        assert!(run.outbox.trouble.is_some());
         run.is_down = false;
         assert_eq!(run.play("1000:ab"), next);
-        assert_eq!(run.ledger.trouble, None);
+        assert_eq!(run.outbox.trouble, None);
     }
 }
 
@@ -149,8 +151,8 @@ fn only_a_receiver_that_has_asked_for_quotes_gets_them() {
         run.spec.gets_quotes = gets_quotes;
         run.pass(&[condition("a", 1).quoting("hunter2")], Timestamp(0));
         run.pass(&[], Timestamp::from_seconds(1));
-        assert_eq!(run.ledger.queue.len(), 2);
-        for message in &run.ledger.queue {
+        assert_eq!(run.outbox.queue.len(), 2);
+        for message in &run.outbox.queue {
             for form in [Form::Webhook, Form::Slack, Form::Discord, Form::Ntfy, Form::Alertmanager]
             {
                 let sent =
@@ -209,7 +211,7 @@ fn check(script: &str, expected: &str) {
 
 struct Run {
     spec: ReceiverSpec,
-    ledger: Ledger,
+    outbox: Outbox,
     sightings: Sightings,
     silences: Vec<Silence>,
     ids: CountingIds,
@@ -228,8 +230,8 @@ impl Default for Run {
             period: Duration::from_secs(30),
             gets_quotes: false,
         };
-        let (ledger, sightings, silences, ids) = Default::default();
-        Self { spec, ledger, sightings, silences, ids, is_down: false }
+        let (outbox, sightings, silences, ids) = Default::default();
+        Self { spec, outbox, sightings, silences, ids, is_down: false }
     }
 }
 
@@ -246,10 +248,10 @@ impl Run {
             let end = steps.peek().map_or(now.plus(Duration::from_secs(5_000)), |it| it.0);
             while now < end {
                 let wait = self.pass(&conditions, now);
-                match self.ledger.queue.first().filter(|_| !self.is_down).cloned() {
+                match self.outbox.queue.first().filter(|_| !self.is_down).cloned() {
                     Some(message) => {
                         sent.push(format!("{}:{}", now.seconds(), brief(&message)));
-                        settle(&mut self.ledger, Some(message.id), &Ok(()), now);
+                        settle(&mut self.outbox, Some(message.id), &Ok(()), now);
                     }
                     None => now = wait.map_or(end, |wait| now.plus(wait)),
                 }
@@ -262,8 +264,8 @@ impl Run {
         let conditions = conditions.iter().map(|it| (key(it), it)).collect();
         self.sightings.observe(&conditions, now);
         let silences = self.silences.iter().collect();
-        let scene = Scene { conditions, silences, sightings: &self.sightings, now };
-        compose(&mut self.ledger, &self.spec, &scene, &self.ids)
+        let inputs = Inputs { conditions, silences, sightings: &self.sightings, now };
+        compose(&mut self.outbox, &self.spec, &inputs, &self.ids)
     }
 }
 

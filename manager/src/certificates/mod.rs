@@ -4,15 +4,15 @@
 //! orders, and the time of the next attempt. The certificate that is served is only ever replaced by a newer one.
 
 mod authority;
-mod books;
+mod controller;
 mod dns;
-mod keeper;
+mod objects;
 mod order;
 mod plan;
 mod rotation;
 mod settings;
 mod web;
 
-pub(crate) use keeper::run;
+pub(crate) use controller::CertificateController;
 pub(crate) use rotation::rotate;
 pub(crate) use settings::{check_settings, issuers_write};

@@ -2,8 +2,8 @@
 //! take the next one.
 
 use super::authority::{disowns, is_final, is_kind, words};
-use super::books::write;
 use super::dns::Edit;
+use super::objects::write;
 use super::plan::{self, Setback};
 use super::rotation::replace_account;
 use super::settings::{issuers_write, roots, secret_key};

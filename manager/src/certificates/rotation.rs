@@ -1,7 +1,7 @@
 //! Replaces the keys that a former manager may have kept. Repeating a rotation does no harm.
 
 use super::authority::{disowns, is_final, words};
-use super::books::write;
+use super::objects::write;
 use super::settings::{issuers_write, roots};
 use super::web::Web;
 use crate::context::Context;

@@ -30,7 +30,7 @@ pub(super) fn of_cluster(scene: &Scene<'_>, cluster: &Cluster) -> Vec<Option<Fin
 
 fn undelivered(scene: &Scene<'_>, about: &About) -> Option<Finding> {
     let failing = scene.state.receivers().filter_map(|receiver| {
-        Some((&receiver.spec.name, &receiver.ledger.trouble.as_ref()?.message))
+        Some((&receiver.spec.name, &receiver.outbox.trouble.as_ref()?.message))
     });
     let failing: Vec<_> = failing.collect();
     let names = listed(failing.iter().map(|(name, _)| format!("`{name}`")));

@@ -5,7 +5,7 @@ use crate::alerts::send;
 use crate::rules::{Failure, validate};
 use crate::store::State;
 use shoal_model::Meta;
-use shoal_model::alert::{Ledger, Message, Receiver, Silence};
+use shoal_model::alert::{Message, Outbox, Receiver, Silence};
 use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::control::only_match;
 use shoal_model::control::request::{
@@ -48,8 +48,8 @@ impl Handler for AddReceiver {
             if state.receivers().count() >= RECEIVERS_MAX {
                 return Err(full(RECEIVERS_MAX, "receivers", "rm"));
             }
-            let (meta, spec, ledger) = (Meta::default(), (*spec).clone(), Ledger::default());
-            let receiver = Object::Receiver(Box::new(Receiver { id, meta, spec, ledger }));
+            let (meta, spec, outbox) = (Meta::default(), (*spec).clone(), Outbox::default());
+            let receiver = Object::Receiver(Box::new(Receiver { id, meta, spec, outbox }));
             Ok((vec![StoreAction::Create(receiver)], ()))
         };
         call.context.propose_decided(call.state, decide).await

@@ -37,6 +37,8 @@ mod tests;
 use crate::consensus::Leadership;
 use crate::context::Context;
 use crate::role_manager::manager_peers;
+use crate::runner;
+use futures_util::FutureExt as _;
 use gate::Gate;
 use leases::LeaseBook;
 use live::Live;
@@ -70,33 +72,11 @@ impl Dispatcher {
 
     /// Follows leadership until cancelled: each time this manager becomes leader, everything starts afresh.
     pub async fn run(&self) {
-        let context = &self.0.context;
-        let mut leadership = context.consensus.leadership();
-        loop {
-            let now = leadership.borrow_and_update().clone();
-            let leads = match now {
-                Leadership::Leader { .. } => true,
-                Leadership::Follower { .. } => false,
-                Leadership::Stopped { .. } => return,
-            };
-            let cancel = context.cancel.child_token();
-            let serve = async {
-                if leads {
-                    self.serve_term(&cancel).await;
-                }
-                cancel.cancelled().await;
-            };
-            tokio::select! {
-                () = serve => return,
-                changed = leadership.changed() => {
-                    cancel.cancel();
-                    *lock(&self.0.term) = None;
-                    if changed.is_err() {
-                        return;
-                    }
-                }
-            }
-        }
+        let serve = |term: Context| {
+            let dispatcher = self.clone();
+            async move { dispatcher.serve_term(&term.cancel).await }.boxed()
+        };
+        runner::while_leading(&self.0.context, serve).await;
     }
 
     async fn serve_term(&self, cancel: &CancellationToken) {

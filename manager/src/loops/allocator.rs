@@ -4,9 +4,9 @@
 //! Addresses of tasks come with their nodes, from the scheduler loop; those of services and containers when they are
 //! asked for.
 
-use super::runner::Reconciler;
 use crate::rules::allocator::{AllocationError, mesh, subnets};
 use crate::rules::{IdSource, Moment, Pass};
+use crate::runner::Reconciler;
 use crate::store::{Change, Entity, State, holds_node};
 use ipnet::Ipv4Net;
 use shoal_model::command::{Object, ObjectKey, StoreAction};

@@ -3,9 +3,9 @@
 //! Only a finding that has outlasted its patience is written. A new leader begins that wait again, but keeps every
 //! stored condition that it finds too, and so its start.
 
-use super::runner::Reconciler;
 use crate::conditions::{Finding, Memory, Scene, derive, subjects};
 use crate::rules::{IdSource, Moment, Pass};
+use crate::runner::Reconciler;
 use crate::store::{Change, Entity, State};
 use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::condition::{Condition, ConditionKind, Subject};

@@ -3,11 +3,11 @@
 //! A pass is one Raft entry that holds some steps of one deployment together with the stack's record of them. So a new
 //! leader goes on where the last one stopped, and a newer deployment makes the steps of the older one stale.
 
-use super::runner::Reconciler;
 use crate::consensus::ProposeError;
 use crate::rules::deployment::order::{Order, is_restart_due, live, note_restarts};
 use crate::rules::deployment::steps::{Steps, is_in_the_way, is_of};
 use crate::rules::{Failure, IdSource, Moment, Pass, service};
+use crate::runner::Reconciler;
 use crate::store::bounds::COMMAND_BYTES_MAX;
 use crate::store::{Change, State};
 use shoal_model::command::{

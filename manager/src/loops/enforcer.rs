@@ -3,9 +3,9 @@
 //! The enforcer only ends tasks; the orchestrator makes their replacements. It leaves the tasks of unreachable nodes
 //! alone: a drain reaches them when they come back.
 
-use super::runner::Reconciler;
 use crate::rules::task::placement_admits;
 use crate::rules::{IdSource, Moment, Pass};
+use crate::runner::Reconciler;
 use crate::store::{Change, Entity, State};
 use shoal_model::command::StoreAction;
 use shoal_model::{Node, NodeId, Task, TaskState};

@@ -5,9 +5,9 @@
 use super::enforcer::Enforcer;
 use super::orchestrator::Orchestrator;
 use super::reaper::Reaper;
-use super::runner::Reconciler as _;
 use super::scheduler::SchedulerLoop;
 use crate::rules::{IdSource, Moment, Pass};
+use crate::runner::Reconciler as _;
 use crate::store::{Entity, State, holds_node};
 use shoal_model::command::{Command, Outcome, Rejection, StoreAction};
 use shoal_model::{

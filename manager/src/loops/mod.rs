@@ -14,8 +14,10 @@
 //! * `conditions` stores what is wrong.
 //! * `slowdown` slows the heartbeats of a large cluster down.
 //! * [`reaper`] deletes objects that are no longer needed.
+//! * `volume_stream` sends nodes their orders about volumes when those change.
 //!
-//! `forecast` runs them on a copy of the store, for plans.
+//! The loops for certificates and alerts have modules of their own, and are started here too. `forecast` runs loops on a
+//! copy of the store, to show a user what a change would do.
 
 pub mod allocator;
 mod conditions;
@@ -25,7 +27,6 @@ pub(crate) mod forecast;
 pub mod orchestrator;
 pub mod reaper;
 pub(crate) mod rebalancer;
-mod runner;
 pub mod scheduler;
 mod silence;
 mod slowdown;
@@ -35,13 +36,15 @@ pub(crate) mod volume_stream;
 mod volume_waits;
 mod volumes;
 
-use crate::alerts;
+use crate::alerts::ClusterAlerts;
+use crate::certificates::CertificateController;
 use crate::conditions::Memory;
 use crate::context::Context;
+use crate::runner;
 use futures_util::FutureExt as _;
 use tokio::task::JoinSet;
 
-/// Runs all loops until they are cancelled or this manager stops. The caller sees to it that this manager leads.
+/// Runs all loops until they are cancelled or this manager stops. The caller makes sure that this manager leads.
 pub async fn run_all(context: Context) {
     let mut loops = JoinSet::new();
     loops.spawn(runner::run(context.clone(), orchestrator::Orchestrator::default()).boxed());
@@ -50,15 +53,16 @@ pub async fn run_all(context: Context) {
     loops.spawn(runner::run(context.clone(), reaper::Reaper::default()).boxed());
     loops.spawn(runner::run(context.clone(), deployer::Deployer::default()).boxed());
     loops.spawn(runner::run(context.clone(), slowdown::SlowdownLoop::default()).boxed());
-    loops.spawn(crate::certificates::run(context.clone()));
-    loops.spawn(alerts::run(context.clone(), alerts::Books::of_cluster(&context)));
+    loops.spawn(runner::run(context.clone(), CertificateController::new(&context)).boxed());
+    loops.spawn(runner::run(context.clone(), ClusterAlerts::new(&context)).boxed());
     loops.spawn(volume_stream::run(context.clone()).boxed());
     let volumes = volumes::VolumeLoop::new(context.volume_feeds.clone());
     loops.spawn(runner::run(context.clone(), volumes).boxed());
     let netfeeds = context.netfeeds.clone();
     let allocator = allocator::AllocatorLoop::new(move || netfeeds.confirmed());
     loops.spawn(runner::run(context.clone(), allocator).boxed());
-    let (consensus, netfeeds) = (context.consensus.clone(), context.netfeeds.clone());
+    let consensus = context.consensus.clone();
+    let netfeeds = context.netfeeds.clone();
     let memory = move || Memory { members: consensus.members(), suspects: netfeeds.suspects() };
     loops.spawn(runner::run(context.clone(), conditions::ConditionLoop::new(memory)).boxed());
     while let Some(ended) = loops.join_next().await {
@@ -73,27 +77,5 @@ pub async fn run_all(context: Context) {
 
 /// Runs all loops whenever this manager leads, until cancelled.
 pub async fn run_while_leading(context: Context) {
-    let mut leadership = context.consensus.leadership();
-    loop {
-        let leads = leadership.borrow_and_update().is_leader();
-        let term = context.cancel.child_token();
-        let loops = async {
-            if leads {
-                let context = Context { cancel: term.clone(), ..context.clone() };
-                run_all(context).await;
-            }
-            term.cancelled().await;
-        };
-        tokio::pin!(loops);
-        tokio::select! {
-            () = &mut loops => return,
-            changed = leadership.changed() => {
-                term.cancel();
-                loops.await;
-                if changed.is_err() {
-                    return;
-                }
-            }
-        }
-    }
+    runner::while_leading(&context, |term| run_all(term).boxed()).await;
 }

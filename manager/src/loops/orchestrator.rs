@@ -4,10 +4,10 @@
 //! [`plan_service`]. One loop decides everything about the tasks of a service, because two loops that both see an empty
 //! place would fill it twice.
 
-use super::runner::{FULL_PASS_PERIOD, Reconciler};
 use super::silence::Silence;
 use crate::rules::orchestrator::plan_service;
 use crate::rules::{IdSource, Moment, Pass};
+use crate::runner::{FULL_PASS_PERIOD, Reconciler};
 use crate::store::{Change, Entity, State};
 use shoal_model::{Node, ServiceId};
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,9 +4,9 @@
 //! A record is deleted only when nothing of it can still run: its node has reported the end, or has left the cluster,
 //! or has been silent for [`ORPHAN_AFTER`].
 
-use super::runner::Reconciler;
 use crate::rules::orchestrator::ATTEMPTS_PER_PLACE;
 use crate::rules::{IdSource, Moment, Pass};
+use crate::runner::Reconciler;
 use crate::store::{Change, Entity, State, holds_node};
 use shoal_model::command::{ObjectKey, StoreAction};
 use shoal_model::spec::OnPartition;

@@ -1,12 +1,12 @@
 //! Gives pending tasks their nodes, or the reasons why they have none.
 
 use super::rebalancer::Rebalancer;
-use super::runner::Reconciler;
 use super::silence::Silence;
 use super::volume_waits::{self, RemovedWriters};
 use crate::rules::allocator::{Addresses, AllocationError};
 use crate::rules::task::is_on_down_node;
 use crate::rules::{IdSource, Moment, Pass};
+use crate::runner::Reconciler;
 use crate::store::{
     Change, Entity, State, check_affinities, holds_node, is_followed, last_node, predecessor,
 };

@@ -2,8 +2,8 @@
 //!
 //! The factor is stored, because a new leader must judge nodes by the times that they were told.
 
-use super::runner::Reconciler;
 use crate::rules::{IdSource, Moment, Pass};
+use crate::runner::Reconciler;
 use crate::store::{Change, State};
 use shoal_model::Cluster;
 use shoal_model::cluster::SLOWDOWN_MAX;

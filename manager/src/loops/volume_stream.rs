@@ -1,11 +1,14 @@
-//! Serves [`shoal_model::rpc::Method::VolumeFeed`]: whole orders out, whole reports in.
+//! Serves [`shoal_model::rpc::Method::VolumeFeed`]. The leader sends a node all its orders whenever one changes, and
+//! the node sends all its reports likewise.
 
 use crate::claims::{Lane, NodeReports, found_data, volume_reports};
 use crate::context::Context;
 use crate::rules::volumes::orders::{orders, parties};
 use crate::rules::volumes::stamps::take_report;
-use crate::store::{Change, Entity, State, WatchItem};
-use crate::volume_feeds::Feed;
+use crate::rules::{IdSource, Moment, Pass};
+use crate::runner::{self, Reconciler};
+use crate::store::{Change, Entity, State};
+use crate::volume_feeds::{Feed, VolumeFeeds};
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::volume::feed::VolumeReports;
 use shoal_model::volume::found::FoundData;
@@ -23,47 +26,64 @@ const BUDGET_PERIOD: Duration = Duration::from_millis(100);
 
 /// Lets nodes open their feeds, and wakes those that a change concerns, until this manager leads no more.
 pub(crate) async fn run(context: Context) {
-    let (mut watcher, feeds) = (context.store.watch(), &context.volume_feeds);
+    let feeds = context.volume_feeds.clone();
     feeds.set_term(Some(context.cancel.clone()));
-    while let Some(Some(item)) = context.cancel.run_until_cancelled(watcher.next()).await {
-        let state = context.store.view();
-        match item {
-            WatchItem::Changes(batch) => feeds.wake(&concerned(&state, &batch.changes)),
-            WatchItem::Resync => feeds.wake(&state.nodes().map(|node| node.id).collect()),
-        }
-    }
+    let waker =
+        FeedWaker { feeds: feeds.clone(), nodes: BTreeSet::new(), affects_repositories: false };
+    runner::run(context, waker).await;
     feeds.set_term(None);
 }
 
-/// The nodes whose orders may differ after these changes.
-fn concerned(state: &State, changes: &[Change]) -> BTreeSet<NodeId> {
-    let (mut nodes, mut affects_repositories) = (BTreeSet::new(), false);
-    let wanted = |it: &Option<Entity>| it.as_ref()?.as_volume()?.status.backups.wanted;
-    let seen = |it: &Option<Entity>| {
-        let node = it.as_ref()?.as_node()?;
-        Some((node.is_down(), node.description.as_ref()?.bulk_addr))
-    };
-    for change @ Change { before, after, .. } in changes {
+/// The loop that wakes the feeds of the nodes whose orders may have changed. It writes nothing.
+struct FeedWaker {
+    feeds: VolumeFeeds,
+    /// The nodes to wake in the next pass.
+    nodes: BTreeSet<NodeId>,
+    /// A change may concern every volume that has a backup or an operation under way.
+    affects_repositories: bool,
+}
+
+impl Reconciler for FeedWaker {
+    const NAME: &'static str = "volume feeds";
+
+    fn reset(&mut self, state: &State) {
+        self.nodes = state.nodes().map(|node| node.id).collect();
+    }
+
+    fn note(&mut self, change: &Change, state: &State) {
+        let Change { before, after, .. } = change;
+        let wanted_backup =
+            |entity: &Option<Entity>| entity.as_ref()?.as_volume()?.status.backups.wanted;
+        let reachability = |entity: &Option<Entity>| {
+            let node = entity.as_ref()?.as_node()?;
+            Some((node.is_down(), node.description.as_ref()?.bulk_addr))
+        };
         match change.newest() {
             Some(Entity::Volume(_)) => {
                 let versions = before.iter().chain(after).filter_map(Entity::as_volume);
-                nodes.extend(versions.flat_map(|volume| parties(volume)));
-                affects_repositories |= wanted(before) != wanted(after);
+                self.nodes.extend(versions.flat_map(|volume| parties(volume)));
+                self.affects_repositories |= wanted_backup(before) != wanted_backup(after);
             }
-            Some(Entity::Node(node)) if seen(before) != seen(after) => {
-                nodes.extend(state.volumes_concerning(node.id).flat_map(|volume| parties(volume)));
-                affects_repositories = true;
+            Some(Entity::Node(node)) if reachability(before) != reachability(after) => {
+                let volumes = state.volumes_concerning(node.id);
+                self.nodes.extend(volumes.flat_map(|volume| parties(volume)));
+                self.affects_repositories = true;
             }
-            Some(Entity::Secret(_)) => affects_repositories = true,
+            Some(Entity::Secret(_)) => self.affects_repositories = true,
             _ => {}
         }
     }
-    if affects_repositories {
-        let is_busy =
-            |it: &&Arc<Volume>| it.status.backups.wanted.is_some() || it.status.operation.is_some();
-        nodes.extend(state.volumes().filter(is_busy).flat_map(|volume| parties(volume)));
+
+    fn plan(&mut self, state: &State, _: Moment, _: &dyn IdSource) -> Pass {
+        if std::mem::take(&mut self.affects_repositories) {
+            let is_busy = |volume: &&Arc<Volume>| {
+                volume.status.backups.wanted.is_some() || volume.status.operation.is_some()
+            };
+            self.nodes.extend(state.volumes().filter(is_busy).flat_map(|volume| parties(volume)));
+        }
+        self.feeds.wake(&std::mem::take(&mut self.nodes));
+        Pass::default()
     }
-    nodes
 }
 
 /// Serves one node's stream until it ends.

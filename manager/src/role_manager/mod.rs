@@ -10,17 +10,19 @@ mod root;
 #[cfg(test)]
 mod tests;
 
-use crate::consensus::{Leadership, Member, ProposeError};
+use crate::consensus::{Member, ProposeError};
 use crate::context::Context;
 use crate::quorum;
-use crate::store::{Entity, State, WatchItem};
+use crate::rules::{IdSource, Moment, Pass};
+use crate::runner::{self, Jobs, Reconciler};
+use crate::store::{Change, Entity, State};
+use futures_util::FutureExt as _;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::level::{self, FEATURE_LEVEL};
 use shoal_model::session::ManagerPeer;
 use shoal_model::{Cluster, Node, NodeId, NodeRole, RaftNodeId};
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until};
-use tokio_util::sync::CancellationToken;
+use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
 /// A step that failed is tried again after this time, even when nothing changes.
@@ -74,60 +76,17 @@ impl RoleManager {
         Self { context, node_id }
     }
 
-    /// Acts while this manager leads, until cancelled.
-    pub async fn run(&self, cancel: CancellationToken) {
-        let mut leadership = self.context.consensus.leadership();
-        while !cancel.is_cancelled() {
-            let leads = leadership.borrow_and_update().is_leader();
-            if leads {
-                tokio::select! {
-                    () = self.lead() => {}
-                    () = lost(&mut leadership) => {}
-                    () = cancel.cancelled() => return,
-                }
-            } else {
-                tokio::select! {
-                    changed = leadership.changed() => if changed.is_err() { return },
-                    () = cancel.cancelled() => return,
-                }
-            }
-        }
+    /// Acts while this manager leads, until its context is cancelled.
+    pub async fn run(&self) {
+        let lead = |term| runner::run(term, RoleLoop::new(self.clone())).boxed();
+        runner::while_leading(&self.context, lead).await;
     }
 
-    async fn lead(&self) {
-        let mut watcher = self.context.store.watch();
-        loop {
-            let failed = self.pass().await;
-            // Changes of other objects must not put the retry off, or a busy cluster would never make it.
-            let retry_at = Instant::now() + RETRY_PERIOD;
-            let mut due = false;
-            while !due {
-                tokio::select! {
-                    item = watcher.next() => match item {
-                        Some(item) => due = concerns_nodes(&item),
-                        None => return,
-                    },
-                    () = sleep_until(retry_at), if failed || self.is_unfinished() => due = true,
-                }
-            }
-        }
-    }
-
-    fn is_unfinished(&self) -> bool {
-        !self.steps().is_empty()
-    }
-
-    fn steps(&self) -> Vec<Step> {
-        let members = self.context.consensus.members();
-        steps(&self.context.store.view(), &members, self.node_id)
-    }
-
-    /// Takes the next steps; true if one failed.
-    async fn pass(&self) -> bool {
-        let mut failed = false;
-        for step in self.steps() {
+    /// Takes the steps in order. One that fails is planned again by a later pass.
+    async fn take_all(self, steps: Vec<Step>) {
+        for step in steps {
             match self.take(&step).await {
-                Ok(()) => continue,
+                Ok(()) => {}
                 Err(ProposeError::Membership { reason }) => {
                     warn!(reason, "a change of the managers is waiting");
                 }
@@ -137,9 +96,7 @@ impl RoleManager {
                     "membership step failed; retrying"
                 ),
             }
-            failed = true;
         }
-        failed
     }
 
     async fn take(&self, step: &Step) -> Result<(), ProposeError> {
@@ -188,18 +145,56 @@ impl RoleManager {
     }
 }
 
-async fn lost(leadership: &mut tokio::sync::watch::Receiver<Leadership>) {
-    // A closed channel means that the consensus is gone: leadership is lost as well.
-    drop(leadership.wait_for(|now| !now.is_leader()).await);
+/// The leader's loop. A step may wait long for Raft, so the steps of a pass run as one job.
+struct RoleLoop {
+    roles: RoleManager,
+    job: Jobs<(), ()>,
+    /// A node or the cluster has changed since the last steps were planned.
+    is_dirty: bool,
+    /// Without such a change, no steps are planned before this time.
+    retry_at: Instant,
 }
 
-fn concerns_nodes(item: &WatchItem) -> bool {
-    match item {
-        WatchItem::Resync => true,
-        WatchItem::Changes(batch) => batch
-            .changes
-            .iter()
-            .any(|change| matches!(change.newest(), Some(Entity::Node(_) | Entity::Cluster(_)))),
+impl RoleLoop {
+    fn new(roles: RoleManager) -> Self {
+        Self { roles, job: Jobs::default(), is_dirty: true, retry_at: Instant::now() }
+    }
+}
+
+impl Reconciler for RoleLoop {
+    const NAME: &'static str = "roles";
+
+    async fn wakeup(&mut self) {
+        self.job.next_ended().await;
+        self.retry_at = Instant::now() + RETRY_PERIOD;
+    }
+
+    fn ignores(&self, change: &Change, _: &State) -> bool {
+        !matches!(change.newest(), Some(Entity::Node(_) | Entity::Cluster(_)))
+    }
+
+    fn reset(&mut self, _: &State) {
+        self.is_dirty = true;
+    }
+
+    fn note(&mut self, _: &Change, _: &State) {
+        self.is_dirty = true;
+    }
+
+    fn plan(&mut self, state: &State, _: Moment, _: &dyn IdSource) -> Pass {
+        if self.job.contains(()) {
+            return Pass::default();
+        }
+        let pause = self.retry_at.saturating_duration_since(Instant::now());
+        if !std::mem::take(&mut self.is_dirty) && !pause.is_zero() {
+            return Pass { actions: Vec::new(), wake_after: Some(pause) };
+        }
+        let members = self.roles.context.consensus.members();
+        let steps = steps(state, &members, self.roles.node_id);
+        if !steps.is_empty() {
+            self.job.start((), self.roles.clone().take_all(steps).boxed());
+        }
+        Pass::default()
     }
 }
 

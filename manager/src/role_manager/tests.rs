@@ -108,7 +108,7 @@ async fn a_failed_step_is_retried_while_other_objects_keep_changing() {
         }
     };
     tokio::select! {
-        () = roles.lead() => {}
+        () = roles.run() => {}
         () = busy => {}
     }
     assert_eq!(store.view().node(NodeId::from_bits(2)).unwrap().manager, None);

@@ -5,7 +5,7 @@ use super::world::World;
 use crate::conditions::Memory;
 use crate::consensus::Member;
 use crate::loops::conditions::ConditionLoop;
-use crate::loops::runner::Reconciler as _;
+use crate::runner::Reconciler as _;
 use shoal_model::certificate::{Certificate, Source, Trouble};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::condition::{Condition, ConditionKind};

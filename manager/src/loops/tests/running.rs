@@ -3,8 +3,9 @@
 use crate::consensus::{Consensus, Leadership, Member, ProposeError, WallClock};
 use crate::context::Context;
 use crate::loops::orchestrator::Orchestrator;
-use crate::loops::{run_while_leading, runner};
+use crate::loops::run_while_leading;
 use crate::rules::IdSource;
+use crate::runner;
 use crate::store::{State, Store};
 use async_trait::async_trait;
 use shoal_model::command::{Command, Object, Outcome, StoreAction};

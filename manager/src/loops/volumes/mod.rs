@@ -14,12 +14,12 @@ mod rehearsals;
 mod scene;
 mod status;
 
-use super::runner::Reconciler;
 use super::silence::Silence;
 use crate::claims::NodeReports;
 use crate::rules::volumes::changes::update;
 use crate::rules::volumes::placement::companions;
 use crate::rules::{IdSource, Moment, Pass};
+use crate::runner::Reconciler;
 use crate::store::{Change, Entity, State, slot_of};
 use crate::volume_feeds::VolumeFeeds;
 use disks::Disks;
@@ -31,7 +31,6 @@ use shoal_model::{NodeId, Task, Volume, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Notify;
 
 /// The leader's loop for volumes.
 #[derive(Debug, Default)]
@@ -154,8 +153,8 @@ fn log_operation(before: &Volume, after: &Volume) {
 impl Reconciler for VolumeLoop {
     const NAME: &'static str = "volumes";
 
-    fn bell(&self) -> Option<Arc<Notify>> {
-        Some(self.feeds.bell())
+    async fn wakeup(&mut self) {
+        self.feeds.reports_changed().await;
     }
 
     fn reset(&mut self, state: &State) {

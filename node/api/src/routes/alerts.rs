@@ -165,7 +165,7 @@ const fn form_out(form: Form) -> ReceiverType {
     }
 }
 
-fn receiver_out(Receiver { spec, ledger, .. }: Receiver) -> wire::Receiver {
+fn receiver_out(Receiver { spec, outbox, .. }: Receiver) -> wire::Receiver {
     let (has_alerts, seconds) = (spec.form != Form::Heartbeat, spec.period.as_secs());
     let severity = match spec.severity {
         Severity::Notice => status::Severity::Notice,
@@ -181,10 +181,10 @@ fn receiver_out(Receiver { spec, ledger, .. }: Receiver) -> wire::Receiver {
         wait_seconds: has_alerts.then_some(seconds),
         interval_seconds: (!has_alerts).then_some(seconds),
         quotes: spec.gets_quotes,
-        queued: ledger.queue.len() as u64,
-        delivered_at: ledger.delivered_at.map(Timestamp::rfc3339),
-        failing_since: ledger.trouble.as_ref().map(|it| it.since.rfc3339()),
-        problem: ledger.trouble.map(|it| it.message),
+        queued: outbox.queue.len() as u64,
+        delivered_at: outbox.delivered_at.map(Timestamp::rfc3339),
+        failing_since: outbox.trouble.as_ref().map(|it| it.since.rfc3339()),
+        problem: outbox.trouble.map(|it| it.message),
     }
 }
 

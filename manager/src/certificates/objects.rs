@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 const WRITES_MAX: usize = 50;
 
 /// The writes that bring the objects in line with `hosts`.
-pub(super) fn balance(
+pub(super) fn align(
     state: &State,
     hosts: &BTreeSet<String>,
     own: &[Site],

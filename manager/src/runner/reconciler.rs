@@ -1,15 +1,13 @@
-//! The thin part of a loop: wait, plan, propose.
+//! The cycle of every control loop: wait for changes, plan, and propose the plan.
 
 use crate::consensus::ProposeError;
 use crate::context::Context;
 use crate::rules::{IdSource, Moment, Pass};
 use crate::store::{Change, State, WatchItem, Watcher};
-use futures_util::future::OptionFuture;
 use shoal_model::Author;
 use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, StoreAction};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Notify;
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
@@ -19,17 +17,19 @@ pub(crate) const FULL_PASS_PERIOD: Duration = Duration::from_secs(30);
 /// From this number of tasks on, a full pass takes several milliseconds.
 const TASKS_IN_LONG_PASS: usize = 2_000;
 
-/// So does a pass after this many changes.
+/// A pass after this many changes also takes several milliseconds.
 const CHANGES_IN_LONG_PASS: usize = 200;
 
 /// Wait after a proposal that could not be made (no leader, no quorum) before the next try.
 const RETRY_PERIOD: Duration = Duration::from_millis(100);
 
-/// Refusals of whole batches in a row after which actions are proposed one by one, so that one bad action does not
-/// hold up the others.
+/// After this many refused plans in a row, actions are proposed one by one, so that one bad action does not hold up the
+/// others.
 const REFUSED_BATCHES_MAX: u32 = 3;
 
-/// A control loop's decisions, without its I/O.
+/// A control loop's decisions. No method but [`Self::wakeup`] waits for anything.
+///
+/// A loop with slow work starts it from [`Self::plan`] as [`super::Jobs`], and takes the results in [`Self::wakeup`].
 pub(crate) trait Reconciler: Send + 'static {
     /// The loop's name in log lines.
     const NAME: &'static str;
@@ -42,12 +42,18 @@ pub(crate) trait Reconciler: Send + 'static {
         None
     }
 
-    /// Rings when the loop has news that do not come from the store.
-    fn bell(&self) -> Option<Arc<Notify>> {
-        None
+    /// Returns when something outside the store calls for a pass, such as a node's report or the end of a job. The view
+    /// of that pass is taken afterwards, so it holds all that the job has written. The wait may be cancelled at any time.
+    fn wakeup(&mut self) -> impl Future<Output = ()> + Send {
+        std::future::pending()
     }
 
-    /// Changes were missed, or none were seen yet: everything must be looked at.
+    /// Whether the change can't matter to this loop. Such a change is not noted, and causes no pass.
+    fn ignores(&self, _change: &Change, _state: &State) -> bool {
+        false
+    }
+
+    /// Makes the next pass a full one, which looks at everything: at the start, after missed changes, and periodically.
     fn reset(&mut self, state: &State);
 
     /// Records that one object changed. `state` is at least as new as the change.
@@ -61,6 +67,7 @@ pub(crate) trait Reconciler: Send + 'static {
 pub(crate) async fn run<R: Reconciler>(context: Context, mut reconciler: R) {
     let cancel = context.cancel.clone();
     tokio::select! {
+        biased;
         () = cancel.cancelled() => {}
         () = follow(&context, &mut reconciler) => {}
     }
@@ -70,7 +77,9 @@ pub(crate) async fn run<R: Reconciler>(context: Context, mut reconciler: R) {
 async fn follow<R: Reconciler>(context: &Context, reconciler: &mut R) {
     let started = Instant::now();
     let mut watcher = context.store.watch();
-    let (mut is_full, mut changes, mut refused_batches) = (true, 0, 0);
+    let mut is_full = true;
+    let mut changes = 0;
+    let mut refused_batches = 0;
     let mut full_pass_at = started + FULL_PASS_PERIOD;
     loop {
         let state = context.store.view();
@@ -85,7 +94,7 @@ async fn follow<R: Reconciler>(context: &Context, reconciler: &mut R) {
         };
         // A long pass would delay heartbeats and requests on the same thread.
         let pass = if is_long { shoal_spawn::compute(plan) } else { plan() };
-        // The store would keep every object that this view has, while the loop waits.
+        // A view that is held during the wait would keep old versions of all objects in memory.
         drop(state);
         let one_by_one = refused_batches >= REFUSED_BATCHES_MAX;
         let proposed = if R::IS_ATOMIC && !pass.actions.is_empty() {
@@ -117,10 +126,9 @@ async fn follow<R: Reconciler>(context: &Context, reconciler: &mut R) {
         }
         let timer =
             pass.wake_after.map_or(full_pass_at, |wait| full_pass_at.min(Instant::now() + wait));
-        match wait(context, &mut watcher, reconciler, timer).await {
-            Some(News { count, has_missed }) => (changes, is_full) = (count, is_full || has_missed),
-            None => return,
-        }
+        let Some(news) = wait(context, &mut watcher, reconciler, timer).await else { return };
+        changes = news.count;
+        is_full |= news.has_missed;
         if Instant::now() >= full_pass_at {
             is_full = true;
             full_pass_at = Instant::now() + FULL_PASS_PERIOD;
@@ -146,40 +154,44 @@ async fn settle(context: &Context) -> bool {
 /// What the store has reported since the last pass.
 #[derive(Default)]
 struct News {
-    /// The number of changes.
+    /// The number of changes that the loop has noted.
     count: usize,
     has_missed: bool,
 }
 
-/// Waits for a change or for `timer`, and takes everything that is in the queue. Returns `None` if the store is gone.
+/// Waits for a change that matters, for the loop's wakeup or for `timer`, and notes all changes that are in the queue.
+/// Returns `None` if the store is gone.
 async fn wait<R: Reconciler>(
     context: &Context,
     watcher: &mut Watcher,
     reconciler: &mut R,
     timer: Instant,
 ) -> Option<News> {
-    let bell = reconciler.bell();
-    let first = tokio::select! {
-        item = watcher.next() => Some(item?),
-        () = tokio::time::sleep_until(timer) => None,
-        Some(()) = OptionFuture::from(bell.as_deref().map(Notify::notified)) => None,
-    };
-    let mut next = first.or_else(|| watcher.try_next());
     let mut news = News::default();
-    while let Some(item) = next {
-        let state = context.store.view();
-        match item {
-            WatchItem::Resync => news.has_missed = true,
-            WatchItem::Changes(batch) => {
-                news.count += batch.changes.len();
-                for change in &batch.changes {
+    loop {
+        let first = tokio::select! {
+            item = watcher.next() => Some(item?),
+            () = tokio::time::sleep_until(timer) => None,
+            () = reconciler.wakeup() => None,
+        };
+        let is_woken = first.is_none();
+        for item in first.into_iter().chain(std::iter::from_fn(|| watcher.try_next())) {
+            let WatchItem::Changes(batch) = item else {
+                news.has_missed = true;
+                continue;
+            };
+            let state = context.store.view();
+            for change in &batch.changes {
+                if !reconciler.ignores(change, &state) {
                     reconciler.note(change, &state);
+                    news.count += 1;
                 }
             }
         }
-        next = watcher.try_next();
+        if is_woken || news.has_missed || news.count > 0 {
+            return Some(news);
+        }
     }
-    Some(news)
 }
 
 /// Proposes the actions in chunks that each fit one entry.

@@ -1,0 +1,116 @@
+//! Every manager's alerts about a lost quorum.
+//!
+//! They are needed exactly when there is no leader and Raft takes no write. So this is not one of the leader's loops, and
+//! it keeps its outboxes in a file.
+
+use super::notifier::{Notifier, RETRY_PERIOD, Sender, WAIT_MAX};
+use crate::conditions::lost_quorum::leader;
+use crate::context::Context;
+use crate::raft::{Disk, RaftHandle, read_all};
+use crate::store::State;
+use shoal_model::alert::{Form, Outbox, Receiver};
+use shoal_model::condition::Condition;
+use shoal_model::id::ReceiverId;
+use shoal_model::{NodeId, codec};
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The file in a manager's directory with its outboxes. It lets the manager send the end of the alert after a restart.
+pub(crate) const FILE_NAME: &str = "alerts";
+
+/// A disk that hangs may be why the quorum is lost, so the alert waits no longer than this for that file.
+const WRITE_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// Sends receivers the condition `quorum_lost` of one manager.
+pub(crate) struct QuorumAlerts {
+    context: Context,
+    raft: RaftHandle,
+    node_id: NodeId,
+    disk: Arc<dyn Disk>,
+    path: PathBuf,
+    outboxes: BTreeMap<ReceiverId, Outbox>,
+}
+
+impl QuorumAlerts {
+    /// Reads the outboxes from `data_dir`. A damaged file counts as an empty one.
+    pub(crate) fn open(
+        context: &Context,
+        (node_id, raft): (NodeId, RaftHandle),
+        disk: Arc<dyn Disk>,
+        data_dir: &Path,
+    ) -> Self {
+        let path = data_dir.join(FILE_NAME);
+        let bytes = disk.open(&path).and_then(|file| read_all(&*file));
+        let outboxes = bytes.ok().and_then(|bytes| codec::decode(&bytes).ok()).unwrap_or_default();
+        Self { context: context.clone(), raft, node_id, disk, path, outboxes }
+    }
+
+    /// Runs until the manager stops.
+    pub(crate) async fn run(mut self) {
+        let cancel = self.context.cancel.clone();
+        cancel.run_until_cancelled(self.follow()).await;
+    }
+
+    async fn follow(&mut self) {
+        let mut notifier = Notifier::new(&self.context, Sender::Manager);
+        let mut lost_quorum = self.context.lost_quorum.subscribe();
+        loop {
+            let wait = self.pass(&mut notifier).await;
+            let timer = tokio::time::sleep(wait.unwrap_or(WAIT_MAX).min(WAIT_MAX));
+            tokio::select! {
+                biased;
+                () = notifier.request_ended() => {}
+                () = timer, if wait.is_some() => {}
+                Ok(()) = lost_quorum.changed() => {}
+            }
+        }
+    }
+
+    /// Does what is due, and returns the time until more is.
+    async fn pass(&mut self, notifier: &mut Notifier) -> Option<Duration> {
+        let Some((state, lost)) = self.read() else { return Some(RETRY_PERIOD) };
+        let stored = |receiver: &Receiver| {
+            let gets_alerts = receiver.spec.form != Form::Heartbeat;
+            gets_alerts.then(|| self.outboxes.get(&receiver.id).cloned().unwrap_or_default())
+        };
+        let round = notifier.pass(&state, lost.iter(), stored);
+        if round.changed.is_empty() {
+            return round.wake_after;
+        }
+        for (receiver, outbox) in round.changed {
+            self.outboxes.insert(receiver.id, outbox);
+        }
+        self.outboxes.retain(|id, _| state.receiver(*id).is_some());
+        // A full disk must not stop the alert, so the error is only logged.
+        if let Err(err) = self.save().await {
+            tracing::warn!(%err, "failed to store the alerts about the quorum");
+        }
+        Some(Duration::ZERO)
+    }
+
+    /// The state with the receivers and silences, and the condition if this manager has it. `None` while it does not know
+    /// yet whether the quorum is back.
+    fn read(&self) -> Option<(Arc<State>, Option<Condition>)> {
+        let view = self.context.store.view();
+        let lost = self.context.lost_quorum.borrow().clone();
+        if lost.is_some() {
+            // After a restart without a quorum, the store lacks the last entries of the log.
+            return Some((self.raft.newest_state().map_or(view, Arc::new), lost));
+        }
+        // A manager that has just started has not yet found out that the quorum is still lost.
+        let has_announced = self.outboxes.values().any(|outbox| !outbox.announced.is_empty());
+        let is_unknown = has_announced && leader(&self.context, self.node_id).is_none();
+        (!is_unknown).then_some((view, None))
+    }
+
+    async fn save(&mut self) -> io::Result<()> {
+        let bytes = codec::encode(&self.outboxes).map_err(io::Error::other)?;
+        let disk = Arc::clone(&self.disk);
+        let path = self.path.clone();
+        let write = shoal_spawn::spawn_blocking(move || disk.replace(&path, &bytes));
+        tokio::time::timeout(WRITE_WAIT_MAX, write).await??
+    }
+}

@@ -1,0 +1,39 @@
+//! Ties work to the terms in which this manager leads.
+
+use crate::consensus::Leadership;
+use crate::context::Context;
+use futures_util::future::BoxFuture;
+
+/// Calls `lead` for each term in which this manager leads, until `context` is cancelled or the manager stops.
+///
+/// `lead` gets a context that is cancelled when the term ends, and must then return soon. The work of one term has
+/// always returned before that of the next begins.
+pub(crate) async fn while_leading(
+    context: &Context,
+    mut lead: impl FnMut(Context) -> BoxFuture<'static, ()>,
+) {
+    let mut leadership = context.consensus.leadership();
+    while !context.cancel.is_cancelled() {
+        let is_leader = match *leadership.borrow_and_update() {
+            Leadership::Leader { .. } => true,
+            Leadership::Follower { .. } => false,
+            Leadership::Stopped { .. } => return,
+        };
+        let term = context.cancel.child_token();
+        let work = async {
+            if is_leader {
+                lead(Context { cancel: term.clone(), ..context.clone() }).await;
+            }
+        };
+        let end_of_term = async {
+            let changed = term.run_until_cancelled(leadership.changed()).await;
+            term.cancel();
+            changed
+        };
+        // The end comes first, so that work does not take another step in a term that is known to be over.
+        let (changed, ()) = futures_util::future::join(end_of_term, work).await;
+        if !matches!(changed, Some(Ok(()))) {
+            return;
+        }
+    }
+}
