@@ -68,8 +68,8 @@ impl VolumeFeeds {
         Some(feed)
     }
 
-    /// Replaces the reports of the feed's node, unless that has a newer feed. `None` closes the feed: what a node has
-    /// said counts only while it can still take it back.
+    /// Replaces the reports of the feed's node, unless that has a newer feed. `None` closes the feed: a node's reports
+    /// count only while it is connected and can still correct them.
     pub(crate) fn report(&self, feed: &Arc<Feed>, reports: Option<Arc<NodeReports>>) {
         let mut guard = self.term();
         let Some(term) = guard.as_mut() else { return };
@@ -113,7 +113,7 @@ impl VolumeFeeds {
         self.0.wakeup.notified().await;
     }
 
-    /// The whole reports of each node that has said something new since the last call.
+    /// The whole reports of each node whose reports have changed since the last call.
     pub(crate) fn take_news(&self) -> Vec<(NodeId, Arc<NodeReports>)> {
         let mut guard = self.term();
         let Some(term) = guard.as_mut() else { return Vec::new() };
@@ -125,8 +125,8 @@ impl VolumeFeeds {
     /// Whether the holder says that it does not have the volume's data.
     pub(crate) fn is_missing(&self, volume: &Volume) -> bool {
         let guard = self.term();
-        let heard =
+        let report =
             guard.as_ref().and_then(|term| term.feeds.get(&volume.node_id)?.1.get(&volume.id));
-        heard.is_some_and(|it| it.epoch == volume.epoch && it.held.is_none())
+        report.is_some_and(|it| it.epoch == volume.epoch && it.held.is_none())
     }
 }

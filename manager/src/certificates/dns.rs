@@ -73,7 +73,7 @@ impl Edit<'_> {
         let (method, payload) = (http::Method::POST, Payload::Bytes(body.into()));
         let headers = [(http::header::CONTENT_TYPE, "application/json")];
         let request = Request { method: &method, headers: &headers, payload: &payload };
-        // The outermost error of a connection names the path, which may be all that protects the hook.
+        // The outermost error of a connection names the URL's path, which may be the hook's only secret.
         let response = client.once(&url, request, secret).await.map_err(|err| {
             let cause = std::error::Error::source(&err).map(chain).unwrap_or_default();
             format!("the hook can't be reached: {cause}")

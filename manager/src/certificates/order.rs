@@ -205,7 +205,8 @@ impl Attempt {
             current.filter(|it| it.source == self.certificate.source).and_then(renewal_id);
         let placed = match replaced {
             None => account.new_order(&plain()).await,
-            // An authority may know no replacements, or have a lost order as this certificate's.
+            // An authority may not support naming the certificate that an order replaces, or may count an order that we
+            // have lost as its replacement.
             Some(id) => match account.new_order(&plain().replaces(id)).await {
                 Err(err) if is_final(&err) || matches!(err, Error::Unsupported(_)) => {
                     account.new_order(&plain()).await
@@ -373,7 +374,7 @@ impl Attempt {
                     return opening.await.map_err(|err| Setback::Passing(words(&err)));
                 }
                 let account = opening.await.map_err(|err| Setback::Passing(words(&err)))?;
-                // An address is no reason to let a certificate expire.
+                // A contact address that the authority refuses must not make a certificate expire.
                 if let Err(err) = account.update_contacts(&contact).await {
                     warn!(err = words(&err), "the authority did not take the email address");
                     return Ok(account);

@@ -13,20 +13,22 @@ use std::time::Duration;
 const MINUTE: Duration = Duration::from_secs(60);
 const MESSAGE_CHARS_MAX: usize = 700;
 
-/// The minutes between an order and the next, by the number of orders in a row. The second is free, so that a new
-/// leader replaces a lost one at once. No hour has five, which is where Let's Encrypt's limit on failures lies.
+/// The minutes between an order and the next, by the number of orders in a row. The second order needs no wait, so that
+/// a new leader replaces a lost order at once. No hour has five orders, because Let's Encrypt allows five failures an
+/// hour.
 const ORDER_PAUSES: [u32; 7] = [0, 0, 5, 15, 45, 120, 360];
 
 /// How long the leader believes its own check of a name. Then the authority decides, since the leader may be unable to
 /// reach its own public address.
-const CHECK_PATIENCE_MIN: Duration = Duration::from_secs(600);
+const CHECK_GRACE_MIN: Duration = Duration::from_secs(600);
 
 /// Why an attempt ended without a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Setback {
     /// The store took no write. That says nothing about the certificate.
     Store,
-    /// The challenge can't be fetched yet. The authority was not told, so checking again is free.
+    /// The challenge can't be fetched yet. The authority has not been asked to fetch it, so checking again counts
+    /// towards none of its limits.
     Unreachable(String),
     /// The order, if there is one, is still good.
     Passing(String),
@@ -98,7 +100,7 @@ fn next_order_at(certificate: &Certificate) -> Timestamp {
 /// Whether the leader's own check may still hold the order back. It may until the next order is allowed, so a name
 /// that is corrected never waits for a pause to end.
 pub(super) fn heeds_check(certificate: &Certificate, now: Timestamp) -> bool {
-    now < next_order_at(certificate).max(certificate.ordered_at.plus(CHECK_PATIENCE_MIN))
+    now < next_order_at(certificate).max(certificate.ordered_at.plus(CHECK_GRACE_MIN))
 }
 
 /// The pause before the leader checks a name again.

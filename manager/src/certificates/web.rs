@@ -76,9 +76,9 @@ impl HttpClient for Web {
                 .extend(wait.map(|seconds| (RETRY_AFTER, http::HeaderValue::from(seconds))));
             if parts.status == StatusCode::TOO_MANY_REQUESTS || parts.status.is_server_error() {
                 web.asked_wait.store(wait.unwrap_or(0), Ordering::Relaxed);
-                let said = serde_json::from_slice::<Problem>(&body).ok().and_then(|it| it.detail);
+                let detail = serde_json::from_slice::<Problem>(&body).ok().and_then(|it| it.detail);
                 let detail =
-                    said.map_or(parts.status.to_string(), |it| format!("{}: {it}", parts.status));
+                    detail.map_or(parts.status.to_string(), |it| format!("{}: {it}", parts.status));
                 return Err(instant_acme::Error::Api(Problem {
                     r#type: None,
                     detail: Some(detail),

@@ -32,4 +32,4 @@ pub(crate) use check::{Checked, Claim, Reporter};
 pub(crate) use proxy::{proxy_report, suspects};
 pub(crate) use rivals::yield_to_rivals;
 pub use text::printable;
-pub(crate) use volume::{Heard, NodeReports, found_data, volume_reports};
+pub(crate) use volume::{CheckedReport, NodeReports, found_data, volume_reports};

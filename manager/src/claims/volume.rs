@@ -39,7 +39,7 @@ const SNAPSHOTS_MAX: usize = 2;
 
 /// The checked part of one [`VolumeReport`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Heard {
+pub(crate) struct CheckedReport {
     pub(crate) epoch: u64,
     pub(crate) held: Option<Held>,
     pub(crate) copy: Option<StandbyCopy>,
@@ -49,8 +49,8 @@ pub(crate) struct Heard {
     pub(crate) shortage: Option<Shortage>,
 }
 
-/// All that one node has last said.
-pub(crate) type NodeReports = BTreeMap<VolumeId, Heard>;
+/// The latest reports of one node.
+pub(crate) type NodeReports = BTreeMap<VolumeId, CheckedReport>;
 
 /// Checks a list that has arrived from `sender` at `now`.
 pub(crate) fn volume_reports(
@@ -62,7 +62,7 @@ pub(crate) fn volume_reports(
     let check = |report: VolumeReport| {
         let volume = state.volume(report.volume_id).filter(|it| it.epoch == report.epoch)?;
         let is_concerned = volume.node_id == sender || volume.guests().contains(&sender);
-        is_concerned.then(|| (volume.id, heard(state, volume, sender, report, now)))
+        is_concerned.then(|| (volume.id, checked_report(state, volume, sender, report, now)))
     };
     reports.into_iter().filter_map(check).collect()
 }
@@ -79,13 +79,13 @@ pub(crate) fn found_data(reported: Vec<FoundData>) -> Vec<FoundData> {
     reported.into_iter().take(FOUND_MAX).filter(is_plausible).collect()
 }
 
-fn heard(
+fn checked_report(
     state: &State,
     volume: &Volume,
     sender: NodeId,
     report: VolumeReport,
     now: Timestamp,
-) -> Heard {
+) -> CheckedReport {
     let VolumeReport {
         volume_id: _,
         epoch,
@@ -124,14 +124,23 @@ fn heard(
         Some((*epoch, name.as_ref().map(|name| printable(name, NAME_BYTES_MAX))))
     });
     let held = held.filter(|_| volume.node_id == sender).map(|it| holding(volume, it));
-    let rehearsal = rehearsal.and_then(|(id, said)| Some((id, verdict(volume, sender, id, said)?)));
+    let rehearsal =
+        rehearsal.and_then(|(id, reported)| Some((id, verdict(volume, sender, id, reported)?)));
     let shortage = shortage.filter(|_| held.is_some() || copy.is_some());
-    Heard { epoch, held, copy, operation, former: own_former.collect(), rehearsal, shortage }
+    CheckedReport {
+        epoch,
+        held,
+        copy,
+        operation,
+        former: own_former.collect(),
+        rehearsal,
+        shortage,
+    }
 }
 
-fn verdict(volume: &Volume, sender: NodeId, id: OperationId, said: Verdict) -> Option<Verdict> {
+fn verdict(volume: &Volume, sender: NodeId, id: OperationId, reported: Verdict) -> Option<Verdict> {
     let running = volume.status.rehearsals.running.as_ref()?;
-    ((running.id, running.node_id) == (id, Some(sender))).then(|| match said {
+    ((running.id, running.node_id) == (id, Some(sender))).then(|| match reported {
         Verdict::Passed(snapshot) => Verdict::Passed(printable(&snapshot, NAME_BYTES_MAX)),
         Verdict::Failed(reason) => Verdict::Failed(text(&reason)),
         Verdict::Unfit(reason) => Verdict::Unfit(text(&reason)),

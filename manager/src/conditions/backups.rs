@@ -1,6 +1,6 @@
 //! The rules for backups, their repositories and the rehearsals of the cluster's state.
 
-use super::scene::{About, DAY, Finding, HOUR, PATIENCE, Scene, listed};
+use super::inputs::{About, DAY, Finding, GRACE, HOUR, Inputs, listed};
 use shoal_model::condition::{ConditionKind as Kind, Severity};
 use shoal_model::schedule::Schedule;
 use shoal_model::volume::checks::{Checks, REPAIR_ADVICE};
@@ -26,7 +26,7 @@ pub(super) struct Protected<'a> {
 }
 
 pub(super) fn of_cluster(
-    scene: &Scene<'_>,
+    inputs: &Inputs<'_>,
     about: &About,
     cluster: &Cluster,
 ) -> Vec<Option<Finding>> {
@@ -34,16 +34,16 @@ pub(super) fn of_cluster(
     let state = Protected { about, what: "the cluster's state", command: "shoal swarm backup" };
     let checks = &cluster.backups.checks;
     vec![
-        state.late(&cluster.backups, policy.schedule.as_ref(), scene.now),
+        state.late(&cluster.backups, policy.schedule.as_ref(), inputs.now),
         state.damaged(checks),
-        state.unchecked(checks, policy.check_every, scene.now),
-        state.unrehearsed(cluster, policy, scene.now),
+        state.unchecked(checks, policy.check_every, inputs.now),
+        state.unrehearsed(cluster, policy, inputs.now),
     ]
 }
 
 /// `argument` names the volume in a command.
 pub(super) fn of_volume(
-    scene: &Scene<'_>,
+    inputs: &Inputs<'_>,
     subject: &Protected<'_>,
     volume: &Volume,
     argument: &str,
@@ -52,22 +52,26 @@ pub(super) fn of_volume(
     let backups = &volume.status.backups;
     let is_starting = policy.before.is_some()
         && backups.last_success.is_none()
-        && backups.first_tried_at.is_some_and(|at| scene.now.since(at) < FIRST_BACKUP_GRACE);
-    let late = subject.late(backups, policy.schedule.as_ref(), scene.now);
+        && backups.first_tried_at.is_some_and(|at| inputs.now.since(at) < FIRST_BACKUP_GRACE);
+    let late = subject.late(backups, policy.schedule.as_ref(), inputs.now);
     vec![
         late.map(|finding| finding.graded(Severity::Notice, is_starting)),
         subject.damaged(&backups.checks),
-        subject.unchecked(&backups.checks, policy.check_every, scene.now),
+        subject.unchecked(&backups.checks, policy.check_every, inputs.now),
         subject.too_small(backups, policy, argument),
-        subject.split(scene, volume, policy),
+        subject.split(inputs, volume, policy),
         subject.long_pause(volume, policy, argument),
     ]
 }
 
 /// The notice about a volume that a service writes and nothing backs up. Of several with one name only the first has it,
 /// as a global service has one on every node.
-pub(super) fn not_backed_up(scene: &Scene<'_>, about: &About, volume: &Volume) -> Option<Finding> {
-    let state = scene.state;
+pub(super) fn not_backed_up(
+    inputs: &Inputs<'_>,
+    about: &About,
+    volume: &Volume,
+) -> Option<Finding> {
+    let state = inputs.state;
     let writer = |volume: &Volume| {
         let is_in_memory = volume.options.get("type").is_some_and(|kind| kind == "tmpfs");
         let is_bare = volume.policy.backup.is_none() && volume.materialized;
@@ -90,7 +94,7 @@ pub(super) fn not_backed_up(scene: &Scene<'_>, about: &About, volume: &Volume) -
         state.node_name(volume.node_id)
     );
     let finding = about.warning(Kind::NotBackedUp, &reason, "shoal volume ls --cluster");
-    Some(finding.graded(Severity::Notice, true).after(PATIENCE))
+    Some(finding.graded(Severity::Notice, true).after(GRACE))
 }
 
 impl Protected<'_> {
@@ -158,7 +162,8 @@ impl Protected<'_> {
                 self.with_check(Kind::ClusterRehearsalFailed, &format!("{what} has failed"));
             return lasts.then(|| failed.quoting(&failure.reason));
         }
-        // The wait is a patience and not an age, so that a cluster which was off, or was just upgraded, can catch up.
+        // The wait counts from when the leader finds the symptom, and not from the last success. So a cluster that was
+        // off, or was just upgraded, has time to catch up.
         let overdue = self.with_check(Kind::ClusterRehearsalFailed, &format!("{what} is overdue"));
         (due? <= now).then(|| overdue.after(HOUR))
     }
@@ -176,10 +181,15 @@ impl Protected<'_> {
         Some(self.about.warning(Kind::BackupTooSmall, &reason, &command))
     }
 
-    fn split(&self, scene: &Scene<'_>, volume: &Volume, policy: &BackupPolicy) -> Option<Finding> {
+    fn split(
+        &self,
+        inputs: &Inputs<'_>,
+        volume: &Volume,
+        policy: &BackupPolicy,
+    ) -> Option<Finding> {
         const APART: &str =
             "if they don't belong together, say so with `shoal volume update --apart`";
-        let others = volume.status.together.iter().filter_map(|id| scene.state.volume(*id));
+        let others = volume.status.together.iter().filter_map(|id| inputs.state.volume(*id));
         let all = listed(others.clone().map(|other| format!("`{}`", other.name)));
         let bare = others.filter(|other| other.policy.backup.is_none());
         let bare = listed(bare.map(|other| format!("`{}`", other.name)));
@@ -201,12 +211,7 @@ impl Protected<'_> {
                 "the last backup of {what} is not of one instant with {all}; repeat it, or {APART}"
             )
         };
-        Some(
-            self.about
-                .warning(Kind::BackupSplit, &reason, self.command)
-                .quoting(why)
-                .after(PATIENCE),
-        )
+        Some(self.about.warning(Kind::BackupSplit, &reason, self.command).quoting(why).after(GRACE))
     }
 
     /// Without snapshots the pause grows with the data, and the backups fail once it reaches its limit.

@@ -1,7 +1,7 @@
 //! The rules for the cluster as a whole, its nodes and its certificates.
 
 use super::backups;
-use super::scene::{About, Finding, MINUTE, PATIENCE, Scene, listed};
+use super::inputs::{About, Finding, GRACE, Inputs, MINUTE, listed};
 use shoal_model::certificate::Certificate;
 use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
 use shoal_model::{Availability, Cluster, Node, NodeId, NodeState, NodeStatus};
@@ -12,38 +12,38 @@ use std::time::Duration;
 const PLANNED_ABSENCE_MAX: Duration = Duration::from_secs(600);
 
 /// A manager may miss Raft's heartbeats for this long.
-const MANAGER_PATIENCE: Duration = Duration::from_secs(5);
+const MANAGER_GRACE: Duration = Duration::from_secs(5);
 
 /// An order of a certificate may go on for this long without a result.
-const ORDER_PATIENCE: Duration = Duration::from_secs(600);
+const ORDER_GRACE: Duration = Duration::from_secs(600);
 
-pub(super) fn of_cluster(scene: &Scene<'_>, cluster: &Cluster) -> Vec<Option<Finding>> {
-    let about = scene.about(Subject::Cluster, "cluster", None);
-    let mut findings = backups::of_cluster(scene, &about, cluster);
+pub(super) fn of_cluster(inputs: &Inputs<'_>, cluster: &Cluster) -> Vec<Option<Finding>> {
+    let about = inputs.about(Subject::Cluster, "cluster", None);
+    let mut findings = backups::of_cluster(inputs, &about, cluster);
     findings.extend([
-        fragile_quorum(scene, &about),
-        broken_paths(scene, &about, cluster),
-        undelivered(scene, &about),
+        fragile_quorum(inputs, &about),
+        broken_paths(inputs, &about, cluster),
+        undelivered(inputs, &about),
     ]);
     findings
 }
 
-fn undelivered(scene: &Scene<'_>, about: &About) -> Option<Finding> {
-    let failing = scene.state.receivers().filter_map(|receiver| {
+fn undelivered(inputs: &Inputs<'_>, about: &About) -> Option<Finding> {
+    let failing = inputs.state.receivers().filter_map(|receiver| {
         Some((&receiver.spec.name, &receiver.outbox.trouble.as_ref()?.message))
     });
     let failing: Vec<_> = failing.collect();
     let names = listed(failing.iter().map(|(name, _)| format!("`{name}`")));
-    // An error may name the server, which may be all that protects it.
+    // The error may name the server, and a receiver's address may be its only secret.
     let errors = listed(failing.iter().map(|(_, error)| (*error).clone()));
     let reason = format!("alerts are not delivered to {names}");
     let finding = about.warning(Kind::AlertsUndelivered, &reason, "shoal alert ls");
     (!failing.is_empty()).then(|| finding.quoting(&errors).after(MINUTE))
 }
 
-/// One manager is a choice, and so is never reported.
-fn fragile_quorum(scene: &Scene<'_>, about: &About) -> Option<Finding> {
-    let voters = || scene.memory.members.iter().filter(|it| it.voter);
+/// A cluster with a single manager is the user's choice, so that is never reported.
+fn fragile_quorum(inputs: &Inputs<'_>, about: &About) -> Option<Finding> {
+    let voters = || inputs.memory.members.iter().filter(|it| it.voter);
     let missing: Vec<_> = voters().filter(|it| !it.reachable).map(|it| it.node_id).collect();
     let all = voters().count();
     if missing.is_empty() {
@@ -54,21 +54,22 @@ fn fragile_quorum(scene: &Scene<'_>, about: &About) -> Option<Finding> {
     if all - missing.len() > all / 2 + 1 {
         return None;
     }
-    let is_planned = |id: &NodeId| scene.state.node(*id).is_some_and(|it| is_restarting(scene, it));
+    let is_planned =
+        |id: &NodeId| inputs.state.node(*id).is_some_and(|it| is_restarting(inputs, it));
     let reason = format!(
         "{} of {all} managers answer, so one more failure loses the quorum; missing is {}",
         all - missing.len(),
-        listed(missing.iter().map(|id| format!("`{}`", scene.state.node_name(*id))))
+        listed(missing.iter().map(|id| format!("`{}`", inputs.state.node_name(*id))))
     );
     let finding = about.warning(Kind::QuorumFragile, &reason, "shoal node ls");
-    Some(finding.graded(Severity::Notice, missing.iter().all(is_planned)).after(MANAGER_PATIENCE))
+    Some(finding.graded(Severity::Notice, missing.iter().all(is_planned)).after(MANAGER_GRACE))
 }
 
 /// All paths make one condition, since one closed port breaks a path to every other node.
-fn broken_paths(scene: &Scene<'_>, about: &About, cluster: &Cluster) -> Option<Finding> {
+fn broken_paths(inputs: &Inputs<'_>, about: &About, cluster: &Cluster) -> Option<Finding> {
     let is_up =
-        |id: &NodeId| scene.state.ready_node(*id).is_some_and(|node| !is_restarting(scene, node));
-    let reports = scene.memory.suspects.iter().filter(|(id, _)| is_up(id));
+        |id: &NodeId| inputs.state.ready_node(*id).is_some_and(|node| !is_restarting(inputs, node));
+    let reports = inputs.memory.suspects.iter().filter(|(id, _)| is_up(id));
     let pairs = reports.flat_map(|(id, peers)| {
         peers.iter().filter(|peer| is_up(peer)).map(move |peer| (id.min(peer), id.max(peer)))
     });
@@ -76,23 +77,23 @@ fn broken_paths(scene: &Scene<'_>, about: &About, cluster: &Cluster) -> Option<F
     if pairs.is_empty() {
         return None;
     }
-    let name = |id: &NodeId| scene.state.node_name(*id);
+    let name = |id: &NodeId| inputs.state.node_name(*id);
     let pairs = pairs.into_iter().map(|(a, b)| format!("`{}` to `{}`", name(a), name(b)));
     let reason = format!("containers have no path through the mesh from {}", listed(pairs));
     // A node that has died is suspected long before it is declared down.
-    let patience = PATIENCE.max(cluster.heartbeats().down_limit.saturating_mul(2));
-    Some(about.warning(Kind::MeshPathBroken, &reason, "shoal net check").after(patience))
+    let grace = GRACE.max(cluster.heartbeats().down_limit.saturating_mul(2));
+    Some(about.warning(Kind::MeshPathBroken, &reason, "shoal net check").after(grace))
 }
 
 /// Whether the node has announced its absence, and not too long ago.
-fn is_restarting(scene: &Scene<'_>, node: &Node) -> bool {
+fn is_restarting(inputs: &Inputs<'_>, node: &Node) -> bool {
     let is_held = node.hold_until.is_some() && !node.is_down();
     (is_held || node.is_shutting_down())
-        && scene.now.since(node.meta.updated_at) < PLANNED_ABSENCE_MAX
+        && inputs.now.since(node.meta.updated_at) < PLANNED_ABSENCE_MAX
 }
 
-pub(super) fn of_node(scene: &Scene<'_>, node: &Node) -> Vec<Option<Finding>> {
-    let about = scene.about(Subject::Node(node.id), &node.display_name(), None);
+pub(super) fn of_node(inputs: &Inputs<'_>, node: &Node) -> Vec<Option<Finding>> {
+    let about = inputs.about(Subject::Node(node.id), &node.display_name(), None);
     let (name, argument) = (&about.name, about.argument());
     let down = |how: &str, command: &str| {
         let command = format!("shoal node {command} {argument}");
@@ -106,7 +107,7 @@ pub(super) fn of_node(scene: &Scene<'_>, node: &Node) -> Vec<Option<Finding>> {
         _ if node.spec.availability == Availability::Drain => {
             Some(down("is drained and down", "ps"))
         }
-        _ if is_restarting(scene, node) => Some(down("has shut down, and is not back yet", "ps")),
+        _ if is_restarting(inputs, node) => Some(down("has shut down, and is not back yet", "ps")),
         NodeState::Down | NodeState::Disconnected => None,
     };
     if let Some(finding) = meant {
@@ -126,18 +127,18 @@ pub(super) fn of_node(scene: &Scene<'_>, node: &Node) -> Vec<Option<Finding>> {
     ]
 }
 
-pub(super) fn of_certificate(scene: &Scene<'_>, certificate: &Certificate) -> Option<Finding> {
-    let (reason, quote) = certificate.problem_and_quote(scene.now)?;
-    let about = scene.about(Subject::Certificate(certificate.id), &certificate.name, None);
+pub(super) fn of_certificate(inputs: &Inputs<'_>, certificate: &Certificate) -> Option<Finding> {
+    let (reason, quote) = certificate.problem_and_quote(inputs.now)?;
+    let about = inputs.about(Subject::Certificate(certificate.id), &certificate.name, None);
     // A host is a valid DNS name, perhaps with a star.
     let command = format!("shoal cert inspect '{}'", certificate.name);
     let is_ending = certificate
         .issued
         .as_ref()
-        .is_some_and(|it| it.not_after.since(scene.now) <= it.not_after.since(it.not_before) / 20);
+        .is_some_and(|it| it.not_after.since(inputs.now) <= it.not_after.since(it.not_before) / 20);
     let is_first_order = certificate.issued.is_none() && certificate.trouble.is_none();
     let finding =
         about.warning(Kind::CertificateNotRenewed, &reason, &command).quoting(quote.reveal());
-    let patience = if is_first_order { ORDER_PATIENCE } else { PATIENCE };
-    Some(finding.graded(Severity::Critical, is_ending).after(patience))
+    let grace = if is_first_order { ORDER_GRACE } else { GRACE };
+    Some(finding.graded(Severity::Critical, is_ending).after(grace))
 }

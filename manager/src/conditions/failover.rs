@@ -1,6 +1,6 @@
 //! The rules for the failover of volumes, and for data that the cluster has lost track of.
 
-use super::scene::{About, Finding, MINUTE, PATIENCE, Scene, listed};
+use super::inputs::{About, Finding, GRACE, Inputs, MINUTE, listed};
 use crate::rules::volumes::{failover, group, stamps};
 use shoal_model::Volume;
 use shoal_model::condition::{ConditionKind as Kind, Severity};
@@ -8,40 +8,40 @@ use std::time::Duration;
 
 /// `argument` names the volume in a command.
 pub(super) fn of(
-    scene: &Scene<'_>,
+    inputs: &Inputs<'_>,
     about: &About,
     volume: &Volume,
     argument: &str,
 ) -> [Option<Finding>; 4] {
     let look = format!("shoal volume inspect --cluster {argument}");
     [
-        split_copies(scene, about, volume, &look),
-        not_armed(scene, about, volume, &look),
-        writes_set_aside(scene, about, volume, argument),
-        in_doubt(scene, about, volume),
+        split_copies(inputs, about, volume, &look),
+        not_armed(inputs, about, volume, &look),
+        writes_set_aside(inputs, about, volume, argument),
+        in_doubt(inputs, about, volume),
     ]
 }
 
-fn in_doubt(scene: &Scene<'_>, about: &About, volume: &Volume) -> Option<Finding> {
+fn in_doubt(inputs: &Inputs<'_>, about: &About, volume: &Volume) -> Option<Finding> {
     let warning =
-        stamps::warning(scene.state, volume).filter(|_| volume.status.operation.is_none())?;
+        stamps::warning(inputs.state, volume).filter(|_| volume.status.operation.is_none())?;
     let is_held = volume.status.doubt.is_some();
     let effect = if is_held { ", so its tasks are neither started nor stopped" } else { "" };
     let reason = format!("{}{effect}; {}", warning.reason, warning.fix);
     let finding = about.warning(Kind::VolumeInDoubt, &reason, "shoal volume ls --cluster");
     // The nodes of a recovered cluster need a moment to find their manager.
-    let patience = if warning.is_conflict && is_held { Duration::ZERO } else { PATIENCE };
-    Some(finding.graded(Severity::Critical, is_held && warning.is_conflict).after(patience))
+    let grace = if warning.is_conflict && is_held { Duration::ZERO } else { GRACE };
+    Some(finding.graded(Severity::Critical, is_held && warning.is_conflict).after(grace))
 }
 
-/// The first volume of a group that has copies speaks for all.
+/// A group gets one condition, on its first volume that has copies.
 fn split_copies(
-    scene: &Scene<'_>,
+    inputs: &Inputs<'_>,
     about: &About,
     volume: &Volume,
     command: &str,
 ) -> Option<Finding> {
-    let others = group::others(scene.state, volume);
+    let others = group::others(inputs.state, volume);
     let has_copies = |member: &Volume| member.policy.copies.is_some();
     let is_first =
         has_copies(volume) && !others.iter().any(|other| other.id < volume.id && has_copies(other));
@@ -54,32 +54,38 @@ fn split_copies(
     );
     if let Some(bare) = others.iter().find(|other| !has_copies(other)) {
         let reason = format!("{start}, as {}", failover::lacks_copies(bare));
-        return Some(about.warning(Kind::CopiesSplit, &reason, command).after(PATIENCE));
+        return Some(about.warning(Kind::CopiesSplit, &reason, command).after(GRACE));
     }
     // A volume without any whole copy has a condition of its own.
     let is_copied =
         others.iter().chain([&volume]).all(|member| member.whole_copies().next().is_some());
     let has_instant =
-        volume.whole_copies().any(|(id, _)| failover::instant(scene.state, volume, id).is_some());
+        volume.whole_copies().any(|(id, _)| failover::instant(inputs.state, volume, id).is_some());
     let reason = format!("{start}, as no node has a copy of each from the same instant");
     (is_copied && !has_instant)
         .then(|| about.warning(Kind::CopiesSplit, &reason, command).after(MINUTE))
 }
 
-/// It is no news that a volume can't fail over during an operation, or before its first copy is whole.
-fn not_armed(scene: &Scene<'_>, about: &About, volume: &Volume, command: &str) -> Option<Finding> {
+/// A volume is expected to be unable to fail over during an operation and before its first copy is whole, so that is
+/// not reported.
+fn not_armed(
+    inputs: &Inputs<'_>,
+    about: &About,
+    volume: &Volume,
+    command: &str,
+) -> Option<Finding> {
     volume.failover_within()?;
-    let is_in_use = !scene.state.volume_claimants(volume).is_empty();
+    let is_in_use = !inputs.state.volume_claimants(volume).is_empty();
     if !is_in_use || volume.status.operation.is_some() || volume.whole_copies().next().is_none() {
         return None;
     }
-    let why = failover::automatic(scene.state, volume, scene.now).err()?;
+    let why = failover::automatic(inputs.state, volume, inputs.now).err()?;
     let reason = format!("volume `{}` would not fail over by itself: {why}", volume.name);
-    Some(about.warning(Kind::FailoverNotArmed, &reason, command).after(PATIENCE))
+    Some(about.warning(Kind::FailoverNotArmed, &reason, command).after(GRACE))
 }
 
 fn writes_set_aside(
-    scene: &Scene<'_>,
+    inputs: &Inputs<'_>,
     about: &About,
     volume: &Volume,
     argument: &str,
@@ -93,7 +99,7 @@ fn writes_set_aside(
         "volume `{}` failed over at {}, and {lost} is only on node `{}`",
         volume.name,
         failover.at.format("%F %T UTC"),
-        scene.state.node_name(failover.from)
+        inputs.state.node_name(failover.from)
     );
     let command = format!("shoal volume acknowledge {argument}");
     Some(about.warning(Kind::WritesSetAside, &reason, &command).graded(Severity::Notice, true))

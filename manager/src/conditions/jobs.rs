@@ -1,14 +1,14 @@
 //! The rules for jobs.
 
+use super::inputs::{About, DAY, Finding, HOUR, Inputs, MINUTE};
 use super::replicas::Place;
-use super::scene::{About, DAY, Finding, HOUR, MINUTE, Scene};
 use shoal_model::condition::{ConditionKind as Kind, Severity};
 use shoal_model::schedule::{Run, RunState, Runs, Schedule};
 use shoal_model::{Service, TaskState};
 use std::time::Duration;
 
 /// A failed task is wanted for a moment before it gets its successor.
-const RETRY_PATIENCE: Duration = Duration::from_secs(2);
+const RETRY_GRACE: Duration = Duration::from_secs(2);
 
 /// A run hangs once it has taken this many times as long as the longest one that has completed.
 const SLOWNESS_MAX: u32 = 3;
@@ -20,20 +20,20 @@ const DELAY_MAX: Duration = Duration::from_secs(300);
 const ELECTION: Duration = Duration::from_secs(3);
 
 pub(super) fn of(
-    scene: &Scene<'_>,
+    inputs: &Inputs<'_>,
     about: &About,
     service: &Service,
     places: &[Place<'_>],
 ) -> Vec<Option<Finding>> {
-    let blocked = blocked(scene, about, places);
+    let blocked = blocked(inputs, about, places);
     let Some(schedule) = &service.spec.schedule else {
-        return vec![failed_tasks(scene, about, places), blocked];
+        return vec![failed_tasks(inputs, about, places), blocked];
     };
     let runs = &service.runs;
     vec![
-        failed_run(scene, about, runs, schedule),
-        blocked.or_else(|| slow_run(scene, about, runs, schedule)),
-        missed_run(scene, about, runs, schedule),
+        failed_run(inputs, about, runs, schedule),
+        blocked.or_else(|| slow_run(inputs, about, runs, schedule)),
+        missed_run(inputs, about, runs, schedule),
     ]
 }
 
@@ -42,17 +42,17 @@ fn warning(about: &About, kind: Kind, what: &str, command: &str) -> Finding {
     about.warning(kind, &format!("job `{}` {what}", about.name), &command)
 }
 
-fn failed_tasks(scene: &Scene<'_>, about: &About, places: &[Place<'_>]) -> Option<Finding> {
+fn failed_tasks(inputs: &Inputs<'_>, about: &About, places: &[Place<'_>]) -> Option<Finding> {
     let task = places.iter().flat_map(Place::wanted).find(|task| {
         matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
-            && scene.now.since(task.meta.updated_at) < DAY
+            && inputs.now.since(task.meta.updated_at) < DAY
     })?;
     let finding = warning(about, Kind::JobFailed, "has failed", "logs --tail 50");
-    Some(finding.quoting(&task.status.err).after(RETRY_PATIENCE))
+    Some(finding.quoting(&task.status.err).after(RETRY_GRACE))
 }
 
 fn failed_run(
-    scene: &Scene<'_>,
+    inputs: &Inputs<'_>,
     about: &About,
     runs: &Runs,
     schedule: &Schedule,
@@ -61,16 +61,16 @@ fn failed_run(
     let run = runs.log.iter().rfind(has_result).filter(|run| run.state == RunState::Failed)?;
     // No later run would ever end the condition of a job that is suspended.
     let is_current =
-        scene.now.since(run.ended_at?) < DAY || schedule.next_after(scene.now).is_some();
+        inputs.now.since(run.ended_at?) < DAY || schedule.next_after(inputs.now).is_some();
     is_current
         .then(|| warning(about, Kind::JobFailed, "has failed in its last run", "logs --tail 50"))
 }
 
-/// No task of the job gets anywhere. Some that wait while others run are only queueing for room.
-fn blocked(scene: &Scene<'_>, about: &About, places: &[Place<'_>]) -> Option<Finding> {
+/// Reported only if no task of the job makes progress. Tasks that wait while others run are just waiting for room.
+fn blocked(inputs: &Inputs<'_>, about: &About, places: &[Place<'_>]) -> Option<Finding> {
     let live = |place: &&Place<'_>| place.wanted().any(|task| !task.status.state.is_terminal());
     let moves = |place: &Place<'_>| {
-        place.is_under_way(scene.now)
+        place.is_under_way(inputs.now)
             || place.wanted().any(|it| it.status.state == TaskState::Running)
     };
     let first = places.iter().find(live).filter(|_| !places.iter().filter(live).any(moves))?;
@@ -79,7 +79,12 @@ fn blocked(scene: &Scene<'_>, about: &About, places: &[Place<'_>]) -> Option<Fin
     Some(about.caused(Kind::JobHanging, &reason, first.cause(), &command).after(MINUTE))
 }
 
-fn slow_run(scene: &Scene<'_>, about: &About, runs: &Runs, schedule: &Schedule) -> Option<Finding> {
+fn slow_run(
+    inputs: &Inputs<'_>,
+    about: &About,
+    runs: &Runs,
+    schedule: &Schedule,
+) -> Option<Finding> {
     let run = runs.find(RunState::Running)?;
     let completed = runs.log.iter().filter(|it| it.state == RunState::Completed);
     let longest = completed.filter_map(|it| Some(it.ended_at?.since(it.started_at?))).max();
@@ -90,14 +95,14 @@ fn slow_run(scene: &Scene<'_>, about: &About, runs: &Runs, schedule: &Schedule) 
         Some(longest) => longest.saturating_mul(SLOWNESS_MAX).max(period.unwrap_or(HOUR).min(HOUR)),
         None => period?,
     };
-    let started_at = run.started_at.filter(|at| scene.now.since(*at) > limit.max(MINUTE))?;
+    let started_at = run.started_at.filter(|at| inputs.now.since(*at) > limit.max(MINUTE))?;
     let what = format!("has not ended its run of {}", started_at.format("%F %R UTC"));
     Some(warning(about, Kind::JobHanging, &what, "runs"))
 }
 
 /// It lasts until a later run begins on time.
 fn missed_run(
-    scene: &Scene<'_>,
+    inputs: &Inputs<'_>,
     about: &About,
     runs: &Runs,
     schedule: &Schedule,
@@ -109,9 +114,9 @@ fn missed_run(
         // That is the job's own policy. If the run before takes too long, it hangs.
         let what = "was skipped, because its run before had not ended";
         let finding = warning(about, Kind::JobMissed, what, "runs").graded(Severity::Notice, true);
-        return Some(finding).filter(|_| scene.now.since(run.due) < DAY);
+        return Some(finding).filter(|_| inputs.now.since(run.due) < DAY);
     }
-    let started_at = run.started_at.filter(|at| scene.now.since(*at) < DAY)?;
+    let started_at = run.started_at.filter(|at| inputs.now.since(*at) < DAY)?;
     let was_queued = newest_first.any(|before| before.ended_at.is_some_and(|at| at > run.due));
     let delay = started_at.since(run.due);
     let has_lost_one = schedule.next_after(run.due).is_some_and(|next| next <= started_at);

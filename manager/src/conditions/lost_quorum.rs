@@ -1,6 +1,6 @@
 //! The condition that each manager finds by itself, since it means that nobody can write.
 
-use super::scene::listed;
+use super::inputs::listed;
 use crate::consensus::{Leadership, Member};
 use crate::context::Context;
 use crate::quorum::probe;
@@ -17,17 +17,18 @@ const PERIOD: Duration = Duration::from_secs(1);
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 /// The time without a leader before the other managers are asked, and between two such probes.
 const PROBE_PERIOD: Duration = Duration::from_secs(3);
-/// The patience while a majority answers. An election may be slow, or this manager may be taking a snapshot in.
+/// How long a missing leader is tolerated while a majority answers. An election may be slow, or this manager may be
+/// taking a snapshot in.
 const ELECTION_MAX: Duration = Duration::from_secs(60);
 
-/// The node that leads, if this manager has heard it lately.
+/// The node that leads, if this manager has had a recent message from it.
 pub(crate) fn leader(context: &Context, own: NodeId) -> Option<NodeId> {
     // A follower that is cut off wins no pre-vote, so Raft lets it keep the leader that it had.
-    let is_heard = context.consensus.leader_silence().is_some_and(|it| it < SILENCE_MAX);
+    let is_recent = context.consensus.leader_silence().is_some_and(|it| it < SILENCE_MAX);
     let leadership = context.consensus.leadership().borrow().clone();
     match leadership {
         Leadership::Leader { .. } => Some(own),
-        Leadership::Follower { leader } => leader.map(|it| it.node_id).filter(|_| is_heard),
+        Leadership::Follower { leader } => leader.map(|it| it.node_id).filter(|_| is_recent),
         Leadership::Stopped { .. } => None,
     }
 }

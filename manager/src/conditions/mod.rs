@@ -9,39 +9,39 @@
 mod backups;
 mod cluster;
 mod failover;
+mod inputs;
 mod jobs;
 pub(crate) mod lost_quorum;
 mod rehearsals;
 mod replicas;
 mod routes;
-mod scene;
 mod services;
 mod volumes;
 
+pub(crate) use inputs::{Finding, Inputs, Memory};
 pub use replicas::{Replicas, replicas};
-pub(crate) use scene::{Finding, Memory, Scene};
 
 use crate::store::State;
 use shoal_model::condition::Subject;
 
 /// What is wrong with one subject now. An object that is gone has no findings.
-pub(crate) fn derive(scene: &Scene<'_>, subject: Subject) -> Vec<Finding> {
-    let state = scene.state;
+pub(crate) fn derive(inputs: &Inputs<'_>, subject: Subject) -> Vec<Finding> {
+    let state = inputs.state;
     let found = match subject {
         Subject::Cluster => state.cluster().map(|cluster| {
-            let mut found = cluster::of_cluster(scene, cluster);
-            found.push(routes::unreviewed(scene));
+            let mut found = cluster::of_cluster(inputs, cluster);
+            found.push(routes::unreviewed(inputs));
             found
         }),
-        Subject::Node(id) => state.node(id).map(|it| cluster::of_node(scene, it)),
-        Subject::Service(id) => state.service(id).map(|it| services::of(scene, it)),
+        Subject::Node(id) => state.node(id).map(|it| cluster::of_node(inputs, it)),
+        Subject::Service(id) => state.service(id).map(|it| services::of(inputs, it)),
         Subject::Volume(id) => state.volume(id).map(|volume| {
-            let mut found = volumes::of(scene, volume);
-            found.push(rehearsals::of(scene, volume));
+            let mut found = volumes::of(inputs, volume);
+            found.push(rehearsals::of(inputs, volume));
             found
         }),
         Subject::Certificate(id) => {
-            state.certificate(id).map(|it| vec![cluster::of_certificate(scene, it)])
+            state.certificate(id).map(|it| vec![cluster::of_certificate(inputs, it)])
         }
         Subject::Engine | Subject::Container(_) => None,
     };

@@ -1,6 +1,6 @@
 //! The rule for the rehearsals of a volume's backups.
 
-use super::scene::{Finding, Scene};
+use super::inputs::{Finding, Inputs};
 use shoal_model::Volume;
 use shoal_model::condition::{ConditionKind, Subject};
 use std::time::Duration;
@@ -8,10 +8,10 @@ use std::time::Duration;
 /// A proof is overdue after a quarter of its period, or twice the time that the last one took, and at least this long.
 const DELAY_MIN: Duration = Duration::from_secs(600);
 
-pub(super) fn of(scene: &Scene<'_>, volume: &Volume) -> Option<Finding> {
+pub(super) fn of(inputs: &Inputs<'_>, volume: &Volume) -> Option<Finding> {
     let period = volume.rehearsal_period()?;
     let rehearsals = &volume.status.rehearsals;
-    let what = format!("volume `{}` on `{}`", volume.name, scene.state.node_name(volume.node_id));
+    let what = format!("volume `{}` on `{}`", volume.name, inputs.state.node_name(volume.node_id));
     let reason = if rehearsals.last_failure.is_some() {
         format!("the last rehearsal of a backup of {what} has failed")
     } else {
@@ -19,17 +19,17 @@ pub(super) fn of(scene: &Scene<'_>, volume: &Volume) -> Option<Finding> {
         let delay_max = DELAY_MIN.max(period / 4).max(took.saturating_mul(2));
         let due = rehearsals
             .due(period)
-            .filter(|due| !period.is_zero() && scene.now.since(*due) > delay_max)?;
+            .filter(|due| !period.is_zero() && inputs.now.since(*due) > delay_max)?;
         let state = if rehearsals.running.is_some() { "has not ended" } else { "has not begun" };
         format!(
             "the rehearsal of a backup of {what} that was due at {} {state}",
             due.format("%F %R UTC")
         )
     };
-    let about = scene.about(Subject::Volume(volume.id), &volume.name, Some(&volume.labels));
+    let about = inputs.about(Subject::Volume(volume.id), &volume.name, Some(&volume.labels));
     // A name is unique only on its node.
     let is_unique =
-        scene.state.volumes().all(|other| other.name != volume.name || other.id == volume.id);
+        inputs.state.volumes().all(|other| other.name != volume.name || other.id == volume.id);
     let argument = if is_unique { about.argument() } else { volume.id.to_string() };
     let command = format!("shoal volume verify {argument}");
     let why = rehearsals.last_failure.as_ref().map_or("", |failure| &failure.reason);

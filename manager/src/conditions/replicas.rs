@@ -1,6 +1,6 @@
 //! How each place of a service stands: a slot, or a node of a global service.
 
-use super::scene::{Cause, PATIENCE};
+use super::inputs::{Cause, GRACE};
 use crate::store::{State, holds_node};
 use shoal_model::task::ExitRecord;
 use shoal_model::volume::SlotKey;
@@ -45,7 +45,7 @@ pub(super) fn count(service: &Service, places: &[Place<'_>]) -> Replicas {
 }
 
 pub(super) fn places<'a>(state: &'a State, service: &Service) -> Vec<Place<'a>> {
-    // A global service is not missed on a node that can't have it now.
+    // A node that can't run a global service now does not count as a missing replica.
     let is_eligible = |id: NodeId| state.node(id).is_some_and(|node| node.takes_tasks());
     let mut places: BTreeMap<_, Vec<&Task>> = BTreeMap::new();
     for task in state.tasks_by_service(service.id) {
@@ -75,7 +75,7 @@ impl<'a> Place<'a> {
 
     pub(super) fn serves(&self) -> bool {
         self.wanted().any(|task| {
-            task.status.state == TaskState::Running && task.status.ready && self.is_heard(task)
+            task.status.state == TaskState::Running && task.status.ready && self.is_node_up(task)
         })
     }
 
@@ -92,7 +92,7 @@ impl<'a> Place<'a> {
             let limit = STEP_MAX.saturating_add(Duration::from_nanos(grace_ns));
             task.desired > TaskState::Running
                 && holds_node(task)
-                && self.is_heard(task)
+                && self.is_node_up(task)
                 && now.since(task.meta.updated_at) < limit
         };
         self.tasks.iter().any(|task| is_stopping(task))
@@ -109,7 +109,7 @@ impl<'a> Place<'a> {
         if let Some(refusal) = refusals.max_by_key(|it| it.nodes) {
             return Some(refusal.into());
         }
-        if let Some(node_id) = newest.node_id.filter(|_| !self.is_heard(newest)) {
+        if let Some(node_id) = newest.node_id.filter(|_| !self.is_node_up(newest)) {
             return Some(Cause::Own(format!("node `{}` is down", self.state.node_name(node_id))));
         }
         let mut tried = [newest].into_iter().chain(self.last_end(newest));
@@ -141,7 +141,7 @@ impl<'a> Place<'a> {
         )))
     }
 
-    fn is_heard(&self, task: &Task) -> bool {
+    fn is_node_up(&self, task: &Task) -> bool {
         task.node_id.is_none_or(|id| self.state.node(id).is_some_and(|node| !node.is_down()))
     }
 
@@ -169,7 +169,7 @@ impl<'a> Place<'a> {
             && status.has_had_no_fault()
             && !status.exits.iter().any(ExitRecord::is_success)
             && !is_retry
-            && self.is_heard(task)
+            && self.is_node_up(task)
             && now.since(task.advanced_at.unwrap_or(task.meta.created_at)) < limit
     }
 
@@ -180,6 +180,6 @@ impl<'a> Place<'a> {
             Some(exit) => exit.is_success(),
             None => self.last_end(task).is_some_and(|it| it.status.state == TaskState::Complete),
         };
-        went_well && delay > PATIENCE / 2 && task.status.refusals.is_empty() && self.is_heard(task)
+        went_well && delay > GRACE / 2 && task.status.refusals.is_empty() && self.is_node_up(task)
     }
 }

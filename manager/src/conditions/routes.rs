@@ -1,15 +1,15 @@
 //! The rules for the routes of Traefik's labels.
 
-use super::scene::{About, Finding, PATIENCE, Scene, listed};
+use super::inputs::{About, Finding, GRACE, Inputs, listed};
 use shoal_model::Service;
 use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
 use shoal_model::traefik::LabelRouteState;
 use std::collections::BTreeSet;
 
 /// A router that Traefik did not serve either is probably meant, unless an upgrade has just closed it.
-pub(super) fn closed(scene: &Scene<'_>, about: &About, service: &Service) -> Option<Finding> {
-    let settings = scene.state.traefik_settings()?;
-    let closed = scene.state.closed_label_routes(service.id);
+pub(super) fn closed(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Finding> {
+    let settings = inputs.state.traefik_settings()?;
+    let closed = inputs.state.closed_label_routes(service.id);
     let gravest = closed.iter().max_by_key(|report| report.state)?;
     let names = BTreeSet::from_iter(closed.iter().map(|report| format!("`{}`", report.name)));
     let reason =
@@ -22,13 +22,13 @@ pub(super) fn closed(scene: &Scene<'_>, about: &About, service: &Service) -> Opt
             .warning(Kind::RouteClosed, &reason, &command)
             .quoting(&gravest.detail)
             .graded(Severity::Notice, is_meant)
-            .after(PATIENCE),
+            .after(GRACE),
     )
 }
 
-pub(super) fn unreviewed(scene: &Scene<'_>) -> Option<Finding> {
-    scene.state.traefik_settings().filter(|settings| !settings.is_reviewed)?;
-    let reports = scene.state.translation().all_reports();
+pub(super) fn unreviewed(inputs: &Inputs<'_>) -> Option<Finding> {
+    inputs.state.traefik_settings().filter(|settings| !settings.is_reviewed)?;
+    let reports = inputs.state.translation().all_reports();
     let doubtful = reports.filter(|report| report.state == LabelRouteState::Unreviewed);
     let names = BTreeSet::from_iter(doubtful.map(|report| format!("`{}`", report.name)));
     let is_exposed = !names.is_empty();
@@ -40,7 +40,7 @@ pub(super) fn unreviewed(scene: &Scene<'_>) -> Option<Finding> {
     } else {
         "nobody has reviewed what Traefik's labels open since the upgrade".to_owned()
     };
-    let about = scene.about(Subject::Cluster, "cluster", None);
+    let about = inputs.about(Subject::Cluster, "cluster", None);
     let finding =
         about.warning(Kind::RoutesUnreviewed, &reason, "shoal swarm update --traefik-labels");
     Some(finding.graded(if is_exposed { Severity::Critical } else { Severity::Notice }, true))

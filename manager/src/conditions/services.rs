@@ -1,8 +1,8 @@
 //! The rules for services: replicas, crashes and updates.
 
+use super::inputs::{About, Cause, DAY, Finding, GRACE, HOUR, Inputs};
 use super::jobs;
 use super::replicas::{Place, Replicas, count, places};
-use super::scene::{About, Cause, DAY, Finding, HOUR, PATIENCE, Scene};
 use crate::rules::crashes::Crashes;
 use crate::rules::orchestrator::{Obstacle, obstacle};
 use crate::rules::volumes::{nested, writers};
@@ -11,28 +11,28 @@ use shoal_model::history::Rollout;
 use shoal_model::task::ExitCause;
 use shoal_model::{Service, Task, TaskState};
 
-pub(super) fn of(scene: &Scene<'_>, service: &Service) -> Vec<Option<Finding>> {
+pub(super) fn of(inputs: &Inputs<'_>, service: &Service) -> Vec<Option<Finding>> {
     if service.pending_delete {
         return Vec::new();
     }
     let spec = &service.spec;
-    let about = scene.about(Subject::Service(service.id), &spec.name, Some(&spec.labels));
+    let about = inputs.about(Subject::Service(service.id), &spec.name, Some(&spec.labels));
     let (places, crashes) =
-        (places(scene.state, service), Crashes::of(scene.state, service, scene.now));
+        (places(inputs.state, service), Crashes::of(inputs.state, service, inputs.now));
     let mut found = vec![
-        crash_loop(scene, &about, service, &places, &crashes),
-        out_of_memory(scene, &about, service),
-        stuck_update(scene, &about, service),
-        rollback(scene, &about, service),
+        crash_loop(inputs, &about, service, &places, &crashes),
+        out_of_memory(inputs, &about, service),
+        stuck_update(inputs, &about, service),
+        rollback(inputs, &about, service),
         stalled_automation(&about, service),
-        second_writer(scene, &about, service),
-        super::routes::closed(scene, &about, service),
-        nested::of(scene.state, service)
+        second_writer(inputs, &about, service),
+        super::routes::closed(inputs, &about, service),
+        nested::of(inputs.state, service)
             .map(|found| about.warning(Kind::AnonymousVolume, &found.reason(), &explain(&about))),
     ];
     match spec.job {
-        Some(_) => found.extend(jobs::of(scene, &about, service, &places)),
-        None => found.push(missing_replicas(scene, &about, service, &places, &crashes)),
+        Some(_) => found.extend(jobs::of(inputs, &about, service, &places)),
+        None => found.push(missing_replicas(inputs, &about, service, &places, &crashes)),
     }
     found
 }
@@ -42,19 +42,20 @@ fn explain(about: &About) -> String {
 }
 
 fn missing_replicas(
-    scene: &Scene<'_>,
+    inputs: &Inputs<'_>,
     about: &About,
     service: &Service,
     places: &[Place<'_>],
     crashes: &Crashes<'_>,
 ) -> Option<Finding> {
     let Replicas { ready, desired } = count(service, places);
-    // Another attempt is no recovery: once the condition has begun, only a replica that serves ends it.
+    // A replica that is starting again does not count as recovered. Once the condition has begun, only a replica that
+    // serves ends it.
     let has_begun =
-        scene.state.condition(Kind::ReplicasMissing, Subject::Service(service.id)).is_some();
+        inputs.state.condition(Kind::ReplicasMissing, Subject::Service(service.id)).is_some();
     let is_excused = |place: &&Place<'_>| {
         place.wanted().any(|task| crashes.is_looping(task))
-            || (!has_begun && place.is_under_way(scene.now))
+            || (!has_begun && place.is_under_way(inputs.now))
     };
     let (excused, missing): (Vec<_>, Vec<_>) =
         places.iter().filter(|it| !it.serves() && !it.is_done()).partition(is_excused);
@@ -64,17 +65,17 @@ fn missing_replicas(
     let cause = missing.first().and_then(|place| place.cause());
     let reason = format!("service `{}` has {ready} of {desired} replicas", about.name);
     let finding = about.caused(Kind::ReplicasMissing, &reason, cause, &explain(about));
-    Some(finding.graded(Severity::Critical, ready == 0).after(PATIENCE))
+    Some(finding.graded(Severity::Critical, ready == 0).after(GRACE))
 }
 
 fn crash_loop(
-    scene: &Scene<'_>,
+    inputs: &Inputs<'_>,
     about: &About,
     service: &Service,
     places: &[Place<'_>],
     crashes: &Crashes<'_>,
 ) -> Option<Finding> {
-    let task = scene.state.tasks_by_service(service.id).find(|task| crashes.is_looping(task))?;
+    let task = inputs.state.tasks_by_service(service.id).find(|task| crashes.is_looping(task))?;
     let reason = format!("service `{}` keeps crashing", about.name);
     let cause = crashes.last_cause(task);
     let cause = cause.map(if crashes.has_own_words(task) { Cause::Own } else { Cause::Quoted });
@@ -85,13 +86,13 @@ fn crash_loop(
 }
 
 /// A change of the tasks' spec, such as a higher limit, ends it at once.
-fn out_of_memory(scene: &Scene<'_>, about: &About, service: &Service) -> Option<Finding> {
+fn out_of_memory(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Finding> {
     let was_killed = |task: &Task| {
         let mut kills = task.status.exits.iter().filter(|it| it.cause == ExitCause::OutOfMemory);
         // The node's clock may be ahead.
-        kills.any(|exit| scene.now.since(exit.at.min(task.meta.updated_at)) < HOUR)
+        kills.any(|exit| inputs.now.since(exit.at.min(task.meta.updated_at)) < HOUR)
     };
-    let tasks = scene.state.tasks_by_service(service.id);
+    let tasks = inputs.state.tasks_by_service(service.id);
     let task = tasks
         .filter(|it| it.spec_version == service.spec_version && it.desired != TaskState::Remove)
         .find(|it| was_killed(it))?;
@@ -103,7 +104,7 @@ fn out_of_memory(scene: &Scene<'_>, about: &About, service: &Service) -> Option<
     Some(about.warning(Kind::OutOfMemory, &reason, &explain(about)))
 }
 
-fn stuck_update(scene: &Scene<'_>, about: &About, service: &Service) -> Option<Finding> {
+fn stuck_update(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Finding> {
     let status = service.update_status.as_ref().filter(|it| it.canary.is_none())?;
     let stuck = |how: &str, cause: Cause| {
         let reason = format!("the update of service `{}` {how}", about.name);
@@ -113,19 +114,19 @@ fn stuck_update(scene: &Scene<'_>, about: &About, service: &Service) -> Option<F
         let cause = Cause::Quoted(status.message.trim_start_matches("update paused: ").to_owned());
         return Some(stuck("has paused", cause).graded(Severity::Notice, status.held));
     }
-    let found = status.state.is_moving().then(|| obstacle(scene.state, service, scene.now));
+    let found = status.state.is_moving().then(|| obstacle(inputs.state, service, inputs.now));
     let Obstacle::Stuck(task) = found.flatten()? else { return None };
     let refusal = task.status.refusals.iter().max_by_key(|it| it.nodes);
     let cause = refusal.map_or_else(|| Cause::Quoted(task.status.err.clone()), Cause::from);
-    Some(stuck("is stuck", cause).after(PATIENCE))
+    Some(stuck("is stuck", cause).after(GRACE))
 }
 
 /// `docker stack deploy` prints no warning about a service that it creates. Sharing is often meant, so this is a notice.
-fn second_writer(scene: &Scene<'_>, about: &About, service: &Service) -> Option<Finding> {
-    if scene.now.since(service.meta.created_at) >= DAY {
+fn second_writer(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Finding> {
+    if inputs.now.since(service.meta.created_at) >= DAY {
         return None;
     }
-    let (volume, other) = writers::older_writer(scene.state, service)?;
+    let (volume, other) = writers::older_writer(inputs.state, service)?;
     let reason = format!(
         "service `{}` is a second writer of volume `{volume}`, beside `{other}`; that destroys a database",
         about.name
@@ -134,7 +135,7 @@ fn second_writer(scene: &Scene<'_>, about: &About, service: &Service) -> Option<
     Some(finding.graded(Severity::Notice, true))
 }
 
-/// The note is only written after some patience.
+/// The note is itself written only after a grace period.
 fn stalled_automation(about: &About, service: &Service) -> Option<Finding> {
     let problem = service.automation.notes().find(|note| note.is_problem)?;
     let reason = format!("the automation of service `{}` has stalled", about.name);
@@ -142,10 +143,10 @@ fn stalled_automation(about: &About, service: &Service) -> Option<Finding> {
 }
 
 /// Only a rollback that the cluster chose counts. The next change of the service forgets it.
-fn rollback(scene: &Scene<'_>, about: &About, service: &Service) -> Option<Finding> {
+fn rollback(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Finding> {
     let status = service.update_status.as_ref().filter(|it| it.state.is_rollback())?;
     let failed = service.history.earlier.last().filter(|it| it.rollout == Rollout::Failed)?;
-    (scene.now.since(status.started_at) < DAY).then(|| {
+    (inputs.now.since(status.started_at) < DAY).then(|| {
         let reason =
             format!("version {} of service `{}` was rolled back", failed.number, about.name);
         let cause = status.message.trim_start_matches("update rolled back: ");

@@ -1,7 +1,7 @@
 //! The rules for volumes and their standby copies.
 
 use super::backups::{self, Protected};
-use super::scene::{About, Finding, PATIENCE, Scene};
+use super::inputs::{About, Finding, GRACE, Inputs};
 use crate::rules::volumes::stamps;
 use shoal_model::Volume;
 use shoal_model::condition::{ConditionKind as Kind, Severity, Subject};
@@ -11,50 +11,50 @@ use std::time::Duration;
 const COPY_PERIODS_MAX: u32 = 5;
 const COPY_AGE_MIN: Duration = Duration::from_secs(30);
 
-pub(super) fn of(scene: &Scene<'_>, volume: &Volume) -> Vec<Option<Finding>> {
+pub(super) fn of(inputs: &Inputs<'_>, volume: &Volume) -> Vec<Option<Finding>> {
     let has_policy = volume.policy.backup.is_some() || volume.policy.copies.is_some();
     let has_news = volume.status.unseen_failover.is_some()
         || !volume.status.shortages.is_empty()
-        || stamps::warning(scene.state, volume).is_some();
-    let about = scene.about(Subject::Volume(volume.id), &volume.name, Some(&volume.labels));
-    let mut findings = vec![backups::not_backed_up(scene, &about, volume)];
+        || stamps::warning(inputs.state, volume).is_some();
+    let about = inputs.about(Subject::Volume(volume.id), &volume.name, Some(&volume.labels));
+    let mut findings = vec![backups::not_backed_up(inputs, &about, volume)];
     // A volume that no task has made yet has nothing to lose.
     if !has_news && (!has_policy || !volume.materialized) {
         return findings;
     }
     // A name is unique only on its node.
     let mut namesakes =
-        scene.state.nodes().filter_map(|node| scene.state.volume_by_name(node.id, &volume.name));
+        inputs.state.nodes().filter_map(|node| inputs.state.volume_by_name(node.id, &volume.name));
     let is_unique = namesakes.all(|it| it.id == volume.id);
     let argument = if is_unique { about.argument() } else { volume.id.to_string() };
-    let what = format!("volume `{}` on `{}`", volume.name, scene.state.node_name(volume.node_id));
+    let what = format!("volume `{}` on `{}`", volume.name, inputs.state.node_name(volume.node_id));
     let command = format!("shoal volume backup {argument}");
     let protected = Protected { about: &about, what: &what, command: &command };
-    findings.extend(backups::of_volume(scene, &protected, volume, &argument));
+    findings.extend(backups::of_volume(inputs, &protected, volume, &argument));
     let command = format!("shoal volume inspect --cluster {argument}");
-    findings.push(late_copies(scene, &about, volume, (&what, &command)));
-    findings.extend(super::failover::of(scene, &about, volume, &argument));
-    findings.push(low_room(scene, &about, volume, &command));
+    findings.push(late_copies(inputs, &about, volume, (&what, &command)));
+    findings.extend(super::failover::of(inputs, &about, volume, &argument));
+    findings.push(low_room(inputs, &about, volume, &command));
     findings
 }
 
 /// Names the first image that lacks room. The holder's comes before those of the standbys.
-fn low_room(scene: &Scene<'_>, about: &About, volume: &Volume, command: &str) -> Option<Finding> {
+fn low_room(inputs: &Inputs<'_>, about: &About, volume: &Volume, command: &str) -> Option<Finding> {
     let (node_id, shortage) = volume.status.shortages.first()?;
-    let trouble = shortage.describe(&scene.state.node_name(*node_id));
+    let trouble = shortage.describe(&inputs.state.node_name(*node_id));
     let reason = format!("volume `{}` is short of room, as {trouble}", volume.name);
-    Some(about.warning(Kind::VolumeRoomLow, &reason, command).after(PATIENCE))
+    Some(about.warning(Kind::VolumeRoomLow, &reason, command).after(GRACE))
 }
 
 fn late_copies(
-    scene: &Scene<'_>,
+    inputs: &Inputs<'_>,
     about: &About,
     volume: &Volume,
     (what, command): (&str, &str),
 ) -> Option<Finding> {
     let (policy, status) = (volume.policy.copies.as_ref()?, &volume.status);
     let age_max = policy.every.saturating_mul(COPY_PERIODS_MAX).max(COPY_AGE_MIN);
-    let recent = volume.whole_copies().filter(|(_, at)| scene.now.since(*at) <= age_max).count();
+    let recent = volume.whole_copies().filter(|(_, at)| inputs.now.since(*at) <= age_max).count();
     if recent >= usize::from(policy.count) {
         return None;
     }
@@ -63,10 +63,10 @@ fn late_copies(
     // The first transfer takes as long as the data needs.
     let is_first = cause.is_none()
         && volume.whole_copies().count() == recent
-        && scene.state.node(volume.node_id).is_some_and(|it| !it.is_down());
+        && inputs.state.node(volume.node_id).is_some_and(|it| !it.is_down());
     let state = if is_first { "; the others are being made" } else { "" };
     let reason = format!("{what} has {recent} of {} recent standby copies{state}", policy.count);
     let finding =
         about.warning(Kind::CopyLate, &reason, command).quoting(cause.unwrap_or_default());
-    Some(finding.graded(Severity::Notice, is_first).after(PATIENCE))
+    Some(finding.graded(Severity::Notice, is_first).after(GRACE))
 }

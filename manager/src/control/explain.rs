@@ -84,8 +84,8 @@ fn best_copies(state: &State, task: &Task, now: Timestamp) -> Vec<String> {
         state.volumes_bound_to(slot_of(task)).filter(|it| task.spec.mount_of(&it.name).is_some());
     let lost = bound.filter(|it| state.ready_node(it.node_id).is_none());
     let notes = lost.filter_map(|volume| {
-        let heard = volume.whole_copies().filter(|(id, _)| state.ready_node(*id).is_some());
-        let (node_id, as_of) = heard.max_by_key(|(_, as_of)| *as_of)?;
+        let reachable = volume.whole_copies().filter(|(id, _)| state.ready_node(*id).is_some());
+        let (node_id, as_of) = reachable.max_by_key(|(_, as_of)| *as_of)?;
         let (node, age) = (state.node_name(node_id), now.since(as_of));
         let obstacle =
             volume.failover_within().and_then(|_| failover::automatic(state, volume, now).err());

@@ -18,7 +18,7 @@ const KEYS_WAIT: Duration = Duration::from_secs(10);
 /// How often the leader checks whether the nodes have their new keys.
 const KEYS_PERIOD: Duration = Duration::from_millis(50);
 /// The request is resent to a node that has not created a key within this time.
-const TOLD_AGAIN_AFTER: Duration = Duration::from_secs(3);
+const ASK_AGAIN_AFTER: Duration = Duration::from_secs(3);
 
 impl Handler for NetworkCheck {
     async fn handle(self, call: Call<'_>) -> Result<Vec<NodeNetworkView>, Failure> {
@@ -39,8 +39,8 @@ impl Handler for RotateNetworkKeys {
             let message = format!("node `{node_id}` not found");
             return Err(Failure::new(ErrorCode::NotFound, message));
         }
-        let wanted = to_be_told(state, node_id);
-        let mut told: BTreeMap<NodeId, Instant> = BTreeMap::new();
+        let wanted = nodes_to_ask(state, node_id);
+        let mut asked: BTreeMap<NodeId, Instant> = BTreeMap::new();
         let deadline = Instant::now() + KEYS_WAIT;
         loop {
             let view = context.store.view();
@@ -54,10 +54,10 @@ impl Handler for RotateNetworkKeys {
                 return Err(no_new_key(state, &waiting));
             }
             for id in waiting {
-                let lately = told.get(&id).is_some_and(|at| now < *at + TOLD_AGAIN_AFTER);
+                let lately = asked.get(&id).is_some_and(|at| now < *at + ASK_AGAIN_AFTER);
                 if !lately {
                     let by_feed = context.netfeeds.rotate_keys(Some(id)).ok_or_else(starting)?;
-                    told.extend(by_feed.into_iter().map(|id| (id, now)));
+                    asked.extend(by_feed.into_iter().map(|id| (id, now)));
                 }
             }
             tokio::time::sleep(KEYS_PERIOD).await;
@@ -71,7 +71,7 @@ fn keys_of(state: &State, node_id: NodeId) -> Option<&WireGuardDescription> {
 }
 
 /// The nodes that are asked for new keys: the one that is named, or all that are ready and have an overlay.
-fn to_be_told(state: &State, node_id: Option<NodeId>) -> BTreeSet<NodeId> {
+fn nodes_to_ask(state: &State, node_id: Option<NodeId>) -> BTreeSet<NodeId> {
     let able = |node: &&Arc<Node>| {
         let described = node.description.as_ref();
         node.status.state == NodeState::Ready
@@ -83,8 +83,8 @@ fn to_be_told(state: &State, node_id: Option<NodeId>) -> BTreeSet<NodeId> {
     }
 }
 
-fn no_new_key(state: &State, untold: &BTreeSet<NodeId>) -> Failure {
-    let names: Vec<String> = untold
+fn no_new_key(state: &State, unreached: &BTreeSet<NodeId>) -> Failure {
+    let names: Vec<String> = unreached
         .iter()
         .map(|id| match state.node(*id) {
             Some(node) => format!("`{}`", node.display_name()),

@@ -198,7 +198,7 @@ fn is_emptying(state: &State, id: NetworkId) -> bool {
         && state.endpoints_in(id, network.subnets.ipv4).all(|(_, holder)| will_go(holder))
 }
 
-/// The name of the node of a task, if nothing is heard of the node.
+/// The name of the node of a task, if that node does not answer.
 fn silent_node(state: &State, holder: EndpointId) -> Option<String> {
     let EndpointId::Task(id) = holder else {
         return None;

@@ -184,7 +184,7 @@ pub(crate) fn trial(
         apply(copy, Ok(actions))
     };
     let left_out = left_out(&copy.state, steps);
-    let mut said = BTreeSet::new();
+    let mut seen = BTreeSet::new();
     each(steps, |item| {
         let Some(service) = item.service() else { return Ok(()) };
         prune(copy, Some(&service.spec))?;
@@ -192,7 +192,7 @@ pub(crate) fn trial(
         let mut warnings = check_renaming(&before, &left_out, &service.spec)?;
         apply(copy, steps.service(&before, service, is_restart_due(&stack, &before, name)))?;
         warnings.extend(steps.review(&before, service));
-        warnings.retain(|text| said.insert(text.clone()));
+        warnings.retain(|text| seen.insert(text.clone()));
         outcome.warnings.extend(warnings.iter().map(|text| placed(item, text)));
         note_restarts(&mut stack, &services, name, &before, &copy.state);
         // A plan also lists the services that stay as they are.

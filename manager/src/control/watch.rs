@@ -118,7 +118,7 @@ impl Watch {
         Ok(())
     }
 
-    /// Queues what has changed after `position`, or everything if that can't be told.
+    /// Queues what has changed after `position`, or everything if this manager no longer knows that.
     fn catch_up(&mut self, position: Option<Version>) {
         self.view = self.context.store.view();
         let removed = position.and_then(|position| self.context.store.removed_after(position));

@@ -34,8 +34,9 @@ pub fn node_concerned(change: &Change) -> Option<(NodeId, TaskId)> {
     let task = |entity: &Option<Entity>| entity.as_ref().and_then(Entity::as_task).cloned();
     let (before, after) = (task(&change.before), task(&change.after));
     let node_id = after.as_ref().or(before.as_ref())?.node_id?;
-    let told = |task: &Option<Arc<Task>>| task.as_ref().is_some_and(|task| belongs(task, node_id));
-    let differs = match (told(&before), told(&after)) {
+    let is_sent =
+        |task: &Option<Arc<Task>>| task.as_ref().is_some_and(|task| belongs(task, node_id));
+    let differs = match (is_sent(&before), is_sent(&after)) {
         (false, false) => false,
         (true, false) | (false, true) => true,
         (true, true) => match (&before, &after) {
@@ -85,21 +86,25 @@ fn same_for_node(before: &Task, after: &Task) -> bool {
 pub type Holds<'a> = &'a dyn Fn(&Task) -> bool;
 
 /// The task as sent to its node: a held task is to keep running. Credentials precede it while it may need its image.
-fn told(state: &State, task: &Task, holds: Holds<'_>) -> impl Iterator<Item = AssignmentChange> {
+fn changes_for(
+    state: &State,
+    task: &Task,
+    holds: Holds<'_>,
+) -> impl Iterator<Item = AssignmentChange> {
     let service = state.service(task.service_id);
     let auth = service.and_then(|service| service.spec.registry_auth.clone());
     let auth = auth.filter(|_| !task.status.state.is_terminal());
     let task_id = task.id;
     let auth = auth.map(|auth| AssignmentChange::RegistryAuth { task_id, auth });
-    auth.into_iter().chain([told_task(task, holds)])
+    auth.into_iter().chain([task_update(task, holds)])
 }
 
-fn told_task(task: &Task, holds: Holds<'_>) -> AssignmentChange {
-    let mut told = Task::clone(task);
+fn task_update(task: &Task, holds: Holds<'_>) -> AssignmentChange {
+    let mut sent = Task::clone(task);
     if holds(task) {
-        told.desired = TaskState::Running;
+        sent.desired = TaskState::Running;
     }
-    AssignmentChange::UpdateTask(Box::new(told))
+    AssignmentChange::UpdateTask(Box::new(sent))
 }
 
 /// The changes to send the node for a task now.
@@ -110,7 +115,7 @@ fn changes_of(
     holds: Holds<'_>,
 ) -> Vec<AssignmentChange> {
     match state.task(id) {
-        Some(task) if belongs(task, node_id) => told(state, task, holds).collect(),
+        Some(task) if belongs(task, node_id) => changes_for(state, task, holds).collect(),
         Some(_) | None => vec![AssignmentChange::RemoveTask(id)],
     }
 }
@@ -124,7 +129,7 @@ pub fn complete(
 ) -> Vec<AssignmentsMessage> {
     let tasks = || state.tasks_by_node(node_id).map(|it| &**it).filter(|it| belongs(it, node_id));
     let files = task_files::of_tasks(state, tasks());
-    let changes = files.into_iter().chain(tasks().flat_map(|task| told(state, task, holds)));
+    let changes = files.into_iter().chain(tasks().flat_map(|task| changes_for(state, task, holds)));
     let standstill = standstill(state, node_id);
     let messages = messages(AssignmentsKind::Complete, changes, sequence).into_iter();
     messages

@@ -22,7 +22,7 @@ use tracing::{info, warn};
 /// Time between two looks at a description that the store does not have as the node sent it.
 const RECHECK_PERIOD: Duration = Duration::from_secs(1);
 
-/// Statuses that are charged together. It limits the debt that a node can make.
+/// Statuses that are charged together. This limits how far a node can overdraw its budget.
 const STATUSES_PER_CHARGE: usize = 32;
 
 /// The unwritten reports of one session.

@@ -30,7 +30,7 @@ use tracing::warn;
 /// The time that a client has between an answer for a name and its connection.
 const LOOKUP_GRACE: Duration = Duration::from_millis(300);
 
-/// While tasks are held, this often is looked whether leases have ended.
+/// How often the gate checks whether leases have ended, while it holds tasks.
 const LEASES_PERIOD: Duration = Duration::from_millis(50);
 
 /// Tasks whose stop request is still held back.
@@ -54,7 +54,7 @@ struct Held {
     node_id: NodeId,
     /// The version of the network state from which the task takes no new connections.
     version: Version,
-    /// Every lease of now is over then.
+    /// By this time every lease that a node held when the wait began has ended.
     until: Instant,
     /// How long cached DNS answers may still lead to the task.
     rest: Duration,

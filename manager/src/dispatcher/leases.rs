@@ -46,7 +46,7 @@ impl Leases for LeaseBook {
         let live = lock(&self.live);
         let is_live = |node: &&Arc<Node>| {
             let silence = live.liveness.silence(node.id, now);
-            if live.liveness.was_heard(node.id) {
+            if live.liveness.is_in_contact(node.id) {
                 silence < lease
             } else {
                 // The manager that led before may have renewed leases for a while.

@@ -20,12 +20,12 @@ const LATENESS_FORGIVEN_ALL: Duration = Duration::from_secs(1);
 /// When each node was last heard from, counting only time in which this leader could receive.
 ///
 /// A leader whose own timer woke late (a stopped process, a busy machine) must not declare nodes down for its own
-/// lateness. So silence is counted in attentive time: that lateness is subtracted.
+/// lateness. So that lateness is subtracted from the silence of every node.
 #[derive(Debug)]
 pub struct Liveness {
     /// The contact time that is assumed for nodes that have not been heard yet.
     started: LastContact,
-    /// The last call of [`Self::await_the_unheard`].
+    /// The last call of [`Self::extend_grace`].
     arrival: Option<LastContact>,
     nodes: BTreeMap<NodeId, LastContact>,
     last_look: Instant,
@@ -54,13 +54,13 @@ impl Liveness {
     }
 
     /// The node gave a sign of life.
-    pub fn heard(&mut self, node_id: NodeId, now: Instant) {
+    pub fn record_contact(&mut self, node_id: NodeId, now: Instant) {
         let deaf = self.deaf;
         self.nodes.insert(node_id, LastContact { at: now, deaf, signed_off: false });
     }
 
     /// Gives all nodes that have not been heard yet a full down limit from `now`.
-    pub fn await_the_unheard(&mut self, now: Instant) {
+    pub fn extend_grace(&mut self, now: Instant) {
         self.arrival = Some(LastContact { at: now, deaf: self.deaf, signed_off: false });
     }
 
@@ -69,8 +69,8 @@ impl Liveness {
         self.nodes.contains_key(&node_id)
     }
 
-    /// The node said good-bye. It counts as unheard, but its silence begins only now. Otherwise the watchdog would judge
-    /// it while the good-bye is on its way into the store, and overwrite that.
+    /// The node said good-bye. It no longer counts as in contact, but its silence begins only now. Otherwise the
+    /// watchdog would judge it while the good-bye is on its way into the store, and overwrite that.
     pub fn signed_off(&mut self, node_id: NodeId, now: Instant) {
         self.nodes.insert(node_id, LastContact { at: now, deaf: self.deaf, signed_off: true });
     }
@@ -94,23 +94,24 @@ impl Liveness {
 
     /// How long the node has been silent, as far as this leader could have heard it.
     pub fn silence(&self, node_id: NodeId, now: Instant) -> Duration {
-        let heard = self.nodes.get(&node_id).copied().unwrap_or(self.started);
-        self.since(heard, now)
+        let contact = self.nodes.get(&node_id).copied().unwrap_or(self.started);
+        self.since(contact, now)
     }
 
-    /// The part of [`Self::silence`] that is held against the node: see [`Self::await_the_unheard`].
+    /// The part of [`Self::silence`] that is held against the node: see [`Self::extend_grace`].
     pub fn unexcused_silence(&self, node_id: NodeId, now: Instant) -> Duration {
         let arrival = self.arrival.filter(|_| !self.knows(node_id));
         self.silence(node_id, now).min(arrival.map_or(Duration::MAX, |it| self.since(it, now)))
     }
 
     /// Whether the node was heard since this leader leads, and has not signed off.
-    pub fn was_heard(&self, node_id: NodeId) -> bool {
+    pub fn is_in_contact(&self, node_id: NodeId) -> bool {
         self.nodes.get(&node_id).is_some_and(|contact| !contact.signed_off)
     }
 
-    fn since(&self, heard: LastContact, now: Instant) -> Duration {
-        now.saturating_duration_since(heard.at).saturating_sub(self.deaf.saturating_sub(heard.deaf))
+    fn since(&self, contact: LastContact, now: Instant) -> Duration {
+        now.saturating_duration_since(contact.at)
+            .saturating_sub(self.deaf.saturating_sub(contact.deaf))
     }
 }
 
@@ -136,8 +137,8 @@ mod tests {
         let mut liveness = Liveness::new(start);
         look_until(&mut liveness, start, 50, 1000);
         assert_eq!(liveness.silence(NODE, at(start, 1000)), Duration::from_secs(1));
-        liveness.heard(NODE, at(start, 1000));
-        assert!(liveness.was_heard(NODE));
+        liveness.record_contact(NODE, at(start, 1000));
+        assert!(liveness.is_in_contact(NODE));
         look_until(&mut liveness, start, 1050, 4000);
         assert_eq!(liveness.silence(NODE, at(start, 4000)), Duration::from_secs(3));
     }
@@ -147,7 +148,7 @@ mod tests {
         let start = Instant::now();
         let mut liveness = Liveness::new(start);
         liveness.signed_off(NODE, at(start, 9000));
-        assert!(!liveness.was_heard(NODE));
+        assert!(!liveness.is_in_contact(NODE));
         assert_eq!(liveness.silence(NODE, at(start, 9050)), Duration::from_millis(50));
     }
 
@@ -155,7 +156,7 @@ mod tests {
     fn own_lateness_is_nobodys_silence() {
         let start = Instant::now();
         let mut liveness = Liveness::new(start);
-        liveness.heard(NODE, start);
+        liveness.record_contact(NODE, start);
         look_until(&mut liveness, start, 50, 500);
         liveness.look(at(start, 1000), TICK_PERIOD);
         assert_eq!(liveness.silence(NODE, at(start, 1000)), Duration::from_millis(550));
@@ -165,7 +166,7 @@ mod tests {
     fn a_long_stall_gives_everybody_a_fresh_limit() {
         let start = Instant::now();
         let mut liveness = Liveness::new(start);
-        liveness.heard(NODE, start);
+        liveness.record_contact(NODE, start);
         liveness.look(at(start, 10_000), TICK_PERIOD);
         assert_eq!(liveness.silence(NODE, at(start, 10_000)), Duration::ZERO);
         look_until(&mut liveness, start, 10_050, 12_000);

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 const SILENT_MIN: usize = 3;
 
 /// The longest time for which nothing is replaced. The cluster's slowdown multiplies it, and the next one.
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const GRACE: Duration = Duration::from_secs(60);
 
 /// Nodes don't all reconnect at the same moment. The last ones get this long once most are back.
 const RECONNECT_TIME: Duration = Duration::from_secs(5);
@@ -50,9 +50,7 @@ impl MassSilence {
             }
         }
         self.0.take_if(|it| census.silent == 0 || now >= it.last_seen + RECONNECT_TIME * slowdown);
-        self.0
-            .filter(|episode| now < episode.began + PATIENCE * slowdown)
-            .map(|episode| episode.worst)
+        self.0.filter(|episode| now < episode.began + GRACE * slowdown).map(|episode| episode.worst)
     }
 }
 

@@ -69,10 +69,10 @@ struct Active {
     backlog: Backlog,
     /// The roots that the node trusts, according to its last description.
     trust: Option<Trust>,
-    /// The times that the node was last told.
-    told: Option<Heartbeats>,
+    /// The heartbeat period and the timeouts that were last sent to the node.
+    sent_heartbeats: Option<Heartbeats>,
     /// Whether the node was last told to close the cloud's metadata service.
-    told_closed_metadata: bool,
+    sent_closed_metadata: bool,
     /// The store showed the node as down at its last heartbeat, or else at its hello.
     was_down: bool,
     /// The wait that the node has asked for with [`NodeMessage::AwaitDrained`].
@@ -117,8 +117,8 @@ pub(super) async fn run(term: Arc<Term>, peer: Peer, mut stream: RpcStream) {
         changes_sent_at: None,
         backlog: Backlog::new(node_id, peer.addr.ip()),
         trust: description.trust.clone(),
-        told: None,
-        told_closed_metadata: false,
+        sent_heartbeats: None,
+        sent_closed_metadata: false,
         was_down: is_down(&state, node_id),
         draining: None,
         term: Arc::clone(&term),
@@ -137,8 +137,9 @@ pub(super) async fn run(term: Arc<Term>, peer: Peer, mut stream: RpcStream) {
     }
 }
 
-/// The answer to a caller whose id and key are not a node's. A manager that leads since a moment ago may not have applied
-/// yet that it has joined, and a removal ends all of the node's tasks: it is announced only on the word of a majority.
+/// The answer to a caller whose id and key are not a node's. A manager that leads since a moment ago may not have
+/// applied yet that it has joined, and a removal ends all of the node's tasks: so it is announced only after a majority
+/// has confirmed this leader's view.
 async fn refusal(term: &Term, caller: &PeerIdentity) -> Option<ManagerMessage> {
     let context = &term.context;
     let knows = || {
@@ -254,15 +255,16 @@ impl Active {
 
     /// Tells the node its heartbeat period, its fence timeout, and whether tasks reach the cloud's metadata service.
     async fn send_terms(&mut self, state: &State) -> Result<(), SessionError> {
-        let Heartbeats { period, fence_timeout, .. } = *self.told.insert(state.heartbeats());
-        self.told_closed_metadata = closes_cloud_metadata(state);
+        let Heartbeats { period, fence_timeout, .. } =
+            *self.sent_heartbeats.insert(state.heartbeats());
+        self.sent_closed_metadata = closes_cloud_metadata(state);
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         self.send(&ManagerMessage::Welcome {
             session_id: self.id,
             heartbeat_period_ms: millis(period),
             fence_timeout_ms: millis(fence_timeout),
             slowdown: state.slowdown(),
-            closes_cloud_metadata: self.told_closed_metadata,
+            closes_cloud_metadata: self.sent_closed_metadata,
         })
         .await
     }
@@ -352,7 +354,7 @@ impl Active {
     }
 
     async fn take(&mut self, message: Checked<NodeMessage>) -> Result<Flow, SessionError> {
-        if !self.term.heard(self.node_id, self.id) {
+        if !self.term.record_contact(self.node_id, self.id) {
             // The reason is in the outbox.
             return self.flush().await.map(|_| Flow::End);
         }
@@ -390,8 +392,8 @@ impl Active {
     /// Renews the node's lease, if that is safe. The node repeats a heartbeat that gets no answer.
     async fn heartbeat(&mut self, sequence: u64) -> Result<(), SessionError> {
         let state = self.term.context.store.view();
-        if self.told != Some(state.heartbeats())
-            || self.told_closed_metadata != closes_cloud_metadata(&state)
+        if self.sent_heartbeats != Some(state.heartbeats())
+            || self.sent_closed_metadata != closes_cloud_metadata(&state)
         {
             self.send_terms(&state).await?;
         }

@@ -35,9 +35,9 @@ impl Term {
         let mut live = lock(&self.live);
         // Thousands of nodes take a while to reach a new leader. As long as they arrive, the others may be in the queue.
         if state.slowdown() > 1 && was_present && !live.liveness.knows(node_id) {
-            live.liveness.await_the_unheard(Instant::now());
+            live.liveness.extend_grace(Instant::now());
         }
-        live.liveness.heard(node_id, Instant::now());
+        live.liveness.record_contact(node_id, Instant::now());
         let session = Session { id, ip, outbox: Arc::clone(&outbox) };
         if let Some(former) = live.sessions.insert(node_id, session) {
             former.outbox.close("the node has opened a newer session".to_owned());
@@ -54,11 +54,11 @@ impl Term {
     }
 
     /// A sign of life within session `id`; false if the session was replaced.
-    pub(super) fn heard(&self, node_id: NodeId, id: SessionId) -> bool {
+    pub(super) fn record_contact(&self, node_id: NodeId, id: SessionId) -> bool {
         let mut live = lock(&self.live);
         let current = live.sessions.get(&node_id).is_some_and(|session| session.id == id);
         if current {
-            live.liveness.heard(node_id, Instant::now());
+            live.liveness.record_contact(node_id, Instant::now());
         }
         current
     }

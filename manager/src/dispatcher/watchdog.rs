@@ -4,7 +4,7 @@
 use super::live::{Live, Session};
 use super::liveness::{HOLD_MAX, Liveness, TICK_PERIOD};
 use super::lock::lock;
-use super::mass_silence::{Census, MassSilence, PATIENCE};
+use super::mass_silence::{Census, GRACE, MassSilence};
 use super::term::Term;
 use super::writer::Report;
 use crate::store::State;
@@ -21,7 +21,7 @@ use tracing::warn;
 const UNKNOWN_AFTER: Duration = Duration::from_secs(1);
 
 /// A node counts as alive if it was heard within this time.
-const HEARD_AGAIN_MAX: Duration = Duration::from_secs(1);
+const ALIVE_SILENCE_MAX: Duration = Duration::from_secs(1);
 
 /// Time between two looks while every node is on time. A stall of the leader that is shorter than this may go unseen.
 const CALM_PERIOD: Duration = Duration::from_millis(500);
@@ -58,7 +58,7 @@ pub(super) async fn run(term: &Term) {
 enum Verdict {
     Ready,
     /// This leader has not heard the node yet.
-    Unheard,
+    NoContact,
     /// The node would be down, but most nodes are silent.
     Spared,
     Down,
@@ -83,13 +83,14 @@ impl<'a> LivenessCheck<'a> {
         TICK_PERIOD * self.state.slowdown()
     }
 
-    /// The time until the next look. A node is in doubt if it is unheard, or silent for half the down limit.
+    /// The time until the next look. A node is in doubt if it has had no contact with this leader, or has been silent
+    /// for half the down limit.
     fn pause(&self) -> Duration {
         let calm = (CALM_PERIOD * self.state.slowdown()).min(self.down_limit / 4);
         let is_in_doubt = |node: &Node| {
-            let is_unheard =
-                node.status.state == NodeState::Ready && !self.liveness.was_heard(node.id);
-            is_unheard || (self.is_expected(node) && self.silence(node) * 2 >= self.down_limit)
+            let has_no_contact =
+                node.status.state == NodeState::Ready && !self.liveness.is_in_contact(node.id);
+            has_no_contact || (self.is_expected(node) && self.silence(node) * 2 >= self.down_limit)
         };
         if self.state.nodes().any(|node| is_in_doubt(node)) { self.tick() } else { calm }
     }
@@ -104,7 +105,7 @@ impl<'a> LivenessCheck<'a> {
         let hold = HOLD_MAX.max(HELD_LEASE + self.down_limit);
         let is_held = node.hold_until.is_some() && self.silence(node) < hold;
         // A node that was added but has never connected has no tasks to lose.
-        let never_came = node.description.is_none() && !self.liveness.was_heard(node.id);
+        let never_came = node.description.is_none() && !self.liveness.is_in_contact(node.id);
         !node.is_down() && !is_held && !never_came
     }
 
@@ -142,7 +143,7 @@ impl<'a> LivenessCheck<'a> {
     }
 
     fn verdict(&self, node: &Node, most_are_silent: bool) -> Option<Verdict> {
-        let (silence, heard) = (self.silence(node), self.liveness.was_heard(node.id));
+        let (silence, is_in_contact) = (self.silence(node), self.liveness.is_in_contact(node.id));
         if silence >= self.down_limit && self.is_expected(node) {
             return Some(if most_are_silent { Verdict::Spared } else { Verdict::Down });
         }
@@ -151,17 +152,17 @@ impl<'a> LivenessCheck<'a> {
             // The rebalancer relies on a dead node not being ready after the down limit, however many others arrive.
             let is_late = silence >= UNKNOWN_AFTER * slowdown
                 || self.liveness.silence(node.id, self.now) >= self.down_limit;
-            return (!heard && is_late).then_some(Verdict::Unheard);
+            return (!is_in_contact && is_late).then_some(Verdict::NoContact);
         }
         // Another verdict may have been on its way into the store when the node came back.
-        (heard && silence < HEARD_AGAIN_MAX * slowdown).then_some(Verdict::Ready)
+        (is_in_contact && silence < ALIVE_SILENCE_MAX * slowdown).then_some(Verdict::Ready)
     }
 
     fn status(&self, node: &Node, verdict: Verdict, outage: Census) -> NodeStatus {
         let (silence, Census { nodes, silent }) = (self.silence(node), outage);
         let (state, message) = match verdict {
             Verdict::Ready => (NodeState::Ready, String::new()),
-            Verdict::Unheard => {
+            Verdict::NoContact => {
                 (NodeState::Unknown, "no heartbeat since the leader changed".to_owned())
             }
             Verdict::Spared => {
@@ -169,7 +170,7 @@ impl<'a> LivenessCheck<'a> {
                 let message = format!(
                     "{silent} of {nodes} nodes fell silent at once, so the fault is probably in \
                      the managers' own network; no task is replaced for up to {} s",
-                    (PATIENCE * self.state.slowdown()).as_secs()
+                    (GRACE * self.state.slowdown()).as_secs()
                 );
                 (NodeState::Unknown, message)
             }

@@ -38,7 +38,7 @@ struct Download {
 }
 
 struct Member {
-    heard_ms: u64,
+    reported_ms: u64,
     fetches: bool,
 }
 
@@ -119,7 +119,7 @@ impl Downloads {
         if fetch && !was_appointed {
             download.appointed_ms = Some(now_ms);
         }
-        download.members.insert(node, Member { heard_ms: now_ms, fetches: fetch });
+        download.members.insert(node, Member { reported_ms: now_ms, fetches: fetch });
         sources.extend(choose(state, node, &others, false));
         Ok(DownloadPlan {
             sources,
@@ -130,18 +130,19 @@ impl Downloads {
     }
 }
 
-/// Whether the image comes from no registry. A plain worker is not heard if a manager or a builder has the image: it
-/// could make a manager record its copy as pulled, and that would put the builders' newer images out of the running.
+/// Whether the image comes from no registry. A plain worker's report is ignored if a manager or a builder has the
+/// image: it could make a manager record its copy as pulled, and that would put the builders' newer images out of the
+/// running.
 fn is_home_made(state: &State, catalogue: &Catalogue, want: &DownloadState) -> bool {
     let holders = || catalogue.holders(&want.image);
     let has_trusted = holders().any(|(id, _)| is_trusted(state, id));
-    let mut heard = holders().filter(|(id, _)| is_trusted(state, *id) == has_trusted).peekable();
-    heard.peek().is_some() && heard.all(|(_, it)| !it.is_pulled_from(&want.name))
+    let mut counted = holders().filter(|(id, _)| is_trusted(state, *id) == has_trusted).peekable();
+    counted.peek().is_some() && counted.all(|(_, it)| !it.is_pulled_from(&want.name))
 }
 
 impl Download {
     fn expire(&mut self, now_ms: u64) {
-        self.members.retain(|_, member| now_ms < member.heard_ms + MEMBER_SILENCE_MAX_MS);
+        self.members.retain(|_, member| now_ms < member.reported_ms + MEMBER_SILENCE_MAX_MS);
     }
 }
 

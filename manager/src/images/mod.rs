@@ -45,7 +45,7 @@ pub(crate) struct Tracker {
     term: Mutex<Option<Term>>,
 }
 
-/// All that this manager has heard since it became the leader.
+/// What nodes have reported since this manager became the leader.
 struct Term {
     number: u64,
     began: Instant,
@@ -179,13 +179,13 @@ impl Tracker {
         loop {
             let answer = self.with(|term, state, now_ms| {
                 require(catalogue::is_manager(state, caller))?;
-                // A plain worker is heard only if no trusted node has the image. One voice is enough then, so that no
-                // worker can keep an image out of the backups.
+                // A plain worker's report counts only if no trusted node has the image. One report is enough then, so
+                // that no worker can keep an image out of the backups.
                 let is_trusted = |id| catalogue::is_trusted(state, id);
                 let has_trusted = term.catalogue.holders(image).any(|(id, _)| is_trusted(id));
-                let heard =
+                let counted =
                     term.catalogue.holders(image).filter(|(id, _)| is_trusted(*id) == has_trusted);
-                let voices = heard.map(|(_, held)| held.home_made);
+                let voices = counted.map(|(_, held)| held.home_made);
                 Ok(term.is_settled(state, now_ms).then(|| voices.max()))
             })?;
             match answer {

@@ -1,9 +1,9 @@
 //! Keeps the conditions in the store in line with what the rules of [`crate::conditions`] find.
 //!
-//! Only a finding that has outlasted its patience is written. A new leader begins that wait again, but keeps every
-//! stored condition that it finds too, and so its start.
+//! A finding is written only once it has lasted for its grace period. A new leader begins that wait again. It keeps
+//! each stored condition whose symptom it also finds, so the start time of that condition survives.
 
-use crate::conditions::{Finding, Memory, Scene, derive, subjects};
+use crate::conditions::{Finding, Inputs, Memory, derive, subjects};
 use crate::rules::{IdSource, Moment, Pass};
 use crate::runner::Reconciler;
 use crate::store::{Change, Entity, State};
@@ -14,10 +14,10 @@ use std::time::Duration;
 
 /// The least time between two passes. A large deployment changes the store much more often.
 const SPACING: Duration = Duration::from_millis(250);
-/// How often the leader's memory is read, which signals no changes.
+/// How often the leader's memory is read. It is polled, because nothing signals its changes.
 const MEMORY_PERIOD: Duration = Duration::from_secs(1);
-/// How often a subject with a finding is looked at, because time alone may end it. The full pass finds those that time
-/// alone begins.
+/// How often a subject with a finding is looked at, because time alone may end it. Findings that begin only because
+/// time has passed are found by the full pass.
 const FINDING_PERIOD: Duration = Duration::from_secs(5);
 /// The least time between two writes that change only the words of a condition.
 const REWORDING_PERIOD: Duration = Duration::from_secs(10);
@@ -46,29 +46,29 @@ impl ConditionLoop {
         }
     }
 
-    fn look(&mut self, scene: &Scene<'_>, subject: Subject, now: Moment, pass: &mut Pass) {
-        let mut findings = derive(scene, subject);
+    fn look(&mut self, inputs: &Inputs<'_>, subject: Subject, now: Moment, pass: &mut Pass) {
+        let mut findings = derive(inputs, subject);
         findings
-            .retain(|found| found.condition.kind.feature_level() <= scene.state.feature_level());
-        let has_peers = subject == Subject::Cluster && scene.state.nodes().nth(1).is_some();
+            .retain(|found| found.condition.kind.feature_level() <= inputs.state.feature_level());
+        let has_peers = subject == Subject::Cluster && inputs.state.nodes().nth(1).is_some();
         let mut waits = Vec::from_iter(has_peers.then_some(MEMORY_PERIOD));
         waits.extend(findings.first().map(|_| FINDING_PERIOD));
         for &kind in ConditionKind::ALL {
             let at = findings.iter().position(|it| it.condition.kind == kind);
             let found = at.map(|at| findings.swap_remove(at));
-            let stored = scene.state.condition(kind, subject).map(|it| &**it);
+            let stored = inputs.state.condition(kind, subject).map(|it| &**it);
             let since = self.differences.remove(&(subject, kind)).unwrap_or(now);
-            let (action, patience) = match (stored, found) {
+            let (action, grace) = match (stored, found) {
                 (None, None) => continue,
                 (Some(stored), Some(found)) => {
-                    let found = found.condition.for_level(scene.state.feature_level());
+                    let found = found.condition.for_level(inputs.state.feature_level());
                     pass.actions.extend(rewording(stored, found, now));
                     continue;
                 }
-                (None, Some(Finding { condition, patience })) => {
-                    let mut condition = Box::new(condition.for_level(scene.state.feature_level()));
+                (None, Some(Finding { condition, grace })) => {
+                    let mut condition = Box::new(condition.for_level(inputs.state.feature_level()));
                     condition.since = since.wall;
-                    (StoreAction::Create(Object::Condition(condition)), patience)
+                    (StoreAction::Create(Object::Condition(condition)), grace)
                 }
                 (Some(_), None) => {
                     let is_path = kind == ConditionKind::MeshPathBroken;
@@ -79,7 +79,7 @@ impl ConditionLoop {
                     (end, if is_path { PATH_LINGER } else { Duration::ZERO })
                 }
             };
-            match patience.saturating_sub(now.elapsed.saturating_sub(since.elapsed)) {
+            match grace.saturating_sub(now.elapsed.saturating_sub(since.elapsed)) {
                 Duration::ZERO => pass.actions.push(action),
                 left => {
                     self.differences.insert((subject, kind), since);
@@ -97,7 +97,7 @@ impl ConditionLoop {
 fn rewording(stored: &Condition, mut found: Condition, now: Moment) -> Option<StoreAction> {
     found.meta = stored.meta;
     found.since = stored.since;
-    // A time ahead is from a clock that was wrong.
+    // A stored time that is in the future was written by a clock that was wrong.
     let written_at = stored.meta.updated_at;
     let is_rested = now.wall.since(written_at).max(written_at.since(now.wall)) >= REWORDING_PERIOD;
     (found.severity != stored.severity || (is_rested && found != *stored))
@@ -157,8 +157,8 @@ impl Reconciler for ConditionLoop {
         // Only the rules of the cluster as a whole read the memory.
         let memory =
             if due.contains(&Subject::Cluster) { (self.memory)() } else { Memory::default() };
-        let scene = Scene { state, memory: &memory, now: now.wall };
-        due.into_iter().for_each(|subject| self.look(&scene, subject, now, &mut pass));
+        let inputs = Inputs { state, memory: &memory, now: now.wall };
+        due.into_iter().for_each(|subject| self.look(&inputs, subject, now, &mut pass));
         pass.wake_after = self.alarms.values().min().map(|at| at.saturating_sub(now.elapsed));
         pass
     }

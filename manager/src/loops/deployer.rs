@@ -27,7 +27,7 @@ use std::time::Duration;
 /// Parts that were never committed, and a stack whose objects are all gone, are deleted after this long.
 pub(crate) const EXPIRY: Duration = Duration::from_secs(600);
 
-/// An entry takes no further step beyond these. The rest of it is for the stack's record.
+/// An entry that has reached these limits gets no further step. Its remaining room is for the stack's record.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 const BATCH_ACTIONS_MAX: usize = 500;
 
@@ -37,7 +37,7 @@ const FRAMING_BYTES: usize = 16 << 10;
 /// The record of a stack holds a reason for each of up to 1,000 services.
 const REASON_BYTES_MAX: usize = 1 << 10;
 
-/// How often a service is looked at that only has to stay as it is.
+/// How often a service is checked while the deployment waits for it to stay stable.
 const SETTLING_PERIOD: Duration = Duration::from_millis(100);
 
 /// The leader's loop that deploys stacks.
@@ -286,7 +286,7 @@ impl Entry {
             let old =
                 old.filter(|old| before.is_none_or(|new| is_in_the_way(&self.state, old, new)));
             let Some(old) = old else { continue };
-            // Somebody who has written the service since the commit wants to keep it.
+            // A service that somebody has updated since the commit is evidently still wanted, so it is not pruned.
             let is_changed = old.history.changed_at > Some(self.stack.deployment.started_at);
             if (is_changed && !has_rolled_itself_back(old))
                 || !is_of(&self.stack.name, &old.spec.labels)

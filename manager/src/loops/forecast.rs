@@ -80,7 +80,7 @@ impl Forecast {
                 }
                 _ => None,
             };
-            // A schedule has no end.
+            // A scheduled job would start runs for ever, and the forecast would never end.
             if service.is_none_or(|service| service.spec.schedule.is_none()) {
                 self.orchestrator.note(change, &self.state);
             }

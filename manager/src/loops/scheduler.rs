@@ -34,7 +34,7 @@ pub struct SchedulerLoop {
     recheck_at: Option<Duration>,
     /// No node would answer, so no volume is prepared before its first task.
     is_forecast: bool,
-    /// It lives here because it needs the same view.
+    /// The rebalancer is a part of this loop, because it needs the same view of the cluster.
     rebalancer: Rebalancer,
 }
 
@@ -109,8 +109,8 @@ fn plan(own: &mut SchedulerLoop, state: &State, moment: Moment, ids: &dyn IdSour
             continue;
         }
         if state.node(node_id).is_some_and(|it| check_affinities(state, task, it, None).is_err()) {
-            // It is near a task of this very pass, whose placement may be taken back. That task's assignment brings the
-            // next pass.
+            // The task must be near one that this same pass places, and that placement may still be taken back. So it
+            // waits for the next pass, which the other task's assignment causes.
             cluster.upsert_task(task);
             continue;
         }

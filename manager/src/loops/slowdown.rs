@@ -1,6 +1,6 @@
 //! Slows heartbeats down as the cluster grows, so that the leader gets about a thousand a second at most.
 //!
-//! The factor is stored, because a new leader must judge nodes by the times that they were told.
+//! The factor is stored, because a new leader must judge nodes by the times that the old leader has sent them.
 
 use crate::rules::{IdSource, Moment, Pass};
 use crate::runner::Reconciler;
@@ -39,11 +39,12 @@ impl Reconciler for SlowdownLoop {
         let (present, nodes) = (state.slowdown(), state.nodes_present_len());
         let mut next = slowdown_for(nodes);
         if next <= present {
-            // With a tenth to spare, a few nodes that come and go change nothing.
+            // The margin of a tenth keeps the factor from flapping when a few nodes come and go.
             if slowdown_for(nodes + nodes / 10) >= present {
                 return pass;
             }
-            // A node learns the new period with its next heartbeat. It survives that wait for one halving, not for two.
+            // A node learns the new period with its next heartbeat. Until then it keeps its old period, which is within
+            // the new down limit if the factor is halved once, but not if it is halved twice.
             let due = self.changed_at + cluster.heartbeats().down_limit * 2;
             if now.elapsed < due {
                 pass.wake_after(due - now.elapsed);
@@ -74,12 +75,12 @@ mod tests {
     }
 
     #[derive(Default)]
-    struct Scene {
+    struct Fixture {
         state: State,
         slowdown: SlowdownLoop,
     }
 
-    impl Scene {
+    impl Fixture {
         fn apply(&mut self, action: StoreAction) {
             let command = Command { time: Timestamp(1), author: None, actions: vec![action] };
             self.state.apply(self.state.version().0 + 1, &command);
@@ -107,8 +108,8 @@ mod tests {
 
     #[test]
     fn heartbeats_slow_down_at_once_and_speed_up_step_by_step() {
-        let mut scene = Scene::default();
-        scene.apply(StoreAction::Create(Object::Cluster(Box::new(testing::cluster(
+        let mut fixture = Fixture::default();
+        fixture.apply(StoreAction::Create(Object::Cluster(Box::new(testing::cluster(
             Default::default(),
         )))));
         for (nodes, at, slowdown) in [
@@ -121,18 +122,19 @@ mod tests {
             (5, 126, 2),
             (5, 137, 1),
         ] {
-            assert_eq!(scene.settle(nodes, at), slowdown, "{nodes} nodes at {at} s");
+            assert_eq!(fixture.settle(nodes, at), slowdown, "{nodes} nodes at {at} s");
         }
         // A node that was cut off at 124 s still goes by a fence timeout of 60 s.
-        let fence =
-            |at| scene.state.cluster().unwrap().longest_fence_timeout(Timestamp::from_seconds(at));
+        let fence = |at| {
+            fixture.state.cluster().unwrap().longest_fence_timeout(Timestamp::from_seconds(at))
+        };
         assert_eq!([fence(184).as_secs(), fence(300).as_secs()], [60, 15]);
         assert_eq!(slowdown_for(100_000), SLOWDOWN_MAX);
         for number in 5..600 {
             let never_came =
                 Node { description: None, ..testing::node(NodeId::from_bits(number + 1)) };
-            scene.apply(StoreAction::Create(Object::Node(Box::new(never_came))));
+            fixture.apply(StoreAction::Create(Object::Node(Box::new(never_came))));
         }
-        assert_eq!(scene.settle(600, 400), 1);
+        assert_eq!(fixture.settle(600, 400), 1);
     }
 }

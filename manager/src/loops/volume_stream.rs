@@ -124,7 +124,8 @@ async fn send(context: &Context, feed: &Feed, mut sender: RpcSender) -> Result<(
     }
 }
 
-/// Reads on while a list waits for the node's budget: a report says how old a copy is, and so must not queue.
+/// Keeps reading while a list of reports waits for the node's write budget. A report gives the age of a copy, which
+/// would be wrong if the report had waited in a queue.
 async fn receive(
     context: &Context,
     feed: &Arc<Feed>,
@@ -156,7 +157,7 @@ async fn receive(
 /// Charges the node for the volumes about which it says something new, as each may be written whole.
 fn is_paid(context: &Context, node_id: NodeId, before: &NodeReports, after: &NodeReports) -> bool {
     let state = context.store.view();
-    let news = after.iter().filter(|(id, heard)| before.get(*id) != Some(*heard));
+    let news = after.iter().filter(|(id, report)| before.get(*id) != Some(*report));
     let volumes: Vec<&Volume> =
         news.filter_map(|(id, _)| state.volume(*id).map(|it| &**it)).collect();
     context.budgets.admit(node_id, Lane::Volumes, &volumes).is_ok()

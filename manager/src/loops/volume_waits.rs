@@ -254,7 +254,7 @@ pub(super) fn is_alike(one: &Volume, other: &Volume) -> bool {
         && (one.status.problem == other.status.problem || !one.is_closed())
 }
 
-/// It holds on every node, which the number 0 says.
+/// A count of 0 nodes means that the refusal holds on every node.
 const fn refusal(reason: String, fix: String) -> Refusal {
     Refusal { filter: RefusalKind::Volume, reason, fix, nodes: 0 }
 }

@@ -9,7 +9,7 @@ use shoal_model::command::ObjectKey;
 use shoal_model::condition::Condition;
 
 impl ManagerHandle {
-    /// The node that leads, if this manager has heard it lately.
+    /// The node that leads, if this manager has had a recent message from it.
     pub fn leader(&self) -> Option<NodeId> {
         lost_quorum::leader(&self.parts.context, self.parts.node_id)
     }

@@ -1,7 +1,7 @@
 //! Pure conversion of stored objects into records for nodes.
 
 use super::ingress;
-use crate::rules::task::{in_rotation, is_lost, served_when_last_heard};
+use crate::rules::task::{in_rotation, is_lost, served_at_last_report};
 use crate::store::{State, role_now};
 use shoal_model::netstate::{
     EndpointId, GUARDED_PORT_MIN, NetDaemon, NetEndpoint, NetKey, NetLease, NetNetwork, NetNode,
@@ -59,10 +59,10 @@ fn node(node: &Node) -> Option<NetNode> {
     let wireguard = description.wireguard.as_ref()?;
     let port = wireguard.port;
     // The address that the node reports comes first; the one that the leader observes helps behind NAT.
-    let said = description.data_path_addr.or(description.control_addr.map(|addr| addr.ip()));
+    let reported = description.data_path_addr.or(description.control_addr.map(|addr| addr.ip()));
     let seen = node.status.addr.parse().ok().filter(|_| description.data_path_addr.is_none());
     let mut addrs: Vec<SocketAddr> = Vec::new();
-    for ip in said.into_iter().chain(seen) {
+    for ip in reported.into_iter().chain(seen) {
         let addr = SocketAddr::new(ip, port);
         if !ip.is_unspecified() && !addrs.contains(&addr) {
             addrs.push(addr);
@@ -165,7 +165,7 @@ fn task(state: &State, task: &Task) -> Option<NetEndpoint> {
         name: task.name(),
         endpoints: task.endpoints.clone(),
         in_rotation: is_stable && in_rotation(state, task),
-        last_resort: is_stable && served_when_last_heard(task) && is_lost(state, node_id),
+        last_resort: is_stable && served_at_last_report(task) && is_lost(state, node_id),
         hostname: hostname(state, task, node_id).unwrap_or_default().to_owned(),
     })
 }

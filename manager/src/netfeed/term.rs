@@ -77,7 +77,7 @@ struct Feed {
     /// The version that it reports as applied.
     applied: Version,
     /// The version last announced to this node as having reached all nodes.
-    told: Version,
+    announced: Version,
     traffic: Option<NodeTraffic>,
     /// The peers that do not answer the node's probes.
     suspects: BTreeSet<NodeId>,
@@ -342,7 +342,7 @@ impl FeedTerm {
             wake: Arc::clone(&wake),
             concerned: Version(0),
             applied: Version(0),
-            told: Version(0),
+            announced: Version(0),
             traffic: None,
             suspects: BTreeSet::new(),
         };
@@ -516,12 +516,13 @@ impl FeedTerm {
         let mut progress = self.progress();
         loop {
             progress.borrow_and_update();
-            let untold = self.lock().feeds.values().any(|feed| feed.told < feed.concerned);
-            if untold {
+            let has_unannounced =
+                self.lock().feeds.values().any(|feed| feed.announced < feed.concerned);
+            if has_unannounced {
                 let confirmed = self.confirmed();
                 for feed in self.lock().feeds.values_mut() {
-                    if feed.told < feed.concerned && feed.concerned <= confirmed {
-                        feed.told = confirmed;
+                    if feed.announced < feed.concerned && feed.concerned <= confirmed {
+                        feed.announced = confirmed;
                         feed.pending.confirmed = Some(confirmed);
                         feed.wake.notify_one();
                     }
@@ -530,7 +531,7 @@ impl FeedTerm {
             self.pace().await;
             tokio::select! {
                 changed = progress.changed() => if changed.is_err() { return },
-                () = tokio::time::sleep(LEASES_PERIOD * self.store.view().slowdown()), if untold => {}
+                () = tokio::time::sleep(LEASES_PERIOD * self.store.view().slowdown()), if has_unannounced => {}
             }
         }
     }
@@ -591,14 +592,14 @@ impl FeedTerm {
     }
 
     pub(super) fn rotate_keys(&self, node_id: Option<NodeId>) -> BTreeSet<NodeId> {
-        let mut told = BTreeSet::new();
+        let mut notified = BTreeSet::new();
         for (id, feed) in &mut self.lock().feeds {
             if node_id.is_none_or(|wanted| wanted == *id) {
                 feed.pending.rotate_key = true;
                 feed.wake.notify_one();
-                told.insert(*id);
+                notified.insert(*id);
             }
         }
-        told
+        notified
     }
 }

@@ -154,8 +154,8 @@ fn final_phase(state: &State, service: &Service, wanted: &[&Task], now: Timestam
     let is_standby = |task: &Task| task.desired == TaskState::Ready;
     // The next run of a global job has no task on a node until the last run has stopped there.
     let blocks_run = |task: &Task| {
-        let is_heard = task.node_id.and_then(|id| state.node(id)).is_some_and(|it| !it.is_down());
-        task.of_job && task.spec_version < service.spec_version && holds_node(task) && is_heard
+        let is_node_up = task.node_id.and_then(|id| state.node(id)).is_some_and(|it| !it.is_down());
+        task.of_job && task.spec_version < service.spec_version && holds_node(task) && is_node_up
     };
     let mut tasks = state.tasks_by_service(service.id);
     if tasks.any(|task| is_standby(task) || blocks_run(task)) || !is_at_rest(state, service, now) {

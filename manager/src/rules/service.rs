@@ -159,7 +159,7 @@ pub(crate) fn pinned(
         if let Some(old) = before.filter(|old| image(old).is_some() && image(old) == image(&spec)) {
             spec.task.container.image.clone_from(&old.task.container.image);
         }
-        // The request may have come through a machine without tzdata.
+        // The request may have come through a machine without tzdata, so the stored rules of the time zone are kept.
         if let Some((new, old)) =
             spec.schedule.as_mut().zip(before.and_then(|it| it.schedule.as_ref()))
             && new.zone.name == old.zone.name
@@ -297,8 +297,8 @@ fn check_change(old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Running tasks are out of date: their spec, the ports that they publish, or what their node does without managers.
-/// A job also runs again when it is scaled.
+/// Whether the change makes the running tasks out of date, because it changes their spec, the ports that they publish,
+/// or what their node does without managers. A job also runs again when it is scaled.
 fn replaces_tasks(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     // A task gets its addresses only when it is placed.
     let gains_address =
@@ -323,7 +323,7 @@ pub(crate) fn changed(stored: &Service, spec: ServiceSpec, now: Timestamp) -> Se
     if stored.spec != spec {
         service.previous_spec = Some(Box::new(service.set_spec(spec, false, now)));
     }
-    // Any change lets an update go on that a failure has paused, and forgets how an earlier one ended.
+    // Any change resumes an update that a failure has paused, and clears the status of an update that has ended.
     let is_paused = |status: &UpdateStatus| status.state.is_paused() && !status.held;
     if replaces_tasks && service.spec.job.is_some() {
         service.rerun_at = Some(now);

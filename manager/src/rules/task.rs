@@ -17,11 +17,11 @@ pub(crate) fn serves(state: &State, task: &Task) -> bool {
 
 /// Whether `task` takes new connections: it runs, is healthy, and is to stay, on a node that was not lost.
 pub fn in_rotation(state: &State, task: &Task) -> bool {
-    served_when_last_heard(task) && task.node_id.is_some_and(|node_id| !is_lost(state, node_id))
+    served_at_last_report(task) && task.node_id.is_some_and(|node_id| !is_lost(state, node_id))
 }
 
 /// Whether `task` was serving at its node's last report, whatever has happened to the node since.
-pub(crate) fn served_when_last_heard(task: &Task) -> bool {
+pub(crate) fn served_at_last_report(task: &Task) -> bool {
     task.desired == TaskState::Running
         && task.status.state == TaskState::Running
         && task.status.ready

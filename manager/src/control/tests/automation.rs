@@ -71,12 +71,12 @@ impl Registries for Scripted {
     }
 }
 
-struct Scene {
+struct Setup {
     world: World,
     scripted: Arc<Scripted>,
 }
 
-impl Scene {
+impl Setup {
     async fn new(spec: ServiceSpec) -> Self {
         let (world, scripted) = (World::new(), Arc::<Scripted>::default());
         let cluster = Object::Cluster(Box::new(testing::cluster(ClusterSpec::default())));
@@ -170,70 +170,70 @@ fn assert_note(note: Option<Note>, is_problem: bool, words: &str) {
 
 #[tokio::test(start_paused = true)]
 async fn the_autoscalers_count_makes_no_version_and_outlasts_updates_and_rollbacks() {
-    let scene = Scene::new(autoscaled(2, 10)).await;
+    let setup = Setup::new(autoscaled(2, 10)).await;
     let mut second = autoscaled(2, 10);
     second.task.container.image = "example/image:2".to_owned();
-    scene.world.update(second.clone(), false).await.unwrap();
-    scene.run_tasks(2).await;
-    let read = scene.service();
-    let scaled = scene.after(6, |it| it.milli_cpus = Some(1_000)).await;
+    setup.world.update(second.clone(), false).await.unwrap();
+    setup.run_tasks(2).await;
+    let read = setup.service();
+    let scaled = setup.after(6, |it| it.milli_cpus = Some(1_000)).await;
     assert_eq!((replicas(&read), replicas(&scaled)), (2, 4));
     assert_eq!((&scaled.history, &scaled.update_status), (&read.history, &read.update_status));
     assert_note(scaled.automation.scaling, false, "from 2 to 4: CPU is at 100%");
 
     // This user has read the service before it was scaled.
     let (version, spec) = (read.meta.version, Box::new(second));
-    scene
+    setup
         .world
         .ask(UpdateService { id: ID, version, spec, rollback: false, canary: None })
         .await
         .unwrap();
-    assert_eq!(scene.service().spec, scaled.spec);
-    assert_eq!(scene.service().fallback_spec().unwrap().mode, scaled.spec.mode);
-    scene.world.update(scaled.spec, true).await.unwrap();
-    let back = scene.service();
+    assert_eq!(setup.service().spec, scaled.spec);
+    assert_eq!(setup.service().fallback_spec().unwrap().mode, scaled.spec.mode);
+    setup.world.update(scaled.spec, true).await.unwrap();
+    let back = setup.service();
     assert_eq!((replicas(&back), back.spec.task.container.image.as_str()), (4, "example/image:1"));
-    scene.world.update(autoscaled(1, 3), false).await.unwrap();
-    assert_eq!(replicas(&scene.service()), 3);
+    setup.world.update(autoscaled(1, 3), false).await.unwrap();
+    assert_eq!(replicas(&setup.service()), 3);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_new_leader_keeps_the_count_for_the_whole_delay_and_silence_keeps_it_for_ever() {
     let four = ServiceMode::Replicated { replicas: 4 };
-    let scene = Scene::new(ServiceSpec { mode: four, ..autoscaled(2, 10) }).await;
-    scene.run_tasks(4).await;
-    let silent = scene.after(1_000, |_| {}).await;
+    let setup = Setup::new(ServiceSpec { mode: four, ..autoscaled(2, 10) }).await;
+    setup.run_tasks(4).await;
+    let silent = setup.after(1_000, |_| {}).await;
     assert_eq!(replicas(&silent), 4);
     assert_note(silent.automation.scaling, true, "no task that serves is measured");
-    assert_eq!(scene.after(1_000, |_| {}).await.meta.version, silent.meta.version);
+    assert_eq!(setup.after(1_000, |_| {}).await.meta.version, silent.meta.version);
     assert_note(
-        scene.after(200, |it| it.milli_cpus = Some(0)).await.automation.scaling,
+        setup.after(200, |it| it.milli_cpus = Some(0)).await.automation.scaling,
         false,
         "goes on",
     );
-    scene.world.consensus.set_leadership(Leadership::Leader { term: 2 });
-    assert_eq!(replicas(&scene.after(290, |_| {}).await), 4);
-    assert_eq!(replicas(&scene.after(30, |_| {}).await), 2);
+    setup.world.consensus.set_leadership(Leadership::Leader { term: 2 });
+    assert_eq!(replicas(&setup.after(290, |_| {}).await), 4);
+    assert_eq!(replicas(&setup.after(30, |_| {}).await), 2);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_service_that_is_stopped_or_whose_update_is_paused_is_not_scaled() {
-    let scene = Scene::new(autoscaled(2, 10)).await;
-    scene.run_tasks(2).await;
+    let setup = Setup::new(autoscaled(2, 10)).await;
+    setup.run_tasks(2).await;
     let mut next = autoscaled(2, 10);
     next.task.force_update = 1;
-    scene.world.update(next.clone(), false).await.unwrap();
-    scene.steer(Steering::Pause).await;
-    let paused = scene.after(200, |it| it.milli_cpus = Some(1_000)).await;
+    setup.world.update(next.clone(), false).await.unwrap();
+    setup.steer(Steering::Pause).await;
+    let paused = setup.after(200, |it| it.milli_cpus = Some(1_000)).await;
     assert_eq!(replicas(&paused), 2);
     assert_note(paused.automation.scaling, true, "its update is paused");
-    scene.steer(Steering::Resume).await;
+    setup.steer(Steering::Resume).await;
     let none = ServiceMode::Replicated { replicas: 0 };
-    scene.world.update(ServiceSpec { mode: none, ..next.clone() }, false).await.unwrap();
-    assert_eq!(replicas(&scene.after(200, |_| {}).await), 0);
-    scene.world.update(next, false).await.unwrap();
-    assert_eq!(replicas(&scene.service()), 2);
-    assert_eq!(replicas(&scene.after(6, |_| {}).await), 4);
+    setup.world.update(ServiceSpec { mode: none, ..next.clone() }, false).await.unwrap();
+    assert_eq!(replicas(&setup.after(200, |_| {}).await), 0);
+    setup.world.update(next, false).await.unwrap();
+    assert_eq!(replicas(&setup.service()), 2);
+    assert_eq!(replicas(&setup.after(6, |_| {}).await), 4);
 }
 
 #[tokio::test(start_paused = true)]
@@ -242,13 +242,13 @@ async fn a_version_with_local_data_returns_with_its_own_count() {
     let kind = MountKind::Bind { source: "/srv".to_owned(), propagation: String::new() };
     let (target, options) = ("/data".to_owned(), Default::default());
     first.task.container.mounts.push(Mount { kind, target, read_only: false, options });
-    let scene = Scene::new(first.clone()).await;
-    scene.world.update(autoscaled(2, 10), false).await.unwrap();
-    scene.run_tasks(2).await;
-    let scaled = scene.after(6, |it| it.milli_cpus = Some(1_000)).await;
+    let setup = Setup::new(first.clone()).await;
+    setup.world.update(autoscaled(2, 10), false).await.unwrap();
+    setup.run_tasks(2).await;
+    let scaled = setup.after(6, |it| it.milli_cpus = Some(1_000)).await;
     assert_eq!((replicas(&scaled), scaled.fallback_spec()), (4, Some(first.clone())));
-    scene.steer(Steering::Abort).await;
-    assert_eq!(scene.service().spec, first);
+    setup.steer(Steering::Abort).await;
+    assert_eq!(setup.service().spec, first);
 }
 
 #[tokio::test]
@@ -301,29 +301,29 @@ async fn what_can_not_be_scaled_or_followed_is_refused() {
 
 #[tokio::test(start_paused = true)]
 async fn a_tag_is_followed_but_never_to_a_digest_that_was_rolled_back() {
-    let scene = Scene::new(following("reg.test/web", 'a')).await;
+    let setup = Setup::new(following("reg.test/web", 'a')).await;
     let runs_after = async |letter| {
         let service =
-            scene.after(25, |it| (it.tag, it.architecture) = (Some(letter), "amd64")).await;
+            setup.after(25, |it| (it.tag, it.architecture) = (Some(letter), "amd64")).await;
         service.spec.image_digest().unwrap().to_string().pop().unwrap()
     };
-    let first = scene.service().meta.version;
-    assert_eq!((runs_after('a').await, scene.service().meta.version), ('a', first));
+    let first = setup.service().meta.version;
+    assert_eq!((runs_after('a').await, setup.service().meta.version), ('a', first));
     assert_eq!(runs_after('b').await, 'b');
     assert_eq!(runs_after('c').await, 'b', "an update is under way");
-    scene.steer(Steering::Abort).await;
-    scene.complete_update().await;
+    setup.steer(Steering::Abort).await;
+    setup.complete_update().await;
     assert_eq!(runs_after('b').await, 'a');
-    assert_note(scene.service().automation.following, false, "was rolled back");
+    assert_note(setup.service().automation.following, false, "was rolled back");
     // A tag may go back and forth.
     for letter in ['c', 'a', 'c'] {
         assert_eq!(runs_after(letter).await, letter);
-        scene.complete_update().await;
+        setup.complete_update().await;
     }
     assert_eq!(runs_after('b').await, 'c');
     // To pin an earlier digest is a rollback too.
-    scene.world.update(following("reg.test/web", 'a'), false).await.unwrap();
-    scene.complete_update().await;
+    setup.world.update(following("reg.test/web", 'a'), false).await.unwrap();
+    setup.complete_update().await;
     assert_eq!(runs_after('c').await, 'a');
 }
 
@@ -341,13 +341,13 @@ async fn a_registry_that_is_down_a_strangers_image_or_another_platform_changes_n
         ),
     ];
     for (change, words) in cases {
-        let scene = Scene::new(spec.clone()).await;
-        let stuck = scene.after(25, change).await;
+        let setup = Setup::new(spec.clone()).await;
+        let stuck = setup.after(25, change).await;
         assert_eq!(stuck.spec, spec);
         assert_note(stuck.automation.following, true, words);
-        assert_eq!(scene.after(100, |_| {}).await.meta.version, stuck.meta.version);
+        assert_eq!(setup.after(100, |_| {}).await.meta.version, stuck.meta.version);
         let well = Answers { tag: Some('b'), architecture: "amd64", ..Answers::default() };
-        let updated = scene.after(15, |it| *it = well).await;
+        let updated = setup.after(15, |it| *it = well).await;
         assert_eq!(updated.spec.task.placement.platforms, [platform("x86_64")]);
         assert_note(updated.automation.following, false, "the tag has moved");
     }

@@ -1,7 +1,7 @@
 //! Traefik's labels in a cluster that has read them since 0.1.0.
 
 use super::{World, spec};
-use crate::conditions::{Memory, Scene, derive, subjects};
+use crate::conditions::{Inputs, Memory, derive, subjects};
 use crate::consensus::Consensus as _;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::condition::{ConditionKind, Severity};
@@ -68,8 +68,8 @@ fn routes(world: &World) -> Vec<String> {
 
 fn conditions(world: &World) -> Vec<(ConditionKind, Severity)> {
     let state = world.store.view();
-    let scene = Scene { state: &state, memory: &Memory::default(), now: Timestamp(1) };
-    let found = subjects(&state).flat_map(|subject| derive(&scene, subject));
+    let inputs = Inputs { state: &state, memory: &Memory::default(), now: Timestamp(1) };
+    let found = subjects(&state).flat_map(|subject| derive(&inputs, subject));
     let found = found.map(|finding| (finding.condition.kind, finding.condition.severity));
     found.filter(|(kind, _)| kind.as_str().starts_with("route")).collect()
 }

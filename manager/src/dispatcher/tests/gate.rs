@@ -29,7 +29,7 @@ const WEB: ServiceId = ServiceId::from_bits(7);
 const TASK: TaskId = TaskId::from_bits(70);
 
 /// A network, a service in it whose only task runs on [`NODE`] and is ready, and two nodes with leases.
-struct Scene {
+struct Setup {
     fixture: Fixture,
     /// The session of [`NODE`], which has received the task.
     session: RpcStream,
@@ -117,7 +117,7 @@ impl Fixture {
     }
 }
 
-impl Scene {
+impl Setup {
     async fn new(mode: EndpointMode) -> Self {
         Self::with(mode, TaskState::Running).await
     }
@@ -318,49 +318,49 @@ const LEASE: Duration = Duration::from_secs(2);
 
 #[tokio::test(start_paused = true)]
 async fn a_task_is_told_to_stop_once_every_node_has_taken_it_out() {
-    let mut scene = Scene::new(EndpointMode::Vip).await;
-    let mut near = scene.feed(NODE).await;
-    let mut far = scene.feed(OTHER).await;
+    let mut setup = Setup::new(EndpointMode::Vip).await;
+    let mut near = setup.feed(NODE).await;
+    let mut far = setup.feed(OTHER).await;
     assert!(near.in_rotation && far.in_rotation);
-    scene.want(TaskState::Shutdown).await;
+    setup.want(TaskState::Shutdown).await;
     for feed in [&mut near, &mut far] {
         feed.update().await;
         assert!(!feed.in_rotation);
     }
     near.applied().await;
-    assert_eq!(scene.told_within(Duration::from_secs(1)).await, None);
+    assert_eq!(setup.told_within(Duration::from_secs(1)).await, None);
     far.applied().await;
-    assert_eq!(scene.told_within(SOON).await, Some(TaskState::Shutdown));
+    assert_eq!(setup.told_within(SOON).await, Some(TaskState::Shutdown));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_removal_is_held_too_and_the_wait_ends_with_the_leases() {
-    let mut scene = Scene::new(EndpointMode::Vip).await;
-    let _near = scene.feed(NODE).await;
+    let mut setup = Setup::new(EndpointMode::Vip).await;
+    let _near = setup.feed(NODE).await;
     // Within the first moments of a term leases of the leader before count too.
-    assert_eq!(scene.told_within(Duration::from_secs(1)).await, None);
+    assert_eq!(setup.told_within(Duration::from_secs(1)).await, None);
     let begun = Instant::now();
-    scene.want(TaskState::Remove).await;
-    assert_eq!(scene.told_within(LONG).await, Some(TaskState::Remove));
+    setup.want(TaskState::Remove).await;
+    assert_eq!(setup.told_within(LONG).await, Some(TaskState::Remove));
     let waited = begun.elapsed();
     assert!(waited >= LEASE && waited < LEASE + Duration::from_millis(200), "{waited:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn nobody_waits_for_a_node_whose_lease_is_over() {
-    let mut scene = Scene::new(EndpointMode::Vip).await;
-    let mut near = scene.feed(NODE).await;
+    let mut setup = Setup::new(EndpointMode::Vip).await;
+    let mut near = setup.feed(NODE).await;
     // The other node falls silent.
-    let mut silent = std::mem::replace(&mut scene.other, silence());
+    let mut silent = std::mem::replace(&mut setup.other, silence());
     let begun = Instant::now();
     while begun.elapsed() < LEASE + SOON {
-        heartbeat(&mut scene.session, 1).await;
+        heartbeat(&mut setup.session, 1).await;
         tokio::time::sleep(SOON).await;
     }
-    scene.want(TaskState::Shutdown).await;
+    setup.want(TaskState::Shutdown).await;
     near.update().await;
     near.applied().await;
-    let told = told_first(&mut scene.session);
+    let told = told_first(&mut setup.session);
     let told = tokio::time::timeout(SOON, told).await.unwrap();
     assert_eq!(told, TaskState::Shutdown);
     silent.finish().await.unwrap();
@@ -368,113 +368,113 @@ async fn nobody_waits_for_a_node_whose_lease_is_over() {
 
 #[tokio::test(start_paused = true)]
 async fn what_is_found_by_name_alone_waits_as_long_as_an_answer_lives() {
-    let mut scene = Scene::new(EndpointMode::DnsRoundRobin).await;
-    let mut feeds = [scene.feed(NODE).await, scene.feed(OTHER).await];
-    scene.want(TaskState::Shutdown).await;
+    let mut setup = Setup::new(EndpointMode::DnsRoundRobin).await;
+    let mut feeds = [setup.feed(NODE).await, setup.feed(OTHER).await];
+    setup.want(TaskState::Shutdown).await;
     for feed in &mut feeds {
         feed.update().await;
         feed.applied().await;
     }
     let begun = Instant::now();
-    assert_eq!(scene.told_within(LONG).await, Some(TaskState::Shutdown));
+    assert_eq!(setup.told_within(LONG).await, Some(TaskState::Shutdown));
     let (waited, rest) = (begun.elapsed(), Duration::from_millis(300));
     assert!(waited >= rest && waited < rest + SOON, "{waited:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_task_that_never_ran_is_told_at_once() {
-    let mut scene = Scene::with(EndpointMode::Vip, TaskState::Starting).await;
-    let _feeds = (scene.feed(NODE).await, scene.feed(OTHER).await);
-    scene.want(TaskState::Shutdown).await;
-    assert_eq!(scene.told_within(SOON).await, Some(TaskState::Shutdown));
+    let mut setup = Setup::with(EndpointMode::Vip, TaskState::Starting).await;
+    let _feeds = (setup.feed(NODE).await, setup.feed(OTHER).await);
+    setup.want(TaskState::Shutdown).await;
+    assert_eq!(setup.told_within(SOON).await, Some(TaskState::Shutdown));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_task_that_was_ready_a_moment_ago_is_held() {
-    let mut scene = Scene::new(EndpointMode::Vip).await;
-    let mut feeds = [scene.feed(NODE).await, scene.feed(OTHER).await];
-    scene.fixture.propose(vec![report(TaskState::Running, false)]).await;
-    scene.want(TaskState::Shutdown).await;
-    assert_eq!(scene.told_within(Duration::from_secs(1)).await, None);
+    let mut setup = Setup::new(EndpointMode::Vip).await;
+    let mut feeds = [setup.feed(NODE).await, setup.feed(OTHER).await];
+    setup.fixture.propose(vec![report(TaskState::Running, false)]).await;
+    setup.want(TaskState::Shutdown).await;
+    assert_eq!(setup.told_within(Duration::from_secs(1)).await, None);
     for feed in &mut feeds {
         feed.update().await;
         assert!(!feed.in_rotation);
         feed.applied().await;
     }
-    assert_eq!(scene.told_within(SOON).await, Some(TaskState::Shutdown));
+    assert_eq!(setup.told_within(SOON).await, Some(TaskState::Shutdown));
 }
 
 #[tokio::test(start_paused = true)]
 async fn nothing_on_a_lost_node_is_held() {
-    let scene = Scene::new(EndpointMode::Vip).await;
-    scene.want(TaskState::Shutdown).await;
-    let dispatcher = &scene.fixture.dispatcher;
+    let setup = Setup::new(EndpointMode::Vip).await;
+    setup.want(TaskState::Shutdown).await;
+    let dispatcher = &setup.fixture.dispatcher;
     let term = crate::dispatcher::lock(&dispatcher.0.term).clone().unwrap();
-    let state = scene.fixture.store.view();
+    let state = setup.fixture.store.view();
     assert!(term.gate.holds(&state, state.task(TASK).unwrap(), Instant::now()));
     let status = NodeStatus { state: NodeState::Down, ..NodeStatus::default() };
     let lost = StoreAction::SetNodeStatus { node_id: NODE, status, description: None };
-    scene.fixture.propose(vec![lost]).await;
-    let state = scene.fixture.store.view();
+    setup.fixture.propose(vec![lost]).await;
+    let state = setup.fixture.store.view();
     assert!(!term.gate.holds(&state, state.task(TASK).unwrap(), Instant::now()));
 }
 
 #[tokio::test(start_paused = true)]
 async fn what_was_replaced_on_a_lost_node_never_hears_that_it_is_to_run() {
-    let mut scene = Scene::new(EndpointMode::Vip).await;
-    let _feeds = (scene.feed(NODE).await, scene.feed(OTHER).await);
-    scene.session = silence();
-    scene.until_lost(true).await;
-    scene.want(TaskState::Shutdown).await;
+    let mut setup = Setup::new(EndpointMode::Vip).await;
+    let _feeds = (setup.feed(NODE).await, setup.feed(OTHER).await);
+    setup.session = silence();
+    setup.until_lost(true).await;
+    setup.want(TaskState::Shutdown).await;
     // Its connection breaks again right after: the node may not have heard the first words.
-    let mut first = scene.fixture.connect_and_greet(NODE).await;
+    let mut first = setup.fixture.connect_and_greet(NODE).await;
     assert_eq!(told_first(&mut first).await, TaskState::Shutdown);
     drop(first);
-    scene.until_lost(false).await;
-    let mut second = scene.fixture.connect_and_greet(NODE).await;
+    setup.until_lost(false).await;
+    let mut second = setup.fixture.connect_and_greet(NODE).await;
     assert_eq!(told_first(&mut second).await, TaskState::Shutdown);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_held_task_that_ends_is_held_no_more() {
-    let mut scene = Scene::new(EndpointMode::Vip).await;
-    let _feeds = (scene.feed(NODE).await, scene.feed(OTHER).await);
-    scene.want(TaskState::Shutdown).await;
-    assert_eq!(scene.told_within(SOON).await, None);
+    let mut setup = Setup::new(EndpointMode::Vip).await;
+    let _feeds = (setup.feed(NODE).await, setup.feed(OTHER).await);
+    setup.want(TaskState::Shutdown).await;
+    assert_eq!(setup.told_within(SOON).await, None);
     let ended = report(TaskState::Failed, false);
-    scene.fixture.propose(vec![ended]).await;
-    assert_eq!(scene.told_within(SOON).await, Some(TaskState::Shutdown));
+    setup.fixture.propose(vec![ended]).await;
+    assert_eq!(setup.told_within(SOON).await, Some(TaskState::Shutdown));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_session_that_begins_meanwhile_is_told_that_the_task_runs() {
-    let mut scene = Scene::new(EndpointMode::Vip).await;
-    let mut feeds = [scene.feed(NODE).await, scene.feed(OTHER).await];
-    scene.want(TaskState::Shutdown).await;
-    let mut session = scene.fixture.connect_and_greet(NODE).await;
+    let mut setup = Setup::new(EndpointMode::Vip).await;
+    let mut feeds = [setup.feed(NODE).await, setup.feed(OTHER).await];
+    setup.want(TaskState::Shutdown).await;
+    let mut session = setup.fixture.connect_and_greet(NODE).await;
     assert_eq!(told_first(&mut session).await, TaskState::Running);
-    scene.session = session;
+    setup.session = session;
     for feed in &mut feeds {
         feed.update().await;
         feed.applied().await;
     }
-    assert_eq!(scene.told_within(SOON).await, Some(TaskState::Shutdown));
+    assert_eq!(setup.told_within(SOON).await, Some(TaskState::Shutdown));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_new_leader_starts_the_wait_over() {
-    let mut scene = Scene::new(EndpointMode::Vip).await;
-    let feeds = (scene.feed(NODE).await, scene.feed(OTHER).await);
-    scene.want(TaskState::Shutdown).await;
-    assert_eq!(scene.told_within(Duration::from_secs(1)).await, None);
+    let mut setup = Setup::new(EndpointMode::Vip).await;
+    let feeds = (setup.feed(NODE).await, setup.feed(OTHER).await);
+    setup.want(TaskState::Shutdown).await;
+    assert_eq!(setup.told_within(Duration::from_secs(1)).await, None);
     drop(feeds);
-    let leadership = &scene.fixture.consensus.leadership;
+    let leadership = &setup.fixture.consensus.leadership;
     leadership.send_replace(Leadership::Follower { leader: None });
     tokio::time::sleep(Duration::from_millis(1)).await;
     leadership.send_replace(Leadership::Leader { term: 2 });
     tokio::time::sleep(Duration::from_millis(1)).await;
     let begun = Instant::now();
-    let mut session = scene.fixture.connect(NODE);
+    let mut session = setup.fixture.connect(NODE);
     hello(&mut session, NODE).await;
     let told = loop {
         if let Some(desired) = desired_of(&next(&mut session).await) {
@@ -482,10 +482,10 @@ async fn a_new_leader_starts_the_wait_over() {
         }
     };
     assert_eq!(told, TaskState::Running, "what was held is held again");
-    scene.session = session;
-    scene.other = scene.fixture.connect(OTHER);
-    hello(&mut scene.other, OTHER).await;
-    assert_eq!(scene.told_within(LONG).await, Some(TaskState::Shutdown));
+    setup.session = session;
+    setup.other = setup.fixture.connect(OTHER);
+    hello(&mut setup.other, OTHER).await;
+    assert_eq!(setup.told_within(LONG).await, Some(TaskState::Shutdown));
     let waited = begun.elapsed();
     // The leader before may have gone on renewing leases for 700 ms.
     let whole = LEASE + Duration::from_millis(700);
@@ -495,20 +495,20 @@ async fn a_new_leader_starts_the_wait_over() {
 
 #[tokio::test(start_paused = true)]
 async fn the_leader_says_what_each_node_has_applied_and_tells_them_to_make_new_keys() {
-    let scene = Scene::new(EndpointMode::Vip).await;
-    let mut near = scene.feed(NODE).await;
+    let setup = Setup::new(EndpointMode::Vip).await;
+    let mut near = setup.feed(NODE).await;
     tokio::time::sleep(SOON).await;
-    let netfeeds = scene.fixture.dispatcher.0.context.netfeeds.clone();
+    let netfeeds = setup.fixture.dispatcher.0.context.netfeeds.clone();
     let applied = || {
-        let nodes = netfeeds.nodes(&scene.fixture.store.view()).unwrap();
+        let nodes = netfeeds.nodes(&setup.fixture.store.view()).unwrap();
         nodes.iter().map(|node| (node.node_id, node.applied, node.wanted)).collect::<Vec<_>>()
     };
-    let wanted = scene.fixture.store.view().version();
+    let wanted = setup.fixture.store.view().version();
     assert_eq!(applied(), [(NODE, Some(wanted), wanted), (OTHER, None, wanted)]);
     let before = near.version;
-    scene.want(TaskState::Shutdown).await;
+    setup.want(TaskState::Shutdown).await;
     near.update().await;
-    let wanted = scene.fixture.store.view().version();
+    let wanted = setup.fixture.store.view().version();
     assert_eq!(applied()[0], (NODE, Some(before), wanted));
     near.applied().await;
     tokio::time::sleep(SOON).await;
@@ -523,10 +523,10 @@ async fn the_leader_says_what_each_node_has_applied_and_tells_them_to_make_new_k
 
 #[tokio::test(start_paused = true)]
 async fn a_node_hears_once_that_everybody_has_its_update() {
-    let scene = Scene::new(EndpointMode::Vip).await;
-    let mut near = scene.feed(NODE).await;
-    let mut far = scene.feed(OTHER).await;
-    scene.want(TaskState::Shutdown).await;
+    let setup = Setup::new(EndpointMode::Vip).await;
+    let mut near = setup.feed(NODE).await;
+    let mut far = setup.feed(OTHER).await;
+    setup.want(TaskState::Shutdown).await;
     near.update().await;
     far.update().await;
     near.applied().await;

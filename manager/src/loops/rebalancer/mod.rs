@@ -162,7 +162,8 @@ impl Rebalancer {
         self.alarm = self.alarm.into_iter().chain(wait.map(|it| now.elapsed + it)).min();
     }
 
-    /// The service's next move. A rule is mended sooner than an imbalance, and a request waits only for nodes.
+    /// The service's next move. A broken placement rule has a shorter grace period than an imbalance. A user's request
+    /// waits only until the nodes are stable.
     fn find(
         &mut self,
         cluster: &Cluster,
@@ -187,7 +188,7 @@ impl Rebalancer {
             return found;
         }
         let since = *self.uneven_since.entry(service.id).or_insert(now.elapsed);
-        let left = mandate.patience(service).saturating_sub(now.elapsed.saturating_sub(since));
+        let left = mandate.grace(service).saturating_sub(now.elapsed.saturating_sub(since));
         if left.is_zero() { found } else { Finding::Later(left) }
     }
 

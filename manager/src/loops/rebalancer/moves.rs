@@ -64,7 +64,7 @@ pub(super) fn advance(
         recorded(service, Rebalance { current: None, moved, ..service.rebalance.clone() })
     };
     if state.move_on_trial(service).is_none() {
-        // The old task was stopped, by this move or by anything else. The orchestrator has the slot again.
+        // The old task was stopped, by this move or by anything else. The orchestrator is in charge of the slot again.
         if !old.is_some_and(|it| holds_node(it) && !is_on_down_node(state, it)) {
             pass.actions.push(ended(new.is_some().into()));
         }
@@ -104,16 +104,17 @@ fn proof_left(
     if holds_node(new) && !node.is_some_and(|node| Relation::counts(node)) {
         return Err("the node is lost".to_owned());
     }
-    // The last report of a silent node proves nothing, so the old task stays until the node is heard again.
-    let is_heard = node.is_some_and(|node| node.status.state == NodeState::Ready);
+    // The last report of a silent node proves nothing, so the old task stays until the node answers again.
+    let is_node_ready = node.is_some_and(|node| node.status.state == NodeState::Ready);
     let probation = probation_left(state, service, new, now).map(|left| {
         let Some(led_for) = led_for else { return left };
-        // A dead node counts as ready for this long. Only after that is it known to have outlived the probation.
+        // A node that has died still counts as ready for this long. Only after this time is it certain that the node
+        // was alive at the end of the probation.
         let blindness = (state.heartbeats().down_limit + VERDICT_DELAY).min(STALL_MAX);
         let passed = now.since(new.meta.updated_at).saturating_sub(service.rollout().probation());
         left.saturating_add(blindness.saturating_sub(passed.min(led_for)))
     });
-    if let Some(left) = probation.filter(|left| is_heard || !left.is_zero()) {
+    if let Some(left) = probation.filter(|left| is_node_ready || !left.is_zero()) {
         return Ok(left);
     }
     let limit = STALL_MAX.max(Duration::from_millis(service.spec.update_deadline_ms.unwrap_or(0)));

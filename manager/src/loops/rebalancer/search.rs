@@ -28,7 +28,7 @@ pub(super) enum Mandate {
 }
 
 impl Mandate {
-    pub(super) fn patience(self, service: &Service) -> Duration {
+    pub(super) fn grace(self, service: &Service) -> Duration {
         let default = if self == Self::Auto { AUTO_AFTER } else { SOON_AFTER };
         service.spec.rebalance_after_ms.map_or(default, Duration::from_millis)
     }
@@ -69,15 +69,15 @@ pub(super) fn find(
         for_rules_only: mandate == Mandate::Rules,
     };
     // The record of a node changes when it returns, is activated or gets other labels, and never by a heartbeat.
-    let patience = mandate.patience(service);
-    let left = |node: &Node| patience.saturating_sub(now.since(node.meta.updated_at));
+    let grace = mandate.grace(service);
+    let left = |node: &Node| grace.saturating_sub(now.since(node.meta.updated_at));
     let Some(best) = best_move(cluster, levelling, now, |_| true) else { return Finding::Level };
     let wait = state.node(best.to).map(|node| left(node)).unwrap_or_default();
     if wait.is_zero() {
         return Finding::Now(best);
     }
     // A node that keeps changing holds up neither the other moves nor the end of a request.
-    let is_overdue = service.rebalance.requested_at.is_some_and(|at| now.since(at) > patience * 2);
+    let is_overdue = service.rebalance.requested_at.is_some_and(|at| now.since(at) > grace * 2);
     match best_move(cluster, levelling, now, |node| left(node).is_zero()) {
         Some(other) => Finding::Now(other),
         None if is_overdue => Finding::Level,
@@ -98,7 +98,7 @@ pub(super) fn movable<'a>(
     tasks.filter(move |it| in_rotation(state, it) && is_current(state, service, it) && is_alone(it))
 }
 
-/// Whether an update or a canary has the service's tasks in its hands.
+/// Whether an update or a canary is replacing the service's tasks.
 pub(crate) fn is_updating(service: &Service) -> bool {
     service.update_status.as_ref().is_some_and(|it| it.state.is_moving() || it.state.is_paused())
 }

@@ -107,9 +107,9 @@ impl Consensus for Alone {
     }
 }
 
-struct Still;
+struct FrozenClock;
 
-impl WallClock for Still {
+impl WallClock for FrozenClock {
     fn now(&self) -> Timestamp {
         Timestamp(0)
     }
@@ -175,7 +175,7 @@ fn context(consensus: &Arc<Alone>, cancel: &CancellationToken) -> Context {
         identity: shoal_transport::IdentityHandle::new(None),
         store: consensus.store.clone(),
         consensus: Arc::clone(consensus) as Arc<dyn Consensus>,
-        clock: Arc::new(Still),
+        clock: Arc::new(FrozenClock),
         ids: Arc::new(Counter(AtomicU64::new(100))),
         netfeeds: crate::netfeed::NetFeeds::new(),
         volume_feeds: crate::volume_feeds::VolumeFeeds::default(),

@@ -28,14 +28,14 @@ pub(super) fn volume_step(world: &mut World, words: &[&str], line: &str) -> bool
         ["btrfs", name] => world.change_node(name, |node| {
             node.description.as_mut().unwrap().volumes.btrfs = BtrfsSupport::Image;
         }),
-        ["slow", name] => drop(world.keepers.slow.insert(world.node(name))),
-        ["quick", name] => drop(world.keepers.slow.remove(&world.node(name))),
-        ["broken", name] => drop(world.keepers.broken.insert(world.node(name))),
-        ["mended", name] => drop(world.keepers.broken.remove(&world.node(name))),
+        ["slow", name] => drop(world.volume_agents.slow.insert(world.node(name))),
+        ["quick", name] => drop(world.volume_agents.slow.remove(&world.node(name))),
+        ["broken", name] => drop(world.volume_agents.broken.insert(world.node(name))),
+        ["mended", name] => drop(world.volume_agents.broken.remove(&world.node(name))),
         ["volume", name, "=", state @ ..] => {
             assert_eq!(show(world, name), state.join(" "), "{line}")
         }
-        ["stalled", name] => drop(world.keepers.stalled.insert(find(world, name).id)),
+        ["stalled", name] => drop(world.volume_agents.stalled.insert(find(world, name).id)),
         ["armed", name, text @ ..] => {
             let volume = find(world, name);
             let verdict = failover::automatic(&world.state, &volume, world.wall()).err();
@@ -46,10 +46,12 @@ pub(super) fn volume_step(world: &mut World, words: &[&str], line: &str) -> bool
         }
         ["instant", one, other] => {
             let [one, other] =
-                [one, other].map(|name| world.keepers.promoted[&find(world, name).id]);
+                [one, other].map(|name| world.volume_agents.promoted[&find(world, name).id]);
             assert_eq!(one, other, "{line}");
         }
-        ["backups", count] => assert_eq!(world.keepers.backups.len().to_string(), *count, "{line}"),
+        ["backups", count] => {
+            assert_eq!(world.volume_agents.backups.len().to_string(), *count, "{line}")
+        }
         [word @ ("problem" | "outcome"), name, text @ ..] => {
             let status = find(world, name).status;
             let found = if *word == "problem" {

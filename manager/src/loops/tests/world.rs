@@ -1,6 +1,6 @@
 //! A world of one state, the real reconcilers, and hosts whose containers are followed as they really are.
 
-use super::keepers::Keepers;
+use super::volume_agents::VolumeAgents;
 use crate::loops::allocator::AllocatorLoop;
 use crate::loops::conditions::ConditionLoop;
 use crate::loops::deployer::Deployer;
@@ -69,7 +69,7 @@ pub(super) struct World {
     /// Only the tests of conditions have this loop.
     pub(super) conditions: Option<ConditionLoop>,
     pub(super) conditions_begun: usize,
-    pub(super) keepers: Keepers,
+    pub(super) volume_agents: VolumeAgents,
     /// The version of the networks that is in force everywhere.
     pub(super) confirmed: Arc<AtomicU64>,
     pub(super) hosts: BTreeMap<NodeId, Host>,
@@ -105,7 +105,7 @@ impl World {
             volumes: VolumeLoop::default(),
             conditions: None,
             conditions_begun: 0,
-            keepers: Keepers::default(),
+            volume_agents: VolumeAgents::default(),
             fenced: BTreeSet::new(),
             hosts: BTreeMap::new(),
             leases: BTreeMap::new(),

@@ -1,7 +1,7 @@
 //! When a backup is wanted, and how it has ended. One write marks a time as handled and asks for its backup, so no two
 //! leaders act on the same time. The same write asks the other volumes of the group for a backup with the same id.
 
-use super::scene::Scene;
+use super::inputs::Inputs;
 use crate::rules::Pass;
 use crate::rules::task::in_rotation;
 use crate::rules::volumes::changes::{backed_up_with, fail_backup, update};
@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// A holder that is down may be making the backup all the same, so it is waited for this long.
-const HOLDER_PATIENCE: Duration = Duration::from_secs(60);
+const HOLDER_GRACE: Duration = Duration::from_secs(60);
 
 /// Bounds of the wait after a failed backup. It is as long as the backup is overdue, and so doubles.
 const RETRY_MIN: Duration = Duration::from_secs(60);
@@ -27,46 +27,47 @@ const FIRST_FILLING_MAX: Duration = Duration::from_secs(600);
 const EMPTY_BYTES_MAX: u64 = 64 << 10;
 
 /// The longest that a backup waits for that of another volume of its group, which may hang, before it goes alone.
-const GROUP_PATIENCE: Duration = Duration::from_secs(300);
+const GROUP_GRACE: Duration = Duration::from_secs(300);
 
-/// A clock that is further behind the handled times was corrected, and the schedule follows it.
+/// If the clock is further than this behind the times that are already handled, it must have been corrected, and the
+/// schedule goes back with it.
 const CLOCK_SETBACK_MAX: Duration = Duration::from_secs(3_600);
 
-pub(super) fn plan(scene: &Scene<'_>, volume: &mut Volume, pass: &mut Pass) {
+pub(super) fn plan(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass) {
     let Some(policy) = volume.policy.backup.clone() else { return };
     accept_size(&mut volume.status.backups, &policy);
     let Some(id) = volume.status.backups.wanted else {
-        return begin_if_due(scene, volume, &policy, pass);
+        return begin_if_due(inputs, volume, &policy, pass);
     };
-    let reported = scene.held(volume).and_then(|held| held.backup.as_ref());
-    match outcome(scene, volume, (id, reported), &policy.repository, pass) {
-        Some(Ok(made)) => record(scene, volume, &policy, id, made),
-        Some(Err(reason)) => fail_backup(&mut volume.status.backups, reason, scene.now),
+    let reported = inputs.held(volume).and_then(|held| held.backup.as_ref());
+    match outcome(inputs, volume, (id, reported), &policy.repository, pass) {
+        Some(Ok(made)) => record(inputs, volume, &policy, id, made),
+        Some(Err(reason)) => fail_backup(&mut volume.status.backups, reason, inputs.now),
         None => {}
     }
 }
 
 /// Adds to the actions of a pass: each backup that they begin is also wanted of the other volumes of its group.
-pub(super) fn take_groups_along(scene: &Scene<'_>, actions: &mut Vec<StoreAction>) {
+pub(super) fn take_groups_along(inputs: &Inputs<'_>, actions: &mut Vec<StoreAction>) {
     let is_idle = |volume: &Volume| volume.status.backups.wanted.is_none();
     let mut ids = BTreeMap::new();
     for volume in actions.iter_mut().filter_map(updated_volume) {
-        let is_new = scene.state.volume(volume.id).is_some_and(|stored| is_idle(stored));
+        let is_new = inputs.state.volume(volume.id).is_some_and(|stored| is_idle(stored));
         let Some(id) = volume.status.backups.wanted.filter(|_| is_new) else { continue };
         // Of the members that are due in one pass, the first gives the id.
         let id = *ids.entry(volume.id).or_insert(id);
-        let others = backed_up_with(scene.state, volume).into_iter();
+        let others = backed_up_with(inputs.state, volume).into_iter();
         ids.extend(others.filter(|other| is_idle(other)).map(|other| (other.id, id)));
     }
     for volume in actions.iter_mut().filter_map(updated_volume) {
         if let Some(id) = ids.remove(&volume.id) {
-            want(volume, id, scene.now);
+            want(volume, id, inputs.now);
         }
     }
     for (volume_id, id) in ids {
-        let Some(stored) = scene.state.volume(volume_id) else { continue };
+        let Some(stored) = inputs.state.volume(volume_id) else { continue };
         let mut volume = Volume::clone(stored);
-        want(&mut volume, id, scene.now);
+        want(&mut volume, id, inputs.now);
         actions.push(update(volume));
     }
 }
@@ -93,7 +94,7 @@ type Ended<T> = (OperationId, Result<T, String>);
 
 /// The end of the holder's job `id` in the repository: what the holder has `reported`, or why it never will.
 pub(super) fn outcome<T: Clone>(
-    scene: &Scene<'_>,
+    inputs: &Inputs<'_>,
     volume: &Volume,
     (id, reported): (OperationId, Option<&Ended<T>>),
     repository: &Repository,
@@ -102,15 +103,15 @@ pub(super) fn outcome<T: Clone>(
     if let Some((_, outcome)) = reported.filter(|(ended, _)| *ended == id) {
         return Some(outcome.clone());
     }
-    if let Err(reason) = scene.state.volume_credentials(repository) {
+    if let Err(reason) = inputs.state.volume_credentials(repository) {
         return Some(Err(reason));
     }
-    let holder = scene.state.node_name(volume.node_id);
-    let lacks_data = scene.heard(volume, volume.node_id).is_some_and(|it| it.held.is_none());
+    let holder = inputs.state.node_name(volume.node_id);
+    let lacks_data = inputs.report(volume, volume.node_id).is_some_and(|it| it.held.is_none());
     if lacks_data && volume.status.operation.is_none() {
         return Some(Err(format!("node `{holder}` does not have the volume's data")));
     }
-    let left = scene.patience_left(volume.node_id, HOLDER_PATIENCE)?;
+    let left = inputs.grace_left(volume.node_id, HOLDER_GRACE)?;
     if left.is_zero() {
         return Some(Err(format!("node `{holder}` does not answer")));
     }
@@ -119,15 +120,15 @@ pub(super) fn outcome<T: Clone>(
 }
 
 /// Whether the holder can work on the volume's backups now.
-pub(super) fn is_possible(scene: &Scene<'_>, volume: &Volume) -> bool {
+pub(super) fn is_possible(inputs: &Inputs<'_>, volume: &Volume) -> bool {
     volume.materialized
         && !volume.is_closed()
         && volume.status.doubt.is_none()
-        && scene.answers(volume.node_id)
+        && inputs.answers(volume.node_id)
 }
 
 fn record(
-    scene: &Scene<'_>,
+    inputs: &Inputs<'_>,
     volume: &mut Volume,
     policy: &BackupPolicy,
     id: OperationId,
@@ -139,7 +140,7 @@ fn record(
         let trouble = shrinkage.describe(made.size_bytes, policy.size_bytes_min);
         made.warn(&format!("the backup {trouble}"));
     }
-    backups.succeed(BackupRecord { id, at: scene.now, made });
+    backups.succeed(BackupRecord { id, at: inputs.now, made });
 }
 
 /// Follows a policy that now says that the last backup is large enough.
@@ -150,12 +151,12 @@ fn accept_size(backups: &mut Backups, policy: &BackupPolicy) {
     }
 }
 
-fn begin_if_due(scene: &Scene<'_>, volume: &mut Volume, policy: &BackupPolicy, pass: &mut Pass) {
-    let now = scene.now;
+fn begin_if_due(inputs: &Inputs<'_>, volume: &mut Volume, policy: &BackupPolicy, pass: &mut Pass) {
+    let now = inputs.now;
     if volume.status.backups.handled_until.since(now) > CLOCK_SETBACK_MAX {
         volume.status.backups.handled_until = now;
     }
-    if !is_possible(scene, volume) {
+    if !is_possible(inputs, volume) {
         return;
     }
     let backups = &volume.status.backups;
@@ -163,17 +164,19 @@ fn begin_if_due(scene: &Scene<'_>, volume: &mut Volume, policy: &BackupPolicy, p
     let retry = next.and(backups.fault()).map(|failure| {
         failure.at.plus(failure.at.since(backups.handled_until).clamp(RETRY_MIN, RETRY_MAX))
     });
-    let first = first_time(scene, volume, policy);
+    let first = first_time(inputs, volume, policy);
     let Some(mut due) = [next, retry, first].into_iter().flatten().min() else { return };
-    if backed_up_with(scene.state, volume).iter().any(|other| other.status.backups.wanted.is_some())
+    if backed_up_with(inputs.state, volume)
+        .iter()
+        .any(|other| other.status.backups.wanted.is_some())
     {
-        let latest = due.plus(GROUP_PATIENCE);
+        let latest = due.plus(GROUP_GRACE);
         due = scheduled_after(policy, due).map_or(latest, |following| following.min(latest));
     }
     if due > now {
         return pass.wake_after(due.since(now));
     }
-    want(volume, scene.new_id(), now);
+    want(volume, inputs.new_id(), now);
 }
 
 fn scheduled_after(policy: &BackupPolicy, time: Timestamp) -> Option<Timestamp> {
@@ -181,10 +184,10 @@ fn scheduled_after(policy: &BackupPolicy, time: Timestamp) -> Option<Timestamp> 
 }
 
 /// When the first backup of a declaration is due. A command that turns backups on asks for the first one itself.
-fn first_time(scene: &Scene<'_>, volume: &Volume, policy: &BackupPolicy) -> Option<Timestamp> {
+fn first_time(inputs: &Inputs<'_>, volume: &Volume, policy: &BackupPolicy) -> Option<Timestamp> {
     let declared = volume.declared.backup.as_ref()?;
     if declared.repository.location != policy.repository.location
-        || scene.state.feature_level() < level::V0_2
+        || inputs.state.feature_level() < level::V0_2
         || volume.status.operation.is_some()
     {
         return None;
@@ -204,12 +207,12 @@ fn first_time(scene: &Scene<'_>, volume: &Volume, policy: &BackupPolicy) -> Opti
         let overdue = at.since(backups.first_tried_at.unwrap_or(at));
         at.plus(overdue.clamp(FIRST_WAIT, RETRY_MAX))
     });
-    Some(settled_at(scene, volume, policy)?.plus(FIRST_WAIT)).max(retry)
+    Some(settled_at(inputs, volume, policy)?.plus(FIRST_WAIT)).max(retry)
 }
 
 /// Since when the volume is worth a first backup. `None`: its tasks are still starting, or a command needs one.
-fn settled_at(scene: &Scene<'_>, volume: &Volume, policy: &BackupPolicy) -> Option<Timestamp> {
-    let state = scene.state;
+fn settled_at(inputs: &Inputs<'_>, volume: &Volume, policy: &BackupPolicy) -> Option<Timestamp> {
+    let state = inputs.state;
     let serving = state.volume_tasks(volume.id).filter(|task| in_rotation(state, task));
     let serving = serving.filter(|task| task.spec.writes(&volume.name) || policy.before.is_none());
     // The record of a serving task last changed when it began to serve.

@@ -1,8 +1,8 @@
-//! When a repository is checked. One of the volumes that are backed up to it has its holder do that, and the others take
-//! the verdict over.
+//! When a repository is checked. Of the volumes that are backed up to it, one has its holder run the check, and the
+//! others copy the verdict.
 
 use super::backups::{is_possible, outcome};
-use super::scene::Scene;
+use super::inputs::Inputs;
 use crate::rules::Pass;
 use crate::store::State;
 use shoal_model::volume::checks::{CheckRecord, Checks};
@@ -10,38 +10,38 @@ use shoal_model::volume::place::{Place, is_same_place};
 use shoal_model::{Timestamp, Volume, level};
 use std::time::Duration;
 
-/// How often a volume looks whether the check that it has left to another volume is made.
+/// How often a volume looks for the verdict of a check that another volume runs.
 const TURN_PERIOD: Duration = Duration::from_secs(60);
 
 /// A verdict that is further ahead is from a clock that was wrong.
 const CLOCK_ERROR_MAX: Duration = Duration::from_secs(3_600);
 
-pub(super) fn plan(scene: &Scene<'_>, volume: &mut Volume, pass: &mut Pass) {
+pub(super) fn plan(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass) {
     let policy = volume.policy.backup.as_ref();
-    let Some(policy) = policy.filter(|_| scene.state.feature_level() >= level::V0_2) else {
+    let Some(policy) = policy.filter(|_| inputs.state.feature_level() >= level::V0_2) else {
         return;
     };
     if let Some(id) = checks(volume).wanted {
-        let reported = scene.held(volume).and_then(|held| held.check.as_ref());
-        if let Some(outcome) = outcome(scene, volume, (id, reported), &policy.repository, pass) {
-            volume.status.backups.checks.end(id, outcome, scene.now);
+        let reported = inputs.held(volume).and_then(|held| held.check.as_ref());
+        if let Some(outcome) = outcome(inputs, volume, (id, reported), &policy.repository, pass) {
+            volume.status.backups.checks.end(id, outcome, inputs.now);
         }
         return;
     }
-    let others = sharers(scene.state, volume);
-    take_newest_verdict(volume, &others, scene.now);
-    let Some(due) = due_at(scene, volume) else { return };
-    if due > scene.now {
-        return pass.wake_after(due.since(scene.now));
+    let others = sharers(inputs.state, volume);
+    take_newest_verdict(volume, &others, inputs.now);
+    let Some(due) = due_at(inputs, volume) else { return };
+    if due > inputs.now {
+        return pass.wake_after(due.since(inputs.now));
     }
     let goes_first = |other: &&Volume| {
-        let is_due = due_at(scene, other).is_some_and(|due| due <= scene.now);
+        let is_due = due_at(inputs, other).is_some_and(|due| due <= inputs.now);
         checks(other).wanted.is_some() || (is_due && other.id < volume.id)
     };
     if others.iter().any(goes_first) {
         return pass.wake_after(TURN_PERIOD);
     }
-    volume.status.backups.checks.wanted = Some(scene.new_id());
+    volume.status.backups.checks.wanted = Some(inputs.new_id());
 }
 
 /// The other volumes that are backed up to the same repository. Each node may have a folder of its own at one path.
@@ -67,10 +67,10 @@ fn take_newest_verdict(volume: &mut Volume, others: &[&Volume], now: Timestamp) 
     }
 }
 
-fn due_at(scene: &Scene<'_>, volume: &Volume) -> Option<Timestamp> {
+fn due_at(inputs: &Inputs<'_>, volume: &Volume) -> Option<Timestamp> {
     let policy = volume.policy.backup.as_ref()?;
-    let is_ready = volume.status.backups.last_success.is_some() && is_possible(scene, volume);
-    checks(volume).due_at(policy.check_every, scene.now).filter(|_| is_ready)
+    let is_ready = volume.status.backups.last_success.is_some() && is_possible(inputs, volume);
+    checks(volume).due_at(policy.check_every, inputs.now).filter(|_| is_ready)
 }
 
 fn location(volume: &Volume) -> Option<&str> {

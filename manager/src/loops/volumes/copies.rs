@@ -1,7 +1,7 @@
 //! Converts a volume that is to have snapshots, and chooses the nodes of its copies. A whole copy is given up only when
 //! enough others are whole.
 
-use super::scene::Scene;
+use super::inputs::Inputs;
 use crate::rules::Pass;
 use crate::rules::task::placement_admits;
 use crate::rules::volumes::changes::operation;
@@ -16,16 +16,16 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 /// A node with a whole copy is waited for this long, so that a reboot does not make the holder send everything again.
-const NODE_PATIENCE: Duration = Duration::from_secs(600);
+const NODE_GRACE: Duration = Duration::from_secs(600);
 
 /// The wait before a conversion is tried again, and the one after an attempt that has stopped the tasks.
 const CONVERSION_RETRY: Duration = Duration::from_secs(60);
 const CONVERSION_RETRY_AFTER_STOP: Duration = Duration::from_secs(3_600);
 
 /// Acts only while the holder says that it has the data: without a holder, the copies are all that there is.
-pub(super) fn plan(scene: &Scene<'_>, volume: &mut Volume, pass: &mut Pass) {
-    if scene.is_missing(volume) {
-        let (name, holder) = (&volume.name, scene.state.node_name(volume.node_id));
+pub(super) fn plan(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass) {
+    if inputs.is_missing(volume) {
+        let (name, holder) = (&volume.name, inputs.state.node_name(volume.node_id));
         volume.status.problem = Some(format!(
             "node `{holder}` does not have its data: use `shoal volume adopt`, `failover`, `restore` or `reset`, or have \
              the managers forget it with `shoal volume rm --cluster {name}@{holder}`"
@@ -37,20 +37,20 @@ pub(super) fn plan(scene: &Scene<'_>, volume: &mut Volume, pass: &mut Pass) {
         return;
     }
     let count = volume.policy.copies.as_ref().map_or(0, |it| usize::from(it.count));
-    let is_held = scene.held(volume).is_some() && !volume.status.awaits_data;
-    let Some(holder) = scene.state.ready_node(volume.node_id).filter(|_| is_held) else { return };
+    let is_held = inputs.held(volume).is_some() && !volume.status.awaits_data;
+    let Some(holder) = inputs.state.ready_node(volume.node_id).filter(|_| is_held) else { return };
     let done = match volume.status.layout {
-        Layout::Directory => convert(scene, volume, holder, pass),
-        Layout::Btrfs => choose(scene, volume, count, pass),
+        Layout::Directory => convert(inputs, volume, holder, pass),
+        Layout::Btrfs => choose(inputs, volume, count, pass),
     };
     volume.status.problem = done.err().or_else(|| {
-        let why = scene.held(volume)?.freeze_problem.as_ref()?;
+        let why = inputs.held(volume)?.freeze_problem.as_ref()?;
         Some(format!("its copies are not of one instant with those of its group: {why}"))
     });
 }
 
 fn convert(
-    scene: &Scene<'_>,
+    inputs: &Inputs<'_>,
     volume: &mut Volume,
     holder: &Node,
     pass: &mut Pass,
@@ -61,7 +61,7 @@ fn convert(
     {
         let wait =
             if last.stopped_for.is_zero() { CONVERSION_RETRY } else { CONVERSION_RETRY_AFTER_STOP };
-        let left = wait.saturating_sub(scene.now.since(last.at));
+        let left = wait.saturating_sub(inputs.now.since(last.at));
         if !left.is_zero() {
             pass.wake_after(left);
             let why = last.error.as_deref().unwrap_or("its data is still a plain directory");
@@ -72,19 +72,20 @@ fn convert(
             ));
         }
     }
-    volume.status.operation = Some(operation(scene.new_id(), Source::Holder, holder.id, scene.now));
+    volume.status.operation =
+        Some(operation(inputs.new_id(), Source::Holder, holder.id, inputs.now));
     Ok(())
 }
 
 fn choose(
-    scene: &Scene<'_>,
+    inputs: &Inputs<'_>,
     volume: &mut Volume,
     count: usize,
     pass: &mut Pass,
 ) -> Result<(), String> {
     let (mut good, mut poor): (Vec<_>, Vec<_>) =
-        volume.status.copies.iter().cloned().partition(|copy| is_good(scene, volume, copy, pass));
-    let meeting = meeting_nodes(scene, volume, &good);
+        volume.status.copies.iter().cloned().partition(|copy| is_good(inputs, volume, copy, pass));
+    let meeting = meeting_nodes(inputs, volume, &good);
     // A copy on another node makes way for one that the whole group can fail over to.
     good.sort_by_key(|copy| (!meeting.contains(&copy.node_id), Reverse(copy.as_of)));
     let in_place = good.iter().filter(|copy| meeting.contains(&copy.node_id)).count();
@@ -101,15 +102,15 @@ fn choose(
         let is_free = |node: &Node| {
             node.id != volume.node_id && good.iter().chain(&poor).all(|it| it.node_id != node.id)
         };
-        let free = scene.state.nodes().filter(|node| is_free(node));
+        let free = inputs.state.nodes().filter(|node| is_free(node));
         let (mut able, unable): (Vec<_>, Vec<_>) =
-            free.map(|node| (node, check_new(scene, volume, node))).partition(|it| it.1.is_ok());
-        let others = companions(scene.state, volume);
+            free.map(|node| (node, check_new(inputs, volume, node))).partition(|it| it.1.is_ok());
+        let others = companions(inputs.state, volume);
         able.sort_by_cached_key(|(node, _)| {
             // After a failover the backups have to go on there.
             let mut all = others.iter().copied().chain([&*volume]);
             let ends_backups = all.any(|member| lacks_programs(member, &Source::Copy, node));
-            (!meeting.contains(&node.id), ends_backups, rank(scene.state, &others, node))
+            (!meeting.contains(&node.id), ends_backups, rank(inputs.state, &others, node))
         });
         let new = able.iter().map(|(node, _)| StandbyCopy {
             node_id: node.id,
@@ -119,8 +120,8 @@ fn choose(
         });
         good.extend(new.take(count - good.len()));
         if good.len() < count {
-            let present = poor.iter().filter_map(|copy| scene.state.node(copy.node_id));
-            let present = present.filter_map(|node| check_new(scene, volume, node).err());
+            let present = poor.iter().filter_map(|copy| inputs.state.node(copy.node_id));
+            let present = present.filter_map(|node| check_new(inputs, volume, node).err());
             let why = summary(present.chain(unable.into_iter().filter_map(|it| it.1.err())));
             lack = Err(format!("there are nodes for {} of its {count} copies: {why}", good.len()));
         }
@@ -138,37 +139,37 @@ fn choose(
 
 /// The nodes on which the copies of the volume's group meet, as far as this volume can have one there. They are those of
 /// the member with the most copies, which itself chooses freely.
-fn meeting_nodes(scene: &Scene<'_>, volume: &Volume, good: &[StandbyCopy]) -> Vec<NodeId> {
+fn meeting_nodes(inputs: &Inputs<'_>, volume: &Volume, good: &[StandbyCopy]) -> Vec<NodeId> {
     let weight =
         |member: &Volume| (member.policy.copies.as_ref().map(|copies| copies.count), member.id);
-    let first = group::others(scene.state, volume).into_iter().max_by_key(|other| weight(other));
+    let first = group::others(inputs.state, volume).into_iter().max_by_key(|other| weight(other));
     let Some(first) = first.filter(|first| weight(first) > weight(volume)) else {
         return Vec::new();
     };
     let is_possible = |id: &NodeId| {
         let is_able =
-            |node: &Node| node.id != volume.node_id && check_new(scene, volume, node).is_ok();
+            |node: &Node| node.id != volume.node_id && check_new(inputs, volume, node).is_ok();
         good.iter().any(|copy| copy.node_id == *id)
-            || scene.state.node(*id).is_some_and(|node| is_able(node))
+            || inputs.state.node(*id).is_some_and(|node| is_able(node))
     };
     first.status.copies.iter().map(|copy| copy.node_id).filter(is_possible).collect()
 }
 
 /// Whether a copy is on a node to which the volume could fail over, now or soon.
-fn is_good(scene: &Scene<'_>, volume: &Volume, copy: &StandbyCopy, pass: &mut Pass) -> bool {
-    let patience = if copy.as_of.is_some() { NODE_PATIENCE } else { Duration::ZERO };
-    match scene.patience_left(copy.node_id, patience) {
+fn is_good(inputs: &Inputs<'_>, volume: &Volume, copy: &StandbyCopy, pass: &mut Pass) -> bool {
+    let grace = if copy.as_of.is_some() { NODE_GRACE } else { Duration::ZERO };
+    match inputs.grace_left(copy.node_id, grace) {
         Some(Duration::ZERO) => return false,
         Some(left) => pass.wake_after(left),
         None => {}
     }
-    scene.state.node(copy.node_id).is_some_and(|node| check_node(scene, volume, node).is_ok())
+    inputs.state.node(copy.node_id).is_some_and(|node| check_node(inputs, volume, node).is_ok())
 }
 
-fn check_new(scene: &Scene<'_>, volume: &Volume, node: &Node) -> Result<(), String> {
-    check_node(scene, volume, node)?;
+fn check_new(inputs: &Inputs<'_>, volume: &Volume, node: &Node) -> Result<(), String> {
+    check_node(inputs, volume, node)?;
     match node.disk_shortage() {
-        _ if !scene.answers(node.id) => {
+        _ if !inputs.answers(node.id) => {
             Err(format!("node `{}` does not answer", node.display_name()))
         }
         Some(shortage) => Err(format!("node `{}` is {shortage}", node.display_name())),
@@ -177,25 +178,25 @@ fn check_new(scene: &Scene<'_>, volume: &Volume, node: &Node) -> Result<(), Stri
 }
 
 /// A node gets no data of a service that may not run on it.
-fn check_node(scene: &Scene<'_>, volume: &Volume, node: &Node) -> Result<(), String> {
+fn check_node(inputs: &Inputs<'_>, volume: &Volume, node: &Node) -> Result<(), String> {
     if node.spec.availability == Availability::Drain {
         return Err(format!("node `{}` is drained", node.display_name()));
     }
     if let Some(service) =
-        services(scene, volume).find(|it| !placement_admits(node, &it.spec.task.placement))
+        services(inputs, volume).find(|it| !placement_admits(node, &it.spec.task.placement))
     {
         let (place, service) = (node.display_name(), &service.spec.name);
         return Err(format!(
             "node `{place}` does not satisfy the constraints of service `{service}`"
         ));
     }
-    check_storage(scene.state, volume, node)
+    check_storage(inputs.state, volume, node)
 }
 
 fn services<'a>(
-    scene: &Scene<'a>,
+    inputs: &Inputs<'a>,
     volume: &'a Volume,
 ) -> impl Iterator<Item = &'a Service> + use<'a> {
-    let state = scene.state;
+    let state = inputs.state;
     volume.bound_slots.iter().filter_map(move |slot| state.service(slot.service_id).map(|it| &**it))
 }

@@ -1,7 +1,7 @@
 //! Automatic failover: fences the volume's tasks in place, arms it once the holder has acknowledged that, and begins it once
 //! the fence has run out. See docs/explanations/task-model.md.
 
-use super::scene::Scene;
+use super::inputs::Inputs;
 use crate::rules::Pass;
 use crate::rules::orchestrator::{DownNodes, NodePresence};
 use crate::rules::volumes::failover::automatic;
@@ -15,10 +15,10 @@ const RETRY: Duration = Duration::from_secs(5);
 
 /// The task with the fence that its volumes ask for, if it has another.
 ///
-/// The record follows what the node can know. A holder that falls silent before it has acknowledged the fence may run the
-/// task for ever, and one that has not heard of the end of failover still stops it.
-pub(super) fn refenced(scene: &Scene<'_>, task: &Task) -> Option<Task> {
-    let state = scene.state;
+/// The record follows what the node can know. A holder that falls silent before it has acknowledged the fence may run
+/// the task for ever, and a holder that has not learnt that failover was turned off still stops it.
+pub(super) fn refenced(inputs: &Inputs<'_>, task: &Task) -> Option<Task> {
+    let state = inputs.state;
     let (node, service) = (state.node(task.node_id?)?, state.service(task.service_id)?);
     let local = || state.volumes_of(task).filter(|volume| volume.has_local_data());
     let on_partition = if local().any(|volume| volume.status.is_failover_armed) {
@@ -26,45 +26,46 @@ pub(super) fn refenced(scene: &Scene<'_>, task: &Task) -> Option<Task> {
     } else if state.fails_over(task) {
         match node.is_down() {
             true => state.own_on_partition(service, task),
-            false if scene.answers(node.id) => OnPartition::Stop,
+            false if inputs.answers(node.id) => OnPartition::Stop,
             false => return None,
         }
     } else {
-        let has_heard = local().all(|volume| scene.held(volume).is_some_and(|it| !it.is_fenced));
+        let knows_of_the_end =
+            local().all(|volume| inputs.held(volume).is_some_and(|it| !it.is_fenced));
         // An older task has the fence of its own spec, and an update replaces it.
-        let is_free = has_heard && task.spec_version >= service.spec_version;
+        let is_free = knows_of_the_end && task.spec_version >= service.spec_version;
         let own = state.own_on_partition(service, task);
         (is_free && own == OnPartition::Keep).then_some(own)?
     };
     (on_partition != task.on_partition).then(|| Task { on_partition, ..task.clone() })
 }
 
-pub(super) fn arm(scene: &Scene<'_>, volume: &mut Volume) {
-    if let Some(held) = scene.held(volume).filter(|_| scene.answers(volume.node_id)) {
+pub(super) fn arm(inputs: &Inputs<'_>, volume: &mut Volume) {
+    if let Some(held) = inputs.held(volume).filter(|_| inputs.answers(volume.node_id)) {
         volume.status.is_failover_armed = held.is_fenced
             && volume.failover_within().is_some()
-            && scene.state.volume_tasks(volume.id).all(|it| it.on_partition == OnPartition::Stop);
+            && inputs.state.volume_tasks(volume.id).all(|it| it.on_partition == OnPartition::Stop);
     }
 }
 
 /// The operations of the failover that is due now for this volume, and for those that go with it.
 pub(super) fn begin(
-    scene: &Scene<'_>,
+    inputs: &Inputs<'_>,
     volume: &Volume,
     pass: &mut Pass,
 ) -> Vec<(VolumeId, Operation)> {
     // A holder that was removed is no longer counted, so its fence may not have run out.
-    if !scene.down_for.contains_key(&volume.node_id) {
+    if !inputs.down_for.contains_key(&volume.node_id) {
         return Vec::new();
     }
-    let Ok(failover) = automatic(scene.state, volume, scene.now) else { return Vec::new() };
+    let Ok(failover) = automatic(inputs.state, volume, inputs.now) else { return Vec::new() };
     let is_pending = |task: &Task| task.desired <= TaskState::Running && task.node_id.is_none();
-    let is_awaited = scene.state.volume_claimants(volume).iter().any(|(_, task)| is_pending(task));
-    if !failover.parts.iter().all(|part| is_given_up(scene, part.volume, pass)) || !is_awaited {
+    let is_awaited = inputs.state.volume_claimants(volume).iter().any(|(_, task)| is_pending(task));
+    if !failover.parts.iter().all(|part| is_given_up(inputs, part.volume, pass)) || !is_awaited {
         return Vec::new();
     }
     let begun = failover.parts.iter().map(|part| {
-        let operation = failover.operation(part, scene.new_id(), scene.now);
+        let operation = failover.operation(part, inputs.new_id(), inputs.now);
         (part.volume.id, Operation { is_holder_off: true, ..operation })
     });
     begun.collect()
@@ -72,8 +73,8 @@ pub(super) fn begin(
 
 /// Whether no task on the holder runs or will ever start again. A task that is unwanted in the store can't start again,
 /// because its node learns of that before it gets a new lease.
-fn is_given_up(scene: &Scene<'_>, volume: &Volume, pass: &mut Pass) -> bool {
-    let state = scene.state;
+fn is_given_up(inputs: &Inputs<'_>, volume: &Volume, pass: &mut Pass) -> bool {
+    let state = inputs.state;
     let claimants = state.volume_claimants(volume);
     let fences = claimants.iter().map(|(service, task)| {
         let fenced = Task {
@@ -81,7 +82,7 @@ fn is_given_up(scene: &Scene<'_>, volume: &Volume, pass: &mut Pass) -> bool {
             on_partition: OnPartition::Stop,
             ..Task::clone(task)
         };
-        match DownNodes::new(state, service, scene.now, scene.down_for).of(&fenced) {
+        match DownNodes::new(state, service, inputs.now, inputs.down_for).of(&fenced) {
             NodePresence::Lost => Duration::ZERO,
             NodePresence::Awaited(left) => left,
             NodePresence::Present => RETRY,
@@ -92,7 +93,7 @@ fn is_given_up(scene: &Scene<'_>, volume: &Volume, pass: &mut Pass) -> bool {
         .last_operation
         .iter()
         .filter(|it| it.source == Source::Copy && it.error.is_some());
-    let left = fences.chain(failed.map(|it| RETRY.saturating_sub(scene.now.since(it.at)))).max();
+    let left = fences.chain(failed.map(|it| RETRY.saturating_sub(inputs.now.since(it.at)))).max();
     if let Some(left) = left.filter(|left| !left.is_zero()) {
         pass.wake_after(left);
         return false;

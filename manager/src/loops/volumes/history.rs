@@ -1,13 +1,13 @@
 //! Keeps the record of the backups that a volume has made, against which a restore checks a repository.
 
-use super::scene::Scene;
+use super::inputs::Inputs;
 use shoal_model::volume::Source;
 use shoal_model::volume::history::{BackupHistory, KnownBackup, Origin};
 use shoal_model::{Volume, level};
 
 /// `stored` is the volume as it was before this pass.
-pub(super) fn record(scene: &Scene<'_>, stored: &Volume, volume: &mut Volume) {
-    if scene.state.feature_level() < level::V0_2 {
+pub(super) fn record(inputs: &Inputs<'_>, stored: &Volume, volume: &mut Volume) {
+    if inputs.state.feature_level() < level::V0_2 {
         return;
     }
     let mut history = stored.backup_history();

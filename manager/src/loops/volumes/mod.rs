@@ -9,9 +9,9 @@ mod copies;
 mod disks;
 mod failover;
 mod history;
+mod inputs;
 mod operation;
 mod rehearsals;
-mod scene;
 mod status;
 
 use super::silence::Silence;
@@ -23,7 +23,7 @@ use crate::runner::Reconciler;
 use crate::store::{Change, Entity, State, slot_of};
 use crate::volume_feeds::VolumeFeeds;
 use disks::Disks;
-use scene::Scene;
+use inputs::Inputs;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::volume::Operation;
 use shoal_model::volume::found::FoundData;
@@ -56,7 +56,7 @@ impl VolumeLoop {
     /// Takes the whole reports of a node in place of its last ones.
     pub(super) fn hear(&mut self, node_id: NodeId, reports: Arc<NodeReports>) {
         let before = self.reports.remove(&node_id).unwrap_or_default();
-        let news = reports.iter().filter(|(id, heard)| before.get(*id) != Some(*heard));
+        let news = reports.iter().filter(|(id, report)| before.get(*id) != Some(*report));
         self.dirty.extend(news.map(|(id, _)| *id));
         if !reports.is_empty() {
             self.reports.insert(node_id, reports);
@@ -93,26 +93,26 @@ impl VolumeLoop {
 }
 
 /// Decides about one volume. `failover` is its part in a failover that begins in this pass.
-fn plan_volume(scene: &Scene<'_>, stored: &Volume, failover: Option<Operation>) -> Pass {
+fn plan_volume(inputs: &Inputs<'_>, stored: &Volume, failover: Option<Operation>) -> Pass {
     let (mut volume, mut pass) = (stored.clone(), Pass::default());
-    status::take_reports(scene, &mut volume);
-    status::settle_doubt(scene, &mut volume);
-    status::note_group(scene, &mut volume);
-    status::settle_former(scene, &mut volume, &mut pass);
-    failover::arm(scene, &mut volume);
+    status::take_reports(inputs, &mut volume);
+    status::settle_doubt(inputs, &mut volume);
+    status::note_group(inputs, &mut volume);
+    status::settle_former(inputs, &mut volume, &mut pass);
+    failover::arm(inputs, &mut volume);
     if stored.status.operation.is_some() {
-        operation::advance(scene, &mut volume, &mut pass);
+        operation::advance(inputs, &mut volume, &mut pass);
     } else if failover.is_some() {
         volume.status.operation = failover;
     } else {
-        status::follow_declaration(scene, &mut volume);
-        copies::plan(scene, &mut volume, &mut pass);
+        status::follow_declaration(inputs, &mut volume);
+        copies::plan(inputs, &mut volume, &mut pass);
     }
     if stored.status.doubt.is_none() {
-        backups::plan(scene, &mut volume, &mut pass);
-        history::record(scene, stored, &mut volume);
-        checks::plan(scene, &mut volume, &mut pass);
-        rehearsals::plan(scene, &mut volume, &mut pass);
+        backups::plan(inputs, &mut volume, &mut pass);
+        history::record(inputs, stored, &mut volume);
+        checks::plan(inputs, &mut volume, &mut pass);
+        rehearsals::plan(inputs, &mut volume, &mut pass);
     }
     if volume != *stored {
         log_operation(stored, &volume);
@@ -134,9 +134,9 @@ fn set_alarm(
 }
 
 /// Decides about a volume on shared storage, a device or a plugin. It can have one writer, and no more than that.
-fn plan_foreign(scene: &Scene<'_>, stored: &Volume) -> Option<StoreAction> {
+fn plan_foreign(inputs: &Inputs<'_>, stored: &Volume) -> Option<StoreAction> {
     let mut volume = stored.clone();
-    status::follow_declaration(scene, &mut volume);
+    status::follow_declaration(inputs, &mut volume);
     (volume != *stored && !volume.policy.needs_local_data()).then(|| update(volume))
 }
 
@@ -193,13 +193,13 @@ impl Reconciler for VolumeLoop {
     fn plan(&mut self, state: &State, now: Moment, ids: &dyn IdSource) -> Pass {
         let mut due = self.take_due(now.elapsed);
         let down_for = self.silence.watch(state, now.elapsed);
-        let scene =
-            Scene { state, now: now.wall, down_for: &down_for, reports: &self.reports, ids };
+        let inputs =
+            Inputs { state, now: now.wall, down_for: &down_for, reports: &self.reports, ids };
         let mut failovers = BTreeMap::new();
         for volume in due.iter().filter_map(|id| state.volume(*id)) {
             let mut own = Pass::default();
             if !failovers.contains_key(&volume.id) {
-                failovers.extend(failover::begin(&scene, volume, &mut own));
+                failovers.extend(failover::begin(&inputs, volume, &mut own));
             }
             set_alarm(&mut self.alarms, volume.id, now, own.wake_after);
         }
@@ -207,14 +207,14 @@ impl Reconciler for VolumeLoop {
         let (mut refenced, mut actions) = (BTreeMap::new(), Vec::new());
         for volume in due.iter().filter_map(|id| state.volume(*id)) {
             if !volume.has_local_data() {
-                actions.extend(plan_foreign(&scene, volume));
+                actions.extend(plan_foreign(&inputs, volume));
                 continue;
             }
             let tasks = state.volume_tasks(volume.id);
             refenced.extend(
-                tasks.filter_map(|task| Some((task.id, failover::refenced(&scene, task)?))),
+                tasks.filter_map(|task| Some((task.id, failover::refenced(&inputs, task)?))),
             );
-            let own = plan_volume(&scene, volume, failovers.remove(&volume.id));
+            let own = plan_volume(&inputs, volume, failovers.remove(&volume.id));
             actions.extend(own.actions);
             set_alarm(&mut self.alarms, volume.id, now, own.wake_after);
             self.busy.extend(volume.status.operation.as_ref().map(|_| volume.id));
@@ -222,7 +222,7 @@ impl Reconciler for VolumeLoop {
                 self.copied.insert(volume.id);
             }
         }
-        backups::take_groups_along(&scene, &mut actions);
+        backups::take_groups_along(&inputs, &mut actions);
         actions.extend(self.disks.plan(state));
         // A task is written whole, and so before any action that changes its version.
         let refenced =

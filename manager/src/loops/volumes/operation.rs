@@ -1,7 +1,7 @@
 //! The steps of an operation. Tasks stop only once the new data is staged, and anything that goes wrong before the switch
 //! gives the operation up, which opens the volume again on its holder.
 
-use super::scene::Scene;
+use super::inputs::Inputs;
 use crate::rules::Pass;
 use crate::rules::task::orphan;
 use crate::rules::volumes::changes::{end_operation, forget_history};
@@ -15,22 +15,22 @@ use shoal_model::volume::{Fate, Operation, Source, Step};
 use shoal_model::{NodeId, TaskState, Volume, level};
 use std::time::Duration;
 
-/// Nodes report their own failures. The last difference is given up without that only when it takes longer than this,
-/// and than reading the whole volume from a slow disk.
+/// Nodes report their own failures. Without such a report, the final transfer is given up only after this time plus the
+/// time for reading the whole volume from a slow disk.
 const FINISH_TIME_MIN: Duration = Duration::from_secs(120);
 const SLOW_DISK_BYTES_PER_S: u64 = 10 << 20;
 
-pub(super) fn advance(scene: &Scene<'_>, volume: &mut Volume, pass: &mut Pass) {
+pub(super) fn advance(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass) {
     let Some(mut operation) = volume.status.operation.clone() else { return };
     if operation.step == Step::Activating {
         volume.status.problem =
-            failure(scene, volume, volume.node_id).filter(|_| volume.status.awaits_data);
+            failure(inputs, volume, volume.node_id).filter(|_| volume.status.awaits_data);
         if !volume.status.awaits_data {
-            end_operation(volume, None, scene.now);
+            end_operation(volume, None, inputs.now);
         }
         return;
     }
-    let others = mates(scene.state, volume);
+    let others = mates(inputs.state, volume);
     // Volumes that tasks mount together stop and switch together.
     let is_fellow = |it: &Operation| {
         it.step < Step::Activating
@@ -42,40 +42,42 @@ pub(super) fn advance(scene: &Scene<'_>, volume: &mut Volume, pass: &mut Pass) {
         .copied()
         .filter(|it| it.status.operation.as_ref().is_some_and(is_fellow))
         .collect();
-    let checked = check(scene, volume, &others, pass)
-        .and_then(|()| check_fellows(scene, volume, &operation, &fellows, pass));
+    let checked = check(inputs, volume, &others, pass)
+        .and_then(|()| check_fellows(inputs, volume, &operation, &fellows, pass));
     // A pass can be split into several entries. Once one volume has switched, the others must follow.
     let must_follow =
-        may_switch(scene, volume) && others.iter().any(|other| has_switched(other, &operation));
+        may_switch(inputs, volume) && others.iter().any(|other| has_switched(other, &operation));
     if let (Err(reason), false) = (checked, must_follow) {
-        return end_operation(volume, Some(reason), scene.now);
+        return end_operation(volume, Some(reason), inputs.now);
     }
-    operation.is_holder_off &= must_follow || !scene.answers(volume.node_id);
+    operation.is_holder_off &= must_follow || !inputs.answers(volume.node_id);
     volume.status.operation = Some(operation.clone());
-    // The store has closed the volume before this pass, so no task can be assigned behind those that are stopped here.
+    // The store has closed the volume before this pass, so no new task can be assigned after the present ones are
+    // stopped here.
     if volume.is_closed() {
         let wanted =
-            scene.state.volume_tasks(volume.id).filter(|it| it.desired <= TaskState::Running);
+            inputs.state.volume_tasks(volume.id).filter(|it| it.desired <= TaskState::Running);
         let stops = wanted
             .map(|it| StoreAction::SetDesired { task_id: it.id, desired: TaskState::Shutdown });
         pass.actions.extend(stops);
     }
     let all: Vec<&Volume> = fellows.into_iter().chain([&*volume]).collect();
-    let is_heard = scene.answers(operation.target)
-        && (operation.is_holder_off || scene.answers(volume.node_id));
-    if is_heard && all.iter().all(|it| may_switch(scene, it)) {
+    let nodes_answer = inputs.answers(operation.target)
+        && (operation.is_holder_off || inputs.answers(volume.node_id));
+    if nodes_answer && all.iter().all(|it| may_switch(inputs, it)) {
         let is_failover = all
             .iter()
             .filter_map(|it| it.status.operation.as_ref())
             .any(|it| it.source == Source::Copy);
         if is_failover && operation.source != Source::Holder {
-            note_failover(scene, volume, &operation);
+            note_failover(inputs, volume, &operation);
         }
-        return switch(scene, volume, operation, pass);
+        return switch(inputs, volume, operation, pass);
     }
-    let has_tasks = scene.state.volume_user(volume).is_some();
-    if operation.step == Step::Staging && is_heard && all.iter().all(|it| is_staged(scene, it)) {
-        (operation.step, operation.stopped_at) = (Step::Stopping, Some(scene.now));
+    let has_tasks = inputs.state.volume_user(volume).is_some();
+    if operation.step == Step::Staging && nodes_answer && all.iter().all(|it| is_staged(inputs, it))
+    {
+        (operation.step, operation.stopped_at) = (Step::Stopping, Some(inputs.now));
     } else if operation.step == Step::Stopping && operation.source == Source::Holder && !has_tasks {
         operation.step = Step::Finishing;
     }
@@ -84,20 +86,20 @@ pub(super) fn advance(scene: &Scene<'_>, volume: &mut Volume, pass: &mut Pass) {
 
 /// Checks that the volume's own operation can go on.
 fn check(
-    scene: &Scene<'_>,
+    inputs: &Inputs<'_>,
     volume: &Volume,
     others: &[&Volume],
     pass: &mut Pass,
 ) -> Result<(), String> {
     let Some(operation) = &volume.status.operation else { return Ok(()) };
-    check_nodes(scene, volume, operation)?;
-    check_company(scene, volume, operation, others)?;
-    check_time(scene, volume, operation, pass)
+    check_nodes(inputs, volume, operation)?;
+    check_company(inputs, volume, operation, others)?;
+    check_time(inputs, volume, operation, pass)
 }
 
 /// The operations of one request are given up in the same pass, so that none of them switches without the others.
 fn check_fellows(
-    scene: &Scene<'_>,
+    inputs: &Inputs<'_>,
     volume: &Volume,
     operation: &Operation,
     fellows: &[&Volume],
@@ -107,7 +109,7 @@ fn check_fellows(
         other.started_at == operation.started_at && !is_conversion(volume, operation)
     };
     for fellow in fellows.iter().filter(|it| it.status.operation.as_ref().is_some_and(is_bound)) {
-        check(scene, fellow, &[], pass).map_err(|why| stays(fellow, Some(&why)))?;
+        check(inputs, fellow, &[], pass).map_err(|why| stays(fellow, Some(&why)))?;
     }
     Ok(())
 }
@@ -127,20 +129,20 @@ fn has_switched(other: &Volume, operation: &Operation) -> bool {
     own.is_some_and(|own| own.step == Step::Activating && own.started_at == operation.started_at)
 }
 
-fn failure(scene: &Scene<'_>, volume: &Volume, node_id: NodeId) -> Option<String> {
-    match scene.progress(volume, node_id)? {
+fn failure(inputs: &Inputs<'_>, volume: &Volume, node_id: NodeId) -> Option<String> {
+    match inputs.progress(volume, node_id)? {
         Progress::Failed(reason) => {
-            Some(format!("node `{}`: {reason}", scene.state.node_name(node_id)))
+            Some(format!("node `{}`: {reason}", inputs.state.node_name(node_id)))
         }
         Progress::Staged | Progress::Finished => None,
     }
 }
 
 /// Checks that the nodes can still do their parts. `--node-is-off` is ignored once the holder answers again.
-fn check_nodes(scene: &Scene<'_>, volume: &Volume, operation: &Operation) -> Result<(), String> {
-    let (state, holder) = (scene.state, volume.node_id);
+fn check_nodes(inputs: &Inputs<'_>, volume: &Volume, operation: &Operation) -> Result<(), String> {
+    let (state, holder) = (inputs.state, volume.node_id);
     if let Some(reason) =
-        failure(scene, volume, operation.target).or_else(|| failure(scene, volume, holder))
+        failure(inputs, volume, operation.target).or_else(|| failure(inputs, volume, holder))
     {
         return Err(reason);
     }
@@ -148,7 +150,7 @@ fn check_nodes(scene: &Scene<'_>, volume: &Volume, operation: &Operation) -> Res
     {
         state.volume_credentials(repository)?;
     }
-    if operation.is_holder_off && scene.answers(holder) && operation.source == Source::Copy {
+    if operation.is_holder_off && inputs.answers(holder) && operation.source == Source::Copy {
         return Err(format!(
             "node `{}` is back, with newer data than the copy",
             state.node_name(holder)
@@ -165,7 +167,7 @@ fn check_nodes(scene: &Scene<'_>, volume: &Volume, operation: &Operation) -> Res
 /// No operation goes on once that of a volume beside it has failed. A move must leave none of these behind, and must not
 /// stop tasks that could not start again.
 fn check_company(
-    scene: &Scene<'_>,
+    inputs: &Inputs<'_>,
     volume: &Volume,
     operation: &Operation,
     others: &[&Volume],
@@ -185,26 +187,28 @@ fn check_company(
         }
     }
     // A shortage that passes during a long copy does not matter.
-    match scene.state.ready_node(operation.target).filter(|_| is_move && is_staged(scene, volume)) {
-        Some(target) => check_tasks(scene.state, volume, target),
+    match inputs.state.ready_node(operation.target).filter(|_| is_move && is_staged(inputs, volume))
+    {
+        Some(target) => check_tasks(inputs.state, volume, target),
         None => Ok(()),
     }
 }
 
 fn check_time(
-    scene: &Scene<'_>,
+    inputs: &Inputs<'_>,
     volume: &Volume,
     operation: &Operation,
     pass: &mut Pass,
 ) -> Result<(), String> {
-    let is_late = operation.step == Step::Finishing && !may_switch(scene, volume);
+    let is_late = operation.step == Step::Finishing && !may_switch(inputs, volume);
     let Some(stopped_at) = operation.stopped_at.filter(|_| is_late) else { return Ok(()) };
-    let claimants = scene.state.volume_claimants(volume).into_iter();
-    let grace = claimants.filter_map(|(_, task)| task.spec.container.stop_grace_period_ns).max();
+    let claimants = inputs.state.volume_claimants(volume).into_iter();
+    let stop_grace =
+        claimants.filter_map(|(_, task)| task.spec.container.stop_grace_period_ns).max();
     let reading =
         Duration::from_secs(volume.status.size_bytes.unwrap_or(0) / SLOW_DISK_BYTES_PER_S);
-    let limit = FINISH_TIME_MIN + reading + Duration::from_nanos(grace.unwrap_or(0));
-    let left = limit.saturating_sub(scene.now.since(stopped_at));
+    let limit = FINISH_TIME_MIN + reading + Duration::from_nanos(stop_grace.unwrap_or(0));
+    let left = limit.saturating_sub(inputs.now.since(stopped_at));
     if left.is_zero() {
         return Err(format!("the last difference did not arrive within {} s", limit.as_secs()));
     }
@@ -212,20 +216,20 @@ fn check_time(
     Ok(())
 }
 
-fn is_staged(scene: &Scene<'_>, volume: &Volume) -> bool {
+fn is_staged(inputs: &Inputs<'_>, volume: &Volume) -> bool {
     volume.status.operation.as_ref().is_some_and(|it| {
         it.step > Step::Staging
             || matches!(
-                scene.progress(volume, it.target),
+                inputs.progress(volume, it.target),
                 Some(Progress::Staged | Progress::Finished)
             )
     })
 }
 
 /// Whether the target says that it has all of the new data, and no task can write to the old.
-fn may_switch(scene: &Scene<'_>, volume: &Volume) -> bool {
+fn may_switch(inputs: &Inputs<'_>, volume: &Volume) -> bool {
     let Some(operation) = &volume.status.operation else { return false };
-    let progress = scene.progress(volume, operation.target);
+    let progress = inputs.progress(volume, operation.target);
     match operation.source {
         Source::Holder => {
             operation.step == Step::Finishing && progress == Some(&Progress::Finished)
@@ -233,32 +237,32 @@ fn may_switch(scene: &Scene<'_>, volume: &Volume) -> bool {
         Source::Copy | Source::Backup { .. } | Source::Empty | Source::Local(_) => {
             operation.step == Step::Stopping
                 && matches!(progress, Some(Progress::Staged | Progress::Finished))
-                && (operation.is_holder_off || scene.state.volume_user(volume).is_none())
+                && (operation.is_holder_off || inputs.state.volume_user(volume).is_none())
         }
     }
 }
 
 /// Keeps the failover in `status` until somebody has seen it.
-fn note_failover(scene: &Scene<'_>, volume: &mut Volume, operation: &Operation) {
-    if scene.state.feature_level() < level::V0_2 {
+fn note_failover(inputs: &Inputs<'_>, volume: &mut Volume, operation: &Operation) {
+    if inputs.state.feature_level() < level::V0_2 {
         return;
     }
     let own = volume.whole_copy_on(operation.target).and_then(|copy| copy.as_of);
-    let as_of = instant(scene.state, volume, operation.target).map(|(_, as_of)| as_of).or(own);
+    let as_of = instant(inputs.state, volume, operation.target).map(|(_, as_of)| as_of).or(own);
     volume.status.unseen_failover =
-        Some(PastFailover { at: scene.now, from: volume.node_id, as_of });
+        Some(PastFailover { at: inputs.now, from: volume.node_id, as_of });
 }
 
 /// The tasks of a holder that is off are given up only now, so that an operation which fails never lets a new task start
 /// beside one of them.
-fn switch(scene: &Scene<'_>, volume: &mut Volume, operation: Operation, pass: &mut Pass) {
+fn switch(inputs: &Inputs<'_>, volume: &mut Volume, operation: Operation, pass: &mut Pass) {
     let reason = "its node is off, and its volume has gone to another";
-    let tasks = scene.state.volume_tasks(volume.id);
-    pass.actions.extend(tasks.flat_map(|task| orphan(task, scene.now, reason)));
+    let tasks = inputs.state.volume_tasks(volume.id);
+    pass.actions.extend(tasks.flat_map(|task| orphan(task, inputs.now, reason)));
     if !matches!(operation.source, Source::Holder | Source::Copy) {
-        forget_history(volume, scene.now);
+        forget_history(volume, inputs.now);
     }
-    let (next_epoch, rivals) = (volume.next_epoch(), rivals(scene, volume, &operation));
+    let (next_epoch, rivals) = (volume.next_epoch(), rivals(inputs, volume, &operation));
     let status = &mut volume.status;
     let is_same_data = operation.source == Source::Holder;
     let fate = if is_same_data { Fate::KeepUntilRun } else { Fate::Keep };
@@ -285,8 +289,8 @@ fn switch(scene: &Scene<'_>, volume: &mut Volume, operation: Operation, pass: &m
 }
 
 /// The newer data that the operator has decided against, where it still has the volume's name. Its nodes set it aside.
-fn rivals(scene: &Scene<'_>, volume: &Volume, operation: &Operation) -> Vec<FormerData> {
-    let in_use = stamps::conflicts(scene.state, volume).into_iter().filter(|(node, found)| {
+fn rivals(inputs: &Inputs<'_>, volume: &Volume, operation: &Operation) -> Vec<FormerData> {
+    let in_use = stamps::conflicts(inputs.state, volume).into_iter().filter(|(node, found)| {
         node.id != operation.target && !found.is_aside && found.name == volume.name
     });
     let former = in_use.filter_map(|(node, found)| {

@@ -1,6 +1,6 @@
 //! When a rehearsal is due, which node does it, and how it has ended.
 
-use super::scene::Scene;
+use super::inputs::Inputs;
 use crate::rules::Pass;
 use crate::rules::volumes::group;
 use crate::rules::volumes::rehearsal::Setup;
@@ -20,19 +20,19 @@ const WAIT_PERIOD: Duration = Duration::from_secs(2);
 /// For how long a rehearsal without a node waits for those whose state a new leader does not know yet.
 const NODES_WAIT_MAX: Duration = Duration::from_secs(60);
 
-pub(super) fn plan(scene: &Scene<'_>, volume: &mut Volume, pass: &mut Pass) {
+pub(super) fn plan(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass) {
     let Some(period) = volume.rehearsal_period() else {
         volume.status.rehearsals = Rehearsals::default();
         return;
     };
     if volume.status.backups.last_success.is_some() {
-        volume.status.rehearsals.since.get_or_insert(scene.now);
+        volume.status.rehearsals.since.get_or_insert(inputs.now);
     }
-    if volume.status.rehearsals.running.is_none() && is_due(scene, volume, period, pass) {
-        volume.status.rehearsals.running = Some(Rehearsal::new(scene.new_id(), scene.now));
+    if volume.status.rehearsals.running.is_none() && is_due(inputs, volume, period, pass) {
+        volume.status.rehearsals.running = Some(Rehearsal::new(inputs.new_id(), inputs.now));
     }
     let Some(mut running) = volume.status.rehearsals.running.clone() else { return };
-    let outcome = advance(scene, volume, &mut running, pass).transpose();
+    let outcome = advance(inputs, volume, &mut running, pass).transpose();
     let id = running.id;
     let rehearsals = &mut volume.status.rehearsals;
     rehearsals.running = outcome.is_none().then_some(running);
@@ -42,29 +42,29 @@ pub(super) fn plan(scene: &Scene<'_>, volume: &mut Volume, pass: &mut Pass) {
             rehearsals.last_failure = None;
         }
         Some(Err(reason)) => {
-            rehearsals.last_failure = Some(FailedRehearsal { id, at: scene.now, reason })
+            rehearsals.last_failure = Some(FailedRehearsal { id, at: inputs.now, reason })
         }
         None => {}
     }
 }
 
-fn is_due(scene: &Scene<'_>, volume: &Volume, period: Duration, pass: &mut Pass) -> bool {
+fn is_due(inputs: &Inputs<'_>, volume: &Volume, period: Duration, pass: &mut Pass) -> bool {
     let rehearsals = &volume.status.rehearsals;
     let Some(next) = next_time(rehearsals, period) else { return false };
     // A time that is further ahead than any wait is from a clock that was wrong.
-    let wait = next.since(scene.now);
+    let wait = next.since(inputs.now);
     if !wait.is_zero() && wait <= period + FIRST_DELAY {
         pass.wake_after(wait);
         return false;
     }
-    if is_scaled_away(scene, volume) {
+    if is_scaled_away(inputs, volume) {
         pass.wake_after(WAIT_PERIOD);
         return false;
     }
     let is_first = rehearsals.last_success.is_none() && rehearsals.last_failure.is_none();
     let is_busy = |member: &Volume| member.status.backups.wanted.is_some();
     let waits = is_first
-        && (is_busy(volume) || group::others(scene.state, volume).into_iter().any(is_busy));
+        && (is_busy(volume) || group::others(inputs.state, volume).into_iter().any(is_busy));
     if waits {
         pass.wake_after(WAIT_PERIOD);
     }
@@ -72,12 +72,12 @@ fn is_due(scene: &Scene<'_>, volume: &Volume, period: Duration, pass: &mut Pass)
 }
 
 /// Whether a service mounts the volume but has no task for it now. That is no failure of a backup, so the rehearsal waits.
-fn is_scaled_away(scene: &Scene<'_>, volume: &Volume) -> bool {
+fn is_scaled_away(inputs: &Inputs<'_>, volume: &Volume) -> bool {
     let mut services =
-        volume.bound_slots.iter().filter_map(|slot| scene.state.service(slot.service_id));
+        volume.bound_slots.iter().filter_map(|slot| inputs.state.service(slot.service_id));
     services.any(|service| {
         !service.pending_delete && service.spec.task.mount_of(&volume.name).is_some()
-    }) && scene.state.volume_claimants(volume).is_empty()
+    }) && inputs.state.volume_claimants(volume).is_empty()
 }
 
 fn next_time(rehearsals: &Rehearsals, period: Duration) -> Option<Timestamp> {
@@ -91,19 +91,19 @@ fn next_time(rehearsals: &Rehearsals, period: Duration) -> Option<Timestamp> {
 
 /// The proof once there is one, or why the rehearsal has failed.
 fn advance(
-    scene: &Scene<'_>,
+    inputs: &Inputs<'_>,
     volume: &Volume,
     running: &mut Rehearsal,
     pass: &mut Pass,
 ) -> Result<Option<Proof>, String> {
-    let state = scene.state;
+    let state = inputs.state;
     if let Some(node_id) = running.node_id {
-        let reported = scene.heard(volume, node_id).and_then(|heard| heard.rehearsal.as_ref());
+        let reported = inputs.report(volume, node_id).and_then(|report| report.rehearsal.as_ref());
         let unfit = match reported.filter(|(id, _)| *id == running.id).map(|(_, verdict)| verdict) {
             Some(Verdict::Passed(snapshot)) => {
-                let took = scene.now.since(running.started_at);
+                let took = inputs.now.since(running.started_at);
                 let snapshot = snapshot.clone();
-                return Ok(Some(Proof { id: running.id, at: scene.now, snapshot, node_id, took }));
+                return Ok(Some(Proof { id: running.id, at: inputs.now, snapshot, node_id, took }));
             }
             Some(Verdict::Failed(why)) => {
                 return Err(format!("on node `{}`: {why}", state.node_name(node_id)));
@@ -118,7 +118,7 @@ fn advance(
         running.node_id = None;
     }
     let is_unsettled = state.nodes().any(|node| node.status.state == NodeState::Unknown)
-        && scene.now.since(running.started_at) < NODES_WAIT_MAX;
+        && inputs.now.since(running.started_at) < NODES_WAIT_MAX;
     match Setup::of(state, volume)?.next_node(state, running) {
         Ok(node_id) => running.node_id = Some(node_id),
         Err(_) if is_unsettled => pass.wake_after(WAIT_PERIOD),

@@ -1,6 +1,6 @@
 //! Brings into a volume what its nodes report and what its services declare.
 
-use super::scene::Scene;
+use super::inputs::Inputs;
 use crate::rules::Pass;
 use crate::rules::task::in_rotation;
 use crate::rules::volumes::changes::{forget_history, keep_snapshots, set_policy};
@@ -16,9 +16,9 @@ const PROOF: Duration = Duration::from_secs(2);
 /// The most entries of former data that is set aside. Older ones stay on their nodes as ordinary volumes.
 const FORMER_KEPT_MAX: usize = 16;
 
-pub(super) fn take_reports(scene: &Scene<'_>, volume: &mut Volume) {
+pub(super) fn take_reports(inputs: &Inputs<'_>, volume: &mut Volume) {
     // In the first epoch a node takes any directory of that name for the data, but a restore is to replace that.
-    let held = scene.held(volume).filter(|_| volume.epoch > 1 || !volume.status.awaits_data);
+    let held = inputs.held(volume).filter(|_| volume.epoch > 1 || !volume.status.awaits_data);
     if let Some(held) = held {
         volume.materialized = true;
         volume.status.awaits_data = false;
@@ -26,9 +26,9 @@ pub(super) fn take_reports(scene: &Scene<'_>, volume: &mut Volume) {
         volume.status.size_bytes = held.size_bytes.or(volume.status.size_bytes);
     }
     let mut copies = std::mem::take(&mut volume.status.copies);
-    copies.retain(|copy| scene.state.node(copy.node_id).is_some());
+    copies.retain(|copy| inputs.state.node(copy.node_id).is_some());
     for copy in &mut copies {
-        let own = scene.heard(volume, copy.node_id).and_then(|it| it.copy.as_ref());
+        let own = inputs.report(volume, copy.node_id).and_then(|it| it.copy.as_ref());
         let mut problems = held.into_iter().flat_map(|it| &it.copy_problems);
         let sending =
             problems.find(|(id, _)| *id == copy.node_id).map(|(_, problem)| problem.clone());
@@ -41,15 +41,15 @@ pub(super) fn take_reports(scene: &Scene<'_>, volume: &mut Volume) {
         }
     }
     volume.status.copies = copies;
-    if scene.state.feature_level() >= level::V0_2 {
-        take_shortages(scene, volume);
+    if inputs.state.feature_level() >= level::V0_2 {
+        take_shortages(inputs, volume);
     }
 }
 
 /// A node that has not reported to this leader keeps its last word.
-fn take_shortages(scene: &Scene<'_>, volume: &mut Volume) {
-    let shortage_of = |node_id: NodeId| match scene.heard(volume, node_id) {
-        Some(heard) => Some((node_id, heard.shortage?)),
+fn take_shortages(inputs: &Inputs<'_>, volume: &mut Volume) {
+    let shortage_of = |node_id: NodeId| match inputs.report(volume, node_id) {
+        Some(report) => Some((node_id, report.shortage?)),
         None => volume.status.shortages.iter().find(|(known, _)| *known == node_id).copied(),
     };
     let standbys = volume.status.copies.iter().map(|copy| copy.node_id);
@@ -59,36 +59,39 @@ fn take_shortages(scene: &Scene<'_>, volume: &mut Volume) {
 }
 
 /// Ends the doubt about a recovered record, once the disks agree with it.
-pub(super) fn settle_doubt(scene: &Scene<'_>, volume: &mut Volume) {
+pub(super) fn settle_doubt(inputs: &Inputs<'_>, volume: &mut Volume) {
     let is_replaced = volume.status.operation.as_ref().is_some_and(|it| it.step < Step::Activating);
-    let Some(epoch) = confirmed_epoch(scene.state, volume).filter(|_| !is_replaced) else { return };
+    let Some(epoch) = confirmed_epoch(inputs.state, volume).filter(|_| !is_replaced) else {
+        return;
+    };
     volume.status.doubt = None;
     if std::mem::replace(&mut volume.epoch, epoch) != epoch {
         // The data may have been replaced in the epochs between.
-        forget_history(volume, scene.now);
+        forget_history(volume, inputs.now);
     }
 }
 
 /// Notes the volume's group, for its holder and for the time after its services.
-pub(super) fn note_group(scene: &Scene<'_>, volume: &mut Volume) {
-    if scene.state.feature_level() >= level::V0_2 {
-        let others = group::others(scene.state, volume);
+pub(super) fn note_group(inputs: &Inputs<'_>, volume: &mut Volume) {
+    if inputs.state.feature_level() >= level::V0_2 {
+        let others = group::others(inputs.state, volume);
         volume.status.together = others.iter().map(|other| other.id).collect();
     }
 }
 
 /// Follows what nodes do with their former data, and lets them remove what a move has left behind.
-pub(super) fn settle_former(scene: &Scene<'_>, volume: &mut Volume, pass: &mut Pass) {
+pub(super) fn settle_former(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass) {
     let mut former = std::mem::take(&mut volume.status.former);
     let has_run =
-        former.iter().any(|it| it.fate == Fate::KeepUntilRun) && has_run(scene, volume, pass);
+        former.iter().any(|it| it.fate == Fate::KeepUntilRun) && has_run(inputs, volume, pass);
     let mut is_seen = false;
     former.retain_mut(|data| {
         let was_aside = data.aside_as.is_some();
         if has_run && data.fate == Fate::KeepUntilRun {
             data.fate = Fate::Discard;
         }
-        let mut reported = scene.heard(volume, data.node_id).into_iter().flat_map(|it| &it.former);
+        let mut reported =
+            inputs.report(volume, data.node_id).into_iter().flat_map(|it| &it.former);
         match reported.find(|(epoch, _)| *epoch == data.epoch) {
             Some((_, name)) => {
                 data.aside_as.clone_from(name);
@@ -97,7 +100,7 @@ pub(super) fn settle_former(scene: &Scene<'_>, volume: &mut Volume, pass: &mut P
                 is_seen |= was_removed;
                 name.is_some()
             }
-            None => scene.state.node(data.node_id).is_some(),
+            None => inputs.state.node(data.node_id).is_some(),
         }
     });
     if former.len() > FORMER_KEPT_MAX
@@ -110,25 +113,26 @@ pub(super) fn settle_former(scene: &Scene<'_>, volume: &mut Volume, pass: &mut P
 }
 
 /// The record of a serving task last changed when it began to serve.
-fn has_run(scene: &Scene<'_>, volume: &Volume, pass: &mut Pass) -> bool {
-    let serving = scene.state.volume_tasks(volume.id).filter(|task| in_rotation(scene.state, task));
+fn has_run(inputs: &Inputs<'_>, volume: &Volume, pass: &mut Pass) -> bool {
+    let serving =
+        inputs.state.volume_tasks(volume.id).filter(|task| in_rotation(inputs.state, task));
     let left =
-        serving.map(|task| PROOF.saturating_sub(scene.now.since(task.meta.updated_at))).min();
+        serving.map(|task| PROOF.saturating_sub(inputs.now.since(task.meta.updated_at))).min();
     left.filter(|left| !left.is_zero()).into_iter().for_each(|left| pass.wake_after(left));
-    left == Some(Duration::ZERO) && scene.answers(volume.node_id)
+    left == Some(Duration::ZERO) && inputs.answers(volume.node_id)
 }
 
 /// Applies the parts of its services' declarations that have changed. What they leave out stays as it is.
-pub(super) fn follow_declaration(scene: &Scene<'_>, volume: &mut Volume) {
-    let declared = protection::declared(scene.state, volume);
+pub(super) fn follow_declaration(inputs: &Inputs<'_>, volume: &mut Volume) {
+    let declared = protection::declared(inputs.state, volume);
     let Some(declared) = declared.filter(|declared| *declared != volume.declared) else { return };
     let mut policy = protection::followed(&volume.policy, &volume.declared, &declared);
     // Copies may be all that is left. No file may take them away then.
-    let is_held = scene.held(volume).is_some() && scene.answers(volume.node_id);
+    let is_held = inputs.held(volume).is_some() && inputs.answers(volume.node_id);
     if policy.copies != volume.policy.copies && !is_held && volume.whole_copies().next().is_some() {
         return;
     }
-    keep_snapshots(scene.state, volume, &mut policy);
+    keep_snapshots(inputs.state, volume, &mut policy);
     volume.declared = declared;
-    set_policy(volume, policy, scene.now);
+    set_policy(volume, policy, inputs.now);
 }

@@ -1,7 +1,7 @@
 //! The records for proxies, and who gets them.
 
 use super::world::{create, network_id, node_id, route};
-use super::{Scene, task_key};
+use super::{Fixture, task_key};
 use shoal_model::certificate::{Certificate, Challenge, Order, Source};
 use shoal_model::cluster::Redacted;
 use shoal_model::command::Object;
@@ -11,64 +11,65 @@ use shoal_model::{CertificateId, Meta, TaskId, TaskState, Timestamp, codec};
 use std::collections::BTreeSet;
 
 /// Node 3 is an ingress node without any task. Service 1 has a route, and a task on node 1.
-fn scene() -> Scene {
-    let mut scene = Scene::with_two_networks();
-    assert!(scene.world.set_ingress(3, true));
-    settle(&mut scene);
-    assert_eq!(scene.told(3).proxy, ProxyRecords::default(), "there is no route yet");
-    assert!(scene.world.set_routes(1, vec![route(1, None)]));
-    settle(&mut scene);
-    scene
+fn fixture() -> Fixture {
+    let mut fixture = Fixture::with_two_networks();
+    assert!(fixture.world.set_ingress(3, true));
+    settle(&mut fixture);
+    assert_eq!(fixture.received(3).proxy, ProxyRecords::default(), "there is no route yet");
+    assert!(fixture.world.set_routes(1, vec![route(1, None)]));
+    settle(&mut fixture);
+    fixture
 }
 
-fn settle(scene: &mut Scene) {
+fn settle(fixture: &mut Fixture) {
     for number in 1..=3 {
-        scene.settle(number);
-        scene.assert_told(number);
+        fixture.settle(number);
+        fixture.assert_received(number);
     }
 }
 
 #[test]
 fn a_proxy_learns_the_networks_behind_its_routes_and_their_guards_only() {
-    let mut scene = scene();
-    let networks = |scene: &Scene| scene.told(3).networks.keys().copied().collect::<Vec<_>>();
-    assert_eq!(networks(&scene), [network_id(2)]);
-    assert!(scene.told(3).endpoints[&task_key(1)].in_rotation);
-    assert!(scene.told(1).nodes.contains_key(&node_id(3)));
-    assert_eq!([1, 2].map(|number| scene.told(number).routed.len()), [1, 0]);
-    assert!(scene.world.set_routes(1, vec![route(1, Some(2))]));
-    settle(&mut scene);
-    assert_eq!(networks(&scene), [network_id(2), network_id(3)]);
-    assert!(scene.world.set_routes(1, Vec::new()));
-    settle(&mut scene);
-    assert!(networks(&scene).is_empty() && scene.told(3).proxy.own.is_none());
+    let mut fixture = fixture();
+    let networks =
+        |fixture: &Fixture| fixture.received(3).networks.keys().copied().collect::<Vec<_>>();
+    assert_eq!(networks(&fixture), [network_id(2)]);
+    assert!(fixture.received(3).endpoints[&task_key(1)].in_rotation);
+    assert!(fixture.received(1).nodes.contains_key(&node_id(3)));
+    assert_eq!([1, 2].map(|number| fixture.received(number).routed.len()), [1, 0]);
+    assert!(fixture.world.set_routes(1, vec![route(1, Some(2))]));
+    settle(&mut fixture);
+    assert_eq!(networks(&fixture), [network_id(2), network_id(3)]);
+    assert!(fixture.world.set_routes(1, Vec::new()));
+    settle(&mut fixture);
+    assert!(networks(&fixture).is_empty() && fixture.received(3).proxy.own.is_none());
 }
 
 #[test]
 fn the_node_of_a_task_learns_the_ingress_nodes_and_the_ports_that_they_may_use() {
-    let mut scene = scene();
-    let ports = |scene: &Scene, node| {
-        let routed = scene.told(node).routed.values();
+    let mut fixture = fixture();
+    let ports = |fixture: &Fixture, node| {
+        let routed = fixture.received(node).routed.values();
         routed.flat_map(|service| service.ports.clone().unwrap()).collect::<Vec<u16>>()
     };
-    assert_eq!(ports(&scene, 1), [80]);
-    let nodes = scene.told(1).nodes.values().filter(|node| node.is_ingress);
+    assert_eq!(ports(&fixture, 1), [80]);
+    let nodes = fixture.received(1).nodes.values().filter(|node| node.is_ingress);
     assert_eq!(nodes.map(|node| node.id).collect::<Vec<_>>(), [node_id(3)]);
     let mut guarded = route(1, Some(2));
     guarded.port = 8080;
     guarded.options.forward_auth.as_mut().unwrap().port = 9091;
     let mut redirect = route(9, None);
     redirect.options.redirect = Some("site1.test".parse().unwrap());
-    assert!(scene.world.set_routes(1, vec![guarded, redirect]));
-    settle(&mut scene);
-    assert_eq!([1, 2].map(|node| ports(&scene, node)), [[8080], [9091]]);
+    assert!(fixture.world.set_routes(1, vec![guarded, redirect]));
+    settle(&mut fixture);
+    assert_eq!([1, 2].map(|node| ports(&fixture, node)), [[8080], [9091]]);
 }
 
 #[test]
 fn a_site_goes_only_to_proxies_is_waited_for_and_is_never_saved() {
-    let mut scene = scene();
+    let mut fixture = fixture();
     let challenge = Some(Challenge::Http { token: "token".into(), answer: "answer".into() });
-    let version = scene.world.ok(vec![create(Object::Certificate(Box::new(Certificate {
+    let version = fixture.world.ok(vec![create(Object::Certificate(Box::new(Certificate {
         id: CertificateId::from_bits(1),
         meta: Meta::default(),
         name: "site1.test".into(),
@@ -83,31 +84,31 @@ fn a_site_goes_only_to_proxies_is_waited_for_and_is_never_saved() {
         superseded: Vec::new(),
         has_unrevoked: false,
     })))]);
-    scene.follow();
-    assert_eq!(scene.term.missing(version), BTreeSet::from([node_id(3)]));
-    settle(&mut scene);
-    assert_eq!(scene.term.confirmed(), version);
-    assert_eq!(scene.told(3).proxy.sites.len(), 1);
-    assert_eq!(scene.told(1).proxy, ProxyRecords::default());
-    let saved: NetState = codec::decode(&codec::encode(scene.told(3)).unwrap()).unwrap();
+    fixture.follow();
+    assert_eq!(fixture.term.missing(version), BTreeSet::from([node_id(3)]));
+    settle(&mut fixture);
+    assert_eq!(fixture.term.confirmed(), version);
+    assert_eq!(fixture.received(3).proxy.sites.len(), 1);
+    assert_eq!(fixture.received(1).proxy, ProxyRecords::default());
+    let saved: NetState = codec::decode(&codec::encode(fixture.received(3)).unwrap()).unwrap();
     assert_eq!(saved.proxy, ProxyRecords::default());
-    assert!(scene.world.set_ingress(3, false));
-    settle(&mut scene);
-    assert_eq!(scene.told(3).proxy, ProxyRecords::default());
+    assert!(fixture.world.set_ingress(3, false));
+    settle(&mut fixture);
+    assert_eq!(fixture.received(3).proxy, ProxyRecords::default());
 }
 
 #[test]
 fn a_task_that_is_to_stop_waits_for_the_proxy() {
-    let mut scene = scene();
-    assert!(scene.world.want(1, TaskState::Shutdown));
-    scene.settle(1);
-    let version = scene.world.store.view().version();
-    assert_eq!(scene.term.missing(version), BTreeSet::from([node_id(3)]));
+    let mut fixture = fixture();
+    assert!(fixture.world.want(1, TaskState::Shutdown));
+    fixture.settle(1);
+    let version = fixture.world.store.view().version();
+    assert_eq!(fixture.term.missing(version), BTreeSet::from([node_id(3)]));
 }
 
 #[test]
 fn only_a_proxy_is_believed_and_only_about_what_exists() {
-    let scene = scene();
+    let fixture = fixture();
     let counted = TaskCounters { requests: 5, errors: 1 };
     let report = ProxyReport {
         problem: Some("\u{1b}[2J".repeat(1_000)),
@@ -115,9 +116,9 @@ fn only_a_proxy_is_believed_and_only_about_what_exists() {
         tasks: [1, 9].map(|number| (TaskId::from_bits(number), counted)).into(),
     };
     for number in [1, 3] {
-        scene.term.reported(node_id(number), scene.followers[&number].id, report.clone());
+        fixture.term.reported(node_id(number), fixture.followers[&number].id, report.clone());
     }
-    let traffic = scene.term.traffic();
+    let traffic = fixture.term.traffic();
     assert_eq!(traffic.routes.values().map(|it| it.requests).collect::<Vec<_>>(), [5]);
     assert_eq!(traffic.tasks, [(TaskId::from_bits(1), counted)].into());
     let problem = &traffic.problems[&node_id(3)];

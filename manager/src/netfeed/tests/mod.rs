@@ -36,7 +36,7 @@ struct Follower {
     state: NetState,
 }
 
-struct Scene {
+struct Fixture {
     world: World,
     term: Arc<FeedTerm>,
     live: Arc<Live>,
@@ -44,7 +44,7 @@ struct Scene {
     followers: BTreeMap<u128, Follower>,
 }
 
-impl Scene {
+impl Fixture {
     fn new(nodes: u128) -> Self {
         let world = World::new();
         let live = Arc::new(Live::default());
@@ -55,11 +55,11 @@ impl Scene {
             CancellationToken::new(),
         );
         let watcher = world.store.watch();
-        let mut scene =
+        let mut fixture =
             Self { world, term: Arc::new(term), live, watcher, followers: BTreeMap::new() };
-        scene.world.ok((1..=nodes).map(node).collect());
-        scene.world.ok((1..=nodes).map(mesh).collect());
-        scene
+        fixture.world.ok((1..=nodes).map(node).collect());
+        fixture.world.ok((1..=nodes).map(mesh).collect());
+        fixture
     }
 
     fn open(&mut self, number: u128) {
@@ -122,7 +122,7 @@ impl Scene {
         open
     }
 
-    fn told(&self, number: u128) -> &NetState {
+    fn received(&self, number: u128) -> &NetState {
         &self.followers[&number].state
     }
 
@@ -130,30 +130,30 @@ impl Scene {
         view(&self.world.store.view(), node_id(number))
     }
 
-    fn assert_told(&self, number: u128) {
+    fn assert_received(&self, number: u128) {
         let mut wanted = self.wanted(number);
-        wanted.version = self.told(number).version;
-        assert_eq!(*self.told(number), wanted, "node {number}");
+        wanted.version = self.received(number).version;
+        assert_eq!(*self.received(number), wanted, "node {number}");
     }
 
     /// Two networks, a service with a task in each on nodes 1 and 2; node 3 is in none.
     fn with_two_networks() -> Self {
-        let mut scene = Self::new(3);
-        scene.world.ok(vec![network(2), network(3)]);
-        scene.world.ok(vec![lease(2, 1), lease(3, 2)]);
+        let mut fixture = Self::new(3);
+        fixture.world.ok(vec![network(2), network(3)]);
+        fixture.world.ok(vec![lease(2, 1), lease(3, 2)]);
         for (task, network, node) in [(1, 2, 1), (2, 3, 2)] {
-            assert!(scene.world.add_service(task, &[network], false));
-            assert!(scene.world.add_task(task, task, node));
-            assert!(scene.world.report(task, TaskState::Running, true));
+            assert!(fixture.world.add_service(task, &[network], false));
+            assert!(fixture.world.add_task(task, task, node));
+            assert!(fixture.world.report(task, TaskState::Running, true));
         }
         for number in 1..=3 {
-            scene.open(number);
+            fixture.open(number);
         }
-        scene.follow();
+        fixture.follow();
         for number in 1..=3 {
-            scene.settle(number);
+            fixture.settle(number);
         }
-        scene
+        fixture
     }
 }
 
@@ -163,209 +163,209 @@ fn task_key(number: u128) -> EndpointId {
 
 #[test]
 fn a_node_with_the_label_for_a_full_mesh_knows_all_and_is_known_to_all() {
-    let mut scene = Scene::with_two_networks();
+    let mut fixture = Fixture::with_two_networks();
     let full = [shoal_model::node::FULL_MESH_LABEL];
     for (labels, known) in [(&full[..], [2, 2, 3]), (&[], [1, 1, 1])] {
-        scene.world.set_node_labels(3, labels);
+        fixture.world.set_node_labels(3, labels);
         for (number, known) in (1..).zip(known) {
-            scene.settle(number);
-            scene.assert_told(number);
-            assert_eq!(scene.told(number).nodes.len(), known, "node {number}");
+            fixture.settle(number);
+            fixture.assert_received(number);
+            assert_eq!(fixture.received(number).nodes.len(), known, "node {number}");
         }
     }
 }
 
 #[test]
 fn a_node_is_told_of_its_own_networks_only() {
-    let scene = Scene::with_two_networks();
+    let fixture = Fixture::with_two_networks();
     for number in 1..=3 {
-        scene.assert_told(number);
+        fixture.assert_received(number);
     }
-    let first = scene.told(1);
+    let first = fixture.received(1);
     assert_eq!(first.networks.keys().copied().collect::<Vec<_>>(), [network_id(2)]);
     assert_eq!(first.services.len(), 1);
     assert!(first.endpoints[&task_key(1)].in_rotation);
     assert_eq!(first.nodes.keys().copied().collect::<Vec<_>>(), [node_id(1)]);
-    let third = scene.told(3);
+    let third = fixture.received(3);
     assert!(third.networks.is_empty() && third.endpoints.is_empty());
     assert_eq!(third.nodes.keys().copied().collect::<Vec<_>>(), [node_id(3)]);
 }
 
 #[test]
 fn a_host_name_is_sent_unless_a_node_may_have_forged_it_or_its_task_was_replaced() {
-    let mut scene = Scene::with_two_networks();
-    let told = |scene: &mut Scene, task| {
-        scene.settle(1);
-        scene.assert_told(1);
-        scene.told(1).endpoints[&task_key(task)].hostname.clone()
+    let mut fixture = Fixture::with_two_networks();
+    let received = |fixture: &mut Fixture, task| {
+        fixture.settle(1);
+        fixture.assert_received(1);
+        fixture.received(1).endpoints[&task_key(task)].hostname.clone()
     };
-    scene.world.set_hostname(1, "db.example.com");
-    assert!(scene.world.add_task(8, 1, 1));
-    assert_eq!(told(&mut scene, 8), "db.example.com");
-    scene.world.set_hostname(1, "member");
-    assert!(scene.world.add_task(9, 1, 1));
-    scene.world.set_hostname(1, "{{.Node.Hostname}}");
-    assert_eq!([told(&mut scene, 8), told(&mut scene, 9)], ["", "member"]);
-    scene.world.ok(vec![world::set_state(1, NodeState::Down, 1)]);
-    assert_eq!(told(&mut scene, 9), "member");
-    assert!(scene.world.want(9, TaskState::Shutdown));
-    assert_eq!(told(&mut scene, 9), "");
+    fixture.world.set_hostname(1, "db.example.com");
+    assert!(fixture.world.add_task(8, 1, 1));
+    assert_eq!(received(&mut fixture, 8), "db.example.com");
+    fixture.world.set_hostname(1, "member");
+    assert!(fixture.world.add_task(9, 1, 1));
+    fixture.world.set_hostname(1, "{{.Node.Hostname}}");
+    assert_eq!([received(&mut fixture, 8), received(&mut fixture, 9)], ["", "member"]);
+    fixture.world.ok(vec![world::set_state(1, NodeState::Down, 1)]);
+    assert_eq!(received(&mut fixture, 9), "member");
+    assert!(fixture.world.want(9, TaskState::Shutdown));
+    assert_eq!(received(&mut fixture, 9), "");
 }
 
 #[test]
 fn every_node_learns_every_daemon_but_a_workers_ports_only_where_the_leader_sees_it() {
     use shoal_model::command::StoreAction;
-    let mut scene = Scene::with_two_networks();
+    let mut fixture = Fixture::with_two_networks();
     let mut claim = world::set_state(1, NodeState::Ready, 1);
     if let StoreAction::SetNodeStatus { status, description: Some(description), .. } = &mut claim {
         status.addr = "192.0.2.1".to_owned();
         description.local_addresses = vec![[9, 9, 9, 9].into()];
         description.bulk_addr = Some(([9, 9, 9, 9], 53).into());
     }
-    scene.world.ok(vec![claim]);
-    scene.settle(3);
-    scene.assert_told(3);
-    let told = scene.told(3);
-    assert_eq!((told.nodes.len(), told.daemons.len()), (1, 3));
-    let sockets = told.daemons[&node_id(1)].sockets.iter().map(ToString::to_string);
+    fixture.world.ok(vec![claim]);
+    fixture.settle(3);
+    fixture.assert_received(3);
+    let received = fixture.received(3);
+    assert_eq!((received.nodes.len(), received.daemons.len()), (1, 3));
+    let sockets = received.daemons[&node_id(1)].sockets.iter().map(ToString::to_string);
     assert_eq!(sockets.collect::<Vec<_>>(), ["192.0.2.1:2377", "192.0.2.1:51820"]);
 }
 
 #[test]
 fn a_port_on_every_node_brings_its_tasks_their_nodes_and_leases_to_all() {
-    let mut scene = Scene::with_two_networks();
-    assert!(scene.world.toggle_ingress(1));
+    let mut fixture = Fixture::with_two_networks();
+    assert!(fixture.world.toggle_ingress(1));
     for number in 1..=3 {
-        scene.settle(number);
-        scene.assert_told(number);
+        fixture.settle(number);
+        fixture.assert_received(number);
     }
-    let third = scene.told(3);
+    let third = fixture.received(3);
     assert_eq!(third.services[&ServiceId::from_bits(1)].ports.len(), 1);
     assert!(third.endpoints.contains_key(&task_key(1)));
     assert!(third.nodes.contains_key(&node_id(1)));
     assert!(third.leases.contains_key(&(network_id(2), node_id(1))));
     assert!(!third.nodes.contains_key(&node_id(2)));
-    assert!(scene.world.toggle_ingress(1));
-    scene.settle(3);
-    assert!(scene.told(3).endpoints.is_empty() && scene.told(3).leases.is_empty());
-    scene.assert_told(3);
+    assert!(fixture.world.toggle_ingress(1));
+    fixture.settle(3);
+    assert!(fixture.received(3).endpoints.is_empty() && fixture.received(3).leases.is_empty());
+    fixture.assert_received(3);
 }
 
 #[test]
 fn a_lease_brings_a_node_into_a_network_and_its_end_takes_it_out() {
-    let mut scene = Scene::with_two_networks();
-    scene.world.ok(vec![lease(2, 3)]);
-    scene.settle(3);
-    scene.assert_told(3);
-    assert!(scene.told(3).endpoints.contains_key(&task_key(1)));
-    scene.settle(1);
-    assert!(scene.told(1).nodes.contains_key(&node_id(3)));
-    scene.world.ok(vec![remove(ObjectKey::Lease(network_id(2), node_id(3)))]);
+    let mut fixture = Fixture::with_two_networks();
+    fixture.world.ok(vec![lease(2, 3)]);
+    fixture.settle(3);
+    fixture.assert_received(3);
+    assert!(fixture.received(3).endpoints.contains_key(&task_key(1)));
+    fixture.settle(1);
+    assert!(fixture.received(1).nodes.contains_key(&node_id(3)));
+    fixture.world.ok(vec![remove(ObjectKey::Lease(network_id(2), node_id(3)))]);
     for number in [1, 3] {
-        scene.settle(number);
-        scene.assert_told(number);
+        fixture.settle(number);
+        fixture.assert_received(number);
     }
-    assert!(!scene.told(1).nodes.contains_key(&node_id(3)));
-    assert!(scene.told(3).networks.is_empty());
+    assert!(!fixture.received(1).nodes.contains_key(&node_id(3)));
+    assert!(fixture.received(3).networks.is_empty());
 }
 
 #[test]
 fn a_task_leaves_rotation_when_it_is_to_go_and_when_its_node_is_lost() {
-    let mut scene = Scene::with_two_networks();
-    let turning = |scene: &mut Scene| {
-        scene.settle(1);
-        scene.assert_told(1);
-        scene.told(1).endpoints[&task_key(1)].in_rotation
+    let mut fixture = Fixture::with_two_networks();
+    let turning = |fixture: &mut Fixture| {
+        fixture.settle(1);
+        fixture.assert_received(1);
+        fixture.received(1).endpoints[&task_key(1)].in_rotation
     };
-    scene.world.ok(vec![world::set_state(1, NodeState::Down, 1)]);
-    assert!(!turning(&mut scene));
-    scene.world.ok(vec![world::set_state(1, NodeState::Ready, 1)]);
-    assert!(turning(&mut scene));
-    assert!(scene.world.report(1, TaskState::Running, false));
-    assert!(!turning(&mut scene));
-    assert!(scene.world.report(1, TaskState::Running, true));
-    assert!(turning(&mut scene));
-    assert!(scene.world.want(1, TaskState::Shutdown));
-    assert!(!turning(&mut scene));
-    assert!(scene.world.report(1, TaskState::Shutdown, false));
-    scene.settle(1);
-    assert!(scene.told(1).endpoints.is_empty(), "an ended task has no end in networks");
+    fixture.world.ok(vec![world::set_state(1, NodeState::Down, 1)]);
+    assert!(!turning(&mut fixture));
+    fixture.world.ok(vec![world::set_state(1, NodeState::Ready, 1)]);
+    assert!(turning(&mut fixture));
+    assert!(fixture.world.report(1, TaskState::Running, false));
+    assert!(!turning(&mut fixture));
+    assert!(fixture.world.report(1, TaskState::Running, true));
+    assert!(turning(&mut fixture));
+    assert!(fixture.world.want(1, TaskState::Shutdown));
+    assert!(!turning(&mut fixture));
+    assert!(fixture.world.report(1, TaskState::Shutdown, false));
+    fixture.settle(1);
+    assert!(fixture.received(1).endpoints.is_empty(), "an ended task has no end in networks");
 }
 
 #[test]
 fn a_removed_services_name_is_free_while_its_tasks_stop() {
-    let mut scene = Scene::with_two_networks();
-    assert!(scene.world.retire_service(1));
-    scene.settle(1);
-    scene.assert_told(1);
-    assert!(scene.told(1).services.is_empty());
-    assert!(scene.told(1).endpoints.contains_key(&task_key(1)));
+    let mut fixture = Fixture::with_two_networks();
+    assert!(fixture.world.retire_service(1));
+    fixture.settle(1);
+    fixture.assert_received(1);
+    assert!(fixture.received(1).services.is_empty());
+    assert!(fixture.received(1).endpoints.contains_key(&task_key(1)));
 }
 
 #[test]
 fn a_version_is_confirmed_when_those_concerned_have_applied_it() {
-    let mut scene = Scene::with_two_networks();
-    assert!(scene.world.want(1, TaskState::Shutdown));
-    let version = scene.world.store.view().version();
-    assert!(scene.term.confirmed() < version, "it was not handed out yet");
-    scene.follow();
-    assert_eq!(scene.term.missing(version), BTreeSet::from([node_id(1)]));
-    let got = scene.receive(1).unwrap();
-    assert!(scene.receive(2).is_none() && scene.receive(3).is_none());
-    assert!(scene.term.confirmed() < version, "sent is not applied");
-    scene.applied(1, got);
-    assert_eq!(scene.term.confirmed(), version);
+    let mut fixture = Fixture::with_two_networks();
+    assert!(fixture.world.want(1, TaskState::Shutdown));
+    let version = fixture.world.store.view().version();
+    assert!(fixture.term.confirmed() < version, "it was not handed out yet");
+    fixture.follow();
+    assert_eq!(fixture.term.missing(version), BTreeSet::from([node_id(1)]));
+    let got = fixture.receive(1).unwrap();
+    assert!(fixture.receive(2).is_none() && fixture.receive(3).is_none());
+    assert!(fixture.term.confirmed() < version, "sent is not applied");
+    fixture.applied(1, got);
+    assert_eq!(fixture.term.confirmed(), version);
 }
 
 #[test]
 fn a_node_without_a_lease_is_not_waited_for_and_one_that_reconnects_is() {
-    let mut scene = Scene::with_two_networks();
-    assert!(scene.world.want(1, TaskState::Shutdown));
-    let version = scene.world.store.view().version();
-    scene.follow();
-    scene.live.0.lock().unwrap().remove(&node_id(1));
-    assert_eq!(scene.term.confirmed(), version);
-    scene.live.0.lock().unwrap().insert(node_id(1));
-    assert!(scene.term.confirmed() < version);
-    let id = scene.followers[&1].id;
-    scene.open(1);
-    assert!(scene.term.next_batch(node_id(1), id).is_none(), "the old feed ends");
-    assert!(!scene.term.applied(node_id(1), id, version));
-    assert!(scene.term.confirmed() < version);
-    scene.settle(1);
-    scene.assert_told(1);
-    assert_eq!(scene.term.confirmed(), version);
-    let id = scene.followers[&1].id;
-    scene.term.close(node_id(1), id);
-    assert_eq!(scene.term.missing(version), BTreeSet::from([node_id(1)]));
+    let mut fixture = Fixture::with_two_networks();
+    assert!(fixture.world.want(1, TaskState::Shutdown));
+    let version = fixture.world.store.view().version();
+    fixture.follow();
+    fixture.live.0.lock().unwrap().remove(&node_id(1));
+    assert_eq!(fixture.term.confirmed(), version);
+    fixture.live.0.lock().unwrap().insert(node_id(1));
+    assert!(fixture.term.confirmed() < version);
+    let id = fixture.followers[&1].id;
+    fixture.open(1);
+    assert!(fixture.term.next_batch(node_id(1), id).is_none(), "the old feed ends");
+    assert!(!fixture.term.applied(node_id(1), id, version));
+    assert!(fixture.term.confirmed() < version);
+    fixture.settle(1);
+    fixture.assert_received(1);
+    assert_eq!(fixture.term.confirmed(), version);
+    let id = fixture.followers[&1].id;
+    fixture.term.close(node_id(1), id);
+    assert_eq!(fixture.term.missing(version), BTreeSet::from([node_id(1)]));
 }
 
 #[test]
 fn a_removed_node_is_told_nothing_more_and_its_key_goes_everywhere() {
-    let mut scene = Scene::with_two_networks();
-    scene.world.ok(vec![lease(2, 3)]);
+    let mut fixture = Fixture::with_two_networks();
+    fixture.world.ok(vec![lease(2, 3)]);
     for number in [1, 3] {
-        scene.settle(number);
+        fixture.settle(number);
     }
-    assert!(scene.told(1).nodes.contains_key(&node_id(3)));
-    scene.world.ok(vec![
+    assert!(fixture.received(1).nodes.contains_key(&node_id(3)));
+    fixture.world.ok(vec![
         remove(ObjectKey::Lease(network_id(2), node_id(3))),
         remove(ObjectKey::Node(node_id(3))),
     ]);
-    scene.settle(1);
-    assert!(!scene.told(1).nodes.contains_key(&node_id(3)));
-    let id = scene.followers[&3].id;
-    assert!(scene.term.next_batch(node_id(3), id).is_none());
+    fixture.settle(1);
+    assert!(!fixture.received(1).nodes.contains_key(&node_id(3)));
+    let id = fixture.followers[&3].id;
+    assert!(fixture.term.next_batch(node_id(3), id).is_none());
 }
 
 #[test]
 fn changes_of_one_record_are_one() {
-    let mut scene = Scene::with_two_networks();
+    let mut fixture = Fixture::with_two_networks();
     for key in 5..30 {
-        scene.world.ok(vec![world::set_state(1, NodeState::Ready, key)]);
-        scene.follow();
+        fixture.world.ok(vec![world::set_state(1, NodeState::Ready, key)]);
+        fixture.follow();
     }
-    let batch = scene.term.next_batch(node_id(1), scene.followers[&1].id).unwrap();
+    let batch = fixture.term.next_batch(node_id(1), fixture.followers[&1].id).unwrap();
     let update = batch.update.unwrap();
     assert!(!update.complete);
     assert_eq!(update.changes.len(), 1);
@@ -373,33 +373,33 @@ fn changes_of_one_record_are_one() {
 
 #[test]
 fn a_resync_tells_everything_anew() {
-    let mut scene = Scene::with_two_networks();
-    scene.world.ok(vec![lease(3, 1)]);
-    let state = State::clone(&scene.world.store.view());
-    scene.world.store.install(state);
+    let mut fixture = Fixture::with_two_networks();
+    fixture.world.ok(vec![lease(3, 1)]);
+    let state = State::clone(&fixture.world.store.view());
+    fixture.world.store.install(state);
     for number in 1..=3 {
-        scene.settle(number);
-        scene.assert_told(number);
+        fixture.settle(number);
+        fixture.assert_received(number);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn waiting_ends_at_the_deadline_with_the_names_of_those_who_did_not_answer() {
-    let mut scene = Scene::with_two_networks();
-    assert!(scene.world.want(1, TaskState::Shutdown));
-    let version = scene.world.store.view().version();
-    scene.follow();
+    let mut fixture = Fixture::with_two_networks();
+    assert!(fixture.world.want(1, TaskState::Shutdown));
+    let version = fixture.world.store.view().version();
+    fixture.follow();
     let begun = Instant::now();
     let deadline = begun + Duration::from_secs(2);
-    let failed = scene.term.wait_confirmed(version, deadline).await.unwrap_err();
+    let failed = fixture.term.wait_confirmed(version, deadline).await.unwrap_err();
     assert_eq!(failed.nodes, BTreeSet::from([node_id(1)]));
     assert_eq!(begun.elapsed(), Duration::from_secs(2));
-    let got = scene.receive(1).unwrap();
-    let term = Arc::clone(&scene.term);
+    let got = fixture.receive(1).unwrap();
+    let term = Arc::clone(&fixture.term);
     let deadline = Instant::now() + Duration::from_secs(2);
     let waiting = shoal_spawn::spawn(async move { term.wait_confirmed(version, deadline).await });
     tokio::task::yield_now().await;
-    scene.applied(1, got);
+    fixture.applied(1, got);
     assert_eq!(waiting.await.unwrap(), Ok(()));
 }
 
@@ -477,7 +477,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-impl Scene {
+impl Fixture {
     /// Returns false if the store rejected the change and so has none to report.
     fn take_step(&mut self, step: Step) -> bool {
         let world = &mut self.world;
@@ -538,42 +538,42 @@ proptest! {
     fn what_is_told_change_by_change_is_what_is_told_at_once(
         steps in prop::collection::vec(step(), 1..120)
     ) {
-        let mut scene = Scene::new(4);
-        scene.world.ok((1..4).map(network).collect());
+        let mut fixture = Fixture::new(4);
+        fixture.world.ok((1..4).map(network).collect());
         for number in [1, 2] {
-            scene.open(number);
+            fixture.open(number);
         }
         for step in steps {
-            scene.take_step(step);
+            fixture.take_step(step);
         }
-        scene.follow();
-        let numbers: Vec<u128> = scene.followers.keys().copied().collect();
+        fixture.follow();
+        let numbers: Vec<u128> = fixture.followers.keys().copied().collect();
         for number in numbers {
-            if !scene.settle_if_open(number) {
+            if !fixture.settle_if_open(number) {
                 continue;
             }
-            let mut wanted = scene.wanted(number);
-            wanted.version = scene.told(number).version;
-            prop_assert_eq!(scene.told(number), &wanted);
+            let mut wanted = fixture.wanted(number);
+            wanted.version = fixture.received(number).version;
+            prop_assert_eq!(fixture.received(number), &wanted);
         }
-        let state = scene.world.store.view();
-        scene.term.check_catalogue(&state);
+        let state = fixture.world.store.view();
+        fixture.term.check_catalogue(&state);
         // Nodes without a feed never answer; all others have applied everything.
-        let fed: BTreeSet<NodeId> = scene.followers.keys().map(|number| node_id(*number)).collect();
-        *scene.live.0.lock().unwrap() = fed;
-        let handed_out = scene.term.handed_out();
-        prop_assert_eq!(scene.term.confirmed(), handed_out);
+        let fed: BTreeSet<NodeId> = fixture.followers.keys().map(|number| node_id(*number)).collect();
+        *fixture.live.0.lock().unwrap() = fed;
+        let handed_out = fixture.term.handed_out();
+        prop_assert_eq!(fixture.term.confirmed(), handed_out);
     }
 }
 
 #[test]
 fn feed_that_opens_as_a_leader_begins_is_told_the_whole_state() {
-    let scene = Scene::with_two_networks();
-    let store = scene.world.store.clone();
-    let next = FeedTerm::new(store, scene.live.clone(), CancellationToken::new());
+    let fixture = Fixture::with_two_networks();
+    let store = fixture.world.store.clone();
+    let next = FeedTerm::new(store, fixture.live.clone(), CancellationToken::new());
     let (id, _) = next.open(node_id(1));
     let update = next.next_batch(node_id(1), id).unwrap().update.unwrap();
-    assert_eq!(update.version, scene.world.store.view().version());
+    assert_eq!(update.version, fixture.world.store.view().version());
     assert!(!update.changes.is_empty());
 }
 
@@ -596,14 +596,14 @@ fn updates_with_long_records_come_in_messages_that_a_frame_takes() {
     };
     let mut update =
         Update { complete: true, version: Version(1), changes: (1..=200).map(record).collect() };
-    let mut told = 0;
+    let mut received = 0;
     for message in messages(&update) {
-        told += message.changes.len();
-        assert_eq!(message.more, told < 200);
+        received += message.changes.len();
+        assert_eq!(message.more, received < 200);
         let bytes = shoal_model::codec::encode(&message).unwrap().len();
         assert!(bytes < 16 << 20, "{bytes}");
     }
-    assert_eq!(told, 200);
+    assert_eq!(received, 200);
     update.changes.clear();
     let empty: Vec<_> = messages(&update).collect();
     assert!(matches!(empty.as_slice(), [only] if !only.more));

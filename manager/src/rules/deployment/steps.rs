@@ -1,4 +1,5 @@
-//! The writes that give one network, secret or service what a version declares. None is needed twice.
+//! The writes that give one network, secret or service what a version declares. An object that already has it needs no
+//! write, so a step can be repeated.
 
 use crate::rules::volumes::{protection, review, writers};
 use crate::rules::{Failure, IdSource, detours, network, progress, secret, service, validate};

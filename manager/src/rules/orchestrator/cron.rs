@@ -13,8 +13,8 @@ use shoal_model::schedule::{Overlap, RunState, Schedule};
 use shoal_model::{NodeState, Service, ServiceMode, Task, TaskState};
 use std::time::Duration;
 
-/// A clock that is further behind the handled times was corrected, and the schedule follows it. Otherwise one wrong
-/// date on a leader would stop the job until that date.
+/// If the clock is further than this behind the times that are already handled, it must have been corrected, and the
+/// schedule goes back with it. Otherwise one wrong date on a leader would stop the job until that date.
 const CLOCK_SETBACK_MAX: Duration = Duration::from_secs(3_600);
 
 /// `fill` plans the tasks of the current run.
@@ -86,10 +86,10 @@ fn tasks<'a>(inputs: &Inputs<'a>) -> impl Iterator<Item = &'a Task> + use<'a> {
 /// Runs never overlap, in whatever slots.
 fn awaits_earlier_run(inputs: &Inputs<'_>, pass: &mut Pass) -> bool {
     let mut earlier = tasks(inputs).filter(|task| task.spec_version < inputs.service.spec_version);
-    earlier.any(|task| holds_node(task) && is_heard_of(inputs, task, pass))
+    earlier.any(|task| holds_node(task) && is_not_given_up(inputs, task, pass))
 }
 
-fn is_heard_of(inputs: &Inputs<'_>, task: &Task, pass: &mut Pass) -> bool {
+fn is_not_given_up(inputs: &Inputs<'_>, task: &Task, pass: &mut Pass) -> bool {
     let presence = inputs.down_nodes.of(task);
     if let NodePresence::Awaited(wait) = presence {
         pass.wake_after(wait);
@@ -102,7 +102,7 @@ fn outcome(inputs: &Inputs<'_>, pass: &mut Pass) -> Option<RunState> {
     let own = || tasks(inputs).filter(|task| task.spec_version == inputs.service.spec_version);
     let is_open = |task: &Task| is_live(task) || holds_node(task);
     if !pass.actions.is_empty()
-        || own().any(|task| is_open(task) && is_heard_of(inputs, task, pass))
+        || own().any(|task| is_open(task) && is_not_given_up(inputs, task, pass))
     {
         return None;
     }

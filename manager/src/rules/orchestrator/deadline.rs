@@ -32,7 +32,7 @@ pub(super) fn left(
     let advanced = hopeful.filter_map(|step| step.new?.advanced_at);
     let ended = retired.chain(failed).map(|task| task.meta.updated_at);
     let last = ended.chain(advanced).fold(status.started_at, Ord::max);
-    // Time without a leader is not the update's fault, nor is a jump of the clock.
+    // Time without a leader and jumps of the clock do not count towards the deadline.
     Some(allowed.saturating_sub(inputs.now.wall.since(last).min(inputs.steady_for?)))
 }
 

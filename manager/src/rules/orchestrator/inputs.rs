@@ -24,7 +24,8 @@ pub(crate) struct Inputs<'a> {
 }
 
 impl<'a> Inputs<'a> {
-    /// The tasks that the decision is about. The new task of a move is the rebalancer's while it is on trial.
+    /// The tasks that the decision is about. The new task of a move is left to the rebalancer until it has passed its
+    /// probation.
     pub(crate) fn tasks(&self) -> impl Iterator<Item = &'a Arc<Task>> {
         let all = self.state.tasks_by_service(self.service.id);
         let on_trial = self.state.move_on_trial(self.service).map(|it| it.new);

@@ -70,7 +70,8 @@ pub fn plan_service(
         return Pass { actions: ends, wake_after: None };
     }
     let mut pass = fill();
-    // An update only advances from a settled state; the decisions above show up in the next pass.
+    // An update advances only when nothing else needs a change. Otherwise it waits for the next pass, which sees the
+    // decisions above in the store.
     if pass.actions.is_empty() && service.spec.job.is_none() {
         updater::plan(&inputs, &mut pass);
     }

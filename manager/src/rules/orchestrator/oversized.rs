@@ -14,7 +14,7 @@ use shoal_model::{Service, ServiceMode, TaskState, TaskStatus};
 pub(super) fn plan(inputs: &Inputs<'_>) -> Option<Pass> {
     let service = inputs.service;
     let Err(why) = expansion::own_bytes(inputs.state, &service.spec) else {
-        // The updater replaces the mark of other services, but never looks at a job.
+        // For other services the updater replaces the mark. It never looks at a job, so a job's mark is cleared here.
         let is_marked_job = service.spec.job.is_some() && service.update_status.is_some();
         return is_marked_job.then(|| {
             let cleared = Box::new(Service { update_status: None, ..service.clone() });

@@ -59,7 +59,7 @@ pub(crate) fn is_live(task: &Task) -> bool {
     is_wanted(task) && !task.status.state.is_terminal()
 }
 
-/// Compares the live tasks of a place: the greatest is furthest, the newest of these.
+/// Orders the live tasks of a place by how far each has come, and equal ones by age. The best task is the greatest.
 fn standing(task: &Task) -> (bool, TaskState, Timestamp, TaskId) {
     (is_serving(task), task.status.state, task.meta.created_at, task.id)
 }
@@ -124,7 +124,7 @@ impl<'a> PlaceTasks<'a> {
         self.tasks.iter().copied().filter(|task| is_live(task))
     }
 
-    /// The task that stands for the place: the one that is furthest, the newest of these.
+    /// The task that represents the place: the one that has come furthest, and among equals the newest.
     pub(crate) fn best(&self) -> Option<&'a Arc<Task>> {
         self.live().max_by_key(|task| standing(task))
     }

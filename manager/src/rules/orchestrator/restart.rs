@@ -1,8 +1,8 @@
 //! Whether a task that has ended gets a successor, and when.
 //!
-//! A crashed container is restarted by its own node. A task that reports an end is beyond that: its node has used up
-//! the budget, or never could start it. This module decides whether another task, perhaps on another node, is worth
-//! trying.
+//! A crashed container is restarted by its own node. A task reports an end only when that has failed: its node has used
+//! up the allowed restarts, or could never start it. This module decides whether another task, perhaps on another node,
+//! is worth trying.
 
 use super::inputs::{Inputs, is_wanted};
 use shoal_model::spec::RestartCondition;

@@ -19,7 +19,8 @@ use shoal_model::spec::FailureAction;
 use shoal_model::{Service, ServiceSpec, TaskState};
 use std::time::Duration;
 
-/// Blocked places that an update skips. Beyond this the spec is at fault, and more successors only load the scheduler.
+/// The most blocked places that an update skips. If more are blocked, the spec is the likely cause, and further
+/// successors would only load the scheduler.
 const BLOCKED_SKIPPED_MAX: usize = 32;
 
 /// Stages that count against the parallelism.

@@ -73,7 +73,7 @@ pub(crate) fn after_recovery(stored: &Volume, level: u32, now: Timestamp) -> Opt
     (volume != *stored).then(|| update(volume))
 }
 
-/// Lets no copy from before `now` count, because the volume has other data since.
+/// Marks every copy from before `now` as useless, because the volume's data was replaced then.
 pub(crate) fn forget_history(volume: &mut Volume, now: Timestamp) {
     let status = &mut volume.status;
     (status.history_began_at, status.size_bytes) = (now, None);
@@ -136,7 +136,7 @@ pub(crate) fn set_policy(volume: &mut Volume, policy: VolumePolicy, now: Timesta
         // The past times of a new schedule were not missed.
         status.backups.handled_until = now;
     }
-    // A proof holds only for its command and its repository.
+    // A successful rehearsal is valid only for the command and the repository that it used.
     let [proved, to_prove] =
         [before, after].map(|it| it.map(|it| (&it.repository.location, &it.verify)));
     if proved != to_prove {

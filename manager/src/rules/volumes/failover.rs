@@ -1,6 +1,6 @@
 //! What a failover would do, and whether the leader may make it by itself.
 //!
-//! One function answers that for the loop, for the word "armed", for the conditions and for `node what-if`, so they
+//! The loop, the conditions, `node what-if` and the status "armed" that users see all call the same function, so they
 //! can't disagree.
 
 use super::changes::operation;

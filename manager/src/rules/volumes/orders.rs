@@ -39,14 +39,14 @@ fn order(state: &State, volume: &Volume, node_id: NodeId) -> VolumeOrder {
         Some(Source::Holder | Source::Copy | Source::Empty | Source::Local(_)) | None => None,
     };
     // The commands of a backup may hold passwords.
-    let mut told = Volume { declared: VolumePolicy::default(), ..volume.clone() };
-    told.policy.backup.take_if(|_| volume.node_id != node_id);
+    let mut sent = Volume { declared: VolumePolicy::default(), ..volume.clone() };
+    sent.policy.backup.take_if(|_| volume.node_id != node_id);
     // Only the leader needs these, and the reason of a failure may quote the command's output.
-    told.status.history = Default::default();
-    told.status.rehearsals = Default::default();
+    sent.status.history = Default::default();
+    sent.status.rehearsals = Default::default();
     VolumeOrder {
         rehearsal: rehearsal::order(state, volume, node_id).map(Box::new),
-        volume: told,
+        volume: sent,
         peers: parties(volume).into_iter().filter_map(peer).collect(),
         backup_credentials: written.or(checked).and_then(|it| state.volume_credentials(it).ok()),
         may_create_repository: written.is_some_and(|it| is_first_at(state, volume, &it.location)),

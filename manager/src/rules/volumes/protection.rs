@@ -34,8 +34,8 @@ pub(crate) fn declared(state: &State, volume: &Volume) -> Option<VolumePolicy> {
 /// Each part comes from the first declaration that has it.
 fn merged(declarations: &[&VolumePolicy]) -> VolumePolicy {
     let off = declarations.iter().flat_map(|declared| &declared.off).copied().collect();
-    let mut said = declarations.iter().map(|declared| declared.snapshots);
-    let snapshots = said.find(|snapshots| *snapshots != Snapshots::Unset).unwrap_or_default();
+    let mut settings = declarations.iter().map(|declared| declared.snapshots);
+    let snapshots = settings.find(|snapshots| *snapshots != Snapshots::Unset).unwrap_or_default();
     let mut merged = VolumePolicy { off, snapshots, ..VolumePolicy::default() };
     for part in Protection::ALL {
         if let Some(first) = declarations.iter().find(|declared| part.is_in(declared)) {
@@ -59,7 +59,7 @@ pub(crate) fn followed(
         } else if now.off.contains(part) && !before.off.contains(part) {
             part.copy(&VolumePolicy::default(), &mut next);
         } else if !part.is_in(now) {
-            // A new value of the part around it has just replaced it.
+            // This part was just overwritten together with the part that contains it.
             part.copy(policy, &mut next);
         }
     }
@@ -134,8 +134,8 @@ pub(crate) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
         let name = &volume.name;
         let now = spec.volumes.get(key).unwrap_or(&nothing);
         let next = followed(&volume.policy, &volume.declared, now);
-        let is_unsaid = |part: Protection| !part.is_in(now) && !now.off.contains(&part);
-        if let Some((kept, off)) = listed(|part| part.is_in(&next) && is_unsaid(part))
+        let is_left_out = |part: Protection| !part.is_in(now) && !now.off.contains(&part);
+        if let Some((kept, off)) = listed(|part| part.is_in(&next) && is_left_out(part))
             && should_declare(state, spec, key)
         {
             warnings.push(format!(

@@ -1,6 +1,7 @@
 //! Compares the records of volumes with the stamps that nodes have found on their disks.
 //!
-//! A stamp is a node's claim. It holds tasks up only right after a recovery of the cluster, and never moves data.
+//! A stamp is only what a node reports, and the node may lie. So it delays tasks only right after a recovery of the
+//! cluster, and never causes data to move.
 
 use crate::store::State;
 use shoal_model::command::{Object, StoreAction};

@@ -123,7 +123,7 @@ pub(crate) fn older_writer<'a>(state: &'a State, service: &Service) -> Option<(&
     })
 }
 
-/// The volume that `spec` begins to write, and that the service `old` writes too. So it is when `old` was renamed.
+/// The volume that `spec` begins to write, and that the service `old` writes too. This happens when `old` was renamed.
 pub(crate) fn taken_volume<'a>(
     state: &State,
     old: &Service,

@@ -2,6 +2,6 @@
 //! whose rules and invariants judge it.
 
 mod addresses;
-mod scene;
+mod fixture;
 mod service;
 mod subnets;

@@ -1,6 +1,6 @@
 //! Subnets, the cluster's IPv6 prefix, addresses in the mesh.
 
-use super::scene::{Scene, network_spec};
+use super::fixture::{Fixture, network_spec};
 use crate::rules::allocator::{AllocationError, mesh, subnets};
 use ipnet::IpNet;
 use shoal_model::network::{IpamConfig, NetworkSpec};
@@ -8,20 +8,20 @@ use shoal_model::{ClusterId, ClusterSpec, NetworkId};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-fn chosen(scene: &Scene, spec: &NetworkSpec) -> Result<String, AllocationError> {
-    let subnets = subnets::choose(&scene.state, scene.cluster(), spec)?;
+fn chosen(fixture: &Fixture, spec: &NetworkSpec) -> Result<String, AllocationError> {
+    let subnets = subnets::choose(&fixture.state, fixture.cluster(), spec)?;
     Ok(format!("{} {} {}", subnets.ipv4, subnets.gateway, subnets.range))
 }
 
-fn add(scene: &mut Scene, number: u128, subnet: Option<&str>) -> String {
+fn add(fixture: &mut Fixture, number: u128, subnet: Option<&str>) -> String {
     let spec = network_spec(&format!("net{number}"), subnet);
-    let network = scene.add_network(NetworkId::from_bits(number), spec);
+    let network = fixture.add_network(NetworkId::from_bits(number), spec);
     network.unwrap().subnets.ipv4.to_string()
 }
 
 #[test]
 fn subnets_come_from_the_pools_in_order_and_meet_nothing() {
-    let mut scene = Scene::with_spec(ClusterSpec {
+    let mut fixture = Fixture::with_spec(ClusterSpec {
         address_pools: vec![
             "10.255.0.0/22".parse().unwrap(),
             "172.20.0.0/22".parse().unwrap(),
@@ -30,15 +30,15 @@ fn subnets_come_from_the_pools_in_order_and_meet_nothing() {
         mesh_pool: "10.255.0.0/24".parse().unwrap(),
         ..ClusterSpec::default()
     });
-    scene.add_node(1, &["172.20.1.128/25", "0.0.0.0/0", "fd99::/64"]);
-    assert_eq!(add(&mut scene, 1, None), "10.255.1.0/24", "after the mesh");
-    assert_eq!(add(&mut scene, 2, Some("10.255.3.0/25")), "10.255.3.0/25");
-    assert_eq!(add(&mut scene, 3, None), "10.255.2.0/24");
-    assert_eq!(add(&mut scene, 4, None), "172.20.0.0/24");
-    assert_eq!(add(&mut scene, 5, None), "172.20.2.0/24", "after the machine's");
-    assert_eq!(add(&mut scene, 6, None), "172.20.3.0/24");
-    assert_eq!(add(&mut scene, 7, None), "10.9.0.0/24");
-    let refused = chosen(&scene, &network_spec("more", None)).unwrap_err();
+    fixture.add_node(1, &["172.20.1.128/25", "0.0.0.0/0", "fd99::/64"]);
+    assert_eq!(add(&mut fixture, 1, None), "10.255.1.0/24", "after the mesh");
+    assert_eq!(add(&mut fixture, 2, Some("10.255.3.0/25")), "10.255.3.0/25");
+    assert_eq!(add(&mut fixture, 3, None), "10.255.2.0/24");
+    assert_eq!(add(&mut fixture, 4, None), "172.20.0.0/24");
+    assert_eq!(add(&mut fixture, 5, None), "172.20.2.0/24", "after the machine's");
+    assert_eq!(add(&mut fixture, 6, None), "172.20.3.0/24");
+    assert_eq!(add(&mut fixture, 7, None), "10.9.0.0/24");
+    let refused = chosen(&fixture, &network_spec("more", None)).unwrap_err();
     assert_eq!(
         refused.to_string(),
         "the address pools of the cluster (10.255.0.0/22, 172.20.0.0/22, 10.9.0.0/24) have no free /24 subnet: \
@@ -56,26 +56,26 @@ fn the_network_of_published_ports_is_larger_and_no_pool_hog() {
         ("10.0.0.0/20", 24, "10.0.0.0/24 10.0.0.1 10.0.0.0/24"),
         ("10.0.0.0/16", 16, "10.0.0.0/16 10.0.0.1 10.0.0.0/16"),
     ] {
-        let scene = Scene::with_spec(ClusterSpec {
+        let fixture = Fixture::with_spec(ClusterSpec {
             address_pools: vec![pool.parse().unwrap()],
             subnet_prefix_len: length,
             ..ClusterSpec::default()
         });
-        assert_eq!(chosen(&scene, &ingress).unwrap(), expected);
+        assert_eq!(chosen(&fixture, &ingress).unwrap(), expected);
     }
 }
 
 #[test]
 fn overlaps_are_refused_with_the_holder_s_name() {
-    let mut scene = Scene::new();
-    scene.add_node(1, &["192.168.7.0/24"]);
-    add(&mut scene, 1, Some("10.5.0.0/24"));
+    let mut fixture = Fixture::new();
+    fixture.add_node(1, &["192.168.7.0/24"]);
+    add(&mut fixture, 1, Some("10.5.0.0/24"));
     for (subnet, holder) in [
         ("10.5.0.0/25", "10.5.0.0/24 of network `net1`"),
         ("10.0.0.0/8", "10.255.0.0/16 of the mesh"),
         ("192.168.0.0/16", "192.168.7.0/24 of a host network of node `n1`"),
     ] {
-        let refused = chosen(&scene, &network_spec("x", Some(subnet))).unwrap_err();
+        let refused = chosen(&fixture, &network_spec("x", Some(subnet))).unwrap_err();
         assert!(refused.to_string().contains(holder), "{refused}");
     }
 }
@@ -91,11 +91,11 @@ fn a_worker_can_not_use_up_the_pools_with_its_host_networks() {
         // While there is other room, every claim is respected.
         (&["10.0.0.0/9", "10.128.0.0/10"][..], "10.192.0.0/24"),
     ] {
-        let mut scene = Scene::new();
-        scene.add_node(1, &["10.0.0.0/24"]);
-        scene.add_node(2, claimed);
+        let mut fixture = Fixture::new();
+        fixture.add_node(1, &["10.0.0.0/24"]);
+        fixture.add_node(2, claimed);
         let spec = NetworkSpec { ipv6: true, ..network_spec("x", None) };
-        assert!(chosen(&scene, &spec).unwrap().starts_with(expected), "{claimed:?}");
+        assert!(chosen(&fixture, &spec).unwrap().starts_with(expected), "{claimed:?}");
     }
 }
 
@@ -111,8 +111,8 @@ fn check(expected: &str, configs: &[&str], ipv6: bool) {
         }
     });
     let spec = NetworkSpec { ipam: ipam.collect(), ipv6, ..network_spec("x", None) };
-    let scene = Scene::new();
-    let subnets = subnets::choose(&scene.state, scene.cluster(), &spec);
+    let fixture = Fixture::new();
+    let subnets = subnets::choose(&fixture.state, fixture.cluster(), &spec);
     let answer = match subnets {
         Ok(found) => {
             let v6 = found.ipv6.zip(found.gateway_ipv6);
@@ -201,19 +201,19 @@ fn what_users_ask_for_in_ipv6_is_checked() {
 
 #[test]
 fn ipv6_subnets_come_from_the_cluster_s_prefix() {
-    let mut scene = Scene::new();
-    let prefix = mesh::cluster_prefix(scene.cluster().id);
+    let mut fixture = Fixture::new();
+    let prefix = mesh::cluster_prefix(fixture.cluster().id);
     assert_eq!(prefix.network().to_bits() >> 120, 0xfd);
     let mut seen = BTreeSet::new();
     for number in 1..=3 {
         let mut spec = network_spec(&format!("net{number}"), None);
         spec.ipv6 = true;
-        let network = scene.add_network(NetworkId::from_bits(number), spec).unwrap();
+        let network = fixture.add_network(NetworkId::from_bits(number), spec).unwrap();
         let subnet = network.subnets.ipv6.unwrap();
         assert!(prefix.contains(&subnet) && subnet.prefix_len() == 64);
         assert!(seen.insert(subnet));
     }
-    assert!(!seen.contains(&mesh::subnet(scene.cluster().id, 0)), "that is the mesh");
+    assert!(!seen.contains(&mesh::subnet(fixture.cluster().id, 0)), "that is the mesh");
     let others: BTreeSet<_> =
         (0..1_000).map(|bits| mesh::cluster_prefix(ClusterId::from_bits(bits))).collect();
     assert_eq!(others.len(), 1_000, "clusters differ");
@@ -221,19 +221,19 @@ fn ipv6_subnets_come_from_the_cluster_s_prefix() {
 
 #[test]
 fn mesh_addresses_are_the_lowest_that_rest_with_nobody() {
-    let mut scene = Scene::with_spec(ClusterSpec {
+    let mut fixture = Fixture::with_spec(ClusterSpec {
         mesh_pool: "10.255.0.0/29".parse().unwrap(),
         ..ClusterSpec::default()
     });
-    let next = |scene: &Scene, resting: &[&str]| {
+    let next = |fixture: &Fixture, resting: &[&str]| {
         let resting = resting.iter().map(|text| text.parse().unwrap()).collect();
-        mesh::next(&scene.state, scene.cluster(), &resting)
+        mesh::next(&fixture.state, fixture.cluster(), &resting)
     };
-    assert_eq!(next(&scene, &[]).unwrap().ipv4.to_string(), "10.255.0.1");
-    assert_eq!(next(&scene, &["10.255.0.1"]).unwrap().ipv4.to_string(), "10.255.0.2");
+    assert_eq!(next(&fixture, &[]).unwrap().ipv4.to_string(), "10.255.0.1");
+    assert_eq!(next(&fixture, &["10.255.0.1"]).unwrap().ipv4.to_string(), "10.255.0.2");
     for number in 1..=6 {
-        scene.add_node(number, &[]);
+        fixture.add_node(number, &[]);
     }
-    let refused = next(&scene, &[]).unwrap_err().to_string();
+    let refused = next(&fixture, &[]).unwrap_err().to_string();
     assert_eq!(refused, "all addresses of the mesh (10.255.0.0/29) are in use by 6 nodes");
 }

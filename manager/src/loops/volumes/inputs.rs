@@ -1,6 +1,6 @@
 //! The inputs of a decision about a volume.
 
-use crate::claims::{Heard, NodeReports};
+use crate::claims::{CheckedReport, NodeReports};
 use crate::rules::IdSource;
 use crate::store::State;
 use shoal_model::volume::feed::{Held, Progress};
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Everything that a decision may look at.
-pub(super) struct Scene<'a> {
+pub(super) struct Inputs<'a> {
     pub(super) state: &'a State,
     pub(super) now: Timestamp,
     /// For how long each node that is down has been known to be.
@@ -19,26 +19,26 @@ pub(super) struct Scene<'a> {
     pub(super) ids: &'a dyn IdSource,
 }
 
-impl<'a> Scene<'a> {
+impl<'a> Inputs<'a> {
     /// What the node says about the volume's present epoch.
-    pub(super) fn heard(&self, volume: &Volume, node_id: NodeId) -> Option<&'a Heard> {
+    pub(super) fn report(&self, volume: &Volume, node_id: NodeId) -> Option<&'a CheckedReport> {
         self.reports.get(&node_id)?.get(&volume.id).filter(|it| it.epoch == volume.epoch)
     }
 
     /// What the holder says, if it has the data.
     pub(super) fn held(&self, volume: &Volume) -> Option<&'a Held> {
-        self.heard(volume, volume.node_id)?.held.as_ref()
+        self.report(volume, volume.node_id)?.held.as_ref()
     }
 
     /// Whether the holder says that it does not have data that it should have.
     pub(super) fn is_missing(&self, volume: &Volume) -> bool {
         let is_due = volume.materialized && !volume.is_closed();
-        is_due && self.heard(volume, volume.node_id).is_some_and(|heard| heard.held.is_none())
+        is_due && self.report(volume, volume.node_id).is_some_and(|report| report.held.is_none())
     }
 
     /// What the node says about the volume's present operation.
     pub(super) fn progress(&self, volume: &Volume, node_id: NodeId) -> Option<&'a Progress> {
-        let (id, progress) = self.heard(volume, node_id)?.operation.as_ref()?;
+        let (id, progress) = self.report(volume, node_id)?.operation.as_ref()?;
         (volume.status.operation.as_ref()?.id == *id).then_some(progress)
     }
 
@@ -46,11 +46,11 @@ impl<'a> Scene<'a> {
         self.state.ready_node(node_id).is_some()
     }
 
-    /// For how much longer a node that is down is waited for, if that is `patience` in all. Zero for one that was
-    /// removed, and `None` for one that is not down.
-    pub(super) fn patience_left(&self, node_id: NodeId, patience: Duration) -> Option<Duration> {
+    /// How much of the `grace` period is left for a node that is down. It is zero for a node that was removed, and
+    /// `None` for one that is not down.
+    pub(super) fn grace_left(&self, node_id: NodeId, grace: Duration) -> Option<Duration> {
         match self.state.node(node_id) {
-            Some(_) => self.down_for.get(&node_id).map(|passed| patience.saturating_sub(*passed)),
+            Some(_) => self.down_for.get(&node_id).map(|passed| grace.saturating_sub(*passed)),
             None => Some(Duration::ZERO),
         }
     }

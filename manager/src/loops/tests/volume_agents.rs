@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 #[derive(Default)]
-pub(super) struct Keepers {
+pub(super) struct VolumeAgents {
     disks: BTreeMap<(NodeId, VolumeId), Disk>,
     /// The row that the next container must find in each volume.
     newest: BTreeMap<VolumeId, u64>,
@@ -56,12 +56,13 @@ impl World {
         for task in self.containers.keys().filter_map(|id| state.task(*id)) {
             for (used, volume) in task.volumes.iter().zip(state.volumes_of(task)) {
                 assert_eq!(task.node_id, Some(volume.node_id), "a former holder writes");
-                self.keepers.write(volume, used.must_exist);
+                self.volume_agents.write(volume, used.must_exist);
             }
         }
         for volume in state.volumes() {
             for (node_id, as_of) in volume.whole_copies() {
-                let copy = self.keepers.disks.get(&(node_id, volume.id)).and_then(|it| it.copy);
+                let copy =
+                    self.volume_agents.disks.get(&(node_id, volume.id)).and_then(|it| it.copy);
                 assert!(
                     copy.is_some_and(|(at, _)| at >= as_of),
                     "a copy is older than it is said to be"
@@ -78,11 +79,12 @@ impl World {
     }
 
     fn works(&self, node_id: NodeId) -> bool {
-        self.hosts[&node_id] == Host::Up && !self.keepers.slow.contains(&node_id)
+        self.hosts[&node_id] == Host::Up && !self.volume_agents.slow.contains(&node_id)
     }
 
     fn keep(&mut self, node_id: NodeId, volume: &Volume) -> VolumeReport {
-        let mut disk = self.keepers.disks.get(&(node_id, volume.id)).cloned().unwrap_or_default();
+        let mut disk =
+            self.volume_agents.disks.get(&(node_id, volume.id)).cloned().unwrap_or_default();
         let own = volume.status.operation.as_ref().filter(|it| it.target == node_id);
         disk.staged.take_if(|(id, _)| own.is_none_or(|it| it.id != *id));
         disk.aside.extend(disk.live.take_if(|(epoch, _)| *epoch < volume.epoch).map(|it| it.0));
@@ -93,7 +95,7 @@ impl World {
         if !is_standby {
             (disk.copy, disk.parent) = (None, None);
         } else if disk.copy.is_none_or(|(at, _)| round(at, every) != round(self.wall(), every))
-            && !self.keepers.stalled.contains(&volume.id)
+            && !self.volume_agents.stalled.contains(&volume.id)
             && let Some(row) = self.row_on_holder(volume)
         {
             disk.parent = disk.copy.replace((self.wall(), row));
@@ -104,7 +106,7 @@ impl World {
         for data in volume.status.former.iter().filter(|it| it.node_id == node_id) {
             if data.fate == Fate::Discard && disk.aside.remove(&data.epoch) {
                 assert!(
-                    self.keepers.written_in[&volume.id] > data.epoch,
+                    self.volume_agents.written_in[&volume.id] > data.epoch,
                     "data goes before its successor has run"
                 );
             }
@@ -115,7 +117,7 @@ impl World {
             .filter(|_| volume.node_id == node_id)
             .map(|(_, row)| self.hold(&mut disk, volume, row));
         let copy_age = disk.copy.map(|(at, _)| self.wall().since(at));
-        self.keepers.disks.insert((node_id, volume.id), disk);
+        self.volume_agents.disks.insert((node_id, volume.id), disk);
         let (volume_id, epoch) = (volume.id, volume.epoch);
         VolumeReport {
             volume_id,
@@ -133,7 +135,7 @@ impl World {
 
     /// The data of the present epoch, if its holder can send it.
     fn row_on_holder(&self, volume: &Volume) -> Option<u64> {
-        let live = self.keepers.disks.get(&(volume.node_id, volume.id))?.live?;
+        let live = self.volume_agents.disks.get(&(volume.node_id, volume.id))?.live?;
         (live.0 == volume.epoch && self.works(volume.node_id)).then_some(live.1)
     }
 
@@ -145,13 +147,13 @@ impl World {
     ) -> Option<Progress> {
         if operation.step == Step::Activating {
             let (_, row) = disk.staged.take()?;
-            let newest = self.keepers.newest.insert(volume.id, row).unwrap_or(0);
+            let newest = self.volume_agents.newest.insert(volume.id, row).unwrap_or(0);
             assert!(operation.source != Source::Holder || row == newest, "a move has lost rows");
             (disk.live, disk.layout) = (Some((volume.epoch, row)), volume.wanted_layout());
             return None;
         }
         let row = match operation.source {
-            _ if self.keepers.broken.contains(&operation.target) => None,
+            _ if self.volume_agents.broken.contains(&operation.target) => None,
             Source::Holder => {
                 Some(self.row_on_holder(volume).or((!volume.materialized).then_some(0))?)
             }
@@ -160,10 +162,10 @@ impl World {
                     |at: Timestamp| operation.snapshot.is_none_or(|id| id == snapshot_id(at));
                 let chosen =
                     disk.copy.into_iter().chain(disk.parent).find(|(at, _)| is_chosen(*at));
-                self.keepers.promoted.extend(chosen.map(|(at, _)| (volume.id, at)));
+                self.volume_agents.promoted.extend(chosen.map(|(at, _)| (volume.id, at)));
                 chosen.map(|(_, row)| row)
             }
-            Source::Backup { .. } => self.keepers.backups.last().copied(),
+            Source::Backup { .. } => self.volume_agents.backups.last().copied(),
             Source::Empty => Some(0),
             Source::Local(_) => None,
         };
@@ -174,11 +176,11 @@ impl World {
 
     fn hold(&mut self, disk: &mut Disk, volume: &Volume, row: u64) -> Held {
         let backup = volume.status.backups.wanted.map(|id| {
-            if self.keepers.broken.contains(&volume.node_id) {
+            if self.volume_agents.broken.contains(&volume.node_id) {
                 return (id, Err("it is broken".to_owned()));
             }
             if disk.backed_up.replace(id) != Some(id) {
-                self.keepers.backups.push(row);
+                self.volume_agents.backups.push(row);
             }
             (
                 id,
@@ -215,7 +217,7 @@ fn snapshot_id(at: Timestamp) -> u128 {
     at.since(Timestamp(0)).as_nanos()
 }
 
-impl Keepers {
+impl VolumeAgents {
     fn write(&mut self, volume: &Volume, must_exist: bool) {
         let disk = self.disks.entry((volume.node_id, volume.id)).or_default();
         assert!(disk.live.is_some() || !must_exist, "a task has got an empty volume");

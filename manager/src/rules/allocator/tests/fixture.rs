@@ -10,7 +10,7 @@ use shoal_model::{
 };
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-pub(super) struct Scene {
+pub(super) struct Fixture {
     pub(super) state: State,
 }
 
@@ -41,15 +41,15 @@ pub(super) fn network_spec(name: &str, subnet: Option<&str>) -> NetworkSpec {
     }
 }
 
-impl Scene {
+impl Fixture {
     pub(super) fn new() -> Self {
         Self::with_spec(ClusterSpec::default())
     }
 
     pub(super) fn with_spec(spec: ClusterSpec) -> Self {
-        let mut scene = Self { state: State::new() };
-        scene.apply(vec![StoreAction::Create(Object::Cluster(Box::new(testing::cluster(spec))))]);
-        scene
+        let mut fixture = Self { state: State::new() };
+        fixture.apply(vec![StoreAction::Create(Object::Cluster(Box::new(testing::cluster(spec))))]);
+        fixture
     }
 
     /// Applies one entry, which must be allowed, and checks what must always hold.

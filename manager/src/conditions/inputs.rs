@@ -11,14 +11,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Trouble that the cluster mends by itself is usually over within this time.
-pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const GRACE: Duration = Duration::from_secs(10);
 pub(super) const MINUTE: Duration = Duration::from_secs(60);
 pub(super) const HOUR: Duration = Duration::from_secs(3_600);
 /// A single failure that nothing will ever mend is shown for this long.
 pub(super) const DAY: Duration = Duration::from_secs(24 * 3_600);
 
 /// The inputs of the rules.
-pub(crate) struct Scene<'a> {
+pub(crate) struct Inputs<'a> {
     pub(crate) state: &'a State,
     pub(crate) memory: &'a Memory,
     pub(crate) now: Timestamp,
@@ -32,11 +32,11 @@ pub(crate) struct Memory {
     pub(crate) suspects: BTreeMap<NodeId, BTreeSet<NodeId>>,
 }
 
-/// A symptom. It becomes a condition once it has lasted for `patience`.
+/// A symptom. It becomes a condition once it has lasted for `grace`.
 #[derive(Debug, Clone)]
 pub(crate) struct Finding {
     pub(crate) condition: Condition,
-    pub(crate) patience: Duration,
+    pub(crate) grace: Duration,
 }
 
 /// Why something is wrong.
@@ -62,7 +62,7 @@ pub(super) struct About {
     now: Timestamp,
 }
 
-impl Scene<'_> {
+impl Inputs<'_> {
     pub(super) fn about(&self, subject: Subject, name: &str, labels: Option<&Labels>) -> About {
         let stack = labels.and_then(|it| it.get(STACK_LABEL));
         let stack = stack.map(|it| printable(it, NAME_CHARS_MAX));
@@ -71,13 +71,13 @@ impl Scene<'_> {
 }
 
 impl About {
-    /// A warning without patience.
+    /// A warning that becomes a condition at once, without a grace period.
     pub(super) fn warning(&self, kind: ConditionKind, reason: &str, command: &str) -> Finding {
         let subject = (self.subject, self.name.as_str());
         let mut condition =
             Condition::new(kind, subject, Severity::Warning, self.now, reason, command);
         condition.stack.clone_from(&self.stack);
-        Finding { condition, patience: Duration::ZERO }
+        Finding { condition, grace: Duration::ZERO }
     }
 
     /// A warning whose reason goes on with the `cause`, or that quotes it.
@@ -111,8 +111,8 @@ impl Finding {
         Self { condition: self.condition.quoting(text), ..self }
     }
 
-    pub(super) const fn after(mut self, patience: Duration) -> Self {
-        self.patience = patience;
+    pub(super) const fn after(mut self, grace: Duration) -> Self {
+        self.grace = grace;
         self
     }
 
