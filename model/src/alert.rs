@@ -1,9 +1,9 @@
 //! Receivers of alerts, what each has been told, and silences. See `docs/reference/alerts.md`.
 
-use crate::cluster::Redacted;
 use crate::codec::Setting;
 use crate::condition::{Condition, ConditionKind, Severity};
 use crate::id::{MessageId, ReceiverId, SilenceId};
+use crate::redacted::Redacted;
 use crate::{Author, Meta, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;

@@ -1,8 +1,9 @@
 //! The certificates of routes, and the authorities that they come from. See `docs/reference/certificates.md`.
 
-use crate::cluster::{Redacted, RootCa};
+use crate::cluster::RootCa;
 use crate::codec::Added;
 use crate::quote::{Quote, with_quote};
+use crate::redacted::Redacted;
 use crate::{CertificateId, Meta, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::fmt;

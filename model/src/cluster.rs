@@ -1,15 +1,16 @@
 //! The cluster object: settings, certificate authority, join tokens.
 
+pub use crate::redacted::Redacted;
+
 use crate::codec::{Added, Setting};
 use crate::route::ProxySettings;
+use crate::storage::checks::StateRehearsals;
+use crate::storage::policy::ClusterBackupPolicy;
+use crate::storage::status::Backups;
 use crate::traefik::TraefikSettings;
-use crate::volume::checks::StateRehearsals;
-use crate::volume::policy::ClusterBackupPolicy;
-use crate::volume::status::Backups;
 use crate::{ClusterId, Labels, Meta, NodeId, NodeRole, Timestamp, fence};
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 use std::time::Duration;
 
 /// Settings that the user may change (`swarm update`).
@@ -194,17 +195,6 @@ impl Default for ClusterSpec {
             cloud_metadata: None,
             traefik: TraefikSettings::default(),
         }
-    }
-}
-
-/// Bytes or text that must not be printed.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct Redacted<T>(pub T);
-
-impl<T> fmt::Debug for Redacted<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("[redacted]")
     }
 }
 

@@ -69,7 +69,7 @@ pub fn only_match<T>(
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinRequest {
     /// Secret half of the token.
-    pub secret: crate::cluster::Redacted<String>,
+    pub secret: crate::redacted::Redacted<String>,
     /// PKCS#10 DER, signed with the node's key.
     pub signing_request_der: Vec<u8>,
     /// The node's initial availability (`--availability`).

@@ -1,6 +1,6 @@
 //! What the proxy of an ingress node is sent, what it counts, and the cluster's settings for it.
 
-use crate::cluster::Redacted;
+use crate::redacted::Redacted;
 use crate::route::{Host, RouteKey, RouteOptions};
 use crate::{ServiceId, TaskId};
 use serde::{Deserialize, Serialize};

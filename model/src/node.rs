@@ -99,7 +99,7 @@ pub struct NodeDescription {
     /// What the leader has changed or left out in the node's report, in words for the user. A node's own entries are
     /// discarded.
     pub corrections: Vec<String>,
-    pub volumes: crate::volume::VolumeSupport,
+    pub volumes: crate::storage::support::VolumeSupport,
 }
 
 /// What the file system of a node's data root is nearly out of.
@@ -191,12 +191,12 @@ pub struct Node {
     pub hold_until: Option<Timestamp>,
     /// What its disk has beyond the records of volumes.
     #[serde(default, with = "crate::codec::Added::<9, 14>")]
-    pub data: crate::volume::found::NodeData,
+    pub data: crate::storage::found::NodeData,
 }
 
 impl Node {
     /// The volume plugins that it has reported.
-    pub fn volume_plugins(&self) -> &[crate::volume::VolumePlugin] {
+    pub fn volume_plugins(&self) -> &[crate::storage::support::VolumePlugin] {
         self.description.as_ref().map_or(&[], |it| &it.volumes.plugins)
     }
 

@@ -1,6 +1,6 @@
 //! Secrets and configs: files that the cluster keeps for tasks. A config is a secret that users may read back.
 
-use crate::cluster::Redacted;
+use crate::redacted::Redacted;
 use crate::{Labels, Meta, SecretId};
 use serde::{Deserialize, Serialize};
 use std::fmt;

@@ -4,8 +4,8 @@
 //! complete set of assignments, then changes. Either side may end the stream at any time; the agent then finds the
 //! leader again and starts over. Acknowledged data is never lost: statuses are repeated until acknowledged.
 
-use crate::cluster::Redacted;
 use crate::node::{KeyDigest, NodeDescription};
+use crate::redacted::Redacted;
 use crate::{NodeId, NodeRole, SessionId, Task, TaskId, TaskStatus, Version};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
@@ -151,7 +151,7 @@ pub struct AssignmentsMessage {
     pub more: bool,
     /// Each message of a complete set has it, and it holds until the next set.
     #[serde(default, with = "crate::codec::Added::<9, 16>")]
-    pub standstill: crate::volume::found::Standstill,
+    pub standstill: crate::storage::found::Standstill,
 }
 
 /// Kind of an assignments message.

@@ -3,9 +3,9 @@
 //!
 //! Field by field these follow Docker's `ServiceSpec` (Engine API 1.51); durations are in nanoseconds, as there.
 
-use crate::cluster::Redacted;
 use crate::network::NetworkAttachment;
 use crate::probe::{Probe, ProbeKind};
+use crate::redacted::Redacted;
 use crate::resources::ResourceRequirements;
 use crate::schedule::Schedule;
 use crate::secret::SecretRef;
@@ -60,7 +60,7 @@ pub struct ServiceSpec {
     /// Sorted by key. The store adds those of Traefik's labels.
     pub routes: Vec<crate::route::RouteSpec>,
     /// Settings for the volumes that its tasks mount, by the name in the mount. A change of them replaces no task.
-    pub volumes: std::collections::BTreeMap<String, crate::volume::policy::VolumePolicy>,
+    pub volumes: std::collections::BTreeMap<String, crate::storage::policy::VolumePolicy>,
 }
 
 /// The optional sections of Docker's spec that the user did not send. This changes nothing about the tasks. Docker

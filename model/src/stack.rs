@@ -4,7 +4,7 @@
 //! [`Stack`] names their deployment, and that one write makes the whole version count. Which objects belong to a stack
 //! is decided by Docker's label alone.
 
-use crate::cluster::Redacted;
+use crate::redacted::Redacted;
 use crate::secret::SecretSpec;
 use crate::{
     Author, DeploymentId, Meta, NetworkId, NetworkSpec, SecretId, ServiceId, ServiceSpec, StackId,

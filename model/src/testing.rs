@@ -4,8 +4,9 @@
 //! No cargo feature guards this module: tests would then compile every crate a second time. Production code never
 //! calls it, so the linker drops it from the binary.
 
-use crate::cluster::{JoinSecret, Redacted, RootCa};
+use crate::cluster::{JoinSecret, RootCa};
 use crate::history::History;
+use crate::redacted::Redacted;
 use crate::schedule::Runs;
 use crate::spec::OnPartition;
 use crate::{

@@ -7,18 +7,18 @@ use super::review::{PlannedChange, Review};
 use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, RouteView, ServiceView};
 use crate::alert::{Receiver, ReceiverSpec, Silence, SilenceSpec};
 use crate::certificate::{AcmeSettings, Certificate, Issuers, KeyKind};
-use crate::cluster::Redacted;
 use crate::codec::Added;
 use crate::id::{ReceiverId, SilenceId};
 use crate::network::{Attachment, AttachmentRequest, NetworkSpec};
 use crate::node::NodeSpec;
+use crate::redacted::Redacted;
 use crate::secret::{SecretKind, SecretSpec};
 use crate::stack::{DeployOptions, Item};
-use crate::volume::checks::CheckVerdict;
+use crate::storage::checks::CheckVerdict;
+use crate::storage::policy::ClusterBackupPolicy;
+use crate::storage::status::{BackupChoice, MadeBackup};
 use crate::volume::credentials::Credentials;
-use crate::volume::policy::ClusterBackupPolicy;
 use crate::volume::restore::{BackupList, Goal, Pick, RestoreAnswer};
-use crate::volume::status::{BackupChoice, MadeBackup};
 use crate::volume::{Repository, Source, VolumePolicy};
 use crate::{
     Cluster, ClusterSpec, ContainerId, DeploymentId, NetworkId, NodeId, OperationId, Secret,
@@ -423,7 +423,7 @@ requests! {
         id: OperationId,
         /// `None`: the one node that has set this data aside, or else the holder.
         node_id: Option<NodeId>,
-        data: crate::volume::found::LocalData,
+        data: crate::storage::found::LocalData,
         /// As in [`ReplaceVolumeData`].
         holder_is_off: bool,
         /// As in [`ReplaceVolumeData`].

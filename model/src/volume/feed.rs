@@ -3,19 +3,19 @@
 //! Both sides send their whole state, at the start and after each change, so a lost message or a new leader needs no
 //! repair. A node works out what to do from the [`Volume`]s alone.
 
-pub use super::listed::ListedBackup;
+pub use crate::storage::listed::ListedBackup;
 
 use super::Volume;
-use super::checks::CheckVerdict;
 use super::credentials::Credentials;
-use super::found::FoundData;
-use super::policy::Repository;
-use super::rehearsal::Verdict;
-use super::status::{Layout, MadeBackup, Shortage};
-use crate::cluster::Redacted;
 use crate::codec::Added;
 use crate::node::KeyDigest;
+use crate::redacted::Redacted;
 use crate::secret::TaskFiles;
+use crate::storage::checks::CheckVerdict;
+use crate::storage::found::FoundData;
+use crate::storage::policy::Repository;
+use crate::storage::rehearsal::Verdict;
+use crate::storage::status::{Layout, MadeBackup, Shortage};
 use crate::{NodeId, OperationId, Task, Version, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;

@@ -1,28 +1,21 @@
 //! Volumes: where data lives.
 
-pub mod checks;
 pub mod credentials;
 pub mod feed;
-pub mod found;
-pub mod history;
-mod listed;
 mod mounting;
 pub mod place;
-pub mod policy;
 pub mod programs;
-pub mod rehearsal;
 pub mod restore;
 pub mod sharing;
-pub mod status;
 
+pub use crate::storage::support::{BtrfsSupport, Programs, VolumePlugin, VolumeSupport};
+pub use crate::storage::{checks, found, history, policy, rehearsal, status};
 pub use mounting::declaration;
 pub use policy::{
     BackupPolicy, CopyPolicy, Protection, Repository, Retention, Snapshots, VolumePolicy,
 };
-pub use sharing::VolumePlugin;
 pub use status::{Fate, Layout, Operation, Source, Step, VolumeStatus};
 
-use crate::codec::Added;
 use crate::spec::MountKind;
 use crate::{Labels, Meta, NodeId, Service, ServiceId, ServiceMode, TaskSpec, Timestamp, VolumeId};
 use serde::{Deserialize, Serialize};
@@ -77,38 +70,6 @@ pub struct Volume {
     /// that it does not undo the user's commands.
     pub declared: VolumePolicy,
     pub status: VolumeStatus,
-}
-
-/// What a node can do with volumes.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct VolumeSupport {
-    pub btrfs: BtrfsSupport,
-    /// The volume plugins that it has found, sorted by name.
-    pub plugins: Vec<VolumePlugin>,
-    /// `None`: the node does not say.
-    #[serde(default, with = "Added::<9, 40>")]
-    pub programs: Option<Programs>,
-}
-
-/// Which of the programs for backups a node has.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Programs {
-    pub has_restic: bool,
-    pub has_ssh: bool,
-}
-
-/// Whether a node can have volumes with [`Layout::Btrfs`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub enum BtrfsSupport {
-    /// The programs `btrfs` and `mkfs.btrfs` are not installed.
-    #[default]
-    NoPrograms,
-    /// The kernel has no btrfs, or no loop devices.
-    NoKernel,
-    /// In an image on a loop device, which needs [`VolumePolicy::image_size_bytes`].
-    Image,
-    /// The data root is btrfs.
-    Native,
 }
 
 /// Why a slot that is not bound yet belongs to an existing volume, the strongest reason first.

@@ -1,7 +1,7 @@
 //! How the mounts of a spec relate to volumes.
 
-use super::policy::VolumePolicy;
 use crate::spec::MountKind;
+use crate::storage::policy::VolumePolicy;
 use crate::{Service, Task, TaskSpec};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

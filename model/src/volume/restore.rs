@@ -3,9 +3,9 @@
 //! The leader reads no repository. It names the lists that it needs, and the caller has a node read them and asks again.
 
 use super::credentials::Credentials;
-use super::listed::ListedBackup;
-use super::policy::Repository;
 use crate::rpc::RpcError;
+use crate::storage::listed::ListedBackup;
+use crate::storage::policy::Repository;
 use crate::{OperationId, Timestamp, VolumeId};
 use serde::{Deserialize, Serialize};
 

@@ -2,7 +2,7 @@
 
 use crate::Labels;
 use crate::spec::{Mount, MountKind, OnPartition, ServiceMode, ServiceSpec};
-use serde::{Deserialize, Serialize};
+use crate::storage::support::VolumePlugin;
 
 /// The label that marks a volume as shared. Its value is one of [`LABEL_VALUES`].
 pub const LABEL: &str = "shoal.shared";
@@ -14,14 +14,6 @@ const MANY_WRITERS: &str = "many-writers";
 
 /// Values of the option `type` that name a network file system.
 const NETWORK_TYPES: [&str; 6] = ["nfs", "nfs4", "cifs", "smb3", "ceph", "glusterfs"];
-
-/// A volume plugin of Docker.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct VolumePlugin {
-    pub name: String,
-    /// Its scope is `global`: a volume of one name is the same on all nodes.
-    pub is_global: bool,
-}
 
 /// Whether `driver` is the built-in one.
 pub fn is_local_driver(driver: &str) -> bool {

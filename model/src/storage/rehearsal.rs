@@ -4,7 +4,7 @@ use crate::{NodeId, OperationId, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// The default of [`super::BackupPolicy::verify_every`].
+/// The default of [`super::policy::BackupPolicy::verify_every`].
 pub const VERIFY_EVERY_DEFAULT: Duration = Duration::from_secs(24 * 3_600);
 
 /// The rehearsals of a volume with its present command and repository. All times are by the leader's clock.

@@ -161,7 +161,7 @@ pub enum Snapshots {
 pub struct Repository {
     /// As restic writes it: `s3:HOST/BUCKET`, `sftp:USER@HOST:/PATH`, or an absolute path on the node.
     pub location: String,
-    /// The name of a secret, whose content is read by [`super::credentials::Credentials::parse`].
+    /// The name of a secret, whose content is read by [`crate::volume::credentials::Credentials::parse`].
     pub secret: String,
 }
 

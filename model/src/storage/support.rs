@@ -1,0 +1,44 @@
+//! What a node reports about its support for volumes.
+
+use crate::codec::Added;
+use serde::{Deserialize, Serialize};
+
+/// What a node can do with volumes.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct VolumeSupport {
+    pub btrfs: BtrfsSupport,
+    /// The volume plugins that it has found, sorted by name.
+    pub plugins: Vec<VolumePlugin>,
+    /// `None`: the node does not say.
+    #[serde(default, with = "Added::<9, 40>")]
+    pub programs: Option<Programs>,
+}
+
+/// Which of the programs for backups a node has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Programs {
+    pub has_restic: bool,
+    pub has_ssh: bool,
+}
+
+/// Whether a node can have volumes with [`super::status::Layout::Btrfs`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum BtrfsSupport {
+    /// The programs `btrfs` and `mkfs.btrfs` are not installed.
+    #[default]
+    NoPrograms,
+    /// The kernel has no btrfs, or no loop devices.
+    NoKernel,
+    /// In an image on a loop device, which needs [`super::policy::VolumePolicy::image_size_bytes`].
+    Image,
+    /// The data root is btrfs.
+    Native,
+}
+
+/// A volume plugin of Docker.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumePlugin {
+    pub name: String,
+    /// Its scope is `global`: a volume of one name is the same on all nodes.
+    pub is_global: bool,
+}
