@@ -1,7 +1,7 @@
 //! Which nodes satisfy the platform and the constraints of a spec: one bit per node, computed once per kind of spec.
 
 use crate::constraint::{self, Constraint};
-use crate::filter::platform_matches;
+use crate::platform::platform_matches;
 use shoal_model::spec::{Placement, Platform};
 use shoal_model::{Node, NodeId};
 use std::cmp::Reverse;

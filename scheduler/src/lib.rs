@@ -32,6 +32,7 @@ mod eligibility;
 mod filter;
 mod level;
 mod node;
+mod platform;
 mod relation;
 mod request;
 mod schedule;
@@ -40,8 +41,9 @@ mod task_map;
 mod volumes;
 
 pub use cluster::{Cluster, FAILURE_WINDOW, FAILURES_MAX};
-pub use filter::{platform_matches, way_out};
+pub use filter::way_out;
 pub use level::{Gain, Levelling, Relief, best_move, unmet};
+pub use platform::platform_matches;
 pub use relation::{Place, Relation};
 pub use request::{Plan, TaskRequest};
 pub use schedule::{eligible, explain, fits, schedule};

@@ -24,7 +24,6 @@ use constraints::ConstraintFilter;
 use disk::DiskFilter;
 use network::NetworkFilter;
 use platform::PlatformFilter;
-pub use platform::platform_matches;
 use plugin::PluginFilter;
 use ports::PortFilter;
 use ready::ReadyFilter;

@@ -2,8 +2,7 @@
 
 use super::rule::{Filter, count};
 use crate::node::{Candidate, NodeEntry};
-use shoal_model::Node;
-use shoal_model::platform::placement_architecture;
+use crate::platform::platform_matches;
 use shoal_model::spec::Platform;
 use shoal_model::task::RefusalKind;
 
@@ -15,22 +14,6 @@ impl<'a> PlatformFilter<'a> {
     pub(super) fn new(platforms: &'a [Platform]) -> Self {
         Self { platforms }
     }
-}
-
-/// Whether one of `platforms` is the node's; an empty list and empty fields match any.
-pub fn platform_matches(platforms: &[Platform], node: &Node) -> bool {
-    if platforms.is_empty() {
-        return true;
-    }
-    let Some(description) = &node.description else {
-        return false;
-    };
-    platforms.iter().any(|platform| {
-        (platform.os.is_empty() || platform.os.eq_ignore_ascii_case(&description.os))
-            && (platform.architecture.is_empty()
-                || placement_architecture(&platform.architecture)
-                    == placement_architecture(&description.architecture))
-    })
 }
 
 impl Filter for PlatformFilter<'_> {
