@@ -25,7 +25,7 @@ pub const LAYERS_AT_ONCE_MAX: usize = 3;
 pub struct ImageStoreOptions {
     /// Where everything is kept: `<data-root>/images`.
     pub root: PathBuf,
-    pub registries: crate::registry::settings::SharedRegistrySettings,
+    pub registries: crate::registry_settings::SharedRegistrySettings,
     /// Overrides [`LAYERS_AT_ONCE_MAX`].
     pub layers_at_once: Option<std::num::NonZeroU16>,
     /// Extra certificate authorities as Docker keeps them: `<dir>/<host[:port]>/*.crt`.

@@ -4,7 +4,6 @@ mod auth;
 mod session;
 #[cfg(test)]
 mod session_tests;
-pub(crate) mod settings;
 mod upload;
 mod web;
 
@@ -13,13 +12,13 @@ pub(crate) use upload::Outgoing;
 pub use web::SearchResult;
 
 use crate::manifest::{DOCKER_INDEX, DOCKER_MANIFEST, OCI_INDEX, OCI_MANIFEST};
+use crate::registry_settings::Mirror;
 use crate::store::ImageStoreOptions;
 use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::http::uri::Scheme;
 use hyper::{Method, Response, StatusCode, header};
 use session::Session;
-use settings::Mirror;
 use shoal_http::{Certificates, Client, Payload, RequestError, Trust, Url, parse_url};
 use shoal_model::digest::DOCUMENT_BYTES_MAX;
 use shoal_model::digest::Digest;

@@ -44,7 +44,7 @@ impl RegistrySettings {
         Ok(())
     }
 
-    pub(super) async fn is_insecure(&self, host: &str) -> bool {
+    pub(crate) async fn is_insecure(&self, host: &str) -> bool {
         if self.insecure_hosts.iter().any(|insecure| insecure == host) {
             return true;
         }
@@ -61,10 +61,10 @@ impl RegistrySettings {
 /// A registry that holds copies of the images of `docker.io`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mirror {
-    pub(super) scheme: Scheme,
-    pub(super) host: String,
+    pub(crate) scheme: Scheme,
+    pub(crate) host: String,
     /// The path prefix before `/v2/`.
-    pub(super) path: String,
+    pub(crate) path: String,
 }
 
 impl FromStr for Mirror {
