@@ -1,13 +1,12 @@
 //! The engine's start and end.
 
 use crate::actors::Arbiters;
-use crate::config::policy::Policy;
 use crate::container::boot::StartAtBoot;
 use crate::container::directory::Directory;
+use crate::container::env::Env;
 use crate::container::recover::{self, Found};
 use crate::container::supervisor::{Adopt, Supervisor};
 use crate::disk;
-use crate::env::Env;
 use crate::error::{EngineError, ErrorKind, Result, chain};
 use crate::event::bus::EventBus;
 use crate::host::{self, HostFacts};
@@ -16,6 +15,7 @@ use crate::info::ContainerStatus;
 use crate::network::Networks;
 use crate::network::overlay::Overlay;
 use crate::options::EngineOptions;
+use crate::policy::Policy;
 use crate::volume::drivers::Drivers;
 use crate::volume::gates::Gates;
 use crate::volume::plugins::Plugins;

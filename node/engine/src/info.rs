@@ -1,8 +1,9 @@
 //! Information about containers, volumes, networks and the engine itself.
 
+use crate::config::driver::Driver;
+use crate::config::network_request::NetworkRequest;
 use crate::config::{ContainerConfig, ContainerPort, NetworkMode};
 use crate::event::Event;
-use crate::network::{Driver, Network, NetworkRequest, PoolUsage};
 use serde::{Deserialize, Serialize};
 use shoal_model::{ContainerId, Labels, Timestamp};
 use std::collections::BTreeMap;
@@ -328,16 +329,6 @@ impl VolumeInfo {
     pub fn is_elsewhere(&self) -> bool {
         self.driver != "local" || self.options.contains_key("device")
     }
-}
-
-/// A network of this node.
-#[derive(Debug, Clone)]
-pub struct NetworkInfo {
-    pub network: Arc<Network>,
-    /// The address usage of each of the network's pools, in their order.
-    pub usage: Vec<PoolUsage>,
-    /// Running containers in it: id, name, endpoint.
-    pub containers: Vec<(ContainerId, String, Endpoint)>,
 }
 
 /// One sample of a container's use of resources. Absent controllers give zeros.

@@ -31,7 +31,6 @@ pub mod config;
 mod container;
 mod disk;
 mod engine;
-mod env;
 mod error;
 pub mod event;
 mod handle;
@@ -43,14 +42,17 @@ mod logging;
 mod network;
 mod oci;
 mod options;
+mod policy;
 pub mod requests;
 mod volume;
 
 pub use clock::parse_time;
 pub use config::defaults::ContainerDefaults;
+pub use config::driver::Driver;
 pub use config::mount::{ContainerMount, MountOptions, MountSource, Submounts};
+pub use config::network_options::{AddressPool, BRIDGE_MTU_DEFAULT, NetworkOptions};
+pub use config::network_request::{Link, Mac, NetworkRequest};
 pub use config::owner::Owner;
-pub use config::policy::Policy;
 pub use config::security::{Security, parse_bool};
 pub use config::{BlockRule, DeviceRequest, IpcSharing};
 pub use config::{
@@ -74,11 +76,9 @@ pub use images::new_tag;
 pub use info::{ContainerInfo, ContainerState, ContainerStatus, EngineInfo};
 pub use limits::{Limit, has_cgroup_v2};
 pub use logging::driver::LOG_DRIVERS;
-pub use network::options::{AddressPool, BRIDGE_MTU_DEFAULT, NetworkOptions};
-pub use network::{
-    Attacher, Driver, Link, Mac, Network, NetworkCreate, NetworkRequest, Pool, PoolUsage,
-};
+pub use network::{Attacher, Network, NetworkCreate, NetworkInfo, Pool, PoolUsage};
 pub use options::EngineOptions;
+pub use policy::Policy;
 pub use requests::{
     ArchivePutOptions, AttachOptions, ContainerUpdate, Created, EventFilter, ExecConfig,
     ListFilter, LogEntry, LogOptions, OutputChunk, PathStat, Pruned, RemoveOptions, RemovedLog,

@@ -1,7 +1,7 @@
 //! Settings of an engine. Nothing global is assumed: several engines run on one machine.
 
 use crate::config::defaults::ContainerDefaults;
-use crate::network::options::NetworkOptions;
+use crate::config::network_options::NetworkOptions;
 use shoal_overlay_net::InstanceTag;
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -1,12 +1,11 @@
 //! Reads and writes the networks of this node alone.
 
-use super::network_in;
-use super::network_out;
+use super::{network_in, network_out};
 use crate::body::Place;
 use crate::error::{ApiError, ApiResult};
 use crate::time::rfc3339;
 use crate::version::ApiVersion;
-use shoal_engine::info::NetworkInfo;
+use shoal_engine::NetworkInfo;
 use shoal_engine::{Driver, Network, NetworkCreate, Pool};
 use shoal_model::network::{
     CLUSTER_NETWORK_LABEL, IpamConfig, LocalDefinition, LocalDriver, NetworkSpec,

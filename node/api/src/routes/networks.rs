@@ -13,7 +13,7 @@ use crate::state::Api;
 use axum::extract::{Path, State};
 use axum::response::IntoResponse;
 use http::StatusCode;
-use shoal_engine::info::NetworkInfo;
+use shoal_engine::NetworkInfo;
 use shoal_engine::{Driver, NamePatterns};
 use shoal_model::NetworkId;
 use shoal_model::control::NetworkView;

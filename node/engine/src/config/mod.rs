@@ -3,10 +3,12 @@
 
 pub(crate) mod apparmor;
 pub(crate) mod defaults;
+pub(crate) mod driver;
 pub(crate) mod merge;
 pub(crate) mod mount;
+pub(crate) mod network_options;
+pub(crate) mod network_request;
 pub(crate) mod owner;
-pub(crate) mod policy;
 pub(crate) mod security;
 pub(crate) mod signal;
 
@@ -23,7 +25,7 @@ use std::str::FromStr;
 use crate::config::mount::ContainerMount;
 use crate::config::owner::Owner;
 use crate::error::EngineError;
-use crate::network::{Link, Mac, NetworkRequest};
+use network_request::{Link, Mac, NetworkRequest};
 
 /// A port of a container: `80/tcp`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -1,6 +1,7 @@
 //! The actor of one container: its state, and what happens when its process ends.
 
 use super::directory::Snapshot;
+use super::env::Env;
 use super::exec_table::Execs;
 use super::health::{self, GetProbeSite, ProbeDone, ProbeSite};
 use super::kept_exec::ExecDir;
@@ -13,7 +14,6 @@ use super::{connect, logs, removal};
 use crate::actors::{AbortOnPanic, MAILBOX_CAPACITY};
 use crate::config::RestartPolicy;
 use crate::disk::{Durability, blocking};
-use crate::env::Env;
 use crate::error::{EngineError, Result, chain};
 use crate::event::{Author, Event};
 use crate::info::{ContainerInfo, ContainerState, Health, HealthStatus};

@@ -6,12 +6,12 @@
 
 use super::actor::ContainerActor;
 use super::connect::linked_container;
+use super::env::Env;
 use super::record::ContainerRecord;
 use super::state::State;
 use crate::actors::message;
 use crate::config::{NamespaceMode, NetworkMode};
 use crate::disk::Durability;
-use crate::env::Env;
 use crate::error::{EngineError, ErrorKind, chain};
 use crate::info::ContainerStatus;
 use actix::{ActorFutureExt as _, AsyncContext as _, Context, Handler, WrapFuture as _};

@@ -1,14 +1,15 @@
 //! The network of a container that starts or ends, as far as it involves other containers and listeners.
 
 use super::directory::{Peer, Rewire};
+use super::env::Env;
 use super::first_process::FirstProcess;
 use super::record::ContainerRecord;
+use crate::config::network_request::{Link, NetworkRequest};
 use crate::config::{ContainerConfig, NetworkMode};
-use crate::env::Env;
 use crate::error::{EngineError, Result};
 use crate::event::{Event, EventType};
 use crate::network::lease::Linked;
-use crate::network::{Lease, Link, NetworkRequest, Wiring, hosts, request};
+use crate::network::{Lease, Wiring, hosts, request};
 use crate::oci::NetworkNamespace;
 use shoal_model::ContainerId;
 use shoal_overlay_net::local::firewall::ListenPort;

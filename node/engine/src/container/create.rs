@@ -2,17 +2,18 @@
 
 use super::actor::ContainerParts;
 use super::directory::Peer;
+use super::env::Env;
 use super::record::{ContainerDir, ContainerRecord, StateRecord};
 use super::start;
-use crate::config::merge;
-use crate::config::{ContainerConfig, HostConfig, NamespaceMode, NetworkMode, RestartPolicy};
+use crate::config::network_request::NetworkRequest;
+use crate::config::{
+    ContainerConfig, HostConfig, NamespaceMode, NetworkMode, RestartPolicy, merge,
+};
 use crate::disk::{self, Durability, blocking};
-use crate::env::Env;
 use crate::error::{EngineError, ErrorKind, Result, chain};
 use crate::event::By;
 use crate::images::rootfs::Layers;
 use crate::info::{MountPoint, MountPointKind};
-use crate::network::NetworkRequest;
 use crate::network::etc_files;
 use crate::volume::mounts::{self, MountRequest};
 use crate::volume::{EnsureVolume, RemoveVolume, UnuseVolumes, UseVolumes};

@@ -1,6 +1,7 @@
 //! Additional processes in a container.
 
 use super::actor::ContainerActor;
+use super::env::Env;
 use super::exec_table::{ExecPhase, Process};
 use super::record::{ContainerDir, ContainerRecord};
 use crate::actors::message;
@@ -8,7 +9,6 @@ use crate::config::TerminalSize;
 use crate::container::exec_output::{self, ExecPipe, Exited};
 use crate::container::kept_exec::{EXIT_KILLED, ExecDir, KeptExec};
 use crate::container::stdio::{AttachStreams, ExecOutput, Input, Output};
-use crate::env::Env;
 use crate::error::{EngineError, Result, chain};
 use crate::event::By;
 use crate::info::{ContainerStatus, ExecId, ExecInfo};

@@ -1,11 +1,11 @@
 //! Containers: one actor each.
 
 pub(crate) mod actor;
-pub(crate) mod archive;
 pub(crate) mod boot;
 pub(crate) mod connect;
 pub(crate) mod create;
 pub(crate) mod directory;
+pub(crate) mod env;
 pub(crate) mod exec;
 pub(crate) mod exec_output;
 mod exec_table;
@@ -23,7 +23,7 @@ pub(crate) mod recover;
 mod removal;
 mod restart;
 mod salvage;
-mod start;
+pub(crate) mod start;
 mod state;
 pub(crate) mod status_text;
 pub(crate) mod stdio;

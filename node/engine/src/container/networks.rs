@@ -6,15 +6,15 @@
 use super::actor::ContainerActor;
 use super::connect::{self, wiring};
 use super::directory::Rewire;
+use super::env::Env;
 use super::record::{ContainerDir, ContainerRecord, StateRecord};
 use crate::actors::message;
+use crate::config::network_request::NetworkRequest;
 use crate::config::{ContainerConfig, NetworkMode};
 use crate::disk::{self, Durability, blocking};
-use crate::env::Env;
 use crate::error::{EngineError, ErrorKind, Result};
 use crate::info::{ContainerStatus, Endpoint};
-use crate::network::etc_files;
-use crate::network::{Lease, NetworkRequest, request};
+use crate::network::{Lease, etc_files, request};
 use actix::{ActorFutureExt as _, AtomicResponse, Handler, WrapFuture as _};
 use std::sync::Arc;
 

@@ -2,12 +2,12 @@
 
 use super::actor::ContainerParts;
 use super::create::VOLUME_NOTES;
+use super::env::Env;
 use super::record::{ContainerDir, ContainerRecord, Phase, StateRecord};
 use super::salvage::known_fields;
 use super::{quarantine, removal, restart};
 use crate::config::RestartPolicy;
 use crate::disk::{self, Durability};
-use crate::env::Env;
 use crate::error::{EngineError, ErrorKind, Result, chain};
 use crate::info::MountPointKind;
 use crate::network::Lease;

@@ -1,8 +1,8 @@
 //! Removes a container's data.
 
+use super::env::Env;
 use super::record::{ContainerDir, ContainerRecord};
 use crate::disk::{self, blocking};
-use crate::env::Env;
 use crate::error::{EngineError, Result, chain};
 use crate::event::Author;
 use crate::requests::RemovedLog;

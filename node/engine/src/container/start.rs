@@ -1,6 +1,7 @@
 //! The way to a running container: a row of named steps, each undone if a later one fails.
 
 use super::connect::{self, make_network, wiring};
+use super::env::Env;
 use super::first_process::FirstProcess;
 use super::record::{ContainerDir, ContainerRecord, Phase, StateRecord};
 use super::streams::PendingAttach;
@@ -8,7 +9,6 @@ use crate::config::apparmor::{self, DEFAULT_PROFILE};
 use crate::config::security::Security;
 use crate::config::{HostConfig, IpcSharing, NamespaceMode, NetworkMode};
 use crate::disk::{self, Durability, blocking};
-use crate::env::Env;
 use crate::error::{EngineError, ErrorKind, Result, chain};
 use crate::images::rootfs::Layers;
 use crate::info::{MountPoint, MountPointKind};

@@ -1,12 +1,12 @@
 //! The supervisor: which containers there are, by id and by name.
 
+use super::env::Env;
 use crate::actors::{AbortOnPanic, Arbiters, MAILBOX_CAPACITY, message};
 use crate::config::ContainerConfig;
 use crate::container::actor::{ContainerActor, ContainerParts};
 use crate::container::create::{self, Made};
 use crate::container::directory::{FindPeer, Forget, Peer, Snapshot};
 use crate::container::names;
-use crate::env::Env;
 use crate::error::{EngineError, Result};
 use crate::event::By;
 use crate::info::{ContainerInfo, ExecId};

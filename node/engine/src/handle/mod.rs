@@ -1,5 +1,6 @@
 //! The engine's single entry point: startup and all container operations.
 
+mod archive;
 pub(crate) mod commit;
 pub(crate) mod filters;
 pub(crate) mod freeze;
@@ -14,8 +15,7 @@ pub(crate) mod objects;
 pub(crate) mod observe;
 pub(crate) mod staging;
 
-use crate::config::signal;
-use crate::config::{ContainerConfig, Fencing, TerminalSize};
+use crate::config::{ContainerConfig, Fencing, TerminalSize, signal};
 use crate::container::directory::{Rewire, Snapshot};
 use crate::container::exec::{CreateExec, InspectExec, ResizeExec, StartExec};
 use crate::container::lifecycle::{
@@ -481,7 +481,7 @@ impl EngineHandle {
     }
 
     /// The daemon's present defaults for containers.
-    pub fn policy(&self) -> Arc<crate::config::policy::Policy> {
+    pub fn policy(&self) -> Arc<crate::policy::Policy> {
         self.engine.env.policy()
     }
 
@@ -493,10 +493,7 @@ impl EngineHandle {
         &self,
         defaults: crate::config::defaults::ContainerDefaults,
     ) -> Result<()> {
-        self.engine
-            .env
-            .policy
-            .send_replace(Arc::new(crate::config::policy::Policy::load(defaults)?));
+        self.engine.env.policy.send_replace(Arc::new(crate::policy::Policy::load(defaults)?));
         Ok(())
     }
 

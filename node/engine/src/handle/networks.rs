@@ -1,12 +1,13 @@
 //! The engine's interface for networks.
 
+use crate::config::network_request::NetworkRequest;
 use crate::container::networks::ChangeNetworks;
 use crate::container::supervisor::All;
 use crate::error::{EngineError, Result};
 use crate::event::{Event, EventType};
 use crate::handle::EngineHandle;
-use crate::info::{Endpoint, NetworkInfo};
-use crate::network::{Network, NetworkCreate, NetworkRequest, request};
+use crate::info::Endpoint;
+use crate::network::{Network, NetworkCreate, NetworkInfo, request};
 use shoal_model::ContainerId;
 use shoal_model::ingress::PROXY_PORTS;
 use shoal_model::spec::{PortConfig, PublishMode};

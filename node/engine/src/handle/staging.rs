@@ -1,7 +1,7 @@
 //! The engine's interface for moving and replacing the data of volumes. Every change can be repeated.
 
+use crate::container::env::Env;
 use crate::disk::blocking;
-use crate::env::Env;
 use crate::error::{EngineError, Result};
 use crate::handle::EngineHandle;
 use crate::volume::gates::{Gate, VolumeRun};

@@ -2,10 +2,11 @@
 
 use super::catalogue::Catalogue;
 use super::lease::Lease;
-use super::network_request::{DEFAULT_NETWORK, Mac, NetworkRequest};
 use super::networks::failed;
-use super::object::{Driver, ICC, INTERFACE_PREFIX, Network, Pool};
+use super::object::{ICC, INTERFACE_PREFIX, Network, Pool};
 use super::wiring::Wiring;
+use crate::config::driver::Driver;
+use crate::config::network_request::{DEFAULT_NETWORK, Mac, NetworkRequest};
 use crate::error::{EngineError, ErrorKind, Result};
 use crate::info::Endpoint;
 use shoal_model::network::ENDPOINT_INTERFACE_NAME;

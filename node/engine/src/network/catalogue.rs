@@ -1,8 +1,8 @@
 //! Which local networks there are, and who is in them. Pure bookkeeping.
 
 use super::ipam::Ipam;
-use super::network_request::NetworkRequest;
 use super::object::{Network, Pool};
+use crate::config::network_request::NetworkRequest;
 use crate::error::{EngineError, Result};
 use crate::info::Endpoint;
 use shoal_model::ContainerId;

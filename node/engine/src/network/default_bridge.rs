@@ -1,11 +1,12 @@
 //! The three networks that every engine has. The default bridge is made from the daemon's settings at each start.
 
 use super::definition::{check_neighbours, check_pool, choose_gateway};
-use super::network_request::DEFAULT_NETWORK;
 use super::networks::{Networks, failed};
-use super::object::{self, Driver, Network, Pool};
+use super::object::{self, Network, Pool};
 use super::subnets::{Subnets, host_addresses, is_link_local, overlap};
 use crate::clock::hex_id;
+use crate::config::driver::Driver;
+use crate::config::network_request::DEFAULT_NETWORK;
 use crate::disk::{self, Durability};
 use crate::error::{EngineError, Result, chain};
 use crate::info::Endpoint;

@@ -1,10 +1,11 @@
 //! Turns a request into a complete network: checks it, and chooses what it leaves open.
 
 use super::catalogue::Catalogue;
-use super::object::{Driver, ENABLE_IPV4, ENABLE_IPV6, Network, Pool};
+use super::object::{ENABLE_IPV4, ENABLE_IPV6, Network, Pool};
 use super::subnets::{Subnets, addresses, is_link_local, overlap};
+use crate::config::driver::Driver;
+use crate::config::network_options::NetworkOptions;
 use crate::error::{EngineError, ErrorKind, Result};
-use crate::network::options::NetworkOptions;
 
 /// A request for a local network.
 #[derive(Debug, Clone, Default)]

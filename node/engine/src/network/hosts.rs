@@ -1,8 +1,8 @@
 //! The network information that a container receives: /etc/hosts, /etc/resolv.conf, and the environment of links.
 
 use super::lease::{Lease, Linked};
-use super::network_request::DEFAULT_NETWORK;
 use super::wiring::Wiring;
+use crate::config::network_request::DEFAULT_NETWORK;
 use crate::config::{ContainerConfig, NetworkMode};
 use crate::error::{EngineError, Result};
 use crate::info::{ContainerInfo, Endpoint};

@@ -1,8 +1,8 @@
 //! The network resources of a running container: a list of attachments, and its published ports.
 
-use super::network_request::DEFAULT_NETWORK;
-use super::object::Driver;
 use crate::config::ContainerPort;
+use crate::config::driver::Driver;
+use crate::config::network_request::DEFAULT_NETWORK;
 use crate::info::{Endpoint, PublishedPort};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};

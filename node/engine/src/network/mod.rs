@@ -7,15 +7,14 @@ mod attacher;
 mod catalogue;
 mod default_bridge;
 mod definition;
+mod details;
 pub(crate) mod etc_files;
 mod give_back;
 pub(crate) mod hosts;
 mod ipam;
 pub(crate) mod lease;
-mod network_request;
 mod networks;
 mod object;
-pub(crate) mod options;
 pub(crate) mod overlay;
 mod ports;
 pub(crate) mod request;
@@ -25,9 +24,9 @@ mod wiring;
 
 pub use attacher::Attacher;
 pub use definition::NetworkCreate;
+pub use details::NetworkInfo;
 pub use ipam::PoolUsage;
-pub use network_request::{Link, Mac, NetworkRequest};
-pub use object::{Driver, Network, Pool};
+pub use object::{Network, Pool};
 
 pub(crate) use lease::Lease;
 pub(crate) use networks::Networks;

@@ -1,9 +1,10 @@
 //! A local network as it is stored, and what its options mean.
 
-use super::network_request::DEFAULT_NETWORK;
+use crate::config::driver::Driver;
+use crate::config::network_options::BRIDGE_MTU_DEFAULT;
+use crate::config::network_request::DEFAULT_NETWORK;
 use crate::config::security::parse_bool;
 use crate::error::{EngineError, Result};
-use crate::network::options::BRIDGE_MTU_DEFAULT;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use shoal_model::{Labels, Timestamp};
@@ -33,33 +34,6 @@ pub(super) const ROUTERS: [&str; 2] = ["DefaultGatewayIPv4", "DefaultGatewayIPv6
 const MACVLAN_MODES: &[&str] = &["private", "vepa", "bridge", "passthru"];
 const IPVLAN_MODES: &[&str] = &["l2", "l3", "l3s"];
 const IPVLAN_FLAGS: &[&str] = &["bridge", "private", "vepa"];
-
-/// The kind of a network.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub enum Driver {
-    #[default]
-    Bridge,
-    Macvlan,
-    Ipvlan,
-    Overlay,
-    Host,
-    /// `none`, and networks that only hold a configuration.
-    Null,
-}
-
-impl Driver {
-    /// The word in Docker's API.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Bridge => "bridge",
-            Self::Macvlan => "macvlan",
-            Self::Ipvlan => "ipvlan",
-            Self::Overlay => "overlay",
-            Self::Host => "host",
-            Self::Null => "null",
-        }
-    }
-}
 
 /// A subnet of a network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,7 +5,7 @@
 
 use super::attacher::Attacher;
 use super::give_back::Returns;
-use super::network_request::Mac;
+use crate::config::network_request::Mac;
 use crate::error::{EngineError, ErrorKind, Result, chain};
 use crate::info::Endpoint as ShownEndpoint;
 use crate::options::EngineOptions;

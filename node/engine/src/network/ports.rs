@@ -2,9 +2,10 @@
 //! and of netd.
 
 use super::lease::Lease;
-use super::network_request::{DEFAULT_NETWORK, Link, Mac};
-use super::object::{Driver, HOST_BINDING, ICC};
+use super::object::{HOST_BINDING, ICC};
 use super::wiring::{Wiring, not_wired};
+use crate::config::driver::Driver;
+use crate::config::network_request::{DEFAULT_NETWORK, Link, Mac};
 use crate::config::owner::Owner;
 use crate::config::{ContainerConfig, ContainerPort, PortBinding};
 use crate::error::{EngineError, Result};

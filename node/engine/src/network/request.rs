@@ -1,10 +1,11 @@
 //! Checks the network settings of a new container, and finds the networks that it names.
 
-use super::network_request::{DEFAULT_NETWORK, NetworkRequest};
 use super::networks::Networks;
-use super::object::{Driver, Network, is_link_name};
+use super::object::{Network, is_link_name};
 use super::overlay::Overlay;
 use super::subnets::is_link_local;
+use crate::config::driver::Driver;
+use crate::config::network_request::{DEFAULT_NETWORK, NetworkRequest};
 use crate::config::{ContainerConfig, NetworkMode};
 use crate::error::{EngineError, ErrorKind, Result};
 use shoal_model::network::ENDPOINT_INTERFACE_NAME;

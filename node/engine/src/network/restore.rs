@@ -1,10 +1,10 @@
 //! The networks at the engine's start and end.
 
 use super::lease::Lease;
-use super::network_request::DEFAULT_NETWORK;
 use super::networks::{METADATA_CLOSED, Networks, failed};
 use super::object::Network;
 use super::wiring::Wiring;
+use crate::config::network_request::DEFAULT_NETWORK;
 use crate::disk;
 use crate::error::{EngineError, Result, chain};
 use futures_util::FutureExt as _;

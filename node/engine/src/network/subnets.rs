@@ -1,7 +1,7 @@
 //! Chooses free subnets from the daemon's address pools.
 
+use crate::config::network_options::AddressPool;
 use crate::error::{EngineError, ErrorKind, Result};
-use crate::network::options::AddressPool;
 use ipnet::IpNet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

@@ -1,11 +1,12 @@
 //! Brings a container from one lease to another. A start, `connect`, `disconnect` and their undoing are all that.
 
 use super::lease::Lease;
-use super::network_request::{DEFAULT_NETWORK, Mac};
 use super::networks::{Networks, failed};
-use super::object::{Driver, Network};
+use super::object::Network;
 use super::overlay::{self, Overlay};
 use crate::config::ContainerConfig;
+use crate::config::driver::Driver;
+use crate::config::network_request::{DEFAULT_NETWORK, Mac};
 use crate::error::{EngineError, Result, chain};
 use crate::info::{Endpoint, NetworkSettings};
 use ipnet::IpNet;

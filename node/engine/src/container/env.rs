@@ -1,6 +1,5 @@
 //! Resources available to every actor: the stores, the networks, the other actors.
 
-use crate::config::policy::Policy;
 use crate::container::directory::{Directory, FindPeer, Forget, Peer};
 use crate::container::record::{ContainerDir, ContainerRecord};
 use crate::disk::blocking;
@@ -12,6 +11,7 @@ use crate::network::Networks;
 use crate::network::overlay::Overlay;
 use crate::oci::user::{Accounts, Identity};
 use crate::options::EngineOptions;
+use crate::policy::Policy;
 use crate::requests::LogKeeper;
 use crate::volume::gates::Gates;
 use crate::volume::sources::Sources;

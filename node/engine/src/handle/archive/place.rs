@@ -2,9 +2,9 @@
 
 use super::stopped;
 use super::stopped::Access;
+use crate::container::env::Env;
 use crate::container::record::ContainerDir;
 use crate::container::supervisor::Entry;
-use crate::env::Env;
 use crate::error::{EngineError, Result};
 use crate::images::rootfs::Root;
 use crate::info::ContainerInfo;

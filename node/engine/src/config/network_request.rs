@@ -6,7 +6,7 @@ use shoal_model::network::{AttachmentRequest, endpoint_sysctls};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-pub(super) const DEFAULT_NETWORK: &str = "bridge";
+pub(crate) const DEFAULT_NETWORK: &str = "bridge";
 
 /// One network of a container.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -67,7 +67,7 @@ impl NetworkRequest {
     }
 
     /// Each sysctl as a path below /proc/sys/net with its value; or the first that is not one of the interface.
-    pub(super) fn sysctls(&self, interface: &str) -> Result<Vec<(String, String)>, &str> {
+    pub(crate) fn sysctls(&self, interface: &str) -> Result<Vec<(String, String)>, &str> {
         endpoint_sysctls(&self.driver_options, interface)
     }
 }
