@@ -39,8 +39,10 @@
 
 pub mod apply;
 pub mod check;
+mod conntrack;
 pub mod dns;
 mod host_addresses;
+mod instance_tag;
 pub mod local;
 mod memory;
 pub mod mesh;
@@ -51,15 +53,19 @@ mod overlay;
 pub mod plan;
 pub mod ports;
 pub mod probe;
+mod socket;
 
 pub use check::{NodeNetCheck, PeerCheck, PeerPath};
 pub use dns::DnsOptions;
+pub use instance_tag::InstanceTag;
 pub use local::netns;
-pub use local::{InstanceTag, LocalNet, LocalNetError, Transport};
+pub use local::{LocalNet, LocalNetError};
 pub use memory::Memory;
+pub use mesh::WireGuardChoice;
 pub use metrics::OverlayMetrics;
 pub use nft::NftError;
 pub use overlay::{
     ATTACH_WAIT, OverlayAttach, OverlayAttached, OverlayError, OverlayHandle, OverlayInterface,
-    OverlayOptions, WireGuardChoice,
+    OverlayOptions,
 };
+pub use socket::Transport;

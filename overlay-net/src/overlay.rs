@@ -1,20 +1,18 @@
 //! The overlay network of one node: the handle that the daemon holds.
 
 mod attachments;
-mod choice;
 mod ingress;
 mod members;
 mod path_mtus;
 mod types;
 mod worker;
 
-pub use choice::WireGuardChoice;
 pub use types::{
     ATTACH_WAIT, OverlayAttach, OverlayAttached, OverlayError, OverlayInterface, OverlayOptions,
 };
 
+use crate::InstanceTag;
 use crate::check::NodeNetCheck;
-use crate::local::InstanceTag;
 use crate::metrics::OverlayMetrics;
 use crate::probe::Outlook;
 use futures_util::future::BoxFuture;

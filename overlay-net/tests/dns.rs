@@ -7,7 +7,8 @@ mod dns_scene;
 mod scratch;
 
 use dns_scene::{Outside, Scene, in_own_namespaces, outlook, state};
-use shoal_overlay_net::dns::{DnsOptions, Names};
+use shoal_overlay_net::dns::DnsOptions;
+use shoal_overlay_net::netd::Names;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};

@@ -8,9 +8,10 @@ mod scratch;
 use nix::sched::{CloneFlags, setns, unshare};
 use scratch::Scratch;
 use shoal_overlay_net::local::{
-    AttachSpec, BridgeSpec, BridgeSubnet, ContainerRules, GatewayMode, HostPorts, InstanceTag,
-    LinkKind, LocalNet, LocalNetError, PortPublish, PortRequest, Transport, mac_of,
+    AttachSpec, BridgeSpec, BridgeSubnet, ContainerRules, GatewayMode, HostPorts, LinkKind,
+    LocalNet, LocalNetError, PortPublish, PortRequest, mac_of,
 };
+use shoal_overlay_net::{InstanceTag, Transport};
 use std::fs::File;
 use std::future::Future;
 use std::io::{Read, Write};

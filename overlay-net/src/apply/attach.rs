@@ -7,9 +7,9 @@
 use super::error::ApplyError;
 use super::interface::InterfaceSpec;
 use super::kernel::{Kernel, add_neighbour, add_route};
-use super::{settings, sources};
+use super::sources;
 use crate::local::links::{delete, index_of, link_error, until_it_carries, write_ipv6_setting};
-use crate::local::{LocalNetError, netns};
+use crate::local::{LocalNetError, netns, settings};
 use crate::plan::{CONTAINER_ROUTER_MAC, Neighbour, Route, RouteTarget, endpoint_links};
 use ipnet::IpNet;
 use rtnetlink::packet_route::address::{AddressAttribute, AddressFlags};

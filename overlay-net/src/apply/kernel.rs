@@ -3,8 +3,8 @@
 use super::diff::Difference;
 use super::error::ApplyError;
 use super::rules::{Rule, rule_of};
-use super::settings;
 use crate::local::links::{delete, errno, index_of, link_error};
+use crate::local::settings;
 use crate::plan::{
     FdbEntry, LinkNames, MemberIndex, Neighbour, PROTOCOL, Plan, Route, RouteTarget,
     TUNNEL_OVERHEAD, TUNNEL_PORT, TUNNEL_VNI, tunnel_mac,

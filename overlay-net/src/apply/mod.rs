@@ -7,26 +7,25 @@
 //! Only objects with our tag or our origin are ever removed.
 
 mod attach;
-pub(crate) mod conntrack;
 mod diff;
 mod error;
 mod interface;
 mod kernel;
 mod rules;
-pub(crate) mod settings;
 mod sources;
 
 pub use error::ApplyError;
 pub use interface::InterfaceSpec;
 
+use crate::local::LocalNetError;
 use crate::local::firewall::FirewallKeeper;
 use crate::local::netns::connect;
-use crate::local::{InstanceTag, LocalNetError};
 use crate::metrics::Traffic;
 use crate::nft::{self, Batch, FAMILY_INET, Model};
 use crate::plan::{self, Attached, AttachedInterface, LinkNames, MemberIndex, Plan, PlanInput};
 use crate::ports::HostPort;
 use crate::probe::Outlook;
+use crate::{InstanceTag, conntrack};
 use kernel::Kernel;
 use shoal_model::netstate::NetState;
 use shoal_model::{ContainerId, NodeId};

@@ -3,10 +3,9 @@
 //! [`DnsTable`] lists the names: a pure function of the network state that this node has applied, minus the nodes that
 //! it suspects. [`DnsServer`] answers from it, inside each container's network namespace; it lives in the process that
 //! outlives the daemon and keeps answering from its last table. The engine adds the names of local networks
-//! ([`LocalNames`]). No answer is remembered. [`Names`] is the daemon's handle to it.
+//! ([`LocalNames`]). No answer is remembered. [`crate::netd::Names`] is the daemon's handle to it.
 
 mod answer;
-mod feeder;
 mod local;
 mod message;
 mod offline;
@@ -24,7 +23,6 @@ mod wire;
 mod zone;
 
 pub use answer::{DnsContainer, DnsCounters};
-pub use feeder::{Names, Resolver};
 pub use local::{LocalNames, LocalPlace};
 pub use offline::OfflineResolver;
 pub use options::{DnsOptions, RESOLVER, resolv_conf};

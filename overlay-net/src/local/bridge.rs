@@ -4,7 +4,7 @@ use super::LocalNet;
 use super::error::LocalNetError;
 use super::links::{self, errno, link_error, write_ipv6_setting, write_setting};
 use super::plan::BridgeSpec;
-use crate::apply::settings::forward_ipv6;
+use super::settings::forward_ipv6;
 use ipnet::IpNet;
 use rtnetlink::packet_route::link::{InfoKind, LinkMessage};
 use rtnetlink::{LinkBridge, LinkUnspec, LinkVlan};

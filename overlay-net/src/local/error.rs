@@ -1,6 +1,6 @@
 //! Errors of the local network.
 
-use super::plan::Transport;
+use crate::Transport;
 use crate::nft::NftError;
 use std::io;
 use std::net::IpAddr;

@@ -3,11 +3,11 @@
 //! A change is the difference between two models. Containers share no element, so their models are compared alone.
 
 use super::firewall::FirewallKeeper;
-use super::plan::{BridgeSpec, ContainerRules, HostPolicy, InstanceTag, Transport};
+use super::plan::{BridgeSpec, ContainerRules, HostPolicy};
 use super::{metadata, ruleset, sources};
-use crate::apply::conntrack;
 use crate::nft::{self, Batch, FAMILY_BRIDGE, Family, Model, NftError, Session, listing};
 use crate::plan::StaleFlows;
+use crate::{InstanceTag, Transport, conntrack};
 use shoal_model::error::chain;
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! Links, addresses and routes through rtnetlink.
 
 use super::error::LocalNetError;
-use super::plan::InstanceTag;
+use crate::InstanceTag;
 use futures_util::TryStreamExt;
 use ipnet::IpNet;
 use rtnetlink::Handle;

@@ -13,23 +13,24 @@ pub mod netns;
 mod plan;
 mod reserve;
 mod ruleset;
+pub(crate) mod settings;
 mod siblings;
 mod sources;
 
 pub(crate) use netns::connect;
-pub(crate) use reserve::bind_shared;
 pub(crate) use siblings::is_down;
 
 pub use docker0::{DOCKER0, docker_may_run};
 pub use error::LocalNetError;
 pub use interface::Inside;
 pub use plan::{
-    AttachSpec, BridgeSpec, BridgeSubnet, ContainerRules, GatewayMode, HostPolicy, InstanceTag,
-    LinkKind, PortPublish, Sender, Transport, mac_of,
+    AttachSpec, BridgeSpec, BridgeSubnet, ContainerRules, GatewayMode, HostPolicy, LinkKind,
+    PortPublish, Sender, mac_of,
 };
 pub use reserve::{HostPorts, PortRequest};
 pub use siblings::{Presence, Turn};
 
+use crate::InstanceTag;
 use filter::Filter;
 use firewall::FirewallKeeper;
 use std::collections::{BTreeMap, BTreeSet};

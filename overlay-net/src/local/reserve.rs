@@ -5,12 +5,13 @@
 
 use super::error::LocalNetError;
 use super::firewall::ListenPort;
-use super::plan::Transport;
-use nix::sys::socket::{SockaddrStorage, bind, setsockopt, sockopt};
+use crate::Transport;
+use crate::socket::{bind_shared, bind_socket};
+use nix::sys::socket::{setsockopt, sockopt};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener};
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
+use std::os::fd::OwnedFd;
 
 /// How many ports are tried, since a port that the kernel picks for one address may be in use at another.
 const PICKS_MAX: usize = 32;
@@ -155,36 +156,4 @@ fn hold(transport: Transport, at: SocketAddr) -> io::Result<(u16, Option<OwnedFd
     setsockopt(&socket, sockopt::ReuseAddr, &proxied)?;
     let socket = TcpListener::from(socket);
     Ok((socket.local_addr()?.port(), (!proxied).then(|| socket.into())))
-}
-
-/// A non-blocking socket that is bound with `SO_REUSEADDR`.
-pub(crate) fn bind_shared(
-    transport: Transport,
-    at: SocketAddr,
-    one_family: bool,
-) -> io::Result<OwnedFd> {
-    bind_socket(transport, at, one_family, true)
-}
-
-fn bind_socket(
-    transport: Transport,
-    at: SocketAddr,
-    one_family: bool,
-    reuse: bool,
-) -> io::Result<OwnedFd> {
-    let family = if at.is_ipv4() { libc::AF_INET } else { libc::AF_INET6 };
-    let kind = if transport == Transport::Udp { libc::SOCK_DGRAM } else { libc::SOCK_STREAM };
-    let kind = kind | libc::SOCK_CLOEXEC | libc::SOCK_NONBLOCK;
-    // SAFETY: socket(2) takes no pointers.
-    let fd = nix::errno::Errno::result(unsafe {
-        libc::socket(family, kind, transport.number().into())
-    })?;
-    // SAFETY: the descriptor is new, and nothing else owns it.
-    let fd = unsafe { OwnedFd::from_raw_fd(fd) };
-    setsockopt(&fd, sockopt::ReuseAddr, &reuse)?;
-    if at.is_ipv6() {
-        setsockopt(&fd, sockopt::Ipv6V6Only, &one_family)?;
-    }
-    bind(fd.as_raw_fd(), &SockaddrStorage::from(at))?;
-    Ok(fd)
 }

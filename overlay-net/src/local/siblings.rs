@@ -3,8 +3,8 @@
 //! They share no file. A bridge's alias names its daemon and that daemon's data root.
 
 use super::error::LocalNetError;
-use super::plan::InstanceTag;
 use super::{LocalNet, links};
+use crate::InstanceTag;
 use nix::fcntl::{FcntlArg, Flock, FlockArg, fcntl};
 use std::fs::File;
 use std::io;

@@ -3,8 +3,9 @@
 //! The host's end of each link carries the container's IPv4 address as its link group. The rules compare frames with
 //! that group, so they don't change when ordinary containers come and go. A link with other addresses has its own chain.
 
-use super::plan::{ContainerRules, InstanceTag, Sender};
+use super::plan::{ContainerRules, Sender};
 use super::ruleset::{add_links, define_links, linked};
+use crate::InstanceTag;
 use crate::nft::keys::{Chains, Sets, joined, octets};
 use crate::nft::{
     ChainHook, ChainKind, ChainModel, Expr, Family, Meta, Model, REG0, REG1, REG4, Range, Rule,

@@ -1,10 +1,10 @@
 //! The WireGuard implementation: the kernel, or `shoal netd`.
 
+use super::WireGuardChoice;
 use super::error::MeshError;
 use super::kernel::KernelDevice;
 use super::types::MeshOptions;
 use crate::netd::{DeviceSpec, DeviceStatus, Netd, NetdError, NetdReply, NetdRequest, PeerUpdate};
-use crate::overlay::WireGuardChoice;
 use shoal_model::network::WireGuardBackend;
 
 #[derive(Debug)]

@@ -5,7 +5,7 @@
 //! routes on the device are not its business, and it invents no peer.
 
 mod backend;
-pub(crate) mod device;
+mod choice;
 mod error;
 mod genetlink;
 mod kernel;
@@ -15,7 +15,7 @@ mod types;
 mod wireguard;
 mod worker;
 
-pub(crate) use device::set_number;
+pub use choice::WireGuardChoice;
 pub use error::MeshError;
 pub use keys::{KeyError, forget_keys, last_port};
 pub use types::{MESH_MTU, MeshOptions, MeshPeer, MeshPeerStatus, MeshPlan, OwnKeys, device_name};

@@ -1,10 +1,10 @@
 //! The mesh's inputs and outputs.
 
+use super::WireGuardChoice;
+use crate::InstanceTag;
 use crate::check::PeerPath;
-use crate::local::InstanceTag;
 use crate::memory::Memory;
 use crate::netd::Netd;
-use crate::overlay::WireGuardChoice;
 use ipnet::IpNet;
 use shoal_model::network::MeshAddress;
 use shoal_model::{NodeId, Version};

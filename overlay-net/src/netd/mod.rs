@@ -5,12 +5,15 @@
 //! running with its last configuration. It decides nothing by itself, and keeps nothing on disk.
 
 mod client;
+mod device;
+mod dns_feed;
 mod local_feed;
 mod process;
 mod protocol;
 mod server;
 
 pub use client::{Netd, NetdError, NetdOptions};
+pub use dns_feed::{Names, Resolver};
 pub use local_feed::LocalFeed;
 pub use process::{NetdArgs, NetdMainError, main};
 pub use protocol::{

@@ -1,12 +1,12 @@
 //! Receives and executes requests.
 
 use super::chain;
+use super::device::{UserDevice, UserDeviceError};
 use super::protocol::{
     self, DeviceStatus, Frame, Hello, LocalNeeds, NetdReply, NetdRequest, PROTOCOL_VERSION,
     ProxySpec, Refusal, Welcome,
 };
 use crate::dns::{DnsServer, DnsServerOptions, DnsTable};
-use crate::mesh::device::{UserDevice, UserDeviceError};
 use crate::ports::{self, Claims, Proxy};
 use crate::probe::Responder;
 use futures_util::FutureExt as _;

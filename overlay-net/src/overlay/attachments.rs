@@ -9,7 +9,7 @@ use shoal_model::netstate::NetState;
 use shoal_model::network::Endpoint;
 use std::net::IpAddr;
 
-pub(super) fn resolver(spec: &OverlayAttach) -> crate::dns::Resolver {
+pub(super) fn resolver(spec: &OverlayAttach) -> crate::netd::Resolver {
     let endpoints = spec.endpoints.iter();
     let container = DnsContainer {
         id: spec.container,

@@ -3,9 +3,10 @@
 //! They share no file. The alias of a member's mesh device and tunnel says who it is.
 
 use super::types::{OverlayError, OverlayOptions};
+use crate::InstanceTag;
 use crate::apply::{ApplyError, DataPlane, DataPlaneOptions};
+use crate::local::is_down;
 use crate::local::links::{self, Link};
-use crate::local::{InstanceTag, is_down};
 use crate::netd::{self, Netd, NetdError, NetdOptions, NetdRequest};
 use crate::nft::{self, Batch, FAMILY_INET};
 use crate::plan::{LinkNames, MEMBERS_MAX, MemberIndex, link_group};

@@ -1,11 +1,10 @@
 //! The overlay's options, requests, answers and errors.
 
-use super::choice::WireGuardChoice;
+use crate::InstanceTag;
 use crate::apply::ApplyError;
 use crate::dns::DnsOptions;
-use crate::local::InstanceTag;
 use crate::local::firewall::FirewallKeeper;
-use crate::mesh::MeshError;
+use crate::mesh::{MeshError, WireGuardChoice};
 use crate::netd::NetdError;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,7 @@
 //! The input for computing a plan.
 
 use super::member_index::MemberIndex;
-use crate::local::InstanceTag;
+use crate::InstanceTag;
 use crate::ports::HostPort;
 use crate::probe::Outlook;
 use shoal_model::netstate::{NetNode, NetState};

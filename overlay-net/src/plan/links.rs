@@ -4,7 +4,7 @@ use super::input::{AttachedInterface, PlanInput};
 use super::marks::{self, KIND_MASK, OUTGOING};
 use super::member_index::MemberIndex;
 use super::peers::{PeerPlan, own_addresses};
-use crate::local::InstanceTag;
+use crate::InstanceTag;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use shoal_model::NodeId;
 use shoal_model::network::MeshAddress;

@@ -1,7 +1,7 @@
 //! Properties of plans.
 
 use super::*;
-use crate::local::InstanceTag;
+use crate::InstanceTag;
 use crate::probe::Outlook;
 use proptest::prelude::*;
 use shoal_model::netstate::{

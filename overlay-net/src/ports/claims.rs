@@ -3,7 +3,7 @@
 use super::loopback::Proxy;
 use super::{HostPort, PortClaims};
 use crate::host_addresses::host_addresses;
-use crate::local::bind_shared;
+use crate::socket::bind_shared;
 use ipnet::IpNet;
 use nix::sys::socket::{Backlog, listen, setsockopt, sockopt};
 use shoal_model::spec::Protocol;

@@ -2,8 +2,8 @@
 
 use super::detector::{Detector, DetectorOptions, PeerProbe, Ping};
 use super::packet::{self, PACKET_BYTES_MAX, PROBE_PORT, Stamp};
-use crate::mesh::set_number;
 use crate::nft::{FAMILY_INET, Session};
+use crate::socket::set_number;
 use futures_util::FutureExt as _;
 use nix::sys::socket::{setsockopt, sockopt};
 use shoal_model::NodeId;

@@ -9,7 +9,7 @@ use super::iptables;
 use super::packet::{Link, Packet};
 use super::report::Firewall;
 use super::tables::{BaseChain, Hook, Table};
-use crate::local::plan::Transport;
+use crate::Transport;
 use crate::nft::{Batch, Family, NftError, Rule, Session, Verdict};
 use crate::plan::LinkNames;
 use std::io;

@@ -8,7 +8,7 @@ use super::flows::{Field, Flows, Ranges};
 use super::packet::{Link, Packet};
 use super::report::Firewall;
 use super::tables::{BaseChain, Hook, Table};
-use crate::local::plan::Transport;
+use crate::Transport;
 use crate::nft::keys::Chains;
 use crate::nft::{
     ChainHook, ChainKind, ChainModel, Element, Expr, Family, Meta, REG0, Rule, SetDefinition, Side,

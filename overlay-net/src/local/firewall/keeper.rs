@@ -3,7 +3,8 @@
 use super::accepts::{self, Accepts};
 use super::gate::{self, Gate, OwnLink};
 use super::report::{Firewall, ListenPort};
-use crate::local::plan::{HostPolicy, InstanceTag};
+use crate::InstanceTag;
+use crate::local::plan::HostPolicy;
 use crate::nft::{self, Batch, FAMILY_INET, Model, NftError, Session, listing};
 use crate::plan::LinkNames;
 use shoal_model::error::chain;

@@ -1,7 +1,7 @@
 //! The first packet of a new connection, as a firewall's rules see it. Its addresses and its port are left open.
 
 use super::flows::{Condition, Field, Flows, Ranges, span};
-use crate::local::plan::Transport;
+use crate::Transport;
 use crate::nft::{Family, interface};
 
 /// Any port that clients send from. Rules for source ports are about servers, such as DHCP's.

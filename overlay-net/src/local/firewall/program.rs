@@ -1,7 +1,7 @@
 //! The program that manages a firewall, and its command for opening ports.
 
 use super::tables::{BaseChain, Table};
-use crate::local::plan::Transport;
+use crate::Transport;
 use std::fmt;
 use std::ops::RangeInclusive;
 

@@ -5,7 +5,7 @@ use super::legacy;
 use super::packet::{Link, Packet};
 use super::program::{ChainName, Program, spell};
 use super::tables::{self, BaseChain, Hook, Table};
-use crate::local::plan::Transport;
+use crate::Transport;
 use crate::nft::{Family, NftError};
 use shoal_model::spec::PortConfig;
 use std::collections::{BTreeMap, BTreeSet};

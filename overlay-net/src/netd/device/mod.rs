@@ -18,7 +18,6 @@ mod tun;
 mod udp;
 
 pub(crate) use error::UserDeviceError;
-pub(crate) use udp::set_number;
 
 use crate::netd::{DeviceInfo, DeviceSpec, DeviceStatus, PeerUpdate};
 use engine::{Command, Engine};

@@ -1,7 +1,6 @@
 //! The daemon's side of DNS: keeps netd's table of names and its list of containers up to date.
 
-use super::answer::{DnsContainer, DnsCounters};
-use super::table::{DnsTable, DnsUpdate};
+use crate::dns::{DnsContainer, DnsCounters, DnsTable, DnsUpdate};
 use crate::netd::{Netd, NetdError, NetdReply, NetdRequest};
 use crate::probe::Outlook;
 use shoal_model::netstate::NetState;

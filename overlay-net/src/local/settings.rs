@@ -12,7 +12,7 @@ const CONF: &str = "/proc/sys/net/ipv4/conf";
 const CONF_IPV6: &str = "/proc/sys/net/ipv6/conf";
 
 /// Turns on forwarding, and moves reverse path filtering from the whole host to its single interfaces.
-pub(super) fn prepare_host(ipv6: bool) -> Result<(), LocalNetError> {
+pub(crate) fn prepare_host(ipv6: bool) -> Result<(), LocalNetError> {
     write_setting("/proc/sys/net/ipv4/ip_forward", "1")?;
     move_source_filter()?;
     if ipv6 {
@@ -22,13 +22,13 @@ pub(super) fn prepare_host(ipv6: bool) -> Result<(), LocalNetError> {
 }
 
 /// Turns off reverse path filtering on the tunnel: it delivers packets of clients that no route reaches through it.
-pub(super) fn prepare_tunnel(name: &str) -> Result<(), LocalNetError> {
+pub(crate) fn prepare_tunnel(name: &str) -> Result<(), LocalNetError> {
     write_setting(&format!("{CONF}/{name}/rp_filter"), "0")?;
     accept_loopback_answers(name)
 }
 
 /// Lets replies to local clients at 127.0.0.1 pass through the device. The packet filter keeps others away from 127/8.
-pub(super) fn accept_loopback_answers(name: &str) -> Result<(), LocalNetError> {
+pub(crate) fn accept_loopback_answers(name: &str) -> Result<(), LocalNetError> {
     write_setting(&format!("{CONF}/{name}/route_localnet"), "1")
 }
 

@@ -1,5 +1,6 @@
 //! The UDP port of a device, in both address families, with many datagrams per system call.
 
+use crate::socket::set_number;
 use nix::cmsg_space;
 use nix::errno::Errno;
 use nix::sys::socket::{
@@ -110,26 +111,6 @@ fn port_of(end: &UdpEnd) -> nix::Result<u16> {
     let ipv4 = name.as_sockaddr_in().map(SockaddrIn::port);
     let ipv6 = name.as_sockaddr_in6().map(SockaddrIn6::port);
     ipv4.or(ipv6).ok_or(Errno::EAFNOSUPPORT)
-}
-
-/// An option of a socket that nix does not know.
-pub(crate) fn set_number(
-    fd: &impl AsRawFd,
-    level: i32,
-    option: i32,
-    value: i32,
-) -> nix::Result<()> {
-    // SAFETY: the descriptor is open, and pointer and length are those of `value`.
-    let result = unsafe {
-        libc::setsockopt(
-            fd.as_raw_fd(),
-            level,
-            option,
-            (&raw const value).cast(),
-            size_of::<i32>() as libc::socklen_t,
-        )
-    };
-    Errno::result(result).map(drop)
 }
 
 impl UdpEnd {
