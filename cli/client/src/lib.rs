@@ -33,6 +33,7 @@ mod args;
 mod client;
 mod commands;
 mod connection;
+mod destination;
 mod doctor;
 mod error;
 mod firewall;
@@ -40,6 +41,7 @@ mod firewall;
 mod golden;
 mod help;
 mod install;
+mod interrupt;
 mod invocation;
 mod json;
 mod local_time;
@@ -151,6 +153,7 @@ fn client_main(cli: Cli, read_setup: ReadSetup, page: PageFiles) -> ExitCode {
         }
         Command::Doctor(args) => runtime.block_on(doctor::run(&cli.flags, args, read_setup)),
         Command::Uninstall(args) => runtime.block_on(install::uninstall(&args, &read_setup(None))),
+        Command::Machine(command) => runtime.block_on(machine::dispatch(&cli.flags, command)),
         Command::Ui(args) => runtime.block_on(ui::run(&cli.flags, args, page)),
         _ => runtime.block_on(commands::dispatch(cli)),
     };

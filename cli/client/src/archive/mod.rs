@@ -41,7 +41,7 @@ pub(crate) async fn save(chunks: BoxFuture<'_, Result<Chunks>>, to: Option<&Path
     let created = File::options().write(true).create_new(true).mode(0o600).open(&partial);
     let mut file = created.map_err(failed())?;
     let written =
-        crate::commands::until_interrupted(write_all(chunks, &mut file)).await.and_then(|()| {
+        crate::interrupt::until_interrupted(write_all(chunks, &mut file)).await.and_then(|()| {
             file.sync_all().and_then(|()| std::fs::rename(&partial, path)).map_err(failed())
         });
     // The first error is the one to report.

@@ -1,7 +1,7 @@
 //! `shoal install`, `shoal uninstall` and `shoal machine …`.
 
 use crate::args::cluster::{FoundingFlags, Role};
-use crate::connection::destination::Destination;
+use crate::destination::Destination;
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 

@@ -23,6 +23,7 @@ pub(crate) mod resources;
 pub(crate) mod route;
 pub(crate) mod secret;
 pub(crate) mod service;
+pub(crate) mod settings;
 pub(crate) mod stack;
 pub(crate) mod system;
 pub(crate) mod ui;

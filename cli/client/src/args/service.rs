@@ -260,7 +260,7 @@ pub(crate) struct SpecFlags {
     #[command(flatten)]
     pub(crate) health: super::container::HealthFlags,
     #[command(flatten)]
-    pub(crate) settings: crate::spec::settings::SettingFlags,
+    pub(crate) settings: super::settings::SettingFlags,
     /// Log driver: json-file, local, journald, syslog, gelf, fluentd or none
     #[arg(long)]
     pub(crate) log_driver: Option<String>,

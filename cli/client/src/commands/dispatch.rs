@@ -26,7 +26,6 @@ pub(crate) async fn dispatch(Cli { flags, command, .. }: Cli) -> Result<()> {
     match command {
         Command::Playground(command) => playground::dispatch(command).await,
         Command::Context(command) => context::dispatch(&flags, command).await,
-        Command::Machine(command) => crate::machine::dispatch(&flags, command).await,
         Command::Logout(args) => registry::logout(args),
         Command::Stack(StackCommand::Config(args)) => stack::config(&args),
         command => on_daemon(&Client::new(&flags)?, command).await,

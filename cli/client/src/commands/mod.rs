@@ -56,7 +56,8 @@ pub(crate) use dispatch::dispatch;
 
 use crate::args::{FormatArgs, ListArgs};
 use crate::connection::config;
-use crate::error::{CliError, INTERRUPTED, Result};
+use crate::error::{CliError, Result};
+use crate::interrupt::until_interrupted;
 use crate::render::list::ListStyle;
 use crate::render::template::Format;
 use crate::render::unset;
@@ -67,18 +68,6 @@ use std::io::Write;
 
 /// Requests that one command has under way.
 const CALLS_AT_ONCE_MAX: usize = 32;
-
-/// Ends a following command when the user interrupts it.
-pub(crate) async fn until_interrupted<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
-    tokio::select! {
-        biased;
-        interrupted = tokio::signal::ctrl_c() => {
-            interrupted.map_err(CliError::io("handle signals"))?;
-            Err(CliError::Exit(INTERRUPTED))
-        }
-        done = work => done,
-    }
-}
 
 /// Writes to standard output; a reader that went away ends the command quietly.
 pub(crate) fn print(text: &str) -> Result<()> {

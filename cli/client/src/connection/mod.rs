@@ -2,7 +2,6 @@
 
 pub(crate) mod config;
 pub(crate) mod context;
-pub(crate) mod destination;
 pub(crate) mod dial;
 pub(crate) mod pool;
 pub(crate) mod tls;

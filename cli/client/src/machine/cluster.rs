@@ -7,7 +7,7 @@ use crate::args::GlobalFlags;
 use crate::client::Client;
 use crate::commands::node::change;
 use crate::commands::swarm::membership;
-use crate::connection::destination::Destination;
+use crate::destination::Destination;
 use crate::error::{CliError, Result};
 use crate::wait;
 use shoal_model::NodeId;

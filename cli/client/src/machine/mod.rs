@@ -18,10 +18,12 @@ mod upgrade;
 
 use crate::args::GlobalFlags;
 use crate::args::machine::MachineCommand;
-use crate::commands::until_interrupted;
+use crate::connection::config;
 use crate::error::Result;
+use crate::interrupt::until_interrupted;
 
 pub(crate) async fn dispatch(flags: &GlobalFlags, command: MachineCommand) -> Result<()> {
+    config::choose_dir(flags.config.as_deref());
     until_interrupted(Box::pin(async {
         match command {
             MachineCommand::Init(args) => init::init(*args).await,

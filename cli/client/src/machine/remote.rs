@@ -5,7 +5,7 @@ use super::progress::{say, wait_for};
 use super::ssh::{Output, Ssh, shell};
 use crate::client::Client;
 use crate::commands::swarm::membership;
-use crate::connection::destination::Destination;
+use crate::destination::Destination;
 use crate::doctor::Report;
 use crate::error::{CliError, Result};
 use crate::install::{LOCAL_BINARY, PACKAGE_BINARY, PACKAGE_UNITS};

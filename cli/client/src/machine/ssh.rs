@@ -1,8 +1,8 @@
 //! One login to a machine, which all commands and requests share.
 
 use super::progress::within;
-use crate::connection::destination::Destination;
 use crate::connection::dial::Dialer;
+use crate::destination::Destination;
 use crate::error::{CliError, Result};
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Stdio;
