@@ -1,6 +1,6 @@
 //! Requests to the managers. Their answers are redacted here if the caller may only read.
 
-use crate::edge::caller::Permission;
+use crate::caller::Permission;
 use crate::edge::redact;
 use crate::error::{ApiError, ApiResult};
 use crate::ops::LocalState;

@@ -34,6 +34,7 @@
 #![recursion_limit = "256"]
 
 mod body;
+mod caller;
 mod cluster;
 mod connections;
 mod convert;

@@ -1,19 +1,18 @@
 //! The server: its connections, the version prefix, the headers of every answer.
 
+use crate::caller::{Caller, Permission};
 use crate::connections::{self, Connection, Connections, IDLE_MAX};
-use crate::edge::caller::{Caller, Permission};
 use crate::edge::listener::{Client, Listener};
 use crate::edge::table::Table;
 use crate::edge::tunnel::{self, TunnelClients};
 use crate::error::{ApiResult, with_v1_body};
 use crate::first_line::FirstLine;
 use crate::handover::{OpenStreams, Parking, Socket, Unfinished};
-use crate::hangup;
 use crate::ops::{ControlOps, ImageOps, LifecycleOps, StatusOps};
-use crate::routes;
 use crate::state::Api;
 use crate::upload::Rest;
 use crate::version::{API_VERSION, ApiVersion};
+use crate::{hangup, routes};
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt as _;

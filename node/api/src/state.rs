@@ -1,6 +1,6 @@
 //! State shared by the server and all handlers.
 
-use crate::edge::caller::Caller;
+use crate::caller::Caller;
 use crate::ops::{ControlOps, ImageOps, LifecycleOps, StatusOps};
 use shoal_engine::EngineHandle;
 use shoal_history::events::NodeEvents;

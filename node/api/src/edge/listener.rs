@@ -2,8 +2,8 @@
 //!
 //! The server sees every client as a unix stream with its [`Caller`]. A TLS client is relayed through a socket pair.
 
-use super::caller::{Caller, Permission};
 use super::peer;
+use crate::caller::{Caller, Permission};
 use crate::refusal::Refusals;
 use crate::socket_file::SocketFile;
 use crate::{hangup, socket_keeper};

@@ -1,9 +1,8 @@
 //! Where requests enter: who is calling, which permission a route needs, and what a reader may see.
 //!
-//! A listener yields a connection with its [`caller::Caller`]. The route table checks the caller's permission before a
+//! A listener yields a connection with its [`crate::caller::Caller`]. The route table checks the caller's permission before a
 //! handler sees the request. Handlers make no decisions about access.
 
-pub(crate) mod caller;
 pub(crate) mod listener;
 pub(crate) mod openapi;
 mod peer;

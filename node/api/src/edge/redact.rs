@@ -4,7 +4,7 @@
 //! therefore hidden until somebody lists it here, or else fails to compile. Labels are shown, because discovery needs
 //! them. The errors of tasks and containers are not, because they quote commands, mount options and probes' output.
 
-use super::caller::Caller;
+use crate::caller::Caller;
 use shoal_engine::info::{Health, VolumeInfo};
 use shoal_engine::{ContainerConfig, ContainerInfo, Event, EventType, HostConfig, LogConfig};
 use shoal_model::automation::{Automation, Note};

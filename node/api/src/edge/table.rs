@@ -2,7 +2,7 @@
 //!
 //! A handler can be reached only through a [`Route`], and every constructor of one takes a [`Permission`].
 
-use super::caller::Permission;
+use crate::caller::Permission;
 use crate::error::{ApiError, ApiResult};
 use crate::state::Api;
 use axum::Router;

@@ -1,7 +1,7 @@
 //! The node's side of `svc exec`, `svc cp` and `svc port-forward`: lets a manager into one task, and nowhere else.
 
-use super::caller::{Caller, Permission};
 use super::listener::Client;
+use crate::caller::{Caller, Permission};
 use crate::error::{ApiError, ApiResult, chain};
 use futures_util::future::BoxFuture;
 use http::StatusCode;

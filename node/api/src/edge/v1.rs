@@ -1,8 +1,8 @@
 //! Rows for the routes of `/shoal/v1`, whose handlers take their types from an [`Endpoint`].
 
-use super::caller::Permission;
 use super::table::{Description, Route, on};
 use crate::body::{Dialect, Typed};
+use crate::caller::Permission;
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;
 use crate::request::read_json;

@@ -1,7 +1,7 @@
 //! Kinds of objects that Docker has and this daemon lacks. There are none of them: lists are empty, a name is not
 //! found, and making one is refused.
 
-use crate::edge::caller::Permission::Read;
+use crate::caller::Permission::Read;
 use crate::edge::table::{Route, get, on};
 use crate::error::ApiError;
 use crate::json::Json;

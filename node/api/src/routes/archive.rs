@@ -1,7 +1,7 @@
 //! Files in and out of containers, as tar streams.
 
+use crate::caller::Permission::{ReadSensitive, Write};
 use crate::convert::image_in::body_reader;
-use crate::edge::caller::Permission::{ReadSensitive, Write};
 use crate::edge::table::{Route, get, on};
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;

@@ -1,8 +1,8 @@
 //! The classic build API, and the build cache. Programs parse these lines, so they keep Docker's wording.
 
+use crate::caller::Permission::Write;
 use crate::convert::image_in::{body_reader, switch};
 use crate::convert::{build_in, image_out};
-use crate::edge::caller::Permission::Write;
 use crate::edge::table::{Route, post};
 use crate::error::{ApiError, ApiResult, chain};
 use crate::json::Json;

@@ -1,7 +1,7 @@
 //! The entry points of the BuildKit API: two upgrades of HTTP/1, and HTTP/2 from a connection's first byte.
 
 use super::build::{cache_type, prune_cache, selection};
-use crate::edge::caller::Permission::Write;
+use crate::caller::Permission::Write;
 use crate::edge::table::{self, Route, post};
 use crate::error::{ApiError, ApiResult};
 use crate::request::Params;

@@ -1,7 +1,7 @@
 //! The certificates of routes, and how they are ordered.
 
+use crate::caller::Permission::{Read, ReadSensitive, Write};
 use crate::cluster::ask;
-use crate::edge::caller::Permission::{Read, ReadSensitive, Write};
 use crate::edge::table::Route;
 use crate::edge::v1::{V1, v1};
 use crate::error::{ApiError, ApiResult};

@@ -1,8 +1,8 @@
 //! The backups of the cluster's own state in a repository.
 
+use crate::caller::Permission::{Read, Write};
 use crate::cluster::{self, ask};
 use crate::convert::volume::{millis, write_attempt, write_backup, write_checks, write_failure};
-use crate::edge::caller::Permission::{Read, Write};
 use crate::edge::table::Route;
 use crate::edge::v1::{V1, v1};
 use crate::error::{ApiError, ApiResult};

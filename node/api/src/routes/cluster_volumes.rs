@@ -2,9 +2,9 @@
 
 use super::repositories;
 use crate::body::{Dialect, Place};
+use crate::caller::Permission::{Read, Write};
 use crate::cluster::{self, ask};
 use crate::convert::volume::{self, Surroundings};
-use crate::edge::caller::Permission::{Read, Write};
 use crate::edge::table::Route;
 use crate::edge::v1::{V1, v1};
 use crate::error::{ApiError, ApiResult};

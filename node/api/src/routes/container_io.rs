@@ -1,8 +1,8 @@
 //! Container input and output.
 
 use crate::body::Typed;
+use crate::caller::Permission::{ReadSensitive, Write};
 use crate::convert::{container_in, container_out, host_in};
-use crate::edge::caller::Permission::{ReadSensitive, Write};
 use crate::edge::table::{Route, get, post};
 use crate::error::{ApiError, ApiResult};
 use crate::feed::Feed;

@@ -1,7 +1,7 @@
 //! The list of containers.
 
+use crate::caller::Permission::Read;
 use crate::convert::container_out;
-use crate::edge::caller::Permission::Read;
 use crate::edge::table::{Route, get};
 use crate::error::ApiResult;
 use crate::json::Json;

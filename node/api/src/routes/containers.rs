@@ -1,8 +1,8 @@
 //! Containers: their life.
 
 use crate::body::Typed;
+use crate::caller::Permission::{Read, ReadSensitive, Write};
 use crate::convert::{container_in, container_out};
-use crate::edge::caller::Permission::{Read, ReadSensitive, Write};
 use crate::edge::table::{Route, delete, get, post};
 use crate::error::{ApiError, ApiResult};
 use crate::feed::{Feed, Wait};

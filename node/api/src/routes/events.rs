@@ -2,8 +2,8 @@
 
 use super::gather::Gathering;
 use super::peers;
+use crate::caller::Permission::Read;
 use crate::convert::local_out;
-use crate::edge::caller::Permission::Read;
 use crate::edge::redact;
 use crate::edge::table::{Route, get};
 use crate::edge::v1::{query, v1_raw};

@@ -1,9 +1,9 @@
 //! Images made of containers.
 
 use crate::body::{Place, Typed};
+use crate::caller::Permission::Write;
 use crate::convert::image_out::{SETTINGS, is_set};
 use crate::convert::{common, container_out, image_in};
-use crate::edge::caller::Permission::Write;
 use crate::edge::table::{Route, post};
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;

@@ -1,8 +1,8 @@
 //! Pushes, and the requests to a registry that Docker's API lacks.
 
+use crate::caller::Permission::{ReadSensitive, Write};
 use crate::convert::image_in::{self, registry_auth, with_tag};
 use crate::convert::image_out;
-use crate::edge::caller::Permission::{ReadSensitive, Write};
 use crate::edge::table::Route;
 use crate::edge::v1::{V1, v1};
 use crate::error::{ApiError, ApiResult, chain};

@@ -1,8 +1,8 @@
 //! Images on their way in and out: pull, import, load, save, and questions to registries.
 
+use crate::caller::Permission::{ReadSensitive, Write};
 use crate::convert::image_in::{self, body_reader, registry_auth, with_tag};
 use crate::convert::image_out::{self, progress_lines};
-use crate::edge::caller::Permission::{ReadSensitive, Write};
 use crate::edge::table::{Route, get, post};
 use crate::edge::v1::{V1, v1};
 use crate::error::{ApiError, ApiResult, chain};

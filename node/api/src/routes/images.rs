@@ -1,9 +1,9 @@
 //! The images of this node: list, inspect, tag, remove, prune.
 
 use super::image_transfer::save;
+use crate::caller::Permission::{Read, ReadSensitive, Write};
 use crate::convert::image_in::{check_platform, selected_platform, switch, with_tag};
 use crate::convert::image_out;
-use crate::edge::caller::Permission::{Read, ReadSensitive, Write};
 use crate::edge::table::{Route, delete, get, on, post};
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;

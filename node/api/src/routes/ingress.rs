@@ -1,9 +1,9 @@
 //! The routes of the cluster's proxies.
 
 use crate::body::{Dialect, Place};
+use crate::caller::Permission::{Read, Write};
 use crate::cluster::{self, ask};
 use crate::convert;
-use crate::edge::caller::Permission::{Read, Write};
 use crate::edge::table::Route;
 use crate::edge::v1::{V1, v1};
 use crate::error::{ApiError, ApiResult};

@@ -2,8 +2,8 @@
 
 use super::follow;
 use super::log_lines::{LineFormat, Subject, attributes, failure_bytes, line_bytes};
+use crate::caller::Permission::ReadSensitive;
 use crate::cluster;
-use crate::edge::caller::Permission::ReadSensitive;
 use crate::edge::table::{Route, get};
 use crate::error::{ApiError, ApiResult};
 use crate::request::Params;

@@ -3,8 +3,8 @@
 use super::follow;
 use super::log_lines::{Said, Subject};
 use super::peers::{self, Peer};
+use crate::caller::Permission::ReadSensitive;
 use crate::cluster;
-use crate::edge::caller::Permission::ReadSensitive;
 use crate::edge::table::Route;
 use crate::edge::v1::{query, v1_raw};
 use crate::error::{ApiError, ApiResult};

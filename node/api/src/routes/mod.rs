@@ -45,7 +45,7 @@ mod usage;
 mod volumes;
 mod watch;
 
-use crate::edge::caller::Permission::Read;
+use crate::caller::Permission::Read;
 use crate::edge::openapi;
 use crate::edge::table::Route;
 use crate::edge::v1::v1;

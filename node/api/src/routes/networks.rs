@@ -1,10 +1,10 @@
 //! Networks: the engine's own, and those of the cluster.
 
 use crate::body::Typed;
+use crate::caller::Permission::{Read, Write};
 use crate::cluster::{self, ask};
 use crate::convert::network_out::{self, Around};
 use crate::convert::{endpoint_in, local_network, network_in};
-use crate::edge::caller::Permission::{Read, Write};
 use crate::edge::table::{Route, delete, get, post};
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;

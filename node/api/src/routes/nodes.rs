@@ -1,9 +1,9 @@
 //! Machines of the cluster.
 
 use crate::body::Typed;
+use crate::caller::Permission::{Read, Write};
 use crate::cluster::{self, ask};
 use crate::convert::node as convert;
-use crate::edge::caller::Permission::{Read, Write};
 use crate::edge::table::{Route, delete, get, post};
 use crate::edge::v1::{V1, v1};
 use crate::error::ApiResult;

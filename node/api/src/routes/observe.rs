@@ -1,7 +1,7 @@
 //! A container's processes and resource usage: `top` and `stats`.
 
+use crate::caller::Permission::{Read, ReadSensitive};
 use crate::convert::stats_out;
-use crate::edge::caller::Permission::{Read, ReadSensitive};
 use crate::edge::table::{Route, get};
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;

@@ -1,8 +1,8 @@
 //! Levelling services, and the plans for the drain and the death of a node.
 
 use super::rollouts::write_plan;
+use crate::caller::Permission::{ReadSensitive, Write};
 use crate::cluster::{self, ask};
-use crate::edge::caller::Permission::{ReadSensitive, Write};
 use crate::edge::table::Route;
 use crate::edge::v1::{V1, v1};
 use crate::error::{ApiError, ApiResult};

@@ -1,7 +1,7 @@
 //! The manager's side of `svc exec`, `svc cp` and `svc port-forward`: finds the task, and joins the client to its node.
 
+use crate::caller::Permission::{Read, Write};
 use crate::cluster::{self, ask};
-use crate::edge::caller::Permission::{Read, Write};
 use crate::edge::table::Route;
 use crate::edge::v1::{V1, query, v1, v1_raw};
 use crate::error::{ApiError, ApiResult};

@@ -1,8 +1,8 @@
 //! The operator's keys and what they open: locked managers and backups.
 
 use crate::body::Typed;
+use crate::caller::Permission::{ReadSensitive, Write};
 use crate::cluster::{self, ask, require_manager};
-use crate::edge::caller::Permission::{ReadSensitive, Write};
 use crate::edge::table::{Route, get, post};
 use crate::edge::v1::{V1, query, v1, v1_raw};
 use crate::error::{ApiError, ApiResult};

@@ -2,8 +2,8 @@
 //!
 //! A manager finds the nodes in its own copy of the store. A full disk may be the reason why there is no quorum.
 
+use crate::caller::Permission::{Read, Write};
 use crate::cluster::require_manager;
-use crate::edge::caller::Permission::{Read, Write};
 use crate::edge::table::Route;
 use crate::edge::v1::{V1, v1};
 use crate::error::{ApiError, ApiResult};

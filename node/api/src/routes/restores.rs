@@ -2,8 +2,8 @@
 
 use super::cluster_volumes::{find, node_id, operation_id};
 use super::repositories;
+use crate::caller::Permission::Write;
 use crate::cluster::{self, ask};
-use crate::edge::caller::Permission::Write;
 use crate::edge::table::Route;
 use crate::edge::v1::{self, V1, v1, v1_raw};
 use crate::error::{ApiError, ApiResult};

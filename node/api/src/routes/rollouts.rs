@@ -3,9 +3,9 @@
 use super::services::{complete, generated_name, image_volume_warnings, network_names};
 use super::shoal::write_refusal;
 use crate::body::{Dialect, Place};
+use crate::caller::Permission::{Read, ReadSensitive, Write};
 use crate::cluster::{self, ask};
 use crate::convert::{local_network, secret, service_spec, spec_diff, traefik};
-use crate::edge::caller::Permission::{Read, ReadSensitive, Write};
 use crate::edge::table::Route;
 use crate::edge::v1::{V1, v1};
 use crate::error::{ApiError, ApiResult};

@@ -1,9 +1,9 @@
 //! Secrets and configs.
 
 use crate::body::Typed;
+use crate::caller::Permission::{Read, Write};
 use crate::cluster::{self, ask};
 use crate::convert::secret as convert;
-use crate::edge::caller::Permission::{Read, Write};
 use crate::edge::table::{Route, delete, get, post};
 use crate::edge::v1::v1_raw;
 use crate::error::{ApiError, ApiResult};

@@ -1,10 +1,10 @@
 //! Services.
 
 use crate::body::{Place, Typed};
+use crate::caller::Permission::{Read, Write};
 use crate::cluster::{self, ask};
 use crate::convert::service::{self, ServiceDetail};
 use crate::convert::service_spec;
-use crate::edge::caller::Permission::{Read, Write};
 use crate::edge::table::{Route, delete, get, post};
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;

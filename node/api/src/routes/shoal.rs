@@ -1,7 +1,7 @@
 //! The smaller routes of `/shoal/v1`: explanations, tokens, images between nodes, the mesh and usage.
 
+use crate::caller::Permission::{Read, ReadSensitive, Write};
 use crate::cluster::{self, ask};
-use crate::edge::caller::Permission::{Read, ReadSensitive, Write};
 use crate::edge::table::Route;
 use crate::edge::v1::{V1, v1};
 use crate::error::{ApiError, ApiResult};

@@ -3,9 +3,9 @@
 use super::rollouts::write_plan;
 use super::services::{checked_registry_auth, complete, local_warnings, network_names};
 use crate::body::{Dialect, Place, Typed};
+use crate::caller::Permission::{ReadSensitive, Write};
 use crate::cluster::{self, ask};
 use crate::convert::{local_network, secret, service_spec, stack_out};
-use crate::edge::caller::Permission::{ReadSensitive, Write};
 use crate::edge::table::Route;
 use crate::edge::v1::{V1, v1, v1_raw};
 use crate::error::{ApiError, ApiResult};

@@ -1,6 +1,6 @@
 //! What is wrong: once, and as a stream.
 
-use crate::edge::caller::Permission::Read;
+use crate::caller::Permission::Read;
 use crate::edge::table::Route;
 use crate::edge::v1::{V1, query, v1, v1_raw};
 use crate::error::ApiResult;

@@ -1,10 +1,10 @@
 //! The cluster itself: its making, joining, leaving, settings, tokens.
 
 use crate::body::Typed;
+use crate::caller::Permission::{ReadSensitive, Write};
 use crate::cluster::{self, ask, require_manager};
 use crate::convert::cluster as convert;
 use crate::convert::mirror::Mirror as _;
-use crate::edge::caller::Permission::{ReadSensitive, Write};
 use crate::edge::table::{Route, get, post};
 use crate::error::{ApiError, ApiResult};
 use crate::json::{Json, done};

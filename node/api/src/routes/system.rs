@@ -1,9 +1,9 @@
 //! The daemon itself: ping, version, information.
 
 use crate::body::Typed;
+use crate::caller::Permission::{Read, Write};
 use crate::cluster;
 use crate::convert::{self, local_out};
-use crate::edge::caller::Permission::{Read, Write};
 use crate::edge::table::{Route, get, post};
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;

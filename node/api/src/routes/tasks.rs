@@ -1,8 +1,8 @@
 //! Tasks.
 
+use crate::caller::Permission::Read;
 use crate::cluster;
 use crate::convert::task as convert;
-use crate::edge::caller::Permission::Read;
 use crate::edge::table::{Route, get};
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;

@@ -1,7 +1,7 @@
 //! Disk usage: `system df`, and the sizes of containers.
 
+use crate::caller::Permission::ReadSensitive;
 use crate::convert::{container_out, image_out, local_out};
-use crate::edge::caller::Permission::ReadSensitive;
 use crate::edge::table::{Route, get};
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;

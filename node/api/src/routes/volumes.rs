@@ -1,8 +1,8 @@
 //! Volumes of this node.
 
 use crate::body::Typed;
+use crate::caller::Permission::{Read, Write};
 use crate::convert::local_out;
-use crate::edge::caller::Permission::{Read, Write};
 use crate::edge::table::{Route, delete, get, on, post};
 use crate::error::{ApiError, ApiResult};
 use crate::json::Json;

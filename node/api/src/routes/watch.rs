@@ -1,9 +1,9 @@
 //! The watch: the cluster's objects as they change, one on each line.
 
+use crate::caller::Permission::Read;
 use crate::cluster;
 use crate::convert::service::{self, ServiceDetail};
 use crate::convert::{network_out, node, secret, task, volume};
-use crate::edge::caller::Permission::Read;
 use crate::edge::table::Route;
 use crate::edge::v1::{query, v1_raw};
 use crate::error::{ApiError, ApiResult};
