@@ -1,26 +1,23 @@
-//! The files of a crate don't import each other in circles.
+//! Neither the files nor the modules of a crate import each other in circles.
 //!
-//! A file imports another if it names one of its items by a path. Declaring a module or re-exporting an item is not
-//! an import, and tests may import anything.
+//! A module is a file together with the folder of its submodules. Modules are compared with their siblings, at every
+//! depth. They can form a circle although their files form none: `a/x.rs` imports `b.rs`, which imports `a/y.rs`.
 
-use crate::{root, source_files};
+use crate::imports::{File, Import, code, imports, module, production_files};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The path of an item. In an absolute one, the first segment is the crate's folder.
-type Segments<'a> = Vec<&'a str>;
+/// For each file or module in a circle, the imports that lead back to it.
+type Circles = BTreeMap<String, BTreeSet<String>>;
 
 #[test]
 fn no_files_import_each_other_in_a_circle() {
-    let mut paths = Vec::new();
-    source_files(&root(), &mut paths);
-    let mut files = Vec::new();
-    for path in paths {
-        let name = path.strip_prefix(root()).expect("below the root").display().to_string();
-        if name.contains("/src/") && !name.contains("/tests/") && !name.ends_with("tests.rs") {
-            files.push((name, code(&std::fs::read_to_string(path).expect("text"))));
-        }
-    }
-    let found = imports_in_circles(&files);
+    let found = file_circles(&production_files());
+    assert!(found.is_empty(), "move what these share into a file of its own: {found:#?}");
+}
+
+#[test]
+fn no_modules_import_each_other_in_a_circle() {
+    let found = module_circles(&production_files());
     assert!(found.is_empty(), "move what these share into a module of its own: {found:#?}");
 }
 
@@ -43,129 +40,73 @@ fn circles_are_found_in_every_spelling() {
             ("k/src/b/c.rs", last),
         ];
         let files = files.map(|(name, text)| (name.to_owned(), code(text)));
-        assert_eq!(imports_in_circles(&files).len(), files_in_circles, "{last}");
+        assert_eq!(file_circles(&files).len(), files_in_circles, "{last}");
     }
 }
 
-/// For each file in a circle, the imports that lead back to it.
-fn imports_in_circles(files: &[(String, String)]) -> BTreeMap<&str, BTreeSet<String>> {
-    let modules: BTreeMap<_, _> = files.iter().map(|(name, _)| (module(name), &**name)).collect();
-    let mut aliases = BTreeMap::new();
-    let mut named = Vec::new();
-    for (file, code) in files {
-        let (here, tokens) = (module(file), code.split_whitespace().collect::<Vec<_>>());
-        let mut rest = tokens.as_slice();
-        while !rest.is_empty() {
-            let before = &tokens[..tokens.len() - rest.len()];
-            let exported = matches!(before, [.., "pub" | ")", "use"]);
-            for path in paths(&mut rest).into_iter().filter(|path| path.len() > 1) {
-                let name = path[path.len() - 1];
-                let path = absolute(&here, &path);
-                if exported {
-                    aliases.insert([&here[..], &[name]].concat(), path.clone());
-                }
-                let mentions = tokens.windows(3).filter(|at| {
-                    at[0] != "mod" && at[1] == name && !(at[0] == "use" && at[2] == ":")
-                });
-                if !exported || mentions.count() > 1 {
-                    named.push((file.as_str(), path));
-                }
-            }
-        }
+#[test]
+fn circles_of_modules_are_found_at_every_depth() {
+    for (file, import, expected) in [
+        ("k/src/b.rs", "use crate::a::x::two::Two;", "k::a k::b"),
+        ("k/src/b.rs", "use crate::a::Two;", "k::a k::b"),
+        ("k/src/a/y.rs", "use super::x::two::Two;", "k::a::x k::a::y"),
+        // A module may use its own parts, and they may use it.
+        ("k/src/a/x/two.rs", "use crate::a::A;", ""),
+        ("k/src/a/x/two.rs", "use crate::b::B;", ""),
+    ] {
+        let mut files = BTreeMap::from([
+            ("k/src/lib.rs", "mod a; mod b;"),
+            ("k/src/a/mod.rs", "mod x; mod y; pub use x::two::Two; fn f() { x::one::f() }"),
+            ("k/src/a/x/mod.rs", "mod one; mod two;"),
+            ("k/src/a/x/one.rs", "use crate::b::B; use crate::a::y::Y;"),
+            ("k/src/a/x/two.rs", ""),
+            ("k/src/a/y.rs", ""),
+            ("k/src/b.rs", ""),
+        ]);
+        files.insert(file, import);
+        let files: Vec<File> =
+            files.into_iter().map(|(name, text)| (name.to_owned(), code(text))).collect();
+        assert_eq!(file_circles(&files), Circles::new(), "{file}: {import}");
+        let modules: Vec<String> = module_circles(&files).into_keys().collect();
+        assert_eq!(modules.join(" "), expected, "{file}: {import}");
     }
-    let mut imports = BTreeMap::<_, BTreeMap<_, BTreeSet<_>>>::new();
-    for (file, path) in &named {
-        if let Some((home, item)) = home(path, &modules, &aliases).filter(|home| home.0 != *file) {
-            imports.entry(*file).or_default().entry(home).or_default().insert(item);
-        }
+}
+
+fn file_circles(files: &[File]) -> Circles {
+    circles(files, |import| Some((import.from.to_owned(), import.to.to_owned())))
+}
+
+fn module_circles(files: &[File]) -> Circles {
+    circles(files, |import| {
+        let from = module(import.from);
+        let to = module(import.to);
+        // The paths part at two siblings, unless one module contains the other.
+        let depth = from.iter().zip(&to).position(|(left, right)| left != right)?;
+        Some((from[..=depth].join("::"), to[..=depth].join("::")))
+    })
+}
+
+/// The circles in the graph that has the `edge` of each import.
+fn circles(files: &[File], edge: impl Fn(&Import<'_>) -> Option<(String, String)>) -> Circles {
+    let mut graph = BTreeMap::<String, BTreeMap<String, BTreeSet<String>>>::new();
+    for import in imports(files) {
+        let Some((from, to)) = edge(&import) else { continue };
+        let text = format!("{} imports {} from {}", import.from, import.item, import.to);
+        graph.entry(from).or_default().entry(to).or_default().insert(text);
     }
-    let mut found = BTreeMap::<_, BTreeSet<_>>::new();
-    for (file, homes) in &imports {
-        for (home, items) in homes {
-            let (mut reached, mut open) = (BTreeSet::new(), vec![home]);
+    let mut found = Circles::new();
+    for (from, targets) in &graph {
+        for (to, texts) in targets {
+            let mut reached = BTreeSet::new();
+            let mut open = vec![to];
             while let Some(next) = open.pop() {
-                let further = imports.get(next).into_iter().flat_map(BTreeMap::keys);
-                open.extend(further.filter(|file| reached.insert(*file)));
+                let further = graph.get(next).into_iter().flat_map(BTreeMap::keys);
+                open.extend(further.filter(|name| reached.insert(*name)));
             }
-            if reached.contains(file) {
-                let items = items.iter().copied().collect::<Vec<_>>().join(" ");
-                found.entry(*file).or_default().insert(format!("{home}: {items}"));
+            if reached.contains(from) {
+                found.entry(from.clone()).or_default().extend(texts.iter().cloned());
             }
         }
     }
     found
-}
-
-/// The file that defines an item, and the item's name.
-fn home<'a>(
-    path: &[&'a str],
-    modules: &BTreeMap<Segments<'a>, &'a str>,
-    aliases: &BTreeMap<Segments<'a>, Segments<'a>>,
-) -> Option<(&'a str, &'a str)> {
-    let length = (1..=path.len()).rfind(|length| modules.contains_key(&path[..*length]))?;
-    match path.get(..=length).and_then(|item| aliases.get(item)) {
-        Some(original) if original != path => home(original, modules, aliases),
-        _ => Some((modules[&path[..length]], path.get(length).copied().unwrap_or("self"))),
-    }
-}
-
-/// The text without comment lines and tests, with spaces between its tokens.
-fn code(text: &str) -> String {
-    let text = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or(text);
-    let lines = text.split_inclusive('\n').filter(|line| !line.trim_start().starts_with("//"));
-    let mut spaced = String::new();
-    for c in lines.flat_map(str::chars) {
-        if c.is_alphanumeric() || matches!(c, '_' | ' ') {
-            spaced.push(c);
-        } else {
-            spaced.extend([' ', c, ' ']);
-        }
-    }
-    spaced
-}
-
-fn module(file: &str) -> Segments<'_> {
-    let (package, inside) = file.split_once("/src/").expect("only files in src are read");
-    let inside = inside.trim_end_matches(".rs").split('/');
-    [package]
-        .into_iter()
-        .chain(inside.filter(|name| !["mod", "lib", "main"].contains(name)))
-        .collect()
-}
-
-/// Consumes one token, path or tree such as `a::{b, c::d}`.
-fn paths<'a>(rest: &mut &[&'a str]) -> Vec<Segments<'a>> {
-    let mut tails = Vec::new();
-    let Some(&first) = rest.split_off_first() else { return tails };
-    match *rest {
-        [":", ":", "{", after @ ..] => {
-            *rest = after;
-            while rest.first().is_some_and(|token| *token != "}") {
-                match *rest {
-                    [",", after @ ..] | ["as", _, after @ ..] => *rest = after,
-                    _ => tails.extend(paths(rest)),
-                }
-            }
-            rest.split_off_first();
-        }
-        [":", ":", after @ ..] => {
-            *rest = after;
-            tails = paths(rest);
-        }
-        _ => return vec![vec![first]],
-    }
-    tails.into_iter().map(|tail| [vec![first], tail].concat()).collect()
-}
-
-fn absolute<'a>(here: &[&'a str], path: &[&'a str]) -> Segments<'a> {
-    let mut absolute = here.to_vec();
-    for segment in path {
-        match *segment {
-            "crate" => absolute.truncate(1),
-            "super" => absolute.truncate(absolute.len().saturating_sub(1)),
-            "self" => {}
-            name => absolute.push(name),
-        }
-    }
-    absolute
 }

@@ -3,7 +3,9 @@
 mod api_page;
 mod book;
 mod circles;
+mod imports;
 mod profiles;
+mod purity;
 mod traits;
 
 use serde_json::Value;
