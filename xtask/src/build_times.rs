@@ -1,7 +1,7 @@
 //! `cargo xtask bench build [COMMIT…]`: how long the first build and a rebuild take, each commit in a fresh clone.
 
+use crate::commands::{cargo, run};
 use crate::upgrade::in_clone;
-use crate::{cargo, run};
 use anyhow::{Result, ensure};
 use std::path::Path;
 use std::time::Instant;

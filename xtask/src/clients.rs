@@ -1,6 +1,7 @@
 //! Installs today's clients of the Engine API.
 
-use crate::{root, run, tools};
+use crate::commands::{root, run};
+use crate::tools;
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
 use std::path::{Path, PathBuf};

@@ -1,6 +1,7 @@
 //! Checks the dependencies against `deny.toml`.
 
-use crate::{root, run, tools, without_package};
+use crate::commands::{root, run, without_package};
+use crate::tools;
 use anyhow::Result;
 use std::process::Command;
 

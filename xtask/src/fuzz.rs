@@ -1,6 +1,7 @@
 //! Builds the fuzzer of `tests/fuzz`, and runs its targets one after the other.
 
-use crate::{cargo, install, is_root, root, run};
+use crate::commands::{cargo, root, run};
+use crate::machine::{install, is_root};
 use anyhow::{Context, Result, bail, ensure};
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -2,8 +2,10 @@
 
 mod build_times;
 mod clients;
+mod commands;
 mod deny;
 mod fuzz;
+mod machine;
 mod package;
 mod proxy;
 mod reboot;
@@ -14,10 +16,12 @@ mod tools;
 mod upgrade;
 mod web;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use clients::Variables;
+use commands::{UNWIND, cargo, cargo_for_tests, example, root, run, without_package};
+use machine::{install, is_installed, require_root};
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode, Stdio};
+use std::process::{Command, ExitCode};
 use suite::{LONG_PROFILE, Suite, Tests};
 
 const USAGE: &str = "\
@@ -164,9 +168,6 @@ const FAST: &[&str] = &[
     "shoal-manager",
 ];
 
-/// Tests always unwind. If the programs beside them do too, each crate is compiled once instead of twice.
-const UNWIND: (&str, &str) = ("CARGO_PROFILE_DEV_PANIC", "unwind");
-
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let words: Vec<&str> = args.iter().map(String::as_str).collect();
@@ -217,107 +218,9 @@ fn main() -> ExitCode {
     }
 }
 
-fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
-}
-
-fn run(command: &mut Command) -> Result<()> {
-    let words: Vec<_> = std::iter::once(command.get_program()).chain(command.get_args()).collect();
-    // A set of tests can fill pages.
-    let words = words.iter().map(|word| word.to_string_lossy());
-    let words = words.map(|word| if word.contains('\n') { "…".into() } else { word });
-    let line = words.collect::<Vec<_>>().join(" ");
-    println!("\n$ {line}");
-    let status = command.status().with_context(|| format!("failed to run `{line}`"))?;
-    if !status.success() {
-        bail!("`{line}` ended with {status}");
-    }
-    Ok(())
-}
-
-/// Runs a command, and returns its output without the blanks around it.
-fn output(command: &mut Command) -> Result<String> {
-    let output = command.stderr(Stdio::inherit()).output();
-    let output = output.with_context(|| format!("failed to run {command:?}"))?;
-    if !output.status.success() {
-        bail!("{command:?} ended with {}", output.status);
-    }
-    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
-}
-
-/// Cargo's target directory. This program is in `TARGET/debug` below it.
-fn target_dir() -> Result<PathBuf> {
-    let own = std::env::current_exe().context("failed to find this program")?;
-    Ok(own.ancestors().nth(3).context("this program is not in a target directory")?.to_owned())
-}
-
-fn cargo(args: &[&str]) -> Command {
-    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    without_package(&mut command).args(args).current_dir(root());
-    command
-}
-
-/// Removes the variables with which `cargo run` describes this program. ring's build script watches them, so ring and all
-/// above it would be compiled again.
-fn without_package(command: &mut Command) -> &mut Command {
-    for (name, _) in std::env::vars_os() {
-        let starts = |prefix| name.to_string_lossy().starts_with(prefix);
-        if starts("CARGO_PKG_") || starts("CARGO_MANIFEST_") {
-            command.env_remove(&name);
-        }
-    }
-    command
-}
-
-/// Gives the programs beside the tests the same profile, so that they share all crates.
-fn cargo_for_tests(args: &[&str]) -> Command {
-    let mut command = cargo(&[]);
-    command.args(args.first()).args(["--profile", "test"]).args(args.iter().skip(1));
-    command.env(UNWIND.0, UNWIND.1);
-    command
-}
-
-fn is_installed(program: &str) -> bool {
-    let paths = std::env::var_os("PATH").unwrap_or_default();
-    let system = ["/usr/sbin", "/sbin", "/usr/local/sbin"].map(PathBuf::from);
-    std::env::split_paths(&paths).chain(system).any(|dir| dir.join(program).exists())
-}
-
 /// Installs what all tests need, and `further`.
 fn install_packages(further: &[(&str, &str)]) -> Result<()> {
     install(&[PACKAGES, &[DOCKER_PACKAGE], further].concat())
-}
-
-/// Installs the missing packages without starting any service that they bring.
-fn install(wanted: &[(&str, &str)]) -> Result<()> {
-    let missing: Vec<_> = wanted
-        .iter()
-        .filter(|(_, program)| !is_installed(program))
-        .map(|(package, _)| *package)
-        .collect();
-    if missing.is_empty() {
-        return Ok(());
-    }
-    if !is_installed("apt-get") || !is_root()? {
-        bail!("install these Debian packages first: {}", missing.join(", "));
-    }
-    run(Command::new("apt-get").args(["update", "-qq"]))?;
-    let mut install = Command::new("apt-get");
-    install.env("DEBIAN_FRONTEND", "noninteractive").env("RUNLEVEL", "1");
-    run(install.args(["install", "-y", "-qq", "--no-install-recommends"]).args(missing))
-}
-
-fn is_root() -> Result<bool> {
-    let status = std::fs::read_to_string("/proc/self/status").context("failed to read the user")?;
-    let uid = status.lines().find_map(|line| line.strip_prefix("Uid:"));
-    Ok(uid.and_then(|line| line.split_whitespace().nth(1)) == Some("0"))
-}
-
-fn require_root() -> Result<()> {
-    if !is_root()? {
-        bail!("the tests make namespaces and mounts: run as root, or try `cargo xtask fast`");
-    }
-    Ok(())
 }
 
 /// Runs `tests`, and installs only what the profiles that they are in need.
@@ -510,7 +413,7 @@ fn bench(name: &str, further: &[&str]) -> Result<()> {
         "beside" | "cluster" | "failover" | "busy" | "run" | "dockerfile" | "images" | "agents"
         | "spread" | "overlay" | "netstate" | "stack" | "updates" | "lookups" | "idle"
         | "growth" => {
-            return run(measurer()?.arg(name).args(further));
+            return run(report::measurer()?.arg(name).args(further));
         }
         other => bail!("there is no benchmark `{other}`\n{USAGE}"),
     };
@@ -548,21 +451,4 @@ fn guest(further: &[&str]) -> Result<()> {
         reboot::reboot(&guest.with_file_name("../shoal"))?;
     }
     Ok(())
-}
-
-/// An example that was built.
-fn example(name: &str, profile: &str) -> Result<PathBuf> {
-    // This program is in `debug`, beside `dist`.
-    let own = std::env::current_exe().context("failed to find this program")?;
-    let profiles = own.ancestors().nth(2);
-    let profiles = profiles.context("this program is not in a target directory")?;
-    Ok(profiles.join(profile).join("examples").join(name))
-}
-
-/// The command that runs a benchmark. The product and that program are built in one call, so that they share every crate.
-fn measurer() -> Result<Command> {
-    require_root()?;
-    let mut build = cargo(&["build", "--profile", "dist", "--package", "shoal-cli", "--package"]);
-    run(build.args(["shoal-benches", "--bin", "shoal", "--example", "measure"]))?;
-    Ok(Command::new(example("measure", "dist")?))
 }

@@ -2,7 +2,9 @@
 //!
 //! `shoal install --root` writes the package's files, so a package and an installation by hand can't differ.
 
-use crate::{cargo, install, output, root, run, target_dir, web};
+use crate::commands::{cargo, output, root, run, target_dir};
+use crate::machine::install;
+use crate::web;
 use anyhow::{Context, Result};
 use std::fs;
 use std::path::{Path, PathBuf};

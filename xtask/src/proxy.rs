@@ -1,6 +1,8 @@
 //! The HTTPS proxy before other people's judges, and beside its rivals.
 
-use crate::{cargo, example, install, is_installed, run, tools};
+use crate::commands::{cargo, example, run};
+use crate::machine::{install, is_installed};
+use crate::tools;
 use anyhow::{Context, Result};
 use std::path::PathBuf;
 use std::process::Command;

@@ -1,7 +1,8 @@
 //! Boots a whole Debian under QEMU, in which `tests/guest/reboot.sh` installs the package and reboots the machine.
 
+use crate::commands::{root, run, target_dir};
+use crate::machine::install;
 use crate::package::Release;
-use crate::{install, root, run, target_dir};
 use anyhow::{Context, Result, bail};
 use std::fs;
 use std::io::{BufRead, BufReader};

@@ -3,7 +3,8 @@
 //! The benchmarks append their results to a file, as lines of `WHAT<tab>WHO<tab>VALUE`. The results that the page
 //! uses are kept in `measurements.tsv`, whose lines with `#` say where they were measured.
 
-use crate::{measurer, root, run};
+use crate::commands::{cargo, example, root, run};
+use crate::machine::require_root;
 use anyhow::{Context, Result, ensure};
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -159,4 +160,12 @@ fn chart(bars: &[(String, f64)]) -> Result<String> {
         )?;
     }
     Ok(svg + "</svg>\n")
+}
+
+/// The command that runs a benchmark. The product and that program are built in one call, so that they share every crate.
+pub(crate) fn measurer() -> Result<Command> {
+    require_root()?;
+    let mut build = cargo(&["build", "--profile", "dist", "--package", "shoal-cli", "--package"]);
+    run(build.args(["shoal-benches", "--bin", "shoal", "--example", "measure"]))?;
+    Ok(Command::new(example("measure", "dist")?))
 }

@@ -2,7 +2,8 @@
 //!
 //! `.config/nextest.toml` sorts the tests into profiles, and says how many run at a time and for how long.
 
-use crate::{UNWIND, cargo, cargo_for_tests, output, root, run, tools, web, without_package};
+use crate::commands::{UNWIND, cargo, cargo_for_tests, output, root, run, without_package};
+use crate::{tools, web};
 use anyhow::{Context, Result, bail};
 use std::process::Command;
 

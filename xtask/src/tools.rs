@@ -1,6 +1,7 @@
 //! Installs the programs that checks need below `target`, if this machine lacks them.
 
-use crate::{cargo, is_installed, root, run};
+use crate::commands::{cargo, root, run};
+use crate::machine::is_installed;
 use anyhow::{Context, Result};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};

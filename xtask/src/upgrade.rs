@@ -1,6 +1,6 @@
 //! The other versions of `shoal` that `cargo xtask upgrade` needs.
 
-use crate::{cargo, root, run};
+use crate::commands::{cargo, root, run};
 use anyhow::{Context, Result, ensure};
 use std::path::{Path, PathBuf};
 use std::process::Command;

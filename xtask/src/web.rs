@@ -1,6 +1,7 @@
 //! Builds the dashboard in `web/`. Cargo only embeds the result, so that the product builds without Node.js.
 
-use crate::{cargo, example, install, output, require_root, root, run};
+use crate::commands::{cargo, example, output, root, run};
+use crate::machine::{install, require_root};
 use anyhow::Result;
 use std::process::Command;
 

@@ -1,0 +1,77 @@
+//! Runs programs, cargo among them, and finds what cargo has built.
+
+use anyhow::{Context, Result, bail};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+/// Tests always unwind. If the programs beside them do too, each crate is compiled once instead of twice.
+pub(crate) const UNWIND: (&str, &str) = ("CARGO_PROFILE_DEV_PANIC", "unwind");
+
+pub(crate) fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+}
+
+pub(crate) fn run(command: &mut Command) -> Result<()> {
+    let words: Vec<_> = std::iter::once(command.get_program()).chain(command.get_args()).collect();
+    // A set of tests can fill pages.
+    let words = words.iter().map(|word| word.to_string_lossy());
+    let words = words.map(|word| if word.contains('\n') { "…".into() } else { word });
+    let line = words.collect::<Vec<_>>().join(" ");
+    println!("\n$ {line}");
+    let status = command.status().with_context(|| format!("failed to run `{line}`"))?;
+    if !status.success() {
+        bail!("`{line}` ended with {status}");
+    }
+    Ok(())
+}
+
+/// Runs a command, and returns its output without the blanks around it.
+pub(crate) fn output(command: &mut Command) -> Result<String> {
+    let output = command.stderr(Stdio::inherit()).output();
+    let output = output.with_context(|| format!("failed to run {command:?}"))?;
+    if !output.status.success() {
+        bail!("{command:?} ended with {}", output.status);
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
+
+/// Cargo's target directory. This program is in `TARGET/debug` below it.
+pub(crate) fn target_dir() -> Result<PathBuf> {
+    let own = std::env::current_exe().context("failed to find this program")?;
+    Ok(own.ancestors().nth(3).context("this program is not in a target directory")?.to_owned())
+}
+
+pub(crate) fn cargo(args: &[&str]) -> Command {
+    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    without_package(&mut command).args(args).current_dir(root());
+    command
+}
+
+/// Removes the variables with which `cargo run` describes this program. ring's build script watches them, so ring and all
+/// above it would be compiled again.
+pub(crate) fn without_package(command: &mut Command) -> &mut Command {
+    for (name, _) in std::env::vars_os() {
+        let starts = |prefix| name.to_string_lossy().starts_with(prefix);
+        if starts("CARGO_PKG_") || starts("CARGO_MANIFEST_") {
+            command.env_remove(&name);
+        }
+    }
+    command
+}
+
+/// Gives the programs beside the tests the same profile, so that they share all crates.
+pub(crate) fn cargo_for_tests(args: &[&str]) -> Command {
+    let mut command = cargo(&[]);
+    command.args(args.first()).args(["--profile", "test"]).args(args.iter().skip(1));
+    command.env(UNWIND.0, UNWIND.1);
+    command
+}
+
+/// An example that was built.
+pub(crate) fn example(name: &str, profile: &str) -> Result<PathBuf> {
+    // This program is in `debug`, beside `dist`.
+    let own = std::env::current_exe().context("failed to find this program")?;
+    let profiles = own.ancestors().nth(2);
+    let profiles = profiles.context("this program is not in a target directory")?;
+    Ok(profiles.join(profile).join("examples").join(name))
+}
