@@ -27,7 +27,7 @@ struct Silence {
 }
 
 impl Contacts {
-    /// Attempts are tracked instead of failures, because the library drops a call that takes too long.
+    /// Attempts are tracked instead of failures, so that the silence counts from the first call without an answer.
     pub(crate) fn calling(&self, id: RaftNodeId, peer: &ManagerPeer) {
         let mut silent = self.lock();
         let silence = silent.entry(id).or_insert_with(|| Silence {

@@ -176,7 +176,7 @@ impl RaftHandle {
             leadership: sender,
             cancel: cancel.clone(),
         };
-        watcher.start(&executor, contacts.clone());
+        drop(executor.spawn(watcher.run()));
         let inner = Inner {
             old_snapshots_kept: Arc::clone(&files.old_kept),
             server: Server { own_id: options.raft_id, raft: raft.clone(), files, contacts, roster },

@@ -1,15 +1,12 @@
 //! Tracks the state of Raft: the leader, the members, when a snapshot is due, and whether Raft has stopped.
 
 use super::Raft;
-use super::clock;
-use super::contact::Contacts;
 use super::log_store::LogStore;
 use super::network::AddressBook;
 use super::options::{
     LOG_BYTES_BEFORE_SNAPSHOT, LOG_BYTES_KEPT, LOG_ENTRIES_KEPT, SNAPSHOT_SPACING, Timing,
 };
 use super::roster::Roster;
-use super::runtime::Executor;
 use super::state_machine::Files;
 use super::stop::StopCause;
 use super::types::TypeConfig;
@@ -80,14 +77,8 @@ pub(crate) struct Watcher {
 }
 
 impl Watcher {
-    /// Starts this task and Raft's clock. Both run until Raft has stopped.
-    pub(crate) fn start(self, executor: &Executor, contacts: Contacts) {
-        let clock = clock::run(self.raft.clone(), contacts, self.timing);
-        drop(executor.spawn(self.cancel.clone().run_until_cancelled_owned(clock)));
-        drop(executor.spawn(self.run()));
-    }
-
-    async fn run(self) {
+    /// Runs until Raft has stopped.
+    pub(crate) async fn run(self) {
         let mut metrics = self.raft.metrics();
         let mut purge_asked = None;
         let mut snapshot_asked = None;

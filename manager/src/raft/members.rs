@@ -1,7 +1,8 @@
 //! Changes of Raft's membership and leadership.
 //!
 //! Members come one by one: first as a learner that only receives the log, then as a voter. Both steps are Raft
-//! entries, and a change of voters goes through a joint majority of the old and the new ones.
+//! entries. One voter more or less takes a single entry, because every old majority overlaps every new one. A leader of
+//! Shoal 0.1.0 goes through joint consensus instead, so a log may still hold two sets of voters.
 
 use super::handle::RaftHandle;
 use super::leadership;

@@ -5,7 +5,6 @@
 //! store decodes them, and an entry that it can't decode stops this manager and is never skipped. Nothing here reads
 //! the wall clock, and every random number comes from the seed in [`RaftOptions`], except for keys and salts on disk.
 
-mod clock;
 mod commands;
 mod contact;
 mod crypt;

@@ -14,8 +14,8 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::error::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
-    StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
 use serde::{Serialize, de::DeserializeOwned};
@@ -74,7 +74,19 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = PeerClient;
 
     async fn new_client(&mut self, target: RaftNodeId, node: &ManagerPeer) -> PeerClient {
-        PeerClient { network: self.clone(), target, made_with: node.clone(), idle: None }
+        PeerClient {
+            network: self.clone(),
+            target,
+            made_with: node.clone(),
+            append_deadline: self.timing.append_deadline(),
+            idle: None,
+        }
+    }
+
+    /// The library sends a member no heartbeat while the last one is under way. So a heartbeat is given up when the next
+    /// one is due: otherwise one lost message would start an election.
+    async fn new_heartbeat_client(&mut self, target: RaftNodeId, node: &ManagerPeer) -> PeerClient {
+        PeerClient { append_deadline: self.timing.heartbeat, ..self.new_client(target, node).await }
     }
 }
 
@@ -83,6 +95,8 @@ pub(crate) struct PeerClient {
     network: Network,
     target: RaftNodeId,
     made_with: ManagerPeer,
+    /// How long the answer to one message on an append stream may take.
+    append_deadline: Duration,
     /// An append stream without anything under way.
     idle: Option<(RpcSender, RpcReceiver)>,
 }
@@ -148,7 +162,7 @@ impl PeerClient {
         let request = wire::VoteRequest {
             vote: (&rpc.vote).into(),
             last: wire::log_id_to_wire(rpc.last_log_id.as_ref()),
-            transfer: rpc.leadership_transfer,
+            transfer: rpc.leadership_transfer_from.is_some(),
         };
         let reply: wire::VoteReply = self.unary(method, &request, limit).await?;
         Ok(VoteResponse {
@@ -201,14 +215,11 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcFailure> {
+    ) -> Result<AppendResult<TypeConfig>, RpcFailure> {
         let input = Box::pin(stream::once(async { rpc }));
         let mut answers = self.stream_append(input, option).await?;
-        let answer = answers
-            .next()
-            .await
-            .ok_or_else(|| unreachable("the member closed the stream without an answer"))?;
-        answer.map(AppendEntriesResponse::from)
+        let answer = answers.next().await;
+        answer.ok_or_else(|| unreachable("the member closed the stream without an answer"))?
     }
 
     fn stream_append<'s, S>(
@@ -217,14 +228,14 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         _option: RPCOption,
     ) -> BoxFuture<
         's,
-        Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcFailure>>, RpcFailure>,
+        Result<BoxStream<'s, Result<AppendResult<TypeConfig>, RpcFailure>>, RpcFailure>,
     >
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
             let session = AppendSession {
-                limit: self.network.timing.append_deadline(),
+                limit: self.append_deadline,
                 stream: self.idle.take(),
                 client: self,
                 input: Some(input),
@@ -317,7 +328,7 @@ struct AppendSession<'s, S> {
 }
 
 type Answer<'s, S> =
-    Option<(Result<StreamAppendResult<TypeConfig>, RpcFailure>, Option<AppendSession<'s, S>>)>;
+    Option<(Result<AppendResult<TypeConfig>, RpcFailure>, Option<AppendSession<'s, S>>)>;
 
 /// Sends any pending requests and waits for the next answer. After a failure, a conflict or a higher vote the stream is
 /// dropped, and with it the answers to whatever is still under way.
@@ -349,7 +360,7 @@ where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
 {
     /// The next answer; `None` when everything that was sent is answered and nothing is left to send.
-    async fn advance(&mut self) -> Result<Option<StreamAppendResult<TypeConfig>>, RpcFailure> {
+    async fn advance(&mut self) -> Result<Option<AppendResult<TypeConfig>>, RpcFailure> {
         loop {
             let limit = self.limit;
             if let Some(matching) = self.matching.pop_front() {
@@ -431,7 +442,7 @@ where
     fn answered(
         &mut self,
         reply: Result<AppendReply, RpcFailure>,
-    ) -> Result<StreamAppendResult<TypeConfig>, RpcFailure> {
+    ) -> Result<AppendResult<TypeConfig>, RpcFailure> {
         let answered = self.under_way.pop_front();
         match reply? {
             AppendReply::Matching(id) => {
@@ -440,8 +451,11 @@ where
                 self.matching.push_back(wire::log_id_from_wire(id));
                 Ok(Ok(self.matching.pop_front().flatten()))
             }
-            AppendReply::Conflict(id) => Ok(Err(StreamAppendError::Conflict(LogId::from(id)))),
-            AppendReply::HigherVote(vote) => Ok(Err(StreamAppendError::HigherVote(vote.into()))),
+            // The wire has no place for a hint, so the leader finds the last matching entry by binary search.
+            AppendReply::Conflict(id) => {
+                Ok(Err(AppendError::Conflict { log_id: id.into(), hint: None }))
+            }
+            AppendReply::HigherVote(vote) => Ok(Err(AppendError::HigherVote(vote.into()))),
             AppendReply::Stopped(reason) => {
                 Err(unreachable(format!("the member has stopped: {reason}")))
             }

@@ -12,8 +12,9 @@ use super::wire::{
     TransferReply, TransferRequest, VoteReply, WireEntry,
 };
 use futures_util::stream::{self, StreamExt as _};
+use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderRequest, VoteRequest,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest,
 };
 use openraft::type_config::alias::SnapshotOf;
 use shoal_model::RaftNodeId;
@@ -137,10 +138,11 @@ impl Server {
         let Some(request) = receiver.recv::<wire::VoteRequest>().await? else {
             return Ok(());
         };
+        let vote = Vote::from(request.vote);
         let request = VoteRequest {
-            vote: request.vote.into(),
+            vote,
             last_log_id: wire::log_id_from_wire(request.last),
-            leadership_transfer: request.transfer,
+            leadership_transfer_from: self.leader_before(&vote).filter(|_| request.transfer),
         };
         let answer = if method == Method::RaftPreVote {
             self.raft.pre_vote(request).await
@@ -155,6 +157,16 @@ impl Server {
         };
         sender.send(&reply).await?;
         Ok(sender.finish().await?)
+    }
+
+    /// The vote of the leader that this member follows, if `candidate` stands for the very next term.
+    ///
+    /// A candidate to which a leader has handed over says only that, and not which leader it was. It always stands for the
+    /// term after that leader's, so a late request can't override the lease of a newer leader.
+    fn leader_before(&self, candidate: &Vote) -> Option<Vote> {
+        let own = self.raft.metrics().borrow_watched().vote;
+        let is_next = own.leader_id.term.checked_add(1) == Some(candidate.leader_id.term);
+        (own.committed && is_next).then_some(own)
     }
 
     async fn transfer(
@@ -246,10 +258,10 @@ fn append_request(
     })
 }
 
-fn append_reply(answer: StreamAppendResult<TypeConfig>) -> AppendReply {
+fn append_reply(answer: AppendResult<TypeConfig>) -> AppendReply {
     match answer {
         Ok(matching) => AppendReply::Matching(wire::log_id_to_wire(matching.as_ref())),
-        Err(StreamAppendError::Conflict(id)) => AppendReply::Conflict((&id).into()),
-        Err(StreamAppendError::HigherVote(vote)) => AppendReply::HigherVote((&vote).into()),
+        Err(AppendError::Conflict { log_id, hint: _ }) => AppendReply::Conflict((&log_id).into()),
+        Err(AppendError::HigherVote(vote)) => AppendReply::HigherVote((&vote).into()),
     }
 }
