@@ -2,6 +2,7 @@
 
 use crate::context::Context;
 use crate::error::Result;
+use crate::orders::is_former_data;
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use shoal_engine::Stamp;
@@ -58,13 +59,7 @@ async fn set_aside(context: &Context, former: &FormerData, stamp: Stamp) -> Resu
         return Ok(Some(context.engine.volume_set_staged_aside(staged.operation).await?));
     }
     let Some(local) = context.engine.volume_local(&volume.name).await? else { return Ok(None) };
-    // Data of the first epoch has no stamp if its node died before its first order. Taking unstamped data for it is a
-    // guess, so that is allowed only for data that is kept.
-    let may_lack_stamp = former.epoch == 1
-        && former.fate == Fate::Keep
-        && former.aside_as.is_none()
-        && volume.node_id != context.node_id;
-    if !local.stamp.map_or(may_lack_stamp, |found| found == stamp) {
+    if !is_former_data(&volume, former, local.stamp) {
         return Ok(None);
     }
     let aside = context.engine.volume_set_aside(&volume.name, stamp).await?;

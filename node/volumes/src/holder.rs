@@ -4,6 +4,7 @@ use crate::context::Context;
 use crate::error::{Result, VolumeError};
 use crate::holdings::Holdings;
 use crate::jobs::Retries;
+use crate::orders::{Guard, is_present_data};
 use crate::{backup, images, moving};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -29,32 +30,6 @@ const SIZE_STEP_DIVISOR: u64 = 20;
 
 /// How often a holder looks for data that it lacks, such as an image that did not mount.
 const MISSING_PERIOD: Duration = Duration::from_secs(30);
-
-/// What the order demands of the containers on the volume.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Guard {
-    is_closed: bool,
-    has_copies: bool,
-    fails_over: bool,
-    has_one_writer: bool,
-    /// A move closes the gate by itself, so the gate is set again after each operation.
-    operation: Option<OperationId>,
-}
-
-impl Guard {
-    fn of(order: &VolumeOrder) -> Self {
-        let (volume, operation) = (&order.volume, order.volume.status.operation.as_ref());
-        let copies = volume.policy.copies.as_ref();
-        Self {
-            // The new data is in place by now, and its task must not wait for the next order.
-            is_closed: volume.is_closed() && operation.is_none_or(|it| it.step != Step::Activating),
-            has_copies: copies.is_some() || !volume.status.copies.is_empty(),
-            fails_over: copies.is_some_and(|copies| copies.failover_within.is_some()),
-            has_one_writer: volume.policy.one_writer,
-            operation: operation.map(|it| it.id),
-        }
-    }
-}
 
 /// Puts the staged data of this epoch in place, if there is any.
 async fn try_activate(context: &Context) -> Result<()> {
@@ -162,22 +137,7 @@ async fn adopt(context: &Context) -> Result<Option<LocalVolume>> {
     let Some(local) = local.filter(|_| stamp.epoch > 1 || !volume.status.awaits_data) else {
         return Ok(None);
     };
-    let step = volume.status.operation.as_ref().map(|it| it.step);
-    let is_ours = match local.stamp.filter(|it| it.volume_id == stamp.volume_id) {
-        // The stamp can have a later epoch than the order, if the cluster was restored from a backup.
-        Some(found) => {
-            found.epoch >= stamp.epoch && (found == stamp || step != Some(Step::Activating))
-        }
-        // Data without a stamp is accepted in the first epoch, where it is whatever the first task found, and in a later
-        // one if it may have been put back by hand. It is never accepted while standby copies exist, because a volume that
-        // somebody has made anew would overwrite them.
-        None => {
-            let is_first = stamp.epoch == 1;
-            (is_first || (step.is_none() && !volume.status.awaits_data))
-                && volume.whole_copies().next().is_none()
-        }
-    };
-    if !is_ours || !local.is_readable {
+    if !is_present_data(&volume, local.stamp) || !local.is_readable {
         context.engine.volume_gate(&volume.name, Gate::Closed).await?;
         return Ok(None);
     }
@@ -215,14 +175,9 @@ async fn stage_empty(context: &Context, operation: OperationId, step: Step) -> R
 }
 
 async fn apply(context: &Context, guard: Guard) -> Result<()> {
-    let gate = match guard {
-        Guard { is_closed: true, .. } => Gate::Closed,
-        Guard { fails_over: true, .. } => Gate::Fenced,
-        Guard { .. } => Gate::Open,
-    };
     let name = context.volume().name;
     context.engine.volume_limit_writers(&name, guard.has_one_writer).await?;
-    context.engine.volume_gate(&name, gate).await?;
+    context.engine.volume_gate(&name, guard.gate()).await?;
     if guard.has_copies {
         context.engine.volume_confirm(&name).await?;
     } else {

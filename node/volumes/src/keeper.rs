@@ -5,6 +5,7 @@ use crate::context::{Context, Hello, Noted, Reports};
 use crate::copies;
 use crate::feed::{Orders, Received, VolumeFeed};
 use crate::holdings::Holdings;
+use crate::orders::{expects, guarded_names, has_copy, stamp_of};
 use crate::rehearsal::Rehearser;
 use crate::round::Rounds;
 use crate::tidy::Tidy;
@@ -15,7 +16,6 @@ use shoal_engine::{EngineHandle, Stamp};
 use shoal_model::error::chain;
 use shoal_model::rpc::Method;
 use shoal_model::volume::feed::{VolumeOrder, VolumeReport};
-use shoal_model::volume::status::FormerData;
 use shoal_model::{NodeId, Volume, VolumeId};
 use shoal_spawn::AbortOnDropHandle;
 use shoal_transport::feed::{Leaders, follow_leader};
@@ -151,7 +151,7 @@ impl Entrance {
         let holder = order.peers.iter().find(|peer| peer.node_id == order.volume.node_id);
         holder.is_some_and(|peer| Expect::Node(peer.node_id, peer.key).admits(caller))
             && order.volume.epoch == epoch
-            && worker::expects(&order, self.own, method)
+            && expects(&order, self.own, method)
     }
 }
 
@@ -170,7 +170,7 @@ impl Crew {
         let (mut guarded, mut last) = (None, None::<Arc<Received>>);
         while orders.changed().await.is_ok() {
             let Some(newest) = orders.borrow_and_update().clone() else { continue };
-            let names = guarded_names(&newest, self.node_id);
+            let names = guarded_names(&newest.volumes, self.node_id);
             self.assign(&newest);
             self.holdings.touch();
             let trusted =
@@ -248,7 +248,7 @@ impl Crew {
             report,
             copied_at: None,
             is_data_unknown: order.volume.node_id == self.node_id,
-            is_copy_unknown: worker::has_copy(order, self.node_id),
+            is_copy_unknown: has_copy(order, self.node_id),
         };
         self.reports.send_modify(|reports| drop(reports.insert(volume_id, noted)));
         let (sender, order) = watch::channel(order.clone());
@@ -283,18 +283,4 @@ impl Drop for Crew {
 /// The volumes of which the node `own` is the holder.
 fn held(orders: &Received, own: NodeId) -> impl Iterator<Item = &Volume> {
     orders.volumes.iter().map(|order| &order.volume).filter(move |volume| volume.node_id == own)
-}
-
-fn stamp_of(volume: &Volume) -> Stamp {
-    Stamp { volume_id: volume.id, epoch: volume.epoch }
-}
-
-/// The names of the local volumes whose gates belong to a worker.
-fn guarded_names(orders: &Received, own: NodeId) -> BTreeSet<String> {
-    let volumes = orders.volumes.iter().map(|order| &order.volume);
-    let guarded = volumes.filter(|volume| {
-        let is_due = |it: &FormerData| it.node_id == own && it.aside_as.is_none();
-        volume.node_id == own || volume.status.former.iter().any(is_due)
-    });
-    guarded.map(|volume| volume.name.clone()).collect()
 }

@@ -8,6 +8,7 @@
 //!
 //! * `feed` is the stream to the leader. `worker` runs the jobs for one volume: those of the `holder`, which has the
 //!   data, or those of the `target` of an operation.
+//! * [`orders`] says what an order means for this node, in pure functions.
 //! * `moving` moves a volume's files to another node.
 //! * `copies` keeps standby copies by sending snapshots of btrfs. Its streams can also carry a move. `images` keeps the
 //!   btrfs image of a volume large enough.
@@ -44,6 +45,7 @@ mod images;
 mod jobs;
 mod keeper;
 mod moving;
+pub mod orders;
 mod pipe;
 mod rehearsal;
 mod restic;

@@ -4,9 +4,9 @@ use crate::copies::Forgetter;
 use crate::error::Result;
 use crate::feed::Orders;
 use crate::jobs::Retries;
-use shoal_engine::{EngineHandle, StagedVolume, Stamp};
+use crate::orders::needs_staged;
+use shoal_engine::EngineHandle;
 use shoal_model::NodeId;
-use shoal_model::volume::feed::VolumeOrder;
 use tokio::sync::watch;
 
 pub(crate) struct Tidy {
@@ -39,21 +39,13 @@ impl Tidy {
         for staged in self.engine.volume_staged().await? {
             // The orders are read after the list, so they are at least as new as those that anything was staged for.
             let Some(orders) = self.newest() else { break };
-            if !orders.volumes.iter().any(|order| self.needs(order, &staged)) {
+            let sealed = staged.stamp.filter(|_| staged.is_sealed);
+            let mut volumes = orders.volumes.iter().map(|order| &order.volume);
+            if !volumes.any(|volume| needs_staged(volume, self.own, staged.operation, sealed)) {
                 self.engine.volume_unstage(staged.operation).await?;
             }
         }
         Ok(())
-    }
-
-    fn needs(&self, order: &VolumeOrder, staged: &StagedVolume) -> bool {
-        let volume = &order.volume;
-        let is_of =
-            |epoch| staged.is_sealed && staged.stamp == Some(Stamp { volume_id: volume.id, epoch });
-        let mut former = volume.status.former.iter();
-        volume.status.operation.as_ref().is_some_and(|it| it.id == staged.operation)
-            || (volume.node_id == self.own && is_of(volume.epoch))
-            || former.any(|it| it.node_id == self.own && is_of(it.epoch))
     }
 
     async fn copies(&mut self) -> Result<()> {

@@ -2,14 +2,15 @@
 
 use crate::context::Context;
 use crate::holdings::Holdings;
+use crate::orders::{expects, has_copy, staging};
 use crate::rehearsal::Rehearser;
 use crate::{copies, former, holder, moving, target};
 use futures_util::FutureExt as _;
+use shoal_model::OperationId;
 use shoal_model::error::chain;
 use shoal_model::rpc::Method;
+use shoal_model::volume::Source;
 use shoal_model::volume::feed::VolumeOrder;
-use shoal_model::volume::{Operation, Source, Step};
-use shoal_model::{NodeId, OperationId};
 use shoal_transport::RpcStream;
 use tokio::sync::{Mutex, mpsc};
 
@@ -17,16 +18,6 @@ use tokio::sync::{Mutex, mpsc};
 pub(crate) struct Inbox {
     pub(crate) files: Mutex<mpsc::Receiver<RpcStream>>,
     pub(crate) snapshots: Mutex<mpsc::Receiver<RpcStream>>,
-}
-
-/// Whether the order lets the holder call `method` on the node `own`.
-pub(crate) fn expects(order: &VolumeOrder, own: NodeId, method: Method) -> bool {
-    let source = staging(order, own).map(|it| &it.source);
-    if method == Method::VolumeFiles {
-        source == Some(&Source::Holder)
-    } else {
-        has_copy(order, own) && source != Some(&Source::Copy) && order.volume.status.doubt.is_none()
-    }
 }
 
 /// Runs until the order ends.
@@ -59,20 +50,6 @@ pub(crate) async fn run(context: Context, inbox: Inbox, holdings: Holdings, rehe
         context.follow(copied, |has_copy| keep_copy(context, has_copy).boxed()),
         context.follow(staged, |(id, source)| stage(context, inbox, id, source).boxed()),
     );
-}
-
-/// The operation for which the node `own` is to stage data.
-fn staging(order: &VolumeOrder, own: NodeId) -> Option<&Operation> {
-    order
-        .volume
-        .status
-        .operation
-        .as_ref()
-        .filter(|it| it.target == own && it.step != Step::Activating)
-}
-
-pub(crate) fn has_copy(order: &VolumeOrder, own: NodeId) -> bool {
-    order.volume.status.copies.iter().any(|copy| copy.node_id == own)
 }
 
 async fn keep_copy(context: &Context, has_copy: bool) {

@@ -1,0 +1,132 @@
+//! What an order means for the node that gets it.
+//!
+//! These are pure functions of the order and of what is on the disk. The workers act on them, and so do the nodes of
+//! the simulation, which have no files.
+
+use shoal_engine::{Gate, Stamp};
+use shoal_model::rpc::Method;
+use shoal_model::volume::feed::VolumeOrder;
+use shoal_model::volume::status::FormerData;
+use shoal_model::volume::{Fate, Operation, Source, Step};
+use shoal_model::{NodeId, OperationId, Volume};
+use std::collections::BTreeSet;
+
+/// What the order demands of the containers on the volume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Guard {
+    is_closed: bool,
+    /// After a reboot, containers wait until a leader has confirmed the holder.
+    pub has_copies: bool,
+    /// The holder must report whether all writers are fenced.
+    pub fails_over: bool,
+    pub has_one_writer: bool,
+    /// A move closes the gate by itself, so the gate is set again after each operation.
+    operation: Option<OperationId>,
+}
+
+impl Guard {
+    /// The demands on the holder.
+    pub fn of(order: &VolumeOrder) -> Self {
+        let volume = &order.volume;
+        let operation = volume.status.operation.as_ref();
+        let copies = volume.policy.copies.as_ref();
+        Self {
+            // The new data is in place by now, and its task must not wait for the next order.
+            is_closed: volume.is_closed() && !is_activating(volume),
+            has_copies: copies.is_some() || !volume.status.copies.is_empty(),
+            fails_over: copies.is_some_and(|copies| copies.failover_within.is_some()),
+            has_one_writer: volume.policy.one_writer,
+            operation: operation.map(|operation| operation.id),
+        }
+    }
+
+    /// Which containers may start.
+    pub const fn gate(self) -> Gate {
+        match self {
+            Self { is_closed: true, .. } => Gate::Closed,
+            Self { fails_over: true, .. } => Gate::Fenced,
+            Self { .. } => Gate::Open,
+        }
+    }
+}
+
+/// The stamp of the volume's present data.
+pub const fn stamp_of(volume: &Volume) -> Stamp {
+    Stamp { volume_id: volume.id, epoch: volume.epoch }
+}
+
+/// The operation for which the node `own` is to stage data.
+pub fn staging(order: &VolumeOrder, own: NodeId) -> Option<&Operation> {
+    let operation = order.volume.status.operation.as_ref();
+    operation.filter(|operation| operation.target == own && operation.step != Step::Activating)
+}
+
+/// Whether the node `own` is to keep a standby copy.
+pub fn has_copy(order: &VolumeOrder, own: NodeId) -> bool {
+    order.volume.status.copies.iter().any(|copy| copy.node_id == own)
+}
+
+/// Whether the order lets the holder call `method` on the node `own`.
+pub fn expects(order: &VolumeOrder, own: NodeId, method: Method) -> bool {
+    let source = staging(order, own).map(|operation| &operation.source);
+    if method == Method::VolumeFiles {
+        source == Some(&Source::Holder)
+    } else {
+        has_copy(order, own) && source != Some(&Source::Copy) && order.volume.status.doubt.is_none()
+    }
+}
+
+/// Whether the holder's local volume of that name, whose stamp is `found`, is the data of the present epoch.
+pub fn is_present_data(volume: &Volume, found: Option<Stamp>) -> bool {
+    match found.filter(|found| found.volume_id == volume.id) {
+        // The stamp can have a later epoch than the order, if the cluster was restored from a backup.
+        Some(found) => {
+            found.epoch == volume.epoch || (found.epoch > volume.epoch && !is_activating(volume))
+        }
+        // Data without a stamp is accepted in the first epoch, where it is whatever the first task found, and in a later
+        // one if it may have been put back by hand. It is never accepted while standby copies exist, because a volume that
+        // somebody has made anew would overwrite them.
+        None => {
+            let is_settled = volume.status.operation.is_none() && !volume.status.awaits_data;
+            (volume.epoch == 1 || is_settled) && volume.whole_copies().next().is_none()
+        }
+    }
+}
+
+/// Whether the local volume of that name, whose stamp is `found`, is this former data and not a new volume of the user's.
+pub fn is_former_data(volume: &Volume, former: &FormerData, found: Option<Stamp>) -> bool {
+    // Data of the first epoch has no stamp if its node died before its first order. Taking unstamped data for it is a
+    // guess, so that is allowed only for data that is kept.
+    let may_lack_stamp = former.epoch == 1
+        && former.fate == Fate::Keep
+        && former.aside_as.is_none()
+        && volume.node_id != former.node_id;
+    let stamp = Stamp { volume_id: volume.id, epoch: former.epoch };
+    found.map_or(may_lack_stamp, |found| found == stamp)
+}
+
+/// Whether the node `own` must keep what it has staged for `operation`. `sealed` is the stamp of that data, if it is whole.
+pub fn needs_staged(
+    volume: &Volume,
+    own: NodeId,
+    operation: OperationId,
+    sealed: Option<Stamp>,
+) -> bool {
+    let is_of = |epoch| sealed == Some(Stamp { volume_id: volume.id, epoch });
+    volume.status.operation.as_ref().is_some_and(|current| current.id == operation)
+        || (volume.node_id == own && is_of(volume.epoch))
+        || volume.status.former.iter().any(|former| former.node_id == own && is_of(former.epoch))
+}
+
+/// The names of the local volumes whose gates the orders decide. All others are open.
+pub fn guarded_names(orders: &[VolumeOrder], own: NodeId) -> BTreeSet<String> {
+    let is_due = |former: &FormerData| former.node_id == own && former.aside_as.is_none();
+    let volumes = orders.iter().map(|order| &order.volume);
+    let guarded =
+        volumes.filter(|volume| volume.node_id == own || volume.status.former.iter().any(is_due));
+    guarded.map(|volume| volume.name.clone()).collect()
+}
+
+fn is_activating(volume: &Volume) -> bool {
+    volume.status.operation.as_ref().is_some_and(|operation| operation.step == Step::Activating)
+}
