@@ -19,6 +19,7 @@ use shoal_model::{Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskState}
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -51,13 +52,25 @@ pub(super) async fn with_forecast<T: Send + 'static>(
     let (context, before, caller) = (call.context.clone(), call.state.clone(), call.caller);
     let cancel = context.cancel.child_token();
     let _cancel_on_drop = cancel.clone().drop_guard();
-    // The threads of this runtime also answer heartbeats.
-    let planned = shoal_spawn::spawn_blocking(move || {
+    compute_aside(move || {
         let forecast = Forecast::new(before.clone(), context.clock.now(), Arc::clone(&context.ids));
         let call = Call { context: &context, state: &before, caller, repeated: false };
         work(call, forecast, &time_limit(&cancel))
-    });
-    planned.await.map_err(|err| Failure::from(rpc_error(ErrorCode::Internal, &err)))?
+    })
+    .await
+}
+
+/// Runs a long computation on a thread of its own, because the threads of this runtime also answer heartbeats.
+///
+/// A runtime with a single thread runs it in place. The simulation has one, and a second thread would make its runs differ.
+pub(super) async fn compute_aside<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
+) -> Result<T, Failure> {
+    if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
+        return work();
+    }
+    let outcome = shoal_spawn::spawn_blocking(work).await;
+    outcome.map_err(|err| Failure::from(rpc_error(ErrorCode::Internal, &err)))?
 }
 
 /// Tells whether a plan that begins now may go on.

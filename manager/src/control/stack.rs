@@ -8,7 +8,7 @@ use crate::loops::deployer::EXPIRY;
 use crate::loops::forecast::Forecast;
 use crate::rules::deployment::order::Order;
 use crate::rules::deployment::steps::Steps;
-use crate::rules::{Effect, Failure, progress, rpc_error, service};
+use crate::rules::{Effect, Failure, progress, service};
 use crate::store::State;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{
@@ -146,8 +146,7 @@ async fn deploy(request: Arc<DeployStack>, call: Call<'_>) -> Result<Deployed, F
     let (context, state, tried) = (call.context.clone(), call.state.clone(), Arc::clone(&request));
     let cancel = context.cancel.child_token();
     let _cancel_on_drop = cancel.clone().drop_guard();
-    // The threads of this runtime also answer heartbeats.
-    let outcome = shoal_spawn::spawn_blocking(move || {
+    let outcome = plan::compute_aside(move || {
         let steps = steps(&context, &state, &tried)?;
         let mut copy = Forecast::new(state.clone(), steps.now, Arc::clone(&context.ids));
         let mut deployed = trial(&mut copy, &steps, next_stack(&state, &steps, &tried, None)?)?;
@@ -156,8 +155,7 @@ async fn deploy(request: Arc<DeployStack>, call: Call<'_>) -> Result<Deployed, F
         }
         Ok::<_, Failure>(deployed)
     });
-    let deployed =
-        outcome.await.map_err(|err| Failure::from(rpc_error(ErrorCode::Internal, &err)))??;
+    let deployed = outcome.await?;
     if request.plan {
         return Ok(deployed);
     }
