@@ -5,7 +5,9 @@ use super::state::State;
 use shoal_model::secret::SecretKind;
 use shoal_model::spec::OnPartition;
 use shoal_model::volume::{Repository, Source, VolumePolicy, VolumeStatus};
-use shoal_model::{Node, NodeId, NodeState, Secret, Service, Task, TaskId, Volume, VolumeId};
+use shoal_model::{
+    Node, NodeId, NodeState, Secret, Service, Task, TaskId, TaskState, Volume, VolumeId,
+};
 use std::sync::Arc;
 
 impl State {
@@ -24,7 +26,10 @@ impl State {
     /// whether it runs or not, and those of global services.
     pub(crate) fn volume_claimants(&self, volume: &Volume) -> Vec<(&Service, &Task)> {
         let newest = volume.bound_slots.iter().filter_map(|slot| {
-            self.tasks_by_slot(*slot).max_by_key(|task| (task.meta.created_at, task.id))
+            // A task that is wanted is newer than all that are not, even if a clock was set back in between.
+            self.tasks_by_slot(*slot).max_by_key(|task| {
+                (task.desired <= TaskState::Running, task.meta.created_at, task.id)
+            })
         });
         let tasks = newest.chain(self.volume_tasks(volume.id).filter(|task| task.slot == 0));
         let mounting = tasks.filter(|task| task.spec.mount_of(&volume.name).is_some());

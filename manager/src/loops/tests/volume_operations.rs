@@ -3,6 +3,7 @@
 use super::scripts::{check, step};
 use super::world::World;
 use shoal_model::TaskId;
+use std::time::Duration;
 
 const DATABASE: &str =
     "node a\nnode b\nnode c\nbtrfs a\nbtrfs b\nbtrfs c\nservice db 1 volume=data\nwait 1";
@@ -243,6 +244,14 @@ fn failover_fences_in_place_and_comes_only_after_the_fence() {
          wait 3
          volume data = b/3 +c -a:Keep armed",
     );
+}
+
+#[test]
+fn failover_comes_although_the_next_task_is_made_by_a_clock_that_is_behind() {
+    let mut world = World::new();
+    play(&mut world, &format!("{DATABASE}\ncopies data 1 600\nwait 5"));
+    world.set_back(Duration::from_secs(300));
+    play(&mut world, "kill a\nwait 30\n= db.1@b");
 }
 
 #[test]
