@@ -1,6 +1,10 @@
 //! Properties that must hold: at every instant, whenever a store changes, and in the end.
 
 use crate::engine::Ending;
+use crate::rebalancing::{self, MoveWatch};
+use crate::routes;
+use crate::stacks::{self, StackWatch};
+use crate::volumes::watch::{self as volumes, VolumeWatch};
 use crate::world::{CANDIDATES, NODES, World};
 use shoal_manager::netfeed;
 use shoal_manager::store::{State, check_invariants};
@@ -35,6 +39,13 @@ pub struct Watch {
     born: BTreeMap<TaskId, u64>,
     /// The number of the run that each time of a scheduled job has got.
     runs: BTreeMap<(ServiceId, Timestamp), u64>,
+    /// The tasks that an operation on their volume has stopped.
+    stopped_for_data: BTreeSet<TaskId>,
+    /// The version of the networks that each node has applied.
+    applied: BTreeMap<u64, u64>,
+    stacks: StackWatch,
+    volumes: VolumeWatch,
+    moves: MoveWatch,
 }
 
 impl Watch {
@@ -44,11 +55,20 @@ impl Watch {
         if changes != self.container_changes {
             self.container_changes = changes;
             fenced_slots_run_once(world);
+            self.volumes.look_at_containers(world);
         }
         for number in 1..=CANDIDATES {
             self.look_at_store(world, number, now);
         }
+        self.volumes.write(world, now);
         for (number, machine) in world.machines() {
+            let applied = machine.overlay.state();
+            let version = applied.version.0;
+            if self.applied.insert(number, version) != Some(version)
+                && let Some(state) = self.states.get(&version)
+            {
+                routes::check_applied(world, number, &applied, state);
+            }
             for (task, ending) in machine.engine.take_stops() {
                 if ending == Ending::Stop {
                     self.drained_before_it_stops(world, number, task, now);
@@ -58,8 +78,8 @@ impl Watch {
         }
     }
 
-    /// Healthy work is never ended: an agent stops a running task only if it is fenced, was replaced on another node, or
-    /// was ended by a user. Tasks that a fault hits end without the agent, and don't come here.
+    /// Healthy work is never ended: an agent stops a running task only if it is fenced, was replaced on another node, is
+    /// in the way of an operation on its volume, or was ended by a user. Tasks that a fault hits end without the agent, and don't come here.
     fn ended_for_a_reason(&self, world: &World, node: u64, id: TaskId) {
         // The newest state that any manager ever had: the one that made the decision may be dead by now.
         let Some((_, state)) = self.states.last_key_value() else {
@@ -83,7 +103,9 @@ impl Watch {
             task.slot != 0 && other.slot == task.slot && has_other_node && counts
         });
         let is_unwanted = task.desired > TaskState::Running;
-        let has_reason = replaced || task.on_partition == OnPartition::Stop;
+        let has_reason = replaced
+            || self.stopped_for_data.contains(&id)
+            || task.on_partition == OnPartition::Stop;
         if !(by_a_user || is_unwanted && has_reason) {
             let name = task.name();
             world.trace().violation(format!("healthy `{name}` ({id}) on node{node} is ended"));
@@ -144,6 +166,9 @@ impl Watch {
                 continue;
             }
             self.unwanted.insert(task.id, now);
+            if self.volumes.stops(task, now) {
+                self.stopped_for_data.insert(task.id);
+            }
             let node = task.node_id.and_then(|id| state.node(id));
             if node.is_some_and(|node| node.status.state == NodeState::Down) {
                 self.lost.insert(task.id);
@@ -160,6 +185,11 @@ impl Watch {
         let before = self.versions.insert(number, (start, version));
         if before == Some((start, version)) {
             return;
+        }
+        if self.states.last_key_value().is_none_or(|(newest, _)| version > *newest) {
+            self.stacks.look(world, &state);
+            self.volumes.look_at_store(world, &state, now);
+            self.moves.look(world, &state);
         }
         self.note_unwanted(&state, now);
         let trace = world.trace();
@@ -258,9 +288,13 @@ pub fn unwell(world: &World) -> Vec<String> {
         }
     }
     unwell.extend(strays(world, state));
-    // This check costs more than all others together.
+    unwell.extend(stacks::unwell(state));
+    unwell.extend(volumes::unwell(state));
+    unwell.extend(rebalancing::unwell(state));
+    // These checks cost more than all others together.
     if unwell.is_empty() {
-        return outdated_networks(world, state);
+        unwell.extend(routes::unwell(world, state));
+        unwell.extend(outdated_networks(world, state));
     }
     unwell
 }
@@ -283,6 +317,7 @@ fn unsettled_members(world: &World, state: &State) -> Vec<String> {
         let faults = [
             (node.status.state != NodeState::Ready, "is not ready"),
             (world.must_leave(number), "has not left"),
+            (node.spec.labels != world.wanted_labels(number), "lacks a label"),
             (overdue, "has not renewed its certificate"),
             (identity.role() != role, "has the wrong role in its certificate"),
             (node.manager.is_some() != manages, "has the wrong role in the store"),

@@ -1,34 +1,28 @@
 //! A user: makes, changes, reads and removes services through the control API of any manager, and remembers what was
 //! acknowledged.
 
-use crate::network::addr;
+use crate::api::Api;
 use crate::world::{LEAVER, World, host};
-use crate::{Register, SimulatedLink};
-use rand::rngs::StdRng;
-use rand::{RngExt as _, SeedableRng as _};
+use crate::{Register, specs};
+use rand::RngExt as _;
+use shoal_model::control::Request;
 use shoal_model::control::request::{
     CreateNetwork, CreateService, GetService, RemoveService, UpdateService,
 };
-use shoal_model::control::{ControlRequest, Request, Response};
 use shoal_model::network::{NetworkAttachment, NetworkSpec};
-use shoal_model::rpc::{ErrorCode, Method, RpcError};
+use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::schedule::{Overlap, Schedule};
 use shoal_model::spec::{
-    EndpointMode, Job, Mount, MountKind, OnPartition, PortConfig, Protocol, PublishMode,
-    UpdateOrder,
+    EndpointMode, Job, OnPartition, PortConfig, Protocol, PublishMode, UpdateOrder,
 };
 use shoal_model::zone::Zone;
 use shoal_model::{NetworkId, Service, ServiceId, ServiceMode, ServiceSpec};
-use shoal_transport::{CallError, Expect, call};
+use shoal_transport::CallError;
 use std::collections::BTreeMap;
-use std::error::Error;
 use std::time::Duration;
 
 /// Between two requests.
 const PERIOD: Duration = Duration::from_millis(150);
-
-/// Longest wait for an answer.
-const DEADLINE: Duration = Duration::from_secs(2);
 
 /// The network that services are in.
 const NETWORK: NetworkId = NetworkId::from_bits(1_000_000);
@@ -36,26 +30,19 @@ const NETWORK: NetworkId = NetworkId::from_bits(1_000_000);
 /// Services that are made at most.
 const SERVICES_MAX: u128 = 16;
 
-/// Writes until the client is paused.
-pub(crate) async fn run(world: World) -> Result<(), Box<dyn Error>> {
-    let mut client = Client {
-        random: StdRng::seed_from_u64(world.fresh_seed()),
-        world,
-        made: 0,
-        changes: 0,
-        has_network: false,
-    };
-    loop {
+/// Writes until the faults end.
+pub(crate) async fn run(world: World) {
+    let api = Api::new(world.clone());
+    let mut client = Client { world, api, made: 0, changes: 0, has_network: false };
+    while !client.world.have_faults_ended() {
+        client.act().await;
         tokio::time::sleep(PERIOD).await;
-        if !client.world.is_client_paused() {
-            client.act().await;
-        }
     }
 }
 
 struct Client {
     world: World,
-    random: StdRng,
+    api: Api,
     /// Services so far.
     made: u128,
     /// Specs so far: every one differs from all others.
@@ -70,7 +57,7 @@ impl Client {
             self.has_network = self.create_network().await;
             return;
         }
-        let choice = self.random.random_range(0..10);
+        let choice = self.api.random.random_range(0..10);
         if self.made < SERVICES_MAX && choice < 4 {
             return self.create().await;
         }
@@ -90,7 +77,7 @@ impl Client {
         let registers = self.world.registers();
         let left: Vec<_> =
             registers.into_iter().filter(|(_, register)| !register.is_gone()).collect();
-        let place = self.random.random_range(0..left.len().max(1));
+        let place = self.api.random.random_range(0..left.len().max(1));
         left.into_iter().nth(place)
     }
 
@@ -100,7 +87,7 @@ impl Client {
             id: NETWORK,
             spec: Box::new(NetworkSpec { name: "backend".to_owned(), ..NetworkSpec::default() }),
         };
-        self.ask(request).await.is_ok()
+        self.api.ask(request).await.is_ok()
     }
 
     async fn create(&mut self) {
@@ -118,10 +105,13 @@ impl Client {
         let mut spec = service.spec.clone();
         self.changes += 1;
         spec.labels.insert("change".to_owned(), self.changes.to_string());
+        if let Some(route) = spec.routes.first_mut() {
+            *route = specs::route(&format!("{}.test/{}", spec.name, self.changes));
+        }
         if let ServiceMode::Replicated { replicas } = &mut spec.mode
-            && self.random.random_range(0..3) > 0
+            && self.api.random.random_range(0..3) > 0
         {
-            *replicas = self.random.random_range(0..5);
+            *replicas = self.api.random.random_range(0..5);
         } else {
             spec.task.force_update += 1;
         }
@@ -142,7 +132,7 @@ impl Client {
 
     /// A linearizable read, checked against what was acknowledged.
     async fn read(&mut self, id: ServiceId) -> Option<Service> {
-        let service = match self.ask(GetService(id)).await {
+        let service = match self.api.ask(GetService(id)).await {
             Ok(view) => Some(view.service),
             Err(CallError::Remote(RpcError { code: ErrorCode::NotFound, .. })) => None,
             Err(_) => return None,
@@ -158,7 +148,7 @@ impl Client {
     }
 
     async fn write(&mut self, id: ServiceId, request: impl Request, value: Option<ServiceSpec>) {
-        let answer = self.ask(request).await;
+        let answer = self.api.ask(request).await;
         let trace = self.world.trace();
         let kind = match &value {
             Some(_) => "write",
@@ -172,21 +162,8 @@ impl Client {
             }
             Err(err) => trace.note(format_args!("{kind} of {id}: {err}")),
         }
-        let wrong = |code: ErrorCode| match code {
-            ErrorCode::InvalidArgument | ErrorCode::PermissionDenied | ErrorCode::Internal => true,
-            ErrorCode::NotFound
-            | ErrorCode::AlreadyExists
-            | ErrorCode::Conflict
-            | ErrorCode::FailedPrecondition
-            | ErrorCode::ResourceExhausted
-            | ErrorCode::Unavailable
-            | ErrorCode::NotLeader
-            | ErrorCode::OutcomeUnknown => false,
-        };
-        if let Err(CallError::Remote(err)) = &answer
-            && wrong(err.code)
-        {
-            trace.violation(format!("a good request was refused: {err}"));
+        if let Err(CallError::Remote(err)) = &answer {
+            self.api.check_refusal(err);
         }
         self.world.with_registers(|all: &mut BTreeMap<_, Register>| {
             let register = all.entry(id).or_default();
@@ -198,32 +175,15 @@ impl Client {
         });
     }
 
-    async fn ask<R: Request>(&mut self, request: R) -> Result<R::Response, CallError> {
-        let request: ControlRequest = request.into();
-        let managers = self.world.wanted_managers();
-        let manager = addr(managers[self.random.random_range(0..managers.len())]);
-        let link = SimulatedLink(self.world.clone());
-        let frame =
-            call(&link, manager, Expect::AnyManager, Method::Control, &request, DEADLINE).await?;
-        Response::from_frames(vec![frame]).map_err(|err| {
-            self.world.trace().violation(format!("{request:?}: {err}"));
-            CallError::Remote(err)
-        })
-    }
-
     /// Services of several kinds: replicated and global, fenced and not, with a volume, in a network, found by name, with
-    /// a port on every node, with a schedule.
+    /// a port on every node, with a schedule, with a route.
     fn spec(&mut self, number: u128) -> ServiceSpec {
-        let mut spec = ServiceSpec {
-            name: format!("service{number}"),
-            mode: match number % 8 {
-                7 => ServiceMode::Global,
-                _ => ServiceMode::Replicated { replicas: self.random.random_range(1..5) },
-            },
-            on_partition: (number % 2 == 1).then_some(OnPartition::Stop),
-            ..ServiceSpec::default()
+        let mode = match number % 8 {
+            7 => ServiceMode::Global,
+            _ => ServiceMode::Replicated { replicas: self.api.random.random_range(1..5) },
         };
-        spec.task.container.image = "busybox".to_owned();
+        let mut spec = specs::service(format!("service{number}"), mode);
+        spec.on_partition = (number % 2 == 1).then_some(OnPartition::Stop);
         if number % 4 == 1 || number.is_multiple_of(8) {
             spec.update.order = UpdateOrder::StartFirst;
         }
@@ -231,8 +191,6 @@ impl Client {
             // With only one possible node, a replacement has nowhere to go.
             spec.task.placement.constraints.push(format!("node.hostname=={}", host(LEAVER - 1)));
         }
-        // An update of a global service waits this long on every node.
-        spec.update.monitor_ns = 500_000_000;
         if number % 8 == 2 {
             let times = "@every 2s".to_owned();
             spec.schedule = Some(Schedule { times, zone: Zone::named(""), overlap: Overlap::Skip });
@@ -256,18 +214,10 @@ impl Client {
         }
         if number % 5 == 4 {
             spec.task.placement.constraints.push(format!("node.hostname!={}", host(LEAVER)));
-            spec.task.container.mounts.push(Mount {
-                options: Default::default(),
-                kind: MountKind::Volume {
-                    name: format!("data{number}"),
-                    driver: String::new(),
-                    options: BTreeMap::new(),
-                    labels: BTreeMap::new(),
-                    no_copy: false,
-                },
-                target: "/data".to_owned(),
-                read_only: false,
-            });
+            spec.task.container.mounts.push(specs::volume_mount(format!("data{number}")));
+        }
+        if number % 4 == 3 || number.is_multiple_of(12) {
+            spec.routes.push(specs::route(&format!("service{number}.test")));
         }
         spec
     }

@@ -4,6 +4,7 @@
 //! not. It does not outlive its machine.
 
 use crate::Trace;
+use crate::volume_disk::{Content, LocalVolume, VolumeDisk};
 use async_trait::async_trait;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -11,7 +12,7 @@ use shoal_agent::runtime::{ContainerChange, ContainerPhase, Exit, Found, Health,
 use shoal_agent::{RuntimeError, TaskRuntime};
 use shoal_model::spec::OnPartition;
 use shoal_model::{ContainerId, ServiceId, Task, TaskId, Timestamp, fence};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -43,6 +44,8 @@ pub struct Container {
     /// Must not run without a lease.
     pub fenced: bool,
     pub phase: ContainerPhase,
+    /// The names of the volumes that it writes.
+    volumes: Vec<String>,
     deadline: Option<Deadline>,
     created: Timestamp,
 }
@@ -73,7 +76,6 @@ impl Container {
 #[derive(Debug, Default)]
 struct State {
     containers: BTreeMap<ContainerId, Container>,
-    volumes: BTreeSet<String>,
     made: u64,
     /// Tasks whose running container was stopped or removed since [`FakeEngine::take_stops`].
     stops: Vec<(TaskId, Ending)>,
@@ -86,6 +88,7 @@ struct State {
 pub struct FakeEngine {
     node: u64,
     state: Arc<watch::Sender<State>>,
+    volumes: Arc<Mutex<VolumeDisk>>,
     random: Arc<Mutex<StdRng>>,
     trace: Trace,
 }
@@ -96,6 +99,7 @@ impl FakeEngine {
         Self {
             node,
             state: Arc::new(watch::Sender::new(State::default())),
+            volumes: Arc::default(),
             random: Arc::new(Mutex::new(StdRng::seed_from_u64(seed))),
             trace,
         }
@@ -113,6 +117,46 @@ impl FakeEngine {
     /// All containers.
     pub fn containers(&self) -> Vec<Container> {
         self.state.borrow().containers.values().cloned().collect()
+    }
+
+    pub(crate) fn with_volumes<T>(&self, act: impl FnOnce(&mut VolumeDisk) -> T) -> T {
+        act(&mut self.volumes.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// The volumes of the running containers, once for each container.
+    pub(crate) fn mounted_volumes(&self) -> Vec<String> {
+        let state = self.state.borrow();
+        let running = state.containers.values().filter(|one| one.is_running());
+        running.flat_map(|one| one.volumes.clone()).collect()
+    }
+
+    /// For each container that runs on the volume, whether it has a fencing deadline.
+    pub(crate) fn runs_on(&self, volume: &String) -> Vec<bool> {
+        let state = self.state.borrow();
+        let runs = state.containers.values().filter(|one| one.is_running());
+        runs.filter(|one| one.volumes.contains(volume)).map(|one| one.deadline.is_some()).collect()
+    }
+
+    /// A task never gets an empty volume in the place of its data.
+    fn check_volumes(&self, task: &Task) -> Result<(), RuntimeError> {
+        let mut wanted = task.volumes.iter().filter(|volume| volume.must_exist);
+        match self.with_volumes(|disk| wanted.find(|one| !disk.local.contains_key(&one.name))) {
+            Some(lost) => {
+                Err(RuntimeError::Rejected { reason: format!("volume `{}` is missing", lost.name) })
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn check_gates(&self, container: &Container) -> Result<(), RuntimeError> {
+        let is_fenced = container.deadline.is_some();
+        let withheld = self.with_volumes(|disk| {
+            let admits = |name| disk.local.get(name).is_some_and(|one| one.admits(is_fenced));
+            container.volumes.iter().find(|name| !admits(*name))
+        });
+        withheld.map_or(Ok(()), |name| {
+            Err(RuntimeError::Withheld { reason: format!("volume `{name}` is closed") })
+        })
     }
 
     /// Counts how often a container has started or ended.
@@ -156,6 +200,7 @@ impl FakeEngine {
     /// The machine lost its power.
     pub fn crash(&self) {
         self.interrupt(Container::is_running, &exit(137), "lost its machine");
+        self.with_volumes(VolumeDisk::reboot);
     }
 
     /// The program of the `choice`th running container fails.
@@ -247,15 +292,7 @@ impl TaskRuntime for FakeEngine {
             let reason = "the registry does not answer".to_owned();
             return Err(RuntimeError::Unavailable { reason });
         }
-        let state = self.state.borrow();
-        let lost = |name: &&String| !state.volumes.contains(*name);
-        let wanted = task.volumes.iter().filter(|volume| volume.must_exist);
-        match wanted.map(|volume| &volume.name).find(lost) {
-            Some(name) => {
-                Err(RuntimeError::Rejected { reason: format!("volume `{name}` is missing") })
-            }
-            None => Ok(()),
-        }
+        self.check_volumes(task)
     }
 
     async fn create(
@@ -265,6 +302,13 @@ impl TaskRuntime for FakeEngine {
         deadline: Option<u64>,
     ) -> Result<ContainerId, RuntimeError> {
         self.spend(START_MS).await;
+        self.check_volumes(task)?;
+        let volumes: Vec<String> = task.volumes.iter().map(|used| used.name.clone()).collect();
+        self.with_volumes(|disk| {
+            for name in &volumes {
+                disk.local.entry(name.clone()).or_insert(LocalVolume::new(Content::EMPTY, None));
+            }
+        });
         let fenced = task.on_partition == OnPartition::Stop;
         if fenced && deadline.is_none() {
             let name = task.name();
@@ -275,14 +319,13 @@ impl TaskRuntime for FakeEngine {
             state.made += 1;
             id[..8].copy_from_slice(&self.node.to_be_bytes());
             id[8..16].copy_from_slice(&state.made.to_be_bytes());
-            let volumes = task.volumes.iter().map(|volume| volume.name.clone());
-            state.volumes.extend(volumes);
             let container = Container {
                 task_id: task.id,
                 service_id: task.service_id,
                 slot: task.slot,
                 fenced,
                 phase: ContainerPhase::Created,
+                volumes,
                 deadline: deadline.map(Deadline::new),
                 // Only the order counts.
                 created: Timestamp(i64::try_from(state.made).unwrap_or(i64::MAX)),
@@ -294,7 +337,7 @@ impl TaskRuntime for FakeEngine {
 
     async fn start(&self, id: ContainerId) -> Result<Running, RuntimeError> {
         self.spend(START_MS).await;
-        self.get(id, |_| ())?;
+        self.get(id, |one| self.check_gates(one))??;
         let running = Running::unchecked(7);
         self.state.send_modify(|state| {
             let Some(one) = state.containers.get_mut(&id) else {
@@ -381,6 +424,6 @@ impl TaskRuntime for FakeEngine {
     }
 
     async fn volumes(&self) -> Result<Vec<String>, RuntimeError> {
-        Ok(self.state.borrow().volumes.iter().cloned().collect())
+        Ok(self.with_volumes(|disk| disk.local.keys().cloned().collect()))
     }
 }

@@ -1,8 +1,10 @@
 //! The injected faults, by seed.
 
-use crate::world::{CANDIDATES, CERTIFICATE_LIFE, CLIENT, LEAVER, NODES, World, host};
+use crate::world::{CANDIDATES, CERTIFICATE_LIFE, CLIENT, LEAVER, NODES, Outage, World, host};
 use rand::RngExt as _;
 use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
+use shoal_model::ingress::INGRESS_LABEL;
 use std::collections::BTreeSet;
 use turmoil::Sim;
 
@@ -17,11 +19,18 @@ pub(crate) struct Faults {
     off: BTreeSet<u64>,
     /// Nodes whose daemon ends in order to be started again.
     restarting: BTreeSet<u64>,
+    outages: BTreeSet<Outage>,
 }
 
 impl Faults {
     pub(crate) fn new(world: World, random: StdRng) -> Self {
-        Self { world, random, off: BTreeSet::new(), restarting: BTreeSet::new() }
+        Self {
+            world,
+            random,
+            off: BTreeSet::new(),
+            restarting: BTreeSet::new(),
+            outages: BTreeSet::new(),
+        }
     }
 
     pub(crate) fn random(&mut self) -> &mut StdRng {
@@ -31,7 +40,7 @@ impl Faults {
     /// One more fault, or the end of some.
     pub(crate) fn inject(&mut self, sim: &mut Sim<'_>) {
         let manager = self.pick_manager();
-        let node = self.random.random_range(1..=NODES);
+        let node = self.pick_node();
         self.finish_restarts(sim);
         match self.random.random_range(0..15) {
             0 => self.cut(sim, manager, [manager % CANDIDATES + 1]),
@@ -87,12 +96,51 @@ impl Faults {
         self.restart(node);
     }
 
+    /// A worker is labelled as an ingress node.
+    pub(crate) fn add_ingress_node(&mut self) {
+        let node = self.random.random_range(CANDIDATES + 1..LEAVER);
+        self.note(format_args!("node{node} is to serve routes"));
+        self.world.want_label(node, INGRESS_LABEL);
+    }
+
+    /// Begins and ends the outages that users ask for.
+    pub(crate) fn follow_outages(&mut self, sim: &mut Sim<'_>) {
+        let wanted = self.world.with_plan(|plan| plan.outages.values().copied().collect());
+        let before = std::mem::replace(&mut self.outages, wanted);
+        let changed: Vec<Outage> = before.symmetric_difference(&self.outages).copied().collect();
+        for outage in changed {
+            let begins = self.outages.contains(&outage);
+            self.note(format_args!("{outage:?} {}", if begins { "begins" } else { "ends" }));
+            match outage {
+                Outage::PowerOff(node) if begins => self.lose_power(sim, node),
+                Outage::Isolation(node) if begins => self.cut(sim, node, 1..=NODES),
+                Outage::PowerOff(node) => self.start(sim, node),
+                Outage::Isolation(node) => self.repair_links(sim, node),
+            }
+        }
+    }
+
+    /// Any node. Half of the time it is one that data or a task is moving from or to, if there is such a node.
+    fn pick_node(&mut self) -> u64 {
+        let mut busy = Vec::new();
+        if let Some(state) = self.world.newest().filter(|_| self.random.random()) {
+            for volume in state.volumes() {
+                busy.extend(
+                    volume.status.operation.iter().flat_map(|one| [volume.node_id, one.target]),
+                );
+            }
+            busy.extend(state.services().filter_map(|service| Some(service.rebalance.current?.to)));
+        }
+        let chosen = busy.choose(&mut self.random).and_then(|id| self.world.number_of(*id));
+        chosen.unwrap_or_else(|| self.random.random_range(1..=NODES))
+    }
+
     fn pick_manager(&mut self) -> u64 {
         let managers = self.world.wanted_managers();
         managers[self.random.random_range(0..managers.len())]
     }
 
-    /// All faults end.
+    /// All faults end, except for the outages.
     pub(crate) fn heal(&mut self, sim: &mut Sim<'_>) {
         self.repair(sim);
         self.finish_restarts(sim);
@@ -121,7 +169,14 @@ impl Faults {
         self.note(format_args!("all links are repaired"));
         for node in 1..=NODES {
             sim.repair(host(node), CLIENT);
-            for other in 1..node {
+            self.repair_links(sim, node);
+        }
+    }
+
+    fn repair_links(&self, sim: &mut Sim<'_>, node: u64) {
+        let is_isolated = |node| self.outages.contains(&Outage::Isolation(node));
+        for other in 1..=NODES {
+            if other != node && !is_isolated(node) && !is_isolated(other) {
                 sim.repair(host(node), host(other));
             }
         }
@@ -167,7 +222,13 @@ impl Faults {
     }
 
     fn start_all(&mut self, sim: &mut Sim<'_>) {
-        for node in std::mem::take(&mut self.off) {
+        for node in self.off.clone() {
+            self.start(sim, node);
+        }
+    }
+
+    fn start(&mut self, sim: &mut Sim<'_>, node: u64) {
+        if !self.outages.contains(&Outage::PowerOff(node)) && self.off.remove(&node) {
             sim.bounce(host(node));
         }
     }

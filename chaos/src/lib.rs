@@ -3,32 +3,47 @@
 //! The nodes' lifecycle, managers and agents are the real ones, and so are keys, certificates and their files. The fakes
 //! are the seams: the disks of Raft and the agent ([`MemoryDisk`], [`RecordDisk`]), the network ([`SimulatedLink`] over
 //! turmoil's TCP), the clocks ([`SimulatedClock`]), the containers ([`FakeEngine`]) and the overlay ([`FakeOverlay`]).
+//! The nodes' part in operations on volumes is simulated too, by the rules of [`shoal_volumes::orders`].
 //! Nothing here starts a thread or asks the machine for the time.
 //!
 //! * [`simulate`]: one run: seeded faults, then healing, then a check that everything has recovered.
 //! * [`World`]: the state that outlives a crash, and outside observations of it.
 //! * [`checks`]: conditions that must hold at every instant, or at the end.
+//! * [`Milestone`]: what every run must reach.
+//!
+//! `client` changes services and their routes, and `operator` changes nodes. `stacks`, `rebalancing` and `volumes` each
+//! have the users and the checks for their part, and `routes` checks what the ingress nodes know.
 #![forbid(unsafe_code)]
 
+mod api;
 pub mod checks;
 mod client;
 mod clock;
 mod disk;
 mod engine;
 mod faults;
+mod ledger;
 mod machine;
+mod milestone;
 mod network;
 mod node;
 mod operator;
 mod overlay;
+mod rebalancing;
 mod register;
+mod routes;
 mod simulation;
+mod specs;
+mod stacks;
 mod trace;
+mod volume_disk;
+mod volumes;
 mod world;
 
 pub use clock::{SeededIds, SimulatedClock};
 pub use disk::{MemoryDisk, RecordDisk};
 pub use engine::{Container, Ending, FakeEngine};
+pub use milestone::Milestone;
 pub use network::{CONTROL_PORT, SimulatedLink};
 pub use overlay::FakeOverlay;
 pub use register::Register;

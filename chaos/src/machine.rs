@@ -3,14 +3,18 @@
 use crate::clock::SeededIds;
 use crate::network::{SimulatedLink, serve};
 use crate::overlay::FakeOverlay;
+use crate::volumes::keeper::Keeper;
 use crate::world::{self, World};
 use async_trait::async_trait;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use shoal_agent::{AgentClock, AgentDisk, AgentHandle, NetworkSink, TaskRuntime};
 use shoal_daemon::{KnownManagers, Machine, MeshPlace, Overlay, PortError, PortOptions, Ports};
 use shoal_manager::consensus::WallClock;
 use shoal_manager::raft::{Disk, Placement};
 use shoal_manager::rules::IdSource;
 use shoal_model::network::{WireGuardBackend, WireGuardDescription};
+use shoal_model::volume::BtrfsSupport;
 use shoal_model::{NodeDescription, NodeId, Resources};
 use shoal_transport::join::AnonymousConnector;
 use shoal_transport::{Connector, IdentityHandle, ca};
@@ -25,11 +29,17 @@ const WIREGUARD_PORT: u16 = 51_820;
 
 #[derive(Clone)]
 pub(crate) struct SimulatedMachine {
-    pub(crate) world: World,
-    pub(crate) number: u64,
+    world: World,
+    number: u64,
+    keeper: Keeper,
 }
 
 impl SimulatedMachine {
+    /// The machine as a daemon finds it that has just started.
+    pub(crate) fn new(world: World, number: u64) -> Self {
+        Self { keeper: Keeper::new(world.clone(), number), world, number }
+    }
+
     fn parts(&self) -> &world::Machine {
         self.world.machine(self.number)
     }
@@ -39,11 +49,12 @@ impl SimulatedMachine {
 impl Machine for SimulatedMachine {
     fn open_ports(&self, options: PortOptions) -> Result<Arc<dyn Ports>, PortError> {
         let PortOptions { identity, control, .. } = options;
-        let Self { world, number } = self.clone();
+        let Self { world, number, keeper } = self.clone();
+        let take_data = move |stream| keeper.clone().receive(stream).boxed();
         world.set_identity(number, identity.clone());
         let tracker = TaskTracker::new();
         let listener = tracker.spawn(async move {
-            if let Err(err) = serve(&world, number, control).await {
+            if let Err(err) = serve(&world, number, control, take_data).await {
                 world.trace().violation(format!("node{number} can't serve its port: {err}"));
             }
         });
@@ -68,6 +79,19 @@ impl Machine for SimulatedMachine {
 
     fn runtime(&self) -> Arc<dyn TaskRuntime> {
         Arc::new(self.parts().engine.clone())
+    }
+
+    fn keep_volumes(
+        &self,
+        own: NodeId,
+        _: &dyn Ports,
+        agent: &AgentHandle,
+    ) -> BoxFuture<'static, ()> {
+        self.keeper.clone().run(own, agent.session_state()).boxed()
+    }
+
+    fn btrfs_support(&self) -> BtrfsSupport {
+        BtrfsSupport::Native
     }
 
     async fn resources(&self) -> Resources {

@@ -3,6 +3,7 @@
 
 use crate::world::{World, host};
 use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 use shoal_model::rpc::Method;
 use shoal_transport::join::AnonymousConnector;
 use shoal_transport::{
@@ -83,7 +84,8 @@ fn node_at(addr: SocketAddr) -> Option<u64> {
     turmoil::reverse_lookup(addr.ip())?.strip_prefix("node")?.parse().ok()
 }
 
-/// Serves the streams of this host until it crashes or the future is dropped.
+/// Serves the streams of this host until it crashes or the future is dropped. There is no bulk port, so the streams
+/// with the data of volumes come here too, and go to `take_data`.
 ///
 /// # Errors
 /// The socket can't be bound.
@@ -91,6 +93,7 @@ pub(crate) async fn serve(
     world: &World,
     number: u64,
     handler: Arc<dyn RpcHandler>,
+    take_data: impl Fn(RpcStream) -> BoxFuture<'static, ()> + Clone + Send + Sync + 'static,
 ) -> io::Result<()> {
     let any = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
     let listener = TcpListener::bind((any, CONTROL_PORT)).await?;
@@ -103,18 +106,26 @@ pub(crate) async fn serve(
                 // The client calls as this node's own API does.
                 let caller = world.identity(node_at(addr).unwrap_or(number));
                 let peer = Peer { addr, identity: caller.map(|caller| caller.peer().clone()) };
-                streams.spawn(serve_stream(Arc::clone(&handler), stream, peer));
+                streams.spawn(serve_stream(Arc::clone(&handler), take_data.clone(), stream, peer));
             }
             Some(_) = streams.join_next() => {}
         }
     }
 }
 
-async fn serve_stream(handler: Arc<dyn RpcHandler>, stream: TcpStream, peer: Peer) {
+async fn serve_stream(
+    handler: Arc<dyn RpcHandler>,
+    take_data: impl Fn(RpcStream) -> BoxFuture<'static, ()>,
+    stream: TcpStream,
+    peer: Peer,
+) {
     let (read, write) = stream.into_split();
     let Ok((method, stream)) = RpcStream::accept(Box::new(read), Box::new(write)).await else {
         return;
     };
+    if matches!(method, Method::VolumeFiles | Method::VolumeSnapshot) {
+        return take_data(stream).await;
+    }
     let caller = Caller::new(Arc::clone(&handler), peer.identity.clone());
     if caller.may_call(method) {
         handler.handle(peer, method, caller.guard(method, stream)).await;

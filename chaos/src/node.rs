@@ -39,7 +39,7 @@ pub(crate) async fn run(world: World, number: u64) -> Result<(), Box<dyn Error>>
             generic_resources: Default::default(),
         };
         let daemon =
-            Lifecycle::open(options, Arc::new(SimulatedMachine { world: world.clone(), number }));
+            Lifecycle::open(options, Arc::new(SimulatedMachine::new(world.clone(), number)));
         world.set_daemon(number, daemon.clone());
         let planned = tokio::select! {
             () = machine.restart.notified() => true,

@@ -1,7 +1,7 @@
-//! The cluster's administrator: promotes, demotes and removes nodes until the store matches the plan.
+//! The cluster's administrator: promotes, demotes, labels and removes nodes until the store matches the plan.
 
 use crate::network::{SimulatedLink, addr};
-use crate::world::{CANDIDATES, World};
+use crate::world::{CANDIDATES, NODES, World};
 use shoal_model::control::request::{RemoveNode, UpdateNode};
 use shoal_model::control::{ControlRequest, ControlResponse};
 use shoal_model::rpc::Method;
@@ -38,9 +38,20 @@ fn next_request(world: &World) -> Option<ControlRequest> {
         let spec = Box::new(NodeSpec { role, ..node.spec.clone() });
         Some(ControlRequest::from(UpdateNode { id: node.id, version: node.meta.version, spec }))
     };
-    change_to(NodeRole::Manager).or_else(|| change_to(NodeRole::Worker)).or_else(|| {
-        let mut leaving = world.with_plan(|plan| plan.leaving.clone()).into_iter();
-        let id = leaving.find(|id| state.node(*id).is_some() && world.number_of(*id).is_none())?;
-        Some(RemoveNode { id, force: false }.into())
-    })
+    let label = |number| {
+        let node = state.node(world.node_id(number)?)?;
+        let spec = Box::new(NodeSpec { labels: world.wanted_labels(number), ..node.spec.clone() });
+        let is_due = spec.labels != node.spec.labels;
+        is_due.then(|| UpdateNode { id: node.id, version: node.meta.version, spec }.into())
+    };
+    let labelling = (1..=NODES).find_map(label);
+    labelling
+        .or_else(|| change_to(NodeRole::Manager))
+        .or_else(|| change_to(NodeRole::Worker))
+        .or_else(|| {
+            let mut leaving = world.with_plan(|plan| plan.leaving.clone()).into_iter();
+            let id =
+                leaving.find(|id| state.node(*id).is_some() && world.number_of(*id).is_none())?;
+            Some(RemoveNode { id, force: false }.into())
+        })
 }

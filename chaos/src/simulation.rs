@@ -2,8 +2,10 @@
 
 use crate::checks::{Watch, killed_without_a_lease, unwell};
 use crate::faults::Faults;
+use crate::milestone::Milestone;
+use crate::volumes::user::{self as databases, Database};
 use crate::world::{CLIENT, NODES, World, host};
-use crate::{Trace, client, node, operator};
+use crate::{Trace, client, node, operator, rebalancing, stacks};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use std::time::Duration;
@@ -14,11 +16,19 @@ const QUIET: Duration = Duration::from_secs(5);
 /// Faults before the healing, besides the [`CHANGES`].
 const FAULTS: usize = 36;
 /// Every run makes these changes, each at the time of a random fault.
-const CHANGES: [fn(&mut Faults); 4] =
-    [Faults::swap_roles, Faults::swap_roles, Faults::replace_worker, Faults::age_certificates];
+const CHANGES: [fn(&mut Faults); 5] = [
+    Faults::swap_roles,
+    Faults::swap_roles,
+    Faults::replace_worker,
+    Faults::age_certificates,
+    Faults::add_ingress_node,
+];
 /// Milliseconds between two faults.
 const BETWEEN_FAULTS_MS: std::ops::Range<u64> = 50..2_000;
-/// Simulated time in which everything must be well again after the healing: an update that replaces the tasks of all nodes
+/// Simulated time after the faults in which the users must reach every [`Milestone`]. The leader may wait for a time that
+/// a wrong clock has put minutes into the future.
+const FINISHING: Duration = Duration::from_secs(300);
+/// Simulated time in which everything must be well again after that: an update that replaces the tasks of all nodes
 /// one after the other may have just begun.
 const HEALING: Duration = Duration::from_secs(120);
 /// How long it must then stay well.
@@ -40,7 +50,9 @@ pub struct Summary {
     /// How much that was.
     pub events: u64,
     pub elapsed: Duration,
-    /// Simulated time from the healing until all was well.
+    /// How many of the [`Milestone`]s were reached while the faults lasted. The others were reached afterwards.
+    pub reached_under_faults: usize,
+    /// Simulated time from the end of the faults until all was well.
     pub healed_within: Duration,
 }
 
@@ -58,6 +70,7 @@ struct Run<'s> {
     sim: Sim<'s>,
     world: World,
     watch: Watch,
+    faults: Faults,
 }
 
 impl Run<'_> {
@@ -70,6 +83,7 @@ impl Run<'_> {
     fn advance(&mut self, time: Duration) -> Result<(), Failure> {
         let end = self.sim.elapsed() + time;
         while self.sim.elapsed() < end {
+            self.faults.follow_outages(&mut self.sim);
             if let Err(err) = self.sim.step() {
                 return self.fail(vec![err.to_string()]);
             }
@@ -89,8 +103,12 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Steps until all is well, for about `limit` at most.
-    fn converge(&mut self, limit: Duration) -> Result<Duration, Failure> {
+    /// Steps until `unwell` finds nothing, for about `limit` at most. Returns how long that took.
+    fn converge(
+        &mut self,
+        limit: Duration,
+        unwell: fn(&World) -> Vec<String>,
+    ) -> Result<Duration, Failure> {
         let healed = self.sim.elapsed();
         loop {
             self.advance(Duration::from_millis(100))?;
@@ -106,10 +124,30 @@ impl Run<'_> {
     }
 }
 
+/// The milestones that the run has not reached, and the users who are still at work.
+fn unfinished(world: &World) -> Vec<String> {
+    let missing = Milestone::ALL.into_iter().filter(|milestone| !world.has_reached(*milestone));
+    let missing = missing.map(|milestone| format!("{milestone:?} was not reached"));
+    let busy = world.busy_users().into_iter().map(|name| format!("user `{name}` has not finished"));
+    missing.chain(busy).collect()
+}
+
+/// Runs all users on one host.
+async fn run_users(world: World) -> turmoil::Result {
+    world.spawn_user("services", client::run(world.clone()));
+    world.spawn_user("stacks", stacks::run_user(world.clone()));
+    world.spawn_user("rebalancing", rebalancing::run_user(world.clone()));
+    for database in Database::ALL {
+        world.spawn_user(database.name(), databases::run(world.clone(), database));
+    }
+    operator::run(world).await;
+    Ok(())
+}
+
 /// Runs one seed. `trace` collects what happens.
 ///
 /// # Errors
-/// A rule was broken, or the cluster did not become well after the faults.
+/// A rule was broken, a [`Milestone`] was not reached, or the cluster did not become well after the faults.
 pub fn simulate(seed: u64, trace: Trace) -> Result<Summary, Failure> {
     let folder = tempfile::tempdir().map_err(|err| Failure {
         seed,
@@ -129,32 +167,28 @@ pub fn simulate(seed: u64, trace: Trace) -> Result<Summary, Failure> {
         let world = world.clone();
         sim.host(host(number), move || node::run(world.clone(), number));
     }
-    let user = world.clone();
-    sim.host(CLIENT, move || {
-        let user = user.clone();
-        async move {
-            shoal_spawn::spawn(operator::run(user.clone()));
-            client::run(user).await
-        }
-    });
-    let mut faults = Faults::new(world.clone(), StdRng::seed_from_u64(seed));
-    let mut run = Run { seed, sim, world: world.clone(), watch: Watch::default() };
+    let users = world.clone();
+    sim.host(CLIENT, move || run_users(users.clone()));
+    let faults = Faults::new(world.clone(), StdRng::seed_from_u64(seed));
+    let mut run = Run { seed, sim, world: world.clone(), watch: Watch::default(), faults };
     run.advance(QUIET)?;
-    let changes = CHANGES.map(|change| (faults.random().random_range(0..FAULTS), change));
+    let changes = CHANGES.map(|change| (run.faults.random().random_range(0..FAULTS), change));
     for round in 0..FAULTS {
-        faults.inject(&mut run.sim);
+        run.faults.inject(&mut run.sim);
         for (_, change) in changes.iter().filter(|(at, _)| *at == round) {
-            change(&mut faults);
+            change(&mut run.faults);
         }
-        let pause = faults.random().random_range(BETWEEN_FAULTS_MS);
+        let pause = run.faults.random().random_range(BETWEEN_FAULTS_MS);
         run.advance(Duration::from_millis(pause))?;
     }
     world.trace().note(format_args!("all faults end"));
-    world.pause_client();
-    faults.heal(&mut run.sim);
-    let healed_within = run.converge(HEALING)?;
+    world.end_faults();
+    run.faults.heal(&mut run.sim);
+    let reached = Milestone::ALL.into_iter().filter(|milestone| world.has_reached(*milestone));
+    let reached_under_faults = reached.count();
+    let healed_within = run.converge(FINISHING, unfinished)? + run.converge(HEALING, unwell)?;
     run.advance(CALM)?;
-    run.converge(LAST_LOOK)?;
+    run.converge(LAST_LOOK, unwell)?;
     if world.registers().is_empty() {
         return run.fail(vec!["nothing was written".to_owned()]);
     }
@@ -162,6 +196,7 @@ pub fn simulate(seed: u64, trace: Trace) -> Result<Summary, Failure> {
         trace_hash: world.trace().hash(),
         events: world.trace().events(),
         elapsed: run.sim.elapsed(),
+        reached_under_faults,
         healed_within,
     })
 }

@@ -1,12 +1,14 @@
 //! State that survives a crash, and the external view of the cluster.
 
+use crate::ledger::Ledger;
+use crate::milestone::Milestone;
 use crate::{FakeEngine, FakeOverlay, MemoryDisk, RecordDisk, Register, SimulatedClock, Trace};
 use shoal_agent::AgentHandle;
 use shoal_daemon::Lifecycle;
 use shoal_manager::ManagerHandle;
 use shoal_manager::consensus::Leadership;
 use shoal_manager::store::State;
-use shoal_model::{NodeId, NodeRole, ServiceId};
+use shoal_model::{Labels, NodeId, NodeRole, ServiceId};
 use shoal_transport::{Identity, IdentityHandle};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -47,7 +49,15 @@ pub struct Machine {
     pub restart: Arc<Notify>,
 }
 
-/// The membership changes that must have happened by the end of a run.
+/// A fault that lasts until its user ends it, whatever else is repaired meanwhile. It names the node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Outage {
+    PowerOff(u64),
+    /// The machine runs, but reaches no other.
+    Isolation(u64),
+}
+
+/// What the users of a run want of the cluster and of its machines.
 #[derive(Debug, Default)]
 pub(crate) struct Plan {
     /// The candidate that was last chosen to be a worker.
@@ -56,12 +66,21 @@ pub(crate) struct Plan {
     pub(crate) leaving: BTreeSet<NodeId>,
     /// Certificates that were due for renewal when their daemon started.
     pub(crate) overdue: BTreeSet<Vec<u8>>,
+    /// The labels of the nodes.
+    labels: BTreeMap<u64, Labels>,
+    /// By the name of the database whose holder is to be lost.
+    pub(crate) outages: BTreeMap<&'static str, Outage>,
+    /// The names of the services in each edition of a stack that was sent.
+    pub(crate) editions: BTreeMap<String, Vec<String>>,
 }
 
 #[derive(Debug, Default)]
 struct Known {
     starts: u64,
-    paused: bool,
+    have_faults_ended: bool,
+    /// The users who have not finished.
+    busy_users: BTreeSet<&'static str>,
+    reached: BTreeSet<Milestone>,
     /// Counts how often each node has started a manager.
     manager_starts: BTreeMap<u64, u64>,
     daemons: BTreeMap<u64, Lifecycle>,
@@ -78,6 +97,7 @@ pub struct World {
     trace: Trace,
     machines: Arc<BTreeMap<u64, Machine>>,
     known: Arc<Mutex<Known>>,
+    ledger: Arc<Mutex<Ledger>>,
 }
 
 /// Name of a node's host.
@@ -103,6 +123,7 @@ impl World {
             machines: Arc::new((1..=NODES).map(|number| (number, machine(number))).collect()),
             trace,
             known: Arc::default(),
+            ledger: Arc::default(),
         }
     }
 
@@ -151,13 +172,59 @@ impl World {
         self.node_id(number).is_some_and(|id| self.lock().plan.leaving.contains(&id))
     }
 
-    /// The client writes no more.
-    pub fn pause_client(&self) {
-        self.lock().paused = true;
+    /// The node is to get this label, with the value `true`.
+    pub(crate) fn want_label(&self, number: u64, key: &str) {
+        self.lock()
+            .plan
+            .labels
+            .entry(number)
+            .or_default()
+            .insert(key.to_owned(), "true".to_owned());
     }
 
-    pub(crate) fn is_client_paused(&self) -> bool {
-        self.lock().paused
+    pub(crate) fn wanted_labels(&self, number: u64) -> Labels {
+        self.lock().plan.labels.get(&number).cloned().unwrap_or_default()
+    }
+
+    /// From now on, users only finish what they have not reached yet.
+    pub(crate) fn end_faults(&self) {
+        self.lock().have_faults_ended = true;
+    }
+
+    pub(crate) fn have_faults_ended(&self) -> bool {
+        self.lock().have_faults_ended
+    }
+
+    /// Runs a user on the current host. The run waits for its end.
+    pub(crate) fn spawn_user(
+        &self,
+        name: &'static str,
+        user: impl Future<Output = ()> + Send + 'static,
+    ) {
+        self.lock().busy_users.insert(name);
+        let world = self.clone();
+        shoal_spawn::spawn(async move {
+            user.await;
+            world.lock().busy_users.remove(name);
+        });
+    }
+
+    pub(crate) fn busy_users(&self) -> BTreeSet<&'static str> {
+        self.lock().busy_users.clone()
+    }
+
+    pub(crate) fn reach(&self, milestone: Milestone) {
+        if self.lock().reached.insert(milestone) {
+            self.trace.note(format_args!("MILESTONE {milestone:?}"));
+        }
+    }
+
+    pub(crate) fn has_reached(&self, milestone: Milestone) -> bool {
+        self.lock().reached.contains(&milestone)
+    }
+
+    pub(crate) fn with_ledger<T>(&self, act: impl FnOnce(&mut Ledger) -> T) -> T {
+        act(&mut self.ledger.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     pub(crate) fn set_daemon(&self, number: u64, daemon: Lifecycle) {

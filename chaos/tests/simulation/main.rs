@@ -19,10 +19,7 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::{layer::SubscriberExt, util::SubscriberInitExt};
 
 /// The seeds covered by default.
-const SEEDS: Range<u64> = 2..9;
-
-/// The seed that [`one_seed`] adds to them.
-const SEED_ALONE: u64 = 1;
+const SEEDS: Range<u64> = 1..8;
 
 /// Real time after which no new seed is begun by default.
 const BUDGET: Duration = Duration::from_secs(20);
@@ -31,7 +28,7 @@ const BUDGET: Duration = Duration::from_secs(20);
 const PROCESSES: usize = 2;
 
 /// The seed that is run twice.
-const SEED_TWICE: u64 = 3;
+const SEED_TWICE: u64 = 8;
 
 fn chosen_seed() -> Option<u64> {
     let text = std::env::var("SHOAL_SEED").ok()?;
@@ -83,9 +80,10 @@ fn run(seed: u64) -> Summary {
     simulation.join().unwrap().unwrap_or_else(|failure| panic!("{failure}"))
 }
 
+/// The other tests run this one in a new process for each seed. Without a seed it does nothing.
 #[test]
 fn one_seed() {
-    let seed = chosen_seed().unwrap_or(SEED_ALONE);
+    let Some(seed) = chosen_seed() else { return };
     let summary = run(seed);
     println!("seed {seed}: {summary:?}");
 }

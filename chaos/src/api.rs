@@ -1,0 +1,95 @@
+//! How a simulated user talks to the managers, and waits for the cluster.
+
+use crate::network::{SimulatedLink, addr};
+use crate::world::World;
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+use shoal_manager::store::State;
+use shoal_model::control::{ControlRequest, Request, Response};
+use shoal_model::rpc::{ErrorCode, Method, RpcError};
+use shoal_transport::{CallError, Expect, call};
+use std::time::Duration;
+
+/// Longest wait for an answer.
+const DEADLINE: Duration = Duration::from_secs(2);
+
+/// Time between two attempts, or two looks at the cluster.
+const PAUSE: Duration = Duration::from_millis(250);
+
+/// One user's way to the cluster.
+pub(crate) struct Api {
+    pub(crate) world: World,
+    pub(crate) random: StdRng,
+}
+
+impl Api {
+    pub(crate) fn new(world: World) -> Self {
+        Self { random: StdRng::seed_from_u64(world.fresh_seed()), world }
+    }
+
+    /// Sends a request once, to any manager.
+    pub(crate) async fn ask<R: Request>(&mut self, request: R) -> Result<R::Response, CallError> {
+        let request: ControlRequest = request.into();
+        let managers = self.world.wanted_managers();
+        let manager = addr(managers[self.random.random_range(0..managers.len())]);
+        let link = SimulatedLink(self.world.clone());
+        let frame =
+            call(&link, manager, Expect::AnyManager, Method::Control, &request, DEADLINE).await?;
+        Response::from_frames(vec![frame]).map_err(|err| {
+            self.world.trace().violation(format!("{request:?}: {err}"));
+            CallError::Remote(err)
+        })
+    }
+
+    /// Repeats a request until a leader has accepted or refused it.
+    pub(crate) async fn decide<R: Request + Clone>(
+        &mut self,
+        request: R,
+    ) -> Result<R::Response, RpcError> {
+        loop {
+            match self.ask(request.clone()).await {
+                Ok(response) => return Ok(response),
+                Err(CallError::Remote(err)) if !is_passing(err.code) => return Err(err),
+                Err(_) => self.pause().await,
+            }
+        }
+    }
+
+    /// Like [`Self::decide`], for a request that has nothing wrong in it. `None`: the cluster's state does not allow it now.
+    pub(crate) async fn insist<R: Request + Clone>(&mut self, request: R) -> Option<R::Response> {
+        let err = match self.decide(request).await {
+            Ok(response) => return Some(response),
+            Err(err) => err,
+        };
+        self.check_refusal(&err);
+        self.world.trace().note(format_args!("a request was refused: {:?}", err.code));
+        self.pause().await;
+        None
+    }
+
+    /// Reports a refusal that no good request may get.
+    pub(crate) fn check_refusal(&self, err: &RpcError) {
+        use ErrorCode::{Internal, InvalidArgument, PermissionDenied};
+        if matches!(err.code, InvalidArgument | PermissionDenied | Internal) {
+            self.world.trace().violation(format!("a good request was refused: {err}"));
+        }
+    }
+
+    /// Waits until `find` finds something in the newest state of any manager.
+    pub(crate) async fn wait_for<T>(&self, find: impl Fn(&State) -> Option<T>) -> T {
+        loop {
+            if let Some(found) = self.world.newest().and_then(|state| find(&state)) {
+                return found;
+            }
+            self.pause().await;
+        }
+    }
+
+    pub(crate) async fn pause(&self) {
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+const fn is_passing(code: ErrorCode) -> bool {
+    matches!(code, ErrorCode::Unavailable | ErrorCode::NotLeader | ErrorCode::OutcomeUnknown)
+}

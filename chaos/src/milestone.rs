@@ -1,0 +1,43 @@
+//! What every run must reach, so that no check passes merely because nothing has happened.
+
+/// Something that the checks have seen happen. A user's request alone never counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Milestone {
+    /// The first version of a stack has completed.
+    StackDeployed,
+    /// A later version has completed, which is no rollback.
+    StackChanged,
+    /// A version has completed, and has removed a service.
+    StackPruned,
+    StackRolledBack,
+    StackRemoved,
+    /// A task has written to the data that a move has brought. The next four mean the same for their operations.
+    VolumeMoved,
+    VolumeRestored,
+    VolumeReset,
+    /// The operator has said that the holder is off.
+    VolumeFailedOverByHand,
+    VolumeFailedOverByItself,
+    /// An ingress node has had a route that leads to a task.
+    RouteServed,
+    /// The rebalancer has stopped a task whose successor runs.
+    TaskRebalanced,
+}
+
+impl Milestone {
+    /// Every milestone.
+    pub const ALL: [Self; 12] = [
+        Self::StackDeployed,
+        Self::StackChanged,
+        Self::StackPruned,
+        Self::StackRolledBack,
+        Self::StackRemoved,
+        Self::VolumeMoved,
+        Self::VolumeRestored,
+        Self::VolumeReset,
+        Self::VolumeFailedOverByHand,
+        Self::VolumeFailedOverByItself,
+        Self::RouteServed,
+        Self::TaskRebalanced,
+    ];
+}

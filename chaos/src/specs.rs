@@ -1,0 +1,39 @@
+//! Parts of the services that the simulated users make.
+
+use shoal_model::route::{RouteOptions, RouteSpec, RouteTls};
+use shoal_model::spec::{Mount, MountKind};
+use shoal_model::{ServiceMode, ServiceSpec};
+use std::collections::BTreeMap;
+
+pub(crate) fn service(name: String, mode: ServiceMode) -> ServiceSpec {
+    let mut spec = ServiceSpec { name, mode, ..ServiceSpec::default() };
+    spec.task.container.image = "busybox".to_owned();
+    // An update of a global service waits this long on every node.
+    spec.update.monitor_ns = 500_000_000;
+    spec
+}
+
+pub(crate) fn volume_mount(name: String) -> Mount {
+    Mount {
+        options: Default::default(),
+        kind: MountKind::Volume {
+            name,
+            driver: String::new(),
+            options: BTreeMap::new(),
+            labels: BTreeMap::new(),
+            no_copy: false,
+        },
+        target: "/data".to_owned(),
+        read_only: false,
+    }
+}
+
+/// The route for `HOST[/PATH]`. It has no TLS, because no certificate can be ordered here.
+pub(crate) fn route(key: &str) -> RouteSpec {
+    RouteSpec {
+        key: key.parse().expect("the simulation makes only valid hosts and paths"),
+        port: 80,
+        options: RouteOptions { tls: RouteTls::Off, ..RouteOptions::default() },
+        basic_auth: None,
+    }
+}

@@ -1,0 +1,241 @@
+//! What a simulated node does about one order. Like a real one, it compares the order with its disk, and does what is
+//! missing.
+
+use crate::volume_disk::{Content, LocalVolume, Snapshot, Staged, VolumeDisk};
+use crate::world::World;
+use serde::{Deserialize, Serialize};
+use shoal_engine::{Gate, Stamp};
+use shoal_model::rpc::Method;
+use shoal_model::volume::feed::{Held, Progress, VolumeOrder, VolumeReport};
+use shoal_model::volume::status::{FormerData, MadeBackup};
+use shoal_model::volume::{Fate, Layout, Operation, Source, Step};
+use shoal_model::{NodeId, OperationId, Volume, VolumeId};
+use shoal_volumes::orders::{
+    Guard, expects, has_copy, is_former_data, is_present_data, staging, stamp_of,
+};
+
+/// Data on its way from a holder to another node.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(super) struct Transfer {
+    pub(super) volume_id: VolumeId,
+    epoch: u64,
+    purpose: Purpose,
+    snapshot: Snapshot,
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+enum Purpose {
+    StandbyCopy,
+    /// A pass of a move while the tasks run.
+    EarlyPass(OperationId),
+    LastPass(OperationId),
+}
+
+impl Transfer {
+    pub(super) const fn method(self) -> Method {
+        match self.purpose {
+            Purpose::StandbyCopy => Method::VolumeSnapshot,
+            Purpose::EarlyPass(_) | Purpose::LastPass(_) => Method::VolumeFiles,
+        }
+    }
+}
+
+pub(super) struct Worker<'a> {
+    pub(super) world: &'a World,
+    pub(super) own: NodeId,
+    pub(super) order: &'a VolumeOrder,
+    pub(super) disk: &'a mut VolumeDisk,
+    /// For each container that runs on the volume, whether it has a fencing deadline.
+    pub(super) runs: Vec<bool>,
+}
+
+impl<'a> Worker<'a> {
+    const fn volume(&self) -> &'a Volume {
+        &self.order.volume
+    }
+
+    /// Takes every step that is possible now. The report lacks the age of the standby copy.
+    pub(super) fn work(&mut self) -> VolumeReport {
+        let volume = self.volume();
+        let own = self.own;
+        let is_holder = volume.node_id == own;
+        let held = if is_holder && self.activate() { self.hold() } else { None };
+        let own_former = volume.status.former.iter().filter(|former| former.node_id == own);
+        let former = own_former.filter_map(|former| self.settle(former)).collect();
+        let operation = staging(self.order, self.own);
+        let operation =
+            operation.and_then(|operation| Some((operation.id, self.stage(operation)?)));
+        VolumeReport {
+            volume_id: volume.id,
+            epoch: volume.epoch,
+            held,
+            copy_age: None,
+            copy_problem: None,
+            operation,
+            former,
+            copy_snapshots: Vec::new(),
+            rehearsal: None,
+            shortage: None,
+        }
+    }
+
+    /// Puts the staged data of this epoch in place, if there is any. False: a container is in the way.
+    fn activate(&mut self) -> bool {
+        let volume = self.volume();
+        let stamp = stamp_of(volume);
+        let Some((operation, content)) = self.disk.sealed(stamp) else { return true };
+        if !self.set_aside(Stamp { epoch: volume.epoch - 1, ..stamp }) {
+            return false;
+        }
+        self.disk.staged.remove(&operation);
+        self.disk.local.insert(volume.name.clone(), LocalVolume::new(content, Some(stamp)));
+        true
+    }
+
+    /// Renames the local volume, which gets `stamp` if it has none. False: it is only closed, because a container runs on it.
+    fn set_aside(&mut self, stamp: Stamp) -> bool {
+        let name = &self.volume().name;
+        let Some(local) = self.disk.local.get_mut(name) else { return true };
+        local.gate = Gate::Closed;
+        if !self.runs.is_empty() {
+            return false;
+        }
+        let content = local.content;
+        let stamp = local.stamp.unwrap_or(stamp);
+        self.disk.local.remove(name);
+        self.disk.keep_aside(name, content, stamp);
+        true
+    }
+
+    /// Stamps, guards and backs up the data, if the node has it.
+    fn hold(&mut self) -> Option<Held> {
+        let volume = self.volume();
+        let local = self.disk.local.get_mut(&volume.name)?;
+        if !is_present_data(volume, local.stamp) {
+            local.gate = Gate::Closed;
+            return None;
+        }
+        let guard = Guard::of(self.order);
+        local.stamp = Some(stamp_of(volume));
+        local.gate = guard.gate();
+        local.has_copies = guard.has_copies;
+        local.is_confirmed |= guard.has_copies;
+        let wanted = volume.status.backups.wanted;
+        let backup = wanted.filter(|_| self.order.backup_credentials.is_some()).map(|id| {
+            let snapshot = format!("{:032x}", id.bits());
+            self.world.with_ledger(|ledger| {
+                ledger.backups.entry(snapshot.clone()).or_insert(local.content);
+            });
+            (id, Ok(MadeBackup { snapshot, size_bytes: 1 << 10, ..MadeBackup::default() }))
+        });
+        let is_fenced = guard.fails_over && self.runs.iter().all(|is_fenced| *is_fenced);
+        Some(Held { layout: Layout::Btrfs, is_fenced, backup, ..Held::default() })
+    }
+
+    /// Sets the data of an earlier epoch aside, or removes it. Returns what the report says, once that is done.
+    fn settle(&mut self, former: &FormerData) -> Option<(u64, Option<String>)> {
+        let volume = self.volume();
+        let stamp = Stamp { volume_id: volume.id, epoch: former.epoch };
+        let local = self.disk.local.get(&volume.name);
+        let has_name = local.is_some_and(|local| is_former_data(volume, former, local.stamp));
+        if let Some((operation, content)) = self.disk.sealed(stamp) {
+            self.disk.staged.remove(&operation);
+            self.disk.keep_aside(&volume.name, content, stamp);
+        } else if has_name && !self.set_aside(stamp) {
+            return None;
+        }
+        let mut aside = self.disk.find_aside(stamp);
+        if let Some(name) = aside.take_if(|_| former.fate == Fate::Discard) {
+            self.disk.local.remove(&name);
+        }
+        Some((former.epoch, aside))
+    }
+
+    /// The target's part of an operation. `None`: there is nothing to report yet.
+    fn stage(&mut self, operation: &Operation) -> Option<Progress> {
+        if let Some(staged) = self.disk.staged.get(&operation.id) {
+            let is_finished = operation.source == Source::Holder && staged.is_sealed;
+            return Some(if is_finished { Progress::Finished } else { Progress::Staged });
+        }
+        let content = match &operation.source {
+            Source::Holder | Source::Local(_) => return None,
+            Source::Copy => self.disk.copies.get(&self.volume().id).map(|copy| copy.content),
+            Source::Backup { choice, .. } => {
+                self.order.restore_credentials.as_ref()?;
+                let id = choice.snapshot.as_ref()?;
+                self.world.with_ledger(|ledger| ledger.backups.get(id).copied())
+            }
+            Source::Empty => Some(Content::EMPTY),
+        };
+        let Some(content) = content else {
+            return Some(Progress::Failed("there is no such data".to_owned()));
+        };
+        self.put_staged(operation.id, content, true);
+        Some(Progress::Staged)
+    }
+
+    fn put_staged(&mut self, operation: OperationId, content: Content, is_sealed: bool) {
+        let stamp = Stamp { volume_id: self.volume().id, epoch: self.volume().next_epoch() };
+        self.disk.stage(operation, Staged { content, stamp, is_sealed });
+    }
+
+    /// What the holder sends now, and to whom. It offers a move's data until the order changes.
+    pub(super) fn transfers(&self, are_copies_due: bool) -> Vec<(NodeId, Transfer)> {
+        let volume = self.volume();
+        let local = self.disk.local.get(&volume.name);
+        let content = match local.filter(|local| local.stamp == Some(stamp_of(volume))) {
+            _ if volume.node_id != self.own => return Vec::new(),
+            Some(local) => local.content,
+            // A new volume gets its layout by a move to its own node, before it has any data.
+            None if !volume.materialized => Content::EMPTY,
+            None => return Vec::new(),
+        };
+        let standbys = volume.status.copies.iter().filter(|_| are_copies_due);
+        let copies = standbys.map(|copy| (copy.node_id, Purpose::StandbyCopy));
+        let moving = volume.status.operation.as_ref().filter(|one| one.source == Source::Holder);
+        let pass = moving.and_then(|operation| match operation.step {
+            Step::Staging => Some((operation.target, Purpose::EarlyPass(operation.id))),
+            Step::Finishing if self.runs.is_empty() => {
+                Some((operation.target, Purpose::LastPass(operation.id)))
+            }
+            Step::Stopping | Step::Finishing | Step::Activating => None,
+        });
+        let snapshot = Snapshot { content, taken_at: self.world.trace().now() };
+        let transfer =
+            |purpose| Transfer { volume_id: volume.id, epoch: volume.epoch, purpose, snapshot };
+        copies.chain(pass).map(|(node_id, purpose)| (node_id, transfer(purpose))).collect()
+    }
+
+    /// Takes data from the holder, if the node's own order agrees. Transfers may overtake each other.
+    pub(super) fn receive(&mut self, transfer: Transfer) {
+        let volume = self.volume();
+        if transfer.epoch != volume.epoch || !expects(self.order, self.own, transfer.method()) {
+            return;
+        }
+        let snapshot = transfer.snapshot;
+        let operation = staging(self.order, self.own).map(|one| (one.id, one.step));
+        let is_sealed = |id| self.disk.staged.get(&id).is_some_and(|staged| staged.is_sealed);
+        match transfer.purpose {
+            Purpose::StandbyCopy => {
+                let copy = self.disk.copies.entry(volume.id).or_insert(snapshot);
+                if copy.taken_at < snapshot.taken_at {
+                    *copy = snapshot;
+                }
+            }
+            Purpose::EarlyPass(id)
+                if operation.is_some_and(|(own, _)| own == id) && !is_sealed(id) =>
+            {
+                self.put_staged(id, snapshot.content, false);
+            }
+            Purpose::LastPass(id) if operation == Some((id, Step::Finishing)) && !is_sealed(id) => {
+                self.put_staged(id, snapshot.content, true);
+            }
+            Purpose::EarlyPass(_) | Purpose::LastPass(_) => {}
+        }
+    }
+
+    /// The node's standby copy, if the order asks for one.
+    pub(super) fn standby_copy(&self) -> Option<Snapshot> {
+        self.disk.copies.get(&self.volume().id).copied().filter(|_| has_copy(self.order, self.own))
+    }
+}
