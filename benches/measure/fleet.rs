@@ -6,6 +6,7 @@ use async_trait::async_trait;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, TryStreamExt};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use parking_lot::Mutex;
 use shoal_agent::agent::SessionState;
 use shoal_agent::disk::DiskError;
 use shoal_agent::runtime::{ContainerChange, Exit, Found, Health, Running};
@@ -17,8 +18,8 @@ use shoal_model::{Availability, ContainerId, NodeDescription, Resources, Task, T
 use shoal_transport::{Endpoint, EndpointOptions, IdentityHandle, JoinToken, NodeKey, join};
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::sync::watch;
@@ -163,11 +164,11 @@ struct Memo(Mutex<Option<Vec<u8>>>);
 #[async_trait]
 impl AgentDisk for Memo {
     async fn load(&self) -> Result<Option<Vec<u8>>, DiskError> {
-        Ok(self.0.lock().unwrap_or_else(PoisonError::into_inner).clone())
+        Ok(self.0.lock().clone())
     }
 
     async fn save(&self, bytes: Vec<u8>) -> Result<(), DiskError> {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(bytes);
+        *self.0.lock() = Some(bytes);
         Ok(())
     }
 }

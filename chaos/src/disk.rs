@@ -1,13 +1,14 @@
 //! In-memory disks that lose unsynced data when their machine loses power, and fail on demand.
 
 use async_trait::async_trait;
+use parking_lot::{Mutex, MutexGuard};
 use shoal_agent::AgentDisk;
 use shoal_agent::disk::DiskError;
 use shoal_manager::raft::{Disk, DiskFile};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Simulated time of one sync.
@@ -91,7 +92,7 @@ pub struct MemoryDisk {
 
 impl MemoryDisk {
     fn lock(&self) -> MutexGuard<'_, Files> {
-        self.files.lock().unwrap_or_else(PoisonError::into_inner)
+        self.files.lock()
     }
 
     /// The machine lost its power: `random` decides which unsynced writes survive.
@@ -191,7 +192,7 @@ struct MemoryFile {
 
 impl MemoryFile {
     fn with<T>(&self, act: impl FnOnce(&mut Content) -> T) -> T {
-        let mut files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut files = self.files.lock();
         act(files.contents.entry(self.id).or_default())
     }
 }
@@ -214,7 +215,7 @@ impl DiskFile for MemoryFile {
     }
 
     fn sync(&mut self) -> io::Result<()> {
-        let mut files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut files = self.files.lock();
         if files.fail_syncs > 0 {
             files.fail_syncs -= 1;
             if let Some(content) = files.contents.get_mut(&self.id) {
@@ -243,7 +244,7 @@ impl RecordDisk {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Vec<u8>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -6,6 +6,7 @@
 use crate::Trace;
 use crate::volume_disk::{Content, LocalVolume, VolumeDisk};
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use shoal_agent::runtime::{ContainerChange, ContainerPhase, Exit, Found, Health, Running};
@@ -14,7 +15,7 @@ use shoal_model::spec::OnPartition;
 use shoal_model::{ContainerId, ServiceId, Task, TaskId, Timestamp, fence};
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -106,7 +107,7 @@ impl FakeEngine {
     }
 
     fn draw(&self, range: Range<u64>) -> u64 {
-        let mut random = self.random.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut random = self.random.lock();
         random.random_range(range)
     }
 
@@ -120,7 +121,7 @@ impl FakeEngine {
     }
 
     pub(crate) fn with_volumes<T>(&self, act: impl FnOnce(&mut VolumeDisk) -> T) -> T {
-        act(&mut self.volumes.lock().unwrap_or_else(PoisonError::into_inner))
+        act(&mut self.volumes.lock())
     }
 
     /// The volumes of the running containers, once for each container.

@@ -4,13 +4,14 @@
 //! The applied state outlives the daemon, as rules in a kernel do. It does not outlive the machine.
 
 use async_trait::async_trait;
+use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use shoal_agent::{NetworkSink, SinkError};
 use shoal_model::netstate::{EndpointId, NetState};
 use shoal_model::{TaskId, Version};
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Milliseconds until a state is in force.
@@ -41,7 +42,7 @@ impl FakeOverlay {
     }
 
     fn lock(&self) -> MutexGuard<'_, Kernel> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// The applied state.

@@ -1,8 +1,9 @@
 //! A run's history as one number: two runs from one seed must have the same.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 #[derive(Debug, Default)]
@@ -27,7 +28,7 @@ impl Trace {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// The simulated time of what is noted from now on.

@@ -3,6 +3,7 @@
 use crate::ledger::Ledger;
 use crate::milestone::Milestone;
 use crate::{FakeEngine, FakeOverlay, MemoryDisk, RecordDisk, Register, SimulatedClock, Trace};
+use parking_lot::{Mutex, MutexGuard};
 use shoal_agent::AgentHandle;
 use shoal_daemon::Lifecycle;
 use shoal_manager::ManagerHandle;
@@ -12,7 +13,7 @@ use shoal_model::{Labels, NodeId, NodeRole, ServiceId};
 use shoal_transport::{Identity, IdentityHandle};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -128,7 +129,7 @@ impl World {
     }
 
     fn lock(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 
     /// The history so far.
@@ -224,7 +225,7 @@ impl World {
     }
 
     pub(crate) fn with_ledger<T>(&self, act: impl FnOnce(&mut Ledger) -> T) -> T {
-        act(&mut self.ledger.lock().unwrap_or_else(PoisonError::into_inner))
+        act(&mut self.ledger.lock())
     }
 
     pub(crate) fn set_daemon(&self, number: u64, daemon: Lifecycle) {

@@ -5,12 +5,13 @@ use crate::consensus::{Consensus, Leadership, Member, ProposeError, WallClock};
 use crate::rules::IdSource;
 use crate::store::Store;
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, Command, Outcome, StoreAction};
 use shoal_model::session::ManagerPeer;
 use shoal_model::{RaftNodeId, Timestamp, Version};
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -94,7 +95,7 @@ impl LocalConsensus {
 
     /// The next proposal that has no failure yet fails with `error`.
     pub fn fail_next(&self, error: ProposeError, applied: Applied) {
-        lock(&self.failures).push_back((error, applied));
+        self.failures.lock().push_back((error, applied));
     }
 
     fn check_leader(&self) -> Result<(), ProposeError> {
@@ -114,7 +115,7 @@ impl LocalConsensus {
         author: Option<std::sync::Arc<shoal_model::Author>>,
         actions: Vec<StoreAction>,
     ) -> Result<Version, ProposeError> {
-        let mut index = lock(&self.index);
+        let mut index = self.index.lock();
         *index += 1;
         let command = Command { time: self.clock.now(), author, actions };
         match self.store.apply(*index, &command) {
@@ -122,10 +123,6 @@ impl LocalConsensus {
             Outcome::Rejected(rejection) => Err(rejection.into()),
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[async_trait]
@@ -144,7 +141,7 @@ impl Consensus for LocalConsensus {
                 actions_max: ACTIONS_PER_COMMAND_MAX,
             });
         }
-        let failure = lock(&self.failures).pop_front();
+        let failure = self.failures.lock().pop_front();
         match failure {
             Some((error, Applied::No)) => Err(error),
             Some((error, Applied::Yes)) => {
@@ -165,7 +162,7 @@ impl Consensus for LocalConsensus {
 
     async fn add_member(&self, raft_id: RaftNodeId, peer: ManagerPeer) -> Result<(), ProposeError> {
         self.check_leader()?;
-        let mut members = lock(&self.members);
+        let mut members = self.members.lock();
         members.retain(|member| member.raft_id != raft_id);
         members.push(Member {
             raft_id,
@@ -182,17 +179,17 @@ impl Consensus for LocalConsensus {
 
     async fn remove_member(&self, raft_id: RaftNodeId) -> Result<(), ProposeError> {
         self.check_leader()?;
-        lock(&self.members).retain(|member| member.raft_id != raft_id);
+        self.members.lock().retain(|member| member.raft_id != raft_id);
         Ok(())
     }
 
     fn members(&self) -> Vec<Member> {
-        lock(&self.members).clone()
+        self.members.lock().clone()
     }
 
     async fn transfer_leadership(&self, to: Option<RaftNodeId>) -> Result<(), ProposeError> {
         self.check_leader()?;
-        let mut members = lock(&self.members);
+        let mut members = self.members.lock();
         let next = members
             .iter()
             .find(|member| !member.leader && to.is_none_or(|wanted| wanted == member.raft_id))

@@ -1,10 +1,11 @@
 //! The open streams about volumes, one for each node, and what each has last reported.
 
 use crate::claims::NodeReports;
+use parking_lot::{Mutex, MutexGuard};
 use shoal_model::volume::found::FoundData;
 use shoal_model::{NodeId, Opaque, Volume};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
@@ -40,7 +41,7 @@ pub(crate) struct Feed {
 
 impl VolumeFeeds {
     fn term(&self) -> MutexGuard<'_, Option<Term>> {
-        self.0.term.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.term.lock()
     }
 
     /// This manager leads until `cancel`, which ends all streams. `None`: it leads no more.

@@ -7,9 +7,10 @@ use gotmpl::parse::{
     ActionNode, CommandNode, DefineNode, Expr, ListNode, Node, Number, Parser, PipeNode, Pos,
 };
 use gotmpl::{MissingKey, Template, TemplateError, Value};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// The functions of Go, and Swarm's `join`.
 const FUNCTIONS: [&str; 20] = [
@@ -180,7 +181,7 @@ impl Run {
 
 impl SharedRun {
     fn lock(&self) -> MutexGuard<'_, Run> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn function(

@@ -5,9 +5,10 @@ use crate::harness::{
 };
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use parking_lot::Mutex;
 use std::path::Path;
 use std::process::{ExitStatus, Stdio};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::process::{Child, Command};
@@ -32,7 +33,7 @@ impl Running {
     }
 
     fn said(&self) -> String {
-        self.said.lock().unwrap().clone()
+        self.said.lock().clone()
     }
 
     async fn says(&self, words: &str) {
@@ -88,7 +89,7 @@ fn follow(
         let mut bytes = [0; 4096];
         while let Ok(len @ 1..) = from.read(&mut bytes).await {
             let text = String::from_utf8_lossy(&bytes[..len]).into_owned();
-            said.lock().unwrap().push_str(&text);
+            said.lock().push_str(&text);
         }
     })
 }

@@ -3,9 +3,10 @@
 use crate::harness::{TestCluster, eventually, with_hosts};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use parking_lot::Mutex;
 use std::io::{Read, Write};
 use std::process::{ExitStatus, Stdio};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 /// The client with a terminal of its own.
 struct Terminal {
@@ -30,7 +31,7 @@ impl Terminal {
             let mut bytes = [0; 4096];
             while let Ok(len @ 1..) = reader.read(&mut bytes) {
                 let new = String::from_utf8_lossy(&bytes[..len]).into_owned();
-                text.lock().unwrap().push_str(&new);
+                text.lock().push_str(&new);
             }
         });
         Self { master, shown, client }
@@ -38,7 +39,7 @@ impl Terminal {
 
     async fn shows(&self, words: &str) {
         eventually(&format!("the terminal shows `{words}`"), async || {
-            let shown = self.shown.lock().unwrap().clone();
+            let shown = self.shown.lock().clone();
             if shown.contains(words) { Ok(()) } else { Err(shown) }
         })
         .await;
@@ -50,7 +51,7 @@ impl Terminal {
 
     async fn ends(mut self) -> ExitStatus {
         let ended = tokio::time::timeout(crate::harness::SOON, self.client.wait()).await;
-        let shown = self.shown.lock().unwrap().clone();
+        let shown = self.shown.lock().clone();
         ended.unwrap_or_else(|_| panic!("the client still runs: {shown}")).unwrap()
     }
 }

@@ -18,6 +18,7 @@ use crate::tls;
 use async_trait::async_trait;
 use futures_util::FutureExt as _;
 use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrIn6, setsockopt, sockopt};
+use parking_lot::Mutex;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{
     ClientConfig, ConnectionError, ConnectionId, ConnectionIdGenerator, EndpointConfig,
@@ -32,7 +33,7 @@ use shoal_model::rpc::{Access, Method};
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::os::fd::AsRawFd as _;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -403,7 +404,7 @@ impl Endpoint {
     }
 
     fn client_config_for(&self, identity: &Identity) -> Result<ClientConfig, rustls::Error> {
-        let mut cached = self.0.client.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.0.client.lock();
         if let Some((shown, config)) = &*cached
             && shown.is_same(identity)
         {

@@ -1,7 +1,8 @@
 //! Bounds the memory and the time that a peer's frames may take. See docs/reference/limits.md.
 
+use parking_lot::Mutex;
 use shoal_model::rpc::Access;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
@@ -150,7 +151,7 @@ impl CallLimits {
         let Some(budget) = budget else {
             return decode(usize::MAX).map(|(value, _)| value);
         };
-        let _turn = budget.decoding.lock().unwrap_or_else(PoisonError::into_inner);
+        let _turn = budget.decoding.lock();
         let (value, bytes) = decode(budget.bytes.available_permits())?;
         self.hold(Some(budget.clone()), bytes)?;
         Ok(value)

@@ -3,11 +3,12 @@
 use crate::identity::{Identity, PeerIdentity};
 use crate::limits::Budget;
 use crate::rpc::TransportError;
+use parking_lot::Mutex;
 use quinn::Connection;
 use std::collections::HashMap;
 use std::future::Future;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -46,11 +47,6 @@ pub(crate) struct Pool {
     slots: Mutex<HashMap<SocketAddr, Arc<Slot>>>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Nothing in here panics while it holds a lock, and every state between two statements is a valid one.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Pool {
     /// The connection to `addr`, dialled with `dial` if there is none that was shown `identity` and is alive.
     ///
@@ -76,13 +72,13 @@ impl Pool {
         if let Some(link) = slot.live(identity, silence_max) {
             return Ok(link);
         }
-        if let Some((failed_at, err)) = &lock(&slot.state).failure
+        if let Some((failed_at, err)) = &slot.state.lock().failure
             && *failed_at > asked_at
         {
             return Err(err.clone());
         }
         let result = dial().await;
-        let mut state = lock(&slot.state);
+        let mut state = slot.state.lock();
         state.heard = None;
         match &result {
             Ok(link) => {
@@ -100,7 +96,7 @@ impl Pool {
     /// Drops a connection that turned out to be dead.
     pub(crate) fn forget(&self, addr: SocketAddr, link: &Link) {
         let slot = self.slot(addr);
-        let mut state = lock(&slot.state);
+        let mut state = slot.state.lock();
         if state
             .link
             .as_ref()
@@ -111,7 +107,7 @@ impl Pool {
     }
 
     fn slot(&self, addr: SocketAddr) -> Arc<Slot> {
-        let mut slots = lock(&self.slots);
+        let mut slots = self.slots.lock();
         if let Some(slot) = slots.get(&addr) {
             return Arc::clone(slot);
         }
@@ -126,11 +122,11 @@ impl Pool {
 
 impl Slot {
     fn is_alive(&self) -> bool {
-        lock(&self.state).link.as_ref().is_some_and(|link| link.connection.close_reason().is_none())
+        self.state.lock().link.as_ref().is_some_and(|link| link.connection.close_reason().is_none())
     }
 
     fn live(&self, identity: &Identity, silence_max: Duration) -> Option<Link> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let link = state.link.as_ref()?;
         if link.connection.close_reason().is_some() || !link.shown.is_same(identity) {
             state.link = None;

@@ -7,14 +7,15 @@ use crate::stream::{Refused, RpcStream, StreamError, read_header};
 use crate::unauthenticated::Unauthenticated;
 use crate::workers::{Holder, Workers};
 use futures_util::FutureExt as _;
+use parking_lot::Mutex;
 use quinn::{Connection, Incoming, RecvStream, SendStream, VarInt};
 use rustls_pki_types::{CertificateDer, UnixTime};
 use shoal_model::NodeRole;
 use shoal_model::rpc::Access;
 use std::convert::Infallible;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -105,7 +106,7 @@ struct ThrottledCounter(Mutex<(u64, Option<Instant>)>);
 impl ThrottledCounter {
     /// Counts one event. Returns the total so far if a log line is due.
     fn count(&self) -> Option<u64> {
-        let (total, reported) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (total, reported) = &mut *self.0.lock();
         *total += 1;
         reported.is_none_or(|at| at.elapsed() >= REPORT_PERIOD).then(|| {
             *reported = Some(Instant::now());

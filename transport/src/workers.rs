@@ -1,10 +1,10 @@
 //! Counts each worker's connections, so that more connections do not give it more memory.
 
 use crate::limits::Budget;
+use parking_lot::{Mutex, MutexGuard};
 use shoal_model::node::KeyDigest;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio_util::sync::CancellationToken;
 
 /// Who is charged for a connection.
@@ -61,7 +61,7 @@ impl Workers {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Holder, Account>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

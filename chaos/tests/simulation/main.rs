@@ -9,10 +9,10 @@
 
 mod entropy;
 
+use parking_lot::Mutex;
 use shoal_chaos::{Summary, Trace, simulate};
 use std::ops::Range;
 use std::process::{Child, Command, Stdio};
-use std::sync::Mutex;
 use std::thread;
 use std::time::{Duration, Instant};
 use tracing_subscriber::filter::{LevelFilter, Targets};
@@ -48,7 +48,7 @@ fn seeds() -> (Range<u64>, Duration) {
 fn work(seeds: &Mutex<Range<u64>>, begun: Instant, budget: Duration) -> Vec<u64> {
     let mut failed = Vec::new();
     while begun.elapsed() < budget {
-        let next = seeds.lock().unwrap().next();
+        let next = seeds.lock().next();
         let Some(seed) = next else { break };
         match finish(seed, spawn(seed)) {
             Ok(line) => println!("{line}"),

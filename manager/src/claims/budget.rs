@@ -1,10 +1,11 @@
 //! How much one node may make the leader write to Raft: a token bucket for each node and kind of write.
 
+use parking_lot::Mutex;
 use serde::Serialize;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::{NodeId, codec};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -56,7 +57,7 @@ impl Budgets {
         value: &T,
     ) -> Result<(), RpcError> {
         let now = Instant::now();
-        let mut all = self.full_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.full_at.lock();
         let full_at = all.entry((node_id, lane)).or_insert(now);
         if full_at.saturating_duration_since(now) >= refill_time(WRITE_BURST_BYTES) {
             let message = "this node sends changes faster than the managers accept: try again";

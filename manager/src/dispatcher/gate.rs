@@ -10,18 +10,17 @@
 
 use super::leases::CONFIRMED_FOR;
 use super::live::{Live, resend_drained};
-use super::lock::lock;
 use crate::context::Context;
 use crate::netfeed::{FeedTerm, is_reachable};
 use crate::rules::task::is_lost;
 use crate::store::{Change, Entity, State};
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use shoal_model::command::ObjectKey;
 use shoal_model::spec::EndpointMode;
 use shoal_model::{NodeId, Task, TaskId, TaskState, Version};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -111,7 +110,7 @@ impl Gate {
         }
         if is_away(state, task) {
             // The task may have been replaced, so it must not be told to run when its node comes back.
-            lock(&self.inner).released.insert(task.id);
+            self.inner.lock().released.insert(task.id);
             return false;
         }
         self.hold(state, task, now)
@@ -136,7 +135,7 @@ impl Gate {
                 None
             }
             _ => {
-                let mut inner = lock(&self.inner);
+                let mut inner = self.inner.lock();
                 if after.is_none_or(|task| task.status.state.is_terminal()) {
                     inner.released.remove(&id);
                 }
@@ -150,7 +149,7 @@ impl Gate {
         let Some(node_id) = task.node_id else {
             return false;
         };
-        let mut inner = lock(&self.inner);
+        let mut inner = self.inner.lock();
         if inner.released.contains(&task.id) {
             return false;
         }
@@ -168,12 +167,12 @@ impl Gate {
     }
 
     fn is_empty(&self) -> bool {
-        lock(&self.inner).held.is_empty()
+        self.inner.lock().held.is_empty()
     }
 
     /// Releases the tasks that have waited long enough.
     fn open(&self, confirmed: Version, now: Instant) -> Opened {
-        let mut inner = lock(&self.inner);
+        let mut inner = self.inner.lock();
         let mut opened = Opened::default();
         for (id, held) in &mut inner.held {
             let is_confirmed = held.version <= confirmed;
@@ -199,7 +198,7 @@ impl Gate {
 
     /// When a held task is let go whatever happens, or may be.
     fn next(&self) -> Option<Instant> {
-        let inner = lock(&self.inner);
+        let inner = self.inner.lock();
         let times = inner.held.values().map(|held| held.rests_until.unwrap_or(held.until));
         times.min()
     }
@@ -264,7 +263,7 @@ mod tests {
         let (node_id, task_id) = (NodeId::from_bits(1), TaskId::from_bits(2));
         let (gate, version) = (Gate::new(start), Version(7));
         let held = Held { node_id, version, until: start + 10 * rest, rest, rests_until: None };
-        lock(&gate.inner).held.insert(task_id, held);
+        gate.inner.lock().held.insert(task_id, held);
         assert_eq!(gate.open(version, start).tasks, []);
         assert_eq!(gate.open(Version(0), start + rest).tasks, []);
         assert_eq!(gate.open(version, start + 2 * rest).tasks, []);

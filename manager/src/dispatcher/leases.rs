@@ -1,13 +1,13 @@
 //! Which nodes may still hold a lease, for callers that wait for them.
 
 use super::live::Live;
-use super::lock::lock;
 use crate::consensus::Consensus;
 use crate::netfeed::Leases;
 use crate::store::State;
+use parking_lot::Mutex;
 use shoal_model::{Node, NodeId, NodeState};
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -43,7 +43,7 @@ impl Leases for LeaseBook {
     fn live(&self, state: &State) -> BTreeSet<NodeId> {
         let lease = state.heartbeats().lease;
         let now = Instant::now();
-        let live = lock(&self.live);
+        let live = self.live.lock();
         let is_live = |node: &&Arc<Node>| {
             let silence = live.liveness.silence(node.id, now);
             if live.liveness.is_in_contact(node.id) {

@@ -1,12 +1,12 @@
 //! The nodes that are in contact with this leader.
 
 use super::liveness::Liveness;
-use super::lock::lock;
 use super::outbox::Outbox;
+use parking_lot::Mutex;
 use shoal_model::{NodeId, SessionId, TaskId};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use tracing::debug;
 
 /// The open sessions, and when each node was last heard from. One lock, so that a node can't be declared down between
@@ -25,7 +25,7 @@ pub(super) struct Session {
 
 /// Makes the sessions send the stored state of `tasks`.
 pub(super) fn resend_drained(live: &Mutex<Live>, tasks: &[(NodeId, TaskId)]) {
-    let live = lock(live);
+    let live = live.lock();
     let mut filled = BTreeMap::new();
     for (node_id, task_id) in tasks {
         debug!(%node_id, %task_id, "task has drained");

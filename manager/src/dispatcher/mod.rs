@@ -22,7 +22,6 @@ mod gate;
 mod leases;
 mod live;
 pub mod liveness;
-mod lock;
 mod mass_silence;
 mod outbox;
 mod router;
@@ -43,11 +42,11 @@ use gate::Gate;
 use leases::LeaseBook;
 use live::Live;
 use liveness::Liveness;
-use lock::lock;
+use parking_lot::Mutex;
 use shoal_model::session::{ManagerMessage, ManagerPeer};
 use shoal_transport::{Peer, RpcStream};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use term::Term;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -99,7 +98,7 @@ impl Dispatcher {
             revival: Notify::new(),
             cancel: cancel.clone(),
         });
-        *lock(&self.0.term) = Some(Arc::clone(&term));
+        *self.0.term.lock() = Some(Arc::clone(&term));
         info!("dispatcher is serving sessions");
         tokio::select! {
             () = router::run(&term, watcher) => {}
@@ -110,14 +109,14 @@ impl Dispatcher {
             () = gate::run(&term.gate, &feeds, &term.live) => {}
             () = cancel.cancelled() => {}
         }
-        *lock(&self.0.term) = None;
+        *self.0.term.lock() = None;
         context.netfeeds.end();
         debug!("dispatcher stopped serving sessions");
     }
 
     /// Serves one [`shoal_model::rpc::Method::Session`] stream until it ends.
     pub async fn handle(&self, peer: Peer, stream: RpcStream) {
-        let term = lock(&self.0.term).clone();
+        let term = self.0.term.lock().clone();
         match term {
             Some(term) => session::run(term, peer, stream).await,
             None => self.redirect(stream).await,
@@ -155,7 +154,7 @@ impl Dispatcher {
 
     /// How many nodes have a session now.
     pub fn sessions_len(&self) -> usize {
-        let term = lock(&self.0.term).clone();
-        term.map_or(0, |term| lock(&term.live).sessions.len())
+        let term = self.0.term.lock().clone();
+        term.map_or(0, |term| term.live.lock().sessions.len())
     }
 }

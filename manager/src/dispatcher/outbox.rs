@@ -1,9 +1,8 @@
 //! A session's unsent changes. Bounded by the node's own tasks: changes of one task are one entry.
 
-use super::lock::lock;
+use parking_lot::Mutex;
 use shoal_model::TaskId;
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 use tokio::sync::Notify;
 
 /// Filled by the router, the writer and newer sessions; emptied by the session.
@@ -33,7 +32,7 @@ pub(super) struct Pending {
 impl Outbox {
     /// Adds without waking the session; [`Self::wake`] must follow.
     pub(super) fn task_quietly(&self, id: TaskId) {
-        lock(&self.pending).tasks.insert(id);
+        self.pending.lock().tasks.insert(id);
     }
 
     pub(super) fn wake(&self) {
@@ -61,7 +60,7 @@ impl Outbox {
     }
 
     fn update(&self, change: impl FnOnce(&mut Pending)) {
-        change(&mut lock(&self.pending));
+        change(&mut self.pending.lock());
         self.wake.notify_one();
     }
 
@@ -71,6 +70,6 @@ impl Outbox {
     }
 
     pub(super) fn take(&self) -> Pending {
-        std::mem::take(&mut lock(&self.pending))
+        std::mem::take(&mut self.pending.lock())
     }
 }

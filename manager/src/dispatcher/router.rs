@@ -2,7 +2,6 @@
 
 use super::assignments::{node_concerned, standstill_concerned};
 use super::live::resend_drained;
-use super::lock::lock;
 use super::outbox::Outbox;
 use super::term::Term;
 use crate::role_manager::manager_peers;
@@ -32,7 +31,7 @@ fn route(term: &Term, batch: &ChangeBatch, known: &mut Vec<ManagerPeer>) {
     let mut filled: BTreeMap<NodeId, Arc<Outbox>> = BTreeMap::new();
     let (state, now) = (term.context.store.view(), Instant::now());
     let mut drained = Vec::new();
-    let mut live = lock(&term.live);
+    let mut live = term.live.lock();
     let mut list_may_differ = false;
     for change in &batch.changes {
         // Whether the list has keys depends on the cluster.
@@ -136,7 +135,7 @@ fn resync(term: &Term, known: &mut Vec<ManagerPeer>) {
     let state = term.context.store.view();
     term.gate.look_at_all(&state, Instant::now());
     *known = manager_peers(&state);
-    for session in lock(&term.live).sessions.values() {
+    for session in term.live.lock().sessions.values() {
         session.outbox.complete();
         session.outbox.managers();
         session.outbox.role();

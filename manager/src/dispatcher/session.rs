@@ -4,7 +4,6 @@ use super::assignments;
 use super::backlog::Backlog;
 use super::gate;
 use super::leases::may_renew;
-use super::lock::lock;
 use super::outbox::{Outbox, Pending};
 use super::term::Term;
 use super::writer::Report;
@@ -458,7 +457,7 @@ impl Active {
         let action = StoreAction::SetNodeStatus { node_id, status, description: None };
         if self.term.context.budgets.admit(node_id, Lane::Node, &action).is_ok() {
             info!(%node_id, "node signed off");
-            let mut live = lock(&self.term.live);
+            let mut live = self.term.live.lock();
             live.liveness.signed_off(node_id, Instant::now());
             self.report(vec![action], None);
         }

@@ -2,13 +2,13 @@
 
 use super::gate::Gate;
 use super::live::{Live, Session};
-use super::lock::lock;
 use super::outbox::Outbox;
 use super::writer::Writer;
 use crate::context::Context;
+use parking_lot::Mutex;
 use shoal_model::{NodeId, SessionId};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -32,7 +32,7 @@ impl Term {
         let state = self.context.store.view();
         let was_present =
             state.node(node_id).is_some_and(|it| it.description.is_some() && !it.is_down());
-        let mut live = lock(&self.live);
+        let mut live = self.live.lock();
         // Thousands of nodes take a while to reach a new leader. As long as they arrive, the others may be in the queue.
         if state.slowdown() > 1 && was_present && !live.liveness.knows(node_id) {
             live.liveness.extend_grace(Instant::now());
@@ -47,7 +47,7 @@ impl Term {
 
     /// Forgets a session unless a newer one has taken its place.
     pub(super) fn close(&self, node_id: NodeId, id: SessionId) {
-        let mut live = lock(&self.live);
+        let mut live = self.live.lock();
         if live.sessions.get(&node_id).is_some_and(|session| session.id == id) {
             live.sessions.remove(&node_id);
         }
@@ -55,7 +55,7 @@ impl Term {
 
     /// A sign of life within session `id`; false if the session was replaced.
     pub(super) fn record_contact(&self, node_id: NodeId, id: SessionId) -> bool {
-        let mut live = lock(&self.live);
+        let mut live = self.live.lock();
         let current = live.sessions.get(&node_id).is_some_and(|session| session.id == id);
         if current {
             live.liveness.record_contact(node_id, Instant::now());

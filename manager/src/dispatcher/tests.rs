@@ -10,6 +10,7 @@ use crate::netfeed::NetFeeds;
 use crate::rules::IdSource;
 use crate::store::Store;
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use shoal_model::command::{Command, Object, ObjectKey, Outcome, StoreAction};
 use shoal_model::level::FEATURE_LEVEL;
 use shoal_model::node::{NodeDescription, NodeState};
@@ -22,8 +23,8 @@ use shoal_model::{
     ServiceSpec, Task, TaskId, TaskState, Timestamp, Version, testing,
 };
 use shoal_transport::{Peer, PeerIdentity, RpcStream};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -52,7 +53,7 @@ impl Consensus for Memory {
         tokio::time::sleep(Duration::from_millis(1)).await;
         self.entries.fetch_add(1, Ordering::SeqCst);
         self.bytes.fetch_add(shoal_model::codec::encode(&actions).unwrap().len(), Ordering::SeqCst);
-        let mut index = self.index.lock().unwrap();
+        let mut index = self.index.lock();
         *index += 1;
         let time = Timestamp(1);
         match self.store.apply(*index, &Command { time, author: None, actions }) {

@@ -3,7 +3,6 @@
 
 use super::live::{Live, Session};
 use super::liveness::{HOLD_MAX, Liveness, TICK_PERIOD};
-use super::lock::lock;
 use super::mass_silence::{Census, GRACE, MassSilence};
 use super::term::Term;
 use super::writer::Report;
@@ -34,7 +33,7 @@ pub(super) async fn run(term: &Term) {
     loop {
         let (now, state) = (Instant::now(), term.context.store.view());
         {
-            let mut live = lock(&term.live);
+            let mut live = term.live.lock();
             live.liveness.look(now, pause);
             let look = LivenessCheck::new(&state, &live, now);
             let outage = mass_silence.observe(look.census(), now, state.slowdown());

@@ -17,6 +17,7 @@ use crate::context::Context;
 use crate::store::State;
 use catalogue::Catalogue;
 use downloads::Downloads;
+use parking_lot::Mutex;
 use shoal_model::digest::Digest;
 use shoal_model::images::{
     DownloadPlan, DownloadState, HeldImage, ImageDirectives, ImageRequest, NameClaims, Needs,
@@ -26,7 +27,6 @@ use shoal_model::reference::Reference;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::{NodeId, NodeState, ServiceId};
 use shoal_transport::{RpcStream, StreamError};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -114,7 +114,7 @@ impl Tracker {
         act: impl FnOnce(&mut Term, &State, u64) -> Result<T, RpcError>,
     ) -> Result<T, RpcError> {
         let leadership = self.context.consensus.leadership().borrow().clone();
-        let mut term = self.term.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut term = self.term.lock();
         let Leadership::Leader { term: number } = leadership else {
             *term = None;
             return Err(RpcError::new(ErrorCode::NotLeader, "this manager is not the leader"));

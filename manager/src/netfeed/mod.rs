@@ -31,12 +31,13 @@ pub(crate) use term::{FeedTerm, Leases};
 pub use traffic::{RouteTraffic, Traffic};
 
 use crate::store::{State, Store};
+use parking_lot::Mutex;
 use shoal_model::control::NodeNetworkView;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::{NodeId, Version};
 use shoal_transport::{Peer, RpcStream};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
@@ -58,7 +59,7 @@ impl NetFeeds {
     }
 
     fn term(&self) -> Option<Arc<FeedTerm>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 
     /// This manager leads from now on.
@@ -69,13 +70,13 @@ impl NetFeeds {
         cancel: CancellationToken,
     ) -> Arc<FeedTerm> {
         let term = Arc::new(FeedTerm::new(store, leases, cancel));
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(&term));
+        *self.0.lock() = Some(Arc::clone(&term));
         term
     }
 
     /// This manager leads no more.
     pub(crate) fn end(&self) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.0.lock() = None;
     }
 
     /// Serves one [`shoal_model::rpc::Method::NetFeed`] stream until it ends.

@@ -6,13 +6,14 @@ use super::traffic::{NodeTraffic, Traffic};
 use crate::claims::{proxy_report, suspects};
 use crate::consensus::WallClock;
 use crate::store::{ChangeBatch, State, Store, WatchItem, Watcher};
+use parking_lot::{Mutex, MutexGuard};
 use shoal_model::command::ObjectKey;
 use shoal_model::control::NodeNetworkView;
 use shoal_model::ingress::ProxyReport;
 use shoal_model::netstate::{NetChange, NetKey, NetRecord};
 use shoal_model::{NodeId, Version};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, MissedTickBehavior};
@@ -267,8 +268,7 @@ impl FeedTerm {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        // Nothing panics while it holds the lock.
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     fn progressed(&self) {

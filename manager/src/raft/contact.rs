@@ -1,10 +1,11 @@
 //! Logs one line when a manager stops answering and one when it is back. Raft retries many times a second, so
 //! single failures are not logged.
 
+use parking_lot::{Mutex, MutexGuard};
 use shoal_model::RaftNodeId;
 use shoal_model::session::ManagerPeer;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -60,14 +61,14 @@ impl Contacts {
     pub(crate) fn follow(&self, leader: RaftNodeId) {
         self.answered(leader);
         self.lock().clear();
-        *self.followed_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        *self.followed_at.lock() = Some(Instant::now());
     }
 
     pub(crate) fn leader_silence(&self) -> Option<Duration> {
-        self.followed_at.lock().unwrap_or_else(PoisonError::into_inner).map(|at| at.elapsed())
+        self.followed_at.lock().map(|at| at.elapsed())
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<RaftNodeId, Silence>> {
-        self.silent.lock().unwrap_or_else(PoisonError::into_inner)
+        self.silent.lock()
     }
 }

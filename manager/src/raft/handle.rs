@@ -109,7 +109,7 @@ pub(crate) struct Inner {
     own: ManagerPeer,
     pub(crate) timing: Timing,
     store: Store,
-    log: Arc<std::sync::Mutex<LogImage>>,
+    log: Arc<parking_lot::Mutex<LogImage>>,
     clock: Arc<dyn WallClock>,
     executor: Executor,
     pub(super) server: Server,
@@ -266,7 +266,7 @@ impl RaftHandle {
     /// An entry can't be read, or a snapshot is being installed.
     pub(crate) fn newest_state(&self) -> Result<State, String> {
         let applied = self.metrics().last_applied.map_or(0, |id| id.index);
-        let log = self.inner.log.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let log = self.inner.log.lock();
         let mut state = State::clone(&self.inner.store.view());
         let applied = applied.max(state.version().0);
         if log.purged.is_some_and(|purged| purged.index > applied) {

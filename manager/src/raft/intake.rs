@@ -6,8 +6,8 @@
 //! member a round of messages and a disk write. Where that takes longer than [`GATHERING_MAX`], entries are pipelined.
 
 use crate::consensus::ProposeError;
+use parking_lot::{Mutex, MutexGuard};
 use shoal_model::Version;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -54,7 +54,7 @@ pub(crate) struct Intake(Mutex<Queue>);
 
 impl Intake {
     fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Adds a proposal; `true`: the caller sends a carrier.

@@ -6,10 +6,11 @@ use super::wire::{Record, log_id_to_wire};
 use super::writer::{Done, Job, WriterHandle};
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogState, OptionalSend, RaftLogReader};
+use parking_lot::{Mutex, MutexGuard};
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::oneshot;
 
 /// Maximum bytes of commands in one message to a follower, unless a single entry has more.
@@ -29,7 +30,7 @@ impl LogStore {
     }
 
     pub(crate) fn image(&self) -> MutexGuard<'_, LogImage> {
-        self.image.lock().unwrap_or_else(PoisonError::into_inner)
+        self.image.lock()
     }
 
     /// The log in memory, without keeping its writer alive.

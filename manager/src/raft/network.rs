@@ -18,6 +18,7 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
+use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 use shoal_model::RaftNodeId;
 use shoal_model::rpc::Method;
@@ -25,7 +26,7 @@ use shoal_model::session::ManagerPeer;
 use shoal_transport::{Connector, Expect, RpcReceiver, RpcSender};
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -50,12 +51,12 @@ pub(crate) struct AddressBook(Arc<Mutex<BTreeMap<RaftNodeId, ManagerPeer>>>);
 impl AddressBook {
     /// Takes over the members of the newest membership.
     pub(crate) fn update(&self, members: BTreeMap<RaftNodeId, ManagerPeer>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = members;
+        *self.0.lock() = members;
     }
 
     /// Where a member is.
     pub(crate) fn get(&self, id: RaftNodeId) -> Option<ManagerPeer> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&id).cloned()
+        self.0.lock().get(&id).cloned()
     }
 }
 

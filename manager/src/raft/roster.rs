@@ -11,12 +11,13 @@ use super::wire::{self, Members};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt as _, TryFutureExt as _};
 use openraft::async_runtime::watch::WatchReceiver as _;
+use parking_lot::{Mutex, MutexGuard};
 use shoal_model::NodeId;
 use shoal_model::rpc::Method;
 use shoal_model::session::ManagerPeer;
 use shoal_transport::{Connector, Expect, PeerIdentity, call};
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -166,10 +167,10 @@ impl Roster {
     }
 
     fn outside(&self) -> MutexGuard<'_, ExternalKnowledge> {
-        self.outside.lock().unwrap_or_else(PoisonError::into_inner)
+        self.outside.lock()
     }
 }
 
 fn last_entry(log: &Mutex<LogImage>) -> Option<LogId> {
-    log.lock().unwrap_or_else(PoisonError::into_inner).last_log_id()
+    log.lock().last_log_id()
 }

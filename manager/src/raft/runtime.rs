@@ -6,11 +6,12 @@
 
 use super::error::StartError;
 use super::types::Rt;
+use parking_lot::Mutex;
 use shoal_spawn::{spawn_blocking, spawn_on};
 use std::future::Future;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -79,8 +80,8 @@ impl RaftRuntime {
 
     /// Ends the thread and everything that runs on it, and waits for that. Not to be called on the thread itself.
     pub fn stop(&self) {
-        drop(self.0.stop.lock().unwrap_or_else(PoisonError::into_inner).take());
-        let join = self.0.join.lock().unwrap_or_else(PoisonError::into_inner).take();
+        drop(self.0.stop.lock().take());
+        let join = self.0.join.lock().take();
         if let Some(join) = join
             && join.join().is_err()
         {

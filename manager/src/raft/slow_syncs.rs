@@ -4,7 +4,8 @@
 //! is stalled, and because the daemon's log may be on the same disk.
 
 use super::error::StartError;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 /// A write and its sync are slow from this time on. Healthy disks need a few milliseconds.
@@ -68,7 +69,7 @@ impl SlowSyncs {
     }
 
     fn lock(&self) -> MutexGuard<'_, Times> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

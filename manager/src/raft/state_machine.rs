@@ -16,13 +16,14 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{OptionalSend, RaftSnapshotBuilder};
+use parking_lot::Mutex;
 use shoal_model::codec;
 use shoal_model::command::Command;
 use shoal_model::level::FEATURE_LEVEL;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 /// Entries that are applied before their changes are shown and their proposers answered.
 const ENTRIES_PER_BATCH_MAX: usize = 256;
@@ -81,7 +82,7 @@ impl Files {
 
     /// Makes a finished file the current snapshot, unless that is newer.
     fn adopt(&self, finished: &Path, last: Option<LogId>) -> io::Result<()> {
-        let mut newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut newest = self.newest.lock();
         if last < *newest {
             return self.disk.remove(finished);
         }
@@ -153,7 +154,7 @@ impl Applier {
             applier.store.install(state);
             applier.applied = content.meta.last_log_id;
             applier.membership = content.meta.last_membership;
-            *applier.files.newest.lock().unwrap_or_else(PoisonError::into_inner) = applier.applied;
+            *applier.files.newest.lock() = applier.applied;
         }
         Ok(applier)
     }

@@ -1,6 +1,7 @@
 //! Why a manager has left its role for good, recorded once by the first component to notice.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 
 /// Why Raft stopped. The first reason is kept, because later ones are its consequences.
 #[derive(Debug, Clone, Default)]
@@ -27,22 +28,18 @@ impl StopCause {
     }
 
     fn insert(&self, reason: String, no_room: bool) {
-        let mut cause = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cause = self.0.lock();
         cause.get_or_insert(Cause { reason, no_room });
     }
 
     /// Whether there was no room, and nothing worse.
     pub(crate) fn is_no_room(&self) -> bool {
-        let cause = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let cause = self.0.lock();
         cause.as_ref().is_some_and(|cause| cause.no_room)
     }
 
     /// The reason, if there is one.
     pub(crate) fn get(&self) -> Option<String> {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .as_ref()
-            .map(|cause| cause.reason.clone())
+        self.0.lock().as_ref().map(|cause| cause.reason.clone())
     }
 }

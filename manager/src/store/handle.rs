@@ -4,10 +4,11 @@ use super::change::Change;
 use super::removals::{Removals, Subject};
 use super::spec_versions::SpecVersions;
 use super::state::State;
+use parking_lot::{Mutex, MutexGuard};
 use shoal_model::Opaque;
 use shoal_model::command::{Command, ObjectKey, Outcome};
 use shoal_model::{Timestamp, Version};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::broadcast;
 
 /// Maximum number of batches that a watcher may be behind before it must resync.
@@ -128,7 +129,7 @@ impl Store {
     }
 
     fn newest(&self) -> MutexGuard<'_, Arc<State>> {
-        self.shared.newest.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.newest.lock()
     }
 
     fn publish(&self, item: WatchItem) {
@@ -137,16 +138,15 @@ impl Store {
     }
 
     fn specs(&self) -> MutexGuard<'_, SpecVersions> {
-        self.shared.specs.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.specs.lock()
     }
 
     fn removals(&self) -> MutexGuard<'_, Removals> {
-        self.shared.removals.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.removals.lock()
     }
 
     fn lock(&self) -> MutexGuard<'_, ()> {
-        // The guarded value is empty: a panic elsewhere can't have left it half changed.
-        self.shared.writer.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.writer.lock()
     }
 }
 

@@ -1,10 +1,10 @@
 //! Statuses on their way to the managers: repeated until acknowledged, only the newest of each task.
 
+use parking_lot::{Mutex, MutexGuard};
 use shoal_model::codec;
 use shoal_model::session::STATUSES_PER_MESSAGE_MAX;
 use shoal_model::{TaskId, TaskStatus};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
 /// A batch is closed once it has this many encoded bytes, well below the longest frame of a worker.
@@ -39,7 +39,7 @@ pub(crate) struct Batch {
 
 impl Reports {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(crate) fn set(&self, id: TaskId, status: TaskStatus) {

@@ -6,6 +6,7 @@ use crate::runtime::{ContainerPhase, Found, RuntimeError};
 use crate::standstill;
 use crate::task::{Assignment, Driver, Shared, first_status};
 use futures_util::FutureExt as _;
+use parking_lot::{Mutex, MutexGuard};
 use shoal_model::cluster::Redacted;
 use shoal_model::secret::TaskFiles;
 use shoal_model::session::{
@@ -16,7 +17,7 @@ use shoal_model::volume::found::Standstill;
 use shoal_model::{ContainerId, Task, TaskId, TaskState, TaskStatus};
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -124,7 +125,7 @@ impl Tasks {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.state.lock()
     }
 
     /// Resumes from the record on disk and the containers that actually run.

@@ -13,6 +13,7 @@ use crate::runtime::{
     TaskRuntime,
 };
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use shoal_model::node::NodeDescription;
 use shoal_model::probe::{Check, Probe, ProbeKind};
 use shoal_model::rpc::Method;
@@ -26,7 +27,7 @@ use shoal_model::{
 use shoal_transport::{Connector, Expect, RpcStream, TransportError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -50,11 +51,11 @@ struct MemoryDisk(Mutex<Option<Vec<u8>>>);
 #[async_trait]
 impl AgentDisk for MemoryDisk {
     async fn load(&self) -> Result<Option<Vec<u8>>, DiskError> {
-        Ok(self.0.lock().unwrap().clone())
+        Ok(self.0.lock().clone())
     }
 
     async fn save(&self, bytes: Vec<u8>) -> Result<(), DiskError> {
-        *self.0.lock().unwrap() = Some(bytes);
+        *self.0.lock() = Some(bytes);
         Ok(())
     }
 }
@@ -146,7 +147,7 @@ impl TaskRuntime for FakeRuntime {
         _task: &Task,
         _auth: Option<&shoal_model::cluster::Redacted<String>>,
     ) -> Result<(), RuntimeError> {
-        if *self.missing_volume.lock().unwrap() {
+        if *self.missing_volume.lock() {
             let reason = "volume `data` is missing".to_owned();
             return Err(RuntimeError::Rejected { reason });
         }
@@ -175,7 +176,7 @@ impl TaskRuntime for FakeRuntime {
     }
 
     async fn start(&self, id: ContainerId) -> Result<Running, RuntimeError> {
-        let fails_after = *self.start_fails_after.lock().unwrap();
+        let fails_after = *self.start_fails_after.lock();
         if let Some(takes) = fails_after {
             tokio::time::sleep(takes).await;
             self.containers.send_modify(|all| {
@@ -188,7 +189,7 @@ impl TaskRuntime for FakeRuntime {
             ports: Vec::new(),
             has_volumes: false,
             nested_volumes: Vec::new(),
-            health: match *self.sick.lock().unwrap() {
+            health: match *self.sick.lock() {
                 true => Health::Starting,
                 false => Health::Unchecked,
             },
@@ -220,7 +221,7 @@ impl TaskRuntime for FakeRuntime {
     }
 
     async fn probe(&self, _: ContainerId, _: ProbeKind, _: &Check, _: Duration) -> Finding {
-        match *self.fails_probes.lock().unwrap() {
+        match *self.fails_probes.lock() {
             true => Finding::Failed("refused".to_owned()),
             false => Finding::Passed,
         }
@@ -228,7 +229,7 @@ impl TaskRuntime for FakeRuntime {
 
     async fn stop(&self, id: ContainerId) -> Result<(), RuntimeError> {
         let asked_at = Instant::now();
-        let takes = *self.stop_takes.lock().unwrap();
+        let takes = *self.stop_takes.lock();
         let mut code = 143;
         while asked_at.elapsed() < takes {
             if self.is_overdue(id) {
@@ -296,7 +297,7 @@ impl Connector for Network {
         _expect: Expect,
         method: Method,
     ) -> Result<RpcStream, TransportError> {
-        if self.dead.lock().unwrap().contains(&addr) {
+        if self.dead.lock().contains(&addr) {
             let limit = Duration::from_secs(1);
             tokio::time::sleep(limit).await;
             return Err(TransportError::TimedOut { addr, limit });
@@ -534,7 +535,7 @@ async fn an_update_watches_a_task_from_when_it_serves() {
 #[tokio::test(start_paused = true)]
 async fn a_task_that_does_not_become_healthy_fails_its_update() {
     let mut fixture = Fixture::new().await;
-    *fixture.runtime.sick.lock().unwrap() = true;
+    *fixture.runtime.sick.lock() = true;
     let watched = Task { monitor_ns: Some(0), ..task() };
     let mut manager = fixture.session(vec![watched]).await;
     manager.until_state(ID, TaskState::Running).await;
@@ -551,7 +552,7 @@ async fn losing_readiness(monitor_ns: u64) -> (Fixture, Manager) {
         Some(Probe { check: "tcp:80".to_owned(), ..Probe::default() });
     let mut manager = fixture.session(vec![watched]).await;
     manager.until("ready", |all| all.get(&ID).is_some_and(|status| status.ready)).await;
-    *fixture.runtime.fails_probes.lock().unwrap() = true;
+    *fixture.runtime.fails_probes.lock() = true;
     (fixture, manager)
 }
 
@@ -568,7 +569,7 @@ async fn readiness_that_is_lost_under_watch_fails_the_task() {
 async fn readiness_that_is_lost_later_is_reported_as_flapping() {
     let (fixture, mut manager) = losing_readiness(1).await;
     manager.until("not ready", |all| all[&ID].message == TaskStatus::UNREADY).await;
-    *fixture.runtime.fails_probes.lock().unwrap() = false;
+    *fixture.runtime.fails_probes.lock() = false;
     manager.until("back", |all| all[&ID].message == TaskStatus::READY_AGAIN).await;
     let status = &manager.statuses[&ID];
     assert_eq!((status.state, status.ready, status.restarts), (TaskState::Running, true, 0));
@@ -635,7 +636,7 @@ async fn a_damaged_record_keeps_containers_until_the_complete_set_claims_them() 
     let mut manager = fixture.session(vec![task()]).await;
     manager.until_state(ID, TaskState::Running).await;
     fixture.agent.shutdown().await;
-    *fixture.disk.0.lock().unwrap() = Some(b"\xff\xffgarbage".to_vec());
+    *fixture.disk.0.lock() = Some(b"\xff\xffgarbage".to_vec());
 
     let mut fixture = start(fixture.runtime, fixture.disk).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
@@ -650,7 +651,7 @@ async fn a_damaged_record_keeps_containers_until_the_complete_set_claims_them() 
 #[tokio::test(start_paused = true)]
 async fn a_missing_volume_rejects_the_task_with_the_reason() {
     let mut fixture = Fixture::new().await;
-    *fixture.runtime.missing_volume.lock().unwrap() = true;
+    *fixture.runtime.missing_volume.lock() = true;
     let mut manager = fixture.session(vec![task()]).await;
     manager.until_state(ID, TaskState::Rejected).await;
     assert!(manager.statuses[&ID].err.contains("volume `data`"));
@@ -708,7 +709,7 @@ async fn a_stop_task_that_loses_its_lease_during_a_start_does_not_fail() {
     let mut manager = fixture.session(vec![fenced]).await;
     manager.until_state(ID, TaskState::Running).await;
     // Longer than the lease, which the manager no longer renews.
-    *fixture.runtime.start_fails_after.lock().unwrap() = Some(Duration::from_secs(3));
+    *fixture.runtime.start_fails_after.lock() = Some(Duration::from_secs(3));
     fixture.runtime.crash(ID, 1);
     let failed = ContainerPhase::Exited(exit(128));
     let mut containers = fixture.runtime.containers.subscribe();
@@ -725,7 +726,7 @@ async fn a_stop_task_that_is_stopped_has_its_whole_grace() {
     let fenced = |desired| Task { on_partition: OnPartition::Stop, desired, ..task() };
     let mut manager = fixture.session(vec![fenced(TaskState::Running)]).await;
     manager.until_state(ID, TaskState::Running).await;
-    *fixture.runtime.stop_takes.lock().unwrap() = Duration::from_secs(10);
+    *fixture.runtime.stop_takes.lock() = Duration::from_secs(10);
     let stop = vec![fenced(TaskState::Shutdown)];
     manager.assign(AssignmentsKind::Incremental, stop).await;
     manager.until_state(ID, TaskState::Shutdown).await;

@@ -4,12 +4,13 @@ use crate::error::{ApiError, ApiResult};
 use crate::request::read_json;
 use crate::version::ApiVersion;
 use axum::extract::{FromRequest, Request};
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use shoal_wire::docker::labels::LabelError;
 use shoal_wire::go;
 use std::fmt::Display;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// Most warnings about one body.
 const WARNINGS_MAX: usize = 32;
@@ -67,7 +68,7 @@ impl Warnings {
 
     /// Adds a warning about a part of the body, unless there are too many.
     pub(crate) fn add(&self, text: String) {
-        let mut warnings = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut warnings = self.0.lock();
         if warnings.len() < WARNINGS_MAX {
             warnings.push(text);
         }
@@ -75,18 +76,18 @@ impl Warnings {
 
     /// Adds warnings that concern the request as a whole.
     pub(crate) fn extend(&self, warnings: Vec<String>) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).extend(warnings);
+        self.0.lock().extend(warnings);
     }
 
     /// The warnings so far, for the answer.
     pub(crate) fn take(&self) -> Vec<String> {
-        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.0.lock())
     }
 }
 
 impl Drop for Warnings {
     fn drop(&mut self) {
-        if let Some(Ok(warnings)) = Arc::get_mut(&mut self.0).map(Mutex::get_mut)
+        if let Some(warnings) = Arc::get_mut(&mut self.0).map(Mutex::get_mut)
             && !warnings.is_empty()
         {
             tracing::info!(?warnings, "parts of a request were ignored");

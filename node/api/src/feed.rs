@@ -5,6 +5,7 @@ use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use shoal_engine::{
     EndWatch, EngineError, EngineHandle, Log, LogEntry, Output, StdStream, WaitCondition,
@@ -12,7 +13,7 @@ use shoal_engine::{
 };
 use shoal_model::ContainerId;
 use shoal_wire::docker::container::{WaitError, WaitResponse};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Feed {
@@ -96,7 +97,7 @@ impl<T> Slot<T> {
     }
 
     pub(crate) fn take(&self) -> Option<T> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.0.lock().take()
     }
 }
 

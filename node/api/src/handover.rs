@@ -10,6 +10,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use shoal_engine::fd_message::{self, FdMessage};
 use shoal_engine::{EngineHandle, OWN_PROGRAM};
 use std::convert::Infallible;
@@ -19,7 +20,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::process::{Command, Stdio};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::UnixStream;
@@ -55,7 +56,7 @@ impl OpenStreams {
             self.parking.release.cancel();
             self.parking.sessions.close();
             self.parking.sessions.wait().await;
-            let streams = std::mem::take(&mut *lock(&self.parking.jobs));
+            let streams = std::mem::take(&mut *self.parking.jobs.lock());
             // Execs come first: their output refers to them.
             let execs = self.engine.release_execs().await.into_iter().map(Box::new).map(Job::Exec);
             let jobs: Vec<Job> = execs.chain(streams).collect();
@@ -118,7 +119,7 @@ impl Unfinished {
         }
         let feed: Option<Feed> = extensions.remove().as_ref().and_then(Slot::take);
         let chunked = version != http::Version::HTTP_10;
-        *lock(&self.response) =
+        *self.response.lock() =
             feed.as_ref().map(|_| OpenResponse { unsent: Vec::new(), feed: None, chunked });
         let Some(feed) = feed else {
             return response;
@@ -129,7 +130,7 @@ impl Unfinished {
             futures_util::stream::unfold((feed, Arc::clone(self)), |(mut feed, this)| async move {
                 let Some(bytes) = this.parking.stopping.run_until_cancelled(feed.next()).await
                 else {
-                    lock(&this.response).as_mut()?.feed = Some(feed);
+                    this.response.lock().as_mut()?.feed = Some(feed);
                     return None;
                 };
                 Some((Ok::<_, Infallible>(bytes?), (feed, this)))
@@ -141,7 +142,7 @@ impl Unfinished {
     pub(crate) fn park(&self) {
         let is_open =
             |response: &OpenResponse| response.feed.is_some() || !response.unsent.is_empty();
-        let Some(mut response) = lock(&self.response).take().filter(is_open) else {
+        let Some(mut response) = self.response.lock().take().filter(is_open) else {
             return;
         };
         if response.feed.is_some() && response.chunked {
@@ -149,13 +150,13 @@ impl Unfinished {
             response.unsent.truncate(response.unsent.len().saturating_sub(LAST_CHUNK.len()));
         }
         match self.socket.try_clone() {
-            Ok(socket) => lock(&self.parking.jobs).push(Job::Response(socket.into(), response)),
+            Ok(socket) => self.parking.jobs.lock().push(Job::Response(socket.into(), response)),
             Err(err) => tracing::error!(%err, "an open stream ends with the daemon"),
         }
     }
 
     fn divert(&self, data: &[IoSlice<'_>]) -> Option<usize> {
-        let mut response = lock(&self.response);
+        let mut response = self.response.lock();
         let response = response.as_mut().filter(|_| self.parking.stopping.is_cancelled())?;
         for slice in data {
             response.unsent.extend_from_slice(slice);
@@ -173,7 +174,7 @@ async fn converse(upgrade: OnUpgrade, mut session: Box<Session>, parking: Arc<Pa
     let pumped = parking.release.run_until_cancelled(session.pump(&mut socket)).await;
     // Even a finished session is parked: its client may need the next daemon for an exit code.
     let result = if parking.stopping.is_cancelled() {
-        socket.into_std().map(|socket| lock(&parking.jobs).push(Job::Session(socket, session)))
+        socket.into_std().map(|socket| parking.jobs.lock().push(Job::Session(socket, session)))
     } else {
         drop(session);
         let closed = parking.release.run_until_cancelled(hijack::close(socket)).await;
@@ -237,8 +238,4 @@ impl AsyncWrite for Socket {
             None => Pin::new(&mut self.stream).poll_shutdown(cx),
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

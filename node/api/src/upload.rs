@@ -6,9 +6,10 @@ use axum::body::Body;
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
+use parking_lot::Mutex;
 use shoal_spawn::JoinHandle;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -30,7 +31,7 @@ impl Rest {
 
     /// Waits for the rest of a body that the handler has already dropped.
     pub(crate) async fn taken(&self) {
-        let reading = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let reading = self.0.lock().take();
         if let Some(reading) = reading {
             // The reading task can't fail, and the handler's response would stand even if it did.
             drop(reading.await);
@@ -87,7 +88,7 @@ impl Drop for Upload {
                 () = stopping.cancelled() => {}
             }
         });
-        *self.rest.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(reading);
+        *self.rest.0.lock() = Some(reading);
     }
 }
 

@@ -1,11 +1,11 @@
 //! The external inputs that a build has read, for its provenance. Passwords are never recorded.
 
 use crate::address::without_login;
+use parking_lot::{Mutex, MutexGuard};
 use serde::Serialize;
 use shoal_image::{Digest, Reference};
 use shoal_model::spec::Platform;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// An input, as SLSA describes it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -53,7 +53,7 @@ impl Materials {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Material, bool>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

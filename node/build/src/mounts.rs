@@ -89,7 +89,7 @@ impl Mount {
     /// Makes a lasting source at `fresh` and moves it to `dir`, unless that exists. Blocks.
     fn fill_once(&self, fresh: &Path, dir: &Path) -> std::io::Result<()> {
         // A rename would replace an empty directory that another step has just mounted.
-        static MOVING: std::sync::Mutex<()> = std::sync::Mutex::new(());
+        static MOVING: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
         if dir.exists() {
             return Ok(());
         }

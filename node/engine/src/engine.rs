@@ -22,9 +22,10 @@ use crate::volume::plugins::Plugins;
 use crate::volume::sources::Sources;
 use crate::volume::{VolumeActor, VolumeDir};
 use actix::Addr;
+use parking_lot::Mutex;
 use shoal_image::{ImageStore, ImageStoreOptions};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 
 /// Everything that a handle leads to.
 pub(crate) struct Engine {

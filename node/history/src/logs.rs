@@ -2,6 +2,7 @@
 //!
 //! Each log is a directory whose name says all about it, so there is no index that could be wrong.
 
+use parking_lot::Mutex;
 use shoal_engine::RemovedLog;
 use shoal_model::node::DiskShortage;
 use shoal_model::{ContainerId, ServiceId, TaskId, Timestamp};
@@ -10,8 +11,8 @@ use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 use tokio::sync::{Notify, watch};
 

@@ -10,12 +10,13 @@ use crate::snapshot::rechain;
 use crate::store::{Hold, ImageStore, layer_names};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use serde_json::Value;
 use shoal_model::digest::DOCUMENT_BYTES_MAX;
 use shoal_model::digest::Digest;
 use shoal_model::reference::Reference;
 use shoal_model::spec::Platform;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::sync::mpsc;
 
 /// The bytes of a blob, not verified yet.
@@ -177,7 +178,7 @@ impl RemoteImage {
         progress: ProgressSink,
     ) -> Result<Vec<Layer>, PullError> {
         let hold = self.store.inner.hold(layer_names(&layers[present..]));
-        self.holds.lock().unwrap_or_else(PoisonError::into_inner).push(hold);
+        self.holds.lock().push(hold);
         if let Some(layout) = &self.layout {
             for layer in &layers[present..] {
                 self.store.check_size(layer).map_err(|err| PullError::Layer {

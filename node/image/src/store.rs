@@ -8,13 +8,14 @@ use crate::manifest::ParsedConfig;
 use crate::rebuild;
 use crate::verify::Verified;
 use nix::fcntl::{Flock, FlockArg};
+use parking_lot::Mutex;
 use shoal_model::digest::Digest;
 use shoal_model::reference::{Reference, ReferenceError};
 use shoal_tree::unpack::UnpackLimits;
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, File};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use tokio::sync::Semaphore;
 
 /// Layers that are transferred and unpacked at the same time, over all pulls.
@@ -146,11 +147,6 @@ struct Uses {
     holds: BTreeMap<Digest, usize>,
     /// Image to the holders of its leases.
     leases: BTreeMap<Digest, Vec<String>>,
-}
-
-/// A lock that a panic elsewhere does not poison: every critical section leaves complete values behind.
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl ImageStore {
@@ -294,7 +290,7 @@ impl ImageStore {
     /// # Errors
     /// [`ResolveError::NotFound`] when the image is gone.
     pub fn lease(&self, image: &Image, holder: &str) -> Result<ImageLease, ResolveError> {
-        let _writer = locked(&self.inner.writer);
+        let _writer = self.inner.writer.lock();
         if !self.inner.index().images.contains_key(&image.id) {
             return Err(ResolveError::NotFound { name: image.id.to_string() });
         }
@@ -320,7 +316,7 @@ pub struct ImageLease {
 
 impl Drop for ImageLease {
     fn drop(&mut self) {
-        let mut uses = locked(&self.inner.uses);
+        let mut uses = self.inner.uses.lock();
         if let Some(holders) = uses.leases.get_mut(&self.image) {
             if let Some(at) = holders.iter().position(|h| *h == self.holder) {
                 holders.remove(at);
@@ -341,7 +337,7 @@ pub(crate) struct Hold {
 
 impl Drop for Hold {
     fn drop(&mut self) {
-        let mut uses = locked(&self.inner.uses);
+        let mut uses = self.inner.uses.lock();
         for name in &self.names {
             if let Some(count) = uses.holds.get_mut(name) {
                 *count -= 1;
@@ -361,13 +357,13 @@ pub(crate) fn layer_names(layers: &[Layer]) -> Vec<Digest> {
 
 impl Inner {
     pub(crate) fn index(&self) -> Arc<Index> {
-        Arc::clone(&locked(&self.index))
+        Arc::clone(&self.index.lock())
     }
 
     pub(crate) fn hold(self: &Arc<Self>, names: Vec<Digest>) -> Hold {
         // The writer's lock is taken first, so that a garbage collection either sees this hold or has already finished.
-        let _writer = locked(&self.writer);
-        let mut uses = locked(&self.uses);
+        let _writer = self.writer.lock();
+        let mut uses = self.uses.lock();
         for name in &names {
             *uses.holds.entry(name.clone()).or_default() += 1;
         }
@@ -376,7 +372,7 @@ impl Inner {
 
     /// One caller at a time works on a layer; the others find it done.
     pub(crate) fn layer_lock(&self, chain: &Digest) -> Arc<tokio::sync::Mutex<()>> {
-        let mut locks = locked(&self.layer_locks);
+        let mut locks = self.layer_locks.lock();
         locks.retain(|_, lock| lock.strong_count() > 0);
         if let Some(lock) = locks.get(chain).and_then(Weak::upgrade) {
             return lock;
@@ -391,11 +387,11 @@ impl Inner {
         &self,
         change: impl FnOnce(&mut Index) -> Result<T, E>,
     ) -> Result<T, E> {
-        let _writer = locked(&self.writer);
+        let _writer = self.writer.lock();
         let mut index = Index::clone(&self.index());
         let result = change(&mut index)?;
         index.write(&self.content)?;
-        *locked(&self.index) = Arc::new(index);
+        *self.index.lock() = Arc::new(index);
         self.changed.send_replace(());
         Ok(result)
     }
@@ -409,7 +405,7 @@ impl Inner {
         names: &[Reference],
         origin: Option<Origin>,
     ) -> Result<(), ContentError> {
-        locked(&self.configs).insert(id.clone(), Arc::new(config));
+        self.configs.lock().insert(id.clone(), Arc::new(config));
         self.change(|index| {
             let manifest = record.manifest.clone();
             if let Some(old) = index.images.insert(id.clone(), record)
@@ -445,7 +441,7 @@ impl Inner {
     }
 
     pub(crate) fn config(&self, id: &Digest) -> Option<Arc<ParsedConfig>> {
-        if let Some(config) = locked(&self.configs).get(id) {
+        if let Some(config) = self.configs.lock().get(id) {
             return Some(Arc::clone(config));
         }
         let parsed = self.content.read_document(id).map_err(|err| {
@@ -455,7 +451,7 @@ impl Inner {
             tracing::warn!(image = %id, %err, "image configuration is malformed");
         });
         let parsed = Arc::new(parsed.ok()?);
-        locked(&self.configs).insert(id.clone(), Arc::clone(&parsed));
+        self.configs.lock().insert(id.clone(), Arc::clone(&parsed));
         Some(parsed)
     }
 
@@ -525,12 +521,12 @@ impl Inner {
 
     /// The holders of an image's leases.
     pub(crate) fn holders(&self, id: &Digest) -> Vec<String> {
-        locked(&self.uses).leases.get(id).cloned().unwrap_or_default()
+        self.uses.lock().leases.get(id).cloned().unwrap_or_default()
     }
 
     /// A lease on an image that exists or is about to be added.
     pub(crate) fn lease(self: &Arc<Self>, id: &Digest, holder: &str) -> ImageLease {
-        locked(&self.uses).leases.entry(id.clone()).or_default().push(holder.to_owned());
+        self.uses.lock().leases.entry(id.clone()).or_default().push(holder.to_owned());
         ImageLease { inner: Arc::clone(self), image: id.clone(), holder: holder.to_owned() }
     }
 
@@ -539,10 +535,10 @@ impl Inner {
         let mut rubbish = Vec::new();
         let mut gone = Vec::new();
         {
-            let _writer = locked(&self.writer);
+            let _writer = self.writer.lock();
             let index = self.index();
-            locked(&self.configs).retain(|id, _| index.images.contains_key(id));
-            let uses = locked(&self.uses);
+            self.configs.lock().retain(|id, _| index.images.contains_key(id));
+            let uses = self.uses.lock();
             let (blobs, chains) = (index.blobs(), index.chains());
             for algorithm in [crate::Algorithm::Sha256, crate::Algorithm::Sha512] {
                 for name in file_names(&self.content.blobs_dir(algorithm))? {

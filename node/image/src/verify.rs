@@ -6,13 +6,13 @@
 use crate::content::Content;
 use crate::image::Layer;
 use crate::index::Index;
+use parking_lot::Mutex;
 use shoal_model::digest::Digest;
 use shoal_model::hash::Hasher;
 use shoal_tree::compression::{Compression, magic};
 use shoal_tree::disk::READ_BYTES;
 use std::collections::VecDeque;
 use std::io::{self, BufReader, Cursor, Read as _};
-use std::sync::{Mutex, PoisonError};
 
 const RECENT_PAIRS_MAX: usize = 1024;
 
@@ -22,7 +22,7 @@ pub(crate) struct Verified(Mutex<VecDeque<(Digest, Digest)>>);
 
 impl Verified {
     pub(crate) fn note(&self, layer: &Layer) {
-        let mut recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recent = self.0.lock();
         recent.push_front((layer.blob.clone(), layer.diff_id.clone()));
         recent.truncate(RECENT_PAIRS_MAX);
     }
@@ -32,7 +32,7 @@ impl Verified {
         if listed.any(|own| own.blob == layer.blob && own.diff_id == layer.diff_id) {
             return true;
         }
-        let recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let recent = self.0.lock();
         recent.iter().any(|(blob, diff_id)| *blob == layer.blob && *diff_id == layer.diff_id)
     }
 

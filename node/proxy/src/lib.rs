@@ -51,12 +51,13 @@ mod upload;
 
 pub use limits::Limits;
 
-use limits::{Places, lock};
+use limits::Places;
+use parking_lot::Mutex;
 use shared::Shared;
 use shoal_model::ingress::{IngressState, ProxyCounters};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
-use std::sync::{Arc, Mutex, PoisonError};
 use tokio::net::TcpListener;
 
 /// Ends when something has happened. It need not be awaited.
@@ -104,12 +105,12 @@ impl Proxy {
 
     /// Every request that begins after this call follows `state`.
     pub fn apply(&self, state: &IngressState) -> Applied {
-        let (_applying, mut problems) = (lock(&self.applying), Vec::new());
+        let (_applying, mut problems) = (self.applying.lock(), Vec::new());
         self.certificates.update(&state.certificates, &mut problems);
         let old = self.shared.table();
         let (table, mut removed) = old.next(state, &mut problems);
         let table = Arc::new(table);
-        *self.shared.table.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&table);
+        *self.shared.table.write() = Arc::clone(&table);
         removed.extend(old.retire(&table));
         let drained = Box::pin(async move {
             for task in removed {

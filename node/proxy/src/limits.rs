@@ -1,10 +1,11 @@
 //! All bounds of the proxy, and how clients share what is bounded.
 
 use ipnet::IpNet;
+use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Bounds on counts and on silence. Nothing bounds the total time of a request that moves.
@@ -55,10 +56,6 @@ const MODEST: usize = 32;
 /// A /48 of IPv6 may have as much as so many addresses, up to a quarter of all.
 const ADDRESSES_PER_SITE: usize = 4;
 
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// A limit on connections or requests, counted in places. The second half of the places is reserved for addresses that
 /// hold few, so that a few greedy clients can't shut others out.
 pub(crate) struct Places {
@@ -78,7 +75,7 @@ impl Places {
 
     /// A trusted proxy speaks for many, and gives no `address`.
     pub(crate) fn take(self: &Arc<Self>, address: Option<IpAddr>) -> Option<Place> {
-        let (all, counts) = &mut *lock(&self.taken);
+        let (all, counts) = &mut *self.taken.lock();
         let each = if *all < self.total / 2 { self.each } else { MODEST.min(self.each) };
         let shares = [each, (each * ADDRESSES_PER_SITE).min(self.total / 4)];
         let is_greedy = std::iter::zip(owners(address), shares)
@@ -112,7 +109,7 @@ impl Place {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        let (all, counts) = &mut *lock(&self.0.taken);
+        let (all, counts) = &mut *self.0.taken.lock();
         *all -= 1;
         for owner in owners(self.1) {
             if let Entry::Occupied(mut held) = counts.entry(owner) {
@@ -148,6 +145,6 @@ mod tests {
             assert_eq!(held.len() - before, expected, "{address}");
         }
         drop(held);
-        assert_eq!(*lock(&places.taken), (0, HashMap::new()));
+        assert_eq!(*places.taken.lock(), (0, HashMap::new()));
     }
 }

@@ -3,9 +3,8 @@
 //! After such a login, the task serves every further request on that connection as that user. So the connection is kept
 //! for the client that logged in, or it is closed. It never serves anybody else.
 
-use crate::limits::lock;
 use hyper::header::{self, HeaderMap};
-use std::sync::Mutex;
+use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// The beginnings of such schemes, in lower case. Windows also has `Nego2`, `Kerberos` and `PKU2U`.
@@ -40,7 +39,7 @@ impl Login {
     /// `None` until a request has begun such a login. All later requests of the client have the binding too.
     pub(crate) fn binding(&self, is_login: bool) -> Option<Binding> {
         static OWNERS: AtomicU64 = AtomicU64::new(0);
-        let mut binding = lock(&self.0);
+        let mut binding = self.0.lock();
         if is_login && binding.is_none() {
             *binding = Some(Binding { owner: Owner(OWNERS.fetch_add(1, Relaxed)), task: None });
         }
@@ -48,7 +47,7 @@ impl Login {
     }
 
     pub(crate) fn stay_with(&self, token: &str) {
-        if let Some(binding) = &mut *lock(&self.0) {
+        if let Some(binding) = &mut *self.0.lock() {
             binding.task = Some(token.into());
         }
     }

@@ -1,16 +1,17 @@
 //! Basic authentication against the lines of `htpasswd`: bcrypt, `$apr1$` and `{SHA}`.
 
-use crate::limits::{Places, customer, lock};
+use crate::limits::{Places, customer};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hyper::StatusCode;
 use hyper::header::HeaderValue;
 use ipnet::IpNet;
 use md5::{Digest, Md5};
+use parking_lot::Mutex;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use subtle::ConstantTimeEq;
 use tokio::sync::Semaphore;
 
@@ -38,7 +39,7 @@ impl Default for Checker {
 impl Checker {
     /// `None` if too many wait there.
     fn gate(&self, client: IpAddr) -> Option<Arc<Semaphore>> {
-        let mut gates = lock(&self.gates);
+        let mut gates = self.gates.lock();
         if gates.len() == gates.capacity() {
             gates.retain(|_, gate| gate.strong_count() > 0);
             let used = gates.len();
@@ -99,7 +100,7 @@ impl Users {
         let place = checker.queue.take(Some(client)).ok_or(StatusCode::TOO_MANY_REQUESTS)?;
         let known = user.map(|user| Arc::clone(&user.known));
         if known.as_ref().is_some_and(|known| {
-            lock(known).as_ref().is_some_and(|known| known.ct_eq(&proof).into())
+            known.lock().as_ref().is_some_and(|known| known.ct_eq(&proof).into())
         }) {
             return Ok(name);
         }
@@ -110,7 +111,7 @@ impl Users {
             let _held = (place, passage, turn.acquire_owned().await);
             let checked = shoal_spawn::spawn_blocking(move || verify(&password, &hash)).await;
             let known = known.filter(|_| matches!(checked, Ok(true)));
-            known.map(|known| *lock(&known) = Some(proof)).is_some()
+            known.map(|known| *known.lock() = Some(proof)).is_some()
         });
         matches!(checking.await, Ok(true)).then_some(name).ok_or(StatusCode::UNAUTHORIZED)
     }

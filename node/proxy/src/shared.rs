@@ -6,8 +6,9 @@ use crate::limits::{Limits, Place, Places};
 use crate::login::Login;
 use crate::password::Checker;
 use crate::table::Table;
+use parking_lot::RwLock;
+use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
-use std::sync::{Arc, PoisonError, RwLock};
 use tokio::sync::watch;
 
 pub(crate) struct Shared {
@@ -23,7 +24,7 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub(crate) fn table(&self) -> Arc<Table> {
-        Arc::clone(&self.table.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.table.read())
     }
 }
 

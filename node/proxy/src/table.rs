@@ -1,7 +1,6 @@
 //! An [`IngressState`] in the form that requests use. A new table shares with the old one all that has not changed.
 
 use crate::headers::is_forgeable;
-use crate::limits::lock;
 use crate::password::Users;
 use crate::redirect::Redirects;
 use crate::router::{Matching, Router};
@@ -9,6 +8,7 @@ use crate::service::{Service, Target};
 use crate::task::Task;
 use hyper::header::{self, HeaderName, HeaderValue};
 use hyper::{StatusCode, Uri};
+use parking_lot::Mutex;
 use shoal_model::ServiceId;
 use shoal_model::ingress::{
     Backends, DURATION_BOUNDS_MS, IngressState, ProxyCounters, ProxyRoute, ProxySettings,
@@ -17,7 +17,7 @@ use shoal_model::ingress::{
 use shoal_model::route::RouteKey;
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 #[derive(Default)]
@@ -178,7 +178,7 @@ impl Table {
             routes: self
                 .routes
                 .iter()
-                .map(|(key, route)| (key.clone(), lock(&route.counters).clone()))
+                .map(|(key, route)| (key.clone(), route.counters.lock().clone()))
                 .collect(),
             tasks: tasks.map(|task| (task.id, task.counters())).collect(),
         }
@@ -227,7 +227,7 @@ impl Route {
 
     pub(crate) fn count(&self, status: StatusCode, time: Duration) {
         let micros = time.as_micros() as u64;
-        let mut counters = lock(&self.counters);
+        let mut counters = self.counters.lock();
         counters.responses[usize::from(status.as_u16() / 100).clamp(1, 5) - 1] += 1;
         counters.durations[DURATION_BOUNDS_MS.partition_point(|bound| bound * 1000 < micros)] += 1;
         counters.duration_sum_us += micros;

@@ -1,13 +1,13 @@
 //! One backend: its requests, its idle connections, and whether it can be reached.
 
-use crate::limits::lock;
 use crate::link::{Kind, Link};
+use parking_lot::Mutex;
 use shoal_model::TaskId;
 use shoal_model::ingress::{Backend, TaskCounters};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -77,20 +77,20 @@ impl Task {
 
     /// Other tasks are preferred at this port for that long.
     pub(crate) fn avoid(&self, port: u16, time: Duration) {
-        let (mut pool, now) = (lock(&self.pool), Instant::now());
+        let (mut pool, now) = (self.pool.lock(), Instant::now());
         pool.avoided_until.retain(|_, until| now < *until);
         pool.avoided_until.insert(port, now + time);
         pool.idle.retain(|(_, link)| link.kind.port != port);
     }
 
     pub(crate) fn is_avoided(&self, port: u16) -> bool {
-        lock(&self.pool).avoided_until.get(&port).is_some_and(|until| Instant::now() < *until)
+        self.pool.lock().avoided_until.get(&port).is_some_and(|until| Instant::now() < *until)
     }
 
     /// Closes the idle connections, since many servers wait for them when they stop.
     pub(crate) fn remove(&self) {
         self.is_removed.store(true, SeqCst);
-        lock(&self.pool).idle.clear();
+        self.pool.lock().idle.clear();
     }
 
     /// Waits until a removed task has no request left.
@@ -113,7 +113,7 @@ impl Task {
     async fn sweep(self: Arc<Self>) {
         loop {
             tokio::time::sleep(IDLE / 2).await;
-            let mut pool = lock(&self.pool);
+            let mut pool = self.pool.lock();
             pool.idle.retain(|(since, _)| since.elapsed() < IDLE);
             if pool.idle.is_empty() && self.active() == 0 {
                 pool.is_swept = false;
@@ -135,7 +135,7 @@ impl Lease {
     pub(crate) fn idle_link(&self, kind: Kind, is_repeatable: bool) -> Option<Link> {
         let oldest = if is_repeatable { IDLE } else { IDLE_FOR_UNREPEATABLE };
         loop {
-            let mut pool = lock(&self.task.pool);
+            let mut pool = self.task.pool.lock();
             if !std::mem::replace(&mut pool.is_swept, true) {
                 drop(shoal_spawn::spawn(Arc::clone(&self.task).sweep()));
             }
@@ -160,7 +160,7 @@ impl Drop for Lease {
             && link.is_reusable()
         {
             link.close_gently();
-            let mut pool = lock(&task.pool);
+            let mut pool = task.pool.lock();
             // Connections that only one client can use must not crowd out those for all.
             let room = if link.kind.owner.is_some() { IDLE_LINKS_MAX / 2 } else { IDLE_LINKS_MAX };
             if pool.idle.len() < room && !task.is_removed.load(SeqCst) {

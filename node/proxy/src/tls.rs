@@ -1,7 +1,7 @@
 //! The certificates of the sites, chosen by the name in the client's hello.
 
-use crate::limits::lock;
 use crate::router::{Hosts, host_name};
+use parking_lot::Mutex;
 use rustls::ServerConfig;
 use rustls::crypto::{CryptoProvider, ring::Ticketer};
 use rustls::pki_types::pem::PemObject;
@@ -11,7 +11,7 @@ use rustls::sign::CertifiedKey;
 use shoal_model::ingress::SiteCertificate;
 use shoal_model::route::Host;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 #[derive(Default)]
 pub(crate) struct Certificates {
@@ -27,7 +27,7 @@ impl Certificates {
         wanted: &BTreeMap<Host, SiteCertificate>,
         problems: &mut Vec<String>,
     ) {
-        let mut loaded = lock(&self.loaded);
+        let mut loaded = self.loaded.lock();
         loaded.retain(|host, _| wanted.contains_key(host));
         for (host, site) in wanted {
             if loaded.get(host).is_none_or(|(old, _)| old != site) {
@@ -43,7 +43,7 @@ impl Certificates {
         for (host, (_, key)) in loaded.iter() {
             by_name.entry(host.as_str()).or_insert(Arc::clone(key));
         }
-        *lock(&self.by_name) = by_name;
+        *self.by_name.lock() = by_name;
     }
 
     pub(crate) fn server_config(self: &Arc<Self>) -> Result<ServerConfig, rustls::Error> {
@@ -83,7 +83,7 @@ impl ResolvesServerCert for Certificates {
     /// A client that names no known site gets no certificate, and so learns no name.
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let name = host_name(hello.server_name()?)?;
-        lock(&self.by_name).matching(&name).next().cloned()
+        self.by_name.lock().matching(&name).next().cloned()
     }
 }
 

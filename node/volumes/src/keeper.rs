@@ -11,6 +11,7 @@ use crate::round::Rounds;
 use crate::tidy::Tidy;
 use crate::worker::{self, Inbox};
 use futures_util::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use shoal_agent::EngineRuntime;
 use shoal_engine::{EngineHandle, Stamp};
 use shoal_model::error::chain;
@@ -21,7 +22,7 @@ use shoal_spawn::AbortOnDropHandle;
 use shoal_transport::feed::{Leaders, follow_leader};
 use shoal_transport::{Connector, Expect, PeerIdentity, RpcStream, StreamError};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 
@@ -141,7 +142,7 @@ impl Keeper {
 
     fn entrances(&self) -> MutexGuard<'_, BTreeMap<VolumeId, Entrance>> {
         // Every change is one insertion or removal.
-        self.entrances.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entrances.lock()
     }
 }
 

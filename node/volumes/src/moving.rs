@@ -15,6 +15,7 @@ use crate::jobs::Retries;
 use crate::pipe::Pipe;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use shoal_engine::{Gate, LocalVolume, StagedVolume};
 use shoal_model::error::{chain, printable};
@@ -26,7 +27,7 @@ use shoal_transport::{RpcStream, StreamError};
 use shoal_tree::mirror::{Limits, Local, Pass, Receiver, Sender, Summary};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -158,8 +159,7 @@ struct Memory<T>(Arc<Mutex<Option<T>>>);
 
 impl<T> Memory<T> {
     fn lock(&self) -> MutexGuard<'_, Option<T>> {
-        // A panic ends the daemon.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -12,6 +12,7 @@ use crate::still::{self, Still};
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
+use parking_lot::Mutex;
 use shoal_engine::EngineHandle;
 use shoal_model::volume::BackupPolicy;
 use shoal_model::volume::feed::GroupMember;
@@ -21,7 +22,7 @@ use shoal_model::{OperationId, Timestamp, Volume, VolumeId};
 use shoal_spawn::AbortOnDropHandle;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -102,7 +103,7 @@ impl Rounds {
         let backed_up = others.iter().filter(|other| other.has_backups);
         let group: Vec<_> =
             backed_up.map(|other| other.name.clone()).chain([volume.name.clone()]).collect();
-        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = self.running.lock();
         running.retain(|_, round| round.strong_count() > 0);
         let round = running.get(&id).and_then(Weak::upgrade).unwrap_or_else(|| {
             let along = others.iter().filter(|other| other.takes_part).map(|other| other.id);
@@ -166,7 +167,7 @@ impl Round {
     }
 
     fn seat(&self, id: VolumeId) -> Option<oneshot::Sender<Arrival>> {
-        self.seats.lock().unwrap_or_else(PoisonError::into_inner).remove(&id)
+        self.seats.lock().remove(&id)
     }
 }
 

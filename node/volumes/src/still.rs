@@ -8,6 +8,7 @@ use futures_util::future::{join_all, pending, select_all, try_join_all};
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::statfs::{BTRFS_SUPER_MAGIC, XFS_SUPER_MAGIC, statfs};
+use parking_lot::Mutex;
 use shoal_engine::btrfs::{Snapshot, Store};
 use shoal_engine::{EngineError, EngineHandle, FreezeError, LocalVolume};
 use shoal_model::error::chain;
@@ -16,7 +17,7 @@ use std::fs::{DirBuilder, File};
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The directory with the files, in the scratch directory.
@@ -379,8 +380,7 @@ impl Still {
     async fn pass(&self, mirror: &Arc<Mutex<Local>>, pass: Pass) -> Result<Summary, StillError> {
         let limits = Limits { free_bytes_min: self.reserve_bytes, ..Limits::default() };
         let (mirror, _cancel) = (Arc::clone(mirror), limits.cancel.clone().drop_guard());
-        let work =
-            move || mirror.lock().unwrap_or_else(PoisonError::into_inner).pass(pass, &limits);
+        let work = move || mirror.lock().pass(pass, &limits);
         match self.blocking(work).await {
             Err(StillError::Disk { err, .. }) if err.kind() == io::ErrorKind::StorageFull => {
                 Err(self.no_room("it would get too full".to_owned()))
@@ -421,18 +421,18 @@ impl Scratch {
 
     /// Blocks.
     fn keep(&self, snapshot: Option<Snapshot>) {
-        if let Some(leavings) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner) {
+        if let Some(leavings) = &mut *self.0.lock() {
             leavings.snapshot = snapshot;
         }
     }
 
     fn snapshot_path(&self) -> Option<PathBuf> {
-        let leavings = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let leavings = self.0.lock();
         Some(leavings.as_ref()?.snapshot.as_ref()?.path().to_owned())
     }
 
     fn take(&self) -> Option<Leavings> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.0.lock().take()
     }
 }
 

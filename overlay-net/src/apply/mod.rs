@@ -31,7 +31,7 @@ use shoal_model::netstate::NetState;
 use shoal_model::{ContainerId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use tokio::sync::Mutex;
 
 /// Settings for opening a data plane.
@@ -110,7 +110,7 @@ pub struct DataPlane {
     kernel: Kernel,
     firewall: Option<FirewallKeeper>,
     in_force: Arc<Mutex<InForce>>,
-    session: Arc<std::sync::Mutex<nft::Session>>,
+    session: Arc<parking_lot::Mutex<nft::Session>>,
 }
 
 #[derive(Debug, Default)]
@@ -353,9 +353,7 @@ impl DataPlane {
 
     async fn commit(&self, batch: Batch) -> Result<(), ApplyError> {
         let (table, session) = (self.names.table.clone(), Arc::clone(&self.session));
-        // A session drops its socket when a transaction fails, so a poisoned one is still usable.
-        let commit =
-            move || session.lock().unwrap_or_else(PoisonError::into_inner).commit(&table, batch);
+        let commit = move || session.lock().commit(&table, batch);
         blocking(commit).await?.map_err(ApplyError::Filter)
     }
 

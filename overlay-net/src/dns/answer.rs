@@ -5,12 +5,13 @@ use super::message::{self, Outcome, Querier, Reply, Transport};
 use super::options::DnsOptions;
 use super::upstream::{HostResolvers, Upstreams};
 use super::zone::Zone;
+use parking_lot::RwLock;
 use rand::seq::SliceRandom;
 use serde::{Deserialize, Serialize};
 use shoal_model::{ContainerId, NetworkId};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 use tokio::sync::Semaphore;
 
 /// A container that gets a resolver.
@@ -100,7 +101,7 @@ impl Served {
     }
 
     pub(super) fn view(&self) -> Arc<View> {
-        Arc::clone(&self.view.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.view.read())
     }
 }
 
@@ -131,7 +132,7 @@ impl Core {
     /// Decides about a packet, and counts the decision.
     pub(super) fn reply_to(&self, served: &Served, packet: &[u8], transport: Transport) -> Reply {
         let view = served.view();
-        let zone = self.zone.read().unwrap_or_else(PoisonError::into_inner);
+        let zone = self.zone.read();
         let Sources { cluster, local } = &view.sources;
         let networks = cluster.as_ref().map_or(&[][..], |container| &container.networks);
         let stack = zone.stacks.get(&served.id).map(String::as_str);

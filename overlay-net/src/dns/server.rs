@@ -8,11 +8,12 @@ use super::upstream::{HostResolvers, Upstreams};
 use super::zone::Zone;
 use super::{tcp, udp};
 use futures_util::FutureExt as _;
+use parking_lot::{Mutex, MutexGuard};
 use shoal_model::ContainerId;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::task::JoinSet;
 
 /// A server's host-specific settings.
@@ -79,8 +80,8 @@ impl DnsServer {
         self.zone_mut().stacks.insert(id, stack);
     }
 
-    fn zone_mut(&self) -> std::sync::RwLockWriteGuard<'_, Zone> {
-        self.core.zone.write().unwrap_or_else(PoisonError::into_inner)
+    fn zone_mut(&self) -> parking_lot::RwLockWriteGuard<'_, Zone> {
+        self.core.zone.write()
     }
 
     /// Gives a container its resolver, or changes networks and settings of the one that it has.
@@ -147,7 +148,7 @@ impl DnsServer {
         if let Some(running) = slot
             && running.namespace == namespace
         {
-            let mut view = running.served.view.write().unwrap_or_else(PoisonError::into_inner);
+            let mut view = running.served.view.write();
             if view.sources != new.sources {
                 *view = new;
             }
@@ -188,7 +189,6 @@ impl DnsServer {
     }
 
     fn slots(&self) -> MutexGuard<'_, BTreeMap<ContainerId, Slot>> {
-        // Each change of the map is one insertion or removal, so that it is whole even if a holder panicked.
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
+        self.slots.lock()
     }
 }

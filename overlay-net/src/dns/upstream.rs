@@ -3,11 +3,12 @@
 use super::message::{self, Judged, Transport, UDP_BYTES_MAX};
 use super::options::RESOLVER;
 use super::sockets::Origin;
+use parking_lot::Mutex;
 use std::io;
 use std::net::{IpAddr, SocketAddr, SocketAddrV6};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{timeout, timeout_at};
@@ -166,7 +167,7 @@ impl HostResolvers {
 
     /// The resolvers currently in the file. A file that can't be read changes nothing.
     pub(super) fn current(&self) -> Arc<Upstreams> {
-        let mut read = self.read.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut read = self.read.lock();
         let state = self.state().ok();
         if state.is_some() && state != read.state {
             match std::fs::read(&self.path) {

@@ -33,10 +33,11 @@ pub use siblings::{Presence, Turn};
 use crate::InstanceTag;
 use filter::Filter;
 use firewall::FirewallKeeper;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// The local networks of one daemon. Cheap to clone.
@@ -166,7 +167,7 @@ impl LocalNet {
     }
 
     fn forget_retired(&self, path: &Path) {
-        let mut retired = self.retired.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut retired = self.retired.lock();
         retired.retain(|other| other != path);
     }
 
@@ -183,7 +184,7 @@ impl LocalNet {
     /// The kernel takes tens of milliseconds to clear a namespace with links away, and a container that starts in that
     /// time would wait for it. Until then the namespace is dead, but its address still answers: do not reassign it.
     pub fn retire_netns(&self, path: &Path) {
-        let mut retired = self.retired.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut retired = self.retired.lock();
         retired.push(path.to_owned());
         if retired.len() > 1 {
             // The timer is running already: the call that retired the first namespace started it.
@@ -208,8 +209,7 @@ impl LocalNet {
     /// The last failure; the others are unpinned all the same.
     pub async fn delete_retired(&self) -> Result<(), LocalNetError> {
         let _clearing = self.clearing.lock().await;
-        let paths =
-            std::mem::take(&mut *self.retired.lock().unwrap_or_else(PoisonError::into_inner));
+        let paths = std::mem::take(&mut *self.retired.lock());
         if paths.is_empty() { Ok(()) } else { netns::delete_all(paths).await }
     }
 
@@ -231,7 +231,7 @@ impl LocalNet {
         work: impl FnOnce(&mut Filter) -> Result<T, crate::nft::NftError> + Send + 'static,
     ) -> Result<T, LocalNetError> {
         let filter = Arc::clone(&self.filter);
-        let work = move || work(&mut filter.lock().unwrap_or_else(PoisonError::into_inner));
+        let work = move || work(&mut filter.lock());
         Ok(shoal_spawn::spawn_blocking(work).await.map_err(|_| LocalNetError::Stopped)??)
     }
 }

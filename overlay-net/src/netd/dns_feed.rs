@@ -3,11 +3,12 @@
 use crate::dns::{DnsContainer, DnsCounters, DnsTable, DnsUpdate};
 use crate::netd::{Netd, NetdError, NetdReply, NetdRequest};
 use crate::probe::Outlook;
+use parking_lot::{Mutex, MutexGuard};
 use shoal_model::netstate::NetState;
 use shoal_model::{ContainerId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Maximum number of times a push is restarted because netd was replaced.
 const PUSHES_MAX: usize = 5;
@@ -203,7 +204,6 @@ impl Names {
     }
 
     fn containers(&self) -> MutexGuard<'_, BTreeMap<ContainerId, Resolver>> {
-        // Each change is one insertion or removal, so that the map is whole even if a holder panicked.
-        self.containers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.containers.lock()
     }
 }

@@ -2,10 +2,11 @@
 
 use super::client::{Netd, NetdError, NetdOptions};
 use super::protocol::{LocalNeeds, NetdRequest};
+use parking_lot::{Mutex, MutexGuard};
 use shoal_model::ContainerId;
 use shoal_model::error::chain;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use tokio::sync::{RwLock, watch};
 
 /// netd is started when the first container needs it.
@@ -111,7 +112,7 @@ impl LocalFeed {
     }
 
     fn wanted(&self) -> MutexGuard<'_, BTreeMap<ContainerId, LocalNeeds>> {
-        self.wanted.lock().unwrap_or_else(PoisonError::into_inner)
+        self.wanted.lock()
     }
 }
 

@@ -18,13 +18,14 @@ use crate::netd::{Names, Netd, NetdError, NetdOptions, NetdReply, NetdRequest};
 use crate::plan::{Attached, AttachedInterface, MESH_PACKETS};
 use crate::ports::{self, HostPort, PortClaims};
 use crate::probe::{DetectorOptions, Narrow, Outlook, PeerProbe, Prober, ProberOptions, Suspects};
+use parking_lot::Mutex;
 use shoal_model::error::chain;
 use shoal_model::netstate::NetState;
 use shoal_model::network::Endpoint;
 use shoal_model::{ContainerId, NodeId, Version};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, Interval, MissedTickBehavior, timeout_at};
@@ -78,11 +79,6 @@ pub(super) struct Worker {
     names: Names,
     memory: Memory,
     prober: Mutex<Option<(Ipv4Addr, Prober)>>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Poisoning is harmless, because each holder only replaces or reads one value.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Worker {
@@ -350,7 +346,7 @@ impl Worker {
             }
         };
         let narrow = self.done.borrow().narrow.clone();
-        let probes = lock(&self.prober).as_ref().map(|(_, prober)| prober.peers());
+        let probes = self.prober.lock().as_ref().map(|(_, prober)| prober.peers());
         let probes = probes.unwrap_or_default();
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
@@ -412,7 +408,7 @@ impl Worker {
 
     pub(super) async fn leave(&self) -> Result<(), OverlayError> {
         self.want(|wanted| wanted.state = None);
-        *lock(&self.prober) = None;
+        *self.prober.lock() = None;
         self.memory.forget().await;
         let removed = self.plane.remove_everything().await;
         let left = self.mesh.leave().await;
@@ -429,7 +425,7 @@ impl Worker {
         peers: &BTreeMap<NodeId, Ipv4Addr>,
         recalled: &Learnt,
     ) -> Option<Prober> {
-        let mut prober = lock(&self.prober);
+        let mut prober = self.prober.lock();
         let Some(address) = address else {
             *prober = None;
             return None;
@@ -713,7 +709,7 @@ impl Rounds {
     ) -> Result<(), OverlayError> {
         let own = view.state.nodes.get(&worker.options.node_id);
         let address = own.map(|node| node.mesh.ipv4);
-        let before = lock(&worker.prober).as_ref().map(|(address, _)| *address);
+        let before = worker.prober.lock().as_ref().map(|(address, _)| *address);
         let others = view.state.nodes.values();
         let others = others
             .filter(|node| node.id != worker.options.node_id && !view.siblings.contains(&node.id));

@@ -6,12 +6,13 @@ use crate::nft::{FAMILY_INET, Session};
 use crate::socket::set_number;
 use futures_util::FutureExt as _;
 use nix::sys::socket::{setsockopt, sockopt};
+use parking_lot::{Mutex, MutexGuard};
 use shoal_model::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::UdpSocket;
 use tokio::sync::{Notify, watch};
@@ -59,8 +60,7 @@ impl Shared {
     }
 
     fn detector(&self) -> MutexGuard<'_, Detector> {
-        // Poisoning is harmless, because the detector is consistent between any two of its statements.
-        self.detector.lock().unwrap_or_else(PoisonError::into_inner)
+        self.detector.lock()
     }
 }
 

@@ -9,6 +9,7 @@ use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
+use parking_lot::Mutex;
 use shoal_model::netstate::{EndpointId, NetEndpoint, NetNetwork, NetService, NetState};
 use shoal_model::network::{Endpoint, NetworkAttachment, ServiceVip, Subnets};
 use shoal_model::spec::{EndpointMode, OnPartition};
@@ -25,7 +26,6 @@ use std::fs::File;
 use std::net::{Ipv4Addr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 const BACKEND: NetworkId = NetworkId::from_bits(1);
@@ -148,7 +148,7 @@ impl Scene {
     pub(crate) async fn restart_server(&mut self) {
         let containers = self.server.containers().await;
         self.server = started(self.dir.path());
-        self.server.set_table(self.table.lock().unwrap().complete());
+        self.server.set_table(self.table.lock().complete());
         for container in containers {
             self.server.open_container(container).await.unwrap();
         }
@@ -156,7 +156,7 @@ impl Scene {
 
     /// Gives `web` another address, by the change alone.
     pub(crate) fn set_vip(&self, vip: Ipv4Addr) {
-        let mut last = self.table.lock().unwrap();
+        let mut last = self.table.lock();
         let now = table(vip);
         self.server.set_table(DnsUpdate { complete: false, changes: last.changes_to(&now) });
         *last = now;

@@ -1,15 +1,16 @@
 //! Small name servers that stand for the outside.
 
 use nix::sched::{CloneFlags, setns};
+use parking_lot::Mutex;
 use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Name, Packet, Question, RCODE, ResourceRecord, TYPE};
 use std::fs::File;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::Sender;
-use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -73,7 +74,7 @@ impl Outside {
     }
 
     pub(crate) fn last_edns(&self) -> Option<(u16, bool)> {
-        *self.seen.edns.lock().unwrap()
+        *self.seen.edns.lock()
     }
 }
 
@@ -168,7 +169,7 @@ fn tcp(
 fn answer(seen: &Seen, question: &[u8], manner: Manner) -> Vec<u8> {
     seen.questions.fetch_add(1, Ordering::SeqCst);
     let asked = Packet::parse(question).unwrap();
-    *seen.edns.lock().unwrap() = asked.opt().map(|opt| {
+    *seen.edns.lock() = asked.opt().map(|opt| {
         // The library does not expose "DNSSEC OK". The flags precede the length of the options, which end the packet.
         let options: usize = opt.opt_codes.iter().map(|option| 4 + option.data.len()).sum();
         (opt.udp_packet_size, question[question.len() - options - 4] & 0x80 != 0)

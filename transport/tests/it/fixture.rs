@@ -2,6 +2,7 @@
 
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use shoal_model::cluster::RootCa;
 use shoal_model::control::{CertificateResponse, JoinRequest, RenewRequest};
 use shoal_model::rpc::{Access, ErrorCode, Method, RpcError};
@@ -13,8 +14,8 @@ use shoal_transport::{
     PeerIdentity, RpcHandler, RpcStream, call,
 };
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 use tokio::sync::watch;
 
@@ -91,7 +92,7 @@ impl Handler {
 
     async fn join(&self, stream: &mut RpcStream) -> Result<CertificateResponse, RpcError> {
         let request: JoinRequest = stream.recv().await.unwrap().unwrap();
-        self.join_requests.lock().unwrap().push(request.clone());
+        self.join_requests.lock().push(request.clone());
         if !secrets_match(&request.secret, &self.token.secret) {
             let message = "the join token is not valid";
             return Err(RpcError::new(ErrorCode::PermissionDenied, message));

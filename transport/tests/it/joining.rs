@@ -49,7 +49,7 @@ async fn the_secret_is_not_sent_to_another_cluster() {
     token.root_digest = Cluster::new(2).authority.digest();
     let err = try_join(&manager, &token).await.unwrap_err();
     assert!(matches!(err, JoinError::ForeignToken), "{err}");
-    assert!(manager.handler.join_requests.lock().unwrap().is_empty());
+    assert!(manager.handler.join_requests.lock().is_empty());
 }
 
 #[tokio::test]
@@ -60,7 +60,7 @@ async fn a_worker_can_not_pose_as_a_manager_to_a_joining_node() {
         Manager::start_at(Arc::clone(&manager.cluster), worker, crate::fixture::loopback());
     let err = try_join(&impostor, &impostor.handler.token).await.unwrap_err();
     assert!(matches!(err, JoinError::Call(CallError::Transport(_))), "{err}");
-    assert!(impostor.handler.join_requests.lock().unwrap().is_empty());
+    assert!(impostor.handler.join_requests.lock().is_empty());
 }
 
 #[tokio::test]

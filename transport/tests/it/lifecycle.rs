@@ -214,7 +214,7 @@ async fn a_silent_address_costs_a_caller_its_dial_timeout_only() {
 #[tokio::test]
 async fn a_call_without_answer_ends_at_its_deadline() {
     let (near, _far) = tokio::io::duplex(1024);
-    let silent = Silent(std::sync::Mutex::new(Some(near)));
+    let silent = Silent(parking_lot::Mutex::new(Some(near)));
     let limit = Duration::from_millis(100);
     let result: Result<u64, CallError> =
         call(&silent, loopback(), Expect::AnyManager, Method::Control, &1u64, limit).await;
@@ -222,7 +222,7 @@ async fn a_call_without_answer_ends_at_its_deadline() {
 }
 
 /// A connector whose one stream never answers.
-struct Silent(std::sync::Mutex<Option<tokio::io::DuplexStream>>);
+struct Silent(parking_lot::Mutex<Option<tokio::io::DuplexStream>>);
 
 #[async_trait::async_trait]
 impl Connector for Silent {
@@ -232,7 +232,7 @@ impl Connector for Silent {
         _expect: Expect,
         method: Method,
     ) -> Result<RpcStream, TransportError> {
-        let stream = self.0.lock().unwrap().take().unwrap();
+        let stream = self.0.lock().take().unwrap();
         let (read, write) = tokio::io::split(stream);
         Ok(RpcStream::caller(Box::new(read), Box::new(write), method))
     }

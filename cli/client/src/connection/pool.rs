@@ -11,10 +11,11 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper::header::{HOST, HeaderValue};
 use hyper::{Request, Response, Uri};
 use hyper_util::rt::TokioIo;
+use parking_lot::{Mutex, MutexGuard};
 use shoal_model::error::chain;
 use shoal_wire::v1::limit::{LIMIT_HEADER, Limit};
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 
@@ -79,7 +80,7 @@ impl Pool {
     }
 
     fn idle(&self) -> MutexGuard<'_, Vec<(SendRequest<Body>, Instant)>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+        self.idle.lock()
     }
 
     fn take_idle(&self) -> Option<SendRequest<Body>> {

@@ -13,10 +13,11 @@ use crate::proto::control::BytesMessage;
 use crate::proto::ssh::{CheckAgentRequest, CheckAgentResponse};
 use bytes::Bytes;
 use futures_util::stream::{BoxStream, TryStreamExt as _};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -49,7 +50,7 @@ impl SessionOffer {
 }
 
 async fn answer(offer: Arc<Mutex<SessionOffer>>, mut call: Call) -> Result<()> {
-    let offer = || offer.lock().unwrap_or_else(PoisonError::into_inner);
+    let offer = || offer.lock();
     let missing = || Status::new(code::NOT_FOUND, "the client does not offer that");
     let agent = |id: &str| offer().agents.get(id).cloned().ok_or_else(missing);
     match call.path.as_str() {

@@ -7,6 +7,7 @@ use crate::context::Context;
 use crate::testing::{CountingIds, ManualClock};
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use shoal_model::automation::{Autoscale, Note, ReadTaskLoads, TaskLoad};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::Steering;
@@ -22,7 +23,7 @@ use shoal_model::{
 };
 use shoal_transport::query::{Nodes, OwnNode, answer};
 use shoal_transport::{RpcStream, StreamError};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// What the one worker and the registry say.
@@ -43,7 +44,7 @@ struct Scripted(Mutex<Answers>);
 impl OwnNode for Scripted {
     /// Also reports each task twice, and one that is not the node's.
     fn serve(&self, _: Method, stream: RpcStream) -> BoxFuture<'_, Result<(), StreamError>> {
-        let milli_cpus = self.0.lock().unwrap().milli_cpus;
+        let milli_cpus = self.0.lock().milli_cpus;
         Box::pin(answer::<ReadTaskLoads>(stream, async move |tasks: Vec<TaskId>| {
             let load = TaskLoad { milli_cpus: milli_cpus.ok_or_else(down)?, memory_bytes: 0 };
             let ids = tasks.iter().chain(&tasks).copied().chain([TaskId::from_bits(999)]);
@@ -55,7 +56,7 @@ impl OwnNode for Scripted {
 #[async_trait]
 impl Registries for Scripted {
     async fn tag_digest(&self, _: &Reference, _: Option<&str>) -> Result<Digest, RpcError> {
-        self.0.lock().unwrap().tag.map(digest).ok_or_else(down)
+        self.0.lock().tag.map(digest).ok_or_else(down)
     }
 
     async fn platforms(
@@ -63,7 +64,7 @@ impl Registries for Scripted {
         name: &Reference,
         _: Option<&str>,
     ) -> Result<Vec<Platform>, RpcError> {
-        let answers = self.0.lock().unwrap();
+        let answers = self.0.lock();
         if answers.lacks.map(digest).as_ref() == name.digest() {
             return Err(RpcError::new(ErrorCode::NotFound, "manifest unknown"));
         }
@@ -96,7 +97,7 @@ impl Setup {
 
     /// Changes the answers, lets `seconds` pass on the paused clock, and returns the service.
     async fn after(&self, seconds: u64, change: impl FnOnce(&mut Answers)) -> Service {
-        change(&mut self.scripted.0.lock().unwrap());
+        change(&mut self.scripted.0.lock());
         tokio::time::sleep(Duration::from_secs(seconds)).await;
         self.service()
     }

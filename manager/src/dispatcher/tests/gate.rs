@@ -409,7 +409,7 @@ async fn nothing_on_a_lost_node_is_held() {
     let setup = Setup::new(EndpointMode::Vip).await;
     setup.want(TaskState::Shutdown).await;
     let dispatcher = &setup.fixture.dispatcher;
-    let term = crate::dispatcher::lock(&dispatcher.0.term).clone().unwrap();
+    let term = dispatcher.0.term.lock().clone().unwrap();
     let state = setup.fixture.store.view();
     assert!(term.gate.holds(&state, state.task(TASK).unwrap(), Instant::now()));
     let status = NodeStatus { state: NodeState::Down, ..NodeStatus::default() };

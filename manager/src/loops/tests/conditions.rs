@@ -6,12 +6,13 @@ use crate::conditions::Memory;
 use crate::consensus::Member;
 use crate::loops::conditions::ConditionLoop;
 use crate::runner::Reconciler as _;
+use parking_lot::Mutex;
 use shoal_model::certificate::{Certificate, Source, Trouble};
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::condition::{Condition, ConditionKind};
 use shoal_model::task::{ExitCause, ExitRecord};
 use shoal_model::{CertificateId, Meta, RaftNodeId, TaskStatus};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Runs a script with the steps of [`step`] on the nodes `a`, `b` and `c`, and these: `! KIND:NAME:SEVERITY…` compares all
@@ -23,7 +24,7 @@ fn check(script: &str) -> World {
     let (mut world, memory) = (World::new(), Arc::new(Mutex::new(Memory::default())));
     let new_loop = |world: &mut World| {
         let memory = Arc::clone(&memory);
-        let new = ConditionLoop::new(move || memory.lock().unwrap().clone());
+        let new = ConditionLoop::new(move || memory.lock().clone());
         world.conditions.insert(new).reset(&world.state);
     };
     new_loop(&mut world);
@@ -57,7 +58,7 @@ fn check(script: &str) -> World {
                 world.conditions.as_mut().unwrap().reset(&world.state);
                 world.skip(Duration::from_secs(seconds.parse().unwrap()));
             }
-            ref words if own_step(&mut world, &mut memory.lock().unwrap(), words) => {}
+            ref words if own_step(&mut world, &mut memory.lock(), words) => {}
             _ => step(&mut world, line),
         }
         world.wait(Duration::from_millis(500));

@@ -8,14 +8,15 @@ use crate::rules::IdSource;
 use crate::runner;
 use crate::store::{State, Store};
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use shoal_model::command::{Command, Object, Outcome, StoreAction};
 use shoal_model::session::ManagerPeer;
 use shoal_model::{
     Node, NodeDescription, NodeId, RaftNodeId, Resources, Service, ServiceId, ServiceMode,
     ServiceSpec, TaskState, Timestamp, Version, testing,
 };
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -73,10 +74,10 @@ impl Consensus for Alone {
             return Err(ProposeError::TooLarge { bytes: actions.len(), bytes_max: PIECE_MAX });
         }
         if self.lose_next.swap(false, Ordering::SeqCst) {
-            *self.late.lock().unwrap() = Some(actions);
+            *self.late.lock() = Some(actions);
             return Err(ProposeError::Unknown { reason: "too few managers answered".to_owned() });
         }
-        if let Some(late) = self.late.lock().unwrap().take() {
+        if let Some(late) = self.late.lock().take() {
             self.commit(late)?;
         }
         self.commit(actions)

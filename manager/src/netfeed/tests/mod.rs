@@ -7,6 +7,7 @@ use super::stream::messages;
 use super::term::{Changed, FeedBatch, FeedTerm, Update};
 use super::{Leases, view};
 use crate::store::{State, Watcher};
+use parking_lot::Mutex;
 use proptest::prelude::*;
 use shoal_model::command::{ObjectKey, StoreAction};
 use shoal_model::netstate::{EndpointId, NetRecord, NetService, NetState, NetUpdate};
@@ -14,7 +15,7 @@ use shoal_model::network::NetworkAttachment;
 use shoal_model::spec::{EndpointMode, OnPartition};
 use shoal_model::{NodeId, NodeState, ServiceId, TaskId, TaskState, Version};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -26,7 +27,7 @@ struct Live(Mutex<BTreeSet<NodeId>>);
 
 impl Leases for Live {
     fn live(&self, _: &State) -> BTreeSet<NodeId> {
-        self.0.lock().unwrap().clone()
+        self.0.lock().clone()
     }
 }
 
@@ -48,7 +49,7 @@ impl Fixture {
     fn new(nodes: u128) -> Self {
         let world = World::new();
         let live = Arc::new(Live::default());
-        live.0.lock().unwrap().extend((1..=nodes).map(node_id));
+        live.0.lock().extend((1..=nodes).map(node_id));
         let term = FeedTerm::new(
             world.store.clone(),
             Arc::clone(&live) as Arc<dyn Leases>,
@@ -323,9 +324,9 @@ fn a_node_without_a_lease_is_not_waited_for_and_one_that_reconnects_is() {
     assert!(fixture.world.want(1, TaskState::Shutdown));
     let version = fixture.world.store.view().version();
     fixture.follow();
-    fixture.live.0.lock().unwrap().remove(&node_id(1));
+    fixture.live.0.lock().remove(&node_id(1));
     assert_eq!(fixture.term.confirmed(), version);
-    fixture.live.0.lock().unwrap().insert(node_id(1));
+    fixture.live.0.lock().insert(node_id(1));
     assert!(fixture.term.confirmed() < version);
     let id = fixture.followers[&1].id;
     fixture.open(1);
@@ -560,7 +561,7 @@ proptest! {
         fixture.term.check_catalogue(&state);
         // Nodes without a feed never answer; all others have applied everything.
         let fed: BTreeSet<NodeId> = fixture.followers.keys().map(|number| node_id(*number)).collect();
-        *fixture.live.0.lock().unwrap() = fed;
+        *fixture.live.0.lock() = fed;
         let handed_out = fixture.term.handed_out();
         prop_assert_eq!(fixture.term.confirmed(), handed_out);
     }

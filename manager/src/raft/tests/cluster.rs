@@ -6,6 +6,7 @@ use crate::raft::{
 };
 use crate::store::Store;
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use shoal_model::command::{Object, StoreAction};
 use shoal_model::rpc::{Access, Method};
 use shoal_model::session::ManagerPeer;
@@ -16,7 +17,7 @@ use shoal_transport::{Connector, Expect, Peer, PeerIdentity, RpcStream, Transpor
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tempfile::TempDir;
 use tokio::time::Instant;
@@ -70,16 +71,16 @@ struct WireState {
 
 impl Wire {
     pub(super) fn connect(&self, addr: SocketAddr, handle: RaftHandle) {
-        self.0.lock().unwrap().members.insert(addr, handle);
+        self.0.lock().members.insert(addr, handle);
     }
 
     pub(super) fn disconnect(&self, addr: SocketAddr) {
-        self.0.lock().unwrap().members.remove(&addr);
+        self.0.lock().members.remove(&addr);
     }
 
     /// Cuts a member off: open streams go silent, new ones are never answered.
     pub(super) fn cut(&self, id: u64) {
-        let mut state = self.0.lock().unwrap();
+        let mut state = self.0.lock();
         state.cut.insert(addr(id));
         for (from, to, stream) in &state.streams {
             if *from == addr(id) || *to == addr(id) {
@@ -89,12 +90,12 @@ impl Wire {
     }
 
     pub(super) fn heal(&self, id: u64) {
-        self.0.lock().unwrap().cut.remove(&addr(id));
+        self.0.lock().cut.remove(&addr(id));
     }
 
     /// A member answers every new stream with an error at once, and its open ones end.
     pub(super) fn refuse(&self, id: u64) {
-        let mut state = self.0.lock().unwrap();
+        let mut state = self.0.lock();
         state.refusing.insert(addr(id));
         for (_, _, stream) in state.streams.iter().filter(|(_, to, _)| *to == addr(id)) {
             stream.abort();
@@ -103,13 +104,13 @@ impl Wire {
 
     /// How often a member has asked others for their vote, or whether they would give it.
     pub(super) fn votes_asked(&self, id: u64) -> u64 {
-        let state = self.0.lock().unwrap();
+        let state = self.0.lock();
         state.votes_asked.get(&addr(id)).copied().unwrap_or(0)
     }
 
     /// Streams that were refused so far.
     pub(super) fn refused(&self) -> u64 {
-        self.0.lock().unwrap().refused
+        self.0.lock().refused
     }
 }
 
@@ -128,7 +129,7 @@ impl Connector for Link {
     ) -> Result<RpcStream, TransportError> {
         let limit = Duration::from_secs(1);
         let member = {
-            let mut state = self.wire.0.lock().unwrap();
+            let mut state = self.wire.0.lock();
             if matches!(method, Method::RaftPreVote | Method::RaftVote) {
                 *state.votes_asked.entry(self.own).or_default() += 1;
             }
@@ -152,7 +153,7 @@ impl Connector for Link {
         let sender = identity(u64::from(self.own.port()) - 1_000);
         if method.access() == Access::Member && !member.roster().admits(&sender) {
             member.roster().doubt();
-            self.wire.0.lock().unwrap().refused += 1;
+            self.wire.0.lock().refused += 1;
             return Err(TransportError::UnreadablePeer { addr: to });
         }
         let peer = Peer { addr: self.own, identity: Some(sender) };
@@ -162,7 +163,7 @@ impl Connector for Link {
                 member.handle_rpc(peer, method, stream).await;
             }
         });
-        self.wire.0.lock().unwrap().streams.push((self.own, to, serving.abort_handle()));
+        self.wire.0.lock().streams.push((self.own, to, serving.abort_handle()));
         Ok(RpcStream::caller(Box::new(near_read), Box::new(near_write), method))
     }
 }

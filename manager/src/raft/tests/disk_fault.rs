@@ -3,11 +3,12 @@
 use super::cluster::{Cluster, create, eventually, stop_reason};
 use crate::consensus::{Consensus as _, ProposeError};
 use crate::raft::{Disk, DiskFile, RealDisk};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 
 #[derive(Clone, Default)]
 struct Faults {
@@ -29,8 +30,8 @@ struct Unsynced {
 
 impl Faults {
     fn lose_power(&self) {
-        let names = self.names.lock().unwrap();
-        for write in self.unsynced.lock().unwrap().drain(..).rev() {
+        let names = self.names.lock();
+        for write in self.unsynced.lock().drain(..).rev() {
             // A file without a name was replaced by another one.
             if let Some((path, _)) = names.iter().find(|(_, file)| **file == write.file) {
                 let mut file = RealDisk.open(path).unwrap();
@@ -40,7 +41,7 @@ impl Faults {
     }
 
     fn file(&self, file: Box<dyn DiskFile>, path: &Path, is_new: bool) -> Box<dyn DiskFile> {
-        let mut names = self.names.lock().unwrap();
+        let mut names = self.names.lock();
         let next = names.values().max().map_or(0, |last| last + 1);
         let id = match names.get(path) {
             Some(id) if !is_new => *id,
@@ -72,7 +73,7 @@ impl Disk for FaultyDisk {
     }
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         RealDisk.rename(from, to)?;
-        let mut names = self.0.names.lock().unwrap();
+        let mut names = self.0.names.lock();
         if let Some(id) = names.remove(from) {
             names.insert(to.to_owned(), id);
         }
@@ -99,7 +100,7 @@ impl DiskFile for FaultyFile {
         }
         let mut before = vec![0; bytes.len()];
         self.file.read_at(offset, &mut before)?;
-        let mut unsynced = self.faults.unsynced.lock().unwrap();
+        let mut unsynced = self.faults.unsynced.lock();
         let again =
             unsynced.iter_mut().find(|write| write.file == self.id && write.offset == offset);
         match again {
@@ -110,7 +111,7 @@ impl DiskFile for FaultyFile {
         self.file.write_at(offset, bytes)
     }
     fn sync(&mut self) -> io::Result<()> {
-        let mut unsynced = self.faults.unsynced.lock().unwrap();
+        let mut unsynced = self.faults.unsynced.lock();
         if self.faults.sync.load(Ordering::Relaxed) {
             let own = unsynced.iter_mut().filter(|write| write.file == self.id);
             own.for_each(|write| write.failed = true);

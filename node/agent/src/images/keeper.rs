@@ -1,7 +1,8 @@
 //! Tells the leader which images this node has, and removes those that the leader calls idle.
 
-use super::link::{Link, blocking, locked, stopping, unavailable};
+use super::link::{Link, blocking, stopping, unavailable};
 use super::policy::{Idle, SpreadOptions, victim};
+use parking_lot::Mutex;
 use shoal_engine::EngineHandle;
 use shoal_image::Removal;
 use shoal_model::digest::Digest;
@@ -11,7 +12,6 @@ use shoal_model::rpc::{Method, RpcError};
 use shoal_model::session::ManagerPeer;
 use shoal_transport::Expect;
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
@@ -36,7 +36,7 @@ impl Keeper {
 
     /// Notes that a task is about to use the image with this manifest.
     pub(super) fn touch(&self, manifest: &Digest) {
-        locked(&self.idle).remove(manifest);
+        self.idle.lock().remove(manifest);
         self.outdated.notify_one();
     }
 
@@ -119,7 +119,7 @@ impl Keeper {
     }
 
     fn note(&self, called: &[(Digest, Need)]) -> Vec<Idle> {
-        let (mut known, now) = (locked(&self.idle), Instant::now());
+        let (mut known, now) = (self.idle.lock(), Instant::now());
         let before = std::mem::take(&mut *known);
         let each = called.iter().map(|(image, need)| {
             let since = before.get(image).filter(|(old, _)| old == need).map_or(now, |it| it.1);
@@ -133,7 +133,7 @@ impl Keeper {
     async fn remove(&self, manifest: &Digest) {
         let holdings = self.holdings().await.unwrap_or_default();
         let held = holdings.into_iter().find(|held| held.pin.digest == *manifest && held.borrowed);
-        let held = held.filter(|_| locked(&self.idle).contains_key(manifest));
+        let held = held.filter(|_| self.idle.lock().contains_key(manifest));
         for (name, _) in held.into_iter().flat_map(|held| held.names) {
             let how = Removal { keep_parents: true, ..Removal::default() };
             let image = name.familiar();

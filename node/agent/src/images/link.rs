@@ -8,7 +8,7 @@ use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_model::session::ManagerPeer;
 use shoal_transport::stream::Refused;
 use shoal_transport::{CallError, Connector, Expect, StreamError, call};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 
@@ -73,11 +73,6 @@ pub(super) fn unavailable(reason: impl Into<String>) -> RpcError {
 
 pub(super) fn stopping() -> RpcError {
     unavailable("the node is leaving its cluster, or stopping")
-}
-
-/// Locks a mutex and ignores poisoning, because every critical section leaves consistent values behind.
-pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Runs file work off the runtime's threads.

@@ -1,6 +1,6 @@
 //! The pieces that this node has of one image: blobs of the store, and blobs that are still arriving.
 
-use super::link::locked;
+use parking_lot::Mutex;
 use shoal_image::share::{Inventory, Part};
 use shoal_image::{ContentError, ImageStore};
 use shoal_model::digest::Digest;
@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -45,8 +45,7 @@ impl PieceStore {
         let piece_store = Self { inventory, log, withdrawn, permitted_keys, blobs, writing };
         for part in parts {
             let blob = Blob { body: Body::Arriving(Arc::clone(part)), hashes: BTreeMap::new() };
-            locked(&piece_store.blobs)
-                .extend(piece_store.position(&part.blob).map(|at| (at, blob)));
+            piece_store.blobs.lock().extend(piece_store.position(&part.blob).map(|at| (at, blob)));
         }
         Arc::new(piece_store)
     }
@@ -65,8 +64,8 @@ impl PieceStore {
     ) -> Result<(), ContentError> {
         let Some(at) = self.position(&part.blob) else { return Ok(()) };
         let has =
-            |index| locked(&self.blobs).get(&at).is_some_and(|it| it.hashes.contains_key(&index));
-        let _alone = locked(&self.writing);
+            |index| self.blobs.lock().get(&at).is_some_and(|it| it.hashes.contains_key(&index));
+        let _alone = self.writing.lock();
         if has(index) {
             return Ok(());
         }
@@ -78,14 +77,14 @@ impl PieceStore {
     }
 
     fn note(&self, at: usize, index: u32, hash: PieceHash) {
-        locked(&self.blobs).entry(at).and_modify(|blob| blob.hashes.extend([(index, hash)]));
+        self.blobs.lock().entry(at).and_modify(|blob| blob.hashes.extend([(index, hash)]));
         self.log.send_modify(|log| log.push((at, index, hash)));
     }
 
     /// A piece with that hash, as the disk has it now. Blocks.
     pub(super) fn read(&self, blob: &Digest, index: u32, hash: PieceHash) -> io::Result<Vec<u8>> {
         let body = self.position(blob).and_then(|at| {
-            let blobs = locked(&self.blobs);
+            let blobs = self.blobs.lock();
             let blob = blobs.get(&at).filter(|blob| blob.hashes.get(&index) == Some(&hash))?;
             Some(blob.body.clone())
         });
@@ -101,13 +100,13 @@ impl PieceStore {
         for digest in blobs {
             let Some(own) = piece_store.upgrade() else { break };
             let position = own.position(digest);
-            let Some(at) = position.filter(|at| !locked(&own.blobs).contains_key(at)) else {
+            let Some(at) = position.filter(|at| !own.blobs.lock().contains_key(at)) else {
                 continue;
             };
             let file = store.open_blob(digest).map_err(io::Error::other)?;
             let bytes = file.metadata()?.len();
             let body = Body::Stored(Arc::new(file), bytes);
-            match locked(&own.blobs).entry(at) {
+            match own.blobs.lock().entry(at) {
                 std::collections::btree_map::Entry::Occupied(_) => continue,
                 vacant => vacant.or_insert(Blob { body: body.clone(), hashes: BTreeMap::new() }),
             };

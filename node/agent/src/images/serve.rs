@@ -1,8 +1,9 @@
 //! Gives documents and pieces to the nodes that the leader permits.
 
-use super::link::{Link, PIECE_WAIT_MAX, blocking, locked, unavailable};
+use super::link::{Link, PIECE_WAIT_MAX, blocking, unavailable};
 use super::piece_store::PieceStore;
 use super::uploads::{Upload, Uploads};
+use parking_lot::Mutex;
 use shoal_image::share::StepLookup;
 use shoal_image::{IMAGE_LAYERS_MAX, ImageStore};
 use shoal_model::digest::Digest;
@@ -11,7 +12,7 @@ use shoal_model::images::{ImageRequest, PeerRequest, Piece, PieceHash, PieceRepl
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_transport::{PeerIdentity, RpcStream, StreamError};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Semaphore;
@@ -48,12 +49,12 @@ impl PieceServer {
 
     /// Forgets the uploads of a runtime that has ended.
     pub(super) fn reset(&self) {
-        locked(&self.uploads).end_all();
+        self.uploads.lock().end_all();
     }
 
     /// Offers an image for as long as `piece_store` is in use.
     pub(super) fn offer(&self, image: &Digest, piece_store: &Arc<PieceStore>) {
-        let mut piece_stores = locked(&self.piece_stores);
+        let mut piece_stores = self.piece_stores.lock();
         piece_stores.retain(|_, piece_store| piece_store.strong_count() > 0);
         piece_stores.insert(image.clone(), Arc::downgrade(piece_store));
     }
@@ -63,7 +64,8 @@ impl PieceServer {
     }
 
     fn offered(&self, image: &Digest) -> Option<Arc<PieceStore>> {
-        locked(&self.piece_stores)
+        self.piece_stores
+            .lock()
             .get(image)?
             .upgrade()
             .filter(|piece_store| !piece_store.withdrawn.is_cancelled())
@@ -92,20 +94,20 @@ impl PieceServer {
             }
             Some(PeerRequest::Step(key)) => {
                 let Some(lookup) = self.steps.get() else { return Ok(()) };
-                let pace = || Duration::from_micros(locked(&self.uploads).spend(self.now_us()));
+                let pace = || Duration::from_micros(self.uploads.lock().spend(self.now_us()));
                 super::steps::give((&self.store, link), caller, lookup(key).await, &pace, stream)
                     .await
             }
             Some(PeerRequest::Piece { image, blob, index, hash, scarce }) => {
                 let is_permitted = |it: &Arc<PieceStore>| {
-                    locked(&it.permitted_keys).contains(&caller.public_key_digest)
+                    it.permitted_keys.lock().contains(&caller.public_key_digest)
                 };
                 let piece_store = self.offered(&image).filter(is_permitted);
                 let Some(piece_store) = piece_store else {
                     return stream.reply::<()>(&Err(refusal())).await;
                 };
                 let upload = Upload { peer: caller.node_id, hash, began_us: self.now_us() };
-                let admitted = locked(&self.uploads).admit(upload, scarce);
+                let admitted = self.uploads.lock().admit(upload, scarce);
                 let wait_us = match admitted {
                     Ok(wait_us) => wait_us,
                     Err(turn) => return stream.reply(&Ok(turn)).await,
@@ -115,7 +117,7 @@ impl PieceServer {
                     send(piece_store, (blob, index, hash), wait_us, stream),
                 );
                 let sent = sent.await;
-                locked(&self.uploads).end(upload);
+                self.uploads.lock().end(upload);
                 sent.unwrap_or(Err(StreamError::Truncated))
             }
         }
@@ -147,7 +149,7 @@ impl PieceServer {
         if !link.ask::<bool>(ImageRequest::Permit { peer, image, tags, key: Some(key) }).await? {
             return Err(refusal());
         }
-        locked(&piece_store.permitted_keys).insert(key);
+        piece_store.permitted_keys.lock().insert(key);
         Ok(piece_store)
     }
 

@@ -1,7 +1,7 @@
 //! The handle: gets images for tasks, resolves names, pushes to the cluster, and serves the bulk port.
 
 use super::keeper::Keeper;
-use super::link::{Link, locked, stopping};
+use super::link::{Link, stopping};
 use super::names;
 use super::needs::NeedsFile;
 use super::policy::SpreadOptions;
@@ -9,6 +9,7 @@ use super::serve::PieceServer;
 use super::transfer::{Failure, Order, Transfer};
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, join_all};
+use parking_lot::Mutex;
 use shoal_engine::{EngineHandle, Event, EventType};
 use shoal_image::share::{Step, StepLookup};
 use shoal_image::{Algorithm, Distribution, Layer, RegistryAuth};
@@ -23,7 +24,7 @@ use shoal_transport::{PeerIdentity, RpcStream, StreamError};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -84,17 +85,17 @@ impl Spread {
         let (this, own, mut work) = (self.clone(), link.clone(), JoinSet::new());
         work.spawn_on(async move { this.follow_leader(&own).await }.boxed(), &link.ordinary);
         self.0.piece_server.reset();
-        *locked(&self.0.link) = Some((link, work));
+        *self.0.link.lock() = Some((link, work));
     }
 
     /// Lets go of the link. Transfers end with the link's runtime.
     pub fn detach(&self) -> BoxFuture<'static, ()> {
-        let work = locked(&self.0.link).take().map(|(_, work)| work);
+        let work = self.0.link.lock().take().map(|(_, work)| work);
         Box::pin(async move { work.unwrap_or_default().shutdown().await })
     }
 
     fn link(&self) -> Result<Link, RpcError> {
-        locked(&self.0.link).as_ref().map(|(link, _)| link.clone()).ok_or_else(stopping)
+        self.0.link.lock().as_ref().map(|(link, _)| link.clone()).ok_or_else(stopping)
     }
 
     async fn follow_leader(&self, link: &Link) {
@@ -212,7 +213,7 @@ impl Spread {
     async fn transfer(&self, order: Order) -> Result<u64, Failure> {
         let (inner, link) = (self.0.clone(), self.link()?);
         let turn = {
-            let mut turns = locked(&inner.turns);
+            let mut turns = inner.turns.lock();
             turns.retain(|_, turn| turn.strong_count() > 0);
             let turn = turns.get(&order.image).and_then(Weak::upgrade).unwrap_or_default();
             turns.insert(order.image.clone(), Arc::downgrade(&turn));

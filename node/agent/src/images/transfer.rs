@@ -1,7 +1,7 @@
 //! Brings one image to this node, from the sources that the leader names.
 
 use super::board::Board;
-use super::link::{Link, blocking, locked, stopping, unavailable};
+use super::link::{Link, blocking, stopping, unavailable};
 use super::piece_store::{PieceStore, piece_bytes, pieces};
 use super::policy::{Course, course};
 use super::serve::PieceServer;
@@ -9,6 +9,7 @@ use super::sources::{self, Address, FetchContext, News, addresses, registry_erro
 use futures_util::FutureExt as _;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use parking_lot::Mutex;
 use shoal_engine::EngineHandle;
 use shoal_image::RegistryAuth;
 use shoal_image::share::{Intake, Inventory, Naming, Outline, TakeError, Upstream};
@@ -22,7 +23,7 @@ use shoal_model::reference::Reference;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
@@ -126,11 +127,11 @@ impl Transfer {
         if ended.is_err() {
             // The leader is told that this node has given up, so that the next node need not wait for it to use the
             // registry.
-            locked(&self.state).registry = RegistryUse::Unable;
+            self.state.lock().registry = RegistryUse::Unable;
             drop(self.ask_leader().await);
         }
         ended?;
-        let State { from_peers, from_registry, .. } = *locked(&self.state);
+        let State { from_peers, from_registry, .. } = *self.state.lock();
         let image = self.order.name.familiar();
         tracing::info!(image, from_peers, from_registry, "an image has arrived");
         Ok(from_peers + from_registry)
@@ -150,7 +151,7 @@ impl Transfer {
     /// Fails if the image is not to be had this way, or is no longer needed.
     async fn ask_leader(&self) -> Result<(), Failure> {
         let want = {
-            let state = locked(&self.state);
+            let state = self.state.lock();
             DownloadState {
                 image: self.order.image.clone(),
                 name: self.order.name.clone(),
@@ -165,7 +166,7 @@ impl Transfer {
             Err(error) if error.code == ErrorCode::PermissionDenied => return Err(error.into()),
             Err(error) => return Err(Failure::PullInstead(error)),
         };
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         state.home_made =
             guide.as_ref().map_or(state.home_made, |guide: &DownloadPlan| guide.home_made);
         state.guide = guide;
@@ -174,7 +175,7 @@ impl Transfer {
 
     /// Decides how to use the registry. Returns true if this node should fetch from it now.
     fn steer(&self) -> Result<bool, RpcError> {
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         match course(state.guide.as_ref(), state.registry, state.idle_ms()) {
             Course::Stay => Ok(false),
             Course::Fetch => {
@@ -241,7 +242,7 @@ impl Transfer {
             outline = from_registry => outline,
             outline = from_peers => outline,
         };
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         state.restart_clocks();
         if state.registry == RegistryUse::Fetching && state.upstream.is_none() {
             state.registry = RegistryUse::Able;
@@ -251,7 +252,7 @@ impl Transfer {
 
     async fn outline_of_peers(&self) -> Result<Option<Outline>, RpcError> {
         let (image, mut calls) = (&self.order.image, FuturesUnordered::new());
-        let sources = locked(&self.state).guide.clone().unwrap_or_default().sources;
+        let sources = self.state.lock().guide.clone().unwrap_or_default().sources;
         for source in sources.iter().filter(|source| source.origin) {
             let call = sources::documents(&self.link, addresses(&self.engine, source), image);
             calls.push(timeout(DOCUMENTS_WAIT_MAX, call));
@@ -278,7 +279,7 @@ impl Transfer {
         let name = self.order.name.with_digest(self.order.image.clone());
         let auth = self.order.registry.clone().flatten();
         let opened = self.engine.image_store().upstream(&name, auth).await;
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         match opened {
             Ok((upstream, outline)) => {
                 state.upstream = Some(Arc::new(upstream));
@@ -292,10 +293,10 @@ impl Transfer {
     }
 
     async fn fetch(self: Arc<Self>, context: Arc<FetchContext>) {
-        if locked(&self.state).upstream.is_none() {
+        if self.state.lock().upstream.is_none() {
             self.open_upstream().await;
         }
-        let upstream = locked(&self.state).upstream.clone();
+        let upstream = self.state.lock().upstream.clone();
         if let Some(upstream) = upstream {
             context.fetch(&upstream).await;
         }
@@ -326,7 +327,7 @@ impl Transfer {
         let (watches, calls, began) = (BTreeMap::new(), JoinSet::new(), Instant::now());
         let mut gathering = Gathering { transfer: self, context, board, watches, calls, began };
         let naming =
-            Naming { name: self.order.name.clone(), home_made: locked(&self.state).home_made };
+            Naming { name: self.order.name.clone(), home_made: self.state.lock().home_made };
         let ended = tokio::select! {
             ended = intake.complete(&parts, &naming) => ended,
             failure = gathering.run(news) => return Err(failure),
@@ -344,7 +345,7 @@ impl Transfer {
     }
 
     fn drop_peer(&self, node_id: NodeId, reason: &str) {
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         if !state.dropped.contains(&node_id) {
             let image = self.order.name.familiar();
             tracing::warn!(%node_id, image, reason, "a node is dropped as a source of an image");
@@ -388,7 +389,7 @@ enum Watch {
 impl Gathering<'_> {
     /// Fetches pieces, and only returns if they can't be obtained.
     async fn run(&mut self, mut news: mpsc::Receiver<News>) -> Failure {
-        if locked(&self.transfer.state).registry == RegistryUse::Fetching {
+        if self.transfer.state.lock().registry == RegistryUse::Fetching {
             self.fetch();
         }
         let mut ticks = tokio::time::interval(TICK);
@@ -445,7 +446,7 @@ impl Gathering<'_> {
                 self.count(piece, |state| &mut state.from_registry);
             }
             News::RegistryFailed(error) => {
-                let mut state = locked(&self.transfer.state);
+                let mut state = self.transfer.state.lock();
                 state.lose_registry(error.clone());
                 // A plain pull also tries the mirrors after this one.
                 if state.guide.iter().flat_map(|it| &it.sources).all(|it| !it.origin) {
@@ -459,7 +460,7 @@ impl Gathering<'_> {
 
     fn count(&self, piece: Piece, piece_server: fn(&mut State) -> &mut u64) {
         let blob = self.context.parts.get(usize::from(piece.blob)).map_or(0, |part| part.bytes);
-        let mut state = locked(&self.transfer.state);
+        let mut state = self.transfer.state.lock();
         let bytes = piece_bytes(blob, piece.index) as u64;
         *piece_server(&mut state) += bytes;
         self.transfer.received_bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -482,14 +483,14 @@ impl Gathering<'_> {
         while self.calls.try_join_next().is_some() {}
         if self.board.is_complete() {
             // All pieces have arrived, so the time spent unpacking must not count as a stall.
-            locked(&self.transfer.state).restart_clocks();
+            self.transfer.state.lock().restart_clocks();
             return Ok(());
         }
         if self.transfer.steer()? {
             self.fetch();
         }
         let (guide, dropped, idle_ms) = {
-            let state = locked(&self.transfer.state);
+            let state = self.transfer.state.lock();
             (state.guide.clone().unwrap_or_default(), state.dropped.clone(), state.idle_ms())
         };
         if idle_ms >= STARVED_AFTER_MS

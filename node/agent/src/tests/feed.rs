@@ -6,6 +6,7 @@ use crate::network::{AgentNetwork, NetworkSink, SinkError};
 use crate::presence::SessionState;
 use crate::saved_network::SavedNetwork;
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use shoal_model::netstate::{
     NetChange, NetFeedMessage, NetFeedRequest, NetKey, NetNetwork, NetRecord, NetState, NetUpdate,
 };
@@ -13,7 +14,7 @@ use shoal_model::network::Subnets;
 use shoal_model::session::{AssignmentsKind, ManagerMessage};
 use shoal_model::{NetworkId, TaskState, Version};
 use shoal_transport::RpcStream;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -35,22 +36,22 @@ struct FakeSink {
 
 impl FakeSink {
     fn versions(&self) -> Vec<u64> {
-        let states = self.states.lock().unwrap();
+        let states = self.states.lock();
         states.iter().map(|state| state.version.0).collect()
     }
 
     fn last(&self) -> Arc<NetState> {
-        Arc::clone(self.states.lock().unwrap().last().unwrap())
+        Arc::clone(self.states.lock().last().unwrap())
     }
 }
 
 #[async_trait]
 impl NetworkSink for FakeSink {
     async fn apply(&self, state: Arc<NetState>) -> Result<Version, SinkError> {
-        let takes = *self.takes.lock().unwrap();
+        let takes = *self.takes.lock();
         tokio::time::sleep(takes).await;
         {
-            let mut failures = self.failures.lock().unwrap();
+            let mut failures = self.failures.lock();
             if *failures > 0 {
                 *failures -= 1;
                 let reason = "the kernel is busy".to_owned();
@@ -58,24 +59,24 @@ impl NetworkSink for FakeSink {
             }
         }
         let version = state.version;
-        self.states.lock().unwrap().push(state);
+        self.states.lock().push(state);
         Ok(version)
     }
 
     async fn route(&self, state: Arc<NetState>) -> Result<(), SinkError> {
-        self.routed.lock().unwrap().push(state.version.0);
+        self.routed.lock().push(state.version.0);
         Ok(())
     }
 
     async fn drained(&self) {
-        let drains = *self.drains.lock().unwrap();
+        let drains = *self.drains.lock();
         if !drains.is_zero() {
             tokio::time::sleep(drains).await;
         }
     }
 
     async fn confirmed(&self, version: Version) {
-        self.confirmed.lock().unwrap().push(version);
+        self.confirmed.lock().push(version);
     }
 
     async fn lease(&self, live: bool) {
@@ -83,7 +84,7 @@ impl NetworkSink for FakeSink {
     }
 
     async fn rotate_key(&self) -> Result<(), SinkError> {
-        *self.rotations.lock().unwrap() += 1;
+        *self.rotations.lock() += 1;
         Ok(())
     }
 }
@@ -199,15 +200,15 @@ async fn a_state_is_applied_kept_and_acknowledged() {
     feed.send(&NetFeedMessage::RotateKey).await.unwrap();
     send(&mut feed, CHANGE, 9, Vec::new()).await;
     assert_eq!(applied(&mut feed).await, 9);
-    assert_eq!(*scene.sink.confirmed.lock().unwrap(), [Version(8)]);
-    assert_eq!(*scene.sink.rotations.lock().unwrap(), 1);
+    assert_eq!(*scene.sink.confirmed.lock(), [Version(8)]);
+    assert_eq!(*scene.sink.rotations.lock(), 1);
     scene.fixture.agent.shutdown().await;
 
     let sink = Arc::new(FakeSink::default());
     let again = Scene::with(Arc::clone(&sink), scene.disk).await;
     assert_eq!(sink.versions(), [9], "the last state is in force before any manager is found");
     assert_eq!(networks(&sink.last()), [2, 3]);
-    assert_eq!(*sink.routed.lock().unwrap(), [0; 0], "a saved state would end the proxy");
+    assert_eq!(*sink.routed.lock(), [0; 0], "a saved state would end the proxy");
     drop(again);
 }
 
@@ -217,13 +218,13 @@ async fn an_acknowledgement_waits_a_while_for_open_requests_and_later_states_do_
     let (mut manager, mut feed) = scene.feed().await;
     // The wait is longer than a session lasts without answers to its heartbeats.
     let _answers = shoal_spawn::spawn(async move { manager.until("never", |_| false).await });
-    *scene.sink.drains.lock().unwrap() = Duration::from_secs(3_600);
+    *scene.sink.drains.lock() = Duration::from_secs(3_600);
     let begun = tokio::time::Instant::now();
     send(&mut feed, COMPLETE, 5, vec![network(1)]).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
     send(&mut feed, CHANGE, 6, vec![network(2)]).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
-    assert_eq!(*scene.sink.routed.lock().unwrap(), [5, 6]);
+    assert_eq!(*scene.sink.routed.lock(), [5, 6]);
     assert_eq!(applied(&mut feed).await, 5);
     assert_eq!(begun.elapsed().as_secs(), 4);
 }
@@ -248,7 +249,7 @@ async fn an_update_in_parts_is_applied_once_it_is_whole() {
 async fn what_comes_while_one_state_is_applied_is_applied_together() {
     let mut scene = Scene::new().await;
     let (_manager, mut feed) = scene.feed().await;
-    *scene.sink.takes.lock().unwrap() = Duration::from_millis(100);
+    *scene.sink.takes.lock() = Duration::from_millis(100);
     send(&mut feed, COMPLETE, 1, Vec::new()).await;
     tokio::time::sleep(Duration::from_millis(10)).await;
     for version in 2..50 {
@@ -264,7 +265,7 @@ async fn what_comes_while_one_state_is_applied_is_applied_together() {
 async fn a_failure_is_retried_and_nothing_is_acknowledged_before() {
     let mut scene = Scene::new().await;
     let (_manager, mut feed) = scene.feed().await;
-    *scene.sink.failures.lock().unwrap() = 3;
+    *scene.sink.failures.lock() = 3;
     let begun = Instant::now();
     send(&mut feed, COMPLETE, 5, vec![network(1)]).await;
     assert_eq!(applied(&mut feed).await, 5);
@@ -273,7 +274,7 @@ async fn a_failure_is_retried_and_nothing_is_acknowledged_before() {
     assert!(took >= expected && took < expected * 2, "{took:?}");
 
     // A newer state is tried at once: it may contain the missing piece.
-    *scene.sink.failures.lock().unwrap() = 1;
+    *scene.sink.failures.lock() = 1;
     send(&mut feed, CHANGE, 6, Vec::new()).await;
     tokio::time::sleep(Duration::from_millis(1)).await;
     let begun = Instant::now();
@@ -310,7 +311,7 @@ async fn a_damaged_state_is_none() {
     let disk = Arc::new(MemoryDisk::default());
     let state = NetState { version: Version(3), ..NetState::default() };
     saved_on(&disk).save(&state).await.unwrap();
-    if let Some(byte) = disk.0.lock().unwrap().as_mut().and_then(|bytes| bytes.last_mut()) {
+    if let Some(byte) = disk.0.lock().as_mut().and_then(|bytes| bytes.last_mut()) {
         *byte ^= 1;
     }
     let mut scene = Scene::with(Arc::default(), disk).await;
@@ -354,7 +355,7 @@ async fn an_agent_that_finds_no_manager_says_that_it_has_no_lease() {
 #[tokio::test(start_paused = true)]
 async fn a_task_that_stops_is_not_restarted_by_a_leader_that_does_not_know() {
     let mut fixture = Fixture::new().await;
-    *fixture.runtime.stop_takes.lock().unwrap() = Duration::from_secs(5);
+    *fixture.runtime.stop_takes.lock() = Duration::from_secs(5);
     let mut manager = fixture.session(vec![task()]).await;
     manager.until_state(ID, TaskState::Running).await;
     let change = AssignmentsKind::Incremental;

@@ -19,7 +19,7 @@ async fn a_stop_task_outlives_its_leader_also_when_more_managers_are_dead() {
     leader.stream.send(&managers).await.unwrap();
     leader.until_state(ID, TaskState::Running).await;
     let dead = [1, 2, 3].map(|number| peer(number).addr);
-    fixture.dead.lock().unwrap().extend(dead);
+    fixture.dead.lock().extend(dead);
 
     let mut next = fixture.session(vec![fenced]).await;
     let runtime = Arc::clone(&fixture.runtime);
@@ -77,7 +77,7 @@ async fn a_node_keeps_its_place_at_a_busy_manager_when_its_session_ends() {
     let mut fixture = Fixture::new().await;
     let leader = leader_of_a_large_cluster(&mut fixture).await;
     let waiting = fixture.sessions.recv().await.unwrap();
-    fixture.dead.lock().unwrap().insert(peer(1).addr);
+    fixture.dead.lock().insert(peer(1).addr);
     drop(leader);
     let second_call = timeout(Duration::from_secs(20), fixture.sessions.recv()).await;
     assert!(second_call.is_err(), "the node has asked the busy manager once more");
@@ -88,7 +88,7 @@ async fn a_node_keeps_its_place_at_a_busy_manager_when_its_session_ends() {
 #[tokio::test(start_paused = true)]
 async fn a_search_asks_the_doubted_manager_as_soon_as_its_session_ends() {
     let mut fixture = Fixture::new().await;
-    fixture.dead.lock().unwrap().insert(peer(2).addr);
+    fixture.dead.lock().insert(peer(2).addr);
     let leader = leader_of_a_large_cluster(&mut fixture).await;
     let early_call = timeout(Duration::from_secs(20), fixture.sessions.recv()).await;
     assert!(early_call.is_err(), "the node has asked for a second session with one manager");

@@ -5,6 +5,7 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use ipnet::{IpNet, Ipv4Net};
+use parking_lot::Mutex;
 use shoal_api::{
     ControlFrames, ControlOps, ImageOps, InitOptions, JoinOptions, LifecycleOps, LocalNode,
     LocalState, StatusOps,
@@ -29,7 +30,6 @@ use shoal_transport::query::{Nodes, OwnNode};
 use shoal_transport::{RpcStream, StreamError};
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
-use std::sync::{Mutex, PoisonError};
 
 const NODE: NodeId = NodeId::from_bits(7);
 
@@ -275,8 +275,8 @@ impl State {
 }
 
 impl FakeCluster {
-    fn lock(&self) -> std::sync::MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, State> {
+        self.state.lock()
     }
 
     /// The spec of the only service.

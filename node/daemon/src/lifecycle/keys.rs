@@ -3,13 +3,14 @@
 //! `node.key` decides. While it exists, both keys are in the clear. It is removed only after the sealed file is durable,
 //! and comes back only after `raft.key` has. A crash at any point therefore leaves one complete copy.
 
+use parking_lot::{Mutex, MutexGuard};
 use shoal_atomic_file::Durability;
 use shoal_manager::raft::{Disk, Envelope, KeyError, OpenError, RaftKey};
 use shoal_model::cluster::UnlockKey;
 use shoal_transport::NodeKey;
 use shoal_transport::files::{FilesError, IdentityFiles};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::{fs, io};
 
 /// Holds the 32 bytes of Raft's key, then the node's key.
@@ -155,7 +156,7 @@ impl Keys {
     }
 
     fn held(&self) -> MutexGuard<'_, Held> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+        self.held.lock()
     }
 
     fn sealed_path(&self) -> PathBuf {

@@ -3,12 +3,13 @@
 use super::neighbours;
 use crate::machine::{PortError, PortOptions, Ports};
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use shoal_agent::images::{Link, Spread};
 use shoal_manager::raft::{Placement, RaftRuntime};
 use shoal_transport::join::AnonymousConnector;
 use shoal_transport::{Connector, Endpoint, EndpointOptions, IdentityHandle, RpcHandler};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::sync::watch;
 
 /// A port may stay taken for a moment: the bulk port of the last membership is closed in the background, and a child
@@ -171,7 +172,7 @@ impl BulkRuntime {
     }
 
     fn stop(&self) {
-        let runtime = self.runtime.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let runtime = self.runtime.lock().take();
         if let Some(runtime) = runtime {
             runtime.shutdown_background();
         }

@@ -3,6 +3,7 @@
 use crate::linux::ports::QuicPorts;
 use crate::{KnownManagers, Machine, Overlay, PortError, PortOptions, Ports};
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use shoal_agent::runtime::{ContainerChange, Found, Health, Running};
 use shoal_agent::{AgentHandle, NetworkSink, RuntimeError, TaskRuntime};
 use shoal_manager::raft::{Disk, DiskFile, RealDisk};
@@ -11,7 +12,7 @@ use shoal_model::{ContainerId, NodeDescription, Resources, Task};
 use shoal_transport::Connector;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 type Hook = Box<dyn FnMut() + Send>;
 
@@ -21,11 +22,11 @@ pub(super) struct TestMachine(Arc<Mutex<Option<Hook>>>);
 impl TestMachine {
     /// The hook runs whenever the node opens its ports, starts or leaves the overlay, or changes Raft's folder.
     pub(super) fn on_step(&self, hook: Option<Hook>) {
-        *self.0.lock().unwrap() = hook;
+        *self.0.lock() = hook;
     }
 
     pub(super) fn step(&self) {
-        if let Some(hook) = &mut *self.0.lock().unwrap() {
+        if let Some(hook) = &mut *self.0.lock() {
             hook();
         }
     }

@@ -1,10 +1,11 @@
 //! The default AppArmor profile: whether this machine can have it, and loading it.
 
 use oci_spec::runtime::Process;
+use parking_lot::Mutex;
 use std::io::{self, Write as _};
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::sync::{LazyLock, Mutex, PoisonError};
+use std::sync::LazyLock;
 
 /// Docker's profile keeps its own name, so that a Docker on the same machine is not affected.
 pub(crate) const DEFAULT_PROFILE: &str = "shoal-default";
@@ -45,7 +46,7 @@ pub(crate) fn warning() -> Option<String> {
 pub(crate) fn load_default() -> io::Result<()> {
     static IS_OURS: Mutex<bool> = Mutex::new(false);
     let Some(parser) = *PARSER else { return Ok(()) };
-    let mut is_ours = IS_OURS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut is_ours = IS_OURS.lock();
     let is_default = |line: &str| line.split(" (").next() == Some(DEFAULT_PROFILE);
     if *is_ours && std::fs::read_to_string(LOADED_PROFILES)?.lines().any(is_default) {
         return Ok(());

@@ -17,11 +17,12 @@ use crate::volume::gates::Gates;
 use crate::volume::sources::Sources;
 use crate::volume::{VolumeActor, VolumeDir};
 use actix::Addr;
+use parking_lot::Mutex;
 use shoal_image::{Image, ImageStore};
 use shoal_model::ContainerId;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 /// Images whose account files are remembered.
 const ACCOUNTS_CACHED_MAX: usize = 64;
@@ -147,8 +148,7 @@ impl Env {
         Ok(accounts)
     }
 
-    fn lock_accounts(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, Arc<Accounts>>> {
-        // Every change is one insertion or removal: the map is whole even if a holder panicked.
-        self.accounts.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_accounts(&self) -> parking_lot::MutexGuard<'_, BTreeMap<String, Arc<Accounts>>> {
+        self.accounts.lock()
     }
 }

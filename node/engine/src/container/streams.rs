@@ -3,8 +3,8 @@
 use crate::container::stdio::{AttachStreams, Input, Output};
 use crate::error::{EngineError, Result, chain};
 use crate::requests::AttachOptions;
+use parking_lot::Mutex;
 use shoal_runtime::{AttachOutput, ShimHandle, StreamFd};
-use std::sync::Mutex;
 use tokio::sync::oneshot;
 
 type Connected = Result<shoal_runtime::AttachStreams>;
@@ -26,13 +26,12 @@ impl PendingAttach {
 
     /// Whether its client is still there.
     pub(crate) fn is_awaited(&self) -> bool {
-        self.replies
-            .lock()
-            .is_ok_and(|slot| slot.as_ref().is_some_and(|(_, output)| !output.is_closed()))
+        self.replies.lock().as_ref().is_some_and(|(_, output)| !output.is_closed())
     }
 
     fn deliver(&self, connected: Connected) {
-        if let Some((input, output)) = self.replies.lock().ok().and_then(|mut slot| slot.take()) {
+        let replies = self.replies.lock().take();
+        if let Some((input, output)) = replies {
             // The client may have left, or have no input.
             drop(output.send(connected.map(|streams| {
                 drop(input.send(streams.input.into_stream()));

@@ -3,12 +3,12 @@
 use crate::config::HostConfig;
 use crate::error::{EngineError, Result};
 use nix::errno::Errno;
+use parking_lot::Mutex;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 
 /// Our projects lie far above those that people number by hand.
 const PROJECT_MIN: u32 = 1 << 30;
@@ -74,7 +74,7 @@ pub(crate) fn limit(dirs: &[&Path], bytes: u64) -> Result<()> {
              'pquota' mount option, or ext4 with 'prjquota'; the same goes for the size of a volume",
         ));
     }
-    let _choosing = CHOOSING.lock().unwrap_or_else(PoisonError::into_inner);
+    let _choosing = CHOOSING.lock();
     new_project(&disk, bytes)
         .and_then(|project| dirs.iter().try_for_each(|dir| mark(dir, project)))
         .map_err(EngineError::disk("set a quota for", first))

@@ -12,6 +12,7 @@ use crate::config::network_options::NetworkOptions;
 use crate::disk::{self, Durability, blocking};
 use crate::error::{EngineError, ErrorKind, Result, chain};
 use crate::options::EngineOptions;
+use parking_lot::{Mutex, MutexGuard};
 use shoal_model::ContainerId;
 use shoal_overlay_net::local::firewall::{FirewallKeeper, ListenPort};
 use shoal_overlay_net::local::{HostPolicy, HostPorts, Turn};
@@ -20,7 +21,7 @@ use shoal_overlay_net::{InstanceTag, LocalNet, LocalNetError};
 use std::collections::BTreeSet;
 use std::net::{Ipv6Addr, UdpSocket};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// The name of an empty file that exists while the cluster closes the cloud's metadata service.
 pub(super) const METADATA_CLOSED: &str = "cloud-metadata-closed";
@@ -257,11 +258,11 @@ impl Networks {
     }
 
     pub(super) fn catalogue(&self) -> MutexGuard<'_, Catalogue> {
-        self.catalogue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.catalogue.lock()
     }
 
     pub(super) fn host_ports(&self) -> MutexGuard<'_, HostPorts> {
-        self.ports.lock().unwrap_or_else(PoisonError::into_inner)
+        self.ports.lock()
     }
 }
 

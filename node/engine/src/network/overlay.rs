@@ -9,12 +9,13 @@ use crate::config::network_request::Mac;
 use crate::error::{EngineError, ErrorKind, Result, chain};
 use crate::info::Endpoint as ShownEndpoint;
 use crate::options::EngineOptions;
+use parking_lot::{Mutex, MutexGuard};
 use shoal_model::ContainerId;
 use shoal_model::network::{AttachmentRequest, Endpoint};
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_overlay_net::{OverlayAttach, OverlayError, OverlayHandle, OverlayInterface};
 use shoal_spawn::JoinHandle;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
@@ -74,8 +75,7 @@ impl Overlay {
     }
 
     fn lock_giving_back(&self) -> MutexGuard<'_, Option<AbortHandle>> {
-        // One replacement at a time: it is whole even if a holder panicked.
-        self.giving_back.lock().unwrap_or_else(PoisonError::into_inner)
+        self.giving_back.lock()
     }
 
     /// Makes the overlay available. It may have adopted containers that have exited since; those are detached first.

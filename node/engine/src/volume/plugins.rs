@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper_util::rt::TokioIo;
+use parking_lot::{Mutex, MutexGuard};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -16,7 +17,7 @@ use shoal_model::volume::VolumePlugin;
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
@@ -191,7 +192,7 @@ impl Plugins {
 
     async fn names(&self, plugin: &Plugin) -> BTreeSet<String> {
         let answer = plugin.ask("List", Question::default()).await.filter(Answer::is_good);
-        let mut listed = self.listed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut listed = self.listed.lock();
         let names = listed.entry(plugin.name.clone()).or_default();
         if let Some(answer) = answer {
             *names = answer.volumes.into_iter().flatten().map(|it| it.name).collect();
@@ -233,7 +234,7 @@ impl Plugins {
 
     fn greetings(&self) -> MutexGuard<'_, BTreeMap<String, Greeting>> {
         // Every change leaves a whole entry behind.
-        self.greetings.lock().unwrap_or_else(PoisonError::into_inner)
+        self.greetings.lock()
     }
 }
 

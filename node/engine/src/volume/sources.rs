@@ -16,11 +16,12 @@ use crate::volume::drivers::Drivers;
 use crate::volume::{ListVolumes, btrfs};
 use actix::Addr;
 use nix::mount::{MsFlags, mount};
+use parking_lot::{Mutex, MutexGuard};
 use shoal_image::{ImageLease, ImageStore};
 use shoal_model::ContainerId;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 pub(crate) struct Sources {
     /// Mount points of images and shared memory.
@@ -240,7 +241,7 @@ impl Sources {
 
     fn book(&self) -> MutexGuard<'_, Book> {
         // Every change is one insertion or removal.
-        self.book.lock().unwrap_or_else(PoisonError::into_inner)
+        self.book.lock()
     }
 }
 

@@ -2,12 +2,13 @@
 
 use super::auth::RegistryAuth;
 use super::session::Session;
+use parking_lot::Mutex;
 use rustls::pki_types::{CertificateDer, pem::PemObject};
 use shoal_http::{Client, Proxies, Trust, read_body};
 use shoal_model::error::chain;
 use std::path::Path;
 use std::process::Stdio;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UnixStream};
@@ -30,7 +31,7 @@ async fn server(respond: impl Fn(&str) -> String + Send + 'static) -> (String, A
     shoal_spawn::spawn(async move {
         while let Ok((mut client, _)) = listener.accept().await {
             let head = read_head(&mut client).await;
-            seen.lock().unwrap().push_str(&head);
+            seen.lock().push_str(&head);
             let response = format!("HTTP/1.1 {}\r\nconnection: close\r\n\r\nbody", respond(&head));
             client.write_all(response.as_bytes()).await.unwrap();
         }
@@ -63,9 +64,9 @@ async fn the_target_of_a_redirect_gets_no_credentials_even_if_it_asks() {
     let response = session.get("blob", &[(hyper::header::RANGE, "bytes=7-")]).await.unwrap();
     assert_eq!(read_body(response, 4).await.unwrap(), "body");
     session.get("other", &[]).await.unwrap_err();
-    let seen = seen.lock().unwrap();
+    let seen = seen.lock();
     assert!(seen.contains("range: bytes=7-") && !seen.contains("authorization"), "{seen}");
-    assert_eq!(*stolen.lock().unwrap(), "");
+    assert_eq!(*stolen.lock(), "");
 }
 
 #[tokio::test]
@@ -86,7 +87,7 @@ async fn a_proxy_gets_the_whole_url_of_a_plain_request() {
     let (proxy, seen) = server(|_| "200 OK".to_owned()).await;
     let proxy = proxy.replace("//", "//a:b@");
     session("http://registry.test", Trust::Anyone, &proxy).get("", &[]).await.unwrap();
-    let seen = seen.lock().unwrap();
+    let seen = seen.lock();
     assert!(seen.starts_with("get http://registry.test/v2/ "), "{seen}");
     assert!(seen.contains("proxy-authorization: basic "), "{seen}");
 }

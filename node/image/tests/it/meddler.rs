@@ -1,8 +1,9 @@
 //! A server in front of the real registry that may change, answer, delay or drop each request.
 
+use parking_lot::Mutex;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 /// A request or a response.
 #[derive(Clone, Default)]
@@ -83,7 +84,7 @@ impl Meddler {
         let (registry, seen) = (registry.to_owned(), Arc::clone(&this.seen));
         let serve = Arc::new(move |client: TcpStream| {
             let request = Message::read(&client)?;
-            seen.lock().unwrap().push(request.clone());
+            seen.lock().push(request.clone());
             let forward = |request: Message| {
                 let server = TcpStream::connect(&registry).ok()?;
                 request.write(&server).ok()?;
@@ -102,7 +103,7 @@ impl Meddler {
 
     /// The requests since the last call.
     pub(crate) fn seen(&self) -> Vec<Message> {
-        std::mem::take(&mut self.seen.lock().unwrap())
+        std::mem::take(&mut self.seen.lock())
     }
 
     /// Bytes of blobs that were sent since the last call.

@@ -4,14 +4,15 @@ use crate::fixture::{Fixture, Tar, chain, config, docker_archive, gzip, names};
 use crate::meddler::{Forward, Meddler, Message};
 use crate::push::Repository;
 use crate::registry::{Registry, big_layer, pull, reference};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use shoal_image::{
     Codec, Digest, Image, ProgressSink, Push, PushError, Pushed, Reference, RegistryAuth, sha256,
 };
 use shoal_model::spec::Platform;
 use std::io::Cursor;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
@@ -211,12 +212,11 @@ async fn a_broken_upload_goes_on_where_the_registry_says() {
     let (is_first, arrived) = (once(), Mutex::new(None));
     let front = Meddler::start(&registry.host, move |request, forward| {
         if request.body.len() > 2 << 20 && is_first() {
-            *arrived.lock().unwrap() =
-                Some(forward(request.clone().with_body(&request.body[..1_500_000])));
+            *arrived.lock() = Some(forward(request.clone().with_body(&request.body[..1_500_000])));
             return None;
         }
         // Debian's registry reports only on uploads whose last answer the client has seen.
-        let arrived = arrived.lock().unwrap().clone().filter(|_| request.is("GET", "/uploads/"));
+        let arrived = arrived.lock().clone().filter(|_| request.is("GET", "/uploads/"));
         let Some(arrived) = arrived else { return Some(forward(request)) };
         Some(forward(Message {
             line: format!("GET {} HTTP/1.1", arrived.header("location")),
@@ -259,7 +259,7 @@ async fn a_busy_registry_is_left_alone_as_long_as_it_asks() {
         if !request.line.contains("/manifests/") {
             return Some(forward(request));
         }
-        Some(match refused.lock().unwrap().insert(request.line.clone(), Instant::now()) {
+        Some(match refused.lock().insert(request.line.clone(), Instant::now()) {
             None => Message::answer(429, &[("retry-after", "1")]),
             Some(at) if at.elapsed() < Duration::from_secs(1) => Message::answer(403, &[]),
             Some(_) => forward(request),
@@ -381,7 +381,7 @@ async fn with_stall<T>(
     let front = Meddler::start(&registry.host, move |got, forward| {
         if got.is(request.0, request.1) && is_first() {
             tell.notify_one();
-            asleep.lock().unwrap().recv().ok()?;
+            asleep.lock().recv().ok()?;
         }
         Some(forward(got))
     });

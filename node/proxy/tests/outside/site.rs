@@ -2,11 +2,12 @@
 
 use crate::process::{self, Process};
 use crate::wire::{Message, PATIENCE, Wire};
+use parking_lot::Mutex;
 use rustls::pki_types::{CertificateDer, pem::PemObject};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use shoal_model::ingress::{IngressState, ProxyRoute};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// All time limits of [`Site::impatient`].
@@ -36,7 +37,7 @@ impl Tasks {
                 loop {
                     let mut head = wire.head()?;
                     head.headers.push(("task".into(), format!("{number}")));
-                    heads.lock().unwrap().push(head.clone());
+                    heads.lock().push(head.clone());
                     handle(&head, &mut wire)?;
                 }
             };
@@ -51,7 +52,7 @@ impl Tasks {
     }
 
     pub(crate) fn heads(&self) -> Vec<Message> {
-        self.heads.lock().unwrap().clone()
+        self.heads.lock().clone()
     }
 
     pub(crate) fn last(&self) -> Message {

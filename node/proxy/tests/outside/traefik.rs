@@ -7,6 +7,7 @@ use crate::process::{self, Process};
 use crate::site::{Site, Tasks, tcp};
 use crate::traefik_labels::{self, Case, Generator};
 use crate::wire::{Message, Wire};
+use parking_lot::Mutex;
 use serde_json::json;
 use shoal_model::cluster::Redacted;
 use shoal_model::ingress::ProxyRoute;
@@ -17,7 +18,7 @@ use std::collections::BTreeMap;
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const CASES_PER_ROUND: usize = 8;
@@ -259,7 +260,7 @@ impl Traefik {
         let services = Arc::new(Mutex::new("[]".to_owned()));
         let listed = Arc::clone(&services);
         let api = Tasks::start(move |head, wire| {
-            let body = docker_api(head.target(), &listed.lock().unwrap());
+            let body = docker_api(head.target(), &listed.lock());
             wire.answer(
                 200,
                 "Api-Version: 1.47\r\nContent-Type: application/json\r\n",
@@ -312,7 +313,7 @@ impl Traefik {
                 "Endpoint": {"VirtualIPs": [{"NetworkID": "net", "Addr": "127.0.0.9/8"}]},
             })
         });
-        *self.services.lock().unwrap() = json!(Vec::from_iter(listed)).to_string();
+        *self.services.lock() = json!(Vec::from_iter(listed)).to_string();
         let deadline = Instant::now() + Duration::from_secs(120);
         let has_round = |is_tls| {
             let request = Request { client: 1, is_tls, method: "GET", path: "/", headers: "" };

@@ -8,13 +8,14 @@ use super::wire::{self, Checksum, Offer, Piece, Plan, next};
 use crate::context::Context;
 use crate::error::{Result, VolumeError};
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use shoal_engine::btrfs::Store;
 use shoal_model::error::chain;
 use shoal_model::rpc::Method;
 use shoal_model::{NodeId, VolumeId};
 use shoal_transport::RpcStream;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::process::ChildStdout;
 use tokio::sync::watch;
@@ -223,7 +224,7 @@ impl Track {
     /// When this many bytes may be sent. `None`: there is no limit.
     fn take_turn(&self, bytes: usize) -> Option<Instant> {
         let rate = self.ctx.order.borrow().volume.policy.copies.as_ref()?.bytes_per_second_max?;
-        let mut until = self.used_until.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut until = self.used_until.lock();
         let cost = Duration::from_nanos(bytes as u64 * 1_000_000_000 / rate.max(1));
         *until = (*until).max(Instant::now() - BURST) + cost;
         Some(*until)

@@ -4,11 +4,12 @@ use super::lane::{Pin, Snapshots, Track};
 use super::wire;
 use crate::context::Context;
 use crate::error::{Result, VolumeError, blocking};
+use parking_lot::Mutex;
 use shoal_engine::btrfs::Store;
 use shoal_model::NodeId;
 use shoal_model::error::chain;
 use shoal_model::volume::policy::COPIES_MAX;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -11,6 +11,7 @@ use super::standby::unpack;
 use super::wire::{self, Checksum, Offer, Piece, Plan, next};
 use crate::context::{Context, REASON_CHARS_MAX};
 use crate::error::{Result, VolumeError, blocking};
+use parking_lot::Mutex;
 use shoal_atomic_file::Durability;
 use shoal_engine::StagedVolume;
 use shoal_engine::btrfs::{self, Store};
@@ -21,7 +22,7 @@ use shoal_transport::RpcStream;
 use shoal_tree::mirror::Pass;
 use std::fs;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The file in a staged volume's home that names its whole snapshot. After a power cut, btrfs may call a snapshot
@@ -129,7 +130,7 @@ impl Outgoing {
         let home = self.home.clone();
         let turn = Arc::clone(&self.turn);
         blocking(move || {
-            let _turn = turn.lock().unwrap_or_else(PoisonError::into_inner);
+            let _turn = turn.lock();
             work(&Store::open(&home)?.outgoing())
         })
         .await

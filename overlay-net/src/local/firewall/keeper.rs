@@ -7,9 +7,10 @@ use crate::InstanceTag;
 use crate::local::plan::HostPolicy;
 use crate::nft::{self, Batch, FAMILY_INET, Model, NftError, Session, listing};
 use crate::plan::LinkNames;
+use parking_lot::{Mutex, MutexGuard};
 use shoal_model::error::chain;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Interfaces appear, and elements of sets expire, without a new generation of the rule set.
@@ -206,6 +207,6 @@ impl FirewallKeeper {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.state.lock()
     }
 }

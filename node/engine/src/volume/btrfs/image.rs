@@ -7,12 +7,12 @@ use super::{programs, subvolume};
 use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::mount::MsFlags;
+use parking_lot::Mutex;
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 pub(super) const LOOP_CONTROL: &str = "/dev/loop-control";
@@ -111,7 +111,7 @@ pub(super) fn mount(image: &Path, top: &Path) -> io::Result<()> {
     if subvolume::is_subvolume(top) {
         return Ok(());
     }
-    let _turn = MOUNTING.lock().unwrap_or_else(PoisonError::into_inner);
+    let _turn = MOUNTING.lock();
     if subvolume::is_subvolume(top) {
         return Ok(());
     }
