@@ -2,6 +2,7 @@
 
 use crate::files::IdentityFiles;
 use crate::identity::{Identity, IdentityHandle};
+use shoal_backoff::Backoff;
 use shoal_model::Timestamp;
 use std::future::Future;
 use std::sync::Arc;
@@ -118,7 +119,7 @@ where
     Fut: Future<Output = Result<Identity, E>>,
     E: std::error::Error + 'static,
 {
-    let mut delay = RETRY_DELAY_MIN;
+    let mut backoff = Backoff::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
     while let Some(old) = context.identity.current() {
         match renew(old).await {
             Ok(new) => {
@@ -137,7 +138,6 @@ where
                 warn!(err = &err as &dyn std::error::Error, "failed to renew the certificate");
             }
         }
-        tokio::time::sleep(delay).await;
-        delay = (delay * 2).min(RETRY_DELAY_MAX);
+        tokio::time::sleep(backoff.next_pause()).await;
     }
 }

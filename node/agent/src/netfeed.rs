@@ -10,6 +10,7 @@ use crate::presence::{SessionState, leaders};
 use crate::saved_network::SavedNetwork;
 use crate::session::until;
 use futures_util::future::BoxFuture;
+use shoal_backoff::Backoff;
 use shoal_model::Version;
 use shoal_model::ingress::{ProxyReport, REPORT_PERIOD};
 use shoal_model::netstate::{NetFeedMessage, NetFeedRequest, NetState, NetUpdate};
@@ -149,11 +150,10 @@ impl FeedLoop {
         if let Err(err) = self.network.sink.route(Arc::clone(&state)).await {
             warn!(err = %err, "failed to stop the proxy");
         }
-        let mut wait = RETRY_MIN;
+        let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
         while let Err(err) = self.network.sink.apply(Arc::clone(&state)).await {
             warn!(err = %err, "failed to tear down the networks; retrying");
-            tokio::time::sleep(wait).await;
-            wait = (wait * 2).min(RETRY_MAX);
+            tokio::time::sleep(backoff.next_pause()).await;
         }
     }
 }
@@ -335,10 +335,9 @@ impl OpenFeed<'_> {
                 self.undrained = Some(version);
             }
             Err(err) => {
-                let factor = 1u32.checked_shl(self.failures).unwrap_or(u32::MAX);
-                let wait = RETRY_MIN.saturating_mul(factor).min(RETRY_MAX);
                 warn!(err = %err, "failed to apply the network state; retrying");
                 self.failures = self.failures.saturating_add(1);
+                let wait = Backoff::new(RETRY_MIN, RETRY_MAX).pause_after(self.failures);
                 self.waiting = true;
                 self.retry_at = Some(Instant::now() + wait);
             }

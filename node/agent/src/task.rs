@@ -10,6 +10,7 @@ use crate::runtime::{
     ContainerChange, ContainerPhase, Exit, Found, Health, Running, RuntimeError, TaskRuntime,
 };
 use crate::step::{self, Action, Phase, Situation, Wanted};
+use shoal_backoff::Backoff;
 use shoal_model::cluster::Redacted;
 use shoal_model::secret::TaskFiles;
 use shoal_model::spec::{OnPartition, RestartCondition};
@@ -22,11 +23,8 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-/// Wait after a failure of the runtime that may pass; doubles up to [`RETRY_DELAY_MAX`].
-const RETRY_DELAY_MIN: Duration = Duration::from_millis(200);
-
-/// The longest wait after a failure of the runtime.
-const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
+/// The pauses after failures of the runtime that may pass.
+const RUNTIME_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(10));
 
 /// How often a task asks for a volume that is withheld.
 const WITHHELD_PERIOD: Duration = Duration::from_millis(250);
@@ -761,8 +759,7 @@ impl Driver {
             | RuntimeError::Unavailable { .. } => {
                 (self.status.err, self.unready) = (reason, None);
                 self.publish();
-                let factor = 1u32.checked_shl(self.failures - 1).unwrap_or(u32::MAX);
-                let delay = RETRY_DELAY_MIN.saturating_mul(factor).min(RETRY_DELAY_MAX);
+                let delay = RUNTIME_BACKOFF.pause_after(self.failures);
                 // A new assignment may make the step needless.
                 self.pause(Instant::now() + delay).await;
             }

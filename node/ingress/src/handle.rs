@@ -8,6 +8,7 @@ use crate::orphans::{self, Orphan};
 use crate::proxies::ANSWER_TIMEOUT;
 use crate::{log_file, ports};
 use futures_util::future::BoxFuture;
+use shoal_backoff::Backoff;
 use shoal_model::codec;
 use shoal_model::ingress::{IngressState, ProxyCounters};
 use std::fs::{self, Permissions};
@@ -27,9 +28,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 const QUEUE_MAX: usize = 16;
 /// The keeper may have to wait for a hung proxy first.
 const CALL_TIMEOUT: Duration = ANSWER_TIMEOUT.saturating_mul(2);
-/// The pause before a state that failed is sent again, at first and at most.
-const RETRY_MIN: Duration = Duration::from_millis(50);
-const RETRY_MAX: Duration = Duration::from_secs(5);
+/// The pause before a state that failed is sent again.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
 
 const BUSY_PERIOD: Duration = Duration::from_millis(20);
 
@@ -83,7 +83,7 @@ impl ProxyHandle {
         let (calls, queue) = mpsc::channel(QUEUE_MAX);
         let (report, problem) = watch::channel(None);
         let link =
-            Link { options, keeper: None, wanted: None, report, retry_at: None, pause: RETRY_MIN };
+            Link { options, keeper: None, wanted: None, report, retry_at: None, failures: 0 };
         shoal_spawn::spawn(link.run(queue));
         Self { calls, problem }
     }
@@ -138,7 +138,8 @@ struct Link {
     wanted: Option<Arc<IngressState>>,
     report: watch::Sender<Option<ProxyError>>,
     retry_at: Option<Instant>,
-    pause: Duration,
+    /// How many attempts have failed in a row.
+    failures: u32,
 }
 
 impl Link {
@@ -167,7 +168,7 @@ impl Link {
 
     fn disconnect(&mut self) {
         self.keeper = None;
-        self.retry_at = Some(Instant::now() + self.pause);
+        self.retry_at = Some(Instant::now() + BACKOFF.pause_after(self.failures));
     }
 
     async fn reconcile(&mut self) -> Result<(), ProxyError> {
@@ -177,8 +178,9 @@ impl Link {
             None => Ok(()),
         };
         let problem = result.clone().err();
-        self.retry_at = problem.is_some().then(|| Instant::now() + self.pause);
-        self.pause = if problem.is_some() { RETRY_MAX.min(self.pause * 2) } else { RETRY_MIN };
+        self.failures = if problem.is_some() { self.failures.saturating_add(1) } else { 0 };
+        self.retry_at =
+            problem.is_some().then(|| Instant::now() + BACKOFF.pause_after(self.failures));
         if self.report.send_replace(problem.clone()) != problem {
             match problem {
                 Some(err) => tracing::error!(%err, "the proxy has a problem"),

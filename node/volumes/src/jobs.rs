@@ -3,6 +3,7 @@
 use crate::context::Context;
 use crate::error::{Result, VolumeError};
 use futures_util::future::BoxFuture;
+use shoal_backoff::Backoff;
 use shoal_engine::StagedVolume;
 use shoal_model::OperationId;
 use shoal_model::error::chain;
@@ -13,21 +14,28 @@ const RETRY_MIN: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(2);
 
 /// The waits between the attempts of one job.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Retries {
-    last: Option<(Duration, String)>,
+    backoff: Backoff,
+    /// The message of the last failure.
+    last_text: String,
+}
+
+impl Default for Retries {
+    fn default() -> Self {
+        Self { backoff: Backoff::new(RETRY_MIN, RETRY_MAX), last_text: String::new() }
+    }
 }
 
 impl Retries {
-    /// Logs `err` unless the last attempt had the same, and waits longer than the last time.
+    /// Logs `err` unless the last attempt had the same, and waits before the next one.
     pub(crate) async fn after(&mut self, volume: &str, err: &VolumeError) {
-        let (wait, last_text) = self.last.take().unwrap_or_default();
-        let (wait, text) = ((wait * 2).clamp(RETRY_MIN, RETRY_MAX), chain(err));
-        if text != last_text {
+        let text = chain(err);
+        if text != self.last_text {
             tracing::info!(volume, quote = text, "work on a volume has to wait");
         }
-        self.last = Some((wait, text));
-        tokio::time::sleep(wait).await;
+        self.last_text = text;
+        tokio::time::sleep(self.backoff.next_pause()).await;
     }
 }
 

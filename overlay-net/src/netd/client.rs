@@ -4,6 +4,7 @@ use super::protocol::{
     self, Frame, FrameError, Hello, NetdReply, NetdRequest, PROTOCOL_VERSION, Refusal, Welcome,
 };
 use super::{READY_LINE, SOCKET};
+use shoal_backoff::Backoff;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -175,7 +176,7 @@ enum Ended {
 
 impl Keeper {
     async fn run(mut self, mut connection: UnixStream) {
-        let mut pause = RETRY_MIN;
+        let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
         loop {
             let since = Instant::now();
             match self.serve(connection).await {
@@ -183,7 +184,7 @@ impl Keeper {
                 Ended::Lost => tracing::warn!("netd exited; restarting it"),
             }
             if since.elapsed() > RETRY_MAX {
-                pause = RETRY_MIN;
+                backoff.reset();
             }
             connection = loop {
                 match connect_or_spawn(&self.options).await {
@@ -193,8 +194,7 @@ impl Keeper {
                         tracing::error!(err, "failed to restart netd");
                     }
                 }
-                sleep(pause).await;
-                pause = (pause * 2).min(RETRY_MAX);
+                sleep(backoff.next_pause()).await;
                 if self.queue.is_closed() {
                     return;
                 }

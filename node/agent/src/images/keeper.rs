@@ -3,6 +3,7 @@
 use super::link::{Link, blocking, stopping, unavailable};
 use super::policy::{Idle, SpreadOptions, victim};
 use parking_lot::Mutex;
+use shoal_backoff::Backoff;
 use shoal_engine::EngineHandle;
 use shoal_image::Removal;
 use shoal_model::digest::Digest;
@@ -42,7 +43,7 @@ impl Keeper {
 
     /// Keeps a stream to the current leader, and passes its orders on. Never returns.
     pub(super) async fn announce(&self, link: &Link, orders: &watch::Sender<ImageDirectives>) {
-        let mut pause = SEARCH_PAUSE_FIRST;
+        let mut backoff = Backoff::new(SEARCH_PAUSE_FIRST, SEARCH_PAUSE_MAX);
         loop {
             let managers = (link.managers)();
             for manager in &managers {
@@ -51,14 +52,13 @@ impl Keeper {
                     tracing::trace!(addr = %manager.addr, %err, "a manager takes no list of images");
                 }
                 if began.has_changed().unwrap_or(false) {
-                    pause = SEARCH_PAUSE_FIRST;
+                    backoff.reset();
                     break;
                 }
             }
+            // Nothing has failed while no manager is known.
+            let pause = if managers.is_empty() { SEARCH_PAUSE_FIRST } else { backoff.next_pause() };
             sleep(pause).await;
-            if !managers.is_empty() {
-                pause = SEARCH_PAUSE_MAX.min(pause * 2);
-            }
         }
     }
 

@@ -10,6 +10,7 @@ use futures_util::FutureExt as _;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
+use shoal_backoff::Backoff;
 use shoal_engine::EngineHandle;
 use shoal_image::RegistryAuth;
 use shoal_image::share::{Intake, Inventory, Naming, Outline, TakeError, Upstream};
@@ -138,10 +139,9 @@ impl Transfer {
     }
 
     async fn keep_asking(&self) -> Failure {
-        let mut pause = ASKING_PAUSE_FIRST;
+        let mut backoff = Backoff::new(ASKING_PAUSE_FIRST, ASKING_PAUSE_MAX);
         loop {
-            sleep(pause).await;
-            pause = ASKING_PAUSE_MAX.min(pause * 2);
+            sleep(backoff.next_pause()).await;
             if let Err(failure) = self.ask_leader().await {
                 return failure;
             }

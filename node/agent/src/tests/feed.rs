@@ -270,8 +270,8 @@ async fn a_failure_is_retried_and_nothing_is_acknowledged_before() {
     send(&mut feed, COMPLETE, 5, vec![network(1)]).await;
     assert_eq!(applied(&mut feed).await, 5);
     let took = begun.elapsed();
-    let expected = Duration::from_millis(100 + 200 + 400);
-    assert!(took >= expected && took < expected * 2, "{took:?}");
+    let longest = Duration::from_millis(100 + 200 + 400);
+    assert!(took >= longest / 2 && took < longest * 2, "{took:?}");
 
     // A newer state is tried at once: it may contain the missing piece.
     *scene.sink.failures.lock() = 1;

@@ -10,6 +10,7 @@ use crate::options::NodeOptions;
 use futures_util::future::BoxFuture;
 use shoal_agent::AgentHandle;
 use shoal_api::{InitOptions, JoinOptions, LocalNode};
+use shoal_backoff::Backoff;
 use shoal_manager::ManagerHandle;
 use shoal_manager::manager::{RecoveryError, read_backup, write_backup};
 use shoal_model::NodeId;
@@ -79,7 +80,7 @@ impl Lifecycle {
     pub fn resume(&self) -> BoxFuture<'static, ()> {
         let this = self.clone();
         Box::pin(async move {
-            let mut retry = RETURN_RETRY_MIN;
+            let mut backoff = Backoff::new(RETURN_RETRY_MIN, RETURN_RETRY_MAX);
             loop {
                 let node = this.node.clone();
                 let attempt =
@@ -89,8 +90,7 @@ impl Lifecycle {
                 if outcome != Ok(ControlFlow::Continue(())) {
                     return;
                 }
-                tokio::time::sleep(retry).await;
-                retry = (retry * 2).min(RETURN_RETRY_MAX);
+                tokio::time::sleep(backoff.next_pause()).await;
             }
         })
     }

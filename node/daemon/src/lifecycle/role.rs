@@ -4,6 +4,7 @@ use super::autolock;
 use super::context::Context;
 use super::state::{Member, Role};
 use crate::machine::Ports;
+use shoal_backoff::Backoff;
 use shoal_manager::manager::ManagerError;
 use shoal_manager::raft::Timing;
 use shoal_manager::{Manager, ManagerHandle, ManagerOptions, Start};
@@ -21,7 +22,8 @@ const MANAGER_RETRY_MAX: Duration = Duration::from_secs(10);
 
 pub(super) async fn follow_certificate(node: Arc<Context>, member: Arc<Member>) {
     let mut changes = member.ports.identity().subscribe();
-    let mut retry = MANAGER_RETRY_MIN;
+    let backoff = Backoff::new(MANAGER_RETRY_MIN, MANAGER_RETRY_MAX);
+    let mut retries = 0;
     loop {
         let _turn = node.role_turn.lock().await;
         changes.mark_unchanged();
@@ -41,14 +43,12 @@ pub(super) async fn follow_certificate(node: Arc<Context>, member: Arc<Member>) 
         }
         let manager = node.state.manager();
         if manager.is_some() {
-            retry = MANAGER_RETRY_MIN;
+            retries = 0;
         }
         let failed = role == NodeRole::Manager && manager.is_none();
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(retry), if failed => {
-                retry = (retry * 2).min(MANAGER_RETRY_MAX);
-            }
+            () = tokio::time::sleep(backoff.pause_after(retries + 1)), if failed => retries += 1,
             () = node.role_turn_wanted.notified() => {}
             () = autolock::follow(&node, manager.as_ref()) => {}
             reason = has_no_room(manager.as_ref()) => {

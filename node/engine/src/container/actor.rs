@@ -6,7 +6,7 @@ use super::exec_table::Execs;
 use super::health::{self, GetProbeSite, ProbeDone, ProbeSite};
 use super::kept_exec::ExecDir;
 use super::record::{ContainerDir, ContainerRecord, Phase, StateRecord};
-use super::restart::{self, Backoff};
+use super::restart::{self, RestartDelay};
 use super::start::{self, Ended, Started};
 use super::state::{Run, State, StopRequest};
 use super::streams::PendingAttach;
@@ -48,7 +48,7 @@ pub(crate) struct ContainerActor {
     health: Option<Health>,
     pub(super) execs: Execs,
     pub(super) attachers: Vec<PendingAttach>,
-    pub(super) backoff: Backoff,
+    pub(super) backoff: RestartDelay,
     lease: Option<ImageLease>,
     exits: u64,
     runs: u64,
@@ -105,7 +105,7 @@ impl ContainerActor {
             health,
             execs,
             attachers: Vec::new(),
-            backoff: Backoff::default(),
+            backoff: RestartDelay::default(),
             lease,
             exits: 0,
             runs: u64::from(is_running),

@@ -13,9 +13,9 @@ const RUN_RESETS_BACKOFF: Duration = Duration::from_secs(10);
 
 /// The pauses of one container.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Backoff(Option<Duration>);
+pub(crate) struct RestartDelay(Option<Duration>);
 
-impl Backoff {
+impl RestartDelay {
     /// The pause after a run of that length.
     pub(crate) fn after(&mut self, run: Duration) -> Duration {
         let pause = match self.0 {
@@ -55,7 +55,7 @@ mod tests {
 
     #[test]
     fn pauses_double_to_a_minute_and_a_long_run_resets_them() {
-        let mut backoff = Backoff::default();
+        let mut backoff = RestartDelay::default();
         let short = Duration::from_secs(1);
         let pauses: Vec<_> = (0..12).map(|_| backoff.after(short).as_millis()).collect();
         assert_eq!(pauses[..4], [100, 200, 400, 800]);

@@ -12,6 +12,7 @@ use super::subject::Subject;
 use crate::config::LogConfig;
 use crate::disk::{self, Durability};
 use crate::error::{Result, chain};
+use shoal_backoff::Backoff;
 use shoal_model::ContainerId;
 use shoal_runtime::logs::{Cursor, LogEntry, Position};
 use shoal_spawn::spawn_blocking;
@@ -118,7 +119,10 @@ impl Queue {
             return Ok(());
         };
         *retry_pause = collector.retry_pause;
-        let (mut cursor, mut link, mut pieces, mut poll) = (None, None, [0; 2], POLL_MIN);
+        let mut cursor = None;
+        let mut link = None;
+        let mut pieces = [0; 2];
+        let mut polling = Backoff::new(POLL_MIN, POLL_MAX).without_jitter();
         // While the collector is away, a retry costs no reading.
         if *failing {
             link = Some(connect(&collector).await?);
@@ -133,8 +137,7 @@ impl Queue {
                 return Ok(());
             }
             if entries.is_empty() {
-                sleep(poll).await;
-                poll = POLL_MAX.min(poll * 2);
+                sleep(polling.next_pause()).await;
                 continue;
             }
             self.close(link.take_if(|(_, since)| since.elapsed() > collector.connection_age_max))
@@ -147,7 +150,8 @@ impl Queue {
                 entries.iter().map(|one| Message::new(one, &mut pieces)).collect();
             let (frames, ack) = collector.format.encode(&subject, &messages)?;
             timeout(collector.timeout, open.send(&frames, ack.as_deref())).await??;
-            (poll, *failing) = (POLL_MIN, false);
+            polling.reset();
+            *failing = false;
         }
     }
 

@@ -4,6 +4,7 @@ use super::attacher::Attacher;
 use crate::disk::{self, Durability, blocking};
 use crate::error::Result;
 use serde::{Deserialize, Serialize};
+use shoal_backoff::Backoff;
 use shoal_model::ContainerId;
 use shoal_model::rpc::ErrorCode;
 use std::collections::BTreeSet;
@@ -103,7 +104,7 @@ impl Returns {
 
     /// Gives back for ever.
     pub(crate) async fn run(self: Arc<Self>, attacher: Arc<dyn Attacher>) {
-        let mut pause = PAUSE_MIN;
+        let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         loop {
             let waiting: Vec<ContainerId> = {
                 let pending = self.pending.lock().await;
@@ -118,10 +119,9 @@ impl Returns {
                 failed |= !self.give_back(&*attacher, container).await;
             }
             if failed {
-                tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(PAUSE_MAX);
+                tokio::time::sleep(backoff.next_pause()).await;
             } else {
-                pause = PAUSE_MIN;
+                backoff.reset();
             }
         }
     }

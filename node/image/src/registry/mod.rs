@@ -19,6 +19,7 @@ use hyper::body::Incoming;
 use hyper::http::uri::Scheme;
 use hyper::{Method, Response, StatusCode, header};
 use session::Session;
+use shoal_backoff::Backoff;
 use shoal_http::{Certificates, Client, Payload, RequestError, Trust, Url, parse_url};
 use shoal_model::digest::DOCUMENT_BYTES_MAX;
 use shoal_model::digest::Digest;
@@ -32,8 +33,8 @@ use tokio::sync::mpsc;
 
 /// How often a broken transfer is taken up again, or a busy registry asked again.
 pub const RETRIES_MAX: u32 = 5;
-const RETRY_DELAY_FIRST_MS: u64 = 200;
-const RETRY_DELAY_MAX_MS: u64 = 5_000;
+const BACKOFF: Backoff =
+    Backoff::new(Duration::from_millis(200), Duration::from_secs(5)).without_jitter();
 /// The longest `Retry-After` that is honoured.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 /// After this many bytes of progress, a transfer's count of retries starts again.
@@ -586,8 +587,7 @@ fn announced_digest(response: &Response<Incoming>) -> Option<Digest> {
 
 /// The time before the next attempt: growing, and at least what the registry has asked for.
 fn pause(attempt: u32, cause: Option<&RequestError>) -> Duration {
-    let factor = 1_u64 << attempt.saturating_sub(1).min(10);
-    let own = Duration::from_millis((RETRY_DELAY_FIRST_MS * factor).min(RETRY_DELAY_MAX_MS));
+    let own = BACKOFF.pause_after(attempt);
     match cause {
         Some(RequestError::Status { retry_after: Some(asked), .. }) => {
             own.max(RETRY_AFTER_MAX.min(*asked))

@@ -9,6 +9,7 @@ use crate::context::Context;
 use crate::error::{Result, VolumeError};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use shoal_backoff::Backoff;
 use shoal_engine::btrfs::Store;
 use shoal_model::error::chain;
 use shoal_model::rpc::Method;
@@ -21,7 +22,7 @@ use tokio::process::ChildStdout;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-const RETRY_PAUSE_MIN: Duration = Duration::from_millis(100);
+const RETRY_PAUSE_MIN: Duration = Duration::from_millis(200);
 /// The longest pause after a standby could not be reached.
 const CONNECT_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// The longest pause after a transfer has failed, which may have cost much.
@@ -85,7 +86,8 @@ struct Planned {
 
 impl Lane {
     pub(super) async fn run(mut self) {
-        let mut pause = RETRY_PAUSE_MIN;
+        let mut connecting = Backoff::new(RETRY_PAUSE_MIN, CONNECT_PAUSE_MAX);
+        let mut transferring = Backoff::new(RETRY_PAUSE_MIN, TRANSFER_PAUSE_MAX);
         loop {
             let opened = join_all(self.tracks.iter().map(|track| track.open(self.standby))).await;
             let is_reached = opened.iter().any(Result::is_ok);
@@ -95,7 +97,8 @@ impl Lane {
             }
             if sent.iter().all(Result::is_ok) {
                 self.tracks.iter_mut().for_each(|track| track.pins.truncate(1));
-                pause = RETRY_PAUSE_MIN;
+                connecting.reset();
+                transferring.reset();
                 if self.rounds.changed().await.is_err() {
                     return;
                 }
@@ -107,8 +110,12 @@ impl Lane {
                     track.pins.truncate(usize::from(sent.is_ok()));
                 }
             }
-            pause =
-                (pause * 2).min(if is_reached { TRANSFER_PAUSE_MAX } else { CONNECT_PAUSE_MAX });
+            let pause = if is_reached {
+                transferring.next_pause()
+            } else {
+                transferring.reset();
+                connecting.next_pause()
+            };
             tokio::time::sleep(pause).await;
         }
     }

@@ -14,6 +14,7 @@ use futures_util::stream::BoxStream;
 use jail::{Bind, CHILD_LOG, Ended, Jail};
 pub(crate) use said::Snapshot;
 use said::{Summary, Trouble, gist};
+use shoal_backoff::Backoff;
 use shoal_model::volume::Programs;
 use shoal_model::volume::credentials::{Credentials, PASSWORD, SSH_KNOWN_HOSTS};
 use shoal_model::volume::place::Place;
@@ -356,16 +357,16 @@ impl Restic {
 
     /// Runs a call that takes a lock. It removes stale locks, and waits for the others.
     async fn run_locking(&self, call: &Call<'_>, wait_max: Duration) -> Result<(Ended, Vec<u8>)> {
-        let (began, mut pause) = (Instant::now(), LOCK_PAUSE_FIRST);
+        let began = Instant::now();
+        let mut backoff = Backoff::new(LOCK_PAUSE_FIRST, LOCK_PAUSE_MAX);
         loop {
             let (ended, output) = self.run(call).await?;
             if Trouble::of(&ended) != Trouble::Locked || began.elapsed() >= wait_max {
                 return Ok((ended, output));
             }
             self.check("unlock", &self.run(&Call::writing(&["unlock"])).await?.0)?;
-            // Two nodes that have locked each other out must not come back at the same time.
-            sleep(pause.mul_f64(0.5 + rand::random::<f64>())).await;
-            pause = LOCK_PAUSE_MAX.min(pause * 2);
+            // The jitter keeps two nodes that have locked each other out from coming back at the same time.
+            sleep(backoff.next_pause()).await;
         }
     }
 
