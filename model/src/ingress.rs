@@ -18,6 +18,9 @@ pub const REPORT_PERIOD: std::time::Duration = std::time::Duration::from_secs(2)
 /// The TCP ports of a proxy, for HTTP and for HTTPS.
 pub const PROXY_PORTS: [u16; 2] = [80, 443];
 
+/// The proxy runs as this user and group, `nobody`. The packet filter lets only this user reach the ports of routes.
+pub const PROXY_USER_ID: u32 = 65_534;
+
 /// Upper bounds of the buckets of [`RouteCounters::durations`]. One more bucket holds the rest.
 pub const DURATION_BOUNDS_MS: [u64; 11] =
     [5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000];

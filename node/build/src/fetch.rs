@@ -9,10 +9,10 @@ use crate::error::{Result, blocking, failed, invalid};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures_util::TryStreamExt as _;
-use nix::sys::resource::{Resource, setrlimit};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use shoal_engine::EngineHandle;
+use shoal_engine::sandbox::{Resource, Sandbox};
 use shoal_http::{Download, mask_credentials};
 use shoal_image::{Algorithm, Digest, Hasher};
 use shoal_spawn::AbortOnDropHandle;
@@ -249,8 +249,7 @@ async fn git(
             .env("HOME", "/dev/null")
             .env_remove("GIT_ASKPASS");
     }
-    // SAFETY: the closure only makes system calls.
-    unsafe { command.pre_exec(confine) };
+    sandbox().confine(command.as_std_mut());
     // The child is killed when the thread that started it ends, and only the threads of tasks last as long as the daemon.
     let started = shoal_spawn::spawn(async move { command.spawn() }).await;
     let mut child = started
@@ -265,12 +264,13 @@ async fn git(
     }
 }
 
-/// Bounds the calling process, and ends it with the daemon even if it has joined its [`Group`] too late.
-fn confine() -> io::Result<()> {
-    setrlimit(Resource::RLIMIT_DATA, GIT_MEMORY_BYTES_MAX, GIT_MEMORY_BYTES_MAX)?;
-    setrlimit(Resource::RLIMIT_FSIZE, LAYER_FILE_BYTES_MAX, LAYER_FILE_BYTES_MAX)?;
-    setrlimit(Resource::RLIMIT_CORE, 0, 0)?;
-    Ok(nix::sys::prctl::set_pdeathsig(Signal::SIGKILL)?)
+/// Bounds git, and ends it with the daemon even if it has joined its [`Group`] too late.
+fn sandbox() -> Sandbox {
+    Sandbox::new()
+        .limit(Resource::RLIMIT_DATA, GIT_MEMORY_BYTES_MAX)
+        .limit(Resource::RLIMIT_FSIZE, LAYER_FILE_BYTES_MAX)
+        .limit(Resource::RLIMIT_CORE, 0)
+        .ends_with_parent()
 }
 
 /// Reads a pipe to its end, and returns the first bytes.

@@ -1,17 +1,14 @@
 //! Takes from the proxy all that it does not need to move bytes between TCP sockets.
 
-use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, fcntl};
-use nix::sys::prctl;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use nix::unistd::{Gid, Uid, chdir, chroot, setgroups, setresgid, setresuid};
-use shoal_runtime::seccomp::{Condition, allow_only, refuse};
+use shoal_model::ingress::PROXY_USER_ID;
+use shoal_runtime::sandbox::Sandbox;
+use shoal_runtime::seccomp::{Condition, Filter};
 use std::io;
 use std::net::TcpListener;
 use std::os::fd::{FromRawFd as _, RawFd};
 
-/// `nobody`, as user and as group.
-const NOBODY: u32 = 65_534;
 /// The bits of a socket's type that are not flags.
 const SOCKET_TYPE_MASK: u32 = 0xf;
 /// The kernel keeps eight bytes for each number up to the highest descriptor in use.
@@ -61,42 +58,18 @@ pub(crate) fn confine(listeners: [RawFd; 2]) -> io::Result<()> {
     if let Err(err) = std::fs::write("/proc/self/oom_score_adj", "0") {
         tracing::debug!(%err, "failed to reset the OOM score");
     }
-    chroot(".")?;
-    chdir("/")?;
-    empty_bounding_set()?;
-    let (user, group) = (Uid::from_raw(NOBODY), Gid::from_raw(NOBODY));
-    setgroups(&[])?;
-    setresgid(group, group, group)?;
-    // With the last id of root, the kernel takes all capabilities.
-    setresuid(user, user, user)?;
-    if setresuid(Uid::from_raw(0), user, user).is_ok() {
-        return Err(io::Error::other("the process has kept its capabilities"));
-    }
-    // Other processes of `nobody` must not read the keys from its memory.
-    prctl::set_dumpable(false)?;
-    prctl::set_no_new_privs()?;
+    let mut sandbox =
+        Sandbox::new().root_in_working_directory().capabilities(&[]).user(PROXY_USER_ID);
     for shared in listeners.into_iter().chain([libc::STDOUT_FILENO, libc::STDERR_FILENO]) {
-        protect(shared)?;
+        sandbox = sandbox.filter(protect(shared)?);
     }
-    filter()
-}
-
-fn empty_bounding_set() -> io::Result<()> {
-    for capability in 0..libc::c_ulong::from(u64::BITS) {
-        // SAFETY: this prctl takes an integer and touches no memory.
-        match Errno::result(unsafe { libc::prctl(libc::PR_CAPBSET_DROP, capability, 0, 0, 0) }) {
-            // The kernel has no capability of this number.
-            Ok(_) | Err(Errno::EINVAL) => {}
-            Err(errno) => return Err(errno.into()),
-        }
-    }
-    Ok(())
+    sandbox.filter(filter()?).enter()
 }
 
 /// The next proxy gets the same open file, so this one must not change it, or copy it to another number.
-fn protect(shared: RawFd) -> io::Result<()> {
+fn protect(shared: RawFd) -> io::Result<Filter> {
     let on_it = [is(0, shared)];
-    refuse(&[
+    Filter::refusing(&[
         ("setsockopt", &on_it),
         ("shutdown", &on_it),
         ("ioctl", &on_it),
@@ -109,10 +82,10 @@ fn protect(shared: RawFd) -> io::Result<()> {
     ])
 }
 
-fn filter() -> io::Result<()> {
+fn filter() -> io::Result<Filter> {
     let stream = |family| [is(0, family), bits(1, SOCKET_TYPE_MASK, libc::SOCK_STREAM), is(2, 0)];
     let is_not_code = [bits(2, libc::PROT_EXEC.cast_unsigned(), 0)];
-    allow_only(
+    Filter::allowing(
         &ALWAYS.split_whitespace().collect::<Vec<_>>(),
         &[
             // A unix socket in the abstract namespace needs no path.
@@ -146,6 +119,7 @@ const fn is(argument: usize, value: i32) -> Condition {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use nix::errno::Errno;
     use std::io::ErrorKind::Unsupported;
     use std::net::{TcpStream, UdpSocket};
     use std::os::fd::AsRawFd as _;
@@ -157,8 +131,7 @@ mod tests {
         let server = TcpListener::bind("127.0.0.1:0").unwrap();
         let addr = server.local_addr().unwrap();
         let confined = std::thread::spawn(move || {
-            prctl::set_no_new_privs().unwrap();
-            filter().unwrap();
+            Sandbox::new().filter(filter().unwrap()).enter().unwrap();
             // SAFETY: a new anonymous mapping touches no memory that is in use.
             let code = unsafe {
                 let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
@@ -186,9 +159,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let confined = std::thread::spawn(move || {
             let (fd, addr) = (listener.as_raw_fd(), SockaddrIn::new(127, 0, 0, 1, 1));
-            prctl::set_no_new_privs().unwrap();
-            protect(fd).unwrap();
-            filter().unwrap();
+            Sandbox::new().filter(protect(fd).unwrap()).filter(filter().unwrap()).enter().unwrap();
             let attempts = [
                 socket::shutdown(fd, socket::Shutdown::Both),
                 socket::setsockopt(&listener, sockopt::RcvBuf, &1),

@@ -117,7 +117,7 @@ impl CapBits {
     }
 }
 
-fn bits(set: Option<&Capabilities>) -> u64 {
+pub(crate) fn bits(set: Option<&Capabilities>) -> u64 {
     let Some(set) = set else { return 0 };
     ALL.iter()
         .zip(0u32..)

@@ -12,6 +12,7 @@
 //! * `container` runs inside the shim and makes the container: namespaces, cgroups, mounts, credentials, seccomp, and
 //!   finally `exec`.
 //! * `proto` is the protocol between client and shim. `logs` has the writer and the reader of log files.
+//! * [`sandbox`] confines the node's own helper processes, which are no containers.
 //!
 //! # What it never does
 //!
@@ -41,6 +42,7 @@ mod id_map;
 pub mod logs;
 mod procfs;
 mod proto;
+pub mod sandbox;
 pub mod seccomp;
 mod shim;
 pub mod spec;

@@ -11,6 +11,7 @@ use crate::nft::{
     ChainHook, ChainKind, Expr, Family, Meta, Nat, REG0, Range, Rule, SetDefinition, Side, Value,
     Verdict,
 };
+use shoal_model::ingress::PROXY_USER_ID;
 use shoal_model::netstate::{NetEndpoint, NetRouted, NetService, NetState};
 use std::net::{IpAddr, SocketAddr};
 
@@ -27,9 +28,6 @@ const ROUTED_GATEWAYS: &str = "routed_gateways4";
 const ROUTED_PORTS: &str = "routed_ports4";
 /// Those of these tasks whose ports the leader does not name, because it is too old.
 const ROUTED_ANY_PORT: &str = "routed_any_port4";
-
-/// The user as whom `node/ingress` runs the proxy.
-const PROXY_USER: u32 = 65_534;
 
 fn named(set: &str, family: Family) -> String {
     format!("{set}{}", family.suffix())
@@ -107,7 +105,7 @@ fn add_output(is_ingress: bool, names: &LinkNames, chains: &mut Chains) {
     let published = Rule::default().destination_was_changed();
     let of_proxy = Rule::default()
         .with(Expr::meta(Meta::SocketUser, REG0))
-        .with(Expr::equals(REG0, &PROXY_USER.to_ne_bytes()));
+        .with(Expr::equals(REG0, &PROXY_USER_ID.to_ne_bytes()));
     let rest = Rule::default().count("unpublished").ends(Verdict::Drop);
     let accepted = [published.clone(), of_proxy.clone()].map(|rule| rule.ends(Verdict::Accept));
     chains.add("into_mesh", accepted.into_iter().chain([rest.clone()]).collect());

@@ -14,7 +14,7 @@ mod x86_64;
 
 pub(crate) use compile::{Program, compile, load};
 pub use docker::{ProfileError, read_profile};
-pub use own::{Condition, Filter, allow_only, refuse};
+pub use own::{Condition, Filter};
 
 use oci_spec::runtime::{
     Arch, Capability, LinuxSeccomp, LinuxSeccompAction, LinuxSeccompArg, LinuxSeccompArgBuilder,

@@ -15,46 +15,35 @@ pub struct Condition {
     pub value: u32,
 }
 
-/// Leaves this thread and its later children only the system calls in `always`, and those in `conditional` if all
-/// conditions of one entry hold. The others fail with `ENOSYS`, which makes libraries fall back.
-///
-/// # Errors
-/// When the kernel refuses the filter, as it does without `no_new_privs`.
-pub fn allow_only(always: &[&str], conditional: &[(&str, &[Condition])]) -> io::Result<()> {
-    Filter::new(always, conditional)?.load()
-}
-
-/// The filter of [`allow_only`], for a child that may not allocate between its fork and its program.
+/// A compiled filter for a [`Sandbox`](crate::sandbox::Sandbox). The calls that it refuses fail with `ENOSYS`, which makes
+/// libraries fall back.
 #[derive(Debug)]
 pub struct Filter(Program);
 
 impl Filter {
-    /// Compiles the filter.
+    /// Allows only the system calls in `always`, and those in `conditional` if all conditions of one entry hold.
     ///
     /// # Errors
     /// When it is too long.
-    pub fn new(always: &[&str], conditional: &[(&str, &[Condition])]) -> io::Result<Self> {
+    pub fn allowing(always: &[&str], conditional: &[(&str, &[Condition])]) -> io::Result<Self> {
         let always = always.iter().map(|name| (*name, &[] as &[Condition]));
         let calls: Vec<_> = always.chain(conditional.iter().copied()).collect();
         build(&calls, LinuxSeccompAction::ScmpActAllow, LinuxSeccompAction::ScmpActErrno)
     }
 
-    /// Binds this thread and its later children.
+    /// Refuses the system calls in `calls` if all conditions of one entry hold, whatever other filters allow. It must be
+    /// loaded before a filter of [`Self::allowing`], which leaves no way to add another.
     ///
     /// # Errors
-    /// As [`allow_only`].
-    pub fn load(&self) -> io::Result<()> {
+    /// When it is too long.
+    pub fn refusing(calls: &[(&str, &[Condition])]) -> io::Result<Self> {
+        build(calls, LinuxSeccompAction::ScmpActErrno, LinuxSeccompAction::ScmpActAllow)
+    }
+
+    /// Binds this thread and its later children. The kernel refuses that without `no_new_privs`.
+    pub(crate) fn load(&self) -> io::Result<()> {
         Ok(load(&self.0)?)
     }
-}
-
-/// Makes the system calls in `calls` fail with `ENOSYS` if all conditions of one entry hold, whatever other filters
-/// allow. It must come before [`allow_only`], which leaves no way to add a filter.
-///
-/// # Errors
-/// When the kernel refuses the filter, as it does without `no_new_privs`.
-pub fn refuse(calls: &[(&str, &[Condition])]) -> io::Result<()> {
-    build(calls, LinuxSeccompAction::ScmpActErrno, LinuxSeccompAction::ScmpActAllow)?.load()
 }
 
 fn build(

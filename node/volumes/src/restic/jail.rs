@@ -7,17 +7,13 @@
 //! This confines the paths that a repository names. restic keeps its capabilities, without which it could not read and
 //! restore `trusted.*` attributes.
 
-use nix::mount::{MntFlags, MsFlags, mount, umount2};
-use nix::sched::{CloneFlags, unshare};
 use nix::sys::signal::{Signal, killpg};
-use nix::sys::stat::{Mode, SFlag, makedev, mknod};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
-use nix::unistd::{Pid, chdir, pivot_root, sethostname};
+use nix::unistd::Pid;
+use shoal_engine::sandbox::{Bind, Root, Sandbox};
 use std::fs::{self, File};
-use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::io::{self, Read as _};
 use std::os::unix::process::CommandExt as _;
-use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
@@ -27,10 +23,24 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 /// What a program needs to start, to look names up and to check certificates.
-const SYSTEM: &str = "/usr /bin /lib /lib64 /nix/store /etc/ld.so.cache /etc/passwd /etc/group /etc/hosts \
-                      /etc/resolv.conf /etc/nsswitch.conf /etc/ssl /etc/pki /etc/ca-certificates";
-/// The new root is put together on top of this directory, which every machine has and no call needs.
-const SITE: &str = "/sys";
+const SYSTEM: &[&str] = &[
+    "/usr",
+    "/bin",
+    "/lib",
+    "/lib64",
+    "/nix/store",
+    "/etc/ld.so.cache",
+    "/etc/passwd",
+    "/etc/group",
+    "/etc/hosts",
+    "/etc/resolv.conf",
+    "/etc/nsswitch.conf",
+    "/etc/ssl",
+    "/etc/pki",
+    "/etc/ca-certificates",
+];
+/// The size of the program's `/tmp`.
+const SCRATCH_BYTES_MAX: u64 = 1 << 30;
 /// Where a child of the program may write its errors. restic drops those of an ssh that ends too quickly.
 pub(super) const CHILD_LOG: &str = "/tmp/child.log";
 /// The end of the standard error that is kept.
@@ -38,22 +48,9 @@ const SAID_BYTES_MAX: usize = 8 << 10;
 /// A program that reads and writes less than this is silent. Renewing a lock takes less.
 const ACTIVITY_BYTES_MIN: u64 = 128 << 10;
 const ACTIVITY_PERIOD: Duration = Duration::from_secs(5);
-const MS_NOSYMFOLLOW: MsFlags = MsFlags::from_bits_retain(libc::MS_NOSYMFOLLOW);
-const SEAL_WAIT_MAX: Duration = Duration::from_secs(30);
-const SEAL_PERIOD: Duration = Duration::from_millis(5);
 const NICENESS: i32 = 5;
 /// The lowest level of the class "best effort". The class "idle" would never finish beside a busy database.
 const IO_PRIORITY: libc::c_int = (2 << 13) | 7;
-
-/// A path of the host that the program sees.
-#[derive(Clone)]
-pub(super) struct Bind {
-    pub(super) from: PathBuf,
-    pub(super) to: &'static str,
-    pub(super) is_writable: bool,
-    /// Its symbolic links come from a task or a repository, and are not followed.
-    pub(super) is_hostile: bool,
-}
 
 /// A program with all that it sees. It has no `Debug`, because it holds credentials.
 #[derive(Clone)]
@@ -112,42 +109,13 @@ impl Jail {
 
     /// Moves this thread into the new root.
     fn enter(&self) -> io::Result<()> {
-        const NONE: Option<&str> = None;
-        unshare(CloneFlags::CLONE_FS | CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWUTS)?;
-        sethostname(&self.hostname)?;
-        mount(NONE, "/", NONE, MsFlags::MS_REC | MsFlags::MS_PRIVATE, NONE)?;
-        mount(Some("tmpfs"), SITE, Some("tmpfs"), MsFlags::MS_NOSUID, Some("mode=700"))?;
-        chdir(SITE)?;
-        let system = SYSTEM.split_whitespace().filter(|path| Path::new(path).exists());
-        let system =
-            system.map(|to| Bind { from: to.into(), to, is_writable: false, is_hostile: false });
-        for it in system.chain(self.binds.iter().cloned()) {
-            let context = |err: io::Error| {
-                io::Error::new(err.kind(), format!("`{}`: {err}", it.from.display()))
-            };
-            it.mount().map_err(context)?;
-        }
-        for (path, content) in &self.files {
-            let mut file =
-                File::options().write(true).create_new(true).mode(0o600).open(inside(path))?;
-            file.write_all(content.as_bytes())?;
-        }
-        ["dev", "tmp"].iter().try_for_each(fs::create_dir)?;
-        for (path, minor) in [("dev/null", 3), ("dev/urandom", 9)] {
-            mknod(path, SFlag::S_IFCHR, Mode::S_IRUSR | Mode::S_IWUSR, makedev(1, minor))?;
-        }
-        mount(
-            Some("tmpfs"),
-            "tmp",
-            Some("tmpfs"),
-            MsFlags::MS_NOSUID | MsFlags::MS_NODEV,
-            Some("size=1g"),
-        )?;
-        seal()?;
-        // A copy of the host's mounts would keep the file systems of containers busy.
-        pivot_root(".", ".")?;
-        umount2(".", MntFlags::MNT_DETACH)?;
-        chdir("/")?;
+        let mut root = Root::new();
+        root.bind_existing(SYSTEM)?;
+        self.binds.iter().try_for_each(|bind| root.bind(bind))?;
+        self.files.iter().try_for_each(|(path, content)| root.file(path, content.as_bytes()))?;
+        root.basic_devices();
+        root.scratch_directory("/tmp", SCRATCH_BYTES_MAX)?;
+        Sandbox::new().root(root).hostname(&self.hostname).enter()?;
         if self.gives_way {
             // SAFETY: both calls take integers and touch no memory. A failure only leaves the priority as it is.
             unsafe {
@@ -162,56 +130,9 @@ impl Jail {
         let mut command = Command::new(self.program);
         command.args(&self.args).env_clear().envs(self.variables.iter().cloned()).process_group(0);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let daemon = nix::unistd::getpid();
-        let tie = move || {
-            nix::sys::prctl::set_pdeathsig(Signal::SIGKILL)?;
-            if nix::unistd::getppid() == daemon {
-                Ok(())
-            } else {
-                Err(io::ErrorKind::Interrupted.into())
-            }
-        };
-        // SAFETY: the closure makes two system calls, and neither allocates nor locks.
-        unsafe { command.pre_exec(tie) };
+        Sandbox::new().ends_with_parent().confine(&mut command);
         command
     }
-}
-
-impl Bind {
-    fn mount(&self) -> io::Result<()> {
-        const NONE: Option<&str> = None;
-        let to = inside(self.to);
-        to.parent().map_or(Ok(()), fs::create_dir_all)?;
-        if self.from.metadata()?.is_dir() { fs::create_dir(to) } else { fs::write(to, "") }?;
-        mount(Some(self.from.as_path()), to, NONE, MsFlags::MS_BIND, NONE)?;
-        let mut flags =
-            MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_NODEV | MsFlags::MS_NOSUID;
-        flags.set(MsFlags::MS_RDONLY, !self.is_writable);
-        flags.set(MS_NOSYMFOLLOW, self.is_hostile);
-        Ok(mount(NONE, to, NONE, flags, NONE)?)
-    }
-}
-
-/// Makes the mount of the working directory read-only.
-///
-/// The kernel refuses that while a file there is open for writing. A child that another thread has forked meanwhile holds
-/// a copy of such a descriptor until it executes its program.
-fn seal() -> nix::Result<()> {
-    const NONE: Option<&str> = None;
-    let flags = MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_RDONLY;
-    let end = Instant::now() + SEAL_WAIT_MAX;
-    loop {
-        match mount(NONE, ".", NONE, flags, NONE) {
-            Err(nix::errno::Errno::EBUSY) if Instant::now() < end => {
-                std::thread::sleep(SEAL_PERIOD);
-            }
-            outcome => return outcome,
-        }
-    }
-}
-
-fn inside(path: &str) -> &Path {
-    Path::new(path.trim_start_matches('/'))
 }
 
 /// Hands the program over, reports its end, and reaps it.

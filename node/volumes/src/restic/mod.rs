@@ -11,10 +11,11 @@ use crate::error::{Result, VolumeError, blocking};
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
-use jail::{Bind, CHILD_LOG, Ended, Jail};
+use jail::{CHILD_LOG, Ended, Jail};
 pub(crate) use said::Snapshot;
 use said::{Summary, Trouble, gist};
 use shoal_backoff::Backoff;
+use shoal_engine::sandbox::Bind;
 use shoal_model::volume::Programs;
 use shoal_model::volume::credentials::{Credentials, PASSWORD, SSH_KNOWN_HOSTS};
 use shoal_model::volume::place::Place;
@@ -232,12 +233,7 @@ impl Restic {
         match content {
             Content::Still(dir) | Content::Live(dir) => {
                 call.args.push(VOLUME.to_owned());
-                call.bind = Some(Bind {
-                    from: dir.to_owned(),
-                    to: VOLUME,
-                    is_writable: false,
-                    is_hostile: true,
-                });
+                call.bind = Some(Bind::new(dir, VOLUME).without_symlinks());
             }
             Content::File(name, feed) => {
                 call.args.extend(["--stdin".to_owned(), format!("--stdin-filename={name}")]);
@@ -327,12 +323,7 @@ impl Restic {
         if String::from_utf8_lossy(&help).contains("--sparse") {
             call.args.push("--sparse".to_owned());
         }
-        call.bind = Some(Bind {
-            from: dir.to_owned(),
-            to: RESTORED_VOLUME,
-            is_writable: true,
-            is_hostile: true,
-        });
+        call.bind = Some(Bind::new(dir, RESTORED_VOLUME).writable(true).without_symlinks());
         self.check("restore from", &self.run(&call).await?.0)
     }
 
@@ -414,12 +405,10 @@ impl Restic {
 
     fn jail_for(&self, call: &Call<'_>) -> Jail {
         let mut jail = self.jail.clone();
-        let folder = self.folder.clone().map(|from| Bind {
-            from,
-            to: FOLDER,
-            is_writable: call.writes,
-            is_hostile: true,
-        });
+        let folder = self
+            .folder
+            .clone()
+            .map(|from| Bind::new(from, FOLDER).writable(call.writes).without_symlinks());
         jail.binds.extend(folder.into_iter().chain(call.bind.clone()));
         // Only these long calls get a low priority. A user waits for a list or a restore, and other nodes wait for the
         // short calls that hold a lock.
@@ -469,7 +458,7 @@ fn program(inside: &'static str, package: &str) -> Result<Bind> {
             nix::unistd::gethostname().unwrap_or_default().to_string_lossy()
         ))
     })?;
-    Ok(Bind { from, to: inside, is_writable: false, is_hostile: false })
+    Ok(Bind::new(from, inside))
 }
 
 /// Makes the folder, and keeps others from making a repository in it.

@@ -1,18 +1,9 @@
 //! The programs of btrfs-progs. The one that reads another node's stream is confined.
 
-use nix::errno::Errno;
-use nix::fcntl::{OFlag, open};
-use nix::mount::{MntFlags, MsFlags, mount, umount2};
-use nix::sched::{CloneFlags, unshare};
-use nix::sys::resource::{Resource, setrlimit};
-use nix::sys::stat::Mode;
-use nix::unistd::{chdir, mkdir, pivot_root, write};
 use nix::{request_code_read, request_code_readwrite, request_code_write};
+use shoal_runtime::sandbox::{Bind, Capability, Resource, Root, Sandbox};
 use shoal_runtime::seccomp::{Condition, Filter};
-use std::ffi::{CStr, CString};
 use std::io;
-use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -21,13 +12,21 @@ const DIRECTORIES: [&str; 6] =
     ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"];
 
 /// What a confined program sees of the machine, read-only.
-const SYSTEM: [&CStr; 5] = [c"/usr", c"/lib", c"/lib64", c"/bin", c"/sbin"];
+const SYSTEM: [&str; 5] = ["/usr", "/lib", "/lib64", "/bin", "/sbin"];
 
 const MEMORY_BYTES_MAX: u64 = 256 << 20;
 
-/// CHOWN, DAC_OVERRIDE, FOWNER, FSETID, MKNOD and SETFCAP recreate files of any owner and kind. SYS_ADMIN finds the
-/// parent snapshot and sets trusted attributes; the filter leaves it no other use.
-const CAPABILITIES: [libc::c_ulong; 7] = [0, 1, 3, 4, 27, 31, 21];
+/// All but the last recreate files of any owner and kind. `SysAdmin` finds the parent snapshot and sets trusted
+/// attributes; the filter leaves it no other use.
+const CAPABILITIES: [Capability; 7] = [
+    Capability::Chown,
+    Capability::DacOverride,
+    Capability::Fowner,
+    Capability::Fsetid,
+    Capability::Mknod,
+    Capability::Setfcap,
+    Capability::SysAdmin,
+];
 
 /// No call here makes a socket, a mount or a process, or reaches another process.
 const SYSTEM_CALLS: &str = "
@@ -67,19 +66,16 @@ pub(super) fn send(snapshot: &Path, parent: Option<&Path>) -> io::Result<Command
 
 /// The program can write only in the subvolume `snapshots`, and can't change, rename or remove those that are `kept`.
 pub(super) fn receive(snapshots: &Path, kept: &[PathBuf]) -> io::Result<Command> {
-    let text = |path: &Path| CString::new(path.as_os_str().as_bytes());
-    let inside = |it: &PathBuf| text(&Path::new("store").join(it.file_name().unwrap_or_default()));
-    let kept = kept.iter().map(inside).collect::<Result<Vec<_>, _>>()?;
-    let (snapshots, filter) = (text(&snapshots.canonicalize()?)?, filter()?);
+    let sandbox = Sandbox::new()
+        .root(root(snapshots, kept)?)
+        .limit(Resource::RLIMIT_DATA, MEMORY_BYTES_MAX)
+        .limit(Resource::RLIMIT_CORE, 0)
+        .capabilities(&CAPABILITIES)
+        .without_inherited_files()
+        .filter(filter()?);
     let mut receive = command("btrfs")?;
     receive.args(["receive", "-e", "/store"]);
-    let confine = move || {
-        change_root(&snapshots, &kept)?;
-        drop_privileges()?;
-        filter.load()
-    };
-    // SAFETY: the closure only makes system calls, with values that were allocated before the fork.
-    unsafe { receive.pre_exec(confine) };
+    sandbox.confine(&mut receive);
     Ok(receive)
 }
 
@@ -95,60 +91,15 @@ fn find(name: &str) -> io::Result<PathBuf> {
 }
 
 /// `btrfs receive --chroot` is not enough: it opens the source of a clone through a descriptor from outside.
-fn change_root(snapshots: &CStr, kept: &[CString]) -> nix::Result<()> {
-    let (none, tmpfs) = (None::<&CStr>, Some(c"tmpfs"));
-    let bind = |from: &CStr, to: &CStr| mount(Some(from), to, none, MsFlags::MS_BIND, none);
-    let always = MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_NODEV | MsFlags::MS_NOSUID;
-    let restrict = |path: &CStr, flags| mount(none, path, none, always | flags, none);
-    unshare(CloneFlags::CLONE_NEWNS)?;
-    mount(none, c"/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none)?;
-    // The new root is put together on a directory that every machine has, and that hides nothing which is needed.
-    mount(tmpfs, c"/proc", tmpfs, MsFlags::empty(), none)?;
-    chdir(c"/proc")?;
-    for dir in [c"store", c"proc", c"proc/self"] {
-        mkdir(dir, Mode::S_IRWXU)?;
-    }
-    let table = open(c"proc/self/mounts", OFlag::O_CREAT | OFlag::O_WRONLY, Mode::S_IRUSR)?;
-    write(table, b"none /store btrfs rw 0 0\n")?;
-    for dir in SYSTEM {
-        let inside = &dir[1..];
-        mkdir(inside, Mode::S_IRWXU)?;
-        match bind(dir, inside) {
-            Err(Errno::ENOENT) => {}
-            bound => bound.and_then(|()| restrict(inside, MsFlags::MS_RDONLY))?,
-        }
-    }
-    // A mount point can't be renamed or removed. The last bind hides these mounts, because kernels before 5.18 refuse
-    // to clone from one mount to another.
-    bind(snapshots, c"store")?;
-    for snapshot in kept {
-        bind(snapshot, snapshot)?;
-    }
-    bind(snapshots, c"store")?;
-    restrict(c"store", MsFlags::MS_NOEXEC)?;
-    pivot_root(c".", c".")?;
-    umount2(c".", MntFlags::MNT_DETACH)?;
-    chdir(c"/")?;
-    restrict(c"/", MsFlags::MS_RDONLY)
-}
-
-fn drop_privileges() -> nix::Result<()> {
-    setrlimit(Resource::RLIMIT_DATA, MEMORY_BYTES_MAX, MEMORY_BYTES_MAX)?;
-    setrlimit(Resource::RLIMIT_CORE, 0, 0)?;
-    for capability in (0..u64::BITS.into()).filter(|it| !CAPABILITIES.contains(it)) {
-        // SAFETY: this prctl takes an integer and touches no memory.
-        match Errno::result(unsafe { libc::prctl(libc::PR_CAPBSET_DROP, capability, 0, 0, 0) }) {
-            // The kernel has no capability of this number.
-            Ok(_) | Err(Errno::EINVAL) => {}
-            Err(errno) => return Err(errno),
-        }
-    }
-    // Whoever started the daemon may have left any file open.
-    // SAFETY: the call takes integers, and closes nothing before the program starts.
-    Errno::result(unsafe {
-        libc::syscall(libc::SYS_close_range, 3, u32::MAX, libc::CLOSE_RANGE_CLOEXEC)
-    })?;
-    nix::sys::prctl::set_no_new_privs()
+fn root(snapshots: &Path, kept: &[PathBuf]) -> io::Result<Root> {
+    let names = kept.iter().map(|path| path.file_name().unwrap_or_default().to_owned());
+    let store = Bind::new(snapshots.canonicalize()?, "/store");
+    let mut root = Root::new();
+    root.bind_existing(&SYSTEM)?;
+    root.bind(&store.writable(true).without_programs().pinning(names))?;
+    // The program looks up the mount point of its target in this table.
+    root.file("/proc/self/mounts", b"none /store btrfs rw 0 0\n")?;
+    Ok(root)
 }
 
 fn filter() -> io::Result<Filter> {
@@ -166,5 +117,5 @@ fn filter() -> io::Result<Filter> {
     ];
     let requests = requests.map(|it| [Condition { argument: 1, mask: u32::MAX, value: it as u32 }]);
     let ioctls = requests.each_ref().map(|it| ("ioctl", it.as_slice()));
-    Filter::new(&SYSTEM_CALLS.split_whitespace().collect::<Vec<_>>(), &ioctls)
+    Filter::allowing(&SYSTEM_CALLS.split_whitespace().collect::<Vec<_>>(), &ioctls)
 }
