@@ -26,6 +26,18 @@ fn scene(script: &str) {
 }
 
 #[test]
+fn root_a_step_of_the_classic_builder_joins_the_network_of_a_container() {
+    with_hosts(1, 0, &[], async |test| {
+        let script = r#"
+            docker run -d --name donor --hostname donor busybox sleep 600 >&2
+            steps 'RUN hostname >/name'
+            DOCKER_BUILDKIT=0 docker build -t built --network container:donor . >&2
+            docker run --rm built cat /name"#;
+        assert_eq!(test.docker_script(&format!("{PRELUDE}{script}")).await, "donor\n");
+    });
+}
+
+#[test]
 fn root_docker_builds_an_image_and_its_child() {
     with_hosts(1, 0, &[], async |test| {
         let script = r#"

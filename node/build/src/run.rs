@@ -172,10 +172,14 @@ fn container_config(
     "json-file".clone_into(&mut host.log.driver);
     let mut variables = proxy_variables(&job.options);
     variables.extend(scope.variables.clone());
-    let hostname = job.options.args.get("BUILDKIT_SANDBOX_HOSTNAME");
+    let hostname = match host.network_mode {
+        // The step has the host name of the container whose network it joins.
+        NetworkMode::Container(_) => "",
+        _ => job.options.args.get("BUILDKIT_SANDBOX_HOSTNAME").map_or(HOSTNAME, String::as_str),
+    };
     Ok(ContainerConfig {
         env: variables.iter().map(|(name, value)| format!("{name}={value}")).collect(),
-        hostname: hostname.map_or(HOSTNAME, String::as_str).to_owned(),
+        hostname: hostname.to_owned(),
         user: stage.settings.text("User").to_owned(),
         working_dir: stage.settings.absolute(""),
         host,

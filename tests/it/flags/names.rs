@@ -43,6 +43,8 @@ fn root_a_network_mode_refuses_what_it_cannot_do_and_waits_for_its_container() {
         fails 'No such container: later' shoal create --ipc container:later busybox true
         shoal create --name early --net container:later busybox hostname
         fails 'No such container: later' shoal start early
+        fails 'cannot join own network' shoal run --name me --net container:me busybox true
+        fails 'non running container' shoal run --net container:early busybox true
         idle later --hostname donor
         is donor shoal start -a early
         shoal commit -c 'EXPOSE 80' early exposing

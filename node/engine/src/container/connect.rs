@@ -6,7 +6,7 @@ use super::first_process::FirstProcess;
 use super::record::ContainerRecord;
 use crate::config::network_request::{Link, NetworkRequest};
 use crate::config::{ContainerConfig, NetworkMode};
-use crate::error::{EngineError, Result};
+use crate::error::{EngineError, ErrorKind, Result};
 use crate::event::{Event, EventType};
 use crate::network::lease::Linked;
 use crate::network::{Lease, Wiring, hosts, request};
@@ -73,13 +73,7 @@ pub(super) async fn make_network(
         _ if record.config.network_disabled => {}
         NetworkMode::Host => return Ok(NetworkNamespace::Host),
         NetworkMode::Container(name) => {
-            let other = env.find_container(name).await?.info();
-            let Some(process) = FirstProcess::open(&env.containers_dir, &other)? else {
-                return Err(EngineError::conflict(format!(
-                    "cannot join the network namespace of a non running container: {}",
-                    other.id
-                )));
-            };
+            let (_, process) = network_owner(env, record, name).await?;
             let path = process.path("ns/net");
             held.push(process);
             return Ok(NetworkNamespace::Path(path));
@@ -91,6 +85,26 @@ pub(super) async fn make_network(
     let path = lease.netns.clone().unwrap_or_default();
     crate::oci::userns::own_network(&record.config.host, &path).await?;
     Ok(NetworkNamespace::Path(path))
+}
+
+/// The container `name`, whose network the container of `record` joins. It must be another one, and run.
+pub(super) async fn network_owner(
+    env: &Env,
+    record: &ContainerRecord,
+    name: &str,
+) -> Result<(ContainerId, FirstProcess)> {
+    let owner = env.find_container(name).await?.info();
+    if owner.id == record.id {
+        let message = "cannot join own network namespace".to_owned();
+        return Err(EngineError::Setting { kind: ErrorKind::Internal, message });
+    }
+    match FirstProcess::open(&env.containers_dir, &owner)? {
+        Some(process) => Ok((owner.id, process)),
+        None => Err(EngineError::conflict(format!(
+            "cannot join the network namespace of a non running container: {}",
+            owner.id
+        ))),
+    }
 }
 
 /// The other ends of its links. At a start, all of them must run on the default bridge.

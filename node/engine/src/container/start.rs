@@ -230,8 +230,9 @@ async fn prepare(input: &StartInput) -> Result<Prepared> {
     }
     let (names, hostname) = match &record.network_mode {
         NetworkMode::Container(name) => {
-            let theirs = env.find_container(name).await?.id;
-            let theirs = ContainerDir::new(&env.containers_dir, &theirs);
+            // A container has its name files only once it has been started.
+            let (owner_id, _) = connect::network_owner(env, record, name).await?;
+            let theirs = ContainerDir::new(&env.containers_dir, &owner_id);
             let path = theirs.hostname();
             let text = std::fs::read_to_string(&path).map_err(EngineError::disk("read", &path))?;
             (theirs, text.trim().to_owned())
