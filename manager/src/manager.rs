@@ -392,7 +392,7 @@ impl ManagerHandle {
     /// # Errors
     /// [`RecoveryError::Log`].
     pub fn newest_state(&self) -> Result<State, RecoveryError> {
-        self.parts.raft.newest_state().map_err(|reason| RecoveryError::Log { reason })
+        self.parts.raft.newest_state().map_err(|err| RecoveryError::Log { reason: err.to_string() })
     }
 
     /// Hands leadership over if this manager leads, ends every loop and session, and closes the log.

@@ -1,6 +1,30 @@
-//! Error formatting.
+//! Errors as text, and untrusted text made safe to show.
 
+use serde::{Deserialize, Serialize};
 use std::error::Error;
+
+/// An error that has crossed the network or was stored. Only its message is left, and its bytes are those of a string.
+///
+/// A function that fails on this node has an error type of its own.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(transparent)]
+#[error("{message}")]
+pub struct ReportedError {
+    /// If another node has sent it, it must be bounded before it is stored or shown.
+    pub message: String,
+}
+
+impl ReportedError {
+    /// An error with this message.
+    pub fn new(message: impl Into<String>) -> Self {
+        Self { message: message.into() }
+    }
+
+    /// The report of `err` with all its causes.
+    pub fn of(err: &dyn Error) -> Self {
+        Self::new(chain(err))
+    }
+}
 
 /// An error with all its causes on one line.
 pub fn chain(err: &dyn Error) -> String {

@@ -38,7 +38,7 @@ const RAW_BYTES: u32 = 0x10_FF00;
 /// Why a template has no result. It never quotes the template or a value, which may be secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("line {line} of the template: {problem}")]
-pub(crate) struct Failure {
+pub struct TemplateFailure {
     line: usize,
     problem: &'static str,
 }
@@ -68,12 +68,12 @@ pub(crate) struct Program {
 
 impl Program {
     /// `lookups` names further functions of one text, which the caller of [`Self::run`] answers.
-    pub(crate) fn parse(source: &[u8], lookups: &[&'static str]) -> Result<Self, Failure> {
+    pub(crate) fn parse(source: &[u8], lookups: &[&'static str]) -> Result<Self, TemplateFailure> {
         let source = encode(source);
         let actions = source.split("{{").map(|it| it.trim_start_matches('-').trim_start());
         let elses = actions.filter_map(|it| it.strip_prefix("else"));
         if elses.filter(|it| !it.trim_start().starts_with(['}', '-'])).count() > ELSE_IFS_MAX {
-            return Err(Failure { line: 1, problem: "it has more than 64 `else if`" });
+            return Err(TemplateFailure { line: 1, problem: "it has more than 64 `else if`" });
         }
         check_balance(&source)?;
         let (main, defined) = parse_tree(&source)?;
@@ -95,7 +95,7 @@ impl Program {
         data: &Value,
         lookup: &dyn Fn(&str, &str) -> Option<Vec<u8>>,
         bytes_left: &mut usize,
-    ) -> Result<Vec<u8>, Failure> {
+    ) -> Result<Vec<u8>, TemplateFailure> {
         self.run.lock().bytes_left = *bytes_left;
         // The library's functions can't borrow `lookup`. So a round notes what it asks for, and the next one has the
         // answers. All rounds share the budget.
@@ -123,8 +123,8 @@ impl Program {
     }
 }
 
-fn parse_tree(source: &str) -> Result<(ListNode, Vec<DefineNode>), Failure> {
-    Parser::new(source, "{{", "}}").and_then(Parser::parse).map_err(|err| Failure {
+fn parse_tree(source: &str) -> Result<(ListNode, Vec<DefineNode>), TemplateFailure> {
+    Parser::new(source, "{{", "}}").and_then(Parser::parse).map_err(|err| TemplateFailure {
         line: if let TemplateError::Parse { line, .. } | TemplateError::Lex { line, .. } = err {
             line
         } else {
@@ -136,13 +136,16 @@ fn parse_tree(source: &str) -> Result<(ListNode, Vec<DefineNode>), Failure> {
 
 /// The library silently drops all text after a stray `{{end}}`, and accepts a block that never ends. An action that is
 /// appended to the source is the last one at the top level only if neither happens.
-fn check_balance(source: &str) -> Result<(), Failure> {
+fn check_balance(source: &str) -> Result<(), TemplateFailure> {
     let lines = source.matches('\n').count() + 1;
     let parsed = parse_tree(&format!("{source}\n{{{{0}}}}"));
-    let (main, _) = parsed.map_err(|it| Failure { line: it.line.min(lines), ..it })?;
+    let (main, _) = parsed.map_err(|it| TemplateFailure { line: it.line.min(lines), ..it })?;
     match main.nodes.last() {
         Some(Node::Action(last)) if last.pos.line > lines => Ok(()),
-        _ => Err(Failure { line: lines, problem: "an `end` or `else` is missing or surplus" }),
+        _ => Err(TemplateFailure {
+            line: lines,
+            problem: "an `end` or `else` is missing or surplus",
+        }),
     }
 }
 
@@ -166,7 +169,7 @@ impl Run {
         }
     }
 
-    fn failure(&self, err: Option<TemplateError>) -> Failure {
+    fn failure(&self, err: Option<TemplateError>) -> TemplateFailure {
         let problem = match (self.problem, err) {
             _ if self.bytes_left == 0 => "the result is too large, or takes too many steps",
             (Some(problem), _) => problem,
@@ -175,7 +178,7 @@ impl Run {
             }
             (None, _) => "a function, a variable or a template is not used as Go allows",
         };
-        Failure { line: self.line, problem }
+        TemplateFailure { line: self.line, problem }
     }
 }
 
@@ -283,15 +286,15 @@ fn has_large_precision(format: &str, values: &[Value]) -> bool {
     is_written || (format.contains('*') && passed.any(is_large))
 }
 
-fn check_names<T: AsRef<str>>(pos: Pos, names: &[T]) -> Result<(), Failure> {
+fn check_names<T: AsRef<str>>(pos: Pos, names: &[T]) -> Result<(), TemplateFailure> {
     let is_short = |name: &T| name.as_ref().len() <= NAME_BYTES_MAX;
     let problem = "a name has more than 256 bytes, or a chain more than 8 fields";
     let fits = names.len() <= FIELDS_MAX && names.iter().all(is_short);
-    fits.then_some(()).ok_or(Failure { line: pos.line, problem })
+    fits.then_some(()).ok_or(TemplateFailure { line: pos.line, problem })
 }
 
 /// Makes every expression below `list` pay, and every action note its line. The parser bounds the depth.
-fn meter_list(list: &mut ListNode, lookups: &[&str]) -> Result<(), Failure> {
+fn meter_list(list: &mut ListNode, lookups: &[&str]) -> Result<(), TemplateFailure> {
     // An empty body of a loop must cost something too.
     let mut nodes = Vec::from_iter(list.nodes.is_empty().then(|| note_line(list.pos)));
     for mut node in std::mem::take(&mut list.nodes) {
@@ -323,7 +326,7 @@ fn meter_list(list: &mut ListNode, lookups: &[&str]) -> Result<(), Failure> {
 }
 
 /// `f a | g` becomes `f (pay a) | pay | g | pay`.
-fn meter_pipe(pipe: &mut PipeNode, lookups: &[&str]) -> Result<(), Failure> {
+fn meter_pipe(pipe: &mut PipeNode, lookups: &[&str]) -> Result<(), TemplateFailure> {
     check_names(pipe.pos, &pipe.decl)?;
     for mut command in std::mem::take(&mut pipe.commands) {
         let pos = command.pos;
@@ -337,7 +340,7 @@ fn meter_pipe(pipe: &mut PipeNode, lookups: &[&str]) -> Result<(), Failure> {
     Ok(())
 }
 
-fn meter_expr(expr: &mut Expr, lookups: &[&str]) -> Result<(), Failure> {
+fn meter_expr(expr: &mut Expr, lookups: &[&str]) -> Result<(), TemplateFailure> {
     match expr {
         Expr::Pipe(_, pipe) => meter_pipe(pipe, lookups),
         Expr::Chain(pos, inner, fields) => {
@@ -349,7 +352,9 @@ fn meter_expr(expr: &mut Expr, lookups: &[&str]) -> Result<(), Failure> {
         }
         Expr::Identifier(pos, name) => {
             let is_known = FUNCTIONS.iter().chain(lookups).any(|known| name == known);
-            is_known.then_some(()).ok_or(Failure { line: pos.line, problem: "no such function" })
+            is_known
+                .then_some(())
+                .ok_or(TemplateFailure { line: pos.line, problem: "no such function" })
         }
         Expr::Dot(_) | Expr::String(..) | Expr::Number(..) | Expr::Bool(..) | Expr::Nil(_) => {
             Ok(())
@@ -403,7 +408,7 @@ fn decode(text: &str) -> Vec<u8> {
 mod tests {
     use super::*;
 
-    fn run(source: &[u8]) -> Result<Vec<u8>, Failure> {
+    fn run(source: &[u8]) -> Result<Vec<u8>, TemplateFailure> {
         let lookup = |_: &str, name: &str| match name {
             "raw" => Some(b"\xff\xf4\x8f\xbf\xbf".to_vec()),
             "absent" => None,

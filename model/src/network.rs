@@ -16,14 +16,21 @@ pub const ENDPOINT_SYSCTLS: &str = "com.docker.network.endpoint.sysctls";
 /// The option of an attachment that names its interface.
 pub const ENDPOINT_INTERFACE_NAME: &str = "com.docker.network.endpoint.ifname";
 
+/// An entry of [`ENDPOINT_SYSCTLS`] is not a setting of the interface.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("`{entry}` is not a sysctl of the interface")]
+pub struct InvalidSysctl {
+    pub entry: String,
+}
+
 /// Each entry of [`ENDPOINT_SYSCTLS`] as a path below /proc/sys/net with its value.
 ///
 /// # Errors
 /// The first entry that is not a setting of the interface.
-pub fn endpoint_sysctls<'a>(
-    options: &'a Labels,
+pub fn endpoint_sysctls(
+    options: &Labels,
     interface: &str,
-) -> Result<Vec<(String, String)>, &'a str> {
+) -> Result<Vec<(String, String)>, InvalidSysctl> {
     let read = |entry: &str| {
         let (key, value) = entry.split_once('=')?;
         let parts: Vec<_> = key.split('.').collect();
@@ -36,7 +43,9 @@ pub fn endpoint_sysctls<'a>(
             .then(|| (format!("{family}/{group}/{interface}/{option}"), value.to_owned()))
     };
     let entries = options.get(ENDPOINT_SYSCTLS).into_iter().flat_map(|all| all.split(','));
-    entries.map(|entry| read(entry).ok_or(entry)).collect()
+    entries
+        .map(|entry| read(entry).ok_or_else(|| InvalidSysctl { entry: entry.to_owned() }))
+        .collect()
 }
 
 /// Name of the built-in network that carries published ports.

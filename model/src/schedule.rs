@@ -77,6 +77,22 @@ pub enum RunState {
     Skipped,
 }
 
+/// Why a text does not name the times of a schedule.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum TimesError {
+    #[error("this date never occurs")]
+    NeverOccurs,
+    #[error("expected whole seconds, such as `@every 90s`")]
+    Period,
+    #[error(
+        "expected `MINUTE HOUR DAY MONTH WEEKDAY`, @hourly, @daily, @weekly, @monthly, \
+         @yearly, `@every 90s` or @never"
+    )]
+    Syntax,
+    #[error("`{text}` is not a valid {name}: use numbers from {min} to {max}")]
+    Field { text: String, name: &'static str, min: u32, max: u32 },
+}
+
 impl Runs {
     /// The newest run in that state.
     pub fn find(&self, state: RunState) -> Option<&Run> {
@@ -126,11 +142,11 @@ impl Schedule {
     /// Checks [`Self::times`].
     ///
     /// # Errors
-    /// A description of the problem, for the user.
-    pub fn check_times(&self) -> Result<(), String> {
+    /// They are not valid, or never occur.
+    pub fn check_times(&self) -> Result<(), TimesError> {
         match Times::parse(&self.times)? {
             Times::Cron(cron) if cron.find_next_occurrence(&CHECK_FROM, true).is_err() => {
-                Err("this date never occurs".to_owned())
+                Err(TimesError::NeverOccurs)
             }
             Times::Cron(_) | Times::Every(_) | Times::Never => Ok(()),
         }
@@ -156,7 +172,7 @@ enum Times {
 }
 
 impl Times {
-    fn parse(text: &str) -> Result<Self, String> {
+    fn parse(text: &str) -> Result<Self, TimesError> {
         let cron = match *text.split_whitespace().collect::<Vec<_>>() {
             ["@never"] => return Ok(Self::Never),
             ["@every", period] => {
@@ -164,7 +180,7 @@ impl Times {
                     .filter(|period| period.subsec_nanos() == 0 && !period.is_zero())
                     .and_then(|period| i64::try_from(period.as_secs()).ok())
                     .map(Self::Every)
-                    .ok_or_else(|| "expected whole seconds, such as `@every 90s`".to_owned());
+                    .ok_or(TimesError::Period);
             }
             [minute, hour, day, month, weekday] => {
                 let fields = [minute, hour, day, month, weekday];
@@ -173,11 +189,7 @@ impl Times {
             [nickname] => nickname.parse().ok(),
             _ => None,
         };
-        cron.map(|cron| Self::Cron(Box::new(cron))).ok_or_else(|| {
-            "expected `MINUTE HOUR DAY MONTH WEEKDAY`, @hourly, @daily, @weekly, @monthly, \
-             @yearly, `@every 90s` or @never"
-                .to_owned()
-        })
+        cron.map(|cron| Self::Cron(Box::new(cron))).ok_or(TimesError::Syntax)
     }
 }
 
@@ -194,11 +206,11 @@ fn parse_fields(fields: [&str; 5]) -> Option<Cron> {
 }
 
 /// croner's errors don't say which field is wrong, so each is tried alone.
-fn name_bad_field(fields: [&str; 5]) -> String {
+fn name_bad_field(fields: [&str; 5]) -> TimesError {
     let alone = |at| std::array::from_fn(|other| if other == at { fields[at] } else { "*" });
     let at = (0..fields.len()).find(|at| parse_fields(alone(*at)).is_none()).unwrap_or(0);
     let (name, min, max) = FIELDS[at];
-    format!("`{}` is not a valid {name}: use numbers from {min} to {max}", fields[at])
+    TimesError::Field { text: fields[at].to_owned(), name, min, max }
 }
 
 /// The first time of `cron` in `zone` that is later than `after`. Both are Unix seconds.
@@ -286,7 +298,7 @@ mod tests {
         for times in fields.into_iter().chain(others) {
             assert!(schedule(times, "").check_times().is_err(), "{times}");
         }
-        let said = schedule("0 24 * * *", "").check_times().unwrap_err();
+        let said = schedule("0 24 * * *", "").check_times().unwrap_err().to_string();
         assert_eq!(said, "`24` is not a valid hour: use numbers from 0 to 23");
     }
 

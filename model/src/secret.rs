@@ -1,5 +1,6 @@
 //! Secrets and configs: files that the cluster keeps for tasks. A config is a secret that users may read back.
 
+use crate::error::ReportedError;
 use crate::redacted::Redacted;
 use crate::{Labels, Meta, SecretId};
 use serde::{Deserialize, Serialize};
@@ -82,7 +83,7 @@ pub struct TaskFile {
 }
 
 /// A task's files in the order of its references, or why it can't have them.
-pub type TaskFiles = Result<Vec<TaskFile>, String>;
+pub type TaskFiles = Result<Vec<TaskFile>, ReportedError>;
 
 impl SecretKind {
     /// The word in messages and in Docker's API.
@@ -129,15 +130,22 @@ impl OnChange {
     pub const LABEL: &str = "shoal.on-change";
 }
 
-impl std::str::FromStr for OnChange {
-    type Err = String;
+/// A text is not an [`OnChange`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("`{text}`: expected restart, signal=NAME or none")]
+pub struct InvalidOnChange {
+    text: String,
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl std::str::FromStr for OnChange {
+    type Err = InvalidOnChange;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
         match (text, text.strip_prefix("signal=")) {
             ("restart", _) => Ok(Self::Restart),
             ("none", _) => Ok(Self::Nothing),
             (_, Some(name)) => Ok(Self::Signal(name.to_owned())),
-            (_, None) => Err(format!("`{text}`: expected restart, signal=NAME or none")),
+            (_, None) => Err(InvalidOnChange { text: text.to_owned() }),
         }
     }
 }

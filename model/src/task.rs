@@ -222,10 +222,17 @@ impl From<RefusalKind> for &str {
     }
 }
 
-impl TryFrom<String> for RefusalKind {
-    type Error = String;
+/// A name is not that of a [`RefusalKind`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("`{name}` is not a placement rule")]
+pub struct UnknownRefusalKind {
+    name: String,
+}
 
-    fn try_from(name: String) -> Result<Self, String> {
+impl TryFrom<String> for RefusalKind {
+    type Error = UnknownRefusalKind;
+
+    fn try_from(name: String) -> Result<Self, Self::Error> {
         let all = [
             Self::Ready,
             Self::Platform,
@@ -240,7 +247,7 @@ impl TryFrom<String> for RefusalKind {
             Self::Affinity,
         ];
         let found = all.into_iter().find(|&kind| <&str>::from(kind) == name);
-        found.ok_or_else(|| format!("`{name}` is not a placement rule"))
+        found.ok_or(UnknownRefusalKind { name })
     }
 }
 

@@ -6,6 +6,8 @@
 //! A text of placeholders alone is filled in piece by piece, some of them only when its task has a node. Any other
 //! text, and every file, is run as a template of Go.
 
+pub use crate::go_template::TemplateFailure;
+
 use crate::go_template::Program;
 use crate::id::ID_TEXT_LEN;
 use crate::secret::{SecretKind, TASK_FILES_BYTES_MAX};
@@ -77,6 +79,36 @@ pub enum FileField<'a> {
     File(SecretKind, &'a str),
 }
 
+/// Why the placeholders of a spec can't be filled in.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum TemplateError {
+    #[error(transparent)]
+    TooLarge(#[from] TooLarge),
+    #[error(transparent)]
+    Failed(#[from] TemplateFailure),
+    #[error("{0}")]
+    Placeholder(UnknownPlaceholder),
+    #[error("{unknown} ({why})")]
+    NoTemplate { unknown: UnknownPlaceholder, why: Box<Self> },
+    #[error(
+        "a field of .Node can only stand alone, as in {{{{.Node.Hostname}}}}: use a templated config \
+         for conditions and functions"
+    )]
+    NodeInExpression,
+    #[error("`{key}` of a volume is not a valid template")]
+    VolumeSetting { key: String },
+    #[error(
+        "the option `{key}` differs between tasks that share a volume: put its placeholder \
+         into the volume's name too"
+    )]
+    SharedVolumeOption { key: String },
+    #[error(
+        "the volume of a replica can't depend on .Node, because it decides where the \
+         replica runs: use .Task.Slot, or `--mode global`"
+    )]
+    VolumeOfNode,
+}
+
 /// The values of a spec's placeholders exceed their budget, or a template fails with the values of one task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TooLarge;
@@ -95,7 +127,7 @@ impl std::error::Error for TooLarge {}
 
 /// A placeholder that nothing is known for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct UnknownPlaceholder(String);
+pub struct UnknownPlaceholder(String);
 
 impl fmt::Display for UnknownPlaceholder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -214,18 +246,23 @@ impl Budget {
     /// Runs a text that is more than placeholders. Those of `.Node` stay as they are, for [`for_node`].
     ///
     /// The budget is charged the most that the text could add, so [`added_bytes`] holds whichever branch a task takes.
-    fn run(&mut self, text: &str, labels: &Labels, value: &Values<'_>) -> Result<String, String> {
+    fn run(
+        &mut self,
+        text: &str,
+        labels: &Labels,
+        value: &Values<'_>,
+    ) -> Result<String, TemplateError> {
         let labels = readable(labels, text.as_bytes());
         let mut allowed =
             TEXT_BUDGET_BYTES + TEXT_BUDGET_FACTOR * (text.len() + labels_bytes(labels));
-        self.0 = self.0.checked_sub(allowed).ok_or_else(|| TooLarge.to_string())?;
+        self.0 = self.0.checked_sub(allowed).ok_or(TooLarge)?;
         let fields = fields(labels, &|name, it| match it.is_of_node() {
             true => Some([OPEN, name, CLOSE].concat()),
             false => value(it),
         });
         let made = Program::parse(text.as_bytes(), &[])
             .and_then(|program| program.run(&fields, &|_, _| None, &mut allowed));
-        made.map(|made| String::from_utf8_lossy(&made).into_owned()).map_err(|err| err.to_string())
+        Ok(String::from_utf8_lossy(&made?).into_owned())
     }
 
     /// Replaces the placeholders for which `value` has a value. A text that is more than placeholders is run if there
@@ -319,8 +356,8 @@ pub fn added_bytes(spec: &ServiceSpec) -> Result<Option<usize>, TooLarge> {
 ///
 /// # Errors
 /// The line and what is wrong there. The data is never quoted.
-pub fn check_file(data: &[u8]) -> Result<(), String> {
-    Program::parse(data, &FILE_FUNCTIONS).map(drop).map_err(|err| err.to_string())
+pub fn check_file(data: &[u8]) -> Result<(), TemplateFailure> {
+    Program::parse(data, &FILE_FUNCTIONS).map(drop)
 }
 
 /// The data of a secret or config, run as a template of Go with Swarm's functions. `labels` are those of the service.
@@ -334,7 +371,7 @@ pub fn for_file(
     labels: &Labels,
     value: &dyn Fn(FileField<'_>) -> Option<Vec<u8>>,
     spent: &mut u64,
-) -> Result<Vec<u8>, String> {
+) -> Result<Vec<u8>, TemplateFailure> {
     let labels = readable(labels, data);
     let fields = fields(labels, &|_, it| String::from_utf8(value(FileField::Task(it))?).ok());
     let lookup = |function: &str, name: &str| {
@@ -346,7 +383,7 @@ pub fn for_file(
     let made = Program::parse(data, &FILE_FUNCTIONS)
         .and_then(|program| program.run(&fields, &lookup, &mut left));
     *spent += (data.len() + labels_bytes(labels) + FILE_BUDGET_BYTES - left) as u64;
-    made.map_err(|err| err.to_string())
+    made
 }
 
 /// The labels, unless `template` never names them: they can be large, and each run copies them.
@@ -391,7 +428,7 @@ pub fn escape_foreign(text: &str) -> Option<String> {
 ///
 /// # Errors
 /// Describes the first text that is not a valid template, or that uses `.Node` where it is not known yet.
-pub fn example(service: &ServiceSpec) -> Result<Option<ContainerSpec>, String> {
+pub fn example(service: &ServiceSpec) -> Result<Option<ContainerSpec>, TemplateError> {
     let (spec, is_global) = (&service.task.container, service.mode == ServiceMode::Global);
     spec.mounts.iter().try_for_each(|mount| check_volume(mount, is_global))?;
     if !has_placeholders(spec) {
@@ -414,21 +451,21 @@ pub fn example(service: &ServiceSpec) -> Result<Option<ContainerSpec>, String> {
         // The first slot is shorter than its example, and a template that fails for it would never get a task.
         let made = for_first_slot.run(text, &service.labels, &first_slot);
         let made = made.and_then(|_| budget.run(text, &service.labels, &lifelike));
-        let made = made.map_err(|why| format!("{unknown} ({why})"))?;
+        let made = made.map_err(|why| TemplateError::NoTemplate { unknown, why: Box::new(why) })?;
         check_use_of_node(text, &made)?;
         *text = made;
     }
     let one = |_: Placeholder<'_>| Some("1".to_owned());
-    budget.fill(texts_mut(&mut example), &one, None).map_err(|err| err.to_string())?;
+    budget.fill(texts_mut(&mut example), &one, None)?;
     let of_node = |it: Placeholder<'_>| one(it).filter(|_| it.is_of_node());
     let settings = volume_texts_mut(&mut example, false);
-    budget.fill(settings, &of_node, None).map_err(|err| err.to_string())?;
+    budget.fill(settings, &of_node, None)?;
     Ok(Some(example))
 }
 
 /// A template runs before its task has a node, so it can only print the fields of `.Node`, for [`for_node`] to find in
 /// what it has `made`. A condition or a function would silently get the placeholder in place of the value.
-fn check_use_of_node(text: &str, made: &str) -> Result<(), String> {
+fn check_use_of_node(text: &str, made: &str) -> Result<(), TemplateError> {
     let actions = text.split(OPEN).skip(1).filter_map(|it| it.split(CLOSE).next());
     let is_plain = |action: &str| {
         Placeholder::parse(action.trim_matches(['-', ' '])).is_some() && pieces(made).is_ok()
@@ -436,13 +473,11 @@ fn check_use_of_node(text: &str, made: &str) -> Result<(), String> {
     if actions.filter(|action| action.contains(".Node")).all(is_plain) {
         return Ok(());
     }
-    Err("a field of .Node can only stand alone, as in {{.Node.Hostname}}: use a templated config \
-         for conditions and functions"
-        .to_owned())
+    Err(TemplateError::NodeInExpression)
 }
 
 /// An option may hold a password, so an error quotes only its key.
-fn check_volume(mount: &Mount, is_global: bool) -> Result<(), String> {
+fn check_volume(mount: &Mount, is_global: bool) -> Result<(), TemplateError> {
     let MountKind::Volume { name, options, labels, .. } = &mount.kind else { return Ok(()) };
     // How many volumes a text needs: one, one for each slot, one for each task.
     let grain = |text: &str| {
@@ -457,24 +492,19 @@ fn check_volume(mount: &Mount, is_global: bool) -> Result<(), String> {
         }
         Ok::<_, UnknownPlaceholder>((finest, of_node))
     };
-    let (named, mut of_node) = grain(name).map_err(|err| err.to_string())?;
+    let (named, mut of_node) = grain(name).map_err(TemplateError::Placeholder)?;
     let settings = options.iter().map(|it| (it, true)).chain(labels.iter().map(|it| (it, false)));
     for ((key, text), is_option) in settings {
-        let key = key.escape_debug();
-        let invalid = |_| format!("`{key}` of a volume is not a valid template");
+        let key = || key.escape_debug().to_string();
+        let invalid = |_| TemplateError::VolumeSetting { key: key() };
         let (needed, asks_for_node) = grain(text).map_err(invalid)?;
         of_node |= asks_for_node;
         if is_option && needed > named && !name.is_empty() {
-            return Err(format!(
-                "the option `{key}` differs between tasks that share a volume: put its placeholder \
-                 into the volume's name too"
-            ));
+            return Err(TemplateError::SharedVolumeOption { key: key() });
         }
     }
     if of_node && !is_global {
-        return Err("the volume of a replica can't depend on .Node, because it decides where the \
-                    replica runs: use .Task.Slot, or `--mode global`"
-            .to_owned());
+        return Err(TemplateError::VolumeOfNode);
     }
     Ok(())
 }
@@ -551,7 +581,7 @@ mod tests {
         let labels = br#"{{range $k, $v := .Service.Labels}}{{$k}}={{$v}}{{end}}{{index .Service.Labels "c"}}"#;
         assert_eq!(fill(labels).unwrap(), b"a=b");
         for text in ["\n{{hunter2", "\n{{hunter2}}", "\n{{config \"hunter2\"}}", "\n{{.hunter2}}"] {
-            let why = fill(text.as_bytes()).unwrap_err();
+            let why = fill(text.as_bytes()).unwrap_err().to_string();
             assert!(why.starts_with("line 2 ") && !why.contains("hunter2"), "{why}");
         }
     }
@@ -573,7 +603,7 @@ mod tests {
         assert_eq!(remade(&service, &task, None), Ok(Some(with(":/export/3"))));
         let mut refusal = |device: &str| {
             service.spec.task.container = with(device);
-            example(&service.spec).unwrap_err()
+            example(&service.spec).unwrap_err().to_string()
         };
         assert!(refusal("{{.Task.Slot}}").contains("share a volume"));
         assert!(!refusal("pass{{word").contains("word"));
@@ -587,7 +617,7 @@ mod tests {
         let expand = |text: &str| {
             let mut spec = ServiceSpec::default();
             spec.task.container.env = vec![text.to_owned()];
-            example(&spec)?;
+            example(&spec).map_err(|err| err.to_string())?;
             let added = added_bytes(&spec).unwrap().unwrap();
             let service = crate::testing::service(crate::ServiceId::from_bits(1), spec);
             let made = remade(&service, &task, None).map_err(|err| err.to_string())?;

@@ -408,9 +408,7 @@ impl Host {
 
     async fn wait_for_daemon(&self) -> Result<(), PlaygroundError> {
         let what = format!("a response from the daemon on host `{}`", self.name);
-        let answered = wait_until(&what, DAEMON_START_MAX, || {
-            ping(&self.socket()).map_err(|err| err.to_string())
-        });
+        let answered = wait_until(&what, DAEMON_START_MAX, || ping(&self.socket()));
         answered.await.map_err(|error| match error {
             PlaygroundError::TimedOut { what, seconds, last } => {
                 let log = std::fs::read_to_string(self.log_path()).unwrap_or_default();
@@ -433,16 +431,16 @@ async fn read_line(child: &mut tokio::process::Child) -> std::io::Result<String>
 }
 
 /// Looks at `condition` until it holds. Its inner error says what was seen instead; its outer one ends the wait.
-pub(crate) async fn wait_until_async<T>(
+pub(crate) async fn wait_until_async<T, Seen: ToString>(
     what: &str,
     at_most: Duration,
-    mut condition: impl AsyncFnMut() -> Result<Result<T, String>, PlaygroundError>,
+    mut condition: impl AsyncFnMut() -> Result<Result<T, Seen>, PlaygroundError>,
 ) -> Result<T, PlaygroundError> {
     let start = Instant::now();
     loop {
         let last = match condition().await? {
             Ok(value) => return Ok(value),
-            Err(last) => last,
+            Err(last) => last.to_string(),
         };
         if start.elapsed() > at_most {
             let seconds = at_most.as_secs();
@@ -453,10 +451,10 @@ pub(crate) async fn wait_until_async<T>(
 }
 
 /// Like [`wait_until_async`], for a condition that is looked up without waiting.
-pub(crate) async fn wait_until<T>(
+pub(crate) async fn wait_until<T, Seen: ToString>(
     what: &str,
     at_most: Duration,
-    mut condition: impl FnMut() -> Result<T, String>,
+    mut condition: impl FnMut() -> Result<T, Seen>,
 ) -> Result<T, PlaygroundError> {
     wait_until_async(what, at_most, async || Ok(condition())).await
 }

@@ -3,6 +3,7 @@
 mod api_page;
 mod book;
 mod circles;
+mod errors;
 mod imports;
 mod profiles;
 mod purity;

@@ -74,8 +74,8 @@ impl Status {
     }
 
     /// The request is valid, but this server lacks the feature.
-    pub fn unsupported(message: impl Into<String>) -> Self {
-        Self::new(code::UNIMPLEMENTED, message)
+    pub fn unsupported(message: impl ToString) -> Self {
+        Self::new(code::UNIMPLEMENTED, message.to_string())
     }
 
     /// Uses Go's wording for a cancellation, because clients look for that text.

@@ -47,8 +47,8 @@ pub use standalone::standalone;
 use std::path::Path;
 
 /// What `shoal stack config` prints for `/compose.yaml`, without variables from the environment, for the fuzzer. `read`
-/// is given the absolute path of each file. The error is the text that the user would see.
-pub fn compose_config(read: &dyn Fn(&Path) -> std::io::Result<Vec<u8>>) -> Result<String, String> {
+/// is given the absolute path of each file.
+pub fn compose_config(read: &dyn Fn(&Path) -> std::io::Result<Vec<u8>>) -> Result<String, Error> {
     let input = Input {
         dir: "/".into(),
         files: &["compose.yaml".into()],
@@ -61,5 +61,4 @@ pub fn compose_config(read: &dyn Fn(&Path) -> std::io::Result<Vec<u8>>) -> Resul
     };
     load(&input)
         .and_then(|project| convert(&project, "stack", true).and_then(|_| project.to_yaml()))
-        .map_err(|err| err.to_string())
 }

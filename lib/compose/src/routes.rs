@@ -9,7 +9,7 @@ use shoal_wire::docker::route::{OPTIONS, Route};
 /// Each item is the text of `--route`, or a mapping.
 pub(crate) fn routes(items: &[Node]) -> Vec<Route> {
     each(items, |node| match node.as_text() {
-        Some(text) => text.parse().map_err(|why: String| node.error(why)),
+        Some(text) => text.parse::<Route>().map_err(|why| node.error(why)),
         None => long(node),
     })
 }

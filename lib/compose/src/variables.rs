@@ -148,8 +148,7 @@ impl<'a> Interpolation<'a> {
                     let cost = if template.is_ok() { 0 } else { text.len() };
                     self.files.spend(cost).map_err(|err| Error::Invalid(placed(&err)))?;
                     let lookup = |name: &str| outer.get(name).or_else(|| found.get(name)).cloned();
-                    let filled = template.map_err(Problem::Syntax);
-                    match filled.and_then(|template| self.text(&template, &lookup, 0)) {
+                    match template.and_then(|template| self.text(&template, &lookup, 0)) {
                         Ok(filled) => {
                             lines = after;
                             Some(filled)
@@ -192,7 +191,7 @@ fn closing(text: &str) -> Option<usize> {
 fn unquoted<'a>(
     value: &'a str,
     more: &mut dyn Iterator<Item = &'a str>,
-) -> std::result::Result<String, &'static str> {
+) -> std::result::Result<String, Problem> {
     let mut letters = value.trim_start().chars();
     let Some(quote) = letters.next().filter(|first| matches!(first, '"' | '\'')) else {
         return Ok(value.split(" #").next().unwrap_or_default().trim().to_owned());
@@ -201,7 +200,7 @@ fn unquoted<'a>(
     loop {
         match (letters.next(), letters.clone().next()) {
             (None, _) => {
-                letters = more.next().ok_or("the quote is never closed")?.chars();
+                letters = more.next().ok_or(Problem::Syntax("the quote is never closed"))?.chars();
                 out.push('\n');
             }
             (Some(letter), _) if letter == quote => break,
@@ -222,6 +221,6 @@ fn unquoted<'a>(
     }
     match letters.as_str().trim_start().chars().next() {
         None | Some('#') => Ok(out),
-        Some(_) => Err("only a comment may follow the closing quote"),
+        Some(_) => Err(Problem::Syntax("only a comment may follow the closing quote")),
     }
 }

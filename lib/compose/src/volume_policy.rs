@@ -3,7 +3,7 @@
 use crate::error::Result;
 use crate::fields::Fields;
 use crate::node::Node;
-use shoal_wire::docker::volume_policy::{Settings, SnapshotPolicy, VolumePolicy};
+use shoal_wire::docker::volume_policy::{SettingError, Settings, SnapshotPolicy, VolumePolicy};
 
 /// Reads the settings from the keys of a volume.
 pub(crate) fn policy(fields: &mut Fields<'_>) -> VolumePolicy {
@@ -44,7 +44,7 @@ pub(crate) fn settings<T: Settings>(node: &Node, main: &'static str) -> Result<T
 fn each_setting(
     node: &Node,
     main: &'static str,
-    mut set: impl FnMut(&str, &str) -> std::result::Result<(), String>,
+    mut set: impl FnMut(&str, &str) -> std::result::Result<(), SettingError>,
 ) -> Result<()> {
     let mut set = |key: &str, value: &Node| {
         set(&key.replace('_', "-"), value.text()?).map_err(|why| value.error(why))

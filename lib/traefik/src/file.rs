@@ -11,14 +11,38 @@ const PATH_BYTES_MAX: usize = 512;
 /// The names that lead to each value, and that value. The items of a list are joined by commas.
 pub(crate) type Flat = Vec<(Vec<String>, String)>;
 
-/// Reads a file. The error says what is wrong, and quotes no value.
-pub(crate) fn flatten(data: &[u8]) -> Result<Flat, String> {
+/// Why a file of Traefik can't be read. No message quotes a value.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum FileError {
+    #[error("it has more than {FILE_BYTES_MAX} bytes: split it")]
+    TooLarge,
+    #[error("it is no text in UTF-8")]
+    NotText,
+    #[error("it is a template: write the values in place of `{{{{ … }}}}`")]
+    Template,
+    #[error("its keys are too long or too deep")]
+    TooDeep,
+    #[error("it is no TOML, and no YAML from line {line} on")]
+    Syntax { line: usize },
+    #[error("line {line}: {why}")]
+    Unsupported { line: usize, why: &'static str },
+    #[error(
+        "it has other keys than `http`, `tcp`, `udp` and `tls`: give the file of \
+         Traefik's file provider, and not its static configuration"
+    )]
+    StaticConfiguration,
+    #[error("`{key}`: it is given twice")]
+    Repeated { key: String },
+}
+
+/// Reads a file.
+pub(crate) fn flatten(data: &[u8]) -> Result<Flat, FileError> {
     if data.len() > FILE_BYTES_MAX {
-        return Err(format!("it has more than {FILE_BYTES_MAX} bytes: split it"));
+        return Err(FileError::TooLarge);
     }
-    let text = str::from_utf8(data).map_err(|_| "it is no text in UTF-8")?;
+    let text = str::from_utf8(data).map_err(|_| FileError::NotText)?;
     if text.lines().any(|line| line.contains("{{") && !line.trim_start().starts_with('#')) {
-        return Err("it is a template: write the values in place of `{{ … }}`".to_owned());
+        return Err(FileError::Template);
     }
     let mut flat = Flat::new();
     match DeTable::parse(text) {
@@ -35,17 +59,13 @@ fn add(flat: &mut Flat, path: &[String], value: &str) {
     }
 }
 
-fn descend(path: &mut Vec<String>, name: &str) -> Result<(), String> {
+fn descend(path: &mut Vec<String>, name: &str) -> Result<(), FileError> {
     path.push(name.to_owned());
     let bytes: usize = path.iter().map(|name| name.len() + 1).sum();
-    if bytes > PATH_BYTES_MAX {
-        Err("its keys are too long or too deep".to_owned())
-    } else {
-        Ok(())
-    }
+    if bytes > PATH_BYTES_MAX { Err(FileError::TooDeep) } else { Ok(()) }
 }
 
-fn toml(value: &DeValue<'_>, path: &mut Vec<String>, flat: &mut Flat) -> Result<(), String> {
+fn toml(value: &DeValue<'_>, path: &mut Vec<String>, flat: &mut Flat) -> Result<(), FileError> {
     match value {
         DeValue::Table(table) if table.is_empty() => add(flat, path, ""),
         DeValue::Table(table) => {
@@ -77,14 +97,12 @@ enum Open {
     },
 }
 
-fn yaml(text: &str, flat: &mut Flat) -> Result<(), String> {
+fn yaml(text: &str, flat: &mut Flat) -> Result<(), FileError> {
     let mut open = Vec::new();
     let mut path = Vec::new();
     for event in Parser::new_from_str(text) {
-        let (event, span) = event.map_err(|err| {
-            format!("it is no TOML, and no YAML from line {} on", err.marker().line())
-        })?;
-        let refused = |why: &str| Err(format!("line {}: {why}", span.start.line()));
+        let (event, span) = event.map_err(|err| FileError::Syntax { line: err.marker().line() })?;
+        let refused = |why| Err(FileError::Unsupported { line: span.start.line(), why });
         let ends_value = match (event, open.last_mut()) {
             (Event::Alias(_), _) => return refused("write the value in place of the alias"),
             (Event::Scalar(name, ..), Some(Open::Mapping { has_key: false, .. }))

@@ -23,6 +23,7 @@ mod source;
 #[cfg(test)]
 mod tests;
 
+pub use file::FileError;
 pub use outcome::{Conflict, Contested, MadeRoute, Translation};
 pub use scope::{Input, OwnRoute};
 pub use source::Source;

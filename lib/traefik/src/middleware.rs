@@ -81,7 +81,7 @@ impl<'a> Effects<'a> {
         &self,
         host: Option<&Host>,
         region: &Region,
-    ) -> Result<(RouteOptions, bool), String> {
+    ) -> Result<(RouteOptions, bool), Refusal> {
         let mut options = self.options.clone();
         let mut is_new = self.is_new;
         if let Some(label) = self.strip {
@@ -90,7 +90,12 @@ impl<'a> Effects<'a> {
                 |prefix: &&str| prefix.starts_with(path) || region.path.starts_with(prefix);
             match label.items().filter(|prefix| !prefix.is_empty()).find(may_apply) {
                 Some(prefix) if prefix.trim_end_matches('/') == path => options.strip_prefix = true,
-                Some(_) => return Err(label.says("only the prefix of the rule can be stripped")),
+                Some(_) => {
+                    return Err(Refusal::of_label(
+                        label,
+                        "only the prefix of the rule can be stripped",
+                    ));
+                }
                 None => is_new = true,
             }
         }
@@ -106,12 +111,12 @@ impl<'a> Effects<'a> {
         Ok((options, is_new))
     }
 
-    fn apply(&mut self, scope: &Scope<'a>, middleware: Definition<'a>) -> Result<(), String> {
+    fn apply(&mut self, scope: &Scope<'a>, middleware: Definition<'a>) -> Result<(), Refusal> {
         let section = middleware.section;
         let kinds = BTreeSet::from_iter(section.keys().filter_map(|key| key.split('.').next()));
         let Some((first, kind)) = section.values().next().zip(kinds.first()) else { return Ok(()) };
         if kinds.len() > 1 {
-            return Err(first.says("Traefik refuses a middleware of two kinds"));
+            return Err(Refusal::of_label(first, "Traefik refuses a middleware of two kinds"));
         }
         let (honoured, idle) = settings_of(kind);
         for (key, label) in section {
@@ -119,17 +124,22 @@ impl<'a> Effects<'a> {
             let is_idle = idle == ["*"] || idle.contains(&setting);
             // In labels, such a mistake casts doubt on the whole service.
             if middleware.source.id.is_none() && !schema::is_known_middleware(key, label) {
-                return Err(label.says("Traefik does not know this setting or its value"));
+                return Err(Refusal::of_label(
+                    label,
+                    "Traefik does not know this setting or its value",
+                ));
             } else if is_idle {
                 self.notes.push(label.says("it has no effect"));
             } else if *kind != "headers" && !honoured.contains(&setting) {
-                return Err(label.says("it is not supported"));
+                return Err(Refusal::of_label(label, "it is not supported"));
             }
         }
         let get = |setting: &str| section.get(&format!("{kind}.{setting}"));
         let need = |setting: &str| {
             let label = get(setting).filter(|label| !label.value.is_empty());
-            label.ok_or_else(|| first.says(format!("the middleware lacks `{setting}`")))
+            label.ok_or_else(|| {
+                Refusal::of_label(first, format!("the middleware lacks `{setting}`"))
+            })
         };
         match *kind {
             "basicauth" => self.basic_auth(need("users")?, section)?,
@@ -139,11 +149,13 @@ impl<'a> Effects<'a> {
             "stripprefix" => self.strip = Some(need("prefixes")?),
             "buffering" => get("maxrequestbodybytes").map_or(Ok(()), |max| self.limit_body(max))?,
             "redirectscheme" if need("scheme")?.value == "https" => self.needs_https = true,
-            "redirectscheme" => return Err(first.says("only a redirect to `https` is supported")),
+            "redirectscheme" => {
+                return Err(Refusal::of_label(first, "only a redirect to `https` is supported"));
+            }
             "redirectregex" => self.redirect(need("regex")?, need("replacement")?, section)?,
             "headers" => self.headers(section)?,
             "errors" if scope.services(middleware.source, &need("service")?.value).is_empty() => {
-                return Err(need("service")?.says("this service is not defined"));
+                return Err(Refusal::of_label(need("service")?, "this service is not defined"));
             }
             "errors" | "contenttype" => self.is_new = true,
             _ => {}
@@ -151,7 +163,7 @@ impl<'a> Effects<'a> {
         Ok(())
     }
 
-    fn basic_auth(&mut self, users: &Label, section: &Section) -> Result<(), String> {
+    fn basic_auth(&mut self, users: &Label, section: &Section) -> Result<(), Refusal> {
         if !self.options.users.is_empty() {
             return Err(repeated(users));
         }
@@ -159,7 +171,10 @@ impl<'a> Effects<'a> {
         let mut lines = BTreeMap::new();
         for line in users.items() {
             let [name, _] = line.split(':').collect::<Vec<_>>()[..] else {
-                return Err(users.says("expected lines of `htpasswd`, with commas between them"));
+                return Err(Refusal::of_label(
+                    users,
+                    "expected lines of `htpasswd`, with commas between them",
+                ));
             };
             lines.insert(name, line.to_owned());
         }
@@ -168,17 +183,18 @@ impl<'a> Effects<'a> {
         Ok(())
     }
 
-    fn allow(&mut self, blocks: &Label) -> Result<(), String> {
+    fn allow(&mut self, blocks: &Label) -> Result<(), Refusal> {
         if !self.options.allow.is_empty() {
             return Err(repeated(blocks));
         }
         let all: Option<_> = blocks.items().map(rule::block).collect();
-        self.options.allow =
-            all.ok_or_else(|| blocks.says("expected addresses or blocks such as 10.0.0.0/8"))?;
+        self.options.allow = all.ok_or_else(|| {
+            Refusal::of_label(blocks, "expected addresses or blocks such as 10.0.0.0/8")
+        })?;
         Ok(())
     }
 
-    fn forward_auth(&mut self, address: &Label, copied: Option<&Label>) -> Result<(), String> {
+    fn forward_auth(&mut self, address: &Label, copied: Option<&Label>) -> Result<(), Refusal> {
         if self.options.forward_auth.is_some() {
             return Err(repeated(address));
         }
@@ -187,8 +203,12 @@ impl<'a> Effects<'a> {
                 "it would be asked about the path with its prefix: put it before `stripprefix`";
             self.doubt = Some(address.says(why));
         }
-        let wrong =
-            || address.says("expected a service of the cluster, as in http://auth:9091/verify");
+        let wrong = || {
+            Refusal::of_label(
+                address,
+                "expected a service of the cluster, as in http://auth:9091/verify",
+            )
+        };
         let rest = address.value.trim().strip_prefix("http://").ok_or_else(wrong)?;
         let (server, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
         let (service, port) = server.split_once(':').unwrap_or((server, "80"));
@@ -205,16 +225,17 @@ impl<'a> Effects<'a> {
         Ok(())
     }
 
-    fn limit_body(&mut self, label: &Label) -> Result<(), String> {
-        let bytes: u64 = label.value.parse().map_err(|_| label.says("expected a number"))?;
+    fn limit_body(&mut self, label: &Label) -> Result<(), Refusal> {
+        let bytes: u64 =
+            label.value.parse().map_err(|_| Refusal::of_label(label, "expected a number"))?;
         let limits = self.options.body_bytes_max.into_iter().chain([bytes]);
         self.options.body_bytes_max = limits.filter(|bytes| *bytes > 0).min();
         Ok(())
     }
 
-    fn redirect(&mut self, regex: &Label, to: &Label, section: &Section) -> Result<(), String> {
+    fn redirect(&mut self, regex: &Label, to: &Label, section: &Section) -> Result<(), Refusal> {
         if rule::compile(&regex.value).is_none() {
-            return Err(regex.says("the expression is wrong, or too large"));
+            return Err(Refusal::of_label(regex, "the expression is wrong, or too large"));
         }
         if self.strip.is_some() {
             self.doubt = Some(regex.says("put this middleware before `stripprefix`"));
@@ -227,7 +248,7 @@ impl<'a> Effects<'a> {
         Ok(())
     }
 
-    fn headers(&mut self, section: &Section) -> Result<(), String> {
+    fn headers(&mut self, section: &Section) -> Result<(), Refusal> {
         for (setting, name, fixed) in HEADERS {
             let Some(label) = section.get(&format!("headers.{setting}")) else { continue };
             if fixed.is_none() || label.boolean() == Some(true) {
@@ -250,7 +271,7 @@ impl<'a> Effects<'a> {
                 self.needs_https |= label.boolean() == Some(true);
             } else if sets_request || setting.starts_with("allowedhosts") {
                 // The application may trust such a header because Traefik overwrites it.
-                return Err(label.says("it is not supported"));
+                return Err(Refusal::of_label(label, "it is not supported"));
             } else if !setting.starts_with("sts") && HEADERS.iter().all(|row| row.0 != setting) {
                 self.notes.push(label.says("it has no effect"));
             }
@@ -310,8 +331,8 @@ fn settings_of(kind: &str) -> (&'static [&'static str], &'static [&'static str])
     }
 }
 
-fn repeated(label: &Label) -> String {
-    label.says("a router can have only one middleware of this kind")
+fn repeated(label: &Label) -> Refusal {
+    Refusal::of_label(label, "a router can have only one middleware of this kind")
 }
 
 /// Where the usual expressions for a change of the host send `host`. `Some(None)`: nowhere; `None`: it is another one.

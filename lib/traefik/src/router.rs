@@ -266,7 +266,7 @@ impl<'a> Router<'_, 'a> {
             ));
         }
         effects.is_new |= chosen.source.id != self.source.id;
-        Ok(read_target(chosen, &mut effects.notes)?)
+        read_target(chosen, &mut effects.notes)
     }
 
     fn claim(&self, term: &'a Term, judged: &Result<Judged<'a>, Refusal>) -> Claim<'a> {
@@ -327,30 +327,35 @@ impl<'a> Router<'_, 'a> {
     }
 }
 
-fn read_target<'a>(service: Definition<'a>, notes: &mut Vec<String>) -> Result<Target<'a>, String> {
+fn read_target<'a>(
+    service: Definition<'a>,
+    notes: &mut Vec<String>,
+) -> Result<Target<'a>, Refusal> {
     if service.source.is_out_of_reach {
         let why =
             "the proxy can't reach tasks in the network `host` or `bridge`: use an overlay network";
-        return Err(why.to_owned());
+        return Err(why.to_owned().into());
     }
     let protocol = BackendProtocol::Http;
     let mut target = Target { service: service.source, port: 0, protocol, sticky_cookie: None };
     for (key, label) in service.section {
         match (key.strip_prefix("loadbalancer.").unwrap_or_default(), label.value.trim()) {
             ("server.port", port) => {
-                target.port = port.parse().map_err(|_| label.says("expected a port"))?;
+                target.port =
+                    port.parse().map_err(|_| Refusal::of_label(label, "expected a port"))?;
             }
             ("server.scheme", "h2c") => target.protocol = BackendProtocol::H2c,
             ("server.scheme", "http") | ("passhostheader", "true") => {}
             ("server.scheme" | "server.url", _) => {
-                return Err(
-                    label.says("tasks are reached by plain HTTP, inside the encrypted mesh")
-                );
+                return Err(Refusal::of_label(
+                    label,
+                    "tasks are reached by plain HTTP, inside the encrypted mesh",
+                ));
             }
             ("sticky.cookie.name", name) => {
                 let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
                 if name.is_empty() || !name.bytes().all(is_plain) {
-                    return Err(label.says("use letters, digits, `-`, `_` and `.`"));
+                    return Err(Refusal::of_label(label, "use letters, digits, `-`, `_` and `.`"));
                 }
                 target.sticky_cookie = Some(name.to_owned());
             }
@@ -362,7 +367,7 @@ fn read_target<'a>(service: Definition<'a>, notes: &mut Vec<String>) -> Result<T
             _ => notes.push(label.says("it has no effect")),
         }
     }
-    if target.port == 0 { Err(NO_PORT.to_owned()) } else { Ok(target) }
+    if target.port == 0 { Err(NO_PORT.to_owned().into()) } else { Ok(target) }
 }
 
 /// Closes the claims of one service that 0.1.0 did not open, so that an upgrade opens no route that the user has not

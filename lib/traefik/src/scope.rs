@@ -48,6 +48,11 @@ pub(crate) enum RefusalKind {
 }
 
 impl Refusal {
+    /// The label asks for something that a route can't do.
+    pub(crate) fn of_label(label: &Label, why: impl std::fmt::Display) -> Self {
+        label.says(why).into()
+    }
+
     pub(crate) fn kept_back(text: impl Into<String>) -> Self {
         Self { kind: RefusalKind::KeptBack, text: text.into() }
     }

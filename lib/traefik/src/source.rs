@@ -1,8 +1,9 @@
 //! What one service's labels or one file define, without regard to the rest of the cluster.
 
+use crate::file::{self, FileError};
 use crate::rule::{self, Term};
+use crate::schema;
 use crate::section::{Label, Section};
-use crate::{file, schema};
 use shoal_model::netstate::STACK_LABEL;
 use shoal_model::traefik::{TraefikSettings, label_key};
 use shoal_model::{Labels, ServiceId, ServiceSpec};
@@ -94,18 +95,14 @@ impl Source {
     /// Reads a file of Traefik's file provider, in YAML or TOML. `labels` are those of the config that holds it.
     ///
     /// # Errors
-    /// A sentence that says why the file can't be read. It quotes no value.
-    pub fn of_file(name: &str, labels: &Labels, data: &[u8]) -> Result<Self, String> {
+    /// The file can't be read.
+    pub fn of_file(name: &str, labels: &Labels, data: &[u8]) -> Result<Self, FileError> {
         let stack = labels.get(STACK_LABEL).cloned().unwrap_or_default();
         let mut source = Self { name: name.to_owned(), stack, ..Self::default() };
         for (names, value) in file::flatten(data)? {
             let Some(top) = names.first() else { continue };
             if !["http", "tcp", "udp", "tls"].contains(&top.to_ascii_lowercase().as_str()) {
-                return Err(
-                    "it has other keys than `http`, `tcp`, `udp` and `tls`: give the file of \
-                            Traefik's file provider, and not its static configuration"
-                        .to_owned(),
-                );
+                return Err(FileError::StaticConfiguration);
             }
             let label = Label { name: names.join("."), value };
             let rest = names.get(3..).unwrap_or_default().join(".");
@@ -113,7 +110,7 @@ impl Source {
             path.push(&rest);
             // A list of mappings repeats its keys. No such list is used here.
             if !source.add(&path, &label) && names[1].eq_ignore_ascii_case("middlewares") {
-                return Err(label.says("it is given twice"));
+                return Err(FileError::Repeated { key: label.name });
             }
         }
         Ok(source.with_terms())

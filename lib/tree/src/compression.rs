@@ -20,7 +20,7 @@ pub fn decompressed<'a>(mut source: impl BufRead + 'a) -> io::Result<Box<dyn Rea
     let whole = Cursor::new(magic).chain(source);
     match compression {
         Ok(compression) => compression.decoder(whole),
-        Err(program) => Ok(Box::new(Filter::start(program, whole)?)),
+        Err(ForeignCompression { program }) => Ok(Box::new(Filter::start(program, whole)?)),
     }
 }
 
@@ -55,15 +55,28 @@ pub enum Compression {
     Zstd,
 }
 
+/// A compression that an archive may have, but a layer may not.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("the data is compressed with {program}")]
+pub struct ForeignCompression {
+    /// The name of the compression, and of the program that undoes it.
+    pub program: &'static str,
+}
+
 impl Compression {
-    /// The error names a compression that a layer can't have, and the program that undoes it.
-    pub fn of(magic: &[u8]) -> Result<Self, &'static str> {
+    /// The compression of data that begins with `magic`.
+    ///
+    /// # Errors
+    /// A layer can't have that compression.
+    pub fn of(magic: &[u8]) -> Result<Self, ForeignCompression> {
         match magic {
             [0x1f, 0x8b, ..] => Ok(Self::Gzip),
             [0x28, 0xb5, 0x2f, 0xfd, ..] => Ok(Self::Zstd),
             [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => Ok(Self::Zstd),
-            [b'B', b'Z', b'h', b'1'..=b'9', b'1', b'A'] => Err("bzip2"),
-            [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => Err("xz"),
+            [b'B', b'Z', b'h', b'1'..=b'9', b'1', b'A'] => {
+                Err(ForeignCompression { program: "bzip2" })
+            }
+            [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => Err(ForeignCompression { program: "xz" }),
             _ => Ok(Self::None),
         }
     }

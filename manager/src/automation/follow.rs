@@ -56,8 +56,7 @@ pub(super) async fn run(
         };
         let found = tokio::time::timeout(LOOKUP_MAX, look(&*sources.registries, &service)).await;
         drop(turn);
-        let outcome = match found.unwrap_or_else(|_| Err("the registry does not answer".to_owned()))
-        {
+        let outcome = match found.unwrap_or(Err(FollowError::Silent)) {
             Ok(Found::Nothing(news)) => notes::tell(&context, id, NOTE, news).await,
             Ok(Found::Image(image, platforms)) => {
                 update(&context, &service, &image, &platforms).await
@@ -96,15 +95,31 @@ fn at_rest(state: &State, id: ServiceId) -> Option<Arc<Service>> {
     (!is_busy && !is_deployed).then(|| Arc::clone(service))
 }
 
-/// # Errors
-/// Why the tag can't be followed now, in words for the user.
-async fn look(registries: &dyn Registries, service: &Service) -> Result<Found, String> {
+/// Why the tag of a service can't be followed now.
+#[derive(Debug, thiserror::Error)]
+enum FollowError {
+    #[error(transparent)]
+    Image(#[from] shoal_model::reference::ReferenceError),
+    #[error("{}", .0.message)]
+    Registry(#[from] RpcError),
+    #[error("the registry does not answer")]
+    Silent,
+    #[error(
+        "the service's image is not known to come from Docker Hub: push it, and use `shoal svc update --image {tag} {service}`"
+    )]
+    NotFromHub { tag: String, service: String },
+    #[error("`{tag}` names {digest}, which is for none of the service's platforms")]
+    NoPlatform { tag: String, digest: String },
+}
+
+/// Asks the registry whether the service's tag names a new image.
+async fn look(registries: &dyn Registries, service: &Service) -> Result<Found, FollowError> {
     let spec = &service.spec;
-    let running = Reference::parse(&spec.task.container.image).map_err(|err| err.to_string())?;
+    let running = Reference::parse(&spec.task.container.image)?;
     let (name, auth) =
         (running.without_digest(), spec.registry_auth.as_ref().map(|it| it.0.as_str()));
-    let (tag, said) = (name.familiar(), |err: RpcError| err.message);
-    let digest = registries.tag_digest(&name, auth).await.map_err(said)?;
+    let tag = name.familiar();
+    let digest = registries.tag_digest(&name, auth).await?;
     if running.digest() == Some(&digest) {
         return Ok(Found::Nothing(News::Fine(format!(
             "the service runs the image that `{tag}` names"
@@ -119,21 +134,16 @@ async fn look(registries: &dyn Registries, service: &Service) -> Result<Found, S
     }
     // An image that was built in the cluster has a name of Docker Hub too, and that may belong to a stranger.
     if name.registry() == "docker.io" {
-        let unknown = format!(
-            "the service's image is not known to come from Docker Hub: push it, and use `shoal svc update --image {tag} {}`",
-            spec.name
-        );
+        let unknown = FollowError::NotFromHub { tag: tag.clone(), service: spec.name.clone() };
         let Some(own) = running.digest() else { return Err(unknown) };
         match registries.platforms(&name.with_digest(own.clone()), auth).await {
             Err(err) if err.code == ErrorCode::NotFound => return Err(unknown),
-            known => drop(known.map_err(said)?),
+            known => drop(known?),
         }
     }
-    let offered =
-        registries.platforms(&name.with_digest(digest.clone()), auth).await.map_err(said)?;
-    let platforms = narrowed(&spec.task.placement.platforms, offered).ok_or_else(|| {
-        format!("`{tag}` names {}, which is for none of the service's platforms", short(&digest))
-    })?;
+    let offered = registries.platforms(&name.with_digest(digest.clone()), auth).await?;
+    let platforms = narrowed(&spec.task.placement.platforms, offered)
+        .ok_or_else(|| FollowError::NoPlatform { tag: tag.clone(), digest: short(&digest) })?;
     Ok(Found::Image(format!("{tag}@{digest}"), platforms))
 }
 

@@ -1,6 +1,6 @@
 //! Writes the TXT record of a DNS-01 challenge: by a signed update (RFC 2136, RFC 8945), or through a hook.
 
-use super::settings::{secret_key, secret_text};
+use super::settings::{SettingsError, secret_key, secret_text};
 use crate::store::State;
 use ring::hmac;
 use shoal_http::{Client, Payload, Request, Url, successful};
@@ -35,6 +35,31 @@ pub(super) struct Edit<'a> {
     pub(super) adds: bool,
 }
 
+/// The record of a challenge was not written.
+#[derive(Debug, thiserror::Error)]
+#[error("failed to write the TXT record `{record}`: {why}")]
+pub(super) struct RecordError {
+    record: String,
+    why: ProviderError,
+}
+
+/// Why the provider of DNS has not changed a record.
+#[derive(Debug, thiserror::Error)]
+enum ProviderError {
+    #[error(transparent)]
+    Settings(#[from] SettingsError),
+    #[error("the DNS server `{server}`: {err}")]
+    Server { server: String, err: io::Error },
+    #[error("{reason}")]
+    HookUrl { reason: String },
+    #[error("the hook can't be reached: {cause}")]
+    HookUnreachable { cause: String },
+    #[error("{}", chain(.0))]
+    HookRefused(shoal_http::RequestError),
+    #[error("no answer")]
+    Silent,
+}
+
 impl Edit<'_> {
     fn record(&self) -> String {
         format!("_acme-challenge.{}.", self.host.trim_start_matches("*."))
@@ -46,7 +71,7 @@ impl Edit<'_> {
         state: &State,
         client: &Client,
         now: Timestamp,
-    ) -> Result<(), String> {
+    ) -> Result<(), RecordError> {
         let done = async {
             match provider {
                 DnsProvider::Hook { url, secret } => {
@@ -56,19 +81,24 @@ impl Edit<'_> {
                 DnsProvider::Update { server, key, algorithm } => {
                     let signer = Signer::new(&key.id, *algorithm, &secret_key(state, &key.secret)?);
                     let updated = self.update(server, &signer, now).await;
-                    updated.map_err(|err| format!("the DNS server `{server}`: {err}"))
+                    updated.map_err(|err| ProviderError::Server { server: server.clone(), err })
                 }
             }
         };
-        let done = timeout(TIMEOUT, done).await.unwrap_or_else(|_| Err("no answer".to_owned()));
-        done.map_err(|why| format!("failed to write the TXT record `{}`: {why}", self.record()))
+        let done = timeout(TIMEOUT, done).await.unwrap_or(Err(ProviderError::Silent));
+        done.map_err(|why| RecordError { record: self.record(), why })
     }
 
     /// The protocol is that of lego's provider `httpreq`, for which servers exist.
-    async fn call(self, client: &Client, url: &str, secret: Option<&str>) -> Result<(), String> {
+    async fn call(
+        self,
+        client: &Client,
+        url: &str,
+        secret: Option<&str>,
+    ) -> Result<(), ProviderError> {
         let action = if self.adds { "present" } else { "cleanup" };
         let url = Url::parse(&format!("{}/{action}", url.trim_end_matches('/')));
-        let url = url.map_err(|err| err.to_string())?;
+        let url = url.map_err(|err| ProviderError::HookUrl { reason: err.to_string() })?;
         let body = serde_json::json!({ "fqdn": self.record(), "value": self.value }).to_string();
         let (method, payload) = (http::Method::POST, Payload::Bytes(body.into()));
         let headers = [(http::header::CONTENT_TYPE, "application/json")];
@@ -76,11 +106,11 @@ impl Edit<'_> {
         // The outermost error of a connection names the URL's path, which may be the hook's only secret.
         let response = client.once(&url, request, secret).await.map_err(|err| {
             let cause = std::error::Error::source(&err).map(chain).unwrap_or_default();
-            format!("the hook can't be reached: {cause}")
+            ProviderError::HookUnreachable { cause }
         })?;
         // The body is not shown, since it may repeat the credentials.
         let checked = successful(response, |_, _| "the hook refused".to_owned()).await;
-        checked.map(drop).map_err(|err| chain(&err))
+        checked.map(drop).map_err(ProviderError::HookRefused)
     }
 
     /// The answer's signature is not verified. A forged success gains nothing: the authority reads the record itself.

@@ -2,7 +2,7 @@
 //! take the next one.
 
 use super::authority::{disowns, is_final, is_kind, words};
-use super::dns::Edit;
+use super::dns::{Edit, RecordError};
 use super::objects::write;
 use super::plan::{self, Setback};
 use super::rotation::replace_account;
@@ -287,7 +287,9 @@ impl Attempt {
             .await?;
         match dns {
             Some(dns) => {
-                self.edit_record(&dns, &value, true).await.map_err(Setback::Passing)?;
+                self.edit_record(&dns, &value, true)
+                    .await
+                    .map_err(|err| Setback::Passing(err.to_string()))?;
                 tokio::time::sleep(dns.wait).await;
             }
             None => {
@@ -339,7 +341,12 @@ impl Attempt {
         self.settings.dns.as_ref().filter(|dns| dns.is_for_all || is_wildcard)
     }
 
-    async fn edit_record(&self, dns: &DnsSettings, value: &str, adds: bool) -> Result<(), String> {
+    async fn edit_record(
+        &self,
+        dns: &DnsSettings,
+        value: &str,
+        adds: bool,
+    ) -> Result<(), RecordError> {
         let (state, now) = (self.context.store.view(), self.context.clock.now());
         let edit = Edit { host: &self.certificate.name, value, adds };
         edit.apply(&dns.provider, &state, &self.web.client, now).await
@@ -350,7 +357,7 @@ impl Attempt {
         if let (Some(Challenge::Dns { value }), Some(dns)) = (challenge, &self.settings.dns)
             && let Err(err) = self.edit_record(dns, value, false).await
         {
-            warn!(err, "the record of a challenge stays in DNS");
+            warn!(%err, "the record of a challenge stays in DNS");
         }
     }
 
@@ -386,7 +393,8 @@ impl Attempt {
                     secret_key(&state, &key.secret)
                         .map(|it| ExternalAccountKey::new(key.id.clone(), &it))
                 });
-                let binding = binding.transpose().map_err(Setback::Passing)?;
+                let binding =
+                    binding.transpose().map_err(|err| Setback::Passing(err.to_string()))?;
                 let new = NewAccount {
                     contact: &contact,
                     terms_of_service_agreed: true,

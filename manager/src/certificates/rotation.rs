@@ -60,20 +60,29 @@ fn left_behind(state: &State, now: Timestamp) -> Vec<String> {
     warnings.collect()
 }
 
+/// A node that was a manager would get the new keys.
+#[derive(Debug, thiserror::Error)]
+enum FormerManager {
+    #[error(
+        "node `{name}` is still being demoted, and would get the new keys: try again when `shoal node ls` shows it as a worker"
+    )]
+    NotDemoted { name: String },
+    #[error(
+        "node `{name}` was a manager, and would get the new keys as an ingress node: remove it, or its label `{INGRESS_LABEL}`"
+    )]
+    Ingress { name: String },
+}
+
 /// Checks that the new keys would not go to a node that was a manager.
-fn check_formers(state: &State, kind: KeyKind) -> Result<(), String> {
+fn check_formers(state: &State, kind: KeyKind) -> Result<(), FormerManager> {
     let formers = state.cluster().into_iter().flat_map(|cluster| &cluster.former_managers);
     for node in formers.filter_map(|former| state.node(former.node_id)) {
         let name = node.display_name();
         if node.manager.is_some() {
-            return Err(format!(
-                "node `{name}` is still being demoted, and would get the new keys: try again when `shoal node ls` shows it as a worker"
-            ));
+            return Err(FormerManager::NotDemoted { name });
         }
         if kind != KeyKind::Account && is_ingress_node(node) {
-            return Err(format!(
-                "node `{name}` was a manager, and would get the new keys as an ingress node: remove it, or its label `{INGRESS_LABEL}`"
-            ));
+            return Err(FormerManager::Ingress { name });
         }
     }
     Ok(())

@@ -97,14 +97,25 @@ fn seconds(retry_after: &str) -> Option<u64> {
     retry_after.trim().parse().ok().or_else(|| Some(date()?.as_secs()))
 }
 
+/// Why the authority would not find the challenge under a host's name.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CheckError {
+    #[error("the name has no address in DNS")]
+    NoAddress,
+    #[error("the name points to {ip}, where another server answers")]
+    OtherServer { ip: IpAddr },
+    #[error("the name points to {addresses}, where port 80 does not answer")]
+    Silent { addresses: String },
+}
+
 /// Fetches a challenge from each address of the host, as the authority will. An address that does not answer is
 /// forgiven if another does: the leader may lack IPv6, and authorities fall back too.
-pub(super) async fn check(host: &str, token: &str, answer: &str) -> Result<(), String> {
+pub(super) async fn check(host: &str, token: &str, answer: &str) -> Result<(), CheckError> {
     let found = timeout(CHECK_TIMEOUT * 2, tokio::net::lookup_host((host, 80))).await;
     let found = found.ok().and_then(Result::ok).into_iter().flatten();
     let addresses: BTreeSet<IpAddr> = found.map(|it| it.ip()).collect();
     if addresses.is_empty() {
-        return Err("the name has no address in DNS".to_owned());
+        return Err(CheckError::NoAddress);
     }
     // Authorities follow a redirect to HTTPS without looking at the certificate.
     let client = Client::new(Trust::Anyone, None, None);
@@ -116,7 +127,7 @@ pub(super) async fn check(host: &str, token: &str, answer: &str) -> Result<(), S
         match fetched {
             Ok(Ok(body)) if body.trim_ascii_end() == answer.as_bytes() => is_served = true,
             Ok(Ok(_)) => {
-                return Err(format!("the name points to {ip}, where another server answers"));
+                return Err(CheckError::OtherServer { ip: *ip });
             }
             Ok(Err(_)) | Err(_) => {}
         }
@@ -125,7 +136,7 @@ pub(super) async fn check(host: &str, token: &str, answer: &str) -> Result<(), S
         return Ok(());
     }
     let addresses: Vec<_> = addresses.iter().take(4).map(IpAddr::to_string).collect();
-    Err(format!("the name points to {}, where port 80 does not answer", addresses.join(", ")))
+    Err(CheckError::Silent { addresses: addresses.join(", ") })
 }
 
 /// The body of the answer, or an empty one for any answer that can't be a challenge's.

@@ -4,6 +4,7 @@
 
 use super::text::printable;
 use crate::store::State;
+use shoal_model::error::ReportedError;
 use shoal_model::volume::checks::CheckVerdict;
 use shoal_model::volume::feed::{Held, Progress, VolumeReport};
 use shoal_model::volume::found::{FOUND_MAX, FoundData};
@@ -156,10 +157,9 @@ fn holding(volume: &Volume, reported: Held) -> Held {
         status.size_bytes.filter(is_near).unwrap_or(size.min(BYTES_MAX))
     });
     let backup = backup.filter(|(id, _)| status.backups.wanted == Some(*id));
-    let backup = backup.map(|(id, outcome)| (id, outcome.map(made).map_err(|why| text(&why))));
+    let backup = backup.map(|(id, outcome)| (id, outcome.map(made).map_err(error)));
     let check = check.filter(|(id, _)| status.backups.checks.wanted == Some(*id));
-    let check =
-        check.map(|(id, outcome)| (id, outcome.map(check_verdict).map_err(|why| text(&why))));
+    let check = check.map(|(id, outcome)| (id, outcome.map(check_verdict).map_err(error)));
     let problems = status.copies.iter().filter_map(|copy| {
         let (node_id, problem) = copy_problems.iter().find(|(id, _)| *id == copy.node_id)?;
         Some((*node_id, text(problem)))
@@ -208,6 +208,10 @@ fn copy_time(
     // future is from a clock that was wrong.
     let stays = |it: &Timestamp| as_of.since(*it) < step && *it <= now;
     Some(stored.as_of.filter(stays).unwrap_or(as_of))
+}
+
+fn error(ReportedError { message }: ReportedError) -> ReportedError {
+    ReportedError::new(text(&message))
 }
 
 fn text(reported: &str) -> String {

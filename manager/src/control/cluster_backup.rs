@@ -19,11 +19,13 @@ impl Handler for SetClusterBackup {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
         let (policy, now) = (self.0.map(|it| *it), call.context.clock.now());
         if let Some(schedule) = policy.as_ref().and_then(|it| it.schedule.as_ref()) {
-            let checked = match schedule.times.len() > SCHEDULE_BYTES_MAX {
-                true => Err(format!("at most {SCHEDULE_BYTES_MAX} characters are allowed")),
-                false => schedule.check_times(),
-            };
-            checked.map_err(|why| Failure::invalid(format!("`Schedule`: {why}")))?;
+            let invalid = |why: String| Failure::invalid(format!("`Schedule`: {why}"));
+            if schedule.times.len() > SCHEDULE_BYTES_MAX {
+                return Err(invalid(format!(
+                    "at most {SCHEDULE_BYTES_MAX} characters are allowed"
+                )));
+            }
+            schedule.check_times().map_err(|err| invalid(err.to_string()))?;
         }
         if let Some(policy) = &policy {
             validate::check_period("CheckEvery", policy.check_every)?;
@@ -74,7 +76,9 @@ impl Handler for EndClusterBackup {
             }
             match outcome.clone() {
                 Ok(made) => backups.succeed(BackupRecord { id, at, made }),
-                Err(reason) => backups.last_failure = Some(status::Failure { id, at, reason }),
+                Err(err) => {
+                    backups.last_failure = Some(status::Failure { id, at, reason: err.message })
+                }
             }
             Ok(())
         })
@@ -124,7 +128,7 @@ impl Handler for EndClusterRehearsal {
                 rehearsals.wanted.take_if(|wanted| *wanted == id);
                 rehearsals.proved_at = outcome.is_ok().then_some(at).or(rehearsals.proved_at);
                 rehearsals.last_failure =
-                    outcome.clone().err().map(|reason| Attempt { id, at, reason });
+                    outcome.clone().err().map(|err| Attempt { id, at, reason: err.message });
             }
             Ok(())
         })

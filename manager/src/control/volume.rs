@@ -13,6 +13,7 @@ use shoal_model::command::{ObjectKey, StoreAction};
 use shoal_model::control::request::{
     BackUpVolume, CheckRepository, GetBackupCredentials, ListVolumes, RemoveVolume, UpdateVolume,
 };
+use shoal_model::error::ReportedError;
 use shoal_model::volume::credentials::Credentials;
 use shoal_model::volume::{Layout, Step};
 use shoal_model::{Timestamp, Volume, VolumeId};
@@ -213,7 +214,7 @@ pub(crate) fn backup_cancellation(
         }
         fail_backup(backups, REASON.to_owned(), now);
         if let Some(id) = backups.checks.wanted.filter(|_| stored.id == volume.id) {
-            backups.checks.end(id, Err(REASON.to_owned()), now);
+            backups.checks.end(id, Err(ReportedError::new(REASON)), now);
         }
         (member != *stored).then(|| update(member))
     };

@@ -2,9 +2,11 @@
 
 use super::handler::{Call, Handler};
 use super::volume::local_volume;
-use super::volume_data::{await_silence, begin, check_holder, check_stamps, has_begun};
+use super::volume_data::{
+    ReplaceError, await_silence, begin, check_holder, check_stamps, has_begun,
+};
 use crate::rules::volumes::changes::operation;
-use crate::rules::volumes::placement::{check_storage, mates};
+use crate::rules::volumes::placement::{UnfitNode, check_storage, mates};
 use crate::rules::volumes::{group, stamps};
 use crate::rules::{Failure, IdSource, validate};
 use crate::store::State;
@@ -17,6 +19,34 @@ use std::collections::BTreeSet;
 
 /// The longest path that Linux takes.
 const PATH_BYTES_MAX: usize = 4_096;
+
+/// Why data can't be adopted as a volume.
+#[derive(Debug, thiserror::Error)]
+enum AdoptionError {
+    #[error(
+        "say with `--node` which node has the data; `shoal volume ls --cluster` lists what is set aside"
+    )]
+    WhichNode,
+    #[error("node `{node}` does not answer; `--node` names another that has the data")]
+    Silent { node: String },
+    #[error("`{name}` on node `{node}` is another volume of the cluster")]
+    OtherVolume { name: String, node: String },
+    #[error("node `{node}` has another volume of that name")]
+    NameTaken { node: String },
+    #[error(
+        "a task writes it together with volume `{name}`, of which node `{place}` has no data of the same \
+         instant, so a database on them may be corrupt afterwards; `--force` goes on all the same"
+    )]
+    GroupIncomplete { name: String, place: String },
+    #[error(
+        "a task mounts it together with volume `{name}`, which is not on node `{place}`; `--force` goes on all the same"
+    )]
+    MateElsewhere { name: String, place: String },
+    #[error(transparent)]
+    Replace(#[from] ReplaceError),
+    #[error(transparent)]
+    Node(#[from] UnfitNode),
+}
 
 impl Handler for AdoptVolume {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
@@ -48,7 +78,7 @@ pub(crate) fn adoption(
             return Err(Failure::invalid("`From`: a folder needs an absolute path"));
         }
     }
-    let refusal = |why| {
+    let refusal = |why: AdoptionError| {
         Failure::precondition(format!("can't adopt data as volume `{}`: {why}", request.name))
     };
     let node = choose_node(state, request).map_err(refusal)?;
@@ -68,9 +98,9 @@ pub(crate) fn adoption(
         force: request.force,
     };
     let is_doubted = volume.status.doubt.is_some();
-    let is_holder_off =
-        check_holder(state, volume, &as_replacement, is_doubted).map_err(refusal)?;
-    check_stamps(state, volume, &as_replacement).map_err(refusal)?;
+    let is_holder_off = check_holder(state, volume, &as_replacement, is_doubted)
+        .map_err(|err| refusal(err.into()))?;
+    check_stamps(state, volume, &as_replacement).map_err(|err| refusal(err.into()))?;
     let mut parts = vec![(volume, request.id, request.data.clone())];
     for mate in mates(state, volume) {
         match data_beside(state, (volume, &request.data), mate, node) {
@@ -78,11 +108,11 @@ pub(crate) fn adoption(
                 parts.extend(data.map(|data| (mate, OperationId::from_bits(ids.bits()), data)))
             }
             Err(_) if request.force => {}
-            Err(why) => return Err(refusal(format!("{why}; `--force` goes on all the same"))),
+            Err(why) => return Err(refusal(why)),
         }
     }
     let begun = parts.into_iter().map(|(member, id, data)| {
-        check_storage(state, member, node).map_err(refusal)?;
+        check_storage(state, member, node).map_err(|err| refusal(err.into()))?;
         begin(
             state,
             member,
@@ -94,7 +124,7 @@ pub(crate) fn adoption(
 
 /// The node that has the data. Data under the volume's own name is looked for only on the holder: another node's word
 /// that it has newer data must never be taken by default.
-fn choose_node<'a>(state: &'a State, request: &AdoptVolume) -> Result<&'a Node, String> {
+fn choose_node<'a>(state: &'a State, request: &AdoptVolume) -> Result<&'a Node, AdoptionError> {
     let volume = state.volume(request.volume_id);
     let mut candidates = BTreeSet::from_iter(request.node_id);
     if let (LocalData::Volume(name), None) = (&request.data, request.node_id) {
@@ -111,14 +141,9 @@ fn choose_node<'a>(state: &'a State, request: &AdoptVolume) -> Result<&'a Node, 
         }
     }
     let (Some(id), 1) = (candidates.first().copied(), candidates.len()) else {
-        return Err("say with `--node` which node has the data; `shoal volume ls --cluster` lists what is set aside".to_owned());
+        return Err(AdoptionError::WhichNode);
     };
-    let silent = || {
-        format!(
-            "node `{}` does not answer; `--node` names another that has the data",
-            state.node_name(id)
-        )
-    };
+    let silent = || AdoptionError::Silent { node: state.node_name(id) };
     let node = state.ready_node(id).ok_or_else(silent)?;
     if let LocalData::Volume(name) = &request.data
         && state
@@ -126,10 +151,7 @@ fn choose_node<'a>(state: &'a State, request: &AdoptVolume) -> Result<&'a Node, 
             .or(state.name_rival(id, name))
             .is_some_and(|it| it.id != request.volume_id)
     {
-        return Err(format!(
-            "`{name}` on node `{}` is another volume of the cluster",
-            node.display_name()
-        ));
+        return Err(AdoptionError::OtherVolume { name: name.clone(), node: node.display_name() });
     }
     Ok(node)
 }
@@ -140,14 +162,14 @@ fn creation(
     request: &AdoptVolume,
     node: &Node,
     now: Timestamp,
-) -> Result<StoreAction, String> {
+) -> Result<StoreAction, AdoptionError> {
     let mut volume = Volume::new(request.volume_id, request.name.clone(), node.id);
     if state
         .volume_by_name(node.id, &volume.name)
         .or(state.name_rival(node.id, &volume.name))
         .is_some()
     {
-        return Err(format!("node `{}` has another volume of that name", node.display_name()));
+        return Err(AdoptionError::NameTaken { node: node.display_name() });
     }
     volume.status.operation =
         Some(operation(request.id, Source::Local(request.data.clone()), node.id, now));
@@ -161,7 +183,7 @@ fn data_beside(
     (volume, adopted): (&Volume, &LocalData),
     mate: &Volume,
     node: &Node,
-) -> Result<Option<LocalData>, String> {
+) -> Result<Option<LocalData>, AdoptionError> {
     let is_in_use = *adopted == LocalData::Volume(volume.name.clone());
     let found = if is_in_use {
         let mut strays =
@@ -172,17 +194,13 @@ fn data_beside(
         set_aside_with(volume, adopted, mate, node.id)
     };
     let is_of_group = group::others(state, volume).iter().any(|other| other.id == mate.id);
-    let (name, place) = (&mate.name, node.display_name());
+    let name = mate.name.clone();
+    let place = node.display_name();
     match found {
         Some(name) => Ok(Some(LocalData::Volume(name))),
         None if mate.node_id == node.id && (is_in_use || !is_of_group) => Ok(None),
-        None if is_of_group => Err(format!(
-            "a task writes it together with volume `{name}`, of which node `{place}` has no data of the same \
-             instant, so a database on them may be corrupt afterwards"
-        )),
-        None => Err(format!(
-            "a task mounts it together with volume `{name}`, which is not on node `{place}`"
-        )),
+        None if is_of_group => Err(AdoptionError::GroupIncomplete { name, place }),
+        None => Err(AdoptionError::MateElsewhere { name, place }),
     }
 }
 

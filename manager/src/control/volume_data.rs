@@ -5,9 +5,10 @@ use super::volume::{backup_cancellation, local_volume, refuse_operation};
 use crate::context::Context;
 use crate::rules::volumes::changes::{end_operation, operation, operation_name, update};
 use crate::rules::volumes::placement::{
-    check_apart, check_storage, check_tasks, company, lacks_programs, mates, rank, summary,
+    UnfitNode, check_apart, check_storage, check_tasks, company, lacks_programs, mates, rank,
+    summary,
 };
-use crate::rules::volumes::restore::check_alone;
+use crate::rules::volumes::restore::{SplitsGroup, check_alone};
 use crate::rules::volumes::{failover, stamps};
 use crate::rules::{Failure, IdSource, validate};
 use crate::store::State;
@@ -26,6 +27,53 @@ use tokio::time::Instant;
 /// A machine that was switched off a moment ago is given this long to be declared down.
 const DOWN_WAIT_MAX: Duration = Duration::from_secs(4);
 const DOWN_PERIOD: Duration = Duration::from_millis(50);
+
+/// Why the data of a volume can't be moved or replaced now.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ReplaceError {
+    #[error(
+        "node `{name}` has not reported its data since the cluster was recovered: wait for it, or make sure \
+         that it is off and add `--node-is-off`"
+    )]
+    AwaitedNode { name: String },
+    #[error("{reason}: {fix}{or}")]
+    NewerData { reason: String, fix: String, or: &'static str },
+    #[error("node `{node}` has no data of it")]
+    NoData { node: String },
+    #[error(
+        "node `{node}` answers, and has newer data than any copy: `shoal volume move {name}` loses nothing"
+    )]
+    HolderIsNewer { node: String, name: String },
+    #[error("node `{node}` answers, so it is not off: leave out `--node-is-off`")]
+    HolderAnswers { node: String },
+    #[error("node `{node}` does not answer: {way_out}")]
+    HolderLost { node: String, way_out: String },
+    #[error(
+        "node `{node}` does not answer, but a task may still be running there and writing to the volume: make \
+         sure that the machine is switched off, then repeat this command with `--node-is-off`"
+    )]
+    HolderMayRun { node: String },
+    #[error(transparent)]
+    Group(#[from] SplitsGroup),
+    #[error(transparent)]
+    Node(#[from] UnfitNode),
+    #[error("it is on node `{name}` already")]
+    AlreadyThere { name: String },
+    #[error("node `{name}` has no whole copy")]
+    NoCopyOnNode { name: String },
+    #[error(
+        "{why}, so a database on these volumes may be corrupt afterwards; `--force` goes on all the same"
+    )]
+    NotWhole { why: Box<failover::NoFailover> },
+    #[error("node `{id}` does not exist")]
+    UnknownNode { id: NodeId },
+    #[error(
+        "it has no whole copy: use `shoal volume restore {name}` or `shoal volume reset {name}`"
+    )]
+    NoWholeCopy { name: String },
+    #[error("no node can take it: {reasons}")]
+    NoNode { reasons: String },
+}
 
 impl Handler for ReplaceVolumeData {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
@@ -80,11 +128,12 @@ pub(crate) fn replacement(
         Source::Empty => "reset",
         Source::Local(_) => return Err(Failure::invalid("an adoption has a request of its own")),
     };
-    let refusal =
-        |why| Failure::precondition(format!("can't {verb} volume `{}`: {why}", volume.name));
+    let refusal = |why: ReplaceError| {
+        Failure::precondition(format!("can't {verb} volume `{}`: {why}", volume.name))
+    };
     let is_holder_off = check_holder(state, volume, request, is_missing).map_err(refusal)?;
     if !request.force {
-        check_alone(state, volume, source).map_err(refusal)?;
+        check_alone(state, volume, source).map_err(|err| refusal(err.into()))?;
     }
     let mut others = mates(state, volume);
     let target = choose_target(state, volume, request, &others).map_err(refusal)?;
@@ -129,7 +178,7 @@ pub(super) fn check_stamps(
     state: &State,
     volume: &Volume,
     request: &ReplaceVolumeData,
-) -> Result<(), String> {
+) -> Result<(), ReplaceError> {
     let Some(warning) = stamps::warning(state, volume) else { return Ok(()) };
     let is_accepted = match request.source {
         // A move loses nothing, but needs a holder that the leader can trust.
@@ -144,13 +193,10 @@ pub(super) fn check_stamps(
     }
     if let (Source::Local(_), Some(node)) = (&request.source, stamps::awaited(state).next()) {
         let name = node.display_name();
-        return Err(format!(
-            "node `{name}` has not reported its data since the cluster was recovered: wait for it, or make sure \
-             that it is off and add `--node-is-off`"
-        ));
+        return Err(ReplaceError::AwaitedNode { name });
     }
     let or = if request.source == Source::Holder { "" } else { "; `--force` goes on all the same" };
-    Err(format!("{}: {}{or}", warning.reason, warning.fix))
+    Err(ReplaceError::NewerData { reason: warning.reason, fix: warning.fix, or })
 }
 
 /// Checks that an operation can begin on the volume. A switch can't be taken back, so one that never ends must give way.
@@ -182,25 +228,23 @@ pub(super) fn check_holder(
     volume: &Volume,
     request: &ReplaceVolumeData,
     is_missing: bool,
-) -> Result<bool, String> {
+) -> Result<bool, ReplaceError> {
     let (node, name) = (state.node_name(volume.node_id), &volume.name);
     let lacks_data = is_missing || volume.status.awaits_data;
     if let Some(warning) = stamps::warning(state, volume)
         .filter(|_| request.source == Source::Holder && volume.is_closed())
     {
-        return Err(format!("{}: {}", warning.reason, warning.fix));
+        return Err(ReplaceError::NewerData { reason: warning.reason, fix: warning.fix, or: "" });
     }
     if state.ready_node(volume.node_id).is_some() {
         return match request.source {
             Source::Holder if lacks_data || !volume.materialized => {
-                Err(format!("node `{node}` has no data of it"))
+                Err(ReplaceError::NoData { node })
             }
-            Source::Copy if !lacks_data => Err(format!(
-                "node `{node}` answers, and has newer data than any copy: `shoal volume move {name}` loses nothing"
-            )),
-            _ if request.holder_is_off && !lacks_data => {
-                Err(format!("node `{node}` answers, so it is not off: leave out `--node-is-off`"))
+            Source::Copy if !lacks_data => {
+                Err(ReplaceError::HolderIsNewer { node, name: name.clone() })
             }
+            _ if request.holder_is_off && !lacks_data => Err(ReplaceError::HolderAnswers { node }),
             _ => Ok(false),
         };
     }
@@ -208,13 +252,10 @@ pub(super) fn check_holder(
     if request.source == Source::Holder {
         let is_ambiguous = state.volumes().any(|it| it.name == *name && it.id != volume.id);
         let way_out = shoal_scheduler::way_out(volume, holder, is_ambiguous);
-        return Err(format!("node `{node}` does not answer: {way_out}"));
+        return Err(ReplaceError::HolderLost { node, way_out });
     }
     if holder.is_some() && !request.holder_is_off {
-        return Err(format!(
-            "node `{node}` does not answer, but a task may still be running there and writing to the volume: make \
-             sure that the machine is switched off, then repeat this command with `--node-is-off`"
-        ));
+        return Err(ReplaceError::HolderMayRun { node });
     }
     Ok(true)
 }
@@ -226,16 +267,16 @@ fn choose_target(
     volume: &Volume,
     request: &ReplaceVolumeData,
     companions: &[&Volume],
-) -> Result<NodeId, String> {
+) -> Result<NodeId, ReplaceError> {
     let copy_on =
         |node: &Node| volume.whole_copies().find(|(id, _)| *id == node.id).map(|(_, as_of)| as_of);
     let is_holder_lost = state.ready_node(volume.node_id).is_none();
     let check_whole = |node: &Node| {
         failover::check_whole(state, &failover::plan(state, volume, node, is_holder_lost))
     };
-    let check = |node: &Node| {
-        let name = node.display_name();
-        state.ready_node(node.id).ok_or_else(|| format!("node `{name}` does not answer"))?;
+    let check = |node: &Node| -> Result<(), ReplaceError> {
+        let name = || node.display_name();
+        state.ready_node(node.id).ok_or_else(|| UnfitNode::Silent { node: name() })?;
         check_storage(state, volume, node)?;
         match request.source {
             Source::Holder if node.id != volume.node_id => {
@@ -243,31 +284,29 @@ fn choose_target(
                 along.chain([volume]).try_for_each(|it| {
                     check_storage(state, it, node)?;
                     check_tasks(state, it, node).and(check_apart(state, it, node))
-                })
+                })?;
+                Ok(())
             }
             Source::Holder
                 if volume.status.layout == Layout::Btrfs || !volume.policy.needs_snapshots() =>
             {
-                Err(format!("it is on node `{name}` already"))
+                Err(ReplaceError::AlreadyThere { name: name() })
             }
             Source::Copy if copy_on(node).is_none() => {
-                Err(format!("node `{name}` has no whole copy"))
+                Err(ReplaceError::NoCopyOnNode { name: name() })
             }
-            Source::Copy if !request.force => check_whole(node).map_err(|why| {
-                format!("{why}, so a database on these volumes may be corrupt afterwards; `--force` goes on all the same")
-            }),
+            Source::Copy if !request.force => {
+                check_whole(node).map_err(|why| ReplaceError::NotWhole { why: Box::new(why) })
+            }
             _ => Ok(()),
         }
     };
     if let Some(id) = request.target {
-        return check(state.node(id).ok_or_else(|| format!("node `{id}` does not exist"))?)
-            .map(|()| id);
+        return check(state.node(id).ok_or(ReplaceError::UnknownNode { id })?).map(|()| id);
     }
     if request.source == Source::Copy && volume.whole_copies().next().is_none() {
         let name = &volume.name;
-        return Err(format!(
-            "it has no whole copy: use `shoal volume restore {name}` or `shoal volume reset {name}`"
-        ));
+        return Err(ReplaceError::NoWholeCopy { name: name.clone() });
     }
     let nodes = state.nodes().map(|node| &**node).filter(|node| match request.source {
         Source::Holder => node.id != volume.node_id,
@@ -291,11 +330,8 @@ fn choose_target(
         );
         (Reverse(fit), lacks_programs, rank(state, companions, node))
     });
-    best.map(|node| node.id).ok_or_else(|| {
-        format!(
-            "no node can take it: {}",
-            summary(nodes.iter().filter_map(|node| check(node).err()))
-        )
+    best.map(|node| node.id).ok_or_else(|| ReplaceError::NoNode {
+        reasons: summary(nodes.iter().filter_map(|node| check(node).err())),
     })
 }
 

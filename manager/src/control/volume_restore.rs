@@ -178,7 +178,7 @@ fn attempt(
         return Ok((Vec::new(), Outcome { decisions, notes: plan.notes }));
     }
     let node_id = request.node_id.map_or_else(|| restore_target::choose(state, &plan), Ok);
-    let node_id = node_id.map_err(|why| Failure::precondition(explain(why)))?;
+    let node_id = node_id.map_err(|why| Failure::precondition(explain(why.to_string())))?;
     let mut actions = Vec::new();
     let mut decisions = Vec::new();
     for part in &plan.parts {

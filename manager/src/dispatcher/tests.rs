@@ -14,9 +14,9 @@ use parking_lot::Mutex;
 use shoal_model::command::{Command, Object, ObjectKey, Outcome, StoreAction};
 use shoal_model::level::FEATURE_LEVEL;
 use shoal_model::node::{NodeDescription, NodeState};
-use shoal_model::session::ManagerPeer;
 use shoal_model::session::{
-    AssignmentChange, AssignmentsKind, AssignmentsMessage, ManagerMessage, NodeMessage, NodeVolumes,
+    AssignmentChange, AssignmentsKind, AssignmentsMessage, ManagerMessage, ManagerPeer,
+    NodeMessage, NodeVolumes,
 };
 use shoal_model::{
     ClusterId, ClusterSpec, NodeId, NodeRole, NodeStatus, RaftNodeId, Service, ServiceId,

@@ -15,7 +15,7 @@ use super::runtime::Executor;
 use super::segment::SEGMENT_BYTES;
 use super::server::Server;
 use super::slow_syncs::{SlowSyncs, SyncStats};
-use super::state_machine::{Applier, Files, decode_commands};
+use super::state_machine::{Applier, Files, UnreadableLog, decode_commands};
 use super::stop::StopCause;
 use super::types::{Payload, Proposal, TypeConfig};
 use super::writer::WriterHandle;
@@ -155,7 +155,7 @@ impl RaftHandle {
         let started = start_library(&executor, config, network, log.clone(), applier).await;
         let raft = started.map_err(|err| StartError::Raft {
             raft_id: options.raft_id,
-            reason: stop.get().unwrap_or(err),
+            reason: stop.get().unwrap_or_else(|| err.to_string()),
         })?;
         let (sender, leadership) = watch::channel(Leadership::Follower { leader: None });
         let snapshot_interval = Arc::new(options.snapshot_interval_entries.into());
@@ -264,13 +264,13 @@ impl RaftHandle {
     ///
     /// # Errors
     /// An entry can't be read, or a snapshot is being installed.
-    pub(crate) fn newest_state(&self) -> Result<State, String> {
+    pub(crate) fn newest_state(&self) -> Result<State, UnreadableLog> {
         let applied = self.metrics().last_applied.map_or(0, |id| id.index);
         let log = self.inner.log.lock();
         let mut state = State::clone(&self.inner.store.view());
         let applied = applied.max(state.version().0);
         if log.purged.is_some_and(|purged| purged.index > applied) {
-            return Err("it is installing a snapshot: try again".to_owned());
+            return Err(UnreadableLog::Installing);
         }
         let rest: Vec<_> = log.range(applied + 1, u64::MAX).cloned().collect();
         drop(log);
@@ -636,13 +636,10 @@ async fn start_library(
     network: Network,
     log: LogStore,
     applier: Applier,
-) -> Result<Raft, String> {
+) -> Result<Raft, Box<dyn std::error::Error + Send + Sync>> {
     let own_id = network.own_id;
-    executor
-        .spawn(async move { Raft::new(own_id, config, network, log, applier).await })
-        .await
-        .map_err(|err| err.to_string())?
-        .map_err(|err| err.to_string())
+    let starting = async move { Raft::new(own_id, config, network, log, applier).await };
+    Ok(executor.spawn(starting).await??)
 }
 
 type Opened = (Journal, LogImage, Applier);

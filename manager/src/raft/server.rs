@@ -18,6 +18,7 @@ use openraft::raft::{
 };
 use openraft::type_config::alias::SnapshotOf;
 use shoal_model::RaftNodeId;
+use shoal_model::error::ReportedError;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_transport::{RpcReceiver, RpcSender, RpcStream, StreamError};
 use std::io;
@@ -187,7 +188,7 @@ impl Server {
             .handle_transfer_leader(request)
             .await
             .map_err(|err| ServeError::Stopped(err.to_string()))?;
-        let reply: TransferReply = answer.map_err(|err| err.to_string());
+        let reply: TransferReply = answer.map_err(|err| ReportedError::new(err.to_string()));
         sender.send(&reply).await?;
         Ok(sender.finish().await?)
     }
@@ -209,8 +210,9 @@ impl Server {
         let answer = self.raft.install_full_snapshot(Vote::from(vote), snapshot).await;
         // A snapshot that was not needed any more was not adopted, and its file is still there.
         remove_unfinished(&*self.files.disk, &path);
-        let reply: SnapshotReply =
-            answer.map(|answer| (&answer.vote).into()).map_err(|err| err.to_string());
+        let reply: SnapshotReply = answer
+            .map(|answer| (&answer.vote).into())
+            .map_err(|err| ReportedError::new(err.to_string()));
         sender.send(&reply).await?;
         Ok(sender.finish().await?)
     }

@@ -117,19 +117,30 @@ fn decode_state(pages: &[Bytes]) -> Result<State, ImportError> {
     importer.finish()
 }
 
-/// The commands of an entry; the error explains to the user why this binary can't read it.
-pub(super) fn decode_commands(index: u64, proposal: &Proposal) -> Result<Vec<Command>, String> {
+/// Why this member can't read the entries of its log.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum UnreadableLog {
+    #[error(
+        "entry {index} needs store feature level {level}, but this binary reads up to \
+         {FEATURE_LEVEL}: upgrade this node"
+    )]
+    TooNew { index: u64, level: u32 },
+    #[error("entry {index} can't be decoded: {}", chain(.err))]
+    Damaged { index: u64, err: codec::CodecError },
+    #[error("it is installing a snapshot: try again")]
+    Installing,
+}
+
+/// The commands of an entry.
+pub(super) fn decode_commands(
+    index: u64,
+    proposal: &Proposal,
+) -> Result<Vec<Command>, UnreadableLog> {
     if proposal.level > FEATURE_LEVEL {
-        return Err(format!(
-            "entry {index} needs store feature level {}, but this binary reads up to \
-             {FEATURE_LEVEL}: upgrade this node",
-            proposal.level
-        ));
+        return Err(UnreadableLog::TooNew { index, level: proposal.level });
     }
     let commands = proposal.commands.iter().map(codec::decode);
-    commands
-        .collect::<Result<_, _>>()
-        .map_err(|err| format!("entry {index} can't be decoded: {}", chain(&err)))
+    commands.collect::<Result<_, _>>().map_err(|err| UnreadableLog::Damaged { index, err })
 }
 
 /// Adapts the store to Raft's state machine interface.
@@ -170,7 +181,7 @@ impl Applier {
                 Payload::Normal(proposal) => match decode_commands(entry.log_id.index, proposal) {
                     Ok(commands) => Response(batch.apply(entry.log_id.index, &commands)),
                     Err(reason) => {
-                        failure = Some(reason);
+                        failure = Some(reason.to_string());
                         break;
                     }
                 },

@@ -9,6 +9,7 @@ use super::types::{
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use shoal_model::error::ReportedError;
 use shoal_model::node::KeyDigest;
 use shoal_model::session::ManagerPeer;
 use shoal_model::{NodeId, RaftNodeId};
@@ -295,7 +296,7 @@ pub(crate) struct TransferRequest {
 }
 
 /// The answer: why not, if not.
-pub(crate) type TransferReply = Result<(), String>;
+pub(crate) type TransferReply = Result<(), ReportedError>;
 
 /// A snapshot on its way: head, pages, end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -315,4 +316,4 @@ pub(crate) enum SnapshotMessage {
 }
 
 /// The receiver's vote once the snapshot is installed, or why it is not.
-pub(crate) type SnapshotReply = Result<WireVote, String>;
+pub(crate) type SnapshotReply = Result<WireVote, ReportedError>;

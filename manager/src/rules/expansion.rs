@@ -18,6 +18,20 @@ pub(crate) const TEMPLATED_FILES_BYTES_MAX: u64 = 64 << 20;
 /// Stands for the data of every secret in the run of a template whose error is shown.
 const STAND_IN: [u8; 64] = [b'x'; 64];
 
+/// Why the specs of the tasks of a service would be too large.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SizeError {
+    #[error(transparent)]
+    Placeholders(#[from] template::TooLarge),
+    #[error(transparent)]
+    Encoding(#[from] codec::CodecError),
+    #[error(
+        "{count} tasks of {each} bytes each exceed {bytes_max} bytes: run fewer tasks, or move \
+         large values into a config"
+    )]
+    Together { count: u64, each: u64, bytes_max: u64 },
+}
+
 /// The container that `task` gets from the service's present spec, before it is assigned. `None`: that spec's own.
 pub(crate) fn container_of(
     state: &State,
@@ -38,19 +52,32 @@ pub(crate) fn task_count(state: &State, spec: &ServiceSpec) -> u64 {
 /// The bytes of the specs that the tasks of a service can't share.
 ///
 /// # Errors
-/// One task, or all of them together, would be too large. The text names the way out.
-pub(crate) fn own_bytes(state: &State, spec: &ServiceSpec) -> Result<u64, String> {
-    let added = template::added_bytes(spec).map_err(|err| err.to_string())?;
-    let written = codec::encode(&spec.task).map_err(|err| err.to_string())?.len();
+/// One task, or all of them together, would be too large.
+pub(crate) fn own_bytes(state: &State, spec: &ServiceSpec) -> Result<u64, SizeError> {
+    let added = template::added_bytes(spec)?;
+    let written = codec::encode(&spec.task)?.len();
     let (each, count) = ((written + added.unwrap_or(0)) as u64, task_count(state, spec));
     let bytes_max = if added.is_some() { OWN_SPECS_BYTES_MAX } else { SHARED_SPECS_BYTES_MAX };
     match each.saturating_mul(count) {
-        all if all > bytes_max => Err(format!(
-            "{count} tasks of {each} bytes each exceed {bytes_max} bytes: run fewer tasks, or move \
-             large values into a config"
-        )),
+        all if all > bytes_max => Err(SizeError::Together { count, each, bytes_max }),
         all => Ok(added.map_or(0, |_| all)),
     }
+}
+
+/// Why a templated secret or config has no content. No message depends on the data of a secret.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FillError {
+    #[error(
+        "the template fails: check the fields and targets that it names, or \
+         try it as a config, for which the line is shown"
+    )]
+    Secret,
+    #[error(transparent)]
+    Config(template::TemplateFailure),
+    #[error(
+        "the template fails with the data of a secret that it reads, or that data is too large"
+    )]
+    DataOfSecret,
 }
 
 /// The variables and files that a container's templated secrets and configs can name. A template can have a hundred
@@ -84,7 +111,7 @@ impl<'a> FileValues<'a> {
         labels: &Labels,
         of_task: impl Fn(Placeholder<'_>) -> Option<String>,
         spent: &mut u64,
-    ) -> Result<Vec<u8>, String> {
+    ) -> Result<Vec<u8>, FillError> {
         let mut run = |stand_in: Option<&[u8]>| {
             let value = |field: FileField<'_>| match field {
                 FileField::File(kind, target) => {
@@ -99,13 +126,10 @@ impl<'a> FileValues<'a> {
             template::for_file(data, labels, &value, spent)
         };
         run(None).map_err(|_| match kind {
-            SecretKind::Secret => "the template fails: check the fields and targets that it names, or \
-                                   try it as a config, for which the line is shown"
-                .to_owned(),
-            SecretKind::Config => run(Some(&STAND_IN)).err().unwrap_or_else(|| {
-                "the template fails with the data of a secret that it reads, or that data is too large"
-                    .to_owned()
-            }),
+            SecretKind::Secret => FillError::Secret,
+            SecretKind::Config => {
+                run(Some(&STAND_IN)).err().map_or(FillError::DataOfSecret, FillError::Config)
+            }
         })
     }
 }
@@ -129,7 +153,10 @@ mod tests {
         };
         let container = ContainerSpec { secrets: vec![used], ..ContainerSpec::default() };
         let values = FileValues::new(&container, |_| Some(password.as_bytes()));
-        values.fill((kind, template.as_bytes()), &Labels::new(), |_| None, &mut 0).unwrap_err()
+        values
+            .fill((kind, template.as_bytes()), &Labels::new(), |_| None, &mut 0)
+            .unwrap_err()
+            .to_string()
     }
 
     #[test]

@@ -30,12 +30,12 @@ impl Failure {
         RpcError::new(code, message).into()
     }
 
-    pub(crate) fn invalid(message: impl Into<String>) -> Self {
-        Self::new(ErrorCode::InvalidArgument, message)
+    pub(crate) fn invalid(message: impl ToString) -> Self {
+        Self::new(ErrorCode::InvalidArgument, message.to_string())
     }
 
-    pub(crate) fn precondition(message: impl Into<String>) -> Self {
-        Self::new(ErrorCode::FailedPrecondition, message)
+    pub(crate) fn precondition(message: impl ToString) -> Self {
+        Self::new(ErrorCode::FailedPrecondition, message.to_string())
     }
 
     pub(crate) fn not_found(kind: &str, id: impl std::fmt::Display) -> Self {

@@ -1,8 +1,9 @@
 //! The secrets and configs that a node gets: those of its own tasks that should run, and no others.
 
-use super::expansion::{FileValues, TEMPLATED_FILES_BYTES_MAX};
+use super::expansion::{FileValues, FillError, TEMPLATED_FILES_BYTES_MAX};
 use crate::store::State;
 use shoal_model::cluster::Redacted;
+use shoal_model::error::ReportedError;
 use shoal_model::secret::{
     OnChange, Revision, SecretKind, SecretRef, TASK_FILES_BYTES_MAX, TaskFile, TaskFiles,
 };
@@ -10,6 +11,21 @@ use shoal_model::session::AssignmentChange;
 use shoal_model::template::Placeholder;
 use shoal_model::{Task, TaskState};
 use std::collections::BTreeMap;
+
+/// Why a task can't have one of its secrets or configs.
+#[derive(Debug, thiserror::Error)]
+enum FileError {
+    #[error("it was removed")]
+    Removed,
+    #[error("its service was removed")]
+    ServiceRemoved,
+    #[error(transparent)]
+    Template(#[from] FillError),
+    #[error("the templates of the service's tasks are too large together")]
+    TemplatesTooLarge,
+    #[error("the task's files have over {TASK_FILES_BYTES_MAX} bytes")]
+    FilesTooLarge,
+}
 
 /// The files of `tasks`, which are on one node. Replicas with equal files share one copy.
 pub(crate) fn of_tasks<'a>(
@@ -45,18 +61,18 @@ pub(crate) fn of_task(state: &State, task: &Task, templated_bytes: &mut u64) -> 
     let mut fill = |template: (SecretKind, &[u8])| {
         // An update has the tasks of two versions at once.
         if *templated_bytes > 2 * TEMPLATED_FILES_BYTES_MAX {
-            return Err("the templates of the service's tasks are too large together".to_owned());
+            return Err(FileError::TemplatesTooLarge);
         }
-        let service = state.service(task.service_id).ok_or("its service was removed")?;
-        values.fill(template, &service.spec.labels, of_task, templated_bytes)
+        let service = state.service(task.service_id).ok_or(FileError::ServiceRemoved)?;
+        Ok(values.fill(template, &service.spec.labels, of_task, templated_bytes)?)
     };
     let mut bytes = 0;
     let files = task.spec.container.secrets.iter().map(|used| {
-        let named = |why| format!("{} `{}`: {why}", used.kind, used.name);
+        let named = |why| ReportedError::new(format!("{} `{}`: {why}", used.kind, used.name));
         let file = file(state, used, &mut fill).map_err(named)?;
         bytes += file.content.data.0.len();
         if bytes > TASK_FILES_BYTES_MAX {
-            return Err(named(format!("the task's files have over {TASK_FILES_BYTES_MAX} bytes")));
+            return Err(named(FileError::FilesTooLarge));
         }
         Ok(file)
     });
@@ -66,9 +82,9 @@ pub(crate) fn of_task(state: &State, task: &Task, templated_bytes: &mut u64) -> 
 fn file(
     state: &State,
     used: &SecretRef,
-    fill: &mut impl FnMut((SecretKind, &[u8])) -> Result<Vec<u8>, String>,
-) -> Result<TaskFile, String> {
-    let secret = state.secret(used.id).ok_or("it was removed")?;
+    fill: &mut impl FnMut((SecretKind, &[u8])) -> Result<Vec<u8>, FileError>,
+) -> Result<TaskFile, FileError> {
+    let secret = state.secret(used.id).ok_or(FileError::Removed)?;
     let Revision { number, data } = secret.revision(used.revision);
     let data =
         if secret.spec.templated { Redacted(fill((used.kind, &data.0))?) } else { data.clone() };

@@ -35,9 +35,10 @@ impl Transaction<'_> {
             return Err(invalid(key, "a task can only be assigned to a node once"));
         }
         let mut task = Task::clone(task);
-        check_fit(self.state, &task, node_id, None)
-            .and_then(|()| check_endpoints(self.state, &task, node_id, endpoints))
-            .map_err(|reason| Rejection::DoesNotFit { task_id, node_id, reason })?;
+        let misfit = |reason| Rejection::DoesNotFit { task_id, node_id, reason };
+        check_fit(self.state, &task, node_id, None).map_err(|err| misfit(err.to_string()))?;
+        check_endpoints(self.state, &task, node_id, endpoints)
+            .map_err(|err| misfit(err.to_string()))?;
         let node = self.state.node(node_id);
         match node.map_or(Ok(None), |it| template::for_node(&task.spec.container, it)) {
             Ok(None) => {}

@@ -3,13 +3,51 @@
 
 use super::state::State;
 use super::tasks::{holds_node, host_ports, slot_of};
+use shoal_model::node::DiskShortage;
 use shoal_model::placement::AffinityKind;
 use shoal_model::resources::{GenericResource, generic_need};
 use shoal_model::spec::PublishMode;
 use shoal_model::volume::claimed;
-use shoal_model::{Node, NodeId, Service, ServiceId, Task, TaskState};
+use shoal_model::{Node, NodeId, Service, ServiceId, Task, TaskId, TaskState};
 use shoal_scheduler::{Place, Relation, constraint, platform_matches};
 use std::collections::BTreeSet;
+
+/// Why a node can't take a task.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Misfit {
+    #[error("the task is no longer wanted")]
+    Unwanted,
+    #[error("the task belongs to another node")]
+    OtherNode,
+    #[error("the node has left")]
+    NodeGone,
+    #[error("the node is shutting down")]
+    ShuttingDown,
+    #[error("the node is {state} and {availability}")]
+    Unavailable { state: &'static str, availability: &'static str },
+    #[error("the node is {shortage}")]
+    Disk { shortage: DiskShortage },
+    #[error("it would break {relation}")]
+    Affinity { relation: String },
+    #[error("its reservations exceed the free resources")]
+    Resources,
+    #[error("the node has less than {wanted} of `{kind}` free")]
+    GenericResource { wanted: u64, kind: String },
+    #[error("port {port}/{protocol} is used by task `{holder}`")]
+    Port { port: u16, protocol: &'static str, holder: TaskId },
+    #[error("its volume `{name}` is on node `{home}`")]
+    Volume { name: String, home: NodeId },
+    #[error("its image is for another platform")]
+    Platform,
+    #[error(transparent)]
+    InvalidConstraint(#[from] constraint::ConstraintError),
+    #[error("the node does not satisfy `{broken}`")]
+    Constraint { broken: String },
+    #[error("the limit of {limit} per node is reached")]
+    ReplicaLimit { limit: u64 },
+    #[error("the node is not part of the mesh")]
+    OutsideOfMesh,
+}
 
 /// The task that will stop before `task` starts. It does not count against the limit per node for `task`.
 pub(crate) fn predecessor<'a>(state: &'a State, task: &'a Task) -> Option<&'a Task> {
@@ -32,23 +70,22 @@ pub(crate) fn check_fit(
     task: &Task,
     node_id: NodeId,
     without: Option<&Task>,
-) -> Result<(), String> {
+) -> Result<(), Misfit> {
     if task.desired > TaskState::Running {
-        return Err("the task is no longer wanted".to_owned());
+        return Err(Misfit::Unwanted);
     }
     if task.node_id.is_some_and(|own| own != node_id) {
-        return Err("the task belongs to another node".to_owned());
+        return Err(Misfit::OtherNode);
     }
-    let node = state.node(node_id).ok_or("the node has left")?;
+    let node = state.node(node_id).ok_or(Misfit::NodeGone)?;
     if node.is_shutting_down() {
-        return Err("the node is shutting down".to_owned());
+        return Err(Misfit::ShuttingDown);
     }
     if !node.takes_tasks() {
-        return Err(format!(
-            "the node is {} and {}",
-            node.status.state.as_str(),
-            node.spec.availability.as_str()
-        ));
+        return Err(Misfit::Unavailable {
+            state: node.status.state.as_str(),
+            availability: node.spec.availability.as_str(),
+        });
     }
     check_disk(state, task, node)?;
     check_room(state, task, node, without)?;
@@ -62,7 +99,7 @@ pub(crate) fn check_affinities(
     task: &Task,
     node: &Node,
     without: Option<&Task>,
-) -> Result<(), String> {
+) -> Result<(), Misfit> {
     if !state.has_affinities() || task.slot == 0 {
         return Ok(());
     }
@@ -115,13 +152,13 @@ pub(crate) fn check_relation(
     relation: &Relation,
     node: &Node,
     without: Option<&Task>,
-) -> Result<(), String> {
+) -> Result<(), Misfit> {
     let counts = |other: &Task| without.is_none_or(|gone| gone.id != other.id);
     let is_present = relation.other.is_some_and(|id| has_task(state, id, relation, node, counts));
     if is_present == relation.is_near() {
         Ok(())
     } else {
-        Err(format!("it would break {relation}"))
+        Err(Misfit::Affinity { relation: relation.to_string() })
     }
 }
 
@@ -131,7 +168,7 @@ pub(crate) fn check_room(
     task: &Task,
     node: &Node,
     without: Option<&Task>,
-) -> Result<(), String> {
+) -> Result<(), Misfit> {
     check_resources(state, task, node, without)?;
     check_generic_resources(state, task, node, without)?;
     check_ports(state, task, node.id, without)?;
@@ -140,13 +177,13 @@ pub(crate) fn check_room(
 }
 
 /// A node that is short of disk takes only the tasks whose data it has, or whose predecessor it ran.
-fn check_disk(state: &State, task: &Task, node: &Node) -> Result<(), String> {
+fn check_disk(state: &State, task: &Task, node: &Node) -> Result<(), Misfit> {
     let Some(shortage) = node.disk_shortage() else { return Ok(()) };
     let is_here = |name| state.volume_by_name(node.id, name).is_some();
     if task.spec.named_volumes().any(is_here) || last_node(state, task) == Some(node.id) {
         return Ok(());
     }
-    Err(format!("the node is {shortage}"))
+    Err(Misfit::Disk { shortage })
 }
 
 fn check_resources(
@@ -154,7 +191,7 @@ fn check_resources(
     task: &Task,
     node: &Node,
     without: Option<&Task>,
-) -> Result<(), String> {
+) -> Result<(), Misfit> {
     let description = node.description.as_ref();
     let total = description.map_or_else(Default::default, |known| known.resources);
     let wanted = task.spec.resources.reservations;
@@ -165,7 +202,7 @@ fn check_resources(
     if usage.leaves_room(total, wanted) {
         return Ok(());
     }
-    Err("its reservations exceed the free resources".to_owned())
+    Err(Misfit::Resources)
 }
 
 fn check_generic_resources(
@@ -173,7 +210,7 @@ fn check_generic_resources(
     task: &Task,
     node: &Node,
     without: Option<&Task>,
-) -> Result<(), String> {
+) -> Result<(), Misfit> {
     let reserved = &task.spec.generic_resources;
     let kinds_of_units = reserved.keys().filter_map(|key| Some(key.split_once('=')?.0));
     for kind in kinds_of_units.chain(reserved.keys().map(String::as_str)) {
@@ -185,7 +222,7 @@ fn check_generic_resources(
             None => generic_need(&it.spec.generic_resources, kind),
         });
         if held.fold(wanted, u64::saturating_add) > node.generic_count(kind) {
-            return Err(format!("the node has less than {wanted} of `{kind}` free"));
+            return Err(Misfit::GenericResource { wanted, kind: kind.to_owned() });
         }
     }
     Ok(())
@@ -214,7 +251,7 @@ fn check_ports(
     task: &Task,
     node_id: NodeId,
     without: Option<&Task>,
-) -> Result<(), String> {
+) -> Result<(), Misfit> {
     for (protocol, port) in host_ports(task) {
         let declared = state
             .port_holder(node_id, protocol, port)
@@ -227,21 +264,21 @@ fn check_ports(
         let picked = || holders(state, node_id, without).find(has_picked).map(|other| other.id);
         if let Some(holder) = declared.or_else(picked) {
             let protocol = protocol.as_str();
-            return Err(format!("port {port}/{protocol} is used by task `{holder}`"));
+            return Err(Misfit::Port { port, protocol, holder });
         }
     }
     Ok(())
 }
 
 /// A slot runs only where its volumes are. Slot 0 is a global service's: there each node has its own.
-fn check_homes(state: &State, task: &Task, node_id: NodeId) -> Result<(), String> {
+fn check_homes(state: &State, task: &Task, node_id: NodeId) -> Result<(), Misfit> {
     if task.slot == 0 {
         return Ok(());
     }
     for name in task.spec.named_volumes() {
         match state.home_of(slot_of(task), name) {
             Some(home) if home != node_id => {
-                return Err(format!("its volume `{name}` is on node `{home}`"));
+                return Err(Misfit::Volume { name: name.to_owned(), home });
             }
             Some(_) | None => {}
         }
@@ -250,14 +287,14 @@ fn check_homes(state: &State, task: &Task, node_id: NodeId) -> Result<(), String
 }
 
 /// Checks the platform and the constraints.
-pub(crate) fn check_properties(task: &Task, node: &Node) -> Result<(), String> {
+pub(crate) fn check_properties(task: &Task, node: &Node) -> Result<(), Misfit> {
     let placement = &task.spec.placement;
     if !platform_matches(&placement.platforms, node) {
-        return Err("its image is for another platform".to_owned());
+        return Err(Misfit::Platform);
     }
-    let constraints = constraint::parse(&placement.constraints).map_err(|err| err.to_string())?;
+    let constraints = constraint::parse(&placement.constraints)?;
     match constraints.iter().find(|constraint| !constraint.matches(node)) {
-        Some(broken) => Err(format!("the node does not satisfy `{broken}`")),
+        Some(broken) => Err(Misfit::Constraint { broken: broken.to_string() }),
         None => Ok(()),
     }
 }
@@ -267,7 +304,7 @@ fn check_replicas(
     task: &Task,
     node_id: NodeId,
     without: Option<&Task>,
-) -> Result<(), String> {
+) -> Result<(), Misfit> {
     let limit = task.spec.placement.max_replicas_per_node;
     if limit == 0 {
         return Ok(());
@@ -275,7 +312,7 @@ fn check_replicas(
     let others = holders(state, node_id, without.or_else(|| predecessor(state, task)));
     let replicas = others.filter(|other| other.service_id == task.service_id && stays(other));
     if replicas.count() as u64 >= limit {
-        return Err(format!("the limit of {limit} per node is reached"));
+        return Err(Misfit::ReplicaLimit { limit });
     }
     Ok(())
 }

@@ -36,7 +36,7 @@ mod writers;
 
 pub use change::{Change, ChangeKind, Entity};
 pub(crate) use fit::{
-    check_affinities, check_fit, check_properties, check_relation, check_room, is_followed,
+    Misfit, check_affinities, check_fit, check_properties, check_relation, check_room, is_followed,
     last_node, predecessor,
 };
 pub use handle::{Batch, ChangeBatch, Store, WatchItem, Watcher};
@@ -45,6 +45,7 @@ pub use invariants::{Violation, check_invariants};
 pub use networks::{clash, is_reserved, share_address};
 pub(crate) use nodes::{key_holder, name_holder, role_now};
 pub(crate) use removals::Subject;
+pub use repositories::RepositoryError;
 pub use routes::Route;
 pub use state::State;
 pub(crate) use tasks::{accepts_report, slot_of};

@@ -8,8 +8,31 @@ use super::tasks::holds_node;
 use shoal_model::netstate::EndpointId;
 use shoal_model::network::{Endpoint, Network};
 use shoal_model::spec::{PortConfig, PublishMode};
-use shoal_model::{NodeId, Task};
+use shoal_model::{NetworkId, NodeId, ServiceId, Task};
 use std::net::Ipv4Addr;
+
+/// Why a task, a container or a service can't have its addresses.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum AddressError {
+    #[error("the ingress network does not exist")]
+    NoIngress,
+    #[error("its endpoints are not in the networks of its spec")]
+    OtherNetworks,
+    #[error("network `{network_id}` no longer exists")]
+    NetworkGone { network_id: NetworkId },
+    #[error("{address} is not a usable host address")]
+    Unusable { address: Ipv4Addr },
+    #[error("{address} has a mismatched IPv6 address")]
+    Ipv6Mismatch { address: Ipv4Addr },
+    #[error("address {address} is in use by {other:?}")]
+    InUse { address: Ipv4Addr, other: EndpointId },
+    #[error("address {address} is not leased to the node")]
+    NotLeased { address: Ipv4Addr },
+    #[error("virtual address {address} belongs to service `{holder}`")]
+    OfService { address: Ipv4Addr, holder: ServiceId },
+    #[error("address {address} is leased to node `{node}`")]
+    Leased { address: Ipv4Addr, node: NodeId },
+}
 
 /// The endpoints that a task is assigned with are the ones that it needs.
 pub(super) fn check_endpoints(
@@ -17,14 +40,14 @@ pub(super) fn check_endpoints(
     task: &Task,
     node_id: NodeId,
     endpoints: &[Endpoint],
-) -> Result<(), String> {
+) -> Result<(), AddressError> {
     if endpoints.is_empty() && !task.needs_network() {
         return Ok(());
     }
-    let wanted = state.networks_of(task).ok_or("the ingress network does not exist")?;
+    let wanted = state.networks_of(task).ok_or(AddressError::NoIngress)?;
     let wanted = wanted.iter().map(|attachment| attachment.network_id);
     if !wanted.eq(endpoints.iter().map(|endpoint| endpoint.network_id)) {
-        return Err("its endpoints are not in the networks of its spec".to_owned());
+        return Err(AddressError::OtherNetworks);
     }
     let holder = EndpointId::Task(task.id);
     endpoints.iter().try_for_each(|endpoint| check_endpoint(state, endpoint, node_id, holder))
@@ -35,25 +58,23 @@ pub(super) fn check_endpoint(
     endpoint: &Endpoint,
     node_id: NodeId,
     holder: EndpointId,
-) -> Result<(), String> {
+) -> Result<(), AddressError> {
     let (network_id, address) = (endpoint.network_id, endpoint.ipv4);
-    let network = state
-        .network(network_id)
-        .ok_or_else(|| format!("network `{network_id}` no longer exists"))?;
+    let network = state.network(network_id).ok_or(AddressError::NetworkGone { network_id })?;
     if is_reserved(network, address) {
-        return Err(format!("{address} is not a usable host address"));
+        return Err(AddressError::Unusable { address });
     }
     if endpoint.ipv6 != network.subnets.ipv6_of(address) {
-        return Err(format!("{address} has a mismatched IPv6 address"));
+        return Err(AddressError::Ipv6Mismatch { address });
     }
     if let Some(other) = state.endpoint_at(network_id, address)
         && other != holder
     {
-        return Err(format!("address {address} is in use by {other:?}"));
+        return Err(AddressError::InUse { address, other });
     }
     match state.block_of(network_id, address) {
         Some((_, node)) if node == node_id => Ok(()),
-        Some(_) | None => Err(format!("address {address} is not leased to the node")),
+        Some(_) | None => Err(AddressError::NotLeased { address }),
     }
 }
 

@@ -6,16 +6,52 @@
 use super::state::State;
 use shoal_model::Secret;
 use shoal_model::secret::SecretKind;
-use shoal_model::volume::credentials::{Credentials, PASSWORD, SSH_KNOWN_HOSTS};
-use shoal_model::volume::place::{Place, is_same_place};
+use shoal_model::volume::credentials::{
+    Credentials, InvalidCredentials, PASSWORD, SSH_KNOWN_HOSTS,
+};
+use shoal_model::volume::place::{Place, PlaceError, is_same_place};
 use shoal_model::volume::{Repository, Source};
+
+const WHY_APART: &str =
+    "workers can open the backups of volumes, and those of the cluster hold its keys";
+
+/// Why a repository can't be used.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum RepositoryError {
+    #[error("invalid location of a repository: {why}")]
+    Location { why: PlaceError },
+    #[error(
+        "secret `{shown}` does not exist: create it with a line {PASSWORD}=…, by `shoal secret create \
+         {shown} FILE`"
+    )]
+    NoSecret { shown: String },
+    #[error("secret `{shown}` can't open a repository: {why}")]
+    Credentials { shown: String, why: InvalidCredentials },
+    #[error(
+        "secret `{secret}` can't open an SFTP repository: it needs a line {SSH_KNOWN_HOSTS}=… from \
+         `ssh-keyscan`, and then a private key"
+    )]
+    NoSshKey { secret: String },
+    #[error(
+        "`{location}` can't hold both volumes and the cluster's state: {WHY_APART}: use another location"
+    )]
+    SameLocation { location: String },
+    #[error(
+        "secret `{of_volume}` of a volume and secret `{of_cluster}` of the cluster's state have the same password: {WHY_APART}: use \
+         a secret with another {PASSWORD}"
+    )]
+    SamePassword { of_volume: String, of_cluster: String },
+}
 
 impl State {
     /// The credentials that a node may have for the repository of a volume.
     ///
     /// # Errors
-    /// Says what is wrong with the location or the secret, for the user.
-    pub fn volume_credentials(&self, repository: &Repository) -> Result<Credentials, String> {
+    /// The location or the secret is wrong.
+    pub fn volume_credentials(
+        &self,
+        repository: &Repository,
+    ) -> Result<Credentials, RepositoryError> {
         let credentials = self.credentials_of(repository)?;
         match self.cluster().and_then(|it| it.backup_policy.as_ref()) {
             Some(policy) => self.keep_apart(&policy.repository, repository).map(|()| credentials),
@@ -26,24 +62,21 @@ impl State {
     /// The credentials of any repository. They are for a manager alone.
     ///
     /// # Errors
-    /// Says what is wrong with the location or the secret, for the user.
-    pub fn credentials_of(&self, repository: &Repository) -> Result<Credentials, String> {
+    /// The location or the secret is wrong.
+    pub fn credentials_of(&self, repository: &Repository) -> Result<Credentials, RepositoryError> {
         let place = Place::parse(&repository.location);
-        let place = place.map_err(|why| format!("invalid location of a repository: {why}"))?;
+        let place = place.map_err(|why| RepositoryError::Location { why })?;
         let (credentials, secret) = (self.credentials_in(&repository.secret)?, &repository.secret);
         let has_ssh =
             credentials.ssh_key.is_some() && credentials.variables.0.contains_key(SSH_KNOWN_HOSTS);
         if matches!(place, Place::Sftp { .. }) && !has_ssh {
-            return Err(format!(
-                "secret `{secret}` can't open an SFTP repository: it needs a line {SSH_KNOWN_HOSTS}=… from \
-                 `ssh-keyscan`, and then a private key"
-            ));
+            return Err(RepositoryError::NoSshKey { secret: secret.clone() });
         }
         Ok(credentials)
     }
 
     /// Whether the cluster's state may go to `own`.
-    pub(crate) fn check_cluster_repository(&self, own: &Repository) -> Result<(), String> {
+    pub(crate) fn check_cluster_repository(&self, own: &Repository) -> Result<(), RepositoryError> {
         self.credentials_of(own)?;
         let declared = self.services().flat_map(|it| it.spec.volumes.values());
         let policies = self.volumes().map(|it| &it.policy).chain(declared);
@@ -56,25 +89,19 @@ impl State {
         written.chain(restored).try_for_each(|other| self.keep_apart(own, other))
     }
 
-    fn keep_apart(&self, cluster: &Repository, volume: &Repository) -> Result<(), String> {
-        const WHY: &str =
-            "workers can open the backups of volumes, and those of the cluster hold its keys";
+    fn keep_apart(&self, cluster: &Repository, volume: &Repository) -> Result<(), RepositoryError> {
         if is_same_place(&cluster.location, &volume.location) {
-            return Err(format!(
-                "`{}` can't hold both volumes and the cluster's state: {WHY}: use another location",
-                volume.location
-            ));
+            return Err(RepositoryError::SameLocation { location: volume.location.clone() });
         }
         let password =
             |it: &Repository| self.credentials_in(&it.secret).ok()?.variables.0.remove(PASSWORD);
         if cluster.secret == volume.secret
             || password(cluster).is_some_and(|it| Some(it) == password(volume))
         {
-            return Err(format!(
-                "secret `{}` of a volume and secret `{}` of the cluster's state have the same password: {WHY}: use \
-                 a secret with another {PASSWORD}",
-                volume.secret, cluster.secret
-            ));
+            return Err(RepositoryError::SamePassword {
+                of_volume: volume.secret.clone(),
+                of_cluster: cluster.secret.clone(),
+            });
         }
         Ok(())
     }
@@ -86,15 +113,12 @@ impl State {
             && self.backup_secret_user(secret).is_some()
     }
 
-    fn credentials_in(&self, name: &str) -> Result<Credentials, String> {
-        let shown = name.escape_debug();
-        let secret = self.secret_by_name(SecretKind::Secret, name).ok_or_else(|| {
-            format!(
-                "secret `{shown}` does not exist: create it with a line {PASSWORD}=…, by `shoal secret create \
-                 {shown} FILE`"
-            )
-        })?;
+    fn credentials_in(&self, name: &str) -> Result<Credentials, RepositoryError> {
+        let shown = || name.escape_debug().to_string();
+        let secret = self
+            .secret_by_name(SecretKind::Secret, name)
+            .ok_or_else(|| RepositoryError::NoSecret { shown: shown() })?;
         Credentials::parse(&secret.newest.data.0)
-            .map_err(|why| format!("secret `{shown}` can't open a repository: {why}"))
+            .map_err(|why| RepositoryError::Credentials { shown: shown(), why })
     }
 }

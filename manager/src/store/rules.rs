@@ -122,8 +122,8 @@ pub(super) fn check_version(
     Err(Rejection::Stale { key, expected, found })
 }
 
-pub(super) fn invalid(key: ObjectKey, reason: impl Into<String>) -> Rejection {
-    Rejection::Invalid { key, reason: reason.into() }
+pub(super) fn invalid(key: ObjectKey, reason: impl ToString) -> Rejection {
+    Rejection::Invalid { key, reason: reason.to_string() }
 }
 
 pub(super) fn within<E>(

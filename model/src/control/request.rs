@@ -8,6 +8,7 @@ use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, RouteView
 use crate::alert::{Receiver, ReceiverSpec, Silence, SilenceSpec};
 use crate::certificate::{AcmeSettings, Certificate, Issuers, KeyKind};
 use crate::codec::Added;
+use crate::error::ReportedError;
 use crate::id::{ReceiverId, SilenceId};
 use crate::network::{Attachment, AttachmentRequest, NetworkSpec};
 use crate::node::NodeSpec;
@@ -350,7 +351,7 @@ requests! {
     /// The leader's daemon says how a backup of the cluster's state has ended.
     EndClusterBackup {
         id: OperationId,
-        outcome: Result<MadeBackup, String>,
+        outcome: Result<MadeBackup, ReportedError>,
     } -> ();
     /// Has the leader level these services. Without any, it levels all whose tasks can be moved.
     RebalanceServices(Vec<ServiceId>) -> ();
@@ -444,14 +445,14 @@ requests! {
         id: OperationId,
         /// The repository that was checked.
         location: String,
-        outcome: Result<CheckVerdict, String>,
+        outcome: Result<CheckVerdict, ReportedError>,
     } -> ();
     /// The leader's daemon says how a rehearsal of the cluster's backup has ended.
     EndClusterRehearsal {
         id: OperationId,
         /// The repository that was read.
         location: String,
-        outcome: Result<(), String>,
+        outcome: Result<(), ReportedError>,
     } -> ();
     /// What the user should know before a service gets this spec. Nothing is written.
     ReviewService {

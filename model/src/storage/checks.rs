@@ -1,6 +1,7 @@
 //! The checks of a repository, and the rehearsals of the cluster's own backup.
 
 use super::policy::{CHECK_EVERY_DEFAULT, CLUSTER_VERIFY_EVERY_DEFAULT};
+use crate::error::ReportedError;
 use crate::{OperationId, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -127,12 +128,17 @@ impl Checks {
     }
 
     /// Notes the end of a check.
-    pub fn end(&mut self, id: OperationId, outcome: Result<CheckVerdict, String>, at: Timestamp) {
+    pub fn end(
+        &mut self,
+        id: OperationId,
+        outcome: Result<CheckVerdict, ReportedError>,
+        at: Timestamp,
+    ) {
         self.wanted.take_if(|wanted| *wanted == id);
         self.last_failure = None;
         match outcome {
             Ok(verdict) => self.last = Some(CheckRecord { id, at, verdict }),
-            Err(reason) => self.last_failure = Some(Attempt { id, at, reason }),
+            Err(err) => self.last_failure = Some(Attempt { id, at, reason: err.message }),
         }
     }
 
@@ -198,7 +204,7 @@ mod tests {
         assert_eq!(checks.due_at(None, hour(2)), Some(hour(2)));
         checks.end(ID, Ok(verdict(2, Some("a pack is missing"))), hour(179));
         assert_eq!(checks.due_at(None, hour(179)), Some(hour(203)));
-        checks.end(ID, Err("no answer".to_owned()), hour(203));
+        checks.end(ID, Err(ReportedError::new("no answer")), hour(203));
         assert_eq!(checks.due_at(None, hour(203)), Some(hour(204)));
         assert!(checks.damage().is_some() && checks.lasting_failure(None, hour(204)).is_none());
         assert!(checks.lasting_failure(None, hour(228)).is_some());

@@ -6,6 +6,7 @@ use super::history::BackupHistory;
 use super::policy::Repository;
 use super::rehearsal::Rehearsals;
 use crate::codec::{Added, Setting};
+use crate::error::ReportedError;
 use crate::{NodeId, OperationId, Timestamp, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -42,7 +43,7 @@ pub struct VolumeStatus {
     /// Whether the leader would fail over if the holder were lost now, or why not. It depends on the time and on other
     /// objects, so it is never stored: a manager fills it in when it answers, for a volume that asks for failover.
     #[serde(default, with = "Added::<9, 4>")]
-    pub failover_verdict: Option<Result<(), String>>,
+    pub failover_verdict: Option<Result<(), ReportedError>>,
     /// The last failover, until somebody has acknowledged it.
     #[serde(default, with = "Added::<9, 5>")]
     pub unseen_failover: Option<PastFailover>,

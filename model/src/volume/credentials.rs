@@ -28,19 +28,22 @@ pub struct Credentials {
     pub ssh_key: Option<Redacted<String>>,
 }
 
+/// A secret holds no credentials. The message is stored and shown, so it tells nothing about the content.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "it needs a line {PASSWORD}=…, and each line must be NAME=VALUE with one of {}",
+    VARIABLES.join(", ")
+)]
+pub struct InvalidCredentials;
+
 impl Credentials {
     /// Reads lines of the form `NAME=VALUE`, which a private key in PEM form may follow.
     ///
     /// # Errors
     ///
-    /// The text is the same for every fault. It is stored and shown, so it must tell nothing about the content.
-    pub fn parse(content: &[u8]) -> Result<Self, String> {
-        Self::read(content).ok_or_else(|| {
-            let names = VARIABLES.join(", ");
-            format!(
-                "it needs a line {PASSWORD}=…, and each line must be NAME=VALUE with one of {names}"
-            )
-        })
+    /// The content has another form.
+    pub fn parse(content: &[u8]) -> Result<Self, InvalidCredentials> {
+        Self::read(content).ok_or(InvalidCredentials)
     }
 
     fn read(content: &[u8]) -> Option<Self> {

@@ -8,6 +8,7 @@ pub use crate::storage::listed::ListedBackup;
 use super::Volume;
 use super::credentials::Credentials;
 use crate::codec::Added;
+use crate::error::ReportedError;
 use crate::node::KeyDigest;
 use crate::redacted::Redacted;
 use crate::secret::TaskFiles;
@@ -147,7 +148,7 @@ pub struct Held {
     /// The order asks for failover, and every running container that mounts the volume has a fencing deadline.
     pub is_fenced: bool,
     /// The end of the backup that is wanted, or why it failed.
-    pub backup: Option<(OperationId, Result<MadeBackup, String>)>,
+    pub backup: Option<(OperationId, Result<MadeBackup, ReportedError>)>,
     /// Why the holder can't send to a copy's node.
     pub copy_problems: Vec<(NodeId, String)>,
     /// Why the last snapshots for the copies of the volume's group were not taken at one instant.
@@ -155,7 +156,7 @@ pub struct Held {
     pub freeze_problem: Option<String>,
     /// The end of the check of the repository that is wanted, or why it has come to no verdict.
     #[serde(default, with = "Added::<9, 30>")]
-    pub check: Option<(OperationId, Result<CheckVerdict, String>)>,
+    pub check: Option<(OperationId, Result<CheckVerdict, ReportedError>)>,
 }
 
 /// How far the target of an operation is.

@@ -16,34 +16,46 @@ pub enum Place<'a> {
     },
 }
 
+/// Why a location names no repository.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum PlaceError {
+    #[error("it is too long, or has a control character")]
+    Text,
+    #[error("a folder can't be `/`, or have `..` in its path")]
+    Folder,
+    #[error("the keys of S3 belong into the secret")]
+    KeysInLocation,
+    #[error("expected `s3:HOST/BUCKET[/PATH]` or `s3:http://HOST:PORT/BUCKET[/PATH]`")]
+    S3,
+    #[error("expected `sftp:USER@HOST:/PATH` or `sftp://USER@HOST:PORT//PATH`")]
+    Sftp,
+    #[error("expected `s3:HOST/BUCKET`, `sftp:USER@HOST:/PATH`, or an absolute path")]
+    UnknownKind,
+}
+
 impl<'a> Place<'a> {
     /// Reads a location as restic writes it.
     ///
     /// # Errors
     ///
     /// Says what is expected. It does not quote the location, which may hold a password by mistake.
-    pub fn parse(location: &'a str) -> Result<Self, &'static str> {
+    pub fn parse(location: &'a str) -> Result<Self, PlaceError> {
         if location.len() > LOCATION_BYTES_MAX || location.contains(char::is_control) {
-            Err("it is too long, or has a control character")
+            Err(PlaceError::Text)
         } else if location.starts_with('/') {
             let is_plain = location.split('/').any(|part| !matches!(part, "" | "."))
                 && location.split('/').all(|part| part != "..");
-            is_plain
-                .then_some(Self::Folder(location))
-                .ok_or("a folder can't be `/`, or have `..` in its path")
+            is_plain.then_some(Self::Folder(location)).ok_or(PlaceError::Folder)
         } else if let Some(rest) = location.strip_prefix("s3:") {
             match without_scheme(rest).split_once('/') {
-                Some((host, _)) if host.contains('@') => {
-                    Err("the keys of S3 belong into the secret")
-                }
+                Some((host, _)) if host.contains('@') => Err(PlaceError::KeysInLocation),
                 Some((host, bucket)) if !host.is_empty() && !bucket.is_empty() => Ok(Self::S3),
-                _ => Err("expected `s3:HOST/BUCKET[/PATH]` or `s3:http://HOST:PORT/BUCKET[/PATH]`"),
+                _ => Err(PlaceError::S3),
             }
         } else if let Some(rest) = location.strip_prefix("sftp:") {
-            Self::sftp(rest)
-                .ok_or("expected `sftp:USER@HOST:/PATH` or `sftp://USER@HOST:PORT//PATH`")
+            Self::sftp(rest).ok_or(PlaceError::Sftp)
         } else {
-            Err("expected `s3:HOST/BUCKET`, `sftp:USER@HOST:/PATH`, or an absolute path")
+            Err(PlaceError::UnknownKind)
         }
     }
 

@@ -3,6 +3,15 @@
 use super::place::Place;
 use crate::Node;
 
+/// A node lacks a program that a repository needs.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("node `{node}` lacks {package} (`apt install {package}`)")]
+pub struct MissingProgram {
+    pub node: String,
+    /// Debian's package with the program.
+    pub package: &'static str,
+}
+
 /// The Debian package that the node lacks to open the repository at `location`. A node that reports no programs, as
 /// those of 0.1.0 do, is not known to lack any.
 pub fn lacking_package(node: &Node, location: &str) -> Option<&'static str> {
@@ -18,7 +27,7 @@ pub fn lacking_package(node: &Node, location: &str) -> Option<&'static str> {
 ///
 /// # Errors
 /// Names the node and the package, for the user.
-pub fn check_programs(node: &Node, location: &str) -> Result<(), String> {
+pub fn check_programs(node: &Node, location: &str) -> Result<(), MissingProgram> {
     let Some(package) = lacking_package(node, location) else { return Ok(()) };
-    Err(format!("node `{}` lacks {package} (`apt install {package}`)", node.display_name()))
+    Err(MissingProgram { node: node.display_name(), package })
 }

@@ -72,7 +72,10 @@ async fn attempt(
             let asked = http1::ask(&mut stream, &request, left).await;
             asked.map(|outcome| outcome.map_err(|failure| failure.to_string()))
         }
-        Check::Grpc { service, .. } => timeout(left, grpc(&mut stream, port, service)).await.ok(),
+        Check::Grpc { service, .. } => {
+            let asked = timeout(left, grpc(&mut stream, port, service)).await.ok();
+            asked.map(|outcome| outcome.map_err(|failure| failure.to_string()))
+        }
         Check::Command(_) | Check::Tcp { .. } => Some(Ok(())),
     };
     shoal_spawn::spawn(timeout(CLOSE_TIME_MAX, close(stream)));
@@ -95,19 +98,37 @@ fn of_command(exit_code: i32, output: &str) -> Finding {
     }
 }
 
+/// Why a probe by gRPC has failed.
+#[derive(Debug, thiserror::Error)]
+enum GrpcError {
+    #[error(transparent)]
+    Request(#[from] http::Error),
+    #[error("gRPC: {}", printable(&.0.to_string(), QUOTE_CHARS_MAX))]
+    Broken(h2::Error),
+    #[error("gRPC: not serving")]
+    NotServing,
+    #[error("gRPC: unknown service")]
+    UnknownService,
+    #[error("gRPC: no health service")]
+    NoHealthService,
+    #[error("gRPC status {status}")]
+    Status { status: u32 },
+    #[error("the answer is not gRPC")]
+    NotGrpc,
+}
+
 /// Passes if `grpc.health.v1.Health/Check` answers `SERVING`.
-async fn grpc(stream: &mut TcpStream, port: u16, service: &str) -> Result<(), String> {
-    let broken = |err: h2::Error| format!("gRPC: {}", printable(&err.to_string(), QUOTE_CHARS_MAX));
+async fn grpc(stream: &mut TcpStream, port: u16, service: &str) -> Result<(), GrpcError> {
     let mut options = h2::client::Builder::new();
     options.max_header_list_size(ANSWER_BYTES_MAX).enable_push(false);
-    let (mut client, connection) = options.handshake::<_, Bytes>(stream).await.map_err(broken)?;
+    let (mut client, connection) =
+        options.handshake::<_, Bytes>(stream).await.map_err(GrpcError::Broken)?;
     let request =
         http::Request::post(format!("http://localhost:{port}/grpc.health.v1.Health/Check"))
             .header("content-type", "application/grpc")
             .header("te", "trailers")
             .header("user-agent", USER_AGENT)
-            .body(())
-            .map_err(|err| err.to_string())?;
+            .body(())?;
     let call = async {
         std::future::poll_fn(|cx| client.poll_ready(cx)).await?;
         let (response, mut body) = client.send_request(request, false)?;
@@ -129,21 +150,20 @@ async fn grpc(stream: &mut TcpStream, port: u16, service: &str) -> Result<(), St
         std::future::pending().await
     };
     tokio::select! {
-        outcome = call => outcome.map_err(broken)?,
+        outcome = call => outcome.map_err(GrpcError::Broken)?,
         never = driven => never,
     }
 }
 
-fn of_grpc(trailers: &http::HeaderMap, answer: &[u8]) -> Result<(), String> {
+fn of_grpc(trailers: &http::HeaderMap, answer: &[u8]) -> Result<(), GrpcError> {
     let status = trailers.get("grpc-status").and_then(|status| status.to_str().ok()?.parse().ok());
     // After the prefix, field 1 is the state.
-    let reason = match (status, answer.get(5..7)) {
-        (Some(0_u32), Some([0x08, 1])) => return Ok(()),
-        (Some(0), _) => "gRPC: not serving",
-        (Some(5), _) => "gRPC: unknown service",
-        (Some(12), _) => "gRPC: no health service",
-        (Some(status), _) => return Err(format!("gRPC status {status}")),
-        (None, _) => "the answer is not gRPC",
-    };
-    Err(reason.to_owned())
+    match (status, answer.get(5..7)) {
+        (Some(0_u32), Some([0x08, 1])) => Ok(()),
+        (Some(0), _) => Err(GrpcError::NotServing),
+        (Some(5), _) => Err(GrpcError::UnknownService),
+        (Some(12), _) => Err(GrpcError::NoHealthService),
+        (Some(status), _) => Err(GrpcError::Status { status }),
+        (None, _) => Err(GrpcError::NotGrpc),
+    }
 }

@@ -319,8 +319,8 @@ impl Driver {
         match (action, container) {
             (Action::Prepare | Action::Create | Action::Start, _) => {
                 match (runtime.put_files(task, files, container).await?, received) {
-                    (false, Some(Err(reason))) => {
-                        Err(RuntimeError::Rejected { reason: reason.clone() })
+                    (false, Some(Err(err))) => {
+                        Err(RuntimeError::Rejected { reason: err.to_string() })
                     }
                     (has_files, _) => Ok(has_files),
                 }

@@ -58,8 +58,8 @@ impl ApiError {
     }
 
     /// Docker has it, this daemon does not.
-    pub(crate) fn not_implemented(message: impl Into<String>) -> Self {
-        Self::new(StatusCode::NOT_IMPLEMENTED, message)
+    pub(crate) fn not_implemented(message: impl ToString) -> Self {
+        Self::new(StatusCode::NOT_IMPLEMENTED, message.to_string())
     }
 
     /// Our fault.

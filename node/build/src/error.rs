@@ -86,8 +86,8 @@ impl From<BudgetError> for BuildError {
     }
 }
 
-pub(crate) fn invalid(reason: impl Into<String>) -> BuildError {
-    InstructionError(reason.into()).into()
+pub(crate) fn invalid(reason: impl ToString) -> BuildError {
+    InstructionError(reason.to_string()).into()
 }
 
 /// Adapter for `map_err`.

@@ -32,7 +32,26 @@ pub trait StepSource: Send + Sync {
         &'a self,
         key: &'a Digest,
         below: &'a [Layer],
-    ) -> BoxFuture<'a, Result<Option<CachedStep>, String>>;
+    ) -> BoxFuture<'a, Result<Option<CachedStep>, ImportError>>;
+}
+
+/// Why an image or a step from elsewhere can't be used.
+#[derive(Debug, thiserror::Error)]
+pub enum ImportError {
+    /// The registry, the client or the other node has not delivered it.
+    #[error("{}", chain(.0.as_ref()))]
+    Unavailable(Box<dyn std::error::Error + Send + Sync>),
+    #[error("the client has no open session")]
+    NoSession,
+    #[error("failed to import the cache `{name}`: {why}")]
+    Cache { name: String, why: Box<Self> },
+}
+
+impl ImportError {
+    /// The source has failed with `err`.
+    pub fn unavailable(err: impl std::error::Error + Send + Sync + 'static) -> Self {
+        Self::Unavailable(Box::new(err))
+    }
 }
 
 impl CachedStep {
@@ -61,17 +80,21 @@ pub(crate) async fn open_remote(
     name: &str,
     platform: &Platform,
     options: &BuildOptions,
-) -> Result<RemoteImage, String> {
+) -> Result<RemoteImage, ImportError> {
     let Some(place) = name.strip_prefix(LAYOUT_SCHEME) else {
-        let reference = Reference::parse(name).map_err(|err| chain(&err))?;
+        let reference = Reference::parse(name).map_err(ImportError::unavailable)?;
         let auth = options.auth(reference.registry()).await;
-        return store.remote_image(&reference, platform, auth).await.map_err(|err| chain(&err));
+        return store
+            .remote_image(&reference, platform, auth)
+            .await
+            .map_err(ImportError::unavailable);
     };
-    let client = options.client.clone().ok_or("the client has no open session")?;
+    let client = options.client.clone().ok_or(ImportError::NoSession)?;
     let (layout, top) = place.rsplit_once('@').unwrap_or_default();
-    let (layout, top) = (layout.to_owned(), top.parse::<Digest>().map_err(|err| chain(&err))?);
+    let (layout, top) =
+        (layout.to_owned(), top.parse::<Digest>().map_err(ImportError::unavailable)?);
     let blobs = Box::new(move |digest: &Digest| client.blob(&layout, digest));
-    store.layout_image(top, platform, blobs).await.map_err(|err| chain(&err))
+    store.layout_image(top, platform, blobs).await.map_err(ImportError::unavailable)
 }
 
 /// Opens one value of `--cache-from`: an image of this node, or else a remote one. An error is only a warning.
@@ -79,10 +102,11 @@ pub(crate) async fn open(
     store: &ImageStore,
     name: &str,
     options: &BuildOptions,
-) -> Result<Box<dyn StepSource>, String> {
-    let failed = |reason: String| format!("failed to import the cache `{name}`: {reason}");
+) -> Result<Box<dyn StepSource>, ImportError> {
+    let failed = |why| ImportError::Cache { name: name.to_owned(), why: Box::new(why) };
     if let Ok(image) = store.resolve(name) {
-        let _lease = store.lease(&image, HOLDER).map_err(|err| failed(chain(&err)))?;
+        let _lease =
+            store.lease(&image, HOLDER).map_err(|err| failed(ImportError::unavailable(err)))?;
         return Ok(Box::new(LocalImage { image, _lease }));
     }
     let platform = options.platform.clone().unwrap_or_default();
@@ -99,7 +123,7 @@ impl StepSource for LocalImage {
         &'a self,
         key: &'a Digest,
         _: &'a [Layer],
-    ) -> BoxFuture<'a, Result<Option<CachedStep>, String>> {
+    ) -> BoxFuture<'a, Result<Option<CachedStep>, ImportError>> {
         Box::pin(std::future::ready(Ok(CachedStep::listed(
             &self.image.json,
             &self.image.layers,
@@ -113,13 +137,14 @@ impl StepSource for RemoteImage {
         &'a self,
         key: &'a Digest,
         below: &'a [Layer],
-    ) -> BoxFuture<'a, Result<Option<CachedStep>, String>> {
+    ) -> BoxFuture<'a, Result<Option<CachedStep>, ImportError>> {
         Box::pin(async move {
             let Some(mut step) = CachedStep::listed(&self.json, &self.layers, key) else {
                 return Ok(None);
             };
             if let Some(layer) = &step.layer {
-                step.layer = self.fetch(layer, below).await.map_err(|err| chain(&err))?.pop();
+                step.layer =
+                    self.fetch(layer, below).await.map_err(ImportError::unavailable)?.pop();
             }
             Ok(Some(step))
         })

@@ -377,7 +377,7 @@ impl Job<'_> {
                 .await?
             {
                 Ok(source) => sources.push(source),
-                Err(text) => self.emit(step, StepEvent::Warning(text)).await?,
+                Err(err) => self.emit(step, StepEvent::Warning(err.to_string())).await?,
             }
         }
         Ok(sources)
@@ -391,7 +391,9 @@ impl Job<'_> {
     ) -> Result<Option<CachedStep>> {
         match self.unless_cancelled(source.find(key, &stage.files.layers)).await? {
             Ok(found) => Ok(found),
-            Err(text) => self.emit(stage.step, StepEvent::Warning(text)).await.map(|()| None),
+            Err(err) => {
+                self.emit(stage.step, StepEvent::Warning(err.to_string())).await.map(|()| None)
+            }
         }
     }
 

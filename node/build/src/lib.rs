@@ -66,8 +66,8 @@ pub use context::{Context, ContextSource};
 pub use error::BuildError;
 pub use files::Files;
 pub use finish::Built;
-pub use import::{CachedStep, StepSource};
+pub use import::{CachedStep, ImportError, StepSource};
 pub use options::{
-    Attest, BuildOptions, CacheExport, CachePlace, KeepContainers, NamedContext, PLATFORMS_MAX,
-    Progress, StepEvent,
+    Attest, BuildOptions, CacheExport, CachePlace, KeepContainers, NamedContext, OptionError,
+    PLATFORMS_MAX, Progress, StepEvent,
 };

@@ -80,9 +80,32 @@ pub enum NamedContext {
     Built(Vec<Image>),
 }
 
+/// Why an option of a build can't be honoured.
+#[derive(Debug, thiserror::Error)]
+pub enum OptionError {
+    #[error(
+        "the context `{name}` is of the unsupported kind `{kind}`: use a directory, a URL, docker-image:// or oci-layout://"
+    )]
+    ContextKind { name: String, kind: String },
+    #[error("`disabled` must be true or false")]
+    AttestationSwitch,
+    #[error("the attestation type `{kind}` is not supported: use provenance or sbom")]
+    AttestationKind { kind: String },
+    #[error("`{key}={value}` is not supported for {kind}: use {known}")]
+    AttestationField { key: String, value: String, kind: String, known: &'static str },
+    #[error("the cache type `{kind}` is not supported: use registry, local or inline")]
+    CacheKind { kind: String },
+    #[error("a cache of type `{kind}` needs `{key}`")]
+    CacheFieldMissing { kind: String, key: String },
+    #[error("`{key}={value}` is not supported for a cache: use ref, dest, mode or ignore-error")]
+    CacheField { key: String, value: String },
+    #[error("{}", shoal_model::error::chain(.0))]
+    CacheName(shoal_engine::EngineError),
+}
+
 impl NamedContext {
     /// Reads the place in `--build-context`, as BuildKit's clients send it.
-    pub fn parse(name: &str, place: &str) -> Result<Self, String> {
+    pub fn parse(name: &str, place: &str) -> Result<Self, OptionError> {
         match place.split_once(':').unwrap_or_default() {
             ("local", directory) => Ok(Self::Directory(directory.to_owned())),
             ("docker-image", image) => Ok(Self::Image(image.trim_start_matches('/').to_owned())),
@@ -94,9 +117,9 @@ impl NamedContext {
             }
             ("http" | "https" | "git" | "ssh", _) => Ok(Self::Remote(place.to_owned())),
             (user, _) if user.starts_with("git@") => Ok(Self::Remote(place.to_owned())),
-            (kind, _) => Err(format!(
-                "the context `{name}` is of the unsupported kind `{kind}`: use a directory, a URL, docker-image:// or oci-layout://"
-            )),
+            (kind, _) => {
+                Err(OptionError::ContextKind { name: name.to_owned(), kind: kind.to_owned() })
+            }
         }
     }
 }
@@ -137,7 +160,7 @@ pub struct Attest {
 
 impl Attest {
     /// Reads the values of `--attest`. The last of a type counts.
-    pub fn parse(texts: &[&str]) -> Result<Self, String> {
+    pub fn parse(texts: &[&str]) -> Result<Self, OptionError> {
         let mut attest = Self::default();
         for text in texts {
             let fields =
@@ -147,16 +170,14 @@ impl Attest {
             let kind = fields.remove("type").unwrap_or_default();
             let is_off =
                 fields.remove("disabled").map_or(Some(false), |it| shoal_engine::parse_bool(&it));
-            let is_off = is_off.ok_or("`disabled` must be true or false")?;
+            let is_off = is_off.ok_or(OptionError::AttestationSwitch)?;
             let (slot, known) = match kind.as_str() {
                 "provenance" => {
                     (&mut attest.provenance, "mode=min|max, builder-id, inline-only or version=v1")
                 }
                 "sbom" => (&mut attest.sbom, "generator, or a parameter of it in capitals"),
                 _ => {
-                    return Err(format!(
-                        "the attestation type `{kind}` is not supported: use provenance or sbom"
-                    ));
+                    return Err(OptionError::AttestationKind { kind });
                 }
             };
             for (key, value) in &fields {
@@ -168,9 +189,12 @@ impl Attest {
                     | ("sbom", "generator", _) => {}
                     ("sbom", _, _) if key.starts_with(|c: char| c.is_ascii_uppercase()) => {}
                     _ => {
-                        return Err(format!(
-                            "`{key}={value}` is not supported for {kind}: use {known}"
-                        ));
+                        return Err(OptionError::AttestationField {
+                            key: key.clone(),
+                            value: value.clone(),
+                            kind,
+                            known,
+                        });
                     }
                 }
             }
@@ -199,21 +223,24 @@ pub enum CachePlace {
 
 impl CacheExport {
     /// Reads BuildKit's type and attributes. `None`: `inline`, which every image is.
-    pub fn new(kind: &str, attributes: &BTreeMap<String, String>) -> Result<Option<Self>, String> {
+    pub fn new(
+        kind: &str,
+        attributes: &BTreeMap<String, String>,
+    ) -> Result<Option<Self>, OptionError> {
         let get = |key: &str| {
-            attributes.get(key).ok_or_else(|| format!("a cache of type `{kind}` needs `{key}`"))
+            attributes.get(key).ok_or_else(|| OptionError::CacheFieldMissing {
+                kind: kind.to_owned(),
+                key: key.to_owned(),
+            })
         };
         let place = match kind {
             "inline" => return Ok(None),
             "local" => CachePlace::Layout(format!("local:{}", get("dest")?)),
             "registry" => CachePlace::Registry(
-                shoal_engine::new_tag(get("ref")?)
-                    .map_err(|err| shoal_model::error::chain(&err))?,
+                shoal_engine::new_tag(get("ref")?).map_err(OptionError::CacheName)?,
             ),
             _ => {
-                return Err(format!(
-                    "the cache type `{kind}` is not supported: use registry, local or inline"
-                ));
+                return Err(OptionError::CacheKind { kind: kind.to_owned() });
             }
         };
         let mut export = Self { place, has_all_stages: false, ignores_errors: false };
@@ -227,9 +254,7 @@ impl CacheExport {
                 ("mode", "min" | "max") => export.has_all_stages = value == "max",
                 ("ignore-error", "true" | "false") => export.ignores_errors = value == "true",
                 _ => {
-                    return Err(format!(
-                        "`{key}={value}` is not supported for a cache: use ref, dest, mode or ignore-error"
-                    ));
+                    return Err(OptionError::CacheField { key: key.clone(), value: value.clone() });
                 }
             }
         }

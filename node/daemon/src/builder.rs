@@ -2,7 +2,7 @@
 
 use futures_util::future::BoxFuture;
 use shoal_agent::images::Spread;
-use shoal_build::{Builder, CachedStep, StepSource};
+use shoal_build::{Builder, CachedStep, ImportError, StepSource};
 use shoal_engine::EngineHandle;
 use shoal_image::share::Step;
 use shoal_image::{Digest, Layer};
@@ -30,10 +30,13 @@ impl StepSource for Neighbours {
         &'a self,
         key: &'a Digest,
         below: &'a [Layer],
-    ) -> BoxFuture<'a, Result<Option<CachedStep>, String>> {
+    ) -> BoxFuture<'a, Result<Option<CachedStep>, ImportError>> {
         Box::pin(async move {
-            let found =
-                self.0.find_step(key.clone(), below.to_vec()).await.map_err(|err| err.message)?;
+            let found = self
+                .0
+                .find_step(key.clone(), below.to_vec())
+                .await
+                .map_err(ImportError::unavailable)?;
             Ok(found.map(|Step { created, layer, lease }| CachedStep { created, layer, lease }))
         })
     }

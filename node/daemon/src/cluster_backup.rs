@@ -12,7 +12,7 @@ use shoal_model::control::ControlRequest;
 use shoal_model::control::request::{
     BackUpCluster, EndClusterBackup, EndClusterCheck, EndClusterRehearsal,
 };
-use shoal_model::error::{chain, printable};
+use shoal_model::error::{ReportedError, chain, printable};
 use shoal_model::reference::Reference;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::volume::Repository;
@@ -50,6 +50,30 @@ enum Trial {
     Check,
     /// The last backup is read as a restore would read it.
     Rehearsal,
+}
+
+/// Why the cluster's state was not backed up, or its backup not checked.
+#[derive(Debug, thiserror::Error)]
+enum BackupError {
+    #[error("the state holds no cluster")]
+    NoCluster,
+    #[error("the backups were turned off")]
+    TurnedOff,
+    #[error(transparent)]
+    Credentials(#[from] shoal_manager::store::RepositoryError),
+    #[error(transparent)]
+    Seal(Box<dyn std::error::Error + Send + Sync>),
+    #[error(transparent)]
+    Repository(#[from] shoal_volumes::VolumeError),
+    #[error("{}", .0.message)]
+    Restore(RpcError),
+}
+
+impl BackupError {
+    /// The error as the store keeps it.
+    fn report(self) -> ReportedError {
+        ReportedError::new(printable(&chain(&self), TEXT_CHARS_MAX))
+    }
 }
 
 impl Trial {
@@ -92,15 +116,15 @@ impl ClusterBackups<'_> {
             let wanted = state.cluster().and_then(|cluster| trial.wanted(cluster));
             let id = wanted.unwrap_or_else(|| OperationId::from_bits(RandomIds.bits()));
             let location = repository.location.clone();
-            let bounded = |why: String| printable(&why, TEXT_CHARS_MAX);
             let work = async {
                 match trial {
                     Trial::Check => {
-                        let outcome = check(&state, repository).await.map_err(bounded);
+                        let outcome = check(&state, repository).await.map_err(BackupError::report);
                         ControlRequest::from(EndClusterCheck { id, location, outcome })
                     }
                     Trial::Rehearsal => {
-                        let outcome = self.rehearse(&manager, repository).await.map_err(bounded);
+                        let outcome =
+                            self.rehearse(&manager, repository).await.map_err(BackupError::report);
                         EndClusterRehearsal { id, location, outcome }.into()
                     }
                 }
@@ -130,7 +154,7 @@ impl ClusterBackups<'_> {
         &self,
         manager: &ManagerHandle,
         repository: &Repository,
-    ) -> Result<(), String> {
+    ) -> Result<(), BackupError> {
         let last =
             |state: &State| Some(state.cluster()?.backups.last_success.clone()?.made.snapshot);
         let mut attempts = 0;
@@ -149,7 +173,7 @@ impl ClusterBackups<'_> {
                 sleep(PERIOD).await;
             }
             if attempts == REHEARSAL_ATTEMPTS_MAX || last(&manager.store().view()) == last(&state) {
-                return Err(err.message);
+                return Err(BackupError::Restore(err));
             }
         }
     }
@@ -167,10 +191,10 @@ impl ClusterBackups<'_> {
                 None => continue,
                 Some(id) => tokio::select! {
                     made = self.make(state, node_id) => {
-                        let outcome = made.map_err(|why| printable(&why, TEXT_CHARS_MAX));
+                        let outcome = made.map_err(BackupError::report);
                         match &outcome {
                             Ok(made) => tracing::info!(snapshot = made.snapshot, "the cluster's state was backed up"),
-                            Err(err) => tracing::error!(quote = err, "failed to back up the cluster's state"),
+                            Err(err) => tracing::error!(quote = err.message, "failed to back up the cluster's state"),
                         }
                         EndClusterBackup { id, outcome }.into()
                     }
@@ -197,9 +221,9 @@ impl ClusterBackups<'_> {
         }
     }
 
-    async fn make(&self, state: Arc<State>, node_id: NodeId) -> Result<MadeBackup, String> {
-        let cluster = state.cluster().ok_or("the state holds no cluster")?;
-        let policy = cluster.backup_policy.as_ref().ok_or("the backups were turned off")?;
+    async fn make(&self, state: Arc<State>, node_id: NodeId) -> Result<MadeBackup, BackupError> {
+        let cluster = state.cluster().ok_or(BackupError::NoCluster)?;
+        let policy = cluster.backup_policy.as_ref().ok_or(BackupError::TurnedOff)?;
         let (credentials, at) =
             (state.credentials_of(&policy.repository)?, SystemTime::now().into());
         // The state is worth more than any image, so it is backed up without those that can't be had.
@@ -219,9 +243,10 @@ impl ClusterBackups<'_> {
             (!lacking.is_empty()).then(|| format!("it lacks images: {}", lacking.join("; ")));
         let (view, key) = (Arc::clone(&state), RandomIds.unlock_key());
         let seal = move || write_backup(&view, &key).map(|bytes| SealedState { key, bytes });
-        let sealed = shoal_spawn::spawn_blocking(seal).await.map_err(|err| chain(&err))?;
+        let sealed =
+            shoal_spawn::spawn_blocking(seal).await.map_err(|err| BackupError::Seal(err.into()))?;
         let contents = Contents {
-            state: sealed.map_err(|err| chain(&err))?,
+            state: sealed.map_err(|err| BackupError::Seal(err.into()))?,
             at,
             images,
             warning: warning.map(|text| printable(&text, TEXT_CHARS_MAX)),
@@ -232,7 +257,7 @@ impl ClusterBackups<'_> {
             &credentials,
             contents,
         );
-        made.await.map_err(|err| chain(&err))
+        Ok(made.await?)
     }
 
     /// Checks a backup. With `options`, loads its images, and makes this node the only manager of its cluster.
@@ -262,11 +287,11 @@ impl ClusterBackups<'_> {
     }
 }
 
-async fn check(state: &State, repository: &Repository) -> Result<CheckVerdict, String> {
-    let earlier = &state.cluster().ok_or("the state holds no cluster")?.backups.checks;
+async fn check(state: &State, repository: &Repository) -> Result<CheckVerdict, BackupError> {
+    let earlier = &state.cluster().ok_or(BackupError::NoCluster)?.backups.checks;
     let credentials = state.credentials_of(repository)?;
     let verdict = cluster_backup::check(&repository.location, &credentials, earlier).await;
-    verdict.map_err(|err| chain(&err))
+    Ok(verdict?)
 }
 
 fn wanted(state: &State) -> Option<OperationId> {

@@ -17,8 +17,13 @@ use tracing_subscriber::{Registry, reload};
 /// A handle that changes the log levels at run time.
 pub(crate) type Levels = reload::Handle<Targets, Registry>;
 
-pub(crate) fn filter(log: &str) -> Result<Targets, String> {
-    let filter = log.parse::<Targets>().map_err(|err| format!("invalid log levels: {err}"))?;
+/// A text is not a list of log levels.
+#[derive(Debug, thiserror::Error)]
+#[error("invalid log levels: {0}")]
+pub(crate) struct InvalidLevels(tracing_subscriber::filter::ParseError);
+
+pub(crate) fn filter(log: &str) -> Result<Targets, InvalidLevels> {
+    let filter = log.parse::<Targets>().map_err(InvalidLevels)?;
     // Openraft logs every retry, many times a second. The manager reports lost members and fatal errors itself.
     if !log.contains("openraft") && !filter.would_enable("openraft", &Level::DEBUG) {
         return Ok(filter.with_target("openraft", tracing::level_filters::LevelFilter::OFF));
@@ -26,7 +31,7 @@ pub(crate) fn filter(log: &str) -> Result<Targets, String> {
     Ok(filter)
 }
 
-pub(crate) fn start(log: &str, json: bool) -> Result<Levels, String> {
+pub(crate) fn start(log: &str, json: bool) -> Result<Levels, InvalidLevels> {
     use tracing_subscriber::{layer::SubscriberExt, util::SubscriberInitExt};
     let (filter, levels) = reload::Layer::new(filter(log)?);
     let registry = tracing_subscriber::registry().with(filter);

@@ -58,25 +58,31 @@ pub(crate) enum Host {
     Inherited(Option<i32>),
 }
 
+/// A text is not a [`Host`].
+#[derive(Debug, thiserror::Error)]
+#[error("invalid bind address: expected unix://PATH, tcp://HOST:PORT or fd://")]
+pub(crate) struct InvalidHost;
+
 impl std::str::FromStr for Host {
-    type Err = &'static str;
+    type Err = InvalidHost;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        const EXPECTED: &str =
-            "invalid bind address: expected unix://PATH, tcp://HOST:PORT or fd://";
         Ok(match text.split_once("://").unwrap_or(("tcp", text)) {
             ("unix", "") => Self::Unix(DOCKER_SOCKET.into()),
             ("unix", path) => Self::Unix(path.into()),
             ("fd", "" | "*") => Self::Inherited(None),
-            ("fd", number) => Self::Inherited(Some(number.parse().map_err(|_| EXPECTED)?)),
+            ("fd", number) => Self::Inherited(Some(number.parse().map_err(|_| InvalidHost)?)),
             ("tcp", address) if !address.contains('/') => {
                 let split = address.rsplit_once(':').filter(|_| !address.ends_with(']'));
                 let (host, port) = split.unwrap_or((address, ""));
-                let port =
-                    if port.is_empty() { TLS_PORT } else { port.parse().map_err(|_| EXPECTED)? };
+                let port = if port.is_empty() {
+                    TLS_PORT
+                } else {
+                    port.parse().map_err(|_| InvalidHost)?
+                };
                 Self::Tcp(format!("{}:{port}", if host.is_empty() { "127.0.0.1" } else { host }))
             }
-            _ => return Err(EXPECTED),
+            _ => return Err(InvalidHost),
         })
     }
 }

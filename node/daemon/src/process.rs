@@ -3,7 +3,7 @@
 //! Runtimes: one for everything ordinary; one thread with real-time priority for Raft and the control port; one small
 //! runtime for the bulk port, so that a transfer never delays a heartbeat.
 
-use crate::config::{Config, Invocation};
+use crate::config::{Config, ConfigError, Invocation};
 use crate::lifecycle::{Lifecycle, NodeRecord, agent_folder};
 use crate::linux::{DiskWatch, LinuxMachine, MemoryWatch, OverlaySettings, ThisNode, proxy_handle};
 use crate::logging::{self, Levels};
@@ -35,8 +35,40 @@ use tokio_util::sync::CancellationToken;
 /// Threads of the ordinary runtime, whatever the number of cores: the daemon waits more than it computes.
 const WORKER_THREADS: usize = 2;
 
-/// Why the daemon did not start, as one text.
-type Failure = String;
+/// Why the daemon did not start, or did not reload its configuration.
+#[derive(Debug, thiserror::Error)]
+enum DaemonError {
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    #[error(transparent)]
+    Levels(#[from] logging::InvalidLevels),
+    #[error("must run as root: it creates namespaces, mounts and network links")]
+    NotRoot,
+    #[error(transparent)]
+    Format(#[from] roots::FormatError),
+    #[error("failed to start threads: {err}")]
+    Threads { err: std::io::Error },
+    #[error("failed to take the pid file `{path}`: {err}")]
+    PidFile { path: PathBuf, err: std::io::Error },
+    #[error("failed to read the host name: {err}")]
+    Hostname { err: nix::Error },
+    #[error("failed to handle signals: {err}")]
+    Signals { err: std::io::Error },
+    #[error("failed to serve the API: {}", chain(.0))]
+    Listen(service::ListenError),
+    #[error("failed to start the engine: {}", chain(.0))]
+    Engine(shoal_engine::EngineError),
+    #[error("failed to stop the containers: {}", chain(.0))]
+    StopContainers(shoal_engine::EngineError),
+    #[error("failed to start the journal's thread: {err}")]
+    Journal { err: std::io::Error },
+    #[error("{}", chain(.0))]
+    Metrics(shoal_api::MetricsBindError),
+    #[error("{}", chain(.0))]
+    Defaults(shoal_engine::EngineError),
+    #[error(transparent)]
+    Reload(#[from] tracing_subscriber::reload::Error),
+}
 
 /// What ends when the daemon stops.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -61,9 +93,9 @@ pub fn main(invocation: &Invocation) -> ExitCode {
     ended.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
 
-fn configure_and_run(invocation: &Invocation) -> Result<(), Failure> {
+fn configure_and_run(invocation: &Invocation) -> Result<(), DaemonError> {
     let inherited = service::inherited_sockets();
-    let config = Config::load(invocation).map_err(|err| err.to_string())?;
+    let config = Config::load(invocation)?;
     let levels = logging::start(&config.options.log, config.options.log_json)?;
     config.report();
     if invocation.validate {
@@ -71,7 +103,7 @@ fn configure_and_run(invocation: &Invocation) -> Result<(), Failure> {
         return Ok(());
     }
     if !nix::unistd::geteuid().is_root() {
-        return Err("must run as root: it creates namespaces, mounts and network links".into());
+        return Err(DaemonError::NotRoot);
     }
     // Without this file no daemon has run there, or the disk is not mounted any more.
     if invocation.stop_containers && !config.options.engine.data_root.join("format").exists() {
@@ -85,10 +117,9 @@ fn configure_and_run(invocation: &Invocation) -> Result<(), Failure> {
         .thread_name("shoal")
         .enable_all()
         .build()
-        .map_err(|err| format!("failed to start threads: {err}"))?;
+        .map_err(|err| DaemonError::Threads { err })?;
     let pidfile = config.options.pidfile.as_deref().map(|path| {
-        PidFile::create(path)
-            .map_err(|err| format!("failed to take the pid file `{}`: {err}", path.display()))
+        PidFile::create(path).map_err(|err| DaemonError::PidFile { path: path.to_owned(), err })
     });
     let _pidfile = pidfile.transpose()?;
     let ended = match invocation.stop_containers {
@@ -129,7 +160,7 @@ pub fn proxy_keeper_main(run_root: PathBuf, access_log: PathBuf) -> ExitCode {
 }
 
 fn logged(name: &str, main: impl FnOnce() -> std::io::Result<()>) -> ExitCode {
-    let ended = logging::start("info", false).and_then(|_| main().map_err(|err| err.to_string()));
+    let ended = logging::start("info", false).map_err(std::io::Error::other).and_then(|_| main());
     let ended = ended.inspect_err(|err| eprintln!("shoal {name}: {err}"));
     ended.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
@@ -146,11 +177,11 @@ pub fn socket_keeper_main(socket: PathBuf, inode: u64) -> ExitCode {
     shoal_api::socket_keeper_main(socket, inode).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
 
-fn node_options(options: &DaemonOptions) -> Result<NodeOptions, Failure> {
+fn node_options(options: &DaemonOptions) -> Result<NodeOptions, DaemonError> {
     let hostname = match &options.hostname {
         Some(hostname) => hostname.clone(),
         None => nix::unistd::gethostname()
-            .map_err(|err| format!("failed to read the host name: {err}"))?
+            .map_err(|err| DaemonError::Hostname { err })?
             .to_string_lossy()
             .into_owned(),
     };
@@ -166,25 +197,25 @@ fn node_options(options: &DaemonOptions) -> Result<NodeOptions, Failure> {
 }
 
 /// A `closing` engine starts no container.
-async fn start_engine(options: &DaemonOptions, closing: bool) -> Result<EngineHandle, Failure> {
+async fn start_engine(options: &DaemonOptions, closing: bool) -> Result<EngineHandle, DaemonError> {
     // An unreadable record is reported when the node returns to its cluster.
     let overlay_expected = matches!(NodeRecord::load(&options.engine.data_root), Ok(Some(_)));
     let engine = EngineOptions { overlay_expected, closing, ..options.engine.clone() };
     let started = EngineHandle::start(engine).await;
-    started.map_err(|err| format!("failed to start the engine: {}", chain(&err)))
+    started.map_err(DaemonError::Engine)
 }
 
 /// `--stop-containers`. The engine's lock on the data root refuses it while a daemon runs.
-async fn only_stop_containers(options: &DaemonOptions) -> Result<(), Failure> {
+async fn only_stop_containers(options: &DaemonOptions) -> Result<(), DaemonError> {
     let engine = start_engine(options, true).await?;
     service::notify_stopping_containers();
     proxy_handle(&options.engine, &engine).stop().await;
     let stopped = engine.stop_all(options.shutdown_timeout()).await;
     engine.shutdown().await;
-    stopped.map_err(|err| format!("failed to stop the containers: {}", chain(&err)))
+    stopped.map_err(DaemonError::StopContainers)
 }
 
-async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), Failure> {
+async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), DaemonError> {
     let (data_root, boot) = (&options.engine.data_root, SystemTime::now().into());
     if options.engine.cgroup_parent == systemd::CONTAINERS_CGROUP
         && let Err(err) = systemd::vacate_containers_cgroup()
@@ -194,10 +225,10 @@ async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), 
     let engine = start_engine(options, false).await?;
     let (node, id) = (node_options(options)?, roots::engine_id(data_root));
     let events = crate::linux::events::start(&engine, &id, &node.hostname).await;
-    let events = events.map_err(|err| format!("failed to start the journal's thread: {err}"))?;
+    let events = events.map_err(|err| DaemonError::Journal { err })?;
     if !options.live_restore {
         let stopped = engine.stop_leftovers(boot).await;
-        stopped.map_err(|err| format!("failed to start the engine: {}", chain(&err)))?;
+        stopped.map_err(DaemonError::Engine)?;
     }
     let overlay = OverlaySettings::new(options, options.engine.exe.clone());
     let spread = Spread::new(engine.clone(), options.spread, &agent_folder(data_root));
@@ -244,12 +275,12 @@ async fn run(
     first: &Config,
     levels: &Levels,
     inherited: Vec<OwnedFd>,
-) -> Result<(), Failure> {
+) -> Result<(), DaemonError> {
     let (options, stop) = (&first.options, CancellationToken::new());
-    let mut signals = Signals::new().map_err(|err| format!("failed to handle signals: {err}"))?;
+    let mut signals = Signals::new().map_err(|err| DaemonError::Signals { err })?;
     // The sockets are opened before the engine starts, because it restarts containers that have one mounted.
-    let (listeners, mut sockets) = service::listen(options, inherited)
-        .map_err(|err| format!("failed to serve the API: {err}"))?;
+    let (listeners, mut sockets) =
+        service::listen(options, inherited).map_err(DaemonError::Listen)?;
     sockets.iter_mut().for_each(SocketFile::keep);
     let (daemon, tunnel_clients) = start(options).await?;
     let Daemon { lifecycle, engine, .. } = &*daemon;
@@ -260,7 +291,8 @@ async fn run(
     let backing_up = back_up_cluster(daemon.clone());
     let mut measuring = None;
     if let Some(addr) = options.metrics_addr {
-        let server = MetricsServer::bind(addr, daemon.clone()).await.map_err(|err| chain(&err))?;
+        let server =
+            MetricsServer::bind(addr, daemon.clone()).await.map_err(DaemonError::Metrics)?;
         tracing::info!(addr = %server.addr(), "serving metrics");
         measuring = Some(shoal_spawn::spawn(server.serve(stop.clone())));
     }
@@ -274,7 +306,7 @@ async fn run(
         service::notify_reloading();
         match reload(invocation, first, levels, &daemon).await {
             Ok(config) => reloaded = Some(config),
-            Err(err) => tracing::error!(err, "failed to reload; the configuration is unchanged"),
+            Err(err) => tracing::error!(%err, "failed to reload; the configuration is unchanged"),
         }
         service::notify("READY=1");
     }
@@ -412,8 +444,8 @@ async fn reload(
     first: &Config,
     levels: &Levels,
     daemon: &Daemon,
-) -> Result<Config, Failure> {
-    let mut config = Config::load(invocation).map_err(|err| err.to_string())?;
+) -> Result<Config, DaemonError> {
+    let mut config = Config::load(invocation)?;
     config.options.experimental = first.options.experimental;
     let (options, name) = (&config.options, node_options(&first.options)?.hostname);
     let (filter, new) = (logging::filter(&options.log)?, &options.engine.containers);
@@ -423,8 +455,8 @@ async fn reload(
         cgroupns_host: new.cgroupns_host,
         ..first.options.engine.containers.clone()
     };
-    daemon.engine.set_container_defaults(defaults).map_err(|err| chain(&err))?;
-    levels.reload(filter).map_err(|err| err.to_string())?;
+    daemon.engine.set_container_defaults(defaults).map_err(DaemonError::Defaults)?;
+    levels.reload(filter)?;
     first.options.engine.registries.send_replace(options.registries.clone());
     let id = daemon.settings.borrow().id.clone();
     daemon.settings.send_replace(shown(options, id.clone(), name.clone()));

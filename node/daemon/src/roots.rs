@@ -12,6 +12,19 @@ const DOCKER_DEFAULTS: [&str; 3] = ["/var/lib/docker", "/var/run/docker", "/run/
 const DOCKER_MARKS: [&str; 6] =
     ["overlay2", "image", "buildkit", "network/files", "libnetwork", "shoal/engine-id"];
 
+/// Why this version can't use a data root.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FormatError {
+    #[error("failed to {action} `{path}`: {err}")]
+    Mark { action: &'static str, path: std::path::PathBuf, err: std::io::Error },
+    #[error(
+        "`{root}` was written by {writer} version of Shoal, whose formats this one can't read; \
+         nothing was changed: run that version again, or start with an empty `--data-root` \
+         (the files of volumes are in `{root}/volumes/NAME/_data`)"
+    )]
+    OtherVersion { root: std::path::PathBuf, writer: &'static str },
+}
+
 /// Purging Docker's package may delete its directory. `dockerd` therefore uses that only if it is a file system of its
 /// own: a disk for containers, or the volume of a CI image, whose root can't hold layers.
 pub(crate) fn default_data_root(is_dockerd: bool) -> &'static Path {
@@ -36,28 +49,26 @@ pub(crate) fn apart_from_docker(root: &Path) -> std::io::Result<PathBuf> {
 }
 
 /// Refuses a data root from before [`BASELINE`], and marks a new one. This runs before anything else writes there.
-pub(crate) fn check_format(data_root: &Path) -> Result<(), String> {
-    let (path, root) = (data_root.join("format"), data_root.display());
-    let failed = |action, err| format!("failed to {action} `{}`: {err}", path.display());
+pub(crate) fn check_format(data_root: &Path) -> Result<(), FormatError> {
+    let path = data_root.join("format");
+    let failed = |action, err| FormatError::Mark { action, path: path.clone(), err };
     let level = match std::fs::read_to_string(&path) {
-        Ok(text) => text.trim().parse::<u32>().map_err(|err| failed("read", err.to_string()))?,
+        Ok(text) => {
+            text.trim().parse::<u32>().map_err(|err| failed("read", std::io::Error::other(err)))?
+        }
         Err(err) if err.kind() != ErrorKind::NotFound => {
-            return Err(failed("read", err.to_string()));
+            return Err(failed("read", err));
         }
         // Every daemon has made this file, also those that wrote no mark.
         Err(_) if data_root.join("engine-id").exists() => 0,
-        Err(_) => return mark(data_root, &path).map_err(|err| failed("write", err.to_string())),
+        Err(_) => return mark(data_root, &path).map_err(|err| failed("write", err)),
     };
     let writer = match level {
         BASELINE..=FEATURE_LEVEL => return Ok(()),
         ..BASELINE => "an older, unreleased",
         _ => "a newer",
     };
-    Err(format!(
-        "`{root}` was written by {writer} version of Shoal, whose formats this one can't read; \
-         nothing was changed: run that version again, or start with an empty `--data-root` \
-         (the files of volumes are in `{root}/volumes/NAME/_data`)"
-    ))
+    Err(FormatError::OtherVersion { root: data_root.to_owned(), writer })
 }
 
 fn mark(data_root: &Path, path: &Path) -> std::io::Result<()> {
@@ -95,9 +106,11 @@ mod tests {
         check_format(&root).unwrap();
 
         std::fs::write(&mark, (FEATURE_LEVEL + 1).to_string()).unwrap();
-        assert!(check_format(&root).unwrap_err().contains("a newer version"));
+        assert!(check_format(&root).unwrap_err().to_string().contains("a newer version"));
         std::fs::remove_file(&mark).unwrap();
-        assert!(check_format(&root).unwrap_err().contains("an older, unreleased version"));
+        assert!(
+            check_format(&root).unwrap_err().to_string().contains("an older, unreleased version")
+        );
         assert!(!mark.exists());
     }
 }

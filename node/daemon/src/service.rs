@@ -70,19 +70,27 @@ pub(crate) fn inherited_sockets() -> Vec<OwnedFd> {
     (INHERITED_FIRST..).take(count.unwrap_or(0) as usize).map_while(adopt).collect()
 }
 
+/// Why a socket of the API can't be opened.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ListenError {
+    #[error(transparent)]
+    Bind(#[from] BindError),
+    #[error("no sockets found via socket activation: make sure the service was started by systemd")]
+    NotActivated,
+}
+
 /// Opens every socket of the API. Those of socket activation have no file here: the service manager keeps them.
 pub(crate) fn listen(
     options: &DaemonOptions,
     mut inherited: Vec<OwnedFd>,
-) -> Result<(Vec<Listener>, Vec<SocketFile>), String> {
+) -> Result<(Vec<Listener>, Vec<SocketFile>), ListenError> {
     let (mut all, mut files) = (Vec::new(), Vec::new());
     for host in &options.hosts {
         match host {
             Host::Unix(path) => {
                 let (listener, file) = with_group(options, options.group.as_deref(), |group| {
                     Listener::unix(path, group)
-                })
-                .map_err(|err| chain(&err))?;
+                })?;
                 all.push(Ok(listener));
                 files.push(file);
             }
@@ -93,7 +101,7 @@ pub(crate) fn listen(
                     inherited.extract_if(.., |fd| number.is_none_or(|n| n == fd.as_raw_fd()));
                 all.extend(chosen.map(|fd| Listener::adopt(fd, options.tls())));
                 if all.len() == before {
-                    return Err("no sockets found via socket activation: make sure the service was started by systemd".into());
+                    return Err(ListenError::NotActivated);
                 }
             }
         }
@@ -110,11 +118,11 @@ pub(crate) fn listen(
             Err(err @ BindError::Socket { .. }) => {
                 tracing::error!(err = chain(&err), "failed to open the read-only socket");
             }
-            Err(err) => return Err(chain(&err)),
+            Err(err) => return Err(err.into()),
         }
     }
-    let listeners: Result<_, _> = all.into_iter().collect();
-    Ok((listeners.map_err(|err| chain(&err))?, files))
+    let listeners: Result<_, BindError> = all.into_iter().collect();
+    Ok((listeners?, files))
 }
 
 fn with_group(

@@ -225,8 +225,8 @@ impl EngineError {
     }
 
     /// A field of the request is wrong.
-    pub(crate) fn invalid(field: impl Into<String>, reason: impl Into<String>) -> Self {
-        Self::Invalid { field: field.into(), reason: reason.into() }
+    pub(crate) fn invalid(field: impl Into<String>, reason: impl ToString) -> Self {
+        Self::Invalid { field: field.into(), reason: reason.to_string() }
     }
 
     /// A setting is wrong; `message` is the whole text.
@@ -240,8 +240,8 @@ impl EngineError {
     }
 
     /// The object's state forbids it.
-    pub(crate) fn conflict(message: impl Into<String>) -> Self {
-        Self::Conflict { message: message.into() }
+    pub(crate) fn conflict(message: impl ToString) -> Self {
+        Self::Conflict { message: message.to_string() }
     }
 
     /// A refusal of any class; `message` is the whole text.

@@ -17,8 +17,7 @@ use crate::progress::ProgressSink;
 use crate::store::{Hold, ImageStore, ResolveError, layer_names};
 use crate::variants::{VARIANTS_MAX, Variant, blobs_of};
 use serde::{Deserialize, Serialize};
-use shoal_model::digest::DOCUMENT_BYTES_MAX;
-use shoal_model::digest::{Algorithm, Digest};
+use shoal_model::digest::{Algorithm, DOCUMENT_BYTES_MAX, Digest};
 use shoal_model::hash::{Hasher, sha256};
 use shoal_model::reference::{Reference, ReferenceError};
 use shoal_model::spec::Platform;
@@ -540,7 +539,7 @@ impl Spool {
                 .and_then(|mut file| magic(&mut file))
                 .map_err(|err| ContentError::io("read", blob.path(), err))?;
             let compression = Compression::of(&magic);
-            let compression = compression.map_err(unsupported)?;
+            let compression = compression.map_err(|err| unsupported(err.program))?;
             let entry = (blob.digest.clone(), blob.bytes, compression.media_type());
             blob.publish()?;
             self.published.insert(name.clone(), entry);

@@ -15,8 +15,7 @@ use crate::manifest::{
 use crate::store::{Hold, ImageLease, ImageStore, Inner, ResolveError};
 use serde::Serialize;
 use serde_json::Value;
-use shoal_model::digest::DOCUMENT_BYTES_MAX;
-use shoal_model::digest::Digest;
+use shoal_model::digest::{DOCUMENT_BYTES_MAX, Digest};
 use shoal_model::hash::sha256;
 use shoal_model::spec::Platform;
 use std::collections::BTreeMap;
@@ -51,14 +50,23 @@ enum Level {
     Manifest,
 }
 
+/// Why an image can't have an annotation.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum AnnotationError {
+    #[error(
+        "`{attribute}` is not supported: annotate index, manifest[PLATFORM] or manifest-descriptor[PLATFORM]"
+    )]
+    Unsupported { attribute: String },
+    #[error("annotations need OCI's media types: leave out `oci-mediatypes=false`")]
+    DockerTypes,
+    #[error("an annotation is for {other}: add that to --platform")]
+    OtherPlatform { other: Platform },
+}
+
 impl Form {
     /// Adds BuildKit's attribute `annotation.KEY` or `annotation-LEVEL.KEY`, which may have a platform in brackets.
-    pub fn annotate(&mut self, attribute: &str, value: &str) -> Result<(), String> {
-        let wrong = || {
-            format!(
-                "`{attribute}` is not supported: annotate index, manifest[PLATFORM] or manifest-descriptor[PLATFORM]"
-            )
-        };
+    pub fn annotate(&mut self, attribute: &str, value: &str) -> Result<(), AnnotationError> {
+        let wrong = || AnnotationError::Unsupported { attribute: attribute.to_owned() };
         let parts = attribute.split_once('.').filter(|(_, key)| !key.is_empty());
         let (place, key) = parts.ok_or_else(wrong)?;
         let (level, platform) = match place.strip_suffix(']').and_then(|it| it.split_once('[')) {
@@ -78,15 +86,13 @@ impl Form {
     }
 
     /// Fails if an annotation would have no place in a build for `platforms`.
-    pub fn check(&self, platforms: &[Platform]) -> Result<(), String> {
+    pub fn check(&self, platforms: &[Platform]) -> Result<(), AnnotationError> {
         if self.has_docker_types && !self.annotations.is_empty() {
-            return Err(
-                "annotations need OCI's media types: leave out `oci-mediatypes=false`".into()
-            );
+            return Err(AnnotationError::DockerTypes);
         }
         let mut named = self.annotations.iter().filter_map(|one| one.platform.as_ref());
         match named.find(|platform| !platforms.contains(platform)) {
-            Some(other) => Err(format!("an annotation is for {other}: add that to --platform")),
+            Some(other) => Err(AnnotationError::OtherPlatform { other: other.clone() }),
             None => Ok(()),
         }
     }

@@ -178,7 +178,8 @@ fn decode_and_unpack(
     limits: &UnpackLimits,
 ) -> Result<Decoded, LayerError> {
     let magic = magic(intake).map_err(LayerError::Read)?;
-    let compression = Compression::of(&magic).map_err(|name| LayerError::Compression { name })?;
+    let compression =
+        Compression::of(&magic).map_err(|err| LayerError::Compression { name: err.program })?;
     let whole = Cursor::new(magic).chain(&mut *intake);
     let decoder = compression.decoder(whole).map_err(LayerError::Read)?;
     let mut counted = Counted {

@@ -57,7 +57,7 @@ mod variants;
 mod verify;
 
 pub use archive::{ARCHIVE_FILES_MAX, LoadError};
-pub use assemble::Form;
+pub use assemble::{AnnotationError, Form};
 pub use attestation::Attestation;
 pub use compress::Codec;
 pub use config::{HistoryLine, NewConfig, sorted_json};
@@ -75,7 +75,7 @@ pub use progress::{LayerState, PROGRESS_EVENTS_MAX, Progress, ProgressSink};
 pub use pull::PullError;
 pub use push::{Push, PushError, Pushed};
 pub use registry::{AuthHeaderError, RETRIES_MAX, RegistryAuth, RegistryError, SearchResult};
-pub use registry_settings::{Mirror, RegistrySettings, SharedRegistrySettings};
+pub use registry_settings::{InvalidAddress, Mirror, RegistrySettings, SharedRegistrySettings};
 pub use remote::{Blob, RemoteImage};
 pub use removal::{Removal, RemoveError};
 pub use shoal_model::digest::{Algorithm, DOCUMENT_BYTES_MAX, Digest, DigestError};

@@ -24,12 +24,23 @@ pub struct RegistrySettings {
     pub retries_max: Option<u32>,
 }
 
+/// A text is not the address of a registry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidAddress {
+    #[error("expected HOST[:PORT] or a subnet such as 10.0.0.0/8")]
+    Insecure,
+    #[error(
+        "invalid mirror: expected http(s)://HOST[:PORT][/PATH], without credentials or a query"
+    )]
+    Mirror,
+}
+
 impl RegistrySettings {
     /// Declares `HOST[:PORT]` or a subnet insecure.
     ///
     /// # Errors
-    /// What was expected instead.
-    pub fn add_insecure(&mut self, text: &str) -> Result<(), &'static str> {
+    /// The text is neither.
+    pub fn add_insecure(&mut self, text: &str) -> Result<(), InvalidAddress> {
         if let Ok(subnet) = text.parse::<IpNet>() {
             self.insecure_subnets.push(subnet.trunc());
             return Ok(());
@@ -38,7 +49,7 @@ impl RegistrySettings {
         let host = host.unwrap_or(text).trim_end_matches('/');
         let valid = |name: Authority| name.host() == host || name.port_u16().is_some();
         if host.contains('@') || !host.parse().is_ok_and(valid) {
-            return Err("expected HOST[:PORT] or a subnet such as 10.0.0.0/8");
+            return Err(InvalidAddress::Insecure);
         }
         self.insecure_hosts.push(host.to_owned());
         Ok(())
@@ -68,12 +79,10 @@ pub struct Mirror {
 }
 
 impl FromStr for Mirror {
-    type Err = &'static str;
+    type Err = InvalidAddress;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        const EXPECTED: &str =
-            "invalid mirror: expected http(s)://HOST[:PORT][/PATH], without credentials or a query";
-        let url: Uri = text.parse().map_err(|_| EXPECTED)?;
+        let url: Uri = text.parse().map_err(|_| InvalidAddress::Mirror)?;
         let scheme = url.scheme().filter(|scheme| matches!(scheme.as_str(), "http" | "https"));
         match (scheme, url.authority()) {
             (Some(scheme), Some(host)) if !text.contains(['@', '?', '#']) => Ok(Self {
@@ -81,7 +90,7 @@ impl FromStr for Mirror {
                 host: host.to_string(),
                 path: url.path().trim_end_matches('/').to_owned(),
             }),
-            _ => Err(EXPECTED),
+            _ => Err(InvalidAddress::Mirror),
         }
     }
 }

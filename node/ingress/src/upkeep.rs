@@ -35,6 +35,16 @@ struct FailedStart {
     reason: String,
 }
 
+/// Why no proxy serves a state.
+#[derive(Debug, thiserror::Error)]
+enum RunError {
+    #[error("failed to start the proxy: {0}")]
+    Start(io::Error),
+    /// The running proxy has not taken the state.
+    #[error("{reason}")]
+    Refused { reason: String },
+}
+
 impl Upkeep {
     pub(crate) fn new(launch: Launch) -> Self {
         let proxies = Proxies::default();
@@ -84,7 +94,8 @@ impl Upkeep {
         let reason = match recent.filter(|_| !self.is_behind) {
             Some(recent) => recent.reason.clone(),
             None => {
-                let Err(reason) = self.run(wanted.clone()).await else { return Frame::empty(DONE) };
+                let Err(err) = self.run(wanted.clone()).await else { return Frame::empty(DONE) };
+                let reason = err.to_string();
                 let (binary, at) = (wanted.binary.clone(), Instant::now());
                 self.failed_start = Some(FailedStart { binary, at, reason: reason.clone() });
                 reason
@@ -97,14 +108,13 @@ impl Upkeep {
     }
 
     /// Gives the state to the current proxy if that is of this binary, and otherwise starts one.
-    async fn run(&mut self, setup: Setup) -> Result<(), String> {
+    async fn run(&mut self, setup: Setup) -> Result<(), RunError> {
         if self.is_behind || !self.proxies.runs(&setup.binary) {
-            let started = self.start(setup).await;
-            return started.map_err(|err| format!("failed to start the proxy: {err}"));
+            return self.start(setup).await.map_err(RunError::Start);
         }
         let reply = self.proxies.ask_current(&setup.state).await;
         if reply.kind != DONE {
-            return Err(reply.reason());
+            return Err(RunError::Refused { reason: reply.reason() });
         }
         self.good = Some(setup);
         Ok(())

@@ -136,16 +136,21 @@ impl Arrival {
 /// Answers the requests of one connection.
 struct Handler(Arc<Connection>);
 
+/// Ends a connection whose client cancels too many of its requests.
+#[derive(Debug, thiserror::Error)]
+#[error("too many cancelled requests")]
+pub(crate) struct Abusive;
+
 impl hyper::service::Service<hyper::Request<Incoming>> for Handler {
     type Response = hyper::Response<crate::reply::Reply>;
-    type Error = &'static str;
+    type Error = Abusive;
     /// Boxed, so that an idle connection has no room for a request.
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Self::Error>> + Send>>;
 
     fn call(&self, request: hyper::Request<Incoming>) -> Self::Future {
         let connection = Arc::clone(&self.0);
         if connection.activity.is_abusive() {
-            return Box::pin(std::future::ready(Err("too many cancelled requests")));
+            return Box::pin(std::future::ready(Err(Abusive)));
         }
         // It is taken before any work, since even a redirect holds memory until the client has read it.
         let place = connection.shared.requests.take(connection.place.address());

@@ -83,9 +83,14 @@ impl Flow {
     }
 }
 
+/// Ends the request to a task. The status for the client is noted in the progress of the upload.
+#[derive(Debug, thiserror::Error)]
+#[error("the client's body was refused")]
+pub(crate) struct BodyRefused;
+
 impl Body for Upload {
     type Data = Bytes;
-    type Error = &'static str;
+    type Error = BodyRefused;
 
     fn poll_frame(
         self: Pin<&mut Self>,
@@ -94,7 +99,7 @@ impl Body for Upload {
         let Some(flow) = &mut self.get_mut().0 else { return Poll::Ready(None) };
         let data = ready!(flow.poll_data(context)).map_err(|status| {
             flow.progress.refusal.get_or_init(|| status);
-            "the client's body was refused"
+            BodyRefused
         });
         Poll::Ready(data.map(|data| data.map(Frame::data)).transpose())
     }

@@ -5,7 +5,7 @@ use crate::error::{Result, VolumeError};
 use crate::round::Rounds;
 use serde::{Deserialize, Serialize};
 use shoal_engine::{EngineHandle, Stamp, VolumeStage};
-use shoal_model::error::printable;
+use shoal_model::error::{ReportedError, printable};
 use shoal_model::rpc::Method;
 use shoal_model::volume::Volume;
 use shoal_model::volume::feed::{Held, VolumeOrder, VolumeReport};
@@ -54,7 +54,7 @@ pub struct Context {
     pub(crate) commands_turn: Turn,
 }
 
-/// The first frame of a stream from a holder. The answer is a `Result<(), String>`.
+/// The first frame of a stream from a holder. The answer is a `Result<(), ReportedError>`.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Hello {
     pub(crate) volume_id: VolumeId,
@@ -145,9 +145,9 @@ impl Context {
             stream
                 .send(&Hello { volume_id: self.stamp.volume_id, epoch: self.stamp.epoch })
                 .await?;
-            match stream.recv::<Result<(), String>>().await?.ok_or(StreamError::Truncated)? {
+            match stream.recv::<Result<(), ReportedError>>().await?.ok_or(StreamError::Truncated)? {
                 Ok(()) => Ok(stream),
-                Err(why) => Err(unavailable(&printable(&why, REASON_CHARS_MAX))),
+                Err(why) => Err(unavailable(&printable(&why.message, REASON_CHARS_MAX))),
             }
         };
         let opened = tokio::time::timeout(ACCEPT_WAIT_MAX, opening).await;

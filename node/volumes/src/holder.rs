@@ -10,7 +10,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use shoal_engine::{Gate, LocalVolume};
 use shoal_model::OperationId;
-use shoal_model::error::chain;
+use shoal_model::error::{ReportedError, chain};
 use shoal_model::volume::feed::{Held, Progress, VolumeOrder};
 use shoal_model::volume::found::LocalData;
 use shoal_model::volume::{Layout, Source, Step};
@@ -205,12 +205,12 @@ async fn guard(context: &Context, guard: Guard) {
 }
 
 async fn back_up(context: &Context, id: OperationId) {
-    let made = backup::make(context, id).await.map_err(|err| chain(&err));
+    let made = backup::make(context, id).await.map_err(|err| ReportedError::of(&err));
     context.report_held(|held| held.backup = Some((id, made)));
 }
 
 async fn check_repository(context: &Context, id: OperationId) {
-    let verdict = backup::check(context).await.map_err(|err| chain(&err));
+    let verdict = backup::check(context).await.map_err(|err| ReportedError::of(&err));
     context.report_held(|held| held.check = Some((id, verdict)));
 }
 

@@ -14,7 +14,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
 use shoal_agent::EngineRuntime;
 use shoal_engine::{EngineHandle, Stamp};
-use shoal_model::error::chain;
+use shoal_model::error::{ReportedError, chain};
 use shoal_model::rpc::Method;
 use shoal_model::volume::feed::{VolumeOrder, VolumeReport};
 use shoal_model::{NodeId, Volume, VolumeId};
@@ -131,7 +131,10 @@ impl Keeper {
             let queue = if method == Method::VolumeFiles { it.files } else { it.snapshots };
             queue.try_reserve_owned().ok()
         });
-        let answer = queue.as_ref().map(drop).ok_or("does not expect this volume's data now");
+        let answer = queue
+            .as_ref()
+            .map(drop)
+            .ok_or_else(|| ReportedError::new("does not expect this volume's data now"));
         stream.send(&answer).await?;
         match queue {
             Some(queue) => drop(queue.send(stream)),

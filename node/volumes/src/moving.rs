@@ -18,7 +18,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use shoal_engine::{Gate, LocalVolume, StagedVolume};
-use shoal_model::error::{chain, printable};
+use shoal_model::error::{ReportedError, chain, printable};
 use shoal_model::rpc::Method;
 use shoal_model::volume::feed::{Progress, VolumeOrder};
 use shoal_model::volume::{Layout, Source, Step};
@@ -57,7 +57,7 @@ const ORDER_LAG_MAX: Duration = Duration::from_secs(5);
 const RESERVE_DIVISOR: u64 = 50;
 const RESERVE_BYTES_MAX: u64 = 1 << 30;
 
-/// What the holder wants to do on a stream. The answer is a `Result<bool, String>`: whether a pass follows.
+/// What the holder wants to do on a stream. The answer is a `Result<bool, ReportedError>`: whether a pass follows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 enum Offer {
     Early,
@@ -308,9 +308,10 @@ impl Sending<'_> {
     async fn open(&self, offer: Offer) -> Result<Option<RpcStream>> {
         let mut stream = self.context.open(self.target, Method::VolumeFiles).await?;
         stream.send(&(self.operation, offer)).await?;
-        let answer = stream.recv::<Result<bool, String>>().await?.ok_or(StreamError::Truncated)?;
-        let follows =
-            answer.map_err(|why| VolumeError::Unavailable(printable(&why, REASON_CHARS_MAX)))?;
+        let answer =
+            stream.recv::<Result<bool, ReportedError>>().await?.ok_or(StreamError::Truncated)?;
+        let follows = answer
+            .map_err(|why| VolumeError::Unavailable(printable(&why.message, REASON_CHARS_MAX)))?;
         Ok(follows.then_some(stream))
     }
 
@@ -384,11 +385,12 @@ async fn serve(
         false => Err(VolumeError::Unavailable("the target has another order".to_owned())),
     };
     let Ok(Some(mut staged)) = accepted else {
-        let answer = accepted.as_ref().map(|_| false).map_err(ToString::to_string);
+        let answer =
+            accepted.as_ref().map(|_| false).map_err(|err| ReportedError::new(err.to_string()));
         let told = async { stream.send(&answer).await.and(stream.finish().await) }.await;
         return accepted.and(told.map_err(VolumeError::from));
     };
-    stream.send(&Ok::<bool, String>(true)).await?;
+    stream.send(&Ok::<bool, ReportedError>(true)).await?;
     if matches!(offer, Offer::EarlySnapshot | Offer::LastSnapshot) {
         return serve_snapshot(context, staged, stream, offer, refusal).await;
     }

@@ -127,21 +127,29 @@ async fn list(query: BackupQuery) -> Result<Vec<ListedBackup>> {
     Ok(snapshots.into_iter().filter_map(listed).collect())
 }
 
+/// What a repository has in place of the one backup that was asked for.
+#[derive(Debug, thiserror::Error)]
+enum ChoiceError {
+    #[error("no such backup of volume `{name}`: see `shoal volume backups`")]
+    None { name: String },
+    #[error("several backups of volumes named `{name}` that fit: choose one with `--snapshot`")]
+    Several { name: String },
+}
+
 /// The newest of the snapshots that fit, or what the repository has instead.
-fn choose<'a>(snapshots: &'a [Snapshot], choice: &BackupChoice) -> Result<&'a Snapshot, String> {
+fn choose<'a>(
+    snapshots: &'a [Snapshot],
+    choice: &BackupChoice,
+) -> Result<&'a Snapshot, ChoiceError> {
     let (name, id) = (&choice.volume, choice.volume_id.map(|id| id.to_string()));
     let fits = |it: &&Snapshot| match &choice.snapshot {
         Some(start) => it.id.starts_with(start),
         None => choice.at.is_none_or(|at| it.at <= at) && (id.is_none() || it.tag(ID) == id),
     };
     let mut fitting = snapshots.iter().rev().filter(fits);
-    let newest = fitting
-        .next()
-        .ok_or_else(|| format!("no such backup of volume `{name}`: see `shoal volume backups`"))?;
+    let newest = fitting.next().ok_or_else(|| ChoiceError::None { name: name.clone() })?;
     match fitting.any(|other| choice.snapshot.is_some() || other.tag(ID) != newest.tag(ID)) {
-        true => Err(format!(
-            "several backups of volumes named `{name}` that fit: choose one with `--snapshot`"
-        )),
+        true => Err(ChoiceError::Several { name: name.clone() }),
         false => Ok(newest),
     }
 }

@@ -82,8 +82,8 @@ pub(crate) async fn choose(
     let listing: Vec<_> = group.iter().map(Series::history).collect();
     let histories = match try_join_all(listing).await {
         Ok(histories) => histories,
-        Err(why) => {
-            let warning = format!("old backups are not removed: {why}");
+        Err(err) => {
+            let warning = format!("old backups are not removed: {}", chain(&err));
             removals.iter_mut().for_each(|removal| removal.warnings.push(warning.clone()));
             return removals;
         }
@@ -124,8 +124,8 @@ impl Series<'_> {
         if self.earlier.checks.damage().is_some() { Retention::default() } else { self.keep }
     }
 
-    async fn history(&self) -> Result<History<'_>, String> {
-        let snapshots = self.restic.snapshots(self.tag, true).await.map_err(|err| chain(&err))?;
+    async fn history(&self) -> crate::error::Result<History<'_>> {
+        let snapshots = self.restic.snapshots(self.tag, true).await?;
         let entry = |snapshot: Snapshot| Entry {
             instant: snapshot.tag(WITH).and(snapshot.tag(INSTANT)),
             at: snapshot.at,

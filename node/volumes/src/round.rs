@@ -216,7 +216,7 @@ async fn take(
     let repeated = is_repeated.then(|| "the backup was cut short, and was made again".to_owned());
     let split = absent.or(repeated).or(split);
     for ((taken, commands, receipt), still) in ready.into_iter().zip(each) {
-        let still = still.map_err(VolumeError::Failed);
+        let still = still.map_err(|err| VolumeError::Failed(shoal_model::error::chain(&err)));
         drop(taken.send(Ok(Taken { still, commands, at, split: split.clone(), receipt })));
     }
     members

@@ -70,6 +70,9 @@ pub(crate) enum StillError {
     Engine(#[from] EngineError),
 }
 
+/// One failure may hit several volumes.
+type SharedError = Arc<StillError>;
+
 /// A volume whose files are wanted.
 pub(crate) struct Request {
     pub(crate) name: String,
@@ -82,7 +85,7 @@ pub(crate) struct Request {
 /// The answers to some [`Request`]s.
 pub(crate) struct Stills {
     /// In the order of the requests.
-    pub(crate) each: Vec<Result<Still, String>>,
+    pub(crate) each: Vec<Result<Still, SharedError>>,
     /// Why those that allow a freeze are not of one instant.
     pub(crate) split: Option<String>,
 }
@@ -127,14 +130,14 @@ struct Leavings {
 pub(crate) async fn take(engine: &EngineHandle, requests: &[Request]) -> Stills {
     let mut opened = Vec::new();
     for request in requests {
-        opened.push(Still::open(engine, request).await.map_err(|err| chain(&err)));
+        opened.push(Still::open(engine, request).await.map_err(Arc::new));
     }
     let stills: Vec<_> = opened.iter().flatten().collect();
     let mut watches = vec![pending().boxed()];
     watches.extend(stills.iter().map(|still| still.crowded().boxed()));
     let (pauses, split) = tokio::select! {
         settled = settle(engine, &stills) => settled,
-        (err, ..) = select_all(watches) => (vec![Err(chain(&err)); stills.len()], None),
+        (err, ..) = select_all(watches) => (vec![Err(Arc::new(err)); stills.len()], None),
     };
     let mut pauses = pauses.into_iter();
     let mut each = Vec::new();
@@ -144,7 +147,7 @@ pub(crate) async fn take(engine: &EngineHandle, requests: &[Request]) -> Stills 
             Err(why) => Err(why),
         });
     }
-    let failure = each.iter().find_map(|still| still.as_ref().err().cloned());
+    let failure = each.iter().find_map(|still| still.as_ref().err()).map(|err| chain(err));
     Stills { each, split: split.or(failure) }
 }
 
@@ -152,17 +155,16 @@ pub(crate) async fn take(engine: &EngineHandle, requests: &[Request]) -> Stills 
 async fn settle(
     engine: &EngineHandle,
     stills: &[&Still],
-) -> (Vec<Result<Duration, String>>, Option<String>) {
+) -> (Vec<Result<Duration, SharedError>>, Option<String>) {
     let frozen: Vec<_> =
         stills.iter().copied().filter(|still| !still.pause_max.is_zero()).collect();
     match freeze(engine, &frozen).await {
         Ok(pause) => (vec![Ok(pause); stills.len()], None),
-        Err(err) if stills.len() == 1 => (vec![Err(chain(&err))], None),
+        Err(err) if stills.len() == 1 => (vec![Err(Arc::new(err))], None),
         Err(err) => {
             let mut separate = Vec::new();
             for &still in stills {
-                separate
-                    .push(async move { freeze(engine, &[still]).await.map_err(|err| chain(&err)) });
+                separate.push(async move { freeze(engine, &[still]).await.map_err(Arc::new) });
             }
             (join_all(separate).await, Some(chain(&err)))
         }
@@ -295,7 +297,7 @@ impl Still {
     }
 
     /// Puts the files at their path, after a freeze that has taken `pause` or has failed.
-    async fn show(mut self, pause: Result<Duration, String>) -> Result<Self, String> {
+    async fn show(mut self, pause: Result<Duration, SharedError>) -> Result<Self, SharedError> {
         match pause {
             Ok(pause) => self.pause = pause,
             Err(why) => {
@@ -310,7 +312,7 @@ impl Still {
         };
         if let Some(from) = from {
             let to = self.path.clone();
-            self.blocking(move || show(&from, &to)).await.map_err(|err| chain(&err))?;
+            self.blocking(move || show(&from, &to)).await?;
         }
         Ok(self)
     }

@@ -1,5 +1,6 @@
 //! `shoal alert …`
 
+use super::expected::Expected;
 use clap::{Args, Subcommand};
 use shoal_wire::v1::alert::ReceiverType;
 use shoal_wire::v1::status::Severity;
@@ -90,7 +91,7 @@ pub(crate) struct TableArgs {
     pub(crate) quiet: bool,
 }
 
-fn seconds(text: &str) -> Result<u64, &'static str> {
+fn seconds(text: &str) -> Result<u64, Expected> {
     let duration = shoal_model::time::parse_go_duration(text).filter(|it| it.subsec_nanos() == 0);
-    duration.map(|it| it.as_secs()).ok_or("expected whole seconds, such as 90s or 2h")
+    duration.map(|it| it.as_secs()).ok_or(Expected("whole seconds, such as 90s or 2h"))
 }

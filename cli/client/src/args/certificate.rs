@@ -1,5 +1,6 @@
 //! `shoal cert …`
 
+use super::expected::Expected;
 use super::output::FormatArgs;
 use clap::{Args, Subcommand};
 use shoal_wire::v1::certificate::{KeyKind, NamedKey};
@@ -91,13 +92,13 @@ pub(crate) struct ConfigArgs {
     pub(crate) dns_all: Option<bool>,
 }
 
-fn named_key(text: &str) -> Result<NamedKey, &'static str> {
+fn named_key(text: &str) -> Result<NamedKey, Expected> {
     let (id, secret) =
-        text.rsplit_once(':').ok_or("expected the key's name, `:` and a secret's")?;
+        text.rsplit_once(':').ok_or(Expected("the key's name, `:` and a secret's"))?;
     Ok(NamedKey { id: id.to_owned(), secret: secret.to_owned() })
 }
 
-fn seconds(text: &str) -> Result<u64, &'static str> {
+fn seconds(text: &str) -> Result<u64, Expected> {
     let duration = shoal_model::time::parse_go_duration(text);
-    duration.map(|it| it.as_secs()).ok_or("expected a duration such as 90s")
+    duration.map(|it| it.as_secs()).ok_or(Expected("a duration such as 90s"))
 }

@@ -1,5 +1,6 @@
 //! Commands on nodes and membership.
 
+use super::expected::Expected;
 use crate::args::output::{FormatArgs, ListArgs};
 use clap::{Args, Subcommand, ValueEnum};
 use shoal_wire::docker::labels::MILLISECONDS_OR_ZERO;
@@ -415,7 +416,7 @@ pub(crate) struct LeaveArgs {
     pub(crate) force: bool,
 }
 
-fn milliseconds_or_zero(text: &str) -> Result<u64, String> {
+fn milliseconds_or_zero(text: &str) -> Result<u64, Expected> {
     let form = MILLISECONDS_OR_ZERO;
-    (form.parse)(text).ok_or_else(|| format!("expected {}", form.expected))
+    (form.parse)(text).ok_or(Expected(form.expected))
 }

@@ -1,5 +1,6 @@
 //! `shoal service …`
 
+use super::expected::Expected;
 use crate::args::output::ListArgs;
 use clap::{Args, Subcommand, ValueEnum};
 
@@ -92,9 +93,9 @@ pub(crate) enum RolloutCommand {
 }
 
 /// The sign is required, because `--canary 2` may well mean two tasks.
-fn percent(text: &str) -> Result<u8, &'static str> {
+fn percent(text: &str) -> Result<u8, Expected> {
     let number = text.strip_suffix('%').and_then(|number| number.parse().ok());
-    number.filter(|it| (1..=100).contains(it)).ok_or("expected a whole number from 1% to 100%")
+    number.filter(|it| (1..=100).contains(it)).ok_or(Expected("a whole number from 1% to 100%"))
 }
 
 #[derive(Debug, Args)]

@@ -73,7 +73,7 @@ async fn check(client: &Client, request: &NewBackup) -> Result<()> {
         Ok(if is_running { Look::Pending } else { Look::Done(now) })
     })
     .await?;
-    let checked = verdict(&now.checks, "the cluster's state").map_err(CliError::Refused)?;
+    let checked = verdict(&now.checks, "the cluster's state")?;
     print(&checked)?;
     match now.failed_rehearsal {
         None => print("The last backup was read back, and the state in it is sound.\n"),

@@ -2,6 +2,7 @@
 
 use super::human;
 use super::list::Column;
+use crate::error::CliError;
 use serde_json::{Value, json};
 use shoal_model::Timestamp;
 use shoal_model::volume::checks::REPAIR_ADVICE;
@@ -86,17 +87,23 @@ fn rehearsal(volume: &Volume, now: Timestamp) -> Vec<String> {
 }
 
 /// How the last check of the repository of `what` has ended: a line of output, or an error.
-pub(crate) fn verdict(checks: &RepositoryChecks, what: &str) -> Result<String, String> {
+pub(crate) fn verdict(checks: &RepositoryChecks, what: &str) -> Result<String, CliError> {
     if let Some(failed) = &checks.failed {
-        return Err(format!("the check of the repository of {what} failed: {}", failed.reason));
+        return Err(CliError::Refused(format!(
+            "the check of the repository of {what} failed: {}",
+            failed.reason
+        )));
     }
-    let given_up =
-        || format!("the check was given up, because the settings of {what} have changed");
+    let given_up = || {
+        CliError::Refused(format!(
+            "the check was given up, because the settings of {what} have changed"
+        ))
+    };
     let check = checks.last.as_ref().ok_or_else(given_up)?;
     match &check.damage {
-        Some(damage) => {
-            Err(format!("the repository of {what} is damaged; {REPAIR_ADVICE}: {damage}"))
-        }
+        Some(damage) => Err(CliError::Refused(format!(
+            "the repository of {what} is damaged; {REPAIR_ADVICE}: {damage}"
+        ))),
         None => Ok(format!(
             "The repository of {what} is sound: all of its data is there, and part {} of {} was read.\n",
             check.part, check.parts

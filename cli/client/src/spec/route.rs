@@ -5,7 +5,7 @@ use crate::error::Result;
 use shoal_wire::docker::route::Route;
 
 pub(super) fn read(flag: &str, text: &str) -> Result<Route> {
-    text.parse().map_err(|why: String| parse::invalid(flag, text, &why))
+    text.parse::<Route>().map_err(|err| parse::invalid(flag, text, &err.to_string()))
 }
 
 /// The routes of a flag replace those that have their host and path. Two in one command both stay, and are refused.

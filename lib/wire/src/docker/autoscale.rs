@@ -1,7 +1,7 @@
 //! The settings of autoscaling, which flags, labels and stacks write with the same keys.
 
 use super::labels::{Form, LabelError, MILLISECONDS_OR_ZERO, Transfer};
-use super::volume_policy::{Settings, set_one};
+use super::volume_policy::{SettingError, Settings, set_one};
 use crate::define::objects;
 
 const LABEL: &str = "shoal.autoscale";
@@ -66,7 +66,7 @@ impl Autoscale {
 }
 
 impl Settings for Autoscale {
-    fn set(&mut self, key: &str, text: &str) -> Result<(), String> {
+    fn set(&mut self, key: &str, text: &str) -> Result<(), SettingError> {
         set_one(key, text, &format!("replicas, {KEYS}"), |to| {
             self.transfer_keys("replicas", "", to)
         })

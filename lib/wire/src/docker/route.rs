@@ -68,6 +68,21 @@ objects! {
     }
 }
 
+/// Why a text is not a route.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum RouteError {
+    #[error("`{option}`: expected {expected}")]
+    Value { option: String, expected: &'static str },
+    #[error("unknown option `{option}`: use {}", OPTIONS.join(", "))]
+    UnknownOption { option: String },
+    #[error("expected HOST[/PATH]:PORT, such as shop.example.com:8080")]
+    Target,
+    #[error("a double quote is not closed")]
+    OpenQuote,
+    #[error("`{item}`: {why}")]
+    InList { item: String, why: Box<Self> },
+}
+
 impl Route {
     /// `HOST[/PATH]`, which identifies the route, in the form that the managers store.
     pub fn key(&self) -> String {
@@ -79,8 +94,8 @@ impl Route {
     ///
     /// # Errors
     /// The option is unknown, or its value is missing or wrong.
-    pub fn set(&mut self, option: &str, value: Option<&str>) -> Result<(), String> {
-        let wrong = |expected: &str| format!("`{option}`: expected {expected}");
+    pub fn set(&mut self, option: &str, value: Option<&str>) -> Result<(), RouteError> {
+        let wrong = |expected| RouteError::Value { option: option.to_owned(), expected };
         // An empty value may be a variable that is not set, and must not switch a protection off.
         let text = |expected| value.filter(|it| !it.is_empty()).ok_or_else(|| wrong(expected));
         match option {
@@ -108,7 +123,7 @@ impl Route {
             }
             "max-body" => self.max_body_bytes = Some(read(option, value, &BYTES)?.unsigned_abs()),
             "redirect" => self.redirect = Some(text("a host name")?.to_owned()),
-            _ => return Err(format!("unknown option `{option}`: use {}", OPTIONS.join(", "))),
+            _ => return Err(RouteError::UnknownOption { option: option.to_owned() }),
         }
         Ok(())
     }
@@ -134,14 +149,16 @@ impl Route {
     }
 }
 
-fn read<T>(option: &str, value: Option<&str>, form: &Form<T>) -> Result<T, String> {
-    value.and_then(form.parse).ok_or_else(|| format!("`{option}`: expected {}", form.expected))
+fn read<T>(option: &str, value: Option<&str>, form: &Form<T>) -> Result<T, RouteError> {
+    value
+        .and_then(form.parse)
+        .ok_or_else(|| RouteError::Value { option: option.to_owned(), expected: form.expected })
 }
 
 impl FromStr for Route {
-    type Err = String;
+    type Err = RouteError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, RouteError> {
         let mut fields = split(text, &[','])?.into_iter().map(unquoted);
         let mut route = target(&fields.next().unwrap_or_default())?;
         for field in fields {
@@ -155,21 +172,20 @@ impl FromStr for Route {
 }
 
 /// Reads `HOST[/PATH][:PORT]`, or `HOST:PORT/PATH` as in a URL.
-fn target(text: &str) -> Result<Route, String> {
-    let wrong = || "expected HOST[/PATH]:PORT, such as shop.example.com:8080".to_owned();
+fn target(text: &str) -> Result<Route, RouteError> {
     let (key, port) = match text.split_once(':') {
         None => (text.to_owned(), 0),
         Some((front, rest)) => {
             let (port, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
             if front.contains('/') && !path.is_empty() {
-                return Err(wrong());
+                return Err(RouteError::Target);
             }
-            (format!("{front}{path}"), port.parse().map_err(|_| wrong())?)
+            (format!("{front}{path}"), port.parse().map_err(|_| RouteError::Target)?)
         }
     };
     let (host, path) = key.split_at(key.find('/').unwrap_or(key.len()));
     if host.is_empty() {
-        return Err(wrong());
+        return Err(RouteError::Target);
     }
     Ok(Route { host: host.to_owned(), path: path.to_owned(), port, ..Route::default() })
 }
@@ -191,13 +207,18 @@ impl fmt::Display for Route {
 ///
 /// # Errors
 /// The first route that is wrong, and why.
-pub fn parse_list(text: &str) -> Result<Vec<Route>, String> {
+pub fn parse_list(text: &str) -> Result<Vec<Route>, RouteError> {
     let items = split(text, &[';', '\n'])?.into_iter().filter(|item| !item.is_empty());
-    items.map(|item| item.parse().map_err(|why| format!("`{item}`: {why}"))).collect()
+    items
+        .map(|item| {
+            item.parse()
+                .map_err(|why| RouteError::InList { item: item.to_owned(), why: Box::new(why) })
+        })
+        .collect()
 }
 
 /// Splits at the separators that are not between double quotes, and trims the parts.
-fn split<'a>(text: &'a str, separators: &[char]) -> Result<Vec<&'a str>, String> {
+fn split<'a>(text: &'a str, separators: &[char]) -> Result<Vec<&'a str>, RouteError> {
     let (mut parts, mut start, mut is_quoted) = (Vec::new(), 0, false);
     for (at, character) in text.char_indices() {
         is_quoted ^= character == '"';
@@ -207,7 +228,7 @@ fn split<'a>(text: &'a str, separators: &[char]) -> Result<Vec<&'a str>, String>
         }
     }
     parts.push(text[start..].trim());
-    if is_quoted { Err("a double quote is not closed".to_owned()) } else { Ok(parts) }
+    if is_quoted { Err(RouteError::OpenQuote) } else { Ok(parts) }
 }
 
 /// As in CSV, a whole field may stand in double quotes, and two of them inside it mean one.

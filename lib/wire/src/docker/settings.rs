@@ -182,7 +182,7 @@ impl ServiceSettings {
         self.routes = match to.direction {
             Direction::ToLabels => Vec::new(),
             Direction::ToSettings if has_label => route::parse_list(&text)
-                .map_err(|reason| LabelError { label: LABEL.to_owned(), reason })?,
+                .map_err(|err| LabelError { label: LABEL.to_owned(), reason: err.to_string() })?,
             Direction::ToSettings => shown,
         };
         to.refuse_rest("shoal.route", "all routes go into `shoal.routes`, with `;` between them")

@@ -119,37 +119,46 @@ objects! {
 
 type Moved = Result<(), LabelError>;
 
+/// Why a key of some [`Settings`] was not set.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SettingError {
+    #[error("{}", .0.reason)]
+    Value(LabelError),
+    #[error("unknown key: use {keys}")]
+    UnknownKey { keys: String },
+}
+
 /// A group of settings that have keys, such as a part of a [`VolumePolicy`].
 pub trait Settings: Default {
     /// Sets one setting from its text.
     ///
     /// # Errors
-    /// The key is unknown or the text is wrong, in words for the user.
-    fn set(&mut self, key: &str, text: &str) -> Result<(), String>;
+    /// The key is unknown or the text is wrong.
+    fn set(&mut self, key: &str, text: &str) -> Result<(), SettingError>;
 }
 
 /// The keys are those of the labels behind the volume's name, such as `backup.to`.
 impl Settings for VolumePolicy {
-    fn set(&mut self, key: &str, text: &str) -> Result<(), String> {
+    fn set(&mut self, key: &str, text: &str) -> Result<(), SettingError> {
         let keys = if key.starts_with("backup.") { BACKUP_KEYS } else { COPY_KEYS };
         set_one(key, text, keys, |to| self.transfer("", to))
     }
 }
 
 impl Settings for BackupPolicy {
-    fn set(&mut self, key: &str, text: &str) -> Result<(), String> {
+    fn set(&mut self, key: &str, text: &str) -> Result<(), SettingError> {
         set_one(key, text, BACKUP_KEYS, |to| self.transfer("", to))
     }
 }
 
 impl Settings for CopyPolicy {
-    fn set(&mut self, key: &str, text: &str) -> Result<(), String> {
+    fn set(&mut self, key: &str, text: &str) -> Result<(), SettingError> {
         set_one(key, text, COPY_KEYS, |to| self.transfer("", to))
     }
 }
 
 impl Settings for SnapshotPolicy {
-    fn set(&mut self, key: &str, text: &str) -> Result<(), String> {
+    fn set(&mut self, key: &str, text: &str) -> Result<(), SettingError> {
         set_one(key, text, SNAPSHOT_KEYS, |to| self.transfer("", to))
     }
 }
@@ -159,11 +168,11 @@ pub(super) fn set_one(
     text: &str,
     keys: &str,
     transfer: impl FnOnce(&mut Transfer<'_>) -> Moved,
-) -> Result<(), String> {
+) -> Result<(), SettingError> {
     let mut labels = Labels::from([(key.to_owned(), text.to_owned())]);
     transfer(&mut Transfer { labels: &mut labels, direction: Direction::ToSettings })
-        .map_err(|err| err.reason)?;
-    if labels.is_empty() { Ok(()) } else { Err(format!("unknown key: use {keys}")) }
+        .map_err(SettingError::Value)?;
+    if labels.is_empty() { Ok(()) } else { Err(SettingError::UnknownKey { keys: keys.to_owned() }) }
 }
 
 impl Protection {

@@ -84,25 +84,36 @@ pub(super) fn advance(
     }
 }
 
-/// The time after which the new task has proved itself, or must be looked at again. An error says why it has failed.
+/// Why the new task of a move has not proved itself. `task_error` is empty if the task has none.
+#[derive(Debug, thiserror::Error)]
+enum MoveError {
+    #[error("the new task has failed{}", after_colon(.task_error))]
+    Failed { task_error: String },
+    #[error("the node is lost")]
+    NodeLost,
+    #[error("the new task has made no progress for {limit:?}{}", after_colon(.task_error))]
+    Stalled { limit: Duration, task_error: String },
+}
+
+fn after_colon(text: &str) -> String {
+    if text.is_empty() { String::new() } else { format!(": {text}") }
+}
+
+/// The time after which the new task has proved itself, or must be looked at again.
 fn proof_left(
     state: &State,
     service: &Service,
     new: &Task,
     now: Timestamp,
     led_for: Option<Duration>,
-) -> Result<Duration, String> {
+) -> Result<Duration, MoveError> {
     let status = &new.status;
-    let with_error = |what: &str| match status.err.as_str() {
-        "" => what.to_owned(),
-        err => format!("{what}: {err}"),
-    };
     if status.state.is_terminal() || !status.refusals.is_empty() || !status.has_had_no_fault() {
-        return Err(with_error("the new task has failed"));
+        return Err(MoveError::Failed { task_error: status.err.clone() });
     }
     let node = new.node_id.and_then(|id| state.node(id));
     if holds_node(new) && !node.is_some_and(|node| Relation::counts(node)) {
-        return Err("the node is lost".to_owned());
+        return Err(MoveError::NodeLost);
     }
     // The last report of a silent node proves nothing, so the old task stays until the node answers again.
     let is_node_ready = node.is_some_and(|node| node.status.state == NodeState::Ready);
@@ -120,7 +131,7 @@ fn proof_left(
     let limit = STALL_MAX.max(Duration::from_millis(service.spec.update_deadline_ms.unwrap_or(0)));
     let left = limit.saturating_sub(now.since(new.advanced_at.unwrap_or(new.meta.created_at)));
     match left.is_zero() {
-        true => Err(with_error(&format!("the new task has made no progress for {limit:?}"))),
+        true => Err(MoveError::Stalled { limit, task_error: status.err.clone() }),
         false => Ok(left),
     }
 }

@@ -6,6 +6,7 @@
 use super::world::{Host, World};
 use crate::claims::volume_reports;
 use crate::rules::volumes::orders::orders;
+use shoal_model::error::ReportedError;
 use shoal_model::volume::checks::{CheckVerdict, Share};
 use shoal_model::volume::feed::{Held, Progress, VolumeReport};
 use shoal_model::volume::status::MadeBackup;
@@ -177,7 +178,7 @@ impl World {
     fn hold(&mut self, disk: &mut Disk, volume: &Volume, row: u64) -> Held {
         let backup = volume.status.backups.wanted.map(|id| {
             if self.volume_agents.broken.contains(&volume.node_id) {
-                return (id, Err("it is broken".to_owned()));
+                return (id, Err(ReportedError::new("it is broken")));
             }
             if disk.backed_up.replace(id) != Some(id) {
                 self.volume_agents.backups.push(row);

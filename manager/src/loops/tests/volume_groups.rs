@@ -157,6 +157,6 @@ fn a_volume_on_the_only_manager_is_not_armed() {
         },
     ]);
     let volume = super::volume_steps::find(&world, "data");
-    let why = failover::automatic(&world.state, &volume, world.wall()).unwrap_err();
+    let why = failover::automatic(&world.state, &volume, world.wall()).unwrap_err().to_string();
     assert!(why.contains("the managers have no quorum"), "{why}");
 }

@@ -39,6 +39,7 @@ pub(super) fn volume_step(world: &mut World, words: &[&str], line: &str) -> bool
         ["armed", name, text @ ..] => {
             let volume = find(world, name);
             let verdict = failover::automatic(&world.state, &volume, world.wall()).err();
+            let verdict = verdict.map(|err| err.to_string());
             assert!(
                 verdict.as_deref().unwrap_or("yes").contains(&text.join(" ")),
                 "{line}: {verdict:?}"

@@ -6,6 +6,7 @@ use crate::rules::Pass;
 use crate::rules::task::in_rotation;
 use crate::rules::volumes::changes::{backed_up_with, fail_backup, update};
 use shoal_model::command::{Object, StoreAction};
+use shoal_model::error::ReportedError;
 use shoal_model::volume::status::{BackupRecord, Backups, MadeBackup};
 use shoal_model::volume::{BackupPolicy, Repository};
 use shoal_model::{OperationId, Timestamp, Volume, level};
@@ -42,7 +43,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass) {
     let reported = inputs.held(volume).and_then(|held| held.backup.as_ref());
     match outcome(inputs, volume, (id, reported), &policy.repository, pass) {
         Some(Ok(made)) => record(inputs, volume, &policy, id, made),
-        Some(Err(reason)) => fail_backup(&mut volume.status.backups, reason, inputs.now),
+        Some(Err(err)) => fail_backup(&mut volume.status.backups, err.message, inputs.now),
         None => {}
     }
 }
@@ -90,7 +91,7 @@ fn want(volume: &mut Volume, id: OperationId, now: Timestamp) {
 }
 
 /// A job that a node has reported to be over, and how it has ended.
-type Ended<T> = (OperationId, Result<T, String>);
+type Ended<T> = (OperationId, Result<T, ReportedError>);
 
 /// The end of the holder's job `id` in the repository: what the holder has `reported`, or why it never will.
 pub(super) fn outcome<T: Clone>(
@@ -99,21 +100,23 @@ pub(super) fn outcome<T: Clone>(
     (id, reported): (OperationId, Option<&Ended<T>>),
     repository: &Repository,
     pass: &mut Pass,
-) -> Option<Result<T, String>> {
+) -> Option<Result<T, ReportedError>> {
     if let Some((_, outcome)) = reported.filter(|(ended, _)| *ended == id) {
         return Some(outcome.clone());
     }
-    if let Err(reason) = inputs.state.volume_credentials(repository) {
-        return Some(Err(reason));
+    if let Err(err) = inputs.state.volume_credentials(repository) {
+        return Some(Err(ReportedError::of(&err)));
     }
     let holder = inputs.state.node_name(volume.node_id);
     let lacks_data = inputs.report(volume, volume.node_id).is_some_and(|it| it.held.is_none());
     if lacks_data && volume.status.operation.is_none() {
-        return Some(Err(format!("node `{holder}` does not have the volume's data")));
+        return Some(Err(ReportedError::new(format!(
+            "node `{holder}` does not have the volume's data"
+        ))));
     }
     let left = inputs.grace_left(volume.node_id, HOLDER_GRACE)?;
     if left.is_zero() {
-        return Some(Err(format!("node `{holder}` does not answer")));
+        return Some(Err(ReportedError::new(format!("node `{holder}` does not answer"))));
     }
     pass.wake_after(left);
     None

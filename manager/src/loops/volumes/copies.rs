@@ -7,7 +7,7 @@ use crate::rules::task::placement_admits;
 use crate::rules::volumes::changes::operation;
 use crate::rules::volumes::group;
 use crate::rules::volumes::placement::{
-    check_layout, check_storage, companions, lacks_programs, rank, summary,
+    UnfitNode, check_layout, check_storage, companions, lacks_programs, rank, summary,
 };
 use shoal_model::volume::status::StandbyCopy;
 use shoal_model::volume::{Layout, Source};
@@ -21,6 +21,21 @@ const NODE_GRACE: Duration = Duration::from_secs(600);
 /// The wait before a conversion is tried again, and the one after an attempt that has stopped the tasks.
 const CONVERSION_RETRY: Duration = Duration::from_secs(60);
 const CONVERSION_RETRY_AFTER_STOP: Duration = Duration::from_secs(3_600);
+
+/// Why a volume lacks copies or snapshots.
+#[derive(Debug, thiserror::Error)]
+enum CopiesProblem {
+    #[error(transparent)]
+    Holder(#[from] UnfitNode),
+    #[error(
+        "its conversion for snapshots has failed ({why}): `shoal volume move {name} {holder}` tries again now"
+    )]
+    Conversion { why: String, name: String, holder: String },
+    #[error("it gets no new copies while no service says on which nodes its data may be")]
+    NoService,
+    #[error("there are nodes for {found} of its {count} copies: {why}")]
+    TooFewNodes { found: usize, count: usize, why: String },
+}
 
 /// Acts only while the holder says that it has the data: without a holder, the copies are all that there is.
 pub(super) fn plan(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass) {
@@ -43,7 +58,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass) {
         Layout::Directory => convert(inputs, volume, holder, pass),
         Layout::Btrfs => choose(inputs, volume, count, pass),
     };
-    volume.status.problem = done.err().or_else(|| {
+    volume.status.problem = done.err().map(|err| err.to_string()).or_else(|| {
         let why = inputs.held(volume)?.freeze_problem.as_ref()?;
         Some(format!("its copies are not of one instant with those of its group: {why}"))
     });
@@ -54,7 +69,7 @@ fn convert(
     volume: &mut Volume,
     holder: &Node,
     pass: &mut Pass,
-) -> Result<(), String> {
+) -> Result<(), CopiesProblem> {
     check_layout(volume, holder)?;
     if let Some(last) =
         volume.status.last_operation.as_ref().filter(|it| it.source == Source::Holder)
@@ -65,11 +80,11 @@ fn convert(
         if !left.is_zero() {
             pass.wake_after(left);
             let why = last.error.as_deref().unwrap_or("its data is still a plain directory");
-            return Err(format!(
-                "its conversion for snapshots has failed ({why}): `shoal volume move {} {}` tries again now",
-                volume.name,
-                holder.display_name()
-            ));
+            return Err(CopiesProblem::Conversion {
+                why: why.to_owned(),
+                name: volume.name.clone(),
+                holder: holder.display_name(),
+            });
         }
     }
     volume.status.operation =
@@ -82,7 +97,7 @@ fn choose(
     volume: &mut Volume,
     count: usize,
     pass: &mut Pass,
-) -> Result<(), String> {
+) -> Result<(), CopiesProblem> {
     let (mut good, mut poor): (Vec<_>, Vec<_>) =
         volume.status.copies.iter().cloned().partition(|copy| is_good(inputs, volume, copy, pass));
     let meeting = meeting_nodes(inputs, volume, &good);
@@ -95,9 +110,7 @@ fn choose(
     }
     let mut lack = Ok(());
     if good.len() < count && volume.bound_slots.is_empty() && !volume.used_by.is_empty() {
-        lack =
-            Err("it gets no new copies while no service says on which nodes its data may be"
-                .to_owned());
+        lack = Err(CopiesProblem::NoService);
     } else if good.len() < count {
         let is_free = |node: &Node| {
             node.id != volume.node_id && good.iter().chain(&poor).all(|it| it.node_id != node.id)
@@ -123,7 +136,7 @@ fn choose(
             let present = poor.iter().filter_map(|copy| inputs.state.node(copy.node_id));
             let present = present.filter_map(|node| check_new(inputs, volume, node).err());
             let why = summary(present.chain(unable.into_iter().filter_map(|it| it.1.err())));
-            lack = Err(format!("there are nodes for {} of its {count} copies: {why}", good.len()));
+            lack = Err(CopiesProblem::TooFewNodes { found: good.len(), count, why });
         }
     }
     good.sort_by_key(|copy| Reverse(copy.as_of));
@@ -166,29 +179,27 @@ fn is_good(inputs: &Inputs<'_>, volume: &Volume, copy: &StandbyCopy, pass: &mut 
     inputs.state.node(copy.node_id).is_some_and(|node| check_node(inputs, volume, node).is_ok())
 }
 
-fn check_new(inputs: &Inputs<'_>, volume: &Volume, node: &Node) -> Result<(), String> {
+fn check_new(inputs: &Inputs<'_>, volume: &Volume, node: &Node) -> Result<(), UnfitNode> {
     check_node(inputs, volume, node)?;
     match node.disk_shortage() {
-        _ if !inputs.answers(node.id) => {
-            Err(format!("node `{}` does not answer", node.display_name()))
-        }
-        Some(shortage) => Err(format!("node `{}` is {shortage}", node.display_name())),
+        _ if !inputs.answers(node.id) => Err(UnfitNode::Silent { node: node.display_name() }),
+        Some(shortage) => Err(UnfitNode::ShortOfDisk { node: node.display_name(), shortage }),
         None => Ok(()),
     }
 }
 
 /// A node gets no data of a service that may not run on it.
-fn check_node(inputs: &Inputs<'_>, volume: &Volume, node: &Node) -> Result<(), String> {
+fn check_node(inputs: &Inputs<'_>, volume: &Volume, node: &Node) -> Result<(), UnfitNode> {
     if node.spec.availability == Availability::Drain {
-        return Err(format!("node `{}` is drained", node.display_name()));
+        return Err(UnfitNode::Drained { node: node.display_name() });
     }
     if let Some(service) =
         services(inputs, volume).find(|it| !placement_admits(node, &it.spec.task.placement))
     {
-        let (place, service) = (node.display_name(), &service.spec.name);
-        return Err(format!(
-            "node `{place}` does not satisfy the constraints of service `{service}`"
-        ));
+        return Err(UnfitNode::Constraints {
+            node: node.display_name(),
+            service: service.spec.name.clone(),
+        });
     }
     check_storage(inputs.state, volume, node)
 }

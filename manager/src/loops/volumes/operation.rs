@@ -6,8 +6,9 @@ use crate::rules::Pass;
 use crate::rules::task::orphan;
 use crate::rules::volumes::changes::{end_operation, forget_history};
 use crate::rules::volumes::failover::instant;
-use crate::rules::volumes::placement::{check_tasks, mates};
+use crate::rules::volumes::placement::{UnfitNode, check_tasks, mates};
 use crate::rules::volumes::stamps;
+use crate::store::RepositoryError;
 use shoal_model::command::StoreAction;
 use shoal_model::volume::feed::Progress;
 use shoal_model::volume::status::{FormerData, PastFailover};
@@ -20,11 +21,32 @@ use std::time::Duration;
 const FINISH_TIME_MIN: Duration = Duration::from_secs(120);
 const SLOW_DISK_BYTES_PER_S: u64 = 10 << 20;
 
+/// Why an operation on a volume is given up.
+#[derive(Debug, thiserror::Error)]
+enum OperationError {
+    #[error("node `{node}`: {reason}")]
+    Failed { node: String, reason: String },
+    #[error(transparent)]
+    Repository(#[from] RepositoryError),
+    #[error(transparent)]
+    Node(#[from] UnfitNode),
+    #[error("node `{holder}` is back, with newer data than the copy")]
+    HolderIsBack { holder: String },
+    #[error(
+        "tasks mount it together with volume `{name}`, which stays{}",
+        .why.as_ref().map(|why| format!(": {why}")).unwrap_or_default()
+    )]
+    MateStays { name: String, why: Option<String> },
+    #[error("the last difference did not arrive within {seconds} s")]
+    TooSlow { seconds: u64 },
+}
+
 pub(super) fn advance(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass) {
     let Some(mut operation) = volume.status.operation.clone() else { return };
     if operation.step == Step::Activating {
-        volume.status.problem =
-            failure(inputs, volume, volume.node_id).filter(|_| volume.status.awaits_data);
+        volume.status.problem = failure(inputs, volume, volume.node_id)
+            .filter(|_| volume.status.awaits_data)
+            .map(|err| err.to_string());
         if !volume.status.awaits_data {
             end_operation(volume, None, inputs.now);
         }
@@ -47,8 +69,8 @@ pub(super) fn advance(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass)
     // A pass can be split into several entries. Once one volume has switched, the others must follow.
     let must_follow =
         may_switch(inputs, volume) && others.iter().any(|other| has_switched(other, &operation));
-    if let (Err(reason), false) = (checked, must_follow) {
-        return end_operation(volume, Some(reason), inputs.now);
+    if let (Err(err), false) = (checked, must_follow) {
+        return end_operation(volume, Some(err.to_string()), inputs.now);
     }
     operation.is_holder_off &= must_follow || !inputs.answers(volume.node_id);
     volume.status.operation = Some(operation.clone());
@@ -90,7 +112,7 @@ fn check(
     volume: &Volume,
     others: &[&Volume],
     pass: &mut Pass,
-) -> Result<(), String> {
+) -> Result<(), OperationError> {
     let Some(operation) = &volume.status.operation else { return Ok(()) };
     check_nodes(inputs, volume, operation)?;
     check_company(inputs, volume, operation, others)?;
@@ -104,7 +126,7 @@ fn check_fellows(
     operation: &Operation,
     fellows: &[&Volume],
     pass: &mut Pass,
-) -> Result<(), String> {
+) -> Result<(), OperationError> {
     let is_bound = |other: &Operation| {
         other.started_at == operation.started_at && !is_conversion(volume, operation)
     };
@@ -114,9 +136,8 @@ fn check_fellows(
     Ok(())
 }
 
-fn stays(other: &Volume, why: Option<&String>) -> String {
-    let why = why.map(|why| format!(": {why}")).unwrap_or_default();
-    format!("tasks mount it together with volume `{}`, which stays{why}", other.name)
+fn stays(other: &Volume, why: Option<&impl ToString>) -> OperationError {
+    OperationError::MateStays { name: other.name.clone(), why: why.map(ToString::to_string) }
 }
 
 fn is_conversion(volume: &Volume, operation: &Operation) -> bool {
@@ -129,17 +150,22 @@ fn has_switched(other: &Volume, operation: &Operation) -> bool {
     own.is_some_and(|own| own.step == Step::Activating && own.started_at == operation.started_at)
 }
 
-fn failure(inputs: &Inputs<'_>, volume: &Volume, node_id: NodeId) -> Option<String> {
+fn failure(inputs: &Inputs<'_>, volume: &Volume, node_id: NodeId) -> Option<OperationError> {
     match inputs.progress(volume, node_id)? {
-        Progress::Failed(reason) => {
-            Some(format!("node `{}`: {reason}", inputs.state.node_name(node_id)))
-        }
+        Progress::Failed(reason) => Some(OperationError::Failed {
+            node: inputs.state.node_name(node_id),
+            reason: reason.clone(),
+        }),
         Progress::Staged | Progress::Finished => None,
     }
 }
 
 /// Checks that the nodes can still do their parts. `--node-is-off` is ignored once the holder answers again.
-fn check_nodes(inputs: &Inputs<'_>, volume: &Volume, operation: &Operation) -> Result<(), String> {
+fn check_nodes(
+    inputs: &Inputs<'_>,
+    volume: &Volume,
+    operation: &Operation,
+) -> Result<(), OperationError> {
     let (state, holder) = (inputs.state, volume.node_id);
     if let Some(reason) =
         failure(inputs, volume, operation.target).or_else(|| failure(inputs, volume, holder))
@@ -151,15 +177,12 @@ fn check_nodes(inputs: &Inputs<'_>, volume: &Volume, operation: &Operation) -> R
         state.volume_credentials(repository)?;
     }
     if operation.is_holder_off && inputs.answers(holder) && operation.source == Source::Copy {
-        return Err(format!(
-            "node `{}` is back, with newer data than the copy",
-            state.node_name(holder)
-        ));
+        return Err(OperationError::HolderIsBack { holder: state.node_name(holder) });
     }
     let needed = [Some(operation.target), (!operation.is_holder_off).then_some(holder)];
     match needed.into_iter().flatten().find(|id| state.node(*id).is_none_or(|node| node.is_down()))
     {
-        Some(lost) => Err(format!("node `{}` does not answer", state.node_name(lost))),
+        Some(lost) => Err(UnfitNode::Silent { node: state.node_name(lost) }.into()),
         None => Ok(()),
     }
 }
@@ -171,7 +194,7 @@ fn check_company(
     volume: &Volume,
     operation: &Operation,
     others: &[&Volume],
-) -> Result<(), String> {
+) -> Result<(), OperationError> {
     if is_conversion(volume, operation) {
         return Ok(());
     }
@@ -189,7 +212,7 @@ fn check_company(
     // A shortage that passes during a long copy does not matter.
     match inputs.state.ready_node(operation.target).filter(|_| is_move && is_staged(inputs, volume))
     {
-        Some(target) => check_tasks(inputs.state, volume, target),
+        Some(target) => Ok(check_tasks(inputs.state, volume, target)?),
         None => Ok(()),
     }
 }
@@ -199,7 +222,7 @@ fn check_time(
     volume: &Volume,
     operation: &Operation,
     pass: &mut Pass,
-) -> Result<(), String> {
+) -> Result<(), OperationError> {
     let is_late = operation.step == Step::Finishing && !may_switch(inputs, volume);
     let Some(stopped_at) = operation.stopped_at.filter(|_| is_late) else { return Ok(()) };
     let claimants = inputs.state.volume_claimants(volume).into_iter();
@@ -210,7 +233,7 @@ fn check_time(
     let limit = FINISH_TIME_MIN + reading + Duration::from_nanos(stop_grace.unwrap_or(0));
     let left = limit.saturating_sub(inputs.now.since(stopped_at));
     if left.is_zero() {
-        return Err(format!("the last difference did not arrive within {} s", limit.as_secs()));
+        return Err(OperationError::TooSlow { seconds: limit.as_secs() });
     }
     pass.wake_after(left);
     Ok(())

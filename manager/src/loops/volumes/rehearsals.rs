@@ -3,7 +3,7 @@
 use super::inputs::Inputs;
 use crate::rules::Pass;
 use crate::rules::volumes::group;
-use crate::rules::volumes::rehearsal::Setup;
+use crate::rules::volumes::rehearsal::{RehearsalError, Setup};
 use shoal_model::volume::rehearsal::{FailedRehearsal, Proof, Rehearsal, Rehearsals, Verdict};
 use shoal_model::{NodeState, Timestamp, Volume};
 use std::time::Duration;
@@ -41,8 +41,9 @@ pub(super) fn plan(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass) {
             rehearsals.last_success = Some(proof);
             rehearsals.last_failure = None;
         }
-        Some(Err(reason)) => {
-            rehearsals.last_failure = Some(FailedRehearsal { id, at: inputs.now, reason })
+        Some(Err(err)) => {
+            let reason = err.to_string();
+            rehearsals.last_failure = Some(FailedRehearsal { id, at: inputs.now, reason });
         }
         None => {}
     }
@@ -95,7 +96,7 @@ fn advance(
     volume: &Volume,
     running: &mut Rehearsal,
     pass: &mut Pass,
-) -> Result<Option<Proof>, String> {
+) -> Result<Option<Proof>, RehearsalError> {
     let state = inputs.state;
     if let Some(node_id) = running.node_id {
         let reported = inputs.report(volume, node_id).and_then(|report| report.rehearsal.as_ref());
@@ -106,7 +107,10 @@ fn advance(
                 return Ok(Some(Proof { id: running.id, at: inputs.now, snapshot, node_id, took }));
             }
             Some(Verdict::Failed(why)) => {
-                return Err(format!("on node `{}`: {why}", state.node_name(node_id)));
+                return Err(RehearsalError::Failed {
+                    node: state.node_name(node_id),
+                    why: why.clone(),
+                });
             }
             Some(Verdict::Unfit(why)) => why.clone(),
             None if state.node(node_id).is_none_or(|node| node.is_down()) => {

@@ -1,18 +1,19 @@
 //! Files and messages as 0.1.0 wrote them. The fixtures never change.
 
-use crate::raft::RaftKey;
 use crate::raft::disk::{Disk, RealDisk};
-use crate::raft::segment;
 use crate::raft::snapshot::{self, SnapshotWriter};
-use crate::raft::types::{Entry, Payload, Proposal, Vote};
-use crate::raft::types::{LeaderId, LogId, Membership, SnapshotMeta, StoredMembership};
+use crate::raft::types::{
+    Entry, LeaderId, LogId, Membership, Payload, Proposal, SnapshotMeta, StoredMembership, Vote,
+};
 use crate::raft::wire::{
     AppendReply, AppendRequest, Hello, Members, Record, SnapshotMessage, SnapshotReply,
     TransferReply, TransferRequest, VoteReply, VoteRequest, WireLogId,
 };
+use crate::raft::{RaftKey, segment};
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use shoal_model::error::ReportedError;
 use shoal_model::session::ManagerPeer;
 use shoal_model::{NodeId, RaftNodeId, codec};
 use std::collections::{BTreeMap, BTreeSet};
@@ -173,7 +174,7 @@ fn messages_of_the_baseline_are_read_and_written_byte_by_byte() {
     let transfer = TransferRequest { from_leader: (&vote()).into(), to, last: Some(wire_id(9)) };
     messages.check("transfer", &transfer);
     messages.check::<TransferReply>("transfer-done", &Ok(()));
-    messages.check::<TransferReply>("transfer-refused", &Err("why".to_owned()));
+    messages.check::<TransferReply>("transfer-refused", &Err(ReportedError::new("why")));
     let meta = SnapshotMeta {
         last_log_id: Some(log_id(501)),
         last_membership: StoredMembership::new(Some(log_id(500)), membership()),
@@ -183,7 +184,7 @@ fn messages_of_the_baseline_are_read_and_written_byte_by_byte() {
     messages.check("snapshot-page", &SnapshotMessage::Page(Bytes::from_static(b"page")));
     messages.check("snapshot-end", &SnapshotMessage::End { pages: 300 });
     messages.check::<SnapshotReply>("snapshot-done", &Ok((&vote()).into()));
-    messages.check::<SnapshotReply>("snapshot-refused", &Err("why".to_owned()));
+    messages.check::<SnapshotReply>("snapshot-refused", &Err(ReportedError::new("why")));
     messages.close();
 }
 

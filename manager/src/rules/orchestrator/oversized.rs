@@ -31,7 +31,7 @@ pub(super) fn plan(inputs: &Inputs<'_>) -> Option<Pass> {
             ..UpdateStatus::updating(inputs.now.wall)
         };
         pass.actions.push(with_status(service, paused));
-        pass.actions.extend(rejected_task(inputs, why));
+        pass.actions.extend(rejected_task(inputs, why.to_string()));
     }
     Some(pass)
 }

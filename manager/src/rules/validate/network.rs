@@ -2,8 +2,8 @@
 
 use super::{Invalid, ensure, labels, list_bound, names, no_nul};
 use shoal_model::network::{
-    ALIAS_CHARS_MAX, AttachmentRequest, ENDPOINT_INTERFACE_NAME, INGRESS_NETWORK, MTU_MAX, MTU_MIN,
-    NetworkSpec, endpoint_sysctls, is_alias,
+    ALIAS_CHARS_MAX, AttachmentRequest, ENDPOINT_INTERFACE_NAME, INGRESS_NETWORK, InvalidSysctl,
+    MTU_MAX, MTU_MIN, NetworkSpec, endpoint_sysctls, is_alias,
 };
 use shoal_model::spec::NodeNetwork;
 use shoal_model::{Labels, ServiceSpec};
@@ -92,7 +92,7 @@ fn driver_options(field: &str, options: &Labels) -> Result<(), Invalid> {
     ensure(!options.contains_key(ENDPOINT_INTERFACE_NAME), field, || {
         format!("`{ENDPOINT_INTERFACE_NAME}` is not supported in overlay networks")
     })?;
-    endpoint_sysctls(options, "").map(drop).map_err(|entry| {
+    endpoint_sysctls(options, "").map(drop).map_err(|InvalidSysctl { entry }| {
         let entry = entry.escape_debug();
         Invalid::new(
             field,

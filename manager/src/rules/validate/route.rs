@@ -51,81 +51,108 @@ pub(crate) fn routes(state: &State, spec: &ServiceSpec) -> Result<(), Invalid> {
     conflicts.first().map_or(Ok(()), |conflict| Err(traefik::refusal(conflict, &spec.name)))
 }
 
-fn require(holds: bool, why: &str) -> Result<(), String> {
-    holds.then_some(()).ok_or_else(|| why.to_owned())
+/// What is wrong with one route.
+#[derive(Debug, thiserror::Error)]
+enum RouteError {
+    #[error("secret `{name}` does not exist: create it from the output of `htpasswd -nB USER`")]
+    NoSecret { name: String },
+    #[error(
+        "the proxy can't reach tasks in the network `host` or `bridge`: use an overlay network, or none"
+    )]
+    OutOfReach,
+    #[error("add the port that the tasks listen on, as in `shop.example.com:8080`")]
+    NoPort,
+    #[error("`redirect` needs a host without `*`")]
+    WildcardRedirect,
+    #[error("it redirects to itself: name another host")]
+    CircularRedirect,
+    #[error("`allow`: {count} blocks: at most {BLOCKS_MAX} are allowed")]
+    TooManyBlocks { count: usize },
+    #[error("`allow`: {net} has host bits set: it should be {block}")]
+    HostBits { net: IpNet, block: IpNet },
+    #[error("`{option}` is given more than {HEADERS_MAX} times")]
+    TooManyHeaders { option: &'static str },
+    #[error("`{option}` `{name}`: only the proxy sets this header: remove it")]
+    FramingHeader { option: &'static str, name: String },
+    #[error("`{option}` `{name}`: this is not the name of a header")]
+    HeaderName { option: &'static str, name: String },
+    #[error(
+        "the value of header `{name}` must be printable ASCII of at most {VALUE_BYTES_MAX} bytes"
+    )]
+    HeaderValue { name: String },
+    #[error("`sticky` needs the name of a cookie: use letters, digits, `-` and `_`")]
+    CookieName,
+    #[error("`max-body` is 0: leave it out for no limit")]
+    EmptyBody,
+    #[error("`forward-auth`: {problem}")]
+    AuthService { problem: String },
+    #[error("`forward-auth` needs a port other than 0")]
+    AuthPort,
+    #[error("the path of `forward-auth` must begin with `/`, and be percent-encoded")]
+    AuthPath,
+}
+
+fn require(holds: bool, otherwise: RouteError) -> Result<(), RouteError> {
+    if holds { Ok(()) } else { Err(otherwise) }
 }
 
 /// What the route needs of its service and of the cluster.
-fn needs(state: &State, spec: &ServiceSpec, route: &RouteSpec) -> Result<(), String> {
+fn needs(state: &State, spec: &ServiceSpec, route: &RouteSpec) -> Result<(), RouteError> {
     if let Some(name) = route.basic_auth.as_ref().filter(|_| state.route_secret(route).is_none()) {
-        return Err(format!(
-            "secret `{}` does not exist: create it from the output of `htpasswd -nB USER`",
-            name.escape_debug()
-        ));
+        return Err(RouteError::NoSecret { name: name.escape_debug().to_string() });
     }
     if route.options.redirect.is_some() {
         return Ok(());
     }
-    require(
-        spec.task.node_network.is_none(),
-        "the proxy can't reach tasks in the network `host` or `bridge`: use an overlay network, or none",
-    )
+    require(spec.task.node_network.is_none(), RouteError::OutOfReach)
 }
 
-fn values(route: &RouteSpec) -> Result<(), String> {
+fn values(route: &RouteSpec) -> Result<(), RouteError> {
     let options = &route.options;
-    require(
-        route.port != 0 || options.redirect.is_some(),
-        "add the port that the tasks listen on, as in `shop.example.com:8080`",
-    )?;
+    require(route.port != 0 || options.redirect.is_some(), RouteError::NoPort)?;
     if let Some(to) = &options.redirect {
-        require(!to.is_wildcard(), "`redirect` needs a host without `*`")?;
-        require(*to != route.key.host, "it redirects to itself: name another host")?;
+        require(!to.is_wildcard(), RouteError::WildcardRedirect)?;
+        require(*to != route.key.host, RouteError::CircularRedirect)?;
     }
-    blocks(&options.allow).map_err(|why| format!("`allow`: {why}"))?;
+    blocks(&options.allow)?;
     let headers = &options.response_headers;
     header_names("header", headers.iter().map(|(name, _)| name))?;
     let is_text = |byte: u8| byte == b'\t' || (b' '..=b'~').contains(&byte);
     let is_value = |value: &str| value.len() <= VALUE_BYTES_MAX && value.bytes().all(is_text);
     if let Some((name, _)) = headers.iter().find(|(_, value)| !is_value(value)) {
-        return Err(format!(
-            "the value of header `{name}` must be printable ASCII of at most {VALUE_BYTES_MAX} bytes"
-        ));
+        return Err(RouteError::HeaderValue { name: name.clone() });
     }
-    require(
-        options.sticky_cookie.as_deref().is_none_or(is_token),
-        "`sticky` needs the name of a cookie: use letters, digits, `-` and `_`",
-    )?;
-    require(options.body_bytes_max != Some(0), "`max-body` is 0: leave it out for no limit")?;
+    require(options.sticky_cookie.as_deref().is_none_or(is_token), RouteError::CookieName)?;
+    require(options.body_bytes_max != Some(0), RouteError::EmptyBody)?;
     options.forward_auth.as_ref().map_or(Ok(()), forward_auth)
 }
 
-fn forward_auth(auth: &ForwardAuth) -> Result<(), String> {
-    names::service_name(&auth.service).map_err(|it| format!("`forward-auth`: {}", it.problem))?;
-    require(auth.port != 0, "`forward-auth` needs a port other than 0")?;
+fn forward_auth(auth: &ForwardAuth) -> Result<(), RouteError> {
+    names::service_name(&auth.service)
+        .map_err(|it| RouteError::AuthService { problem: it.problem })?;
+    require(auth.port != 0, RouteError::AuthPort)?;
     let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"#<>`\"\\".contains(&byte);
     let path = &auth.path;
     require(
         path.starts_with('/') && path.len() <= VALUE_BYTES_MAX && path.bytes().all(is_plain),
-        "the path of `forward-auth` must begin with `/`, and be percent-encoded",
+        RouteError::AuthPath,
     )?;
     header_names("auth-header", auth.copy_headers.iter())
 }
 
 fn header_names<'a>(
-    option: &str,
+    option: &'static str,
     mut all: impl ExactSizeIterator<Item = &'a String>,
-) -> Result<(), String> {
+) -> Result<(), RouteError> {
     if all.len() > HEADERS_MAX {
-        return Err(format!("`{option}` is given more than {HEADERS_MAX} times"));
+        return Err(RouteError::TooManyHeaders { option });
     }
     all.try_for_each(|name| {
-        let why = match FRAMING_HEADERS.iter().any(|it| it.eq_ignore_ascii_case(name)) {
-            true => "only the proxy sets this header: remove it",
-            false if is_token(name) => return Ok(()),
-            false => "this is not the name of a header",
-        };
-        Err(format!("`{option}` `{}`: {why}", name.escape_debug()))
+        let shown = || name.escape_debug().to_string();
+        if FRAMING_HEADERS.iter().any(|framing| framing.eq_ignore_ascii_case(name)) {
+            return Err(RouteError::FramingHeader { option, name: shown() });
+        }
+        require(is_token(name), RouteError::HeaderName { option, name: shown() })
     })
 }
 
@@ -135,12 +162,12 @@ fn is_token(text: &str) -> bool {
     (1..=NAME_BYTES_MAX).contains(&text.len()) && text.bytes().all(is_allowed)
 }
 
-fn blocks(list: &[IpNet]) -> Result<(), String> {
+fn blocks(list: &[IpNet]) -> Result<(), RouteError> {
     if list.len() > BLOCKS_MAX {
-        return Err(format!("{} blocks: at most {BLOCKS_MAX} are allowed", list.len()));
+        return Err(RouteError::TooManyBlocks { count: list.len() });
     }
     let odd = list.iter().find(|net| **net != net.trunc());
-    odd.map_or(Ok(()), |net| Err(format!("{net} has host bits set: it should be {}", net.trunc())))
+    odd.map_or(Ok(()), |net| Err(RouteError::HostBits { net: *net, block: net.trunc() }))
 }
 
 pub(super) fn proxy(settings: &ProxySettings) -> Result<(), Invalid> {

@@ -96,7 +96,7 @@ impl<'a> Candidates<'a> {
             return Err(Objection::NoBackup("the repository has no backup of it".to_owned()));
         };
         if let Pick::Snapshot(start) = criteria.pick {
-            return self.named(start).map(|entry| vec![entry]).map_err(Objection::NoBackup);
+            return self.named(start).map(|entry| vec![entry]);
         }
         let in_range = self.in_range(criteria);
         if in_range.is_empty() {
@@ -162,12 +162,14 @@ impl<'a> Candidates<'a> {
         only(same.filter(|entry| entry.standing == standing)).copied()
     }
 
-    fn named(&self, start: &str) -> Result<Judged<'a>, String> {
+    fn named(&self, start: &str) -> Result<Judged<'a>, Objection> {
         let matches = self.judged.iter().filter(|entry| entry.backup.snapshot.starts_with(start));
         if matches.clone().next().is_none() {
-            return Err(format!("it has no snapshot `{start}`"));
+            return Err(Objection::NoBackup(format!("it has no snapshot `{start}`")));
         }
-        only(matches).copied().ok_or_else(|| format!("several snapshots begin with `{start}`"))
+        only(matches)
+            .copied()
+            .ok_or_else(|| Objection::NoBackup(format!("several snapshots begin with `{start}`")))
     }
 
     fn in_range(&self, criteria: &Criteria<'_>) -> Vec<Judged<'a>> {

@@ -4,10 +4,11 @@
 //! can't disagree.
 
 use super::changes::operation;
-use super::placement::{check_storage, check_tasks, mates, summary};
+use super::placement::{UnfitNode, check_storage, check_tasks, mates, summary};
 use super::{group, stamps};
 use crate::store::State;
 use shoal_model::cluster::Heartbeats;
+use shoal_model::error::ReportedError;
 use shoal_model::spec::OnPartition;
 use shoal_model::volume::{Operation, Source};
 use shoal_model::{Node, NodeId, OperationId, Timestamp, Volume, fence};
@@ -19,7 +20,7 @@ pub(crate) struct Failover<'a> {
     pub(crate) target: NodeId,
     pub(crate) parts: Vec<Part<'a>>,
     /// What is wrong with it, in words for the user. Only `--force` makes a failover that has any of these.
-    pub(crate) flaws: Vec<String>,
+    pub(crate) flaws: Vec<NoFailover>,
 }
 
 /// What one volume gets in a [`Failover`].
@@ -31,6 +32,54 @@ pub(crate) struct Part<'a> {
     snapshot: Option<u128>,
     /// The time of the copy, if it gets one.
     as_of: Option<Timestamp>,
+}
+
+/// Why a volume can't fail over, or would not do so by itself.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum NoFailover {
+    #[error("it does not ask for that")]
+    NotAsked,
+    #[error("its node was removed, perhaps while it ran")]
+    HolderRemoved,
+    #[error("no service has a task that needs it")]
+    NoTask,
+    #[error("the fence alone takes {wait:?}, so raise `--failover-within`")]
+    FenceTooSlow { wait: Duration },
+    #[error(
+        "without its node `{holder}` the managers have no quorum, so have three managers or move it to a worker"
+    )]
+    NoQuorum { holder: String },
+    #[error("it has no whole copy")]
+    NoWholeCopy,
+    #[error("{reasons}")]
+    NoUsableCopy { reasons: String },
+    #[error(transparent)]
+    Node(#[from] UnfitNode),
+    #[error("volume `{name}` is on node `{node}`")]
+    MateElsewhere { name: String, node: String },
+    #[error("volume `{name}` has no whole copy on node `{node}`")]
+    NoCopyOnNode { name: String, node: String },
+    #[error(
+        "volume `{name}` has no copies (add them with `shoal volume update {name} --copies 1`, or use \
+         `--apart` there if the task can start with it empty)"
+    )]
+    NoCopies { name: String },
+    #[error("the copies of `{one}` and `{other}` on node `{node}` are not of one instant")]
+    DifferentInstants { one: String, other: String, node: String },
+    #[error("an operation on volume `{name}` is under way")]
+    Busy { name: String },
+    #[error("volume `{name}` lacks `--failover-within`")]
+    MateDoesNotAsk { name: String },
+    #[error(
+        "`{task}` mounts volume `{name}` and is not fenced, so give its service `--on-partition stop`"
+    )]
+    NotFenced { task: String, name: String },
+    #[error("node `{holder}` has not confirmed that it fences the tasks of `{name}`")]
+    NotArmed { holder: String, name: String },
+    #[error(
+        "by the end of the fence, the copy of `{name}` is older than `--failover-within` allows"
+    )]
+    CopyTooOld { name: String },
 }
 
 impl Failover<'_> {
@@ -75,10 +124,13 @@ fn part<'a>(
     volume: &'a Volume,
     (holder, node): (NodeId, &Node),
     can_move: bool,
-) -> Result<Part<'a>, String> {
+) -> Result<Part<'a>, NoFailover> {
     let name = &volume.name;
     if volume.node_id != holder {
-        return Err(format!("volume `{name}` is on node `{}`", state.node_name(volume.node_id)));
+        return Err(NoFailover::MateElsewhere {
+            name: name.clone(),
+            node: state.node_name(volume.node_id),
+        });
     }
     check_storage(state, volume, node)?;
     let copy = volume.whole_copy_on(node.id).filter(|_| !can_move);
@@ -86,10 +138,7 @@ fn part<'a>(
         Some(_) => Source::Copy,
         None if can_move => Source::Holder,
         None if volume.policy.copies.is_some() => {
-            return Err(format!(
-                "volume `{name}` has no whole copy on node `{}`",
-                node.display_name()
-            ));
+            return Err(NoFailover::NoCopyOnNode { name: name.clone(), node: node.display_name() });
         }
         None if volume.policy.apart => Source::Empty,
         None => return Err(lacks_copies(volume)),
@@ -100,12 +149,9 @@ fn part<'a>(
 }
 
 /// Says that a volume without copies is in the way of those beside it, and what helps.
-pub(crate) fn lacks_copies(volume: &Volume) -> String {
+pub(crate) fn lacks_copies(volume: &Volume) -> NoFailover {
     let name = &volume.name;
-    format!(
-        "volume `{name}` has no copies (add them with `shoal volume update {name} --copies 1`, or use \
-         `--apart` there if the task can start with it empty)"
-    )
+    NoFailover::NoCopies { name: name.clone() }
 }
 
 /// The newest snapshot that the node has of every volume in this one's group, and its time. `None` also for a volume that
@@ -128,18 +174,17 @@ pub(crate) fn instant(
 }
 
 /// Checks that the failover leaves no volume behind, and takes each group at one instant.
-pub(crate) fn check_whole(state: &State, failover: &Failover<'_>) -> Result<(), String> {
+pub(crate) fn check_whole(state: &State, failover: &Failover<'_>) -> Result<(), NoFailover> {
     if let Some(flaw) = failover.flaws.first() {
         return Err(flaw.clone());
     }
     for part in failover.parts.iter().filter(|part| part.snapshot.is_none()) {
         if let Some(other) = group::others(state, part.volume).first() {
-            return Err(format!(
-                "the copies of `{}` and `{}` on node `{}` are not of one instant",
-                part.volume.name,
-                other.name,
-                state.node_name(failover.target)
-            ));
+            return Err(NoFailover::DifferentInstants {
+                one: part.volume.name.clone(),
+                other: other.name.clone(),
+                node: state.node_name(failover.target),
+            });
         }
     }
     Ok(())
@@ -151,12 +196,12 @@ pub(crate) fn automatic<'a>(
     state: &'a State,
     volume: &'a Volume,
     now: Timestamp,
-) -> Result<Failover<'a>, String> {
-    let within = volume.failover_within().ok_or("it does not ask for that")?;
-    let holder = state.node(volume.node_id).ok_or("its node was removed, perhaps while it ran")?;
+) -> Result<Failover<'a>, NoFailover> {
+    let within = volume.failover_within().ok_or(NoFailover::NotAsked)?;
+    let holder = state.node(volume.node_id).ok_or(NoFailover::HolderRemoved)?;
     let wait = fence_wait(state, volume)?;
     if within <= wait {
-        return Err(format!("the fence alone takes {wait:?}, so raise `--failover-within`"));
+        return Err(NoFailover::FenceTooSlow { wait });
     }
     let mut due = now;
     if !holder.is_down() {
@@ -174,9 +219,9 @@ pub(crate) fn automatic<'a>(
     let best = usable.into_iter().max_by_key(|failover| (failover.as_of(), failover.target));
     best.ok_or_else(|| {
         if reasons.is_empty() {
-            "it has no whole copy".to_owned()
+            NoFailover::NoWholeCopy
         } else {
-            summary(reasons.into_iter())
+            NoFailover::NoUsableCopy { reasons: summary(reasons.into_iter()) }
         }
     })
 }
@@ -184,8 +229,9 @@ pub(crate) fn automatic<'a>(
 /// The volume as users are shown it: with the verdict of [`automatic`], and with what the disks say against its record.
 pub(crate) fn with_verdict(state: &State, volume: &Volume, now: Timestamp) -> Volume {
     let mut shown = volume.clone();
-    shown.status.failover_verdict =
-        volume.failover_within().map(|_| automatic(state, volume, now).map(drop));
+    shown.status.failover_verdict = volume
+        .failover_within()
+        .map(|_| automatic(state, volume, now).map(drop).map_err(|err| ReportedError::of(&err)));
     if let Some(warning) =
         stamps::warning(state, volume).filter(|_| volume.status.operation.is_none())
     {
@@ -200,8 +246,8 @@ fn unattended<'a>(
     volume: &'a Volume,
     node_id: NodeId,
     due: Timestamp,
-) -> Result<Failover<'a>, String> {
-    let silent = || format!("node `{}` does not answer", state.node_name(node_id));
+) -> Result<Failover<'a>, NoFailover> {
+    let silent = || UnfitNode::Silent { node: state.node_name(node_id) };
     let node = state.ready_node(node_id).ok_or_else(silent)?;
     let failover = plan(state, volume, node, true);
     check_whole(state, &failover)?;
@@ -212,58 +258,48 @@ fn unattended<'a>(
     Ok(failover)
 }
 
-fn check_part(state: &State, part: &Part<'_>, due: Timestamp) -> Result<(), String> {
+fn check_part(state: &State, part: &Part<'_>, due: Timestamp) -> Result<(), NoFailover> {
     let (volume, name) = (part.volume, &part.volume.name);
     if volume.status.operation.is_some() {
-        return Err(format!("an operation on volume `{name}` is under way"));
+        return Err(NoFailover::Busy { name: name.clone() });
     }
     let Some(within) = volume.failover_within() else {
         if !volume.policy.apart {
-            return Err(format!("volume `{name}` lacks `--failover-within`"));
+            return Err(NoFailover::MateDoesNotAsk { name: name.clone() });
         }
         let mut tasks = state.volume_tasks(volume.id);
         return match tasks.find(|task| task.on_partition != OnPartition::Stop) {
-            Some(task) => Err(format!(
-                "`{}` mounts volume `{name}` and is not fenced, so give its service `--on-partition stop`",
-                task.name()
-            )),
+            Some(task) => Err(NoFailover::NotFenced { task: task.name(), name: name.clone() }),
             None => Ok(()),
         };
     };
     if !volume.status.is_failover_armed {
         let holder = state.node_name(volume.node_id);
-        return Err(format!(
-            "node `{holder}` has not confirmed that it fences the tasks of `{name}`"
-        ));
+        return Err(NoFailover::NotArmed { holder, name: name.clone() });
     }
     if part.as_of.is_none_or(|as_of| due.since(as_of) > within) {
-        return Err(format!(
-            "by the end of the fence, the copy of `{name}` is older than `--failover-within` allows"
-        ));
+        return Err(NoFailover::CopyTooOld { name: name.clone() });
     }
     Ok(())
 }
 
 /// The time from the loss of the holder until the leader may fail over. The copies age meanwhile.
-fn fence_wait(state: &State, volume: &Volume) -> Result<Duration, String> {
+fn fence_wait(state: &State, volume: &Volume) -> Result<Duration, NoFailover> {
     let Heartbeats { fence_timeout, down_limit, .. } = state.heartbeats();
     // See `DownNodes`: the time by which the slowdown stretches the down limit does not count towards the fence.
     let fence = fence_timeout + fence::MARGIN + (down_limit - down_limit / state.slowdown());
     let waits = state.volume_claimants(volume).into_iter().map(|(service, _)| {
         service.spec.down_limit_ms.map_or(fence, |limit| fence.max(Duration::from_millis(limit)))
     });
-    waits.max().ok_or_else(|| "no service has a task that needs it".to_owned())
+    waits.max().ok_or(NoFailover::NoTask)
 }
 
 /// Only a leader fails over, and there is none without a majority of the managers.
-fn check_quorum(state: &State, holder: &Node) -> Result<(), String> {
+fn check_quorum(state: &State, holder: &Node) -> Result<(), NoFailover> {
     let managers = state.nodes_in_raft().count();
     let left = state.nodes_in_raft().filter(|node| node.id != holder.id && !node.is_down()).count();
     if holder.manager.is_none() || left > managers / 2 {
         return Ok(());
     }
-    Err(format!(
-        "without its node `{}` the managers have no quorum, so have three managers or move it to a worker",
-        holder.display_name()
-    ))
+    Err(NoFailover::NoQuorum { holder: holder.display_name() })
 }

@@ -1,7 +1,8 @@
 //! Which nodes can have a volume's data, and run its tasks. Each refusal names the node and says what would help.
 
-use crate::store::{State, check_relation, check_room, slot_of};
-use shoal_model::volume::programs::lacking_package;
+use crate::store::{Misfit, State, check_relation, check_room, slot_of};
+use shoal_model::node::DiskShortage;
+use shoal_model::volume::programs::{MissingProgram, lacking_package};
 use shoal_model::volume::{BtrfsSupport, Source};
 use shoal_model::{Node, NodeId, Volume};
 use std::collections::BTreeSet;
@@ -9,8 +10,41 @@ use std::collections::BTreeSet;
 /// The most volumes that go together.
 const COMPANIONS_MAX: usize = 64;
 
+/// Why a node can't take a volume, a copy of it, or the rehearsal of its backup.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum UnfitNode {
+    #[error("node `{node}` {lack}")]
+    Layout { node: String, lack: &'static str },
+    #[error("the task of the global service `{service}` can't follow it to node `{node}`")]
+    GlobalTask { service: String, node: String },
+    #[error("node `{node}` has another volume `{name}`")]
+    NameTaken { node: String, name: String },
+    #[error("node `{node}` has not set its old data aside yet")]
+    OldData { node: String },
+    #[error("node `{node}` takes no tasks: see `shoal node ls`")]
+    Closed { node: String },
+    #[error("`{task}` could not run on node `{node}`: {why}")]
+    NoRoom { task: String, node: String, why: Misfit },
+    #[error("node `{node}` does not answer")]
+    Silent { node: String },
+    #[error("node `{node}` is {shortage}")]
+    ShortOfDisk { node: String, shortage: DiskShortage },
+    #[error("node `{node}` is drained")]
+    Drained { node: String },
+    #[error("node `{node}` does not satisfy the constraints of service `{service}`")]
+    Constraints { node: String, service: String },
+    #[error("node `{node}` takes no tasks")]
+    TakesNoTasks { node: String },
+    #[error("`{task}` may not run on node `{node}`, as {why}")]
+    Forbidden { task: String, node: String, why: Misfit },
+    #[error("node `{node}` is short of memory")]
+    ShortOfMemory { node: String },
+    #[error(transparent)]
+    Program(#[from] MissingProgram),
+}
+
 /// Checks that the node can store the volume in the layout that its policy needs.
-pub(crate) fn check_layout(volume: &Volume, node: &Node) -> Result<(), String> {
+pub(crate) fn check_layout(volume: &Volume, node: &Node) -> Result<(), UnfitNode> {
     if !volume.policy.needs_snapshots() {
         return Ok(());
     }
@@ -28,53 +62,52 @@ pub(crate) fn check_layout(volume: &Volume, node: &Node) -> Result<(), String> {
             "lacks btrfs or loop devices, which volumes with copies or snapshots need: run `modprobe -a btrfs loop` there"
         }
     };
-    Err(format!("node `{}` {lack}", node.display_name()))
+    Err(UnfitNode::Layout { node: node.display_name(), lack })
 }
 
 /// Checks that the node could become the holder.
-pub(crate) fn check_storage(state: &State, volume: &Volume, node: &Node) -> Result<(), String> {
+pub(crate) fn check_storage(state: &State, volume: &Volume, node: &Node) -> Result<(), UnfitNode> {
     check_layout(volume, node)?;
     if node.id == volume.node_id {
         return Ok(());
     }
-    let (name, place) = (&volume.name, node.display_name());
+    let name = &volume.name;
     if let Some(task) = state.volume_tasks(volume.id).find(|task| task.slot == 0) {
         let service = &task.service_name;
-        return Err(format!(
-            "the task of the global service `{service}` can't follow it to node `{place}`"
-        ));
+        return Err(UnfitNode::GlobalTask { service: service.clone(), node: node.display_name() });
     }
     let rival = state.volume_by_name(node.id, name).or_else(|| state.name_rival(node.id, name));
     if rival.is_some_and(|it| it.id != volume.id) {
-        return Err(format!("node `{place}` has another volume `{name}`"));
+        return Err(UnfitNode::NameTaken { node: node.display_name(), name: name.clone() });
     }
     if volume.status.former.iter().any(|it| it.node_id == node.id && it.aside_as.is_none()) {
-        return Err(format!("node `{place}` has not set its old data aside yet"));
+        return Err(UnfitNode::OldData { node: node.display_name() });
     }
     Ok(())
 }
 
 /// Checks that the volume's tasks could start on the node now.
-pub(crate) fn check_tasks(state: &State, volume: &Volume, node: &Node) -> Result<(), String> {
-    let place = node.display_name();
+pub(crate) fn check_tasks(state: &State, volume: &Volume, node: &Node) -> Result<(), UnfitNode> {
     if !node.takes_tasks() {
-        return Err(format!("node `{place}` takes no tasks: see `shoal node ls`"));
+        return Err(UnfitNode::Closed { node: node.display_name() });
     }
     state.volume_claimants(volume).into_iter().try_for_each(|(_, task)| {
         let room = match task.needs_network() && node.mesh.is_none() {
-            true => Err("the node is not part of the mesh".to_owned()),
+            true => Err(Misfit::OutsideOfMesh),
             false => check_room(state, task, node, None),
         };
-        room.map_err(|why| format!("`{}` could not run on node `{place}`: {why}", task.name()))
+        room.map_err(|why| UnfitNode::NoRoom { task: task.name(), node: node.display_name(), why })
     })
 }
 
 /// Checks that the volume's tasks would break no rule of `--apart` on the node. Once their data is there, no rule stops them.
-pub(crate) fn check_apart(state: &State, volume: &Volume, node: &Node) -> Result<(), String> {
+pub(crate) fn check_apart(state: &State, volume: &Volume, node: &Node) -> Result<(), UnfitNode> {
     for (service, task) in state.volume_claimants(volume) {
         for rule in state.relations(service).iter().filter(|it| it.is_rule() && !it.is_near()) {
-            check_relation(state, rule, node, Some(task)).map_err(|why| {
-                format!("`{}` could not run on node `{}`: {why}", task.name(), node.display_name())
+            check_relation(state, rule, node, Some(task)).map_err(|why| UnfitNode::NoRoom {
+                task: task.name(),
+                node: node.display_name(),
+                why,
             })?;
         }
     }
@@ -140,7 +173,7 @@ pub(crate) fn rank(state: &State, companions: &[&Volume], node: &Node) -> impl O
 }
 
 /// The first few of the reasons that speak against nodes, as one text.
-pub(crate) fn summary(reasons: impl Iterator<Item = String>) -> String {
-    let first: Vec<_> = reasons.take(3).collect();
+pub(crate) fn summary(reasons: impl Iterator<Item: ToString>) -> String {
+    let first: Vec<_> = reasons.take(3).map(|reason| reason.to_string()).collect();
     if first.is_empty() { "add a node".to_owned() } else { first.join("; ") }
 }

@@ -1,9 +1,9 @@
 //! What a rehearsal of a volume's backup consists of, and which node does it. Pure.
 
 use super::group;
-use super::placement::summary;
+use super::placement::{UnfitNode, summary};
 use crate::rules::task_files;
-use crate::store::{State, check_properties};
+use crate::store::{RepositoryError, State, check_properties};
 use shoal_model::volume::Layout;
 use shoal_model::volume::feed::{RehearsalOrder, RehearsalPart};
 use shoal_model::volume::programs::check_programs;
@@ -28,26 +28,48 @@ pub(crate) struct Setup<'a> {
     parts: Vec<RehearsalPart>,
 }
 
+/// Why a backup can't be rehearsed, or has failed its rehearsal.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RehearsalError {
+    #[error("it has no command: name one with `shoal volume backup {name} --verify COMMAND`")]
+    NoCommand { name: String },
+    #[error(
+        "no task mounts it, so there is no image for the command: deploy a service, scale one up, or set `--verify ''`"
+    )]
+    NoTask,
+    #[error(
+        "its task also writes volume `{name}`, which is not backed up: back that up too, or run \
+         `shoal volume update --apart {name}`"
+    )]
+    MateNotBackedUp { name: String },
+    #[error("volume `{name}` has no backup yet")]
+    NoBackup { name: String },
+    #[error(transparent)]
+    Repository(#[from] RepositoryError),
+    #[error("no node can do it: {reasons}")]
+    NoNode { reasons: String },
+    #[error("on node `{node}`: {why}")]
+    Failed { node: String, why: String },
+}
+
 impl<'a> Setup<'a> {
     /// The setup for the volume, or what it lacks, for the user.
-    pub(crate) fn of(state: &'a State, volume: &'a Volume) -> Result<Self, String> {
+    pub(crate) fn of(state: &'a State, volume: &'a Volume) -> Result<Self, RehearsalError> {
         let name = &volume.name;
         let command = volume.policy.backup.as_ref().and_then(|policy| policy.verify.as_deref());
-        let command = command.ok_or_else(|| {
-            format!(
-                "it has no command: name one with `shoal volume backup {name} --verify COMMAND`"
-            )
-        })?;
-        let (service, task) = model_task(state, volume).ok_or(
-            "no task mounts it, so there is no image for the command: deploy a service, scale one up, or set `--verify ''`",
-        )?;
+        let command = command.ok_or_else(|| RehearsalError::NoCommand { name: name.clone() })?;
+        let (service, task) = model_task(state, volume).ok_or(RehearsalError::NoTask)?;
         let volumes = mounted(state, volume, task);
         let parts = volumes.iter().map(|member| part(state, member)).collect::<Result<_, _>>()?;
         Ok(Self { command, service, task, volumes, parts })
     }
 
     /// The next node to ask, or why there is none. The holder comes last, as its tasks need its disk and its processors.
-    pub(crate) fn next_node(&self, state: &State, rehearsal: &Rehearsal) -> Result<NodeId, String> {
+    pub(crate) fn next_node(
+        &self,
+        state: &State,
+        rehearsal: &Rehearsal,
+    ) -> Result<NodeId, RehearsalError> {
         let is_holder = |id: NodeId| self.volumes.iter().any(|volume| volume.node_id == id);
         let is_left = |node: &&Node| {
             rehearsal.unfit.iter().all(|(id, _)| *id != node.id)
@@ -71,26 +93,29 @@ impl<'a> Setup<'a> {
             // The holder's reason is the last, and says the most.
             let asked = rehearsal.unfit.iter().rev();
             let asked = asked.map(|(id, why)| format!("node `{}`: {why}", state.node_name(*id)));
-            let unable = nodes.iter().filter_map(|node| self.check(state, node).err());
-            format!("no node can do it: {}", summary(asked.chain(unable)))
+            let unable =
+                nodes.iter().filter_map(|node| Some(self.check(state, node).err()?.to_string()));
+            RehearsalError::NoNode { reasons: summary(asked.chain(unable)) }
         })
     }
 
-    fn check(&self, state: &State, node: &Node) -> Result<(), String> {
-        let name = node.display_name();
+    fn check(&self, state: &State, node: &Node) -> Result<(), UnfitNode> {
         let description = node.description.as_ref().filter(|_| node.takes_tasks());
-        let description = description.ok_or_else(|| format!("node `{name}` takes no tasks"))?;
+        let description =
+            description.ok_or_else(|| UnfitNode::TakesNoTasks { node: node.display_name() })?;
         for (_, task) in self.volumes.iter().flat_map(|volume| state.volume_claimants(volume)) {
             let allowed = check_properties(task, node);
-            allowed.map_err(|why| {
-                format!("`{}` may not run on node `{name}`, as {why}", task.name())
+            allowed.map_err(|why| UnfitNode::Forbidden {
+                task: task.name(),
+                node: node.display_name(),
+                why,
             })?;
         }
         self.parts.iter().try_for_each(|part| check_programs(node, &part.repository.location))?;
         match description.disk_shortage {
-            Some(shortage) => Err(format!("node `{name}` is {shortage}")),
+            Some(shortage) => Err(UnfitNode::ShortOfDisk { node: node.display_name(), shortage }),
             None if description.is_short_of_memory => {
-                Err(format!("node `{name}` is short of memory"))
+                Err(UnfitNode::ShortOfMemory { node: node.display_name() })
             }
             None => Ok(()),
         }
@@ -142,16 +167,15 @@ fn mounted<'a>(state: &'a State, volume: &'a Volume, task: &Task) -> Vec<&'a Vol
     volumes
 }
 
-fn part(state: &State, volume: &Volume) -> Result<RehearsalPart, String> {
+fn part(state: &State, volume: &Volume) -> Result<RehearsalPart, RehearsalError> {
     let name = &volume.name;
-    let policy = volume.policy.backup.as_ref().ok_or_else(|| {
-        format!(
-            "its task also writes volume `{name}`, which is not backed up: back that up too, or run \
-             `shoal volume update --apart {name}`"
-        )
-    })?;
+    let policy = volume
+        .policy
+        .backup
+        .as_ref()
+        .ok_or_else(|| RehearsalError::MateNotBackedUp { name: name.clone() })?;
     let last = volume.status.backups.last_success.as_ref();
-    let last = last.ok_or_else(|| format!("volume `{name}` has no backup yet"))?;
+    let last = last.ok_or_else(|| RehearsalError::NoBackup { name: name.clone() })?;
     let known = volume.backup_history().known.into_iter().rev().take(SNAPSHOTS_MAX);
     Ok(RehearsalPart {
         volume: name.clone(),

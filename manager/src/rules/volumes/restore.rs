@@ -60,6 +60,15 @@ struct Fellow<'a> {
     candidates: Candidates<'a>,
 }
 
+/// A volume of a group has no backup that belongs with the backup `id` of another.
+#[derive(Debug, thiserror::Error)]
+#[error("`{name}` has no backup of the same instant as {id} of {}", time(*.at))]
+struct IncompleteInstant {
+    name: String,
+    id: String,
+    at: shoal_model::Timestamp,
+}
+
 impl<'a> Fellow<'a> {
     /// Its part in a restore of the same instant as `entry`.
     fn beside(&self, entry: &Judged<'_>, criteria: &Criteria<'_>) -> Option<Part<'a>> {
@@ -130,7 +139,10 @@ impl<'a> Planner<'a> {
         } else {
             let fellows = self.fellows(member, &others)?;
             let whole = self.whole(member, &ranked, &fellows);
-            return whole.or_else(|why| self.partial(member, best, &fellows, &why));
+            return whole.or_else(|lack| {
+                let why = lack.map(|lack| lack.to_string()).unwrap_or_default();
+                self.partial(member, best, &fellows, &why)
+            });
         };
         self.forced(member, best, others, &why)
     }
@@ -299,14 +311,18 @@ impl<'a> Planner<'a> {
         member: Member<'a>,
         ranked: &[Judged<'a>],
         fellows: &[Fellow<'a>],
-    ) -> Result<Plan<'a>, String> {
+    ) -> Result<Plan<'a>, Option<IncompleteInstant>> {
         let criteria = self.criteria();
         let mut lack = None;
         for entry in ranked {
-            let beside = fellows
-                .iter()
-                .map(|fellow| fellow.beside(entry, &criteria).ok_or(fellow.member.name));
-            match beside.collect::<Result<Vec<_>, &str>>() {
+            let beside = fellows.iter().map(|fellow| {
+                fellow.beside(entry, &criteria).ok_or_else(|| IncompleteInstant {
+                    name: fellow.member.name.to_owned(),
+                    id: short(&entry.backup.snapshot),
+                    at: entry.at,
+                })
+            });
+            match beside.collect::<Result<Vec<_>, _>>() {
                 Ok(parts) => {
                     let mut plan = self.single(member, entry, Vec::new());
                     let names = quoted(fellows.iter().map(|fellow| fellow.member.name));
@@ -319,16 +335,10 @@ impl<'a> Planner<'a> {
                     plan.parts.extend(parts);
                     return Ok(plan);
                 }
-                Err(name) => drop(lack.get_or_insert_with(|| {
-                    let id = short(&entry.backup.snapshot);
-                    format!(
-                        "`{name}` has no backup of the same instant as {id} of {}",
-                        time(entry.at)
-                    )
-                })),
+                Err(err) => drop(lack.get_or_insert(err)),
             }
         }
-        Err(lack.unwrap_or_default())
+        Err(lack)
     }
 
     /// Restores `entry` with those fellows that have its instant. A database must get its log back, even if a third
@@ -435,19 +445,32 @@ impl<'a> Planner<'a> {
     }
 }
 
+/// A request would replace the data of one volume, but not that of the `names` which a task writes together with it.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SplitsGroup {
+    #[error("{}", needs_force(.names, "this request restores it alone"))]
+    Restore { names: String },
+    #[error(
+        "a task writes it together with {names}, and this empties it alone. That may corrupt a database: add \
+         `--force` to go on, and reset each of them to begin afresh"
+    )]
+    Reset { names: String },
+}
+
 /// Refuses to give a volume data from a `source` that does not take the others of its group along.
-pub(crate) fn check_alone(state: &State, volume: &Volume, source: &Source) -> Result<(), String> {
+pub(crate) fn check_alone(
+    state: &State,
+    volume: &Volume,
+    source: &Source,
+) -> Result<(), SplitsGroup> {
     let others = group::others(state, volume);
     if others.is_empty() {
         return Ok(());
     }
     let names = quoted(others.iter().map(|other| other.name.as_str()));
     match source {
-        Source::Backup { .. } => Err(needs_force(&names, "this request restores it alone")),
-        Source::Empty => Err(format!(
-            "a task writes it together with {names}, and this empties it alone. That may corrupt a database: add \
-             `--force` to go on, and reset each of them to begin afresh"
-        )),
+        Source::Backup { .. } => Err(SplitsGroup::Restore { names }),
+        Source::Empty => Err(SplitsGroup::Reset { names }),
         Source::Holder | Source::Copy | Source::Local(_) => Ok(()),
     }
 }

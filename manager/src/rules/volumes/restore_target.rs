@@ -1,16 +1,23 @@
 //! The node that a restore goes to, and what it leaves behind on another. Pure.
 
-use super::placement::{check_storage, check_tasks, mates, rank, summary};
+use super::placement::{UnfitNode, check_storage, check_tasks, mates, rank, summary};
 use super::restore::{Part, Plan};
 use crate::store::{State, check_properties};
 use shoal_model::volume::programs::check_programs;
 use shoal_model::{Availability, Node, NodeId, Volume};
 use std::cmp::Reverse;
 
+/// No node can take the volumes of a plan.
+#[derive(Debug, thiserror::Error)]
+#[error("no node can take it: {reasons}")]
+pub(crate) struct NoNode {
+    reasons: String,
+}
+
 /// The node for all volumes of the plan. They stay on a holder that has their data.
 ///
 /// Whether tasks can run there is only a preference, because in a disaster labels may be missing and nodes paused.
-pub(crate) fn choose(state: &State, plan: &Plan<'_>) -> Result<NodeId, String> {
+pub(crate) fn choose(state: &State, plan: &Plan<'_>) -> Result<NodeId, NoNode> {
     let members = plan.parts.iter().map(|part| part.member);
     let held =
         members.clone().filter(|member| !member.is_lost(state)).find_map(|member| member.volume);
@@ -37,22 +44,19 @@ pub(crate) fn choose(state: &State, plan: &Plan<'_>) -> Result<NodeId, String> {
             (company, !is_drained, is_allowed, is_successor, runs_tasks && node.takes_tasks());
         (Reverse(fit), rank(state, &others, node))
     });
-    best.map(|node| node.id).ok_or_else(|| {
-        format!(
-            "no node can take it: {}",
-            summary(ready.iter().filter_map(|node| check(node).err()))
-        )
+    best.map(|node| node.id).ok_or_else(|| NoNode {
+        reasons: summary(ready.iter().filter_map(|node| check(node).err())),
     })
 }
 
-fn check_part(state: &State, part: &Part<'_>, node: &Node) -> Result<(), String> {
+fn check_part(state: &State, part: &Part<'_>, node: &Node) -> Result<(), UnfitNode> {
     check_programs(node, &part.repository.location)?;
     if let Some(volume) = part.member.volume {
         return check_storage(state, volume, node);
     }
     let name = part.member.name;
     match state.volume_by_name(node.id, name).or_else(|| state.name_rival(node.id, name)) {
-        Some(_) => Err(format!("node `{}` has another volume `{name}`", node.display_name())),
+        Some(_) => Err(UnfitNode::NameTaken { node: node.display_name(), name: name.to_owned() }),
         None => Ok(()),
     }
 }

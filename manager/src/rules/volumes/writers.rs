@@ -16,9 +16,24 @@ const NAMES_MAX: usize = 3;
 /// Placeholders that give each service a volume of its own.
 const PER_SERVICE: [&str; 4] = [".Service.ID", ".Service.Name", ".Task.ID", ".Task.Name"];
 
+/// A volume that may have only one writer would get another.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SecondWriter {
+    #[error(
+        "volume `{name}` may have only one writer, but several tasks of service `{service}` would write it: \
+         run one replica, or give each its own volume with `{{{{.Task.Slot}}}}` in the name"
+    )]
+    Task { name: String, service: String },
+    #[error(
+        "volume `{name}` may have only one writer, but the services {services} would write it: \
+         mount it read-only in all but one, or remove the other service first"
+    )]
+    Service { name: String, services: String },
+}
+
 /// Checks that a service with this `spec` adds no writer to a volume that has one writer, and that it does not declare
 /// that for a volume with two. What was so before is not refused, so that it can be mended.
-pub(crate) fn check(state: &State, spec: &ServiceSpec) -> Result<(), String> {
+pub(crate) fn check(state: &State, spec: &ServiceSpec) -> Result<(), SecondWriter> {
     let before = present_spec(state, spec);
     for name in spec.task.named_volumes() {
         let is_declared = |spec: &ServiceSpec| declares_one_writer(spec, name);
@@ -35,7 +50,7 @@ pub(crate) fn check(state: &State, spec: &ServiceSpec) -> Result<(), String> {
 }
 
 /// Checks that the volume could be given one writer now.
-pub(crate) fn check_volume(state: &State, volume: &Volume) -> Result<(), String> {
+pub(crate) fn check_volume(state: &State, volume: &Volume) -> Result<(), SecondWriter> {
     let mut writers = Vec::new();
     for spec in state.live_services().map(|service| &service.spec) {
         if let Some(name) = mount_name(spec, volume).filter(|name| writes(spec, name)) {
@@ -46,23 +61,15 @@ pub(crate) fn check_volume(state: &State, volume: &Volume) -> Result<(), String>
     check_alone(&volume.name, &writers)
 }
 
-fn check_alone(name: &str, writers: &[&ServiceSpec]) -> Result<(), String> {
-    let refusal = |who: String, way_out: &str| {
-        Err(format!(
-            "volume `{name}` may have only one writer, but {who} would write it: {way_out}"
-        ))
-    };
+fn check_alone(name: &str, writers: &[&ServiceSpec]) -> Result<(), SecondWriter> {
     match writers {
         [] => Ok(()),
         [only] if !shares_among_tasks(only, name) => Ok(()),
-        [only] => refusal(
-            format!("several tasks of service `{}`", only.name),
-            "run one replica, or give each its own volume with `{{.Task.Slot}}` in the name",
-        ),
-        several => refusal(
-            format!("the services {}", listed(several.iter().map(|spec| spec.name.as_str()))),
-            "mount it read-only in all but one, or remove the other service first",
-        ),
+        [only] => Err(SecondWriter::Task { name: name.to_owned(), service: only.name.clone() }),
+        several => {
+            let services = listed(several.iter().map(|spec| spec.name.as_str()));
+            Err(SecondWriter::Service { name: name.to_owned(), services })
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 
 use crate::store::bounds::{self, SERVICE_SPEC_BYTES_MAX};
 use crate::store::indexes::Indexes;
-use crate::store::networks::{clash, is_reserved};
+use crate::store::networks::{AddressError, clash, is_reserved};
 use crate::store::rules::{Rules, invalid, within};
 use crate::store::state::State;
 use crate::store::table::{Indexed, Name};
@@ -151,26 +151,24 @@ fn check_service_addresses(state: &State, service: &Service) -> Result<(), Rejec
     Ok(())
 }
 
-fn check_vip(state: &State, service: &Service, vip: &ServiceVip) -> Result<(), String> {
+fn check_vip(state: &State, service: &Service, vip: &ServiceVip) -> Result<(), AddressError> {
     let (network_id, address) = (vip.network_id, vip.ipv4);
     match state.vip_at(network_id, address) {
         Some(holder) if holder == service.id => return Ok(()),
         Some(holder) => {
-            return Err(format!("virtual address {address} belongs to service `{holder}`"));
+            return Err(AddressError::OfService { address, holder });
         }
         None => {}
     }
-    let network = state
-        .network(network_id)
-        .ok_or_else(|| format!("network `{network_id}` no longer exists"))?;
+    let network = state.network(network_id).ok_or(AddressError::NetworkGone { network_id })?;
     if is_reserved(network, address) || !network.subnets.ipv4.contains(&address) {
-        return Err(format!("{address} is not a usable host address"));
+        return Err(AddressError::Unusable { address });
     }
     if vip.ipv6 != network.subnets.ipv6_of(address) {
-        return Err(format!("{address} has a mismatched IPv6 address"));
+        return Err(AddressError::Ipv6Mismatch { address });
     }
     match state.block_of(network_id, address) {
-        Some((_, node)) => Err(format!("address {address} is leased to node `{node}`")),
+        Some((_, node)) => Err(AddressError::Leased { address, node }),
         None => Ok(()),
     }
 }

@@ -94,28 +94,33 @@ fn is_switch(before: &Volume, after: &Volume) -> bool {
         && former.any(|it| (it.node_id, it.epoch) == (before.node_id, before.epoch))
 }
 
-fn check_tasks(state: &State, volume: &Volume) -> Result<(), &'static str> {
+/// A rule of the store that a volume would break.
+#[derive(Debug, thiserror::Error)]
+enum BrokenRule {
+    #[error("a task may still be writing to it")]
+    Writer,
+    #[error("failover is armed only by its policy, and only when all of its tasks are fenced")]
+    NotFenced,
+    #[error("another volume has data under its name on that node")]
+    NameTaken,
+}
+
+fn check_tasks(state: &State, volume: &Volume) -> Result<(), BrokenRule> {
     let status = &volume.status;
     let is_past_stop = status.operation.as_ref().is_some_and(|it| it.step > Step::Stopping);
     if (is_past_stop || status.awaits_data) && state.volume_user(volume).is_some() {
-        return Err("a task may still be writing to it");
+        return Err(BrokenRule::Writer);
     }
     let is_fenced = volume.failover_within().is_some()
         && state.volume_tasks(volume.id).all(|task| task.on_partition == OnPartition::Stop);
     if status.is_failover_armed && !is_fenced {
-        return Err(
-            "failover is armed only by its policy, and only when all of its tasks are fenced",
-        );
+        return Err(BrokenRule::NotFenced);
     }
     Ok(())
 }
 
 /// A new volume, and the new target of an operation, take the name on their node.
-fn check_names(
-    state: &State,
-    volume: &Volume,
-    before: Option<&Volume>,
-) -> Result<(), &'static str> {
+fn check_names(state: &State, volume: &Volume, before: Option<&Volume>) -> Result<(), BrokenRule> {
     let target = |it: &Volume| it.status.operation.as_ref().map(|it| it.target);
     let new_target = target(volume).filter(|id| before.and_then(target) != Some(*id));
     let new_holder = before.is_none().then_some(volume.node_id);
@@ -124,7 +129,7 @@ fn check_names(
         owner.or_else(|| state.name_rival(node, &volume.name)).is_some_and(|it| it.id != volume.id)
     };
     if new_holder.into_iter().chain(new_target).any(is_taken) {
-        return Err("another volume has data under its name on that node");
+        return Err(BrokenRule::NameTaken);
     }
     Ok(())
 }

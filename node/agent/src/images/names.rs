@@ -75,7 +75,7 @@ pub(super) async fn decide(
 }
 
 pub(super) fn pin(name: &Reference, naming: &NameClaims) -> Result<Pin, RpcError> {
-    undisputed(name, naming).map_err(|words| RpcError::new(ErrorCode::Conflict, words))
+    undisputed(name, naming).map_err(|err| RpcError::new(ErrorCode::Conflict, err.to_string()))
 }
 
 pub(super) fn distribution(pin: Pin) -> Distribution {

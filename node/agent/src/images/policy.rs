@@ -86,8 +86,20 @@ pub(super) fn supersedes(naming: &NameClaims, own: &HeldImage) -> bool {
         && naming.essence != own.essence
 }
 
-/// The one image that is claimed, or an error message if the nodes disagree.
-pub(super) fn undisputed(name: &Reference, naming: &NameClaims) -> Result<Pin, String> {
+/// Nodes have different images under one name.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "nodes have different images named `{name}`: use one of {each}, or remove the others; \
+     a worker's newer image wins by itself only if that node has the label `{BUILDER_LABEL}`"
+)]
+pub(super) struct DisputedName {
+    name: String,
+    /// Each image with its node.
+    each: String,
+}
+
+/// The one image that is claimed.
+pub(super) fn undisputed(name: &Reference, naming: &NameClaims) -> Result<Pin, DisputedName> {
     if let [(_, pin)] = naming.claims.as_slice() {
         return Ok(pin.clone());
     }
@@ -95,10 +107,7 @@ pub(super) fn undisputed(name: &Reference, naming: &NameClaims) -> Result<Pin, S
     let each =
         naming.claims.iter().map(|(node, pin)| format!("`{name}@{}` on `{node}`", pin.digest));
     let each = each.collect::<Vec<_>>().join(", ");
-    Err(format!(
-        "nodes have different images named `{name}`: use one of {each}, or remove the others; \
-         a worker's newer image wins by itself only if that node has the label `{BUILDER_LABEL}`"
-    ))
+    Err(DisputedName { name, each })
 }
 
 /// An image that the leader has called idle.

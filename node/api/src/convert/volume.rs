@@ -72,6 +72,7 @@ pub(crate) fn write(volume: Volume, around: Option<&Surroundings>, now: Timestam
     };
     let status = &volume.status;
     let rehearsals = &status.rehearsals;
+    let obstacle = status.failover_verdict.clone().and_then(Result::err);
     wire::Volume {
         id: volume.id.to_string(),
         node_id: volume.node_id.to_string(),
@@ -94,7 +95,7 @@ pub(crate) fn write(volume: Volume, around: Option<&Surroundings>, now: Timestam
         policy: write_policy(&volume.policy),
         copies: status.copies.iter().map(copy).collect(),
         failover_armed: status.failover_verdict == Some(Ok(())),
-        failover_obstacle: status.failover_verdict.clone().and_then(Result::err),
+        failover_obstacle: obstacle.map(|err| err.message),
         unseen_failover_at: status.unseen_failover.as_ref().map(|failover| rfc3339(failover.at)),
         shortages: status
             .shortages

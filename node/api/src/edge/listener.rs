@@ -196,7 +196,7 @@ impl Listener {
                     Ok(()) => pass_on(stream, Permission::Write, clients).await?,
                     Err(reason) => {
                         tracing::warn!(%reason, "refused a connection to the API socket");
-                        refusals.send(stream, StatusCode::FORBIDDEN, &reason);
+                        refusals.send(stream, StatusCode::FORBIDDEN, &reason.to_string());
                     }
                 }
             }

@@ -8,20 +8,29 @@ const GROUPS_MAX: usize = 65_536;
 /// Initial size of the group buffer; few processes have more.
 const GROUPS_FIRST: usize = 64;
 
-/// Lets root, the user that runs this daemon, and members of the socket's group in. The error is the reason, for the
-/// client and the log.
-pub(crate) fn check(stream: &UnixStream, socket_gid: u32) -> Result<(), String> {
-    let peer = stream
-        .peer_cred()
-        .map_err(|err| format!("failed to read the peer's credentials: {err}"))?;
+/// Why a client may not use the socket.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PeerError {
+    #[error("failed to read the peer's credentials: {err}")]
+    Credentials { err: std::io::Error },
+    #[error("failed to read the peer's groups: {err}")]
+    Groups { err: std::io::Error },
+    #[error(
+        "permission denied: uid {uid} may not use the daemon's socket, whatever the mode of its file, \
+         because it gives root access: run the command as root, or {way_in}"
+    )]
+    Denied { uid: u32, way_in: String },
+}
+
+/// Lets root, the user that runs this daemon, and members of the socket's group in.
+pub(crate) fn check(stream: &UnixStream, socket_gid: u32) -> Result<(), PeerError> {
+    let peer = stream.peer_cred().map_err(|err| PeerError::Credentials { err })?;
     if peer.uid() == 0 || peer.uid() == nix::unistd::geteuid().as_raw() {
         return Ok(());
     }
     if socket_gid != 0 {
         let in_group = peer.gid() == socket_gid
-            || peer_groups(stream)
-                .map_err(|err| format!("failed to read the peer's groups: {err}"))?
-                .contains(&socket_gid);
+            || peer_groups(stream).map_err(|err| PeerError::Groups { err })?.contains(&socket_gid);
         if in_group {
             return Ok(());
         }
@@ -32,11 +41,7 @@ pub(crate) fn check(stream: &UnixStream, socket_gid: u32) -> Result<(), String> 
             "add the user to group {gid} and log in again (`--group-add {gid}` for a container)"
         ),
     };
-    Err(format!(
-        "permission denied: uid {} may not use the daemon's socket, whatever the mode of its file, \
-         because it gives root access: run the command as root, or {way_in}",
-        peer.uid()
-    ))
+    Err(PeerError::Denied { uid: peer.uid(), way_in })
 }
 
 /// The supplementary groups that the peer had when it connected.

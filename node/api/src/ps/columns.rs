@@ -30,13 +30,20 @@ pub(super) struct Column {
     pub(super) cell: Fill,
 }
 
+/// `ps` has no column with this keyword.
+#[derive(Debug, thiserror::Error)]
+#[error("unknown format specifier `{keyword}`")]
+pub(crate) struct UnknownColumn {
+    keyword: String,
+}
+
 impl Column {
-    pub(super) fn named(keyword: &str) -> Result<Self, String> {
+    pub(super) fn named(keyword: &str) -> Result<Self, UnknownColumn> {
         let found = COLUMNS.iter().find_map(|(names, cell)| {
             let mut names = names.split(' ').filter_map(|name| name.split_once('='));
             names.find(|(name, _)| *name == keyword).map(|(_, title)| Self { title, cell: *cell })
         });
-        found.ok_or_else(|| format!("unknown format specifier `{keyword}`"))
+        found.ok_or_else(|| UnknownColumn { keyword: keyword.to_owned() })
     }
 }
 

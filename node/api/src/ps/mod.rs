@@ -144,7 +144,7 @@ mod tests {
         };
         let options = match Options::parse(args) {
             Ok(options) => options,
-            Err(reason) => return reason,
+            Err(err) => return err.to_string(),
         };
         let rows = rows(&options, vec![process(7, 1, 0), process(10, 7, 33)], &host);
         let lines = [options.titles()].into_iter().chain(rows).map(|row| row.join("|"));

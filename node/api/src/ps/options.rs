@@ -1,6 +1,6 @@
 //! The command line of `ps` in its three styles: `-ef`, `aux` and `--sort`. Pure.
 
-use super::columns::Column;
+use super::columns::{Column, UnknownColumn};
 
 /// Longest command line. It bounds the number of columns.
 const ARGS_BYTES_MAX: usize = 1024;
@@ -34,10 +34,25 @@ pub(crate) struct Options {
     pub(super) order: Vec<(Column, bool)>,
 }
 
+/// Why the arguments of `ps` can't be honoured.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum OptionsError {
+    #[error("longer than {ARGS_BYTES_MAX} bytes")]
+    TooLong,
+    #[error("Couldn't find PID field in ps output: add `-o pid`")]
+    NoPid,
+    #[error("option `{name}` needs a value")]
+    NoValue { name: String },
+    #[error("unsupported option `{name}`: choose columns with `-o`")]
+    Unsupported { name: String },
+    #[error(transparent)]
+    Column(#[from] UnknownColumn),
+}
+
 impl Options {
-    pub(crate) fn parse(args: &str) -> Result<Self, String> {
+    pub(crate) fn parse(args: &str) -> Result<Self, OptionsError> {
         if args.len() > ARGS_BYTES_MAX {
-            return Err(format!("longer than {ARGS_BYTES_MAX} bytes"));
+            return Err(OptionsError::TooLong);
         }
         let mut options = Self::default();
         let switches = options.read(args)?;
@@ -51,7 +66,7 @@ impl Options {
             options.add_columns(&standard_format(&has))?;
         }
         if !options.columns.iter().any(|(column, _)| column.title == "PID") {
-            return Err("Couldn't find PID field in ps output: add `-o pid`".to_owned());
+            return Err(OptionsError::NoPid);
         }
         Ok(options)
     }
@@ -61,7 +76,7 @@ impl Options {
     }
 
     /// Takes the options that have a value, and returns the others.
-    fn read(&mut self, args: &str) -> Result<Vec<String>, String> {
+    fn read(&mut self, args: &str) -> Result<Vec<String>, OptionsError> {
         let is_switch = |name: &str| SWITCHES.split(' ').any(|known| known == name);
         let (mut words, mut switches) = (args.split_whitespace(), Vec::new());
         while let Some(word) = words.next() {
@@ -95,8 +110,8 @@ impl Options {
         Ok(switches)
     }
 
-    fn set(&mut self, name: &str, value: Option<&str>) -> Result<(), String> {
-        let value = value.ok_or_else(|| format!("option `{name}` needs a value"));
+    fn set(&mut self, name: &str, value: Option<&str>) -> Result<(), OptionsError> {
+        let value = value.ok_or_else(|| OptionsError::NoValue { name: name.to_owned() });
         let selects_by: &[&str] = match name {
             "-o" | "o" | "--format" => return self.add_columns(value?),
             "k" | "--sort" => {
@@ -110,7 +125,7 @@ impl Options {
             "--ppid" => &["ppid"],
             "-C" => &["comm"],
             "-u" | "-U" | "U" | "--user" => &["uid", "user"],
-            _ => return Err(format!("unsupported option `{name}`: choose columns with `-o`")),
+            _ => return Err(OptionsError::Unsupported { name: name.to_owned() }),
         };
         for wanted in value?.split(',') {
             for keyword in selects_by {
@@ -121,7 +136,7 @@ impl Options {
     }
 
     /// Reads `KEYWORD[:WIDTH][=TITLE],…`. The client chooses the widths.
-    fn add_columns(&mut self, format: &str) -> Result<(), String> {
+    fn add_columns(&mut self, format: &str) -> Result<(), OptionsError> {
         for item in format.split(',').filter(|item| !item.is_empty()) {
             let column = Column::named(item.split([':', '=']).next().unwrap_or(item))?;
             let title = item.split_once('=').map_or(column.title, |(_, title)| title);

@@ -1,7 +1,7 @@
 //! The defaults of containers.
 
 use super::setting::{
-    Outcome, Setting, either, list, many, map, one, pair, parse, push, set, switch,
+    Outcome, Setting, ValueError, either, list, many, map, one, pair, parse, push, set, switch,
 };
 use crate::options::DaemonOptions;
 use serde_json::Value;
@@ -48,7 +48,7 @@ pub(super) const TABLE: &[Setting] = &[
         .does("cdi=false, or buildkit=false; other features make no difference", feature),
 ];
 
-fn ulimits(value: &Value) -> Result<Vec<String>, &'static str> {
+fn ulimits(value: &Value) -> Result<Vec<String>, ValueError> {
     let spell = |(name, limits): (&String, &Value)| {
         let limits = limits.as_object()?;
         let limit =
@@ -56,27 +56,27 @@ fn ulimits(value: &Value) -> Result<Vec<String>, &'static str> {
         Some(format!("{name}={}:{}", limit("Soft")?, limit("Hard")?))
     };
     let all = value.as_object().and_then(|all| all.iter().map(spell).collect());
-    all.ok_or("expected an object with the numbers `Soft` and `Hard` for each name")
+    all.ok_or(ValueError::Expected("an object with the numbers `Soft` and `Hard` for each name"))
 }
 
 fn ulimit(options: &mut DaemonOptions, text: &str) -> Outcome {
     let (name, limits) = pair(text)?;
     let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));
     let ulimit = Ulimit { name: name.into(), soft: parse(soft)?, hard: parse(hard)? };
-    Rlimit::try_from(&ulimit).map_err(|err| err.to_string())?;
+    Rlimit::try_from(&ulimit).map_err(ValueError::invalid)?;
     options.engine.containers.ulimits.retain(|old| old.name != name);
     options.engine.containers.ulimits.push(ulimit);
     Ok(())
 }
 
 fn shm_size(options: &mut DaemonOptions, text: &str) -> Outcome {
-    let bytes = shoal_units::parse_size(text).ok_or("expected a size such as 64m")?;
+    let bytes = shoal_units::parse_size(text).ok_or(ValueError::Expected("a size such as 64m"))?;
     options.engine.containers.shm_size_bytes = bytes.cast_signed();
     Ok(())
 }
 
 /// Reads the CDI directories. An empty list becomes one empty name, so that it is not mistaken for the default.
-fn cdi_dirs(value: &Value) -> Result<Vec<String>, &'static str> {
+fn cdi_dirs(value: &Value) -> Result<Vec<String>, ValueError> {
     list(value).map(|dirs| if dirs.is_empty() { vec![String::new()] } else { dirs })
 }
 

@@ -1,7 +1,7 @@
 //! The settings of the process, the API, registries, logs and the cluster.
 
 use super::setting::{
-    Outcome, Setting, either, many, map, one, pair, parse, push, set, some, switch,
+    Outcome, Setting, ValueError, either, many, map, one, pair, parse, push, set, some, switch,
 };
 use crate::options::{DaemonOptions, Host};
 use shoal_model::resources::{GENERIC_RESOURCES_MAX, GenericResource, is_generic_kind};
@@ -61,7 +61,7 @@ pub(super) const TABLE: &[Setting] = &[
     one("log")
         .reloads()
         .does("Log levels by module, as in `info,shoal_agent=debug` [env: SHOAL_LOG]", |o, v| {
-            crate::logging::filter(v).and_then(|_| set(&mut o.log, v))
+            crate::logging::filter(v).map_err(ValueError::invalid).and_then(|_| set(&mut o.log, v))
         }),
     one("log-format").does("Format of the daemon's log: text or json", |o, v| {
         either(&mut o.log_json, ["text", "json"], v)
@@ -80,7 +80,7 @@ pub(super) const TABLE: &[Setting] = &[
     many("insecure-registry", "insecure-registries")
         .reloads()
         .does("Registry that needs no TLS: HOST[:PORT] or a subnet", |o, v| {
-            Ok(o.registries.add_insecure(v)?)
+            o.registries.add_insecure(v).map_err(ValueError::invalid)
         }),
     one("http-proxy")
         .reloads()
@@ -144,7 +144,8 @@ fn run_root(options: &mut DaemonOptions, text: &str) -> Outcome {
 
 fn upload_rate(options: &mut DaemonOptions, text: &str) -> Outcome {
     let rate = shoal_units::parse_size(text).filter(|rate| *rate == 0 || *rate >= 1 << 20);
-    options.spread.bytes_per_second = rate.ok_or("expected 0, or a size of at least 1MiB")?;
+    options.spread.bytes_per_second =
+        rate.ok_or(ValueError::Expected("0, or a size of at least 1MiB"))?;
     Ok(())
 }
 
@@ -153,32 +154,35 @@ fn disk_marks(options: &mut DaemonOptions, text: &str) -> Outcome {
         text.split_once(',').and_then(|(low, high)| low.parse().ok().zip(high.parse().ok()));
     let marks = marks.filter(|(low, high)| low <= high && *high <= 100);
     (options.spread.disk_low_percent, options.spread.disk_high_percent) =
-        marks.ok_or("expected two rising percentages, as in 75,85")?;
+        marks.ok_or(ValueError::Expected("two rising percentages, as in 75,85"))?;
     Ok(())
 }
 
 fn min_free_disk(options: &mut DaemonOptions, text: &str) -> Outcome {
     let percent = text.trim_end_matches('%').parse().ok().filter(|percent| *percent <= 40);
-    options.min_free_disk_percent = percent.ok_or("expected a percentage from 0 to 40")?;
+    options.min_free_disk_percent =
+        percent.ok_or(ValueError::Expected("a percentage from 0 to 40"))?;
     Ok(())
 }
 
 fn usage_period(options: &mut DaemonOptions, text: &str) -> Outcome {
     let period = text.parse().ok().map(Duration::from_secs);
     let period = period.filter(|it| !it.is_zero() && *it <= shoal_history::usage::PERIOD_MAX);
-    options.usage_period = period.ok_or("expected a number of seconds from 1 to 60")?;
+    options.usage_period =
+        period.ok_or(ValueError::Expected("a number of seconds from 1 to 60"))?;
     Ok(())
 }
 
 fn min_free_memory(options: &mut DaemonOptions, text: &str) -> Outcome {
     let percent = text.trim_end_matches('%').parse().ok().filter(|percent| *percent < 100);
-    options.min_free_memory_percent = percent.ok_or("expected a percentage from 0 to 99")?;
+    options.min_free_memory_percent =
+        percent.ok_or(ValueError::Expected("a percentage from 0 to 99"))?;
     Ok(())
 }
 
 fn metrics_addr(options: &mut DaemonOptions, text: &str) -> Outcome {
     let any = if text.starts_with(':') { "0.0.0.0" } else { "" };
-    let mut found = format!("{any}{text}").to_socket_addrs().map_err(|err| err.to_string())?;
+    let mut found = format!("{any}{text}").to_socket_addrs().map_err(ValueError::invalid)?;
     options.metrics_addr = found.next();
     Ok(())
 }
@@ -187,18 +191,17 @@ fn label(options: &mut DaemonOptions, text: &str) -> Outcome {
     let key = text.split('=').next();
     match options.labels.iter().find(|old| old.split('=').next() == key) {
         Some(old) if old == text => Ok(()),
-        Some(old) => Err(format!("conflict labels for {text} and {old}")),
+        Some(old) => Err(ValueError::LabelConflict { text: text.to_owned(), old: old.clone() }),
         None => push(&mut options.labels, text),
     }
 }
 
 fn generic_resource(options: &mut DaemonOptions, text: &str) -> Outcome {
-    let expected = "could not parse GenericResource: expected KIND=COUNT or KIND=NAME";
     let is_name = |name: &str| (1..=256).contains(&name.len()) && !name.contains([',', '\0']);
     let (kind, value) = text
         .split_once('=')
         .filter(|(kind, value)| is_generic_kind(kind) && is_name(value) && !value.starts_with('-'))
-        .ok_or(expected)?;
+        .ok_or(ValueError::GenericResource)?;
     let all = &mut options.generic_resources;
     match (all.get_mut(kind), value.parse().ok()) {
         (None, Some(count)) => drop(all.insert(kind.into(), GenericResource::Discrete(count))),
@@ -206,14 +209,14 @@ fn generic_resource(options: &mut DaemonOptions, text: &str) -> Outcome {
             drop(all.insert(kind.into(), GenericResource::Named([value.into()].into())))
         }
         (Some(GenericResource::Named(names)), None) => drop(names.insert(value.into())),
-        (Some(_), _) => return Err(format!("`{kind}` can have one count, or names")),
+        (Some(_), _) => return Err(ValueError::MixedResource { kind: kind.to_owned() }),
     }
     let entries = all.values().map(|resource| match resource {
         GenericResource::Discrete(_) => 1,
         GenericResource::Named(names) => names.len(),
     });
     if entries.sum::<usize>() > GENERIC_RESOURCES_MAX {
-        return Err(format!("at most {GENERIC_RESOURCES_MAX} are allowed"));
+        return Err(ValueError::TooManyResources { max: GENERIC_RESOURCES_MAX });
     }
     Ok(())
 }
@@ -223,15 +226,15 @@ fn log_level(options: &mut DaemonOptions, text: &str) -> Outcome {
         "panic" | "fatal" | "error" => "error".to_owned(),
         "warn" | "warning" => "warn".to_owned(),
         level @ ("info" | "debug" | "trace") => format!("info,shoal={level}"),
-        _ => return Err("invalid logging level: expected error, warn, info, debug or trace".into()),
+        _ => return Err(ValueError::LogLevel),
     };
     Ok(())
 }
 
 fn advertise(options: &mut DaemonOptions, text: &str) -> Outcome {
-    let address = crate::lifecycle::parse_address(text, 0).map_err(|err| err.to_string())?;
+    let address = crate::lifecycle::parse_address(text, 0).map_err(ValueError::invalid)?;
     if address.port() != 0 {
-        return Err("the port is set with --listen".into());
+        return Err(ValueError::AdvertisedPort);
     }
     options.advertise_addr = Some(address.ip());
     Ok(())
@@ -242,7 +245,7 @@ fn wireguard(options: &mut DaemonOptions, text: &str) -> Outcome {
         "auto" => WireGuardChoice::Auto,
         "kernel" => WireGuardChoice::Kernel,
         "userspace" => WireGuardChoice::Userspace,
-        _ => return Err("expected auto, kernel or userspace".into()),
+        _ => return Err(ValueError::Expected("auto, kernel or userspace")),
     };
     Ok(())
 }

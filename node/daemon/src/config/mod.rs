@@ -14,7 +14,7 @@ mod tests;
 pub use setting::{Setting, Shape};
 
 use crate::options::{DaemonOptions, Program};
-use setting::{Effect, Outcome};
+use setting::{Effect, ValueError};
 use shoal_http::mask_credentials;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -48,6 +48,30 @@ pub(crate) enum ConfigError {
     Combination { key: &'static str, reason: String },
 }
 
+/// Why the entries of `daemon.json` can't be taken.
+#[derive(Debug, thiserror::Error)]
+enum EntryError {
+    #[error("line {line}: {}", unknown(.key))]
+    Unknown { line: usize, key: String },
+    #[error("line {line}: `{key}`: {why}")]
+    Shape { line: usize, key: &'static str, why: ValueError },
+    #[error("line {line}: `{key}`: {why}")]
+    Value { line: usize, key: &'static str, why: RefusedValue },
+    #[error(
+        "line {lines}: the following directives are specified both as a flag and in the configuration file: {conflicts}"
+    )]
+    AlsoFlags { lines: String, conflicts: String },
+}
+
+/// A value that its setting has refused.
+#[derive(Debug, thiserror::Error)]
+#[error("\"{shown}\": {why}")]
+struct RefusedValue {
+    /// The value without its credentials.
+    shown: String,
+    why: ValueError,
+}
+
 /// The configuration merged from the flags and the file.
 pub(crate) struct Config {
     pub(crate) options: DaemonOptions,
@@ -72,12 +96,15 @@ impl Config {
         for setting in settings() {
             if let Some(values) = invocation.flags.get(setting.flag) {
                 let taken = config.take(setting, values.clone());
-                taken.map_err(|reason| ConfigError::Flag { flag: setting.flag, reason })?;
+                taken.map_err(|err| ConfigError::Flag {
+                    flag: setting.flag,
+                    reason: err.to_string(),
+                })?;
             }
         }
         let in_file = |reason| ConfigError::File { daemon, path: path.clone(), reason };
         let entries = file::entries(&text).map_err(|err| in_file(err.to_string()))?;
-        config.take_file(&entries).map_err(in_file)?;
+        config.take_file(&entries).map_err(|err| in_file(err.to_string()))?;
         config.options.complete().map_err(|(key, reason)| {
             match entries.iter().find(|entry| entry.key == key) {
                 Some(entry) => in_file(format!("line {}: `{key}`: {reason}", entry.line)),
@@ -87,44 +114,48 @@ impl Config {
         Ok(config)
     }
 
-    fn take_file(&mut self, entries: &[file::Entry]) -> Outcome {
+    fn take_file(&mut self, entries: &[file::Entry]) -> Result<(), EntryError> {
         let (mut conflicts, mut lines) = (Vec::new(), Vec::new());
         for file::Entry { key, value, line } in entries {
             let setting = settings().find(|setting| setting.key == key);
-            let setting = setting.ok_or_else(|| format!("line {line}: {}", unknown(key)))?;
-            let placed = |reason: &str| format!("line {line}: `{key}`: {reason}");
-            let values = (setting.spell)(value).map_err(placed)?;
+            let setting =
+                setting.ok_or_else(|| EntryError::Unknown { line: *line, key: key.clone() })?;
+            let values = (setting.spell)(value).map_err(|why| EntryError::Shape {
+                line: *line,
+                key: setting.key,
+                why,
+            })?;
             if let Some(flag) = self.given.get(setting.key) {
                 let (flag, file) = (shown(setting, flag), shown(setting, &values));
                 conflicts.push(format!("{key}: (from flag: {flag}, from file: {file})"));
                 lines.push(line.to_string());
                 continue;
             }
-            self.take(setting, values).map_err(|reason| placed(&reason))?;
+            self.take(setting, values).map_err(|why| EntryError::Value {
+                line: *line,
+                key: setting.key,
+                why,
+            })?;
         }
         if conflicts.is_empty() {
             return Ok(());
         }
         lines.dedup();
-        Err(format!(
-            "line {}: the following directives are specified both as a flag and in the configuration file: {}",
-            lines.join(", "),
-            conflicts.join(", ")
-        ))
+        Err(EntryError::AlsoFlags { lines: lines.join(", "), conflicts: conflicts.join(", ") })
     }
 
-    fn take(&mut self, setting: &Setting, values: Vec<String>) -> Outcome {
+    fn take(&mut self, setting: &Setting, values: Vec<String>) -> Result<(), RefusedValue> {
         // An empty single value asks for the default.
         for value in values.iter().filter(|value| !value.is_empty() || setting.shape == Shape::Many)
         {
             let outcome = match setting.effect {
                 Effect::Apply(apply) => apply(&mut self.options, value),
                 Effect::Refuse(harmless) if !harmless.contains(&value.as_str()) => {
-                    Err(format!("not supported: {}", setting.help))
+                    Err(ValueError::Unsupported { help: setting.help })
                 }
                 Effect::Refuse(_) | Effect::Warn(_) | Effect::None => Ok(()),
             };
-            outcome.map_err(|reason| format!("\"{}\": {reason}", mask_credentials(value)))?;
+            outcome.map_err(|why| RefusedValue { shown: mask_credentials(value), why })?;
         }
         self.given.insert(setting.key, values);
         Ok(())

@@ -1,7 +1,7 @@
 //! The settings of local networks. The engine checks them against each other.
 
 use super::setting::{
-    Outcome, Setting, many, map, one, pair, parse, push, set, some, switch, word,
+    Outcome, Setting, ValueError, many, map, one, pair, parse, push, set, some, switch, word,
 };
 use crate::options::DaemonOptions;
 use serde_json::Value;
@@ -80,13 +80,13 @@ pub(super) const TABLE: &[Setting] = &[
     ),
 ];
 
-fn pools(value: &Value) -> Result<Vec<String>, &'static str> {
+fn pools(value: &Value) -> Result<Vec<String>, ValueError> {
     let spell = |pool: &Value| {
         let fields = pool.as_object()?.iter().map(|(key, value)| format!("{key}={}", word(value)));
         Some(fields.collect::<Vec<_>>().join(","))
     };
     let all = value.as_array().and_then(|pools| pools.iter().map(spell).collect());
-    all.ok_or("expected a list of objects with `base` and `size`")
+    all.ok_or(ValueError::Expected("a list of objects with `base` and `size`"))
 }
 
 fn pool(options: &mut DaemonOptions, text: &str) -> Outcome {
@@ -95,13 +95,13 @@ fn pool(options: &mut DaemonOptions, text: &str) -> Outcome {
         match pair(field)? {
             ("base", value) => some(&mut base, value)?,
             ("size", value) => some(&mut size, value)?,
-            (key, _) => return Err(format!("unexpected key `{key}`: expected `base` and `size`")),
+            (key, _) => return Err(ValueError::PoolKey { key: key.to_owned() }),
         }
     }
-    let (base, size) = base.zip(size).ok_or("expected both `base` and `size`")?;
+    let (base, size) = base.zip(size).ok_or(ValueError::Expected("both `base` and `size`"))?;
     let pool = AddressPool { base, size };
     if size > pool.base.max_prefix_len() {
-        return Err("`size` exceeds the length of an address (32 or 128 bits)".into());
+        return Err(ValueError::PoolSize);
     }
     options.engine.network.address_pools.push(pool);
     Ok(())
@@ -109,7 +109,7 @@ fn pool(options: &mut DaemonOptions, text: &str) -> Outcome {
 
 fn network_option(options: &mut DaemonOptions, text: &str) -> Outcome {
     let (driver, option) = pair(text)?;
-    let (key, value) = pair(option).map_err(|_| "expected DRIVER=KEY=VALUE")?;
+    let (key, value) = pair(option).map_err(|_| ValueError::Expected("DRIVER=KEY=VALUE"))?;
     let all = &mut options.engine.network.default_network_opts;
     all.entry(driver.into()).or_default().insert(key.into(), value.into());
     Ok(())
@@ -121,7 +121,7 @@ fn host_gateway(options: &mut DaemonOptions, text: &str) -> Outcome {
 
 fn fwmark(options: &mut DaemonOptions, text: &str) -> Outcome {
     let number = |text: &str| match text.strip_prefix("0x") {
-        Some(hex) => u32::from_str_radix(hex, 16).map_err(|err| err.to_string()),
+        Some(hex) => u32::from_str_radix(hex, 16).map_err(ValueError::invalid),
         None => parse(text),
     };
     let (mark, mask) = text.split_once('/').unwrap_or((text, "0xffffffff"));

@@ -5,10 +5,10 @@ use serde_json::Value;
 use std::fmt::Display;
 use std::str::FromStr;
 
-/// The result of applying a value. The error is a reason for the user.
-pub(super) type Outcome = Result<(), String>;
+/// The result of applying a value.
+pub(super) type Outcome = Result<(), ValueError>;
 type Apply = fn(&mut DaemonOptions, &str) -> Outcome;
-type Spell = fn(&Value) -> Result<Vec<String>, &'static str>;
+type Spell = fn(&Value) -> Result<Vec<String>, ValueError>;
 
 /// A flag of the daemon and its key in `daemon.json`.
 #[derive(Clone, Copy)]
@@ -45,6 +45,42 @@ pub(super) enum Effect {
     Warn(&'static [&'static str]),
     /// The setting matters, but can't be honoured. Only these values, which ask for what happens anyway, are accepted.
     Refuse(&'static [&'static str]),
+}
+
+/// Why a setting can't have a value.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ValueError {
+    #[error("expected {0}")]
+    Expected(&'static str),
+    #[error("expected {no} or {yes}")]
+    NeitherWord { no: String, yes: String },
+    /// The parser of the value's type has refused it.
+    #[error("{reason}")]
+    Invalid { reason: String },
+    #[error("not supported: {help}")]
+    Unsupported { help: &'static str },
+    #[error("invalid logging level: expected error, warn, info, debug or trace")]
+    LogLevel,
+    #[error("conflict labels for {text} and {old}")]
+    LabelConflict { text: String, old: String },
+    #[error("could not parse GenericResource: expected KIND=COUNT or KIND=NAME")]
+    GenericResource,
+    #[error("`{kind}` can have one count, or names")]
+    MixedResource { kind: String },
+    #[error("at most {max} are allowed")]
+    TooManyResources { max: usize },
+    #[error("the port is set with --listen")]
+    AdvertisedPort,
+    #[error("unexpected key `{key}`: expected `base` and `size`")]
+    PoolKey { key: String },
+    #[error("`size` exceeds the length of an address (32 or 128 bits)")]
+    PoolSize,
+}
+
+impl ValueError {
+    pub(super) fn invalid(err: impl Display) -> Self {
+        Self::Invalid { reason: err.to_string() }
+    }
 }
 
 pub(super) const fn switch(flag: &'static str) -> Setting {
@@ -112,8 +148,8 @@ impl Setting {
     }
 }
 
-pub(super) fn parse<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> {
-    text.parse().map_err(|err: T::Err| err.to_string())
+pub(super) fn parse<T: FromStr<Err: Display>>(text: &str) -> Result<T, ValueError> {
+    text.parse().map_err(ValueError::invalid)
 }
 
 pub(super) fn set<T: FromStr<Err: Display>>(place: &mut T, text: &str) -> Outcome {
@@ -131,12 +167,16 @@ pub(super) fn push<T: FromStr<Err: Display>>(place: &mut Vec<T>, text: &str) -> 
 /// One of two words, which stand for `false` and `true`.
 pub(super) fn either(place: &mut bool, [no, yes]: [&str; 2], text: &str) -> Outcome {
     *place = text == yes;
-    if *place || text == no { Ok(()) } else { Err(format!("expected {no} or {yes}")) }
+    if *place || text == no {
+        Ok(())
+    } else {
+        Err(ValueError::NeitherWord { no: no.to_owned(), yes: yes.to_owned() })
+    }
 }
 
-pub(super) fn pair(text: &str) -> Result<(&str, &str), String> {
+pub(super) fn pair(text: &str) -> Result<(&str, &str), ValueError> {
     let split = text.split_once('=').filter(|(key, _)| !key.is_empty());
-    split.ok_or_else(|| "expected KEY=VALUE".to_owned())
+    split.ok_or(ValueError::Expected("KEY=VALUE"))
 }
 
 /// A JSON value as it would be typed.
@@ -144,24 +184,24 @@ pub(super) fn word(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
-fn boolean(value: &Value) -> Result<Vec<String>, &'static str> {
-    value.is_boolean().then(|| vec![word(value)]).ok_or("expected true or false")
+fn boolean(value: &Value) -> Result<Vec<String>, ValueError> {
+    value.is_boolean().then(|| vec![word(value)]).ok_or(ValueError::Expected("true or false"))
 }
 
-fn scalar(value: &Value) -> Result<Vec<String>, &'static str> {
+fn scalar(value: &Value) -> Result<Vec<String>, ValueError> {
     let fits = value.is_string() || value.is_number();
-    fits.then(|| vec![word(value)]).ok_or("expected a string or a number")
+    fits.then(|| vec![word(value)]).ok_or(ValueError::Expected("a string or a number"))
 }
 
-pub(super) fn list(value: &Value) -> Result<Vec<String>, &'static str> {
+pub(super) fn list(value: &Value) -> Result<Vec<String>, ValueError> {
     let items = value.as_array().filter(|items| items.iter().all(Value::is_string));
-    Ok(items.ok_or("expected a list of strings")?.iter().map(word).collect())
+    Ok(items.ok_or(ValueError::Expected("a list of strings"))?.iter().map(word).collect())
 }
 
 /// Nested objects become `OUTER=INNER=VALUE`.
-fn entries(value: &Value) -> Result<Vec<String>, &'static str> {
+fn entries(value: &Value) -> Result<Vec<String>, ValueError> {
     let mut all = Vec::new();
-    for (key, value) in value.as_object().ok_or("expected an object")? {
+    for (key, value) in value.as_object().ok_or(ValueError::Expected("an object"))? {
         let inner = entries(value).unwrap_or_else(|_| vec![word(value)]);
         all.extend(inner.iter().map(|inner| format!("{key}={inner}")));
     }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use shoal_model::ContainerId;
-use shoal_model::network::{AttachmentRequest, endpoint_sysctls};
+use shoal_model::network::{AttachmentRequest, InvalidSysctl, endpoint_sysctls};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -67,7 +67,7 @@ impl NetworkRequest {
     }
 
     /// Each sysctl as a path below /proc/sys/net with its value; or the first that is not one of the interface.
-    pub(crate) fn sysctls(&self, interface: &str) -> Result<Vec<(String, String)>, &str> {
+    pub(crate) fn sysctls(&self, interface: &str) -> Result<Vec<(String, String)>, InvalidSysctl> {
         endpoint_sysctls(&self.driver_options, interface)
     }
 }

@@ -157,7 +157,7 @@ pub(crate) async fn run_probe(
             if is_faulty || site.shim.is_paused().await.unwrap_or(true) {
                 return None;
             }
-            (PROBE_FAILED, reason)
+            (PROBE_FAILED, reason.to_string())
         }
     };
     if exit_code != 0 && site.shim.was_frozen_since(began) {
@@ -166,18 +166,29 @@ pub(crate) async fn run_probe(
     Some(HealthProbe { start, end: crate::clock::now(), exit_code, output })
 }
 
+/// Why the command of a probe has no exit code.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ProbeError {
+    #[error(transparent)]
+    Setup(crate::error::EngineError),
+    #[error("{}", crate::error::chain(.0))]
+    Shim(shoal_runtime::ShimError),
+    #[error("{reason}{}{output}", if .output.is_empty() { "" } else { ": " })]
+    GivenUp { reason: String, output: String },
+}
+
 /// Returns the exit code and the output. The process is killed when `give_up` yields the reason for that.
 pub(crate) async fn probe_process(
     site: &ProbeSite,
     cmd: Vec<String>,
     give_up: BoxFuture<'_, String>,
-) -> Result<(i32, String), String> {
+) -> Result<(i32, String), ProbeError> {
     let exec = ExecConfig { cmd, ..ExecConfig::default() };
-    let mut process = crate::oci::exec_process(&site.config, &exec, &site.identity)
-        .map_err(|err| err.to_string())?;
+    let mut process =
+        crate::oci::exec_process(&site.config, &exec, &site.identity).map_err(ProbeError::Setup)?;
     crate::config::apparmor::follow_container(&mut process, site.shim.pid());
     let spec = ExecSpec { process, stdin: false, stdout: true, stderr: true };
-    let mut handle = site.shim.probe(spec).await.map_err(|err| crate::error::chain(&err))?;
+    let mut handle = site.shim.probe(spec).await.map_err(ProbeError::Shim)?;
     let stdio = handle.stdio.take();
     let mut output = Vec::new();
     let finishing = async {
@@ -195,12 +206,11 @@ pub(crate) async fn probe_process(
     };
     match finished {
         Ok(Ok(exit)) => Ok((exit.code, String::from_utf8_lossy(&output).into_owned())),
-        Ok(Err(err)) => Err(crate::error::chain(&err)),
+        Ok(Err(err)) => Err(ProbeError::Shim(err)),
         Err(reason) => {
-            handle.kill(libc::SIGKILL).await.map_err(|err| crate::error::chain(&err))?;
-            let (colon, output) =
-                (if output.is_empty() { "" } else { ": " }, String::from_utf8_lossy(&output));
-            Err(format!("{reason}{colon}{output}"))
+            handle.kill(libc::SIGKILL).await.map_err(ProbeError::Shim)?;
+            let output = String::from_utf8_lossy(&output).into_owned();
+            Err(ProbeError::GivenUp { reason, output })
         }
     }
 }

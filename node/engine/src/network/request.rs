@@ -210,7 +210,7 @@ fn local_objection(network: &Network, request: &NetworkRequest) -> Option<String
     {
         format!("`{name}` is not an interface name")
     } else {
-        let entry = request.sysctls("").err()?;
+        let entry = request.sysctls("").err()?.entry;
         format!(
             "unrecognised network interface sysctl '{entry}'; represent 'net.X.Y.ethN.Z=V' as 'net.X.Y.IFNAME.Z=V', 'X' must be 'ipv4', 'ipv6' or 'mpls'"
         )

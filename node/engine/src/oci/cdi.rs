@@ -100,6 +100,21 @@ struct HookEdit {
 #[serde(from = "Value")]
 struct Text(String);
 
+/// Why a file of CDI is skipped.
+#[derive(Debug, thiserror::Error)]
+enum FileError {
+    #[error(transparent)]
+    Read(#[from] std::io::Error),
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    Yaml(#[from] yaml::YamlError),
+    #[error(transparent)]
+    Fields(#[from] go::DecodeError),
+    #[error("`kind` must be VENDOR/CLASS")]
+    Kind,
+}
+
 impl From<Value> for Text {
     fn from(value: Value) -> Self {
         Self(text(&value))
@@ -144,18 +159,16 @@ impl Registry {
         registry
     }
 
-    fn read_file(&mut self, path: &Path) -> Result<(), String> {
-        let read = || std::fs::read_to_string(path).map_err(|err| err.to_string());
+    fn read_file(&mut self, path: &Path) -> Result<(), FileError> {
+        let read = || std::fs::read_to_string(path);
         let spec: Value = match path.extension().and_then(|ending| ending.to_str()) {
-            Some("json") => {
-                serde_json::from_slice(read()?.as_bytes()).map_err(|err| err.to_string())?
-            }
+            Some("json") => serde_json::from_slice(read()?.as_bytes())?,
             Some("yaml") => yaml::parse(&read()?)?,
             _ => return Ok(()),
         };
-        let spec: Specification = go::decode(spec).map_err(|err| err.to_string())?.value;
+        let spec: Specification = go::decode(spec)?.value;
         if !spec.kind.contains('/') {
-            return Err("`kind` must be VENDOR/CLASS".to_owned());
+            return Err(FileError::Kind);
         }
         for Device { name, container_edits } in spec.devices {
             self.devices

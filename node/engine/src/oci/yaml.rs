@@ -8,16 +8,27 @@ const DEPTH_MAX: usize = 64;
 /// Bytes that all aliases together may copy. A few lines could otherwise fill the memory.
 const ALIAS_BYTES_MAX: usize = 1 << 20;
 
-/// The error is a sentence for the user.
-pub(crate) fn parse(text: &str) -> Result<Value, String> {
+/// Why a text can't be read as YAML.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum YamlError {
+    #[error(transparent)]
+    Syntax(#[from] saphyr_parser::ScanError),
+    #[error("the document is nested too deeply, or has too many aliases")]
+    TooComplex,
+    #[error("an alias refers to itself")]
+    CircularAlias,
+}
+
+/// Reads the first document.
+pub(crate) fn parse(text: &str) -> Result<Value, YamlError> {
     // The unfinished lists and maps, each with its anchor. A map's keys and values alternate.
     let mut open: Vec<(usize, Vec<Value>)> = Vec::new();
     let (mut anchors, mut copied) = (BTreeMap::<usize, Value>::new(), 0);
     for event in Parser::new_from_str(text) {
         if open.len() > DEPTH_MAX || copied > ALIAS_BYTES_MAX {
-            return Err("the document is nested too deeply, or has too many aliases".to_owned());
+            return Err(YamlError::TooComplex);
         }
-        let (anchor, value) = match event.map_err(|err| err.to_string())?.0 {
+        let (anchor, value) = match event?.0 {
             Event::SequenceStart(anchor, _) | Event::MappingStart(anchor, _) => {
                 open.push((anchor, Vec::new()));
                 continue;
@@ -29,7 +40,7 @@ pub(crate) fn parse(text: &str) -> Result<Value, String> {
             Event::Scalar(text, ScalarStyle::Plain, anchor, None) => (anchor, plain(&text)),
             Event::Scalar(text, _, anchor, _) => (anchor, text.into()),
             Event::Alias(anchor) => {
-                let value = anchors.get(&anchor).ok_or("an alias refers to itself")?;
+                let value = anchors.get(&anchor).ok_or(YamlError::CircularAlias)?;
                 copied += value.to_string().len();
                 (0, value.clone())
             }
@@ -92,6 +103,11 @@ mod tests {
         let value = parse("a: &a {x: 1, y: '2'}\nb:\n  x: [010, ~]\n  <<: *a").unwrap();
         assert_eq!(value["b"], serde_json::json!({ "x": ["010", null], "y": "2" }));
         let lines: Vec<_> = (0..40).map(|n| format!("- &a{} [*a{n}, *a{n}]\n", n + 1)).collect();
-        assert!(parse(&format!("- &a0 x\n{}", lines.concat())).unwrap_err().contains("aliases"));
+        assert!(
+            parse(&format!("- &a0 x\n{}", lines.concat()))
+                .unwrap_err()
+                .to_string()
+                .contains("aliases")
+        );
     }
 }

@@ -287,32 +287,49 @@ fn from_mount(mount: &ContainerMount) -> Result<MountRequest> {
     Ok(MountRequest { point, volume })
 }
 
-fn check_mount(mount: &ContainerMount) -> Result<(), String> {
+/// Why a mount is not valid, in Docker's words.
+#[derive(Debug, thiserror::Error)]
+enum MountError {
+    #[error("invalid option: {flag}")]
+    TmpfsOption { flag: String },
+    #[error("field Target must not be empty")]
+    NoTarget,
+    #[error("subpath must be a relative path within the volume")]
+    Subpath,
+    #[error("field Source must not be empty")]
+    NoSource,
+    #[error("invalid mount path: '{path}' mount path must be absolute")]
+    RelativeSource { path: String },
+    #[error("invalid propagation mode: {word}")]
+    Propagation { word: String },
+    #[error("must not set Subpath when using anonymous volumes")]
+    AnonymousSubpath,
+}
+
+fn check_mount(mount: &ContainerMount) -> Result<(), MountError> {
     use MountSource::{Common, Image};
     let options = &mount.options;
     if let Some(flag) = options.tmpfs_flags.iter().find(|flag| !is_tmpfs_flag(flag)) {
-        return Err(format!("invalid option: {flag}"));
+        return Err(MountError::TmpfsOption { flag: flag.clone() });
     }
     Err(match &mount.kind {
-        _ if mount.target.is_empty() => "field Target must not be empty".to_owned(),
-        _ if !is_local(&options.subpath) => {
-            "subpath must be a relative path within the volume".to_owned()
-        }
+        _ if mount.target.is_empty() => MountError::NoTarget,
+        _ if !is_local(&options.subpath) => MountError::Subpath,
         Common(MountKind::Bind { source, .. }) | Image(source) if source.is_empty() => {
-            "field Source must not be empty".to_owned()
+            MountError::NoSource
         }
         Common(MountKind::Bind { source, .. }) if !source.starts_with('/') => {
-            format!("invalid mount path: '{source}' mount path must be absolute")
+            MountError::RelativeSource { path: source.clone() }
         }
         Common(MountKind::Bind { propagation: word, .. })
             if !word.is_empty() && !PROPAGATIONS.contains(&word.as_str()) =>
         {
-            format!("invalid propagation mode: {word}")
+            MountError::Propagation { word: word.clone() }
         }
         Common(MountKind::Volume { name, .. })
             if name.is_empty() && !options.subpath.is_empty() =>
         {
-            "must not set Subpath when using anonymous volumes".to_owned()
+            MountError::AnonymousSubpath
         }
         _ => return Ok(()),
     })

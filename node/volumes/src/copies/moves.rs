@@ -1,7 +1,7 @@
 //! A pass of a move that sends a snapshot, or its difference to the last one. It costs what has changed, whatever the
 //! volume's size.
 //!
-//! The target sends a `Result<Offer, String>`: its one whole snapshot if it has any, or why it takes none. The rest is
+//! The target sends a `Result<Offer, ReportedError>`: its one whole snapshot if it has any, or why it takes none. The rest is
 //! the exchange of a standby copy, as in [`super::wire`].
 //!
 //! Removing a snapshot drops its cached pages, which takes longer the larger the volume is. So each early pass removes its
@@ -16,7 +16,7 @@ use shoal_atomic_file::Durability;
 use shoal_engine::StagedVolume;
 use shoal_engine::btrfs::{self, Store};
 use shoal_model::OperationId;
-use shoal_model::error::printable;
+use shoal_model::error::{ReportedError, printable};
 use shoal_model::volume::{BtrfsSupport, Layout};
 use shoal_transport::RpcStream;
 use shoal_tree::mirror::Pass;
@@ -57,9 +57,9 @@ impl Outgoing {
     /// # Errors
     /// A lasting one means that this move can't go on with snapshots.
     pub(crate) async fn send(&self, mut stream: RpcStream, pass: Pass) -> Result<()> {
-        let answer: Result<Offer, String> = next(&mut stream).await?;
+        let answer: Result<Offer, ReportedError> = next(&mut stream).await?;
         let Offer(offered) =
-            answer.map_err(|why| VolumeError::Failed(printable(&why, REASON_CHARS_MAX)))?;
+            answer.map_err(|why| VolumeError::Failed(printable(&why.message, REASON_CHARS_MAX)))?;
         tokio::select! {
             biased;
             // At the last pass no task is left that could need the room.
@@ -155,11 +155,11 @@ pub(crate) async fn receive(
 ) -> Result<bool> {
     let has_begun = has_snapshots(&staged).await?;
     if let Some(why) = refusal.or_else(|| obstacle(context, &staged, has_begun)) {
-        stream.send(&Err::<Offer, _>(why)).await?;
+        stream.send(&Err::<Offer, _>(ReportedError::new(why))).await?;
         return Ok(false);
     }
     let whole = fs::read_to_string(staged.home.join(RECEIVED)).ok();
-    stream.send(&Ok::<_, String>(Offer(Vec::from_iter(whole.clone())))).await?;
+    stream.send(&Ok::<_, ReportedError>(Offer(Vec::from_iter(whole.clone())))).await?;
     let Plan { snapshot, parent, age: _ } = next(stream).await?;
     let name = wire::name(snapshot);
     if whole.as_ref() == Some(&name) || (parent.is_some() && parent != whole) {

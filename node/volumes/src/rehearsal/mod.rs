@@ -139,7 +139,7 @@ impl Rehearser {
             memory_bytes.unwrap_or(0),
             &self.engine.options().data_root,
         );
-        let files = order.files.as_ref().map_err(|why| Verdict::Failed(why.clone()))?;
+        let files = order.files.as_ref().map_err(|err| Verdict::Failed(err.to_string()))?;
         self.runtime.put_files(&task, files, None).await.map_err(|err| unfit(&err))?;
         let name = format!("{NAME_PREFIX}{}", order.id);
         let id = self

@@ -31,7 +31,7 @@ fn run(input: &[u8]) {
     });
     // Aliases can make it larger than a file may be.
     if printed.len() < 1 << 20 {
-        assert_eq!(again.as_ref(), Ok(&printed));
+        assert_eq!(again.map_err(|err| err.to_string()), Ok(printed));
     }
 }
 

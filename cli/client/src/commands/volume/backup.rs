@@ -80,7 +80,7 @@ async fn check(client: &Client, volume: &Volume, detach: bool) -> Result<()> {
         let last = now.checks.last.as_ref().map(|check| &check.id);
         if now.checks.running.is_none() || last == Some(&request.id) {
             let what = format!("volume `{}`", now.name);
-            return print(&verdict(&now.checks, &what).map_err(CliError::Refused)?).map(Step::Done);
+            return print(&verdict(&now.checks, &what)?).map(Step::Done);
         }
         Ok(Step::Pending(held_up(now, &format!("checking the repository on {}", now.node))))
     })
