@@ -42,10 +42,40 @@ pub fn chain(err: &dyn Error) -> String {
     text
 }
 
-/// Returns the beginning of an untrusted text, on one line and without control characters.
+/// Returns the beginning of an untrusted text, on one line and without anything that a terminal takes for a command.
 pub fn printable(text: &str, chars_max: usize) -> String {
-    let harmless = |letter: char| if letter.is_control() { ' ' } else { letter };
+    let harmless = |letter: char| if is_command(letter) { ' ' } else { letter };
     text.trim().chars().take(chars_max).map(harmless).collect()
+}
+
+/// Like [`printable`], for a text that is stored: its bound is in bytes, and a command leaves a visible mark.
+pub fn printable_bytes(text: &str, bytes_max: usize) -> String {
+    let harmless = |letter: char| match letter {
+        '\n' | '\r' | '\t' => ' ',
+        _ if is_command(letter) => char::REPLACEMENT_CHARACTER,
+        _ => letter,
+    };
+    let mut line: String = text.chars().take(bytes_max).map(harmless).collect();
+    line.truncate(line.floor_char_boundary(bytes_max));
+    line
+}
+
+/// Whether [`printable_bytes`] leaves `text` as it is.
+pub fn is_printable(text: &str, bytes_max: usize) -> bool {
+    text.len() <= bytes_max && !text.contains(is_command)
+}
+
+/// Like [`printable`], for a value that the user must see whole: nothing is cut, and a command is written as in Rust.
+pub fn escaped(text: &str) -> String {
+    let escape = |letter: char| {
+        if is_command(letter) { letter.escape_debug().to_string() } else { letter.into() }
+    };
+    text.chars().map(escape).collect()
+}
+
+/// Control characters, and the Unicode characters that break a line or change its direction.
+fn is_command(letter: char) -> bool {
+    letter.is_control() || matches!(letter, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 #[cfg(test)]
@@ -60,6 +90,14 @@ mod tests {
     fn causes_follow_in_order() {
         let err = Outer(std::io::Error::other("no room"));
         assert_eq!(chain(&err), "failed to start: no room");
+    }
+
+    #[test]
+    fn no_form_of_a_text_keeps_a_command() {
+        let hostile = "é\n\u{1b}\u{202e}z";
+        assert_eq!(printable(hostile, 5), "é   z");
+        assert_eq!(printable_bytes(hostile, 8), "é \u{fffd}");
+        assert_eq!(escaped(hostile), "é\\n\\u{1b}\\u{202e}z");
     }
 
     #[test]

@@ -6,6 +6,7 @@
 use serde::{Deserialize, Serialize};
 use shoal_atomic_file::Durability;
 use shoal_model::{ClusterId, NodeId, codec};
+use shoal_spawn::blocking;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -116,12 +117,6 @@ pub(crate) async fn remove(run_root: &Path) {
     {
         tracing::warn!(%err, "failed to remove `{FILE}`");
     }
-}
-
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> io::Result<T> {
-    shoal_spawn::spawn_blocking(work).await.map_err(io::Error::other)?
 }
 
 #[cfg(test)]

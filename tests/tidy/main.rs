@@ -33,7 +33,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("shoal-model", &["shoal-units"]),
     ("shoal-compose", &["shoal-wire", "shoal-model", "shoal-units"]),
     ("shoal-scheduler", &["shoal-model"]),
-    ("shoal-transport", &["shoal-model"]),
+    ("shoal-transport", &["shoal-http", "shoal-model"]),
     ("shoal-overlay-net", &["shoal-model"]),
     ("shoal-proxy", &["shoal-model"]),
     ("shoal-traefik", &["shoal-model"]),

@@ -17,16 +17,17 @@ use shoal_model::error::printable;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 /// Longest time for one service to answer. A node waits five seconds for a renewal.
 const DEADLINE: Duration = Duration::from_secs(3);
 /// Maximum bytes of an answer.
-const ANSWER_BYTES_MAX: u64 = 64 << 10;
+const ANSWER_BYTES_MAX: usize = 64 << 10;
 /// Maximum characters of a service's own words in an error.
 const COMPLAINT_CHARS_MAX: usize = 300;
 /// The options that go into a signing request.
 pub const OPTIONS: [&str; 2] = ["profile", "label"];
+
+type Answer = http::Response<Vec<u8>>;
 
 /// Why a service gave no usable certificate.
 #[derive(Debug, thiserror::Error)]
@@ -113,44 +114,34 @@ pub async fn sign(service: &ExternalCa, order: Order<'_>) -> Result<Vec<u8>, Ext
     for (name, value) in &service.options {
         body[name] = json!(value);
     }
-    let (url, body) = (Url::parse(&service.url)?, body.to_string());
-    let answer = tokio::time::timeout(DEADLINE, post(&url, &body, &order)).await;
+    let url = Url::parse(&service.url)?;
+    let answer = tokio::time::timeout(DEADLINE, post(&url, body.to_string(), &order)).await;
     let der = certificate_in(&answer.map_err(|_| ExternalError::TimedOut)??)?;
     check(&der, &order)?;
     Ok(der)
 }
 
-/// Speaks HTTP/1.0, so the answer has no chunks and ends with the connection.
-async fn post(url: &Url<'_>, body: &str, order: &Order<'_>) -> Result<Vec<u8>, ExternalError> {
+async fn post(url: &Url<'_>, body: String, order: &Order<'_>) -> Result<Answer, ExternalError> {
     let config = tls::web_client(order.root_der, order.caller).map_err(ExternalError::Tls)?;
     let name = ServerName::try_from(url.host.to_owned()).map_err(|_| ExternalError::Url)?;
     let socket = tokio::net::TcpStream::connect((url.host, url.port)).await?;
-    let mut stream =
-        tokio_rustls::TlsConnector::from(Arc::new(config)).connect(name, socket).await?;
-    let request = format!(
-        "POST {} HTTP/1.0\r\nHost: {}\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
-        url.path,
-        url.authority,
-        body.len()
-    );
-    stream.write_all(request.as_bytes()).await?;
-    stream.flush().await?;
-    let mut answer = Vec::new();
-    match stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer).await {
-        // Many servers close without TLS's notice. An answer that was cut is not JSON.
-        Err(err) if err.kind() != io::ErrorKind::UnexpectedEof => Err(err.into()),
-        _ => Ok(answer),
-    }
+    let stream = tokio_rustls::TlsConnector::from(Arc::new(config)).connect(name, socket).await?;
+    let request = http::Request::post(url.path)
+        .header(http::header::HOST, url.authority)
+        .header(http::header::CONTENT_TYPE, "application/json")
+        .body(body.into())
+        .map_err(|_| ExternalError::Url)?;
+    Ok(shoal_http::exchange(stream, request, ANSWER_BYTES_MAX).await?)
 }
 
-fn certificate_in(answer: &[u8]) -> Result<Vec<u8>, ExternalError> {
-    let text = String::from_utf8_lossy(answer);
-    let (head, body) = text.split_once("\r\n\r\n").unwrap_or((&text, ""));
-    let body: Value = serde_json::from_str(body).unwrap_or_default();
+fn certificate_in(answer: &Answer) -> Result<Vec<u8>, ExternalError> {
+    // An answer that was cut is not JSON.
+    let body: Value = serde_json::from_slice(answer.body()).unwrap_or_default();
     let certificate = body["result"]["certificate"].as_str().unwrap_or_default();
     CertificateDer::from_pem_slice(certificate.as_bytes()).map(|der| der.to_vec()).map_err(|_| {
-        let words = body["errors"][0]["message"].as_str().or(head.lines().next());
-        ExternalError::Refused(printable(words.unwrap_or("no answer"), COMPLAINT_CHARS_MAX))
+        let status_line = format!("{:?} {}", answer.version(), answer.status());
+        let words = body["errors"][0]["message"].as_str().unwrap_or(&status_line);
+        ExternalError::Refused(printable(words, COMPLAINT_CHARS_MAX))
     })
 }
 

@@ -2,6 +2,8 @@
 //!
 //! A URL is parsed once, so the server that gets a credential is the one that it was chosen for. An `Authorization`
 //! header never follows a redirect to another server.
+//!
+//! [`exchange`] sends one request on a connection that the caller has made.
 #![forbid(unsafe_code)]
 
 mod address;
@@ -10,6 +12,7 @@ mod client;
 mod connector;
 mod download;
 mod error;
+mod exchange;
 mod payload;
 mod proxies;
 
@@ -19,6 +22,7 @@ pub use client::{Client, Request, next_chunk, read_body, successful};
 pub use connector::Trust;
 pub use download::{Download, download, login};
 pub use error::RequestError;
+pub use exchange::exchange;
 pub use payload::{OnSent, Payload};
 pub use proxies::Proxies;
 pub use url::Url;

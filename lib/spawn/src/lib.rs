@@ -60,6 +60,19 @@ pub fn spawn_blocking_on<T: Send + 'static>(
     JoinHandle { task: start_blocking(runtime, Box::new(|| Box::new(work()))), output: PhantomData }
 }
 
+/// Runs `work`, which may fail, on a thread where it may block, and waits for it. The work goes on if the caller is
+/// cancelled.
+///
+/// # Errors
+/// That of `work`, or the [`JoinError`] if the runtime shuts down before the work has begun.
+pub async fn blocking<T, E>(work: impl FnOnce() -> Result<T, E> + Send + 'static) -> Result<T, E>
+where
+    T: Send + 'static,
+    E: From<JoinError> + Send + 'static,
+{
+    spawn_blocking(work).await?
+}
+
 /// Awaits `future`, but polls it on threads where it may block. It can then compute for long between two waits without
 /// holding up other tasks. It occupies no thread while it waits.
 ///

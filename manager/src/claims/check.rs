@@ -1,9 +1,9 @@
 //! The rules for each message that a node sends to a manager.
 
-use super::text::is_printable;
 use super::{description, holdings, status};
 use crate::store::State;
 use shoal_model::control::request::AttachContainer;
+use shoal_model::error::is_printable;
 use shoal_model::images::{DownloadState, HeldImage, ImageRequest};
 use shoal_model::network::AttachmentRequest;
 use shoal_model::rpc::{ErrorCode, RpcError};

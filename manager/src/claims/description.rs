@@ -1,9 +1,9 @@
 //! The bounds of a node's description.
 
-use super::text::{is_printable, printable};
 use crate::store::State;
 use ipnet::IpNet;
 use shoal_model::cluster::Trust;
+use shoal_model::error::{is_printable, printable_bytes};
 use shoal_model::network::WireGuardDescription;
 use shoal_model::node::{MACHINE_ADDRESSES_MAX, MACHINE_NETWORKS_MAX};
 use shoal_model::resources::{
@@ -60,10 +60,12 @@ pub(super) fn bounded(reported: NodeDescription, state: &State) -> NodeDescripti
     let is_usable = |addr: &SocketAddr| is_of_machine(state, addr.ip());
     let mut description = NodeDescription {
         hostname: notes.fix("host name", &hostname, |it| plain_hostname(it)),
-        os: notes.fix("operating system", &os, |it| printable(it, WORD_BYTES_MAX)),
-        architecture: notes.fix("architecture", &architecture, |it| printable(it, WORD_BYTES_MAX)),
+        os: notes.fix("operating system", &os, |it| printable_bytes(it, WORD_BYTES_MAX)),
+        architecture: notes
+            .fix("architecture", &architecture, |it| printable_bytes(it, WORD_BYTES_MAX)),
         resources: notes.fix("CPUs and memory", &resources, |it| amounts(*it)),
-        engine_version: notes.fix("version", &engine_version, |it| printable(it, WORD_BYTES_MAX)),
+        engine_version: notes
+            .fix("version", &engine_version, |it| printable_bytes(it, WORD_BYTES_MAX)),
         engine_labels: notes.fix("engine labels", &engine_labels, labels),
         // The level needs no bound, because it is only compared: a node with too low a level is refused, and the
         // cluster uses the lowest level of its nodes.
@@ -140,7 +142,7 @@ fn labels(all: &Labels) -> Labels {
         left.inspect(|left| room = *left).is_some()
     };
     let kept = all.iter().filter(fits);
-    kept.map(|(key, value)| (key.clone(), printable(value, value.len()))).collect()
+    kept.map(|(key, value)| (key.clone(), printable_bytes(value, value.len()))).collect()
 }
 
 fn generic(all: &GenericResources) -> GenericResources {

@@ -1,6 +1,6 @@
 //! The bounds of a node's list of images.
 
-use super::text::printable;
+use shoal_model::error::printable_bytes;
 use shoal_model::images::{HOLDINGS_MAX, HeldImage, NAMES_PER_IMAGE_MAX, Pin};
 use shoal_model::spec::Platform;
 
@@ -29,7 +29,7 @@ pub(super) fn bounded(list: Vec<HeldImage>) -> Vec<HeldImage> {
 fn holding(reported: HeldImage) -> HeldImage {
     let HeldImage { pin, aliases, names, home_made, borrowed, named_at, essence } = reported;
     let Pin { digest, media_type, bytes, platform: Platform { os, architecture } } = pin;
-    let word = |text: String| printable(&text, WORD_BYTES_MAX);
+    let word = |text: String| printable_bytes(&text, WORD_BYTES_MAX);
     let platform = Platform { os: word(os), architecture: word(architecture) };
     HeldImage {
         // Docker's clients read the size as a signed number.

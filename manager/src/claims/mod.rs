@@ -23,7 +23,6 @@ mod rivals;
 mod status;
 #[cfg(test)]
 mod tests;
-mod text;
 mod volume;
 
 pub use budget::Budgets;
@@ -31,5 +30,4 @@ pub(crate) use budget::Lane;
 pub(crate) use check::{Checked, Claim, Reporter};
 pub(crate) use proxy::{proxy_report, suspects};
 pub(crate) use rivals::yield_to_rivals;
-pub use text::printable;
 pub(crate) use volume::{CheckedReport, NodeReports, found_data, volume_reports};

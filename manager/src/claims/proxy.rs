@@ -1,8 +1,8 @@
 //! The rules for what a node says in its network feed: about its proxy, and about its peers.
 
-use super::text::printable;
 use crate::store::State;
 use shoal_model::NodeId;
+use shoal_model::error::printable_bytes;
 use shoal_model::ingress::ProxyReport;
 use std::collections::BTreeSet;
 
@@ -13,7 +13,11 @@ pub(crate) fn proxy_report(state: &State, report: ProxyReport) -> ProxyReport {
     let ProxyReport { problem, mut routes, mut tasks } = report;
     routes.retain(|key, _| state.route(key).is_some());
     tasks.retain(|id, _| state.task(*id).is_some());
-    ProxyReport { problem: problem.map(|text| printable(&text, PROBLEM_BYTES_MAX)), routes, tasks }
+    ProxyReport {
+        problem: problem.map(|text| printable_bytes(&text, PROBLEM_BYTES_MAX)),
+        routes,
+        tasks,
+    }
 }
 
 /// Keeps only the other nodes that exist. The result is a condition of the `reporter`, and nothing is decided by it.

@@ -1,7 +1,7 @@
 //! The bounds of a task's status.
 
-use super::text::printable;
 use crate::store::bounds::STATUS_TEXT_BYTES_MAX;
+use shoal_model::error::printable_bytes;
 use shoal_model::spec::PortConfig;
 use shoal_model::task::{
     ContainerStatus, EXITS_KEPT_MAX, ExitRecord, NESTED_VOLUMES_MAX, NestedVolume,
@@ -35,7 +35,7 @@ pub(super) fn bounded(reported: TaskStatus, task: &Task, now: Timestamp) -> Opti
         nested_volumes,
     } = reported;
     let time = |at: Timestamp| at.min(now.plus(CLOCK_LEAD_MAX)).max(Timestamp(0));
-    let text = |text: &str| printable(text, STATUS_TEXT_BYTES_MAX);
+    let text = |text: &str| printable_bytes(text, STATUS_TEXT_BYTES_MAX);
     let exit = |ExitRecord { container_id, at, exit_code, reason, cause }| ExitRecord {
         container_id,
         at: time(at),
@@ -67,7 +67,7 @@ pub(super) fn bounded(reported: TaskStatus, task: &Task, now: Timestamp) -> Opti
 
 /// `None` if the name is not that of an anonymous volume, or the path is in no named volume of the task.
 fn nested_volume(NestedVolume { target, name }: NestedVolume, task: &Task) -> Option<NestedVolume> {
-    let target = printable(&target, NESTED_PATH_BYTES_MAX);
+    let target = printable_bytes(&target, NESTED_PATH_BYTES_MAX);
     let is_anonymous =
         name.len() == ANONYMOUS_NAME_DIGITS && name.bytes().all(|digit| digit.is_ascii_hexdigit());
     let climbs = target.split('/').any(|part| part == "..");

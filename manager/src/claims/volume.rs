@@ -2,9 +2,8 @@
 //!
 //! Figures that differ little from the stored ones are taken as equal, so that they cause no write.
 
-use super::text::printable;
 use crate::store::State;
-use shoal_model::error::ReportedError;
+use shoal_model::error::{ReportedError, printable_bytes};
 use shoal_model::volume::checks::CheckVerdict;
 use shoal_model::volume::feed::{Held, Progress, VolumeReport};
 use shoal_model::volume::found::{FOUND_MAX, FoundData};
@@ -122,7 +121,7 @@ fn checked_report(
     });
     let own_former = status.former.iter().filter(|it| it.node_id == sender).filter_map(|stored| {
         let (epoch, name) = former.iter().find(|(epoch, _)| *epoch == stored.epoch)?;
-        Some((*epoch, name.as_ref().map(|name| printable(name, NAME_BYTES_MAX))))
+        Some((*epoch, name.as_ref().map(|name| printable_bytes(name, NAME_BYTES_MAX))))
     });
     let held = held.filter(|_| volume.node_id == sender).map(|it| holding(volume, it));
     let rehearsal =
@@ -142,7 +141,7 @@ fn checked_report(
 fn verdict(volume: &Volume, sender: NodeId, id: OperationId, reported: Verdict) -> Option<Verdict> {
     let running = volume.status.rehearsals.running.as_ref()?;
     ((running.id, running.node_id) == (id, Some(sender))).then(|| match reported {
-        Verdict::Passed(snapshot) => Verdict::Passed(printable(&snapshot, NAME_BYTES_MAX)),
+        Verdict::Passed(snapshot) => Verdict::Passed(printable_bytes(&snapshot, NAME_BYTES_MAX)),
         Verdict::Failed(reason) => Verdict::Failed(text(&reason)),
         Verdict::Unfit(reason) => Verdict::Unfit(text(&reason)),
     })
@@ -178,7 +177,7 @@ fn holding(volume: &Volume, reported: Held) -> Held {
 fn made(reported: MadeBackup) -> MadeBackup {
     let MadeBackup { snapshot, size_bytes, added_bytes, pause, warning, split } = reported;
     MadeBackup {
-        snapshot: printable(&snapshot, NAME_BYTES_MAX),
+        snapshot: printable_bytes(&snapshot, NAME_BYTES_MAX),
         size_bytes: size_bytes.min(BYTES_MAX),
         added_bytes: added_bytes.min(BYTES_MAX),
         pause: pause.min(Duration::from_nanos(BYTES_MAX)),
@@ -215,5 +214,5 @@ fn error(ReportedError { message }: ReportedError) -> ReportedError {
 }
 
 fn text(reported: &str) -> String {
-    printable(reported, TEXT_BYTES_MAX)
+    printable_bytes(reported, TEXT_BYTES_MAX)
 }

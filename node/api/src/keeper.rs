@@ -8,6 +8,7 @@ use crate::hijack::{self, Session};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use http::{Method, Request, StatusCode};
 use serde::{Deserialize, Serialize};
 use shoal_engine::{EngineHandle, KeptExec, KeptExecs, WaitCondition, fd_message};
 use std::io;
@@ -16,7 +17,7 @@ use std::os::unix::net::UnixStream as StdSocket;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::AsyncWriteExt as _;
 use tokio::net::UnixStream;
 
 /// Ends a chunked body.
@@ -24,7 +25,8 @@ pub(crate) const LAST_CHUNK: &[u8] = b"0\r\n\r\n";
 /// How long a finished exec or wait is held back while no daemon runs.
 const DAEMON_WAIT_MAX: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-const PING: &str = "GET /_ping";
+/// The answers to a ping and to a wait are single lines.
+const ANSWER_BYTES_MAX: usize = 64 << 10;
 const EXIT_UNKNOWN: i32 = 255;
 
 #[derive(Serialize, Deserialize)]
@@ -113,7 +115,7 @@ async fn converse(socket: StdSocket, mut session: Box<Session>, daemon: PathBuf)
     session.pump(&mut socket).await?;
     drop(session);
     if needs_daemon {
-        ask(&daemon, PING).await;
+        ask(&daemon, Method::GET, "/_ping").await;
     }
     hijack::close(socket).await
 }
@@ -134,7 +136,7 @@ async fn respond(socket: StdSocket, response: OpenResponse, daemon: &Path) -> io
         socket.write_all(&bytes).await?;
     }
     if matches!(feed, Feed::Output { output, .. } if output.is_of_exec()) {
-        ask(daemon, PING).await;
+        ask(daemon, Method::GET, "/_ping").await;
     }
     socket.write_all(if chunked { LAST_CHUNK } else { b"" }).await
 }
@@ -148,15 +150,15 @@ async fn finish_wait(wait: Wait, daemon: &Path) -> Bytes {
     };
     let condition = match (wait.condition, code) {
         (WaitCondition::NextExit | WaitCondition::NotRunning, Some(code)) => {
-            ask(daemon, PING).await;
+            ask(daemon, Method::GET, "/_ping").await;
             return wait_line(code, "");
         }
         (WaitCondition::NextExit, None) => "next-exit",
         (WaitCondition::NotRunning, None) => "not-running",
         (WaitCondition::Removed, _) => "removed",
     };
-    let request = format!("POST /containers/{}/wait?condition={condition}", wait.container);
-    match (ask(daemon, &request).await, code) {
+    let path = format!("/containers/{}/wait?condition={condition}", wait.container);
+    match (ask(daemon, Method::POST, &path).await, code) {
         (Some(answer), _) => answer,
         (None, Some(code)) => wait_line(code, ""),
         (None, None) => {
@@ -166,21 +168,18 @@ async fn finish_wait(wait: Wait, daemon: &Path) -> Bytes {
 }
 
 /// The body of the next daemon's answer. `None` if it refuses, or if no daemon comes.
-async fn ask(daemon: &Path, request: &str) -> Option<Bytes> {
-    let request = format!("{request} HTTP/1.0\r\n\r\n");
+async fn ask(daemon: &Path, method: Method, path: &str) -> Option<Bytes> {
     let mut last_seen = Instant::now();
     while last_seen.elapsed() < DAEMON_WAIT_MAX {
-        let mut answer = String::new();
-        if let Ok(mut socket) = UnixStream::connect(daemon).await
-            && socket.write_all(request.as_bytes()).await.is_ok()
-            && socket.read_to_string(&mut answer).await.is_ok()
-            && let Some((head, body)) = answer.split_once("\r\n\r\n")
+        let request = Request::builder().method(&method).uri(path).body(Bytes::new()).ok()?;
+        if let Ok(socket) = UnixStream::connect(daemon).await
+            && let Ok(answer) = shoal_http::exchange(socket, request, ANSWER_BYTES_MAX).await
         {
-            if head.split(' ').nth(1) != Some("200") {
+            if answer.status() != StatusCode::OK {
                 return None;
             }
-            if !body.is_empty() {
-                return Some(body.to_owned().into());
+            if !answer.body().is_empty() {
+                return Some(answer.into_body().into());
             }
             // That daemon has ended too.
             last_seen = Instant::now();

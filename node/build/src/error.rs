@@ -101,8 +101,5 @@ pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T> {
     let work: Box<dyn FnOnce() -> io::Result<T> + Send> = Box::new(work);
-    shoal_spawn::spawn_blocking(work)
-        .await
-        .unwrap_or_else(|err| Err(err.into()))
-        .map_err(failed(action))
+    shoal_spawn::blocking(work).await.map_err(failed(action))
 }

@@ -1,9 +1,10 @@
 //! Prepares data on this node's disk to become a volume.
 
 use crate::context::Context;
-use crate::error::{Result, VolumeError, blocking};
+use crate::error::{Result, VolumeError};
 use crate::moving::with_reserve;
 use shoal_model::OperationId;
+use shoal_spawn::blocking;
 use shoal_tree::mirror::{Limits, Local, Pass};
 use std::path::Path;
 

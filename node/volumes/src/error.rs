@@ -64,9 +64,8 @@ impl VolumeError {
     }
 }
 
-/// Runs `work` on a thread where it may block. It goes on if the caller is cancelled.
-pub(crate) async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T> + Send + 'static,
-) -> Result<T> {
-    shoal_spawn::spawn_blocking(work).await.map_err(|_| VolumeError::stopping())?
+impl From<tokio::task::JoinError> for VolumeError {
+    fn from(_: tokio::task::JoinError) -> Self {
+        Self::stopping()
+    }
 }

@@ -4,12 +4,13 @@
 //! that, so an image that runs short grows further while its files are within the size.
 
 use crate::context::Context;
-use crate::error::{Result, blocking};
+use crate::error::{Result, VolumeError};
 use futures_util::FutureExt as _;
 use shoal_engine::LocalVolume;
 use shoal_engine::btrfs::Store;
 use shoal_model::error::chain;
 use shoal_model::volume::status::Shortage;
+use shoal_spawn::blocking;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -23,7 +24,7 @@ const MEASURE_REST_FACTOR: u32 = 20;
 pub(crate) async fn tend(context: &Context, local: &LocalVolume) {
     let open = || {
         let home = local.home.clone();
-        blocking(move || Ok(Store::open(&home)?)).boxed()
+        blocking(move || Ok::<_, VolumeError>(Store::open(&home)?)).boxed()
     };
     let store = context.insist(open).await;
     if !store.is_image() {
@@ -40,7 +41,7 @@ pub(crate) async fn tend(context: &Context, local: &LocalVolume) {
         }
         let is_within_size = size_bytes.is_some_and(|size| files_bytes <= size);
         let store = store.clone();
-        let checked = blocking(move || {
+        let checked = blocking(move || -> Result<_> {
             let too_small = enlarge(&store, size_bytes, is_within_size)?;
             let room = store.room()?;
             Ok(too_small.or((room.free_bytes < room.reserve_bytes).then_some(Shortage::NearlyFull)))

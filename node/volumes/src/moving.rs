@@ -10,7 +10,7 @@
 
 use crate::context::{Context, REASON_CHARS_MAX};
 use crate::copies::moves::{self, Outgoing};
-use crate::error::{Result, VolumeError, blocking};
+use crate::error::{Result, VolumeError};
 use crate::jobs::Retries;
 use crate::pipe::Pipe;
 use futures_util::FutureExt as _;
@@ -23,6 +23,7 @@ use shoal_model::rpc::Method;
 use shoal_model::volume::feed::{Progress, VolumeOrder};
 use shoal_model::volume::{Layout, Source, Step};
 use shoal_model::{NodeId, OperationId};
+use shoal_spawn::blocking;
 use shoal_transport::{RpcStream, StreamError};
 use shoal_tree::mirror::{Limits, Local, Pass, Receiver, Sender, Summary};
 use std::io::ErrorKind;

@@ -1,6 +1,7 @@
 //! Runs a pass of `shoal_tree::mirror`, which blocks, over a stream between nodes.
 
-use crate::error::{Result, VolumeError, blocking};
+use crate::error::{Result, VolumeError};
+use shoal_spawn::blocking;
 use shoal_transport::stream::{ReadHalf, WriteHalf};
 use shoal_transport::{RpcStream, StreamError};
 use shoal_tree::mirror::Limits;

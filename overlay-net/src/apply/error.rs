@@ -24,3 +24,9 @@ impl From<LocalNetError> for ApplyError {
         Self::Links(err)
     }
 }
+
+impl From<tokio::task::JoinError> for ApplyError {
+    fn from(_: tokio::task::JoinError) -> Self {
+        Self::Stopped
+    }
+}

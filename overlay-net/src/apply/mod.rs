@@ -29,6 +29,7 @@ use crate::{InstanceTag, conntrack};
 use kernel::Kernel;
 use shoal_model::netstate::NetState;
 use shoal_model::{ContainerId, NodeId};
+use shoal_spawn::spawn_blocking;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -288,7 +289,7 @@ impl DataPlane {
             return Ok(0);
         }
         in_force.idle_udp_count = None;
-        let walk = blocking(move || conntrack::forget(&what)).await?;
+        let walk = spawn_blocking(move || conntrack::forget(&what)).await?;
         let walk = walk.map_err(ApplyError::Connections)?;
         in_force.idle_udp_count = count.filter(|_| !walk.has_udp_flows);
         Ok(walk.forgotten)
@@ -296,12 +297,14 @@ impl DataPlane {
 
     async fn counters(&self) -> Result<BTreeMap<String, (u64, u64)>, ApplyError> {
         let table = self.names.table.clone();
-        blocking(move || nft::counters(FAMILY_INET, &table)).await?.map_err(ApplyError::Filter)
+        spawn_blocking(move || nft::counters(FAMILY_INET, &table))
+            .await?
+            .map_err(ApplyError::Filter)
     }
 
     async fn apply_filter(&self, in_force: &mut InForce, plan: &Plan) -> Result<bool, ApplyError> {
         let table = self.names.table.clone();
-        let there = blocking(move || nft::table_exists(FAMILY_INET, &table))
+        let there = spawn_blocking(move || nft::table_exists(FAMILY_INET, &table))
             .await?
             .map_err(ApplyError::Filter)?;
         let known = in_force.filter.as_ref().filter(|_| there);
@@ -348,13 +351,13 @@ impl DataPlane {
                 Ok(())
             })
         };
-        blocking(rewrite).await?.map_err(ApplyError::Filter)
+        spawn_blocking(rewrite).await?.map_err(ApplyError::Filter)
     }
 
     async fn commit(&self, batch: Batch) -> Result<(), ApplyError> {
         let (table, session) = (self.names.table.clone(), Arc::clone(&self.session));
         let commit = move || session.lock().commit(&table, batch);
-        blocking(commit).await?.map_err(ApplyError::Filter)
+        spawn_blocking(commit).await?.map_err(ApplyError::Filter)
     }
 
     /// Gives a container its interfaces: addresses, routes and neighbours inside; routes, neighbours and the right to
@@ -566,12 +569,5 @@ pub(crate) async fn table_lost(table: &str, looks: &mut tokio::time::Interval) {
 /// `None` if the kernel could not be asked.
 async fn table_exists(table: &str) -> Option<bool> {
     let table = table.to_owned();
-    blocking(move || nft::table_exists(FAMILY_INET, &table)).await.ok()?.ok()
-}
-
-/// Runs a call that blocks in the kernel on a thread for blocking work.
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, ApplyError> {
-    shoal_spawn::spawn_blocking(work).await.map_err(|_| ApplyError::Stopped)
+    spawn_blocking(move || nft::table_exists(FAMILY_INET, &table)).await.ok()?.ok()
 }

@@ -52,3 +52,9 @@ impl MeshError {
         }
     }
 }
+
+impl From<tokio::task::JoinError> for MeshError {
+    fn from(_: tokio::task::JoinError) -> Self {
+        Self::Stopped
+    }
+}

@@ -8,6 +8,7 @@ use super::types::{MeshOptions, MeshPeerStatus, MeshPlan, device_name};
 use crate::netd::{DevicePeer, DeviceSpec, DeviceStatus, PeerUpdate};
 use shoal_model::network::WireGuardDescription;
 use shoal_model::{NodeId, Version};
+use shoal_spawn::blocking;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -210,7 +211,7 @@ impl Worker {
         change: impl FnOnce(&mut Keys) -> Result<(), super::KeyError> + Send + 'static,
     ) -> Result<(), MeshError> {
         let mut keys = self.keys.clone();
-        self.keys = blocking(move || {
+        self.keys = blocking(move || -> Result<_, MeshError> {
             change(&mut keys)?;
             Ok(keys)
         })
@@ -330,14 +331,5 @@ async fn make_device(
             }
             (made, _) => return made,
         }
-    }
-}
-
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, MeshError> + Send + 'static,
-) -> Result<T, MeshError> {
-    match shoal_spawn::spawn_blocking(work).await {
-        Ok(result) => result,
-        Err(_) => Err(MeshError::Stopped),
     }
 }

@@ -6,8 +6,8 @@ use crate::args::service::RebalanceArgs;
 use crate::client::Client;
 use crate::error::{CliError, Result};
 use crate::render;
-use crate::render::plan::printable;
 use crate::wait::{Changes, Look, retry, wait_until};
+use shoal_model::error::escaped;
 use shoal_wire::docker::service::{Service, UpdateState};
 use shoal_wire::v1::placement::{
     DrainRequest, PLAN_DRAIN, PLAN_REBALANCE, REBALANCE, RebalanceRequest, WHAT_IF,
@@ -70,7 +70,7 @@ async fn follow(client: &Client, request: &RebalanceRequest, before: &[Service])
     for (name, moved) in &told {
         print(&format!("{name}: moved {moved} {}\n", if *moved == 1 { "task" } else { "tasks" }))?;
     }
-    let failures = services.iter().map(|it| printable(&it.shoal.rebalance.failure));
+    let failures = services.iter().map(|it| escaped(&it.shoal.rebalance.failure));
     let failures: Vec<_> = failures.filter(|reason| !reason.is_empty()).collect();
     if !failures.is_empty() {
         return Err(CliError::NotConverged(failures.join("\n")));
@@ -95,7 +95,7 @@ async fn confirm_level(
         service.update_status.as_ref().is_some_and(|it| !ends.contains(&it.state))
     };
     let left = services.iter().filter(|it| uneven.contains(&it.spec.name) || is_updating(it));
-    let names: Vec<_> = left.map(|it| format!("`{}`", printable(&it.spec.name))).collect();
+    let names: Vec<_> = left.map(|it| format!("`{}`", escaped(&it.spec.name))).collect();
     if names.is_empty() {
         return Ok(());
     }

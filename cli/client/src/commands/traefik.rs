@@ -5,8 +5,8 @@ use crate::client::Client;
 use crate::commands::{print, prune};
 use crate::error::{CliError, Result};
 use crate::render::list;
-use crate::render::plan::printable;
 use crate::spec::settings::set;
+use shoal_model::error::escaped;
 use shoal_wire::docker::settings::ClusterSettings;
 use shoal_wire::v1::route::{LabelRoute, PLAN_LABEL_ROUTES};
 
@@ -55,7 +55,7 @@ fn render(routes: &[LabelRoute]) -> String {
     let table = |title: &str, last_column: &str, open: bool| {
         let chosen = routes.iter().filter(|route| route.open == open);
         let rows = chosen.map(|route| [&route.name, &route.source, &route.router, &route.detail]);
-        let mut rows = Vec::from_iter(rows.map(|row| Vec::from(row.map(|text| printable(text)))));
+        let mut rows = Vec::from_iter(rows.map(|row| Vec::from(row.map(|text| escaped(text)))));
         if rows.is_empty() {
             return format!("{title}: nothing\n\n");
         }

@@ -1,8 +1,9 @@
 //! The text of `node what-if`.
 
 use super::human;
-use super::plan::{self, printable};
+use super::plan;
 use shoal_model::Timestamp;
+use shoal_model::error::escaped;
 use shoal_wire::v1::placement::{LostVolume, NodeLoss};
 use shoal_wire::v1::plan::{ServicePlan, TaskStep};
 
@@ -22,9 +23,9 @@ pub(crate) fn text(loss: &NodeLoss, now: Timestamp) -> String {
     if lines.len() == 1 {
         lines.push("no service loses all replicas, and no volume has its data there".to_owned());
     }
-    let lines: String = lines.iter().map(|line| format!("  {}\n", printable(line))).collect();
+    let lines: String = lines.iter().map(|line| format!("  {}\n", escaped(line))).collect();
     let plans = loss.services.iter().map(|it| format!("\n{}", plan::service(it)));
-    format!("If node {} dies:\n{lines}{}", printable(&loss.node), plans.collect::<String>())
+    format!("If node {} dies:\n{lines}{}", escaped(&loss.node), plans.collect::<String>())
 }
 
 fn service(plan: &ServicePlan) -> Option<String> {

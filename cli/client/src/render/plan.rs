@@ -4,6 +4,7 @@ use super::{human, list};
 use crate::json::{number, shown};
 use crate::local_time;
 use serde_json::Value;
+use shoal_model::error::escaped;
 use shoal_wire::v1::plan::{Action, Change, PlannedTask, ServicePlan, TaskStep};
 use shoal_wire::v1::word;
 use std::time::Duration;
@@ -31,14 +32,8 @@ pub(crate) fn service(plan: &ServicePlan) -> String {
     }
     lines.extend(reasons);
     lines.extend(notes(plan));
-    let lines = lines.iter().map(|line| format!("  {}\n", printable(line)));
+    let lines = lines.iter().map(|line| format!("  {}\n", escaped(line)));
     format!("service {}: {action}\n{}", plan.name, lines.collect::<String>())
-}
-
-/// Escapes control characters, with which a value could erase other lines of a plan from the terminal.
-pub(crate) fn printable(text: &str) -> String {
-    let escape = |c: char| if c.is_control() { c.escape_debug().to_string() } else { c.into() };
-    text.chars().map(escape).collect()
 }
 
 /// `~ Image: nginx:1 → nginx:2`

@@ -157,11 +157,11 @@ impl Journal {
         work: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> Result<T, RpcError> {
         let turn = Arc::clone(&self.reading).acquire_owned().await;
-        let done = shoal_spawn::spawn_blocking(move || {
+        let done = shoal_spawn::blocking(move || {
             let _turn = turn;
             work()
         });
-        done.await.unwrap_or_else(|err| Err(io::Error::other(err))).map_err(|err| {
+        done.await.map_err(|err| {
             let text = format!("failed to read `{}`: {err}", self.directory.display());
             RpcError::new(ErrorCode::Internal, text)
         })

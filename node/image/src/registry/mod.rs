@@ -556,7 +556,6 @@ async fn with_way_out(
 
 /// Whether the server speaks HTTP without TLS. The probe sends neither the image name nor credentials.
 async fn answers_in_plain_http(host: &str) -> bool {
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let ask = async {
         let named = host.rsplit(':').next();
         let has_port = named.is_some_and(|port| port.parse::<u16>().is_ok());
@@ -564,13 +563,11 @@ async fn answers_in_plain_http(host: &str) -> bool {
             true => host.to_owned(),
             false => format!("{host}:80"),
         };
-        let mut stream = tokio::net::TcpStream::connect(address).await?;
-        let request = format!("GET /v2/ HTTP/1.0\r\nHost: {host}\r\n\r\n");
-        stream.write_all(request.as_bytes()).await?;
-        let mut start = [0; 12];
-        stream.read_exact(&mut start).await?;
-        // Servers that want TLS say so with the status 400.
-        io::Result::Ok(start.starts_with(b"HTTP/") && !start.ends_with(b" 400"))
+        let stream = tokio::net::TcpStream::connect(address).await?;
+        let request = hyper::Request::get("/v2/").header(header::HOST, host).body(Bytes::new());
+        let answer = shoal_http::exchange(stream, request.map_err(io::Error::other)?, 0).await?;
+        // Servers that want TLS say so with this status.
+        io::Result::Ok(answer.status() != hyper::StatusCode::BAD_REQUEST)
     };
     let limit = Duration::from_secs(PLAIN_PROBE_S);
     matches!(tokio::time::timeout(limit, ask).await, Ok(Ok(true)))

@@ -1,9 +1,10 @@
 //! Removes the copies that a leader's orders no longer want.
 
 use super::shelf::{self, Shelf};
-use crate::error::{Result, blocking};
+use crate::error::Result;
 use shoal_engine::EngineHandle;
 use shoal_model::VolumeId;
+use shoal_spawn::blocking;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 

@@ -3,12 +3,13 @@
 use super::lane::{Pin, Snapshots, Track};
 use super::wire;
 use crate::context::Context;
-use crate::error::{Result, VolumeError, blocking};
+use crate::error::{Result, VolumeError};
 use parking_lot::Mutex;
 use shoal_engine::btrfs::Store;
 use shoal_model::NodeId;
 use shoal_model::error::chain;
 use shoal_model::volume::policy::COPIES_MAX;
+use shoal_spawn::blocking;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -75,7 +76,7 @@ impl Member {
         if self.store.is_none() {
             let local = self.ctx.engine.volume_local(name).await?;
             let home = local.ok_or_else(|| VolumeError::missing(name))?.home;
-            let store = blocking(move || Ok(Store::open(&home)?)).await?;
+            let store = blocking(move || Ok::<_, VolumeError>(Store::open(&home)?)).await?;
             self.pins = store.snapshots().into_iter().take(INHERITED_MAX).map(Arc::new).collect();
             self.store = Some(store);
         }

@@ -10,7 +10,7 @@
 use super::standby::unpack;
 use super::wire::{self, Checksum, Offer, Piece, Plan, next};
 use crate::context::{Context, REASON_CHARS_MAX};
-use crate::error::{Result, VolumeError, blocking};
+use crate::error::{Result, VolumeError};
 use parking_lot::Mutex;
 use shoal_atomic_file::Durability;
 use shoal_engine::StagedVolume;
@@ -18,6 +18,7 @@ use shoal_engine::btrfs::{self, Store};
 use shoal_model::OperationId;
 use shoal_model::error::{ReportedError, printable};
 use shoal_model::volume::{BtrfsSupport, Layout};
+use shoal_spawn::blocking;
 use shoal_transport::RpcStream;
 use shoal_tree::mirror::Pass;
 use std::fs;
@@ -169,7 +170,7 @@ pub(crate) async fn receive(
         staged = stage_anew(context, staged.operation).await?;
     }
     let home = staged.home.clone();
-    let store = blocking(move || {
+    let store = blocking(move || -> Result<_> {
         let store = Store::open(&home)?;
         if pass == Pass::Early {
             store.keep_only(parent.as_slice())?;

@@ -4,13 +4,14 @@ use super::moment::{Clocks, Moment};
 use super::shelf::{Record, Shelf};
 use super::wire::{self, Checksum, Offer, Piece, Plan, next};
 use crate::context::Context;
-use crate::error::{Result, VolumeError, blocking};
+use crate::error::{Result, VolumeError};
 use crate::images;
 use shoal_engine::VolumeStage;
 use shoal_engine::btrfs::Store;
 use shoal_model::OperationId;
 use shoal_model::error::chain;
 use shoal_model::volume::Source;
+use shoal_spawn::blocking;
 use shoal_transport::RpcStream;
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
@@ -181,7 +182,7 @@ async fn feed(stream: &mut RpcStream, store: &Store, mut input: Option<ChildStdi
             unsynced_bytes += data.len() as u64;
             if unsynced_bytes > room.reserve_bytes / 2 || synced_at.elapsed() > UNSYNCED_MAX {
                 let store = store.clone();
-                blocking(move || Ok(store.sync()?)).await?;
+                blocking(move || Ok::<_, VolumeError>(store.sync()?)).await?;
                 (unsynced_bytes, synced_at) = (0, Instant::now());
             }
         }

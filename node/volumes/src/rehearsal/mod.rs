@@ -7,7 +7,7 @@ mod container;
 
 use crate::backup::NAME;
 use crate::context::Context;
-use crate::error::{VolumeError, blocking};
+use crate::error::VolumeError;
 use crate::restic::{Restic, Snapshot};
 use crate::restore::{Space, crowded};
 use crate::retention::INSTANT;
@@ -21,6 +21,7 @@ use shoal_engine::{
 use shoal_model::error::{chain, printable};
 use shoal_model::volume::feed::{RehearsalOrder, RehearsalPart};
 use shoal_model::volume::rehearsal::Verdict;
+use shoal_spawn::blocking;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -7,7 +7,7 @@ mod jail;
 mod reading;
 mod said;
 
-use crate::error::{Result, VolumeError, blocking};
+use crate::error::{Result, VolumeError};
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
@@ -21,6 +21,7 @@ use shoal_model::volume::credentials::{Credentials, PASSWORD, SSH_KNOWN_HOSTS};
 use shoal_model::volume::place::Place;
 use shoal_model::volume::status::{Backups, MadeBackup};
 use shoal_model::{NodeId, Timestamp};
+use shoal_spawn::blocking;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};

@@ -4,9 +4,9 @@
 
 use super::images;
 use crate::args::build::BuildArgs;
-use crate::render::plan::printable;
 use crate::spec::parse;
 use shoal_compose::Stack;
+use shoal_model::error::escaped;
 use shoal_wire::docker::mount::{Mount, MountType};
 use shoal_wire::docker::service::ServiceSpec;
 use shoal_wire::docker::task_spec::{ContainerSpec, SeccompMode};
@@ -40,7 +40,7 @@ pub(super) fn of_stack(stack: &Stack, foreign_files: &BTreeSet<PathBuf>) -> Stri
     if lines.is_empty() {
         return String::new();
     }
-    let lines: String = lines.iter().map(|line| format!("  ! {}\n", printable(line))).collect();
+    let lines: String = lines.iter().map(|line| format!("  ! {}\n", escaped(line))).collect();
     format!("rights that the stack uses:\n{lines}\n")
 }
 

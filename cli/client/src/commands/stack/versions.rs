@@ -7,10 +7,10 @@ use crate::commands::print;
 use crate::error::{CliError, Result};
 use crate::local_time;
 use crate::render::list::{self, ListStyle};
-use crate::render::plan::printable;
 use crate::wait::retry;
 use serde::Serialize;
 use shoal_model::Timestamp;
+use shoal_model::error::escaped;
 use shoal_wire::v1::stack::{CONTENT, ContentQuery, ROLL_BACK, RollbackRequest, StackContent};
 use similar::TextDiff;
 use std::time::Duration;
@@ -60,7 +60,7 @@ pub(super) async fn text(client: &Client, stack: &str, version: u64) -> Result<S
         })
     });
     let lines = file.lines().map(str::to_owned).chain(images).chain(files);
-    Ok(lines.map(|line| printable(&line) + "\n").collect())
+    Ok(lines.map(|line| escaped(&line) + "\n").collect())
 }
 
 pub(super) async fn diff(
