@@ -9,6 +9,7 @@ use crate::context::Context;
 use crate::runner::Jobs;
 use crate::store::State;
 use futures_util::FutureExt as _;
+use shoal_backoff::Backoff;
 use shoal_model::Timestamp;
 use shoal_model::alert::{Alert, Form, Message, Outbox, Receiver, Transition};
 use shoal_model::condition::Condition;
@@ -18,8 +19,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-/// The wait after a failed request doubles from a second up to this.
-const BACKOFF_MAX: Duration = Duration::from_secs(60);
+/// The pauses after failed requests.
+const BACKOFF: Backoff =
+    Backoff::new(Duration::from_secs(1), Duration::from_secs(60)).without_jitter();
 /// Bounds the wait that a receiver may ask for, and a wait for a time of the wall clock, which may jump.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(600);
 /// The wait for a leader, or after an outbox could not be stored.
@@ -96,9 +98,9 @@ impl Notifier {
                 if delivery.failures == 0 {
                     warn!(%receiver_id, %err, "a receiver does not take its alerts");
                 }
-                let backoff = Duration::from_secs(2_u64.saturating_pow(delivery.failures));
+                let pause = BACKOFF.pause_after(delivery.failures.saturating_add(1));
                 let asked = err.retry_after().unwrap_or_default().min(WAIT_MAX);
-                delivery.retry_at = Some(Instant::now() + backoff.min(BACKOFF_MAX).max(asked));
+                delivery.retry_at = Some(Instant::now() + pause.max(asked));
                 delivery.failures = delivery.failures.saturating_add(1);
             }
         }
