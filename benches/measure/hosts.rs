@@ -87,9 +87,9 @@ impl Hosts {
                 "docker -H unix://{dir}/docker.sock swarm {join} --advertise-addr {}",
                 host.address
             );
-            let said = host.run(line.split(' ')).await?;
+            let output = host.run(line.split(' ')).await?;
             if let Some(line) =
-                said.lines().find_map(|line| line.trim().strip_prefix("docker swarm "))
+                output.lines().find_map(|line| line.trim().strip_prefix("docker swarm "))
             {
                 join = line.to_owned();
             }

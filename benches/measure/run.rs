@@ -47,8 +47,8 @@ impl Engine {
         let start = Instant::now();
         let output = self.command(args).output().await?;
         let took = start.elapsed();
-        let said = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "{} {args:?}: {said}", self.name);
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success(), "{} {args:?}: {stderr}", self.name);
         Ok((String::from_utf8_lossy(&output.stdout).into_owned(), took))
     }
 }

@@ -31,11 +31,11 @@ pub fn chain(err: &dyn Error) -> String {
     let mut text = err.to_string();
     let mut source = err.source();
     while let Some(cause) = source {
-        let said = cause.to_string();
+        let message = cause.to_string();
         // Some wrappers repeat their source.
-        if !text.ends_with(&said) {
+        if !text.ends_with(&message) {
             text.push_str(": ");
-            text.push_str(&said);
+            text.push_str(&message);
         }
         source = cause.source();
     }

@@ -298,8 +298,8 @@ mod tests {
         for times in fields.into_iter().chain(others) {
             assert!(schedule(times, "").check_times().is_err(), "{times}");
         }
-        let said = schedule("0 24 * * *", "").check_times().unwrap_err().to_string();
-        assert_eq!(said, "`24` is not a valid hour: use numbers from 0 to 23");
+        let message = schedule("0 24 * * *", "").check_times().unwrap_err().to_string();
+        assert_eq!(message, "`24` is not a valid hour: use numbers from 0 to 23");
     }
 
     #[test]

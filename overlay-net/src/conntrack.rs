@@ -162,8 +162,8 @@ mod tests {
 
     fn conntrack(line: &str) -> String {
         let output = Command::new("conntrack").args(line.split_whitespace()).output().unwrap();
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "conntrack {line}: {said}");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "conntrack {line}: {stderr}");
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 

@@ -22,13 +22,13 @@ use std::time::Duration;
 
 const GATEWAY: Ipv4Addr = Ipv4Addr::new(172, 31, 7, 1);
 
-struct Scene {
+struct Fixture {
     net: LocalNet,
     bridge: BridgeSpec,
     dir: Scratch,
 }
 
-impl Scene {
+impl Fixture {
     fn netns(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
@@ -69,7 +69,7 @@ impl Scene {
 }
 
 /// Runs `body` in namespaces of its own. Threads that the runtime starts inherit them.
-fn in_own_namespaces<F: Future<Output = ()>>(body: impl FnOnce(Scene) -> F + Send + 'static) {
+fn in_own_namespaces<F: Future<Output = ()>>(body: impl FnOnce(Fixture) -> F + Send + 'static) {
     std::thread::spawn(move || {
         unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS).expect("needs root");
         let private = nix::mount::MsFlags::MS_REC | nix::mount::MsFlags::MS_PRIVATE;
@@ -92,7 +92,7 @@ fn in_own_namespaces<F: Future<Output = ()>>(body: impl FnOnce(Scene) -> F + Sen
             };
             net.ensure_bridge(&bridge).await.unwrap();
             loopback_up();
-            body(Scene { net, bridge, dir: Scratch::new() }).await;
+            body(Fixture { net, bridge, dir: Scratch::new() }).await;
         });
     })
     .join()
@@ -143,11 +143,11 @@ fn ask(netns: Option<PathBuf>, address: SocketAddr) -> std::io::Result<String> {
 
 #[test]
 fn root_published_port_answers_on_every_way_in() {
-    in_own_namespaces(async |scene| {
-        let web = scene.container("web", 2).await;
-        scene.container("other", 3).await;
-        scene.publish(Transport::Tcp, web).await;
-        let server = serve(&scene.netns("web"), (web, 8080).into(), 5);
+    in_own_namespaces(async |fixture| {
+        let web = fixture.container("web", 2).await;
+        fixture.container("other", 3).await;
+        fixture.publish(Transport::Tcp, web).await;
+        let server = serve(&fixture.netns("web"), (web, 8080).into(), 5);
 
         let ways = [
             ("directly", None, (web, 8080)),
@@ -157,20 +157,20 @@ fn root_published_port_answers_on_every_way_in() {
             ("from itself", Some("web"), (GATEWAY, 8000)),
         ];
         for (way, from, address) in ways {
-            let answer = ask(from.map(|name| scene.netns(name)), address.into());
+            let answer = ask(from.map(|name| fixture.netns(name)), address.into());
             assert_eq!(answer.ok().as_deref(), Some("here"), "{way}");
         }
         assert_eq!(server.join().unwrap().len(), 5);
 
-        scene.net.set_rules("web".into(), ContainerRules::default()).await.unwrap();
+        fixture.net.set_rules("web".into(), ContainerRules::default()).await.unwrap();
         assert!(ask(None, (GATEWAY, 8000).into()).is_err());
     });
 }
 
 #[test]
 fn root_datagrams_from_one_port_follow_a_published_port_to_its_next_container() {
-    in_own_namespaces(|scene| async move {
-        let web = scene.container("web", 2).await;
+    in_own_namespaces(|fixture| async move {
+        let web = fixture.container("web", 2).await;
         let begin = |from: &str, backend: &str| {
             let client = "-p udp -s 10.9.9.9 -d 172.31.7.1 --dport 8000 --timeout 60";
             let reply = "--reply-dst 10.9.9.9 --reply-port-src 8000";
@@ -181,21 +181,21 @@ fn root_datagrams_from_one_port_follow_a_published_port_to_its_next_container() 
         };
         // Traffic sent before the port was published went to the host itself.
         begin("4000", "172.31.7.1");
-        scene.publish(Transport::Udp, web).await;
+        fixture.publish(Transport::Udp, web).await;
         assert!(!listed("conntrack -L").contains("sport=4000"));
         begin("4001", "172.31.7.2");
-        scene.net.set_rules("web".into(), ContainerRules::default()).await.unwrap();
+        fixture.net.set_rules("web".into(), ContainerRules::default()).await.unwrap();
         assert!(!listed("conntrack -L").contains("sport=4001"));
     });
 }
 
 #[test]
 fn root_containers_cannot_reach_the_hosts_loopback() {
-    in_own_namespaces(async |scene| {
-        scene.container("evil", 2).await;
+    in_own_namespaces(async |fixture| {
+        fixture.container("evil", 2).await;
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 9000)).unwrap();
         listener.set_nonblocking(true).unwrap();
-        let netns = scene.netns("evil");
+        let netns = fixture.netns("evil");
         // A route to 127/8 through the gateway is what an attacker in the container would add.
         let commands = [
             "ip link set lo down",
@@ -249,9 +249,9 @@ fn root_a_taken_port_names_its_holder() {
 
 #[test]
 fn root_reconcile_removes_what_is_ours_and_unwanted_and_nothing_else() {
-    in_own_namespaces(async |scene| {
-        let web = scene.container("web", 2).await;
-        scene.publish(Transport::Tcp, web).await;
+    in_own_namespaces(async |fixture| {
+        let web = fixture.container("web", 2).await;
+        fixture.publish(Transport::Tcp, web).await;
         assert!(
             Command::new("ip")
                 .args(["link", "add", "foreign", "type", "bridge"])
@@ -263,10 +263,10 @@ fn root_reconcile_removes_what_is_ours_and_unwanted_and_nothing_else() {
         // A second daemon life on the same kernel: keeps the bridge, drops the container's link.
         let again = LocalNet::open(InstanceTag::derive("test")).unwrap();
         let reconcile =
-            async || again.reconcile(vec![scene.bridge.clone()], [].into(), &[].into()).await;
+            async || again.reconcile(vec![fixture.bridge.clone()], [].into(), &[].into()).await;
         reconcile().await.unwrap();
         let links = listed("ip -o link");
-        assert!(links.contains(&scene.bridge.name) && links.contains("foreign"));
+        assert!(links.contains(&fixture.bridge.name) && links.contains("foreign"));
         assert_eq!(links.matches("veth").count(), 0, "{links}");
         let before = listed("nft list ruleset");
         reconcile().await.unwrap();
@@ -275,7 +275,7 @@ fn root_reconcile_removes_what_is_ours_and_unwanted_and_nothing_else() {
         again.remove_everything().await.unwrap();
         assert_eq!(listed("nft list ruleset"), "");
         let links = listed("ip -o link");
-        assert!(!links.contains(&scene.bridge.name) && links.contains("foreign"));
+        assert!(!links.contains(&fixture.bridge.name) && links.contains("foreign"));
     });
 }
 
@@ -288,21 +288,21 @@ fn listed(command: &str) -> String {
 
 #[test]
 fn root_a_deleted_namespace_leaves_no_link_and_no_mount() {
-    in_own_namespaces(async |scene| {
-        scene.container("web", 2).await;
-        scene.net.delete_netns(&scene.netns("web")).await.unwrap();
-        scene.net.delete_netns(&scene.netns("web")).await.unwrap();
+    in_own_namespaces(async |fixture| {
+        fixture.container("web", 2).await;
+        fixture.net.delete_netns(&fixture.netns("web")).await.unwrap();
+        fixture.net.delete_netns(&fixture.netns("web")).await.unwrap();
         assert!(
-            !listed("cat /proc/self/mountinfo").contains(&scene.dir.path().display().to_string())
+            !listed("cat /proc/self/mountinfo").contains(&fixture.dir.path().display().to_string())
         );
-        assert!(!scene.netns("web").exists());
+        assert!(!fixture.netns("web").exists());
     });
 }
 
 #[test]
 fn root_the_machines_networks_are_its_routes_without_the_default_and_the_overlays() {
-    in_own_namespaces(async |scene| {
-        let own = scene.bridge.name.split('-').next().unwrap();
+    in_own_namespaces(async |fixture| {
+        let own = fixture.bridge.name.split('-').next().unwrap();
         for command in [
             "link add uplink type veth peer name outside".to_owned(),
             "link set uplink up".to_owned(),
@@ -319,7 +319,7 @@ fn root_the_machines_networks_are_its_routes_without_the_default_and_the_overlay
         ] {
             listed(&format!("ip {command}"));
         }
-        let networks = scene.net.machine_networks().await.unwrap();
+        let networks = fixture.net.machine_networks().await.unwrap();
         let texts: Vec<String> = networks.iter().map(ToString::to_string).collect();
         assert_eq!(texts, ["172.31.7.0/24", "192.0.2.0/24", "198.51.100.0/24", "fd77::/64"]);
     });
@@ -327,13 +327,13 @@ fn root_the_machines_networks_are_its_routes_without_the_default_and_the_overlay
 
 #[test]
 fn root_applying_twice_changes_nothing_and_the_checker_finds_what_others_changed() {
-    in_own_namespaces(async |scene| {
-        let web = scene.container("web", 2).await;
-        scene.publish(Transport::Tcp, web).await;
+    in_own_namespaces(async |fixture| {
+        let web = fixture.container("web", 2).await;
+        fixture.publish(Transport::Tcp, web).await;
         let (rules, handles) = (listed("nft list ruleset"), listed("nft -a list ruleset"));
-        scene.net.ensure_bridge(&scene.bridge).await.unwrap();
-        scene.publish(Transport::Tcp, web).await;
-        assert_eq!(scene.net.check_and_repair().await.unwrap(), [""; 0]);
+        fixture.net.ensure_bridge(&fixture.bridge).await.unwrap();
+        fixture.publish(Transport::Tcp, web).await;
+        assert_eq!(fixture.net.check_and_repair().await.unwrap(), [""; 0]);
         assert_eq!(listed("nft -a list ruleset"), handles);
         let table = format!("ip shoal-{}", InstanceTag::derive("test").as_str());
         for (damage, named) in [
@@ -342,7 +342,7 @@ fn root_applying_twice_changes_nothing_and_the_checker_finds_what_others_changed
             ("flush ruleset".to_owned(), "is gone"),
         ] {
             listed(&format!("nft {damage}"));
-            let found = scene.net.check_and_repair().await.unwrap();
+            let found = fixture.net.check_and_repair().await.unwrap();
             assert!(found[0].contains(named), "{found:?}");
             assert_eq!(listed("nft list ruleset"), rules);
         }

@@ -34,14 +34,14 @@ fn node(peer: u8) -> NodeId {
     NodeId::from_bits(u128::from(peer))
 }
 
-struct Scene {
+struct Fixture {
     prober: Prober,
     dir: Scratch,
     responders: BTreeMap<u8, Responder>,
 }
 
 /// Runs `body` in namespaces of its own, with peers 2 to 4 that are there, but not connected yet.
-fn with_peers<F: Future<Output = ()>>(body: impl FnOnce(Scene) -> F + Send + 'static) {
+fn with_peers<F: Future<Output = ()>>(body: impl FnOnce(Fixture) -> F + Send + 'static) {
     std::thread::spawn(move || {
         unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS).expect("needs root");
         let private = MsFlags::MS_REC | MsFlags::MS_PRIVATE;
@@ -51,13 +51,13 @@ fn with_peers<F: Future<Output = ()>>(body: impl FnOnce(Scene) -> F + Send + 'st
             .enable_all()
             .build()
             .unwrap();
-        runtime.block_on(async { body(Scene::new().await).await });
+        runtime.block_on(async { body(Fixture::new().await).await });
     })
     .join()
     .unwrap();
 }
 
-impl Scene {
+impl Fixture {
     async fn new() -> Self {
         let prober = Prober::start(ProberOptions {
             address: own(),
@@ -67,12 +67,12 @@ impl Scene {
         });
         let peers: BTreeMap<_, _> = (2..=4).map(|peer| (node(peer), address(peer))).collect();
         prober.set_peers(&peers);
-        let mut scene = Self { prober, dir: Scratch::new(), responders: BTreeMap::new() };
-        netns::create(scene.netns()).await.unwrap();
+        let mut fixture = Self { prober, dir: Scratch::new(), responders: BTreeMap::new() };
+        netns::create(fixture.netns()).await.unwrap();
         for peer in 2..=4 {
-            scene.answer(peer);
+            fixture.answer(peer);
         }
-        scene
+        fixture
     }
 
     fn netns(&self) -> PathBuf {
@@ -119,8 +119,8 @@ impl Scene {
     /// All peers have answered `more` times more than `before`.
     async fn answered(&self, more: u64) {
         let before = self.prober.peers();
-        let all = |scene: &Self| {
-            let now = scene.prober.peers();
+        let all = |fixture: &Self| {
+            let now = fixture.prober.peers();
             now.iter().all(|(id, peer)| peer.answered >= before[id].answered + more)
         };
         self.until("everybody answers", all).await;
@@ -144,58 +144,60 @@ fn run(command: &str) {
 
 #[test]
 fn root_a_silent_peer_is_suspected_and_trusted_again_when_it_answers() {
-    with_peers(async |mut scene| {
-        scene.connect();
-        scene.answered(3).await;
-        let shown = scene.prober.peers()[&node(2)];
+    with_peers(async |mut fixture| {
+        fixture.connect();
+        fixture.answered(3).await;
+        let shown = fixture.prober.peers()[&node(2)];
         assert!(shown.rtt_last.is_some() && shown.rtt_p50.is_some());
         assert!(!shown.suspect);
 
-        scene.responders.remove(&3);
-        let took = scene.suspected(&[3]).await;
+        fixture.responders.remove(&3);
+        let took = fixture.suspected(&[3]).await;
         assert!(took > Duration::from_millis(300), "{took:?}: one lost answer is not silence");
         // The upper bounds are tested with a simulated clock, in `src/probe/tests.rs`.
-        assert!(scene.prober.peers()[&node(3)].suspect);
+        assert!(fixture.prober.peers()[&node(3)].suspect);
 
-        scene.answer(3);
-        scene.suspected(&[]).await;
+        fixture.answer(3);
+        fixture.suspected(&[]).await;
     });
 }
 
 #[test]
 fn root_a_node_without_its_link_suspects_nobody() {
-    with_peers(async |scene| {
-        scene.connect();
-        scene.answered(3).await;
+    with_peers(async |fixture| {
+        fixture.connect();
+        fixture.answered(3).await;
         run(&format!("ip link set {DEVICE} down"));
-        let before = scene.prober.peers();
-        let many = |scene: &Scene| {
-            assert!(scene.prober.suspects().borrow().is_empty());
-            scene.prober.peers()[&node(2)].sent > before[&node(2)].sent + 15
+        let before = fixture.prober.peers();
+        let many = |fixture: &Fixture| {
+            assert!(fixture.prober.suspects().borrow().is_empty());
+            fixture.prober.peers()[&node(2)].sent > before[&node(2)].sent + 15
         };
-        scene.until("time passes", many).await;
+        fixture.until("time passes", many).await;
         run(&format!("ip link set {DEVICE} up"));
-        scene.answered(2).await;
-        assert!(scene.prober.suspects().borrow().is_empty());
+        fixture.answered(2).await;
+        assert!(fixture.prober.suspects().borrow().is_empty());
     });
 }
 
 #[test]
 fn root_a_device_that_comes_late_or_anew_is_found() {
-    with_peers(async |scene| {
-        scene.until("probes are wanted", |scene| scene.prober.peers()[&node(2)].sent > 2).await;
-        scene.connect();
-        scene.answered(2).await;
-        scene.connect();
-        scene.answered(2).await;
+    with_peers(async |fixture| {
+        fixture
+            .until("probes are wanted", |fixture| fixture.prober.peers()[&node(2)].sent > 2)
+            .await;
+        fixture.connect();
+        fixture.answered(2).await;
+        fixture.connect();
+        fixture.answered(2).await;
     });
 }
 
 #[test]
 fn root_only_probes_are_answered() {
-    with_peers(async |scene| {
-        scene.connect();
-        scene.answered(1).await;
+    with_peers(async |fixture| {
+        fixture.connect();
+        fixture.answered(1).await;
         let socket = tokio::net::UdpSocket::bind((own(), 0)).await.unwrap();
         socket.connect((address(2), shoal_overlay_net::probe::PROBE_PORT)).await.unwrap();
         for packet in [&b"hello"[..], &[0; 32], &[0xff; 1400]] {

@@ -60,10 +60,10 @@ fn host_init(args: &HostInitArgs) -> io::Result<()> {
     match unsafe { fork() }? {
         ForkResult::Parent { child } => {
             drop(ready_writer);
-            let mut said = String::new();
-            ready.read_to_string(&mut said)?;
-            if said != "ready" {
-                return Err(io::Error::other(said));
+            let mut report = String::new();
+            ready.read_to_string(&mut report)?;
+            if report != "ready" {
+                return Err(io::Error::other(report));
             }
             println!("{child}");
             Ok(())
@@ -77,14 +77,14 @@ fn host_init(args: &HostInitArgs) -> io::Result<()> {
 
 fn run_init(args: &HostInitArgs, mut ready: impl Write) -> ! {
     let prepared = prepare(args);
-    let said = match &prepared {
+    let report = match &prepared {
         Ok(()) => "ready".to_owned(),
         Err(err) => err.to_string(),
     };
-    let told = ready.write_all(said.as_bytes());
+    let sent = ready.write_all(report.as_bytes());
     drop(ready);
     // The process that started the host waits for the end of its output.
-    if prepared.is_err() || told.is_err() || silence().is_err() {
+    if prepared.is_err() || sent.is_err() || silence().is_err() {
         std::process::exit(1);
     }
     // When process 1 ends, the kernel kills all others of its namespace.

@@ -58,8 +58,8 @@ pub(crate) fn get(dir: &Path) -> Result<Kernel> {
 }
 
 fn current_package() -> Result<String> {
-    let said = output(Command::new("apt-cache").args(["depends", META_PACKAGE]))?;
-    let mut words = said.split_whitespace();
+    let printed = output(Command::new("apt-cache").args(["depends", META_PACKAGE]))?;
+    let mut words = printed.split_whitespace();
     let found = words.find(|word| word.starts_with(PACKAGE_PREFIX) && *word != META_PACKAGE);
     let found = found.with_context(|| {
         format!("`{META_PACKAGE}` is unknown here: the guest needs Debian's package lists")
@@ -83,8 +83,8 @@ fn output(command: &mut Command) -> Result<String> {
     let program = command.get_program().to_string_lossy().into_owned();
     let output = command.output().with_context(|| format!("failed to run `{program}`"))?;
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
-        bail!("`{program}` ended with {}: {}", output.status, said.trim());
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        bail!("`{program}` ended with {}: {}", output.status, stderr.trim());
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

@@ -91,7 +91,7 @@ fn run(case: &Case, plan: &Plan) -> Result<u32> {
 }
 
 /// Waits for a program; one that takes too long is killed with everything that it started in its process group.
-fn wait(child: &mut Child, patience: Duration) -> Result<()> {
+fn wait(child: &mut Child, wait_max: Duration) -> Result<()> {
     let began = Instant::now();
     loop {
         if let Some(status) = child.try_wait()? {
@@ -100,11 +100,11 @@ fn wait(child: &mut Child, patience: Duration) -> Result<()> {
             }
             return Ok(());
         }
-        if began.elapsed() > patience {
+        if began.elapsed() > wait_max {
             let group = nix::unistd::Pid::from_raw(child.id() as i32);
             nix::sys::signal::killpg(group, nix::sys::signal::Signal::SIGKILL)?;
             child.wait()?;
-            bail!("it did not end within {patience:?} of the guest's time");
+            bail!("it did not end within {wait_max:?} of the guest's time");
         }
         std::thread::park_timeout(POLL_PERIOD);
     }

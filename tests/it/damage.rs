@@ -22,8 +22,8 @@ async fn logged(test: &TestCluster, host: &str, words: &[&str]) {
     eventually("the daemon says what is wrong", async || {
         let log = std::fs::read_to_string(&path).unwrap();
         assert!(!log.contains("panicked"), "{log}");
-        let told = |line: &str| words.iter().all(|word| line.contains(word));
-        if log.lines().any(told) { Ok(()) } else { Err(log) }
+        let is_shown = |line: &str| words.iter().all(|word| line.contains(word));
+        if log.lines().any(is_shown) { Ok(()) } else { Err(log) }
     })
     .await;
 }
@@ -78,8 +78,8 @@ fn root_damaged_container_runs_until_it_is_killed_and_is_then_put_aside() {
         }
         assert_eq!(processes(test, "manager1", "sleep\x0054321"), 2);
         test.shoal("manager1", &format!("kill {hurt}")).await;
-        let said = test.refused("manager1", &format!("start {hurt}")).await;
-        assert!(said.contains("container.json"), "{said}");
+        let refusal = test.refused("manager1", &format!("start {hurt}")).await;
+        assert!(refusal.contains("container.json"), "{refusal}");
         for _ in 0..4 {
             restart(test, "manager1").await;
             let shown = test.shoal("manager1", "ps -q --no-trunc").await;
@@ -280,8 +280,8 @@ fn root_hostile_archives_stay_in_the_image_or_are_refused() {
         }
         let path = test.dir().join("many.tar");
         std::fs::write(&path, tar.into_inner().unwrap()).unwrap();
-        let said = test.refused("manager1", &format!("load -i {}", path.display())).await;
-        assert!(said.contains("manifest.json"), "{said}");
+        let refusal = test.refused("manager1", &format!("load -i {}", path.display())).await;
+        assert!(refusal.contains("manifest.json"), "{refusal}");
         let tmp = host_dir(test, "manager1").join("data/images/tmp");
         assert_eq!(entries(&tmp), 0);
         test.shoal("manager1", "run --rm busybox true").await;

@@ -55,10 +55,10 @@ fn root_docker_publishes_a_port() {
                 .and_then(|page| if page == "it works\n" { Ok(()) } else { Err(page) })
         })
         .await;
-        let (ok, _, said) = test
+        let (ok, _, output) = test
             .try_docker("manager1", &["run", "-d", "-p", "8000:80", "busybox", "sleep", "9"])
             .await;
-        assert!(!ok && said.contains("already allocated"), "{said}");
+        assert!(!ok && output.contains("already allocated"), "{output}");
     });
 }
 

@@ -191,12 +191,16 @@ fn root_lost_quorum_is_explained_on_the_former_leader_and_on_a_follower() {
             test.cluster().switch.set_cable(host, false).await.unwrap();
         }
         let check = async |host: &str, line: &str| {
-            let said = test.refused(host, line).await;
+            let refusal = test.refused(host, line).await;
             for part in ["quorum is lost", "Tasks keep running", "shoal init --force-new-cluster"] {
-                assert!(said.contains(part), "`{line}` on {host}: {said}");
+                assert!(refusal.contains(part), "`{line}` on {host}: {refusal}");
             }
             for name in ["manager1", "manager2", "manager3"] {
-                assert_eq!(said.contains(&format!("`{name}` (")), name != host, "{host}: {said}");
+                assert_eq!(
+                    refusal.contains(&format!("`{name}` (")),
+                    name != host,
+                    "{host}: {refusal}"
+                );
             }
         };
         let write = "network create -d overlay shop";
@@ -212,10 +216,10 @@ fn root_lost_quorum_is_explained_on_the_former_leader_and_on_a_follower() {
 #[test]
 fn root_hints_name_the_program_that_asked() {
     with_cluster(1, 0, async |test| {
-        let said = test.refused("manager1", "init").await;
-        assert!(said.contains("\"shoal swarm leave\""), "{said}");
-        let (.., said) = test.try_docker("manager1", &["swarm", "init"]).await;
-        assert!(said.contains("\"docker swarm leave\""), "{said}");
+        let output = test.refused("manager1", "init").await;
+        assert!(output.contains("\"shoal swarm leave\""), "{output}");
+        let (.., output) = test.try_docker("manager1", &["swarm", "init"]).await;
+        assert!(output.contains("\"docker swarm leave\""), "{output}");
     });
 }
 
@@ -235,8 +239,8 @@ fn root_minority_refuses_writes_and_rejoins() {
         })
         .await;
         let line = "svc create -d -q --name minority --replicas 0 busybox";
-        let said = test.refused(&leader, line).await;
-        assert!(said.contains("quorum") || said.contains("leader"), "{said}");
+        let refusal = test.refused(&leader, line).await;
+        assert!(refusal.contains("quorum") || refusal.contains("leader"), "{refusal}");
 
         test.cluster().switch.set_cable(&leader, true).await.unwrap();
         eventually("the old leader sees the majority's write", async || {

@@ -98,9 +98,9 @@ async fn manager_is_damaged_and_healed(
         }
     })
     .await;
-    let said = test.refused(&hurt, "svc ls").await;
+    let refusal = test.refused(&hurt, "svc ls").await;
     for words in ["is not running", file, "node demote", "node promote"] {
-        assert!(said.contains(words), "`{words}` is missing in: {said}");
+        assert!(refusal.contains(words), "`{words}` is missing in: {refusal}");
     }
 
     test.shoal(&leader, &format!("node demote {hurt}")).await;

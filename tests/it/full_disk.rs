@@ -78,16 +78,16 @@ fn root_full_data_root_fails_pulls_imports_and_containers_clearly_until_there_is
         let image = format!("{REGISTRY}/large:1");
         let import = format!("import {} large:imported", archive.display());
         for line in [format!("pull {image}"), import.clone()] {
-            let said = test.refused("manager1", &line).await;
-            assert!(said.to_lowercase().contains("no space left on"), "{line}: {said}");
-            assert!(said.contains("data/images"), "{line}: {said}");
+            let refusal = test.refused("manager1", &line).await;
+            assert!(refusal.to_lowercase().contains("no space left on"), "{line}: {refusal}");
+            assert!(refusal.contains("data/images"), "{line}: {refusal}");
             assert_eq!(stored("tmp"), Vec::<String>::new(), "{line}");
             let now = (stored("blobs/sha256"), stored("snapshots"));
             assert_eq!(now, before, "{line}");
         }
         fill_rest(test, "manager1");
-        let said = test.refused("manager1", "run -d busybox true").await;
-        assert!(said.contains("No space left on device"), "{said}");
+        let refusal = test.refused("manager1", "run -d busybox true").await;
+        assert!(refusal.contains("No space left on device"), "{refusal}");
         assert_eq!(test.shoal("manager1", "ps -a -q").await, "");
 
         std::fs::remove_file(&ballast).unwrap();

@@ -29,7 +29,7 @@ fn root_exec_and_run_lose_no_byte_when_every_buffer_is_full() {
             assert_eq!(client.end().await, (7, "done\n".to_owned()));
         }
         assert_eq!(test.shoal(HOST, "ps -aq").await.lines().count(), 2);
-        expect_keepers(test, 0).await;
+        expect_streams_processes(test, 0).await;
     });
 }
 
@@ -48,7 +48,7 @@ fn root_logs_lose_no_line_when_the_client_lags() {
         open_gate(test);
         let [client] = clients;
         assert_eq!(client.end().await, (0, "last\n".to_owned()));
-        expect_keepers(test, 0).await;
+        expect_streams_processes(test, 0).await;
     });
 }
 
@@ -87,7 +87,7 @@ fn root_detached_execs_keep_their_ids_terminals_and_codes() {
             stop(test).await;
             start(test).await;
         }
-        expect_keepers(test, 1).await;
+        expect_streams_processes(test, 1).await;
         let ids = api(test, "GET /containers/box/json").await["ExecIDs"].take();
         let ids: [String; 2] = serde_json::from_value(ids).unwrap();
         for id in &ids {
@@ -95,7 +95,7 @@ fn root_detached_execs_keep_their_ids_terminals_and_codes() {
             api(test, &format!("POST /exec/{id}/resize?h=42&w=99")).await;
         }
         open_gate(test);
-        expect_keepers(test, 0).await;
+        expect_streams_processes(test, 0).await;
         for _ in 0..2 {
             for id in &ids {
                 assert_eq!(api(test, &format!("GET /exec/{id}/json")).await["ExitCode"], 42);
@@ -118,9 +118,9 @@ fn root_streams_process_ends_when_its_last_client_leaves() {
             client.expect("up\n").await;
         }
         stop(test).await;
-        expect_keepers(test, 1).await;
+        expect_streams_processes(test, 1).await;
         drop(clients);
-        expect_keepers(test, 0).await;
+        expect_streams_processes(test, 0).await;
     });
 }
 
@@ -190,7 +190,7 @@ async fn start(test: &mut TestCluster) {
     test.cluster_mut().restart_daemon(HOST).await.unwrap();
 }
 
-async fn expect_keepers(test: &TestCluster, count: usize) {
+async fn expect_streams_processes(test: &TestCluster, count: usize) {
     let socket = test.cluster().host(HOST).unwrap().socket();
     let line = format!("shoal\0streams\0--\0{}\0", socket.display());
     eventually(&format!("{count} `shoal streams` run"), async || {

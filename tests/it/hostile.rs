@@ -35,7 +35,7 @@ use tokio::time::timeout;
 
 const SLEEP: &str = "--stop-signal SIGKILL busybox sleep 100000";
 /// Longer than any deadline of a server.
-const PATIENCE: Duration = Duration::from_secs(40);
+const WAIT_MAX: Duration = Duration::from_secs(40);
 const GROWTH_KIB_MAX: u64 = 64 << 10;
 /// Calls at a time in a flood.
 const FLOOD: usize = 40;
@@ -182,9 +182,9 @@ fn endpoint(identity: &Identity, port: u16) -> Endpoint {
     let shown = IdentityHandle::new(Some(identity.clone()));
     // A flood makes answers slow.
     let options = EndpointOptions {
-        dial_timeout: PATIENCE,
-        idle_timeout: PATIENCE,
-        silence_max: PATIENCE,
+        dial_timeout: WAIT_MAX,
+        idle_timeout: WAIT_MAX,
+        silence_max: WAIT_MAX,
         ..EndpointOptions::control()
     };
     Endpoint::bind(([0, 0, 0, 0], port).into(), shown, options).unwrap()
@@ -199,7 +199,7 @@ async fn begin(from: &Endpoint, to: SocketAddr, method: Method) -> Option<(ReadH
 async fn is_answered(call: Option<(ReadHalf, WriteHalf)>, request: &[u8]) -> bool {
     let Some((mut read, mut write)) = call else { return false };
     drop(write.write_all(request).await.and(write.shutdown().await));
-    timeout(PATIENCE, read.read_u8()).await.expect("a call neither answers nor ends").is_ok()
+    timeout(WAIT_MAX, read.read_u8()).await.expect("a call neither answers nor ends").is_ok()
 }
 
 /// Returns whether any request was answered.
@@ -232,7 +232,7 @@ fn attack(test: &TestCluster, host: &str, own: &Identity, rights: Access, target
             let from = &endpoint(&own, 0);
             let wait = async |method: &Method| {
                 let Some((mut read, _write)) = begin(from, ports[0], *method).await else { return };
-                let ended = timeout(PATIENCE, read.read_to_end(&mut Vec::new())).await.is_ok();
+                let ended = timeout(WAIT_MAX, read.read_to_end(&mut Vec::new())).await.is_ok();
                 assert!(ended, "{method:?} waits for ever");
             };
             join_all(methods.iter().map(wait)).await;
@@ -347,8 +347,8 @@ async fn remove_manager3(test: &TestCluster) -> String {
         let removal =
             test.cluster().host("manager1").unwrap().client(["node", "rm", "manager3"]).output();
         let output = removal.await.unwrap();
-        let said = String::from_utf8(output.stderr).unwrap();
-        if output.status.success() { Ok(said) } else { Err(said) }
+        let stderr = String::from_utf8(output.stderr).unwrap();
+        if output.status.success() { Ok(stderr) } else { Err(stderr) }
     })
     .await
 }
@@ -400,7 +400,7 @@ fn root_a_demoted_manager_loses_the_calls_that_it_has_opened() {
         inside_async(test, "manager3", async move || {
             let from = &endpoint(&own, 0);
             let (method, request) = (Method::Control, ControlRequest::from(GetCluster));
-            let asked = call(from, first, Expect::AnyNode, method, &request, PATIENCE).await;
+            let asked = call(from, first, Expect::AnyNode, method, &request, WAIT_MAX).await;
             let Ok(ControlResponse::Cluster(cluster)) = asked else { panic!("{asked:?}") };
             assert!(!cluster.root_ca.has_key(), "the root's key has left the store");
             // As a member it is answered, which proves that the attack speaks Raft.
@@ -420,7 +420,7 @@ fn root_a_demoted_manager_loses_the_calls_that_it_has_opened() {
             }
             assert!(demote.output().await.unwrap().status.success());
             for (read, _write) in &mut witnesses {
-                let ended = timeout(PATIENCE, read.read_u8()).await.unwrap().unwrap_err();
+                let ended = timeout(WAIT_MAX, read.read_u8()).await.unwrap().unwrap_err();
                 assert_eq!(ended.kind(), std::io::ErrorKind::NotConnected, "{ended}");
             }
             for (method, call) in early {

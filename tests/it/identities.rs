@@ -272,8 +272,8 @@ fn root_node_of_another_cluster_gets_nothing() {
             (other_root, joined.map(drop))
         });
         assert!(other_root.is_err(), "{other_root:?}");
-        let said = joined.unwrap_err().to_string();
-        assert!(said.contains("not a token of this cluster"), "{said}");
+        let message = joined.unwrap_err().to_string();
+        assert!(message.contains("not a token of this cluster"), "{message}");
         let shown = test.shoal("manager1", "node ls --format {{.Hostname}}").await;
         assert_eq!(shown, "manager1\n");
         let log = std::fs::read_to_string(test.cluster().host("manager1").unwrap().log_path());

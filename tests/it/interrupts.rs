@@ -16,7 +16,7 @@ use tokio::process::{Child, Command};
 /// A client whose output is read while it runs.
 struct Running {
     child: Child,
-    said: Arc<Mutex<String>>,
+    transcript: Arc<Mutex<String>>,
     readers: Vec<shoal_spawn::JoinHandle<()>>,
 }
 
@@ -24,16 +24,16 @@ impl Running {
     fn start(mut command: Command) -> Self {
         let command = command.stdin(Stdio::null()).kill_on_drop(true);
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        let said = Arc::new(Mutex::new(String::new()));
+        let transcript = Arc::new(Mutex::new(String::new()));
         let readers = vec![
-            follow(child.stdout.take().unwrap(), Arc::clone(&said)),
-            follow(child.stderr.take().unwrap(), Arc::clone(&said)),
+            follow(child.stdout.take().unwrap(), Arc::clone(&transcript)),
+            follow(child.stderr.take().unwrap(), Arc::clone(&transcript)),
         ];
-        Self { child, said, readers }
+        Self { child, transcript, readers }
     }
 
-    fn said(&self) -> String {
-        self.said.lock().clone()
+    fn transcript(&self) -> String {
+        self.transcript.lock().clone()
     }
 
     async fn says(&self, words: &str) {
@@ -42,8 +42,8 @@ impl Running {
 
     async fn says_within(&self, limit: Duration, words: &str) {
         within(limit, &format!("the client says `{words}`"), async || {
-            let said = self.said();
-            if said.contains(words) { Ok(()) } else { Err(said) }
+            let transcript = self.transcript();
+            if transcript.contains(words) { Ok(()) } else { Err(transcript) }
         })
         .await;
     }
@@ -76,20 +76,20 @@ impl Running {
         };
         match tokio::time::timeout(SOON, end).await {
             Ok(status) => status,
-            Err(_) => panic!("it still runs: {}", self.said()),
+            Err(_) => panic!("it still runs: {}", self.transcript()),
         }
     }
 }
 
 fn follow(
     mut from: impl tokio::io::AsyncRead + Send + Unpin + 'static,
-    said: Arc<Mutex<String>>,
+    transcript: Arc<Mutex<String>>,
 ) -> shoal_spawn::JoinHandle<()> {
     shoal_spawn::spawn(async move {
         let mut bytes = [0; 4096];
         while let Ok(len @ 1..) = from.read(&mut bytes).await {
             let text = String::from_utf8_lossy(&bytes[..len]).into_owned();
-            said.lock().push_str(&text);
+            transcript.lock().push_str(&text);
         }
     })
 }
@@ -199,8 +199,8 @@ fn root_interrupted_demo_leaves_nothing() {
             assert!(words != "svc create" || !cgroups(&dir).is_empty());
             demo.signal(Signal::SIGINT);
             let status = demo.ends().await;
-            assert_eq!(status.code(), Some(130), "{words}: {}", demo.said());
-            assert!(demo.said().contains("interrupted"), "{}", demo.said());
+            assert_eq!(status.code(), Some(130), "{words}: {}", demo.transcript());
+            assert!(demo.transcript().contains("interrupted"), "{}", demo.transcript());
             assert_eq!(traces(&dir), Vec::<String>::new(), "{words}");
         }
     });
@@ -219,7 +219,7 @@ fn root_playground_down_removes_what_a_killed_demo_left() {
             let mut down = Command::new(shoal_program());
             down.args(["playground", "down", "--dir"]).arg(&dir);
             let mut down = Running::start(down);
-            assert!(down.ends().await.success(), "{}", down.said());
+            assert!(down.ends().await.success(), "{}", down.transcript());
             eventually("nothing is left", async || match traces(&dir) {
                 left if left.is_empty() => Ok(()),
                 left => Err(format!("{left:#?}")),
@@ -240,8 +240,12 @@ fn root_interrupted_service_create_leaves_the_service() {
         create.signal(Signal::SIGINT);
         // As docker: the service goes on by itself.
         let status = create.ends().await;
-        assert_eq!(status.code(), Some(0), "{}", create.said());
-        assert!(create.said().contains("continuing in background"), "{}", create.said());
+        assert_eq!(status.code(), Some(0), "{}", create.transcript());
+        assert!(
+            create.transcript().contains("continuing in background"),
+            "{}",
+            create.transcript()
+        );
         let shown = test.shoal("manager1", "svc ls --format {{.Name}}:{{.Replicas}}").await;
         assert_eq!(shown, "waits:0/1\n");
         test.shoal("manager1", "node update --label-add zone=nowhere manager1").await;
@@ -259,18 +263,18 @@ fn root_followed_service_log_has_new_lines_and_ends_when_interrupted() {
         let mut logs = client(test, &["svc", "logs", "-f", "talk"]);
         logs.says("line 1 of").await;
         let seen = |text: &str| text.matches("line ").count();
-        let before = seen(&logs.said());
+        let before = seen(&logs.transcript());
         eventually("new lines come from both nodes", async || {
-            let said = logs.said();
-            let from = |node: &str| said.lines().filter(|line| line.contains(node)).count();
-            match seen(&said) >= before + 6 && from("@manager1") > 3 && from("@worker1") > 3 {
+            let transcript = logs.transcript();
+            let from = |node: &str| transcript.lines().filter(|line| line.contains(node)).count();
+            match seen(&transcript) >= before + 6 && from("@manager1") > 3 && from("@worker1") > 3 {
                 true => Ok(()),
-                false => Err(said),
+                false => Err(transcript),
             }
         })
         .await;
         logs.signal(Signal::SIGINT);
-        assert_eq!(logs.ends().await.code(), Some(130), "{}", logs.said());
+        assert_eq!(logs.ends().await.code(), Some(130), "{}", logs.transcript());
         test.wait_running("manager1", "talk", 2).await;
     });
 }
@@ -291,7 +295,7 @@ fn root_interrupted_run_ends_its_container_and_usage_errors_have_dockers_codes()
         );
         run.says("ready").await;
         run.signal(Signal::SIGINT);
-        assert_eq!(run.ends().await.code(), Some(3), "{}", run.said());
+        assert_eq!(run.ends().await.code(), Some(3), "{}", run.transcript());
         assert_eq!(test.shoal("manager1", "ps -a -q").await, "");
         // Killed: it can end nothing. The container runs on, and can be ended by others.
         let mut run = client(
@@ -315,7 +319,7 @@ fn root_interrupted_run_ends_its_container_and_usage_errors_have_dockers_codes()
         ];
         for (args, code) in cases {
             let mut client = client(test, args);
-            assert_eq!(client.ends().await.code(), Some(code), "{args:?}: {}", client.said());
+            assert_eq!(client.ends().await.code(), Some(code), "{args:?}: {}", client.transcript());
         }
     });
 }

@@ -23,8 +23,9 @@ fn root_a_cluster_on_ipv6_alone_forms_with_the_plain_commands_and_carries_an_ove
         for (name, number) in HOSTS.into_iter().zip(1..) {
             renumber(test, name, number).await;
         }
-        let said = test.docker("manager1", &["swarm", "init", "--advertise-addr", "fd99::1"]).await;
-        let (_, printed) = said.split_once("docker swarm join ").unwrap();
+        let output =
+            test.docker("manager1", &["swarm", "init", "--advertise-addr", "fd99::1"]).await;
+        let (_, printed) = output.split_once("docker swarm join ").unwrap();
         let join = ["swarm", "join"].into_iter().chain(printed.split_whitespace().take(3));
         test.docker("worker1", &join.collect::<Vec<_>>()).await;
         let token = test.shoal("manager1", "join-token -q manager").await;

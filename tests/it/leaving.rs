@@ -64,8 +64,8 @@ fn leaves_nothing_after(damage: fn(&Path)) {
             Err(_) => Ok(()),
         })
         .await;
-        let said = test.refused("worker1", "leave --force").await;
-        assert!(said.contains("not part of"), "{said}");
+        let refusal = test.refused("worker1", "leave --force").await;
+        assert!(refusal.contains("not part of"), "{refusal}");
     });
 }
 

@@ -11,8 +11,8 @@ fn root_wrong_and_used_up_tokens_are_refused() {
         let token = token.trim();
         let wrong_secret = format!("{}{}", &token[..token.len() - 4], "zzzz");
         for wrong in ["nonsense", wrong_secret.as_str()] {
-            let said = test.refused("worker1", &format!("join --token {wrong} {address}")).await;
-            assert!(said.contains("token"), "{said}");
+            let refusal = test.refused("worker1", &format!("join --token {wrong} {address}")).await;
+            assert!(refusal.contains("token"), "{refusal}");
         }
         // Of another cluster: the digest of the root does not fit, and the secret is never sent.
         let (prefix, rest) = token.split_at("SHTKN-1-".len());
@@ -25,9 +25,9 @@ fn root_wrong_and_used_up_tokens_are_refused() {
         assert!(old.contains("token"), "{old}");
         let fresh = test.shoal("manager1", "join-token -q worker").await;
         test.shoal("worker1", &format!("join --token {} {address}", fresh.trim())).await;
-        let said =
+        let refusal =
             test.refused("worker2", &format!("join --token {} {address}", fresh.trim())).await;
-        assert!(said.contains("used up"), "{said}");
+        assert!(refusal.contains("used up"), "{refusal}");
         test.wait_ready(2).await;
     });
 }
@@ -35,8 +35,8 @@ fn root_wrong_and_used_up_tokens_are_refused() {
 #[test]
 fn root_promotion_and_demotion_change_the_quorum_and_the_last_one_is_refused() {
     with_cluster(1, 2, async |test| {
-        let said = test.refused("manager1", "node demote manager1").await;
-        assert!(said.contains("last manager") || said.contains("quorum"), "{said}");
+        let refusal = test.refused("manager1", "node demote manager1").await;
+        assert!(refusal.contains("last manager") || refusal.contains("quorum"), "{refusal}");
         for name in ["worker1", "worker2"] {
             test.shoal("manager1", &format!("node promote {name}")).await;
             eventually("it is a manager", async || {
@@ -101,8 +101,9 @@ fn root_removed_node_ends_its_tasks_and_says_how_it_can_return() {
         test.cluster_mut().reboot("worker1").await.unwrap();
         eventually("it has heard that it was removed", async || {
             let info = test.shoal("worker1", "info").await;
-            let told = info.contains("removed from the cluster") && info.contains("leave --force");
-            if told { Ok(()) } else { Err(info) }
+            let is_shown =
+                info.contains("removed from the cluster") && info.contains("leave --force");
+            if is_shown { Ok(()) } else { Err(info) }
         })
         .await;
         eventually("its containers are gone", async || {
@@ -132,13 +133,13 @@ fn root_worker_leaves_and_can_join_again() {
         })
         .await;
         test.wait_running("manager1", "web", 2).await;
-        let said = test.refused("worker1", "svc ls").await;
-        assert!(said.contains("swarm manager"), "{said}");
+        let refusal = test.refused("worker1", "svc ls").await;
+        assert!(refusal.contains("swarm manager"), "{refusal}");
         let token = test.shoal("manager1", "join-token -q worker").await;
         let address = test.cluster().host("manager1").unwrap().address;
         test.shoal("worker1", &format!("join --token {} {address}", token.trim())).await;
-        let said = test.refused("manager1", "leave").await;
-        assert!(said.contains("--force"), "{said}");
+        let refusal = test.refused("manager1", "leave").await;
+        assert!(refusal.contains("--force"), "{refusal}");
     });
 }
 
@@ -235,8 +236,8 @@ fn root_failed_join_is_repeated_with_the_same_token_by_the_same_node() {
         // The node gets its certificate, and can't start its agent.
         let agent = test.cluster().host("worker1").unwrap().dir.join("data/agent");
         std::fs::write(&agent, "in the way").unwrap();
-        let said = test.refused("worker1", &join).await;
-        assert!(said.contains("assignments"), "{said}");
+        let refusal = test.refused("worker1", &join).await;
+        assert!(refusal.contains("assignments"), "{refusal}");
 
         std::fs::remove_file(&agent).unwrap();
         test.shoal("worker1", &join).await;

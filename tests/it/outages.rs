@@ -176,8 +176,8 @@ fn root_a_node_that_reboots_without_managers_starts_the_tasks_of_its_volumes() {
             only(test, "worker1", name).await;
         }
         eventually("the missing volume is reported", async || {
-            let said = test.shoal("manager1", "svc ps --no-trunc unmounted").await;
-            said.contains("is missing on this node").then_some(()).ok_or(said)
+            let output = test.shoal("manager1", "svc ps --no-trunc unmounted").await;
+            output.contains("is missing on this node").then_some(()).ok_or(output)
         })
         .await;
         assert!(!volumes.join("unmounted").exists());
@@ -189,13 +189,14 @@ fn root_the_costs_of_fencing_are_told_once() {
     with_cluster(1, 0, async |test| {
         let create = "service create -d --no-resolve-image --name solo -l shoal.on-partition=stop \
                       --update-order start-first --replicas 0 busybox";
-        let (_, _, said) =
+        let (_, _, output) =
             test.try_docker("manager1", &Vec::from_iter(create.split_whitespace())).await;
         for words in ["stopped after 10s", "lose their quorum", "updated stop-first"] {
-            assert!(said.contains(words), "{said}");
+            assert!(output.contains(words), "{output}");
         }
-        let (_, _, said) = test.try_docker("manager1", &["service", "update", "-d", "solo"]).await;
-        assert_eq!(said, "");
+        let (_, _, output) =
+            test.try_docker("manager1", &["service", "update", "-d", "solo"]).await;
+        assert_eq!(output, "");
     });
 }
 

@@ -87,8 +87,8 @@ fn root_services_and_containers_accept_the_same_settings() {
             ("busybox@sha256:00", "invalid reference format"),
         ] {
             for command in ["run", "svc create"] {
-                let said = test.refused("manager1", &format!("{command} -d {bad} true")).await;
-                assert!(said.contains(reason), "{command} {bad}: {said}");
+                let refusal = test.refused("manager1", &format!("{command} -d {bad} true")).await;
+                assert!(refusal.contains(reason), "{command} {bad}: {refusal}");
             }
         }
     });

@@ -181,8 +181,8 @@ fn root_task_of_a_down_node_does_not_count_as_running() {
 fn root_nodes_are_removed_when_down_or_by_force() {
     with_cluster(1, 2, async |test| {
         test.shoal("manager1", &format!("svc create --name web --mode global {SLEEP}")).await;
-        let said = test.refused("manager1", "node rm worker1").await;
-        assert!(said.contains("not down"), "{said}");
+        let refusal = test.refused("manager1", "node rm worker1").await;
+        assert!(refusal.contains("not down"), "{refusal}");
         let host = test.cluster_mut().host_mut("worker1").unwrap();
         host.kill().await.unwrap();
         eventually("it is down", async || {

@@ -138,8 +138,8 @@ fn root_update_waits_for_readiness_and_only_liveness_restarts() {
             ("--liveness tcp:1 --liveness-timeout 1ms", "shoal.liveness.timeout"),
             ("--liveness tcp:1 -l shoal.liveness.period=1s", "shoal.liveness.period"),
         ] {
-            let said = test.refused("manager1", &format!("svc create -d {flags} busybox")).await;
-            assert!(said.contains(words), "{said}");
+            let refusal = test.refused("manager1", &format!("svc create -d {flags} busybox")).await;
+            assert!(refusal.contains(words), "{refusal}");
         }
     });
 }

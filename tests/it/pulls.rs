@@ -26,9 +26,9 @@ async fn is_told(test: &TestCluster, service: &str, words: &[&str]) {
         let line =
             format!("svc ps {service} --no-trunc --format {{{{.CurrentState}}}}|{{{{.Error}}}}");
         let shown = test.shoal("manager1", &line).await;
-        let told = shown.lines().any(|row| words.iter().all(|word| row.contains(word)));
+        let is_shown = shown.lines().any(|row| words.iter().all(|word| row.contains(word)));
         let explained = test.shoal("manager1", &format!("svc explain {service}")).await;
-        match told && explained.contains(words[words.len() - 1]) {
+        match is_shown && explained.contains(words[words.len() - 1]) {
             true => Ok(()),
             false => Err(format!("{shown}\n{explained}")),
         }
@@ -142,9 +142,9 @@ fn root_tag_is_pinned_when_the_service_is_made_so_that_all_tasks_run_one_image()
         let host = test.cluster().host("manager1").unwrap();
         let mut create = host.client(["svc", "create", "-d", "--name", "home", "busybox"]);
         let made = create.output().await.unwrap();
-        let said = String::from_utf8_lossy(&made.stderr).into_owned();
-        assert!(made.status.success(), "{said}");
-        assert_eq!(said, "");
+        let stderr = String::from_utf8_lossy(&made.stderr).into_owned();
+        assert!(made.status.success(), "{stderr}");
+        assert_eq!(stderr, "");
         assert!(image_of(test, "home").await.starts_with("busybox:latest@sha256:"));
         registry.stop(test).await;
     });
@@ -155,9 +155,9 @@ fn root_plain_registry_that_was_not_declared_names_the_flag() {
     with_hosts(1, 0, &[], async |test| {
         let registry = Registry::start(test, Users::Open).await;
         registry.push("web", "1", &[]);
-        let said = test.refused("manager1", &format!("pull {REGISTRY}/web:1")).await;
-        assert!(said.contains("--insecure-registry"), "{said}");
-        assert!(said.contains(REGISTRY), "{said}");
+        let refusal = test.refused("manager1", &format!("pull {REGISTRY}/web:1")).await;
+        assert!(refusal.contains("--insecure-registry"), "{refusal}");
+        assert!(refusal.contains(REGISTRY), "{refusal}");
         registry.stop(test).await;
     });
 }
@@ -178,8 +178,8 @@ async fn as_user(test: &TestCluster, args: &[&str], input: &str) -> (bool, Strin
     drop(stdin.write_all(input.as_bytes()).await);
     drop(stdin);
     let output = client.wait_with_output().await.unwrap();
-    let said = [output.stdout, output.stderr].concat();
-    (output.status.success(), String::from_utf8_lossy(&said).into_owned())
+    let printed = [output.stdout, output.stderr].concat();
+    (output.status.success(), String::from_utf8_lossy(&printed).into_owned())
 }
 
 #[test]
@@ -187,15 +187,15 @@ fn root_credentials_open_a_registry_for_pulls_and_for_the_nodes_of_a_service() {
     with_registry(Users::Basic, async |test, registry| {
         registry.push("team/secret", "1", &[]);
         let image = format!("{REGISTRY}/team/secret:1");
-        let (ok, said) = as_user(test, &["pull", &image], "").await;
-        assert!(!ok && said.contains("pull access denied"), "{said}");
+        let (ok, output) = as_user(test, &["pull", &image], "").await;
+        assert!(!ok && output.contains("pull access denied"), "{output}");
 
         let login = ["login", "-u", "user", "--password-stdin", REGISTRY];
-        let (ok, said) = as_user(test, &login, "wrong\n").await;
-        assert!(!ok && said.contains("unauthorized"), "{said}");
+        let (ok, output) = as_user(test, &login, "wrong\n").await;
+        assert!(!ok && output.contains("unauthorized"), "{output}");
         assert!(!test.dir().join("user/config.json").exists());
-        let (ok, said) = as_user(test, &login, "myPassword\n").await;
-        assert!(ok && said.contains("Login Succeeded"), "{said}");
+        let (ok, output) = as_user(test, &login, "myPassword\n").await;
+        assert!(ok && output.contains("Login Succeeded"), "{output}");
 
         // Without the flag the nodes have nothing to show, with it all of them have.
         let create = |name: &'static str, flags: &[&'static str]| {
@@ -210,13 +210,13 @@ fn root_credentials_open_a_registry_for_pulls_and_for_the_nodes_of_a_service() {
         };
         let closed = run(create("closed", &["-d"]));
         let closed: Vec<&str> = closed.iter().map(String::as_str).collect();
-        let (ok, said) = as_user(test, &closed, "").await;
-        assert!(ok, "{said}");
+        let (ok, output) = as_user(test, &closed, "").await;
+        assert!(ok, "{output}");
         is_told(test, "closed", &["Rejected", "pull access denied"]).await;
         let open = run(create("open", &["--with-registry-auth"]));
         let open: Vec<&str> = open.iter().map(String::as_str).collect();
-        let (ok, said) = as_user(test, &open, "").await;
-        assert!(ok, "{said}");
+        let (ok, output) = as_user(test, &open, "").await;
+        assert!(ok, "{output}");
         assert_eq!(test.running("manager1", "open").await.len(), 3);
 
         // They are never shown, and never stored on a worker's disk.
@@ -242,22 +242,22 @@ fn root_credentials_open_a_registry_for_pulls_and_for_the_nodes_of_a_service() {
         test.shoal("manager1", &line).await;
         test.wait_running("manager1", "open", 3).await;
         // Docker's own client logs in and sends the same.
-        let (ok, _, said) =
+        let (ok, _, output) =
             test.try_docker("manager1", &["login", "-u", "user", "-p", "nonsense", REGISTRY]).await;
-        assert!(!ok && said.contains("unauthorized"), "{said}");
+        assert!(!ok && output.contains("unauthorized"), "{output}");
         test.docker("manager1", &["login", "-u", "user", "-p", "myPassword", REGISTRY]).await;
         let other = format!("{REGISTRY}/team/secret:2");
         let args = ["service", "create", "-d", "--name", "docker", "--with-registry-auth", &other];
         test.docker("manager1", &args).await;
 
-        let (ok, said) = as_user(test, &["pull", "-q", &image], "").await;
-        assert!(ok, "{said}");
-        let (ok, said) = as_user(test, &["logout", REGISTRY], "").await;
-        assert!(ok && said.contains("Removing login credentials"), "{said}");
+        let (ok, output) = as_user(test, &["pull", "-q", &image], "").await;
+        assert!(ok, "{output}");
+        let (ok, output) = as_user(test, &["logout", REGISTRY], "").await;
+        assert!(ok && output.contains("Removing login credentials"), "{output}");
         let file = std::fs::read_to_string(test.dir().join("user/config.json")).unwrap();
         assert!(!file.contains(REGISTRY), "{file}");
-        let (ok, said) = as_user(test, &["pull", &image], "").await;
-        assert!(!ok && said.contains("pull access denied"), "{said}");
+        let (ok, output) = as_user(test, &["pull", &image], "").await;
+        assert!(!ok && output.contains("pull access denied"), "{output}");
         registry.stop(test).await;
     });
 }

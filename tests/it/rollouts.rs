@@ -43,8 +43,9 @@ fn root_plan_writes_nothing_and_names_the_nodes_that_the_tasks_then_get() {
         let plan = words(&String::from_utf8_lossy(&output.stdout));
         assert!(!output.status.success() && plan.contains("--reserve-cpu"), "{plan}");
         assert!(plan.contains("stay: 3") && plan.contains("the update gets stuck"), "{plan}");
-        let said = test.refused("manager1", "svc update --plan --constraint-add wrong web").await;
-        assert!(said.contains("Placement.Constraints"), "{said}");
+        let refusal =
+            test.refused("manager1", "svc update --plan --constraint-add wrong web").await;
+        assert!(refusal.contains("Placement.Constraints"), "{refusal}");
         assert_eq!(test.shoal("manager1", "svc inspect web").await, stored);
     });
 }
@@ -111,8 +112,8 @@ fn root_an_update_is_paused_aborted_and_found_in_the_history() {
             containers(test, "web").await.contains(kept),
             "a task of that version is left alone"
         );
-        let said = test.refused("manager1", "svc rollout resume web").await;
-        assert!(said.contains("no unfinished update"), "{said}");
+        let refusal = test.refused("manager1", "svc rollout resume web").await;
+        assert!(refusal.contains("no unfinished update"), "{refusal}");
         let history = shoal("svc history web --format {{.Version}}:{{.Rollout}}").await;
         assert_eq!(history, "1:completed\n2:paused\n3:paused\n4:completed\n");
         assert_eq!(shoal("svc diff web 1 3").await, "~ Env.V: 1 → 2\n");
@@ -139,9 +140,9 @@ fn root_a_scheduled_job_runs_when_asked_with_the_newest_secret_and_keeps_its_log
         let create =
             "svc create --name say --schedule @never --restart-condition none --secret word";
         let program = "busybox cat /run/secrets/word";
-        let said =
+        let refusal =
             test.refused("manager1", &format!("{create} --time-zone Mars/Base {program}")).await;
-        assert!(said.contains("`Mars/Base` is not in"), "{said}");
+        assert!(refusal.contains("`Mars/Base` is not in"), "{refusal}");
         shoal(&format!("{create} {program}")).await;
         assert_eq!(shoal("svc ps -q say").await, "");
         assert_eq!(shoal("svc run-now say").await, "1\n");

@@ -151,8 +151,8 @@ fn root_changed_spec_replaces_every_task() {
             let plan = test.shoal("manager1", &format!("svc {line} --plan web")).await;
             assert!(plan.contains("2 → 1") && plan.contains("web.3"), "{plan}");
         }
-        let said = test.refused("manager1", "svc rollback --to 7 --plan web").await;
-        assert!(said.contains("has no version 7"), "{said}");
+        let refusal = test.refused("manager1", "svc rollback --to 7 --plan web").await;
+        assert!(refusal.contains("has no version 7"), "{refusal}");
         test.shoal("manager1", "svc rollback web").await;
         let spec = test.shoal("manager1", &format!("svc inspect web --format {format}")).await;
         assert!(spec.contains("V=1"), "{spec}");
@@ -223,8 +223,8 @@ fn root_bad_specs_are_refused_with_the_field_and_the_way_out() {
             ("init", "already part"),
         ];
         for (line, expected) in cases {
-            let said = test.refused("manager1", line).await;
-            assert!(said.contains(expected), "`shoal {line}` said: {said}");
+            let refusal = test.refused("manager1", line).await;
+            assert!(refusal.contains(expected), "`shoal {line}` said: {refusal}");
         }
         assert_eq!(test.shoal("manager1", "svc ls --format {{.Name}}").await, "web\n");
     });

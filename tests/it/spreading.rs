@@ -99,8 +99,8 @@ fn root_image_built_on_a_worker_runs_everywhere_without_a_registry_or_a_warning(
     with_nodes(1, 2, &[], async |test| {
         build(test, "worker1", "web", "one", MIB).await;
         let create = ["service", "create", "-d", "--name", "web", "--mode", "global", "web"];
-        let (ok, _, said) = test.try_docker("manager1", &create).await;
-        assert!(ok && said.is_empty(), "{said}");
+        let (ok, _, output) = test.try_docker("manager1", &create).await;
+        assert!(ok && output.is_empty(), "{output}");
         for host in ["manager1", "worker1", "worker2"] {
             runs(test, host, "web", "one").await;
         }
@@ -136,8 +136,11 @@ fn root_prune_leaves_what_services_need_also_without_managers_and_after_a_restar
             test.shoal(host, "system prune -af").await;
         }
         has_copy(test, "worker1", "unused", 0).await;
-        let said = test.refused("worker1", "rmi web:1").await;
-        assert!(said.contains("must be forced") && said.contains("service `web`"), "{said}");
+        let refusal = test.refused("worker1", "rmi web:1").await;
+        assert!(
+            refusal.contains("must be forced") && refusal.contains("service `web`"),
+            "{refusal}"
+        );
         test.shoal("manager1", "svc rollback web").await;
         runs(test, "worker1", "web", "one").await;
 
@@ -175,10 +178,11 @@ fn root_name_of_a_worker_yields_to_managers_and_registries_and_a_dispute_is_refu
     with_nodes(1, 2, &[], async |test| {
         build(test, "worker1", "web", "one", 1).await;
         build(test, "worker2", "web", "two", 1).await;
-        let said = test.refused("manager1", "svc create -d --name web web").await;
-        assert!(said.contains("on `worker1`") && said.contains("on `worker2`"), "{said}");
-        let offered = said.split('`').find(|word| word.starts_with("web:latest@")).unwrap();
-        let version = if said.contains(&format!("{offered}` on `worker1")) { "one" } else { "two" };
+        let refusal = test.refused("manager1", "svc create -d --name web web").await;
+        assert!(refusal.contains("on `worker1`") && refusal.contains("on `worker2`"), "{refusal}");
+        let offered = refusal.split('`').find(|word| word.starts_with("web:latest@")).unwrap();
+        let version =
+            if refusal.contains(&format!("{offered}` on `worker1")) { "one" } else { "two" };
         create_on(test, "manager1", "chosen", offered).await;
         runs(test, "manager1", "chosen", version).await;
 
@@ -222,7 +226,7 @@ async fn newer_image_is_not_hidden(test: &TestCluster) {
     eventually("the worker's newer image is offered", async || {
         let line = "svc update --plan --image web web";
         match test.try_shoal("manager1", line).await.map_err(|err| err.to_string()) {
-            Err(said) if said.contains("on `worker2`") => Ok(()),
+            Err(message) if message.contains("on `worker2`") => Ok(()),
             other => Err(format!("{other:?}")),
         }
     })
@@ -438,17 +442,17 @@ fn root_worker_is_given_only_the_images_of_its_tasks() {
 fn root_push_to_the_cluster_sends_only_what_each_node_lacks() {
     with_nodes(1, 2, &[], async |test| {
         build(test, "worker1", "web", "one", 2_000_000).await;
-        let said = test.shoal("manager1", "image push --cluster web").await;
+        let output = test.shoal("manager1", "image push --cluster web").await;
         let lines = "manager1: 2MB sent\nworker1: Already exists\nworker2: 2MB sent\n";
-        assert!(said.starts_with(lines), "{said}");
+        assert!(output.starts_with(lines), "{output}");
         assert_eq!(test.shoal("worker2", "run --rm web cat /version").await, "one");
 
         // The copies do not hide the next build.
         build(test, "worker1", "web", "two", 1).await;
         test.shoal("manager1", "image push --cluster web").await;
         assert_eq!(test.shoal("worker2", "run --rm web cat /version").await, "two");
-        let said = test.shoal("manager1", "image push --cluster web").await;
-        assert_eq!(said.matches("Already exists").count(), 3, "{said}");
+        let output = test.shoal("manager1", "image push --cluster web").await;
+        assert_eq!(output.matches("Already exists").count(), 3, "{output}");
 
         assert!(test.refused("worker1", "image push --cluster web").await.contains("manager"));
         assert!(

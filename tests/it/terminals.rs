@@ -93,8 +93,8 @@ fn root_detach_keys_leave_the_container_running() {
 async fn client(test: &TestCluster, args: &[&str]) -> (Option<i32>, String) {
     let mut command = test.cluster().host("manager1").unwrap().client(args);
     let output = command.stdin(Stdio::null()).output().await.unwrap();
-    let said = [output.stdout, output.stderr].concat();
-    (output.status.code(), String::from_utf8_lossy(&said).into_owned())
+    let printed = [output.stdout, output.stderr].concat();
+    (output.status.code(), String::from_utf8_lossy(&printed).into_owned())
 }
 
 #[test]
@@ -118,18 +118,18 @@ fn root_exit_codes_tell_who_failed() {
             ),
         ];
         for (args, code, words) in cases {
-            let (got, said) = client(test, args).await;
-            assert_eq!(got, Some(code), "{args:?}: {said}");
-            assert!(said.contains(words), "{args:?}: {said}");
+            let (got, output) = client(test, args).await;
+            assert_eq!(got, Some(code), "{args:?}: {output}");
+            assert!(output.contains(words), "{args:?}: {output}");
         }
         // No terminal to make raw: `-t` alone works all the same.
-        let (code, said) = client(test, &["run", "--rm", "-t", "busybox", "echo", "seen"]).await;
-        assert_eq!((code, said.trim()), (Some(0), "seen"));
+        let (code, output) = client(test, &["run", "--rm", "-t", "busybox", "echo", "seen"]).await;
+        assert_eq!((code, output.trim()), (Some(0), "seen"));
         let (_, left) = client(test, &["ps", "-a", "--format", "{{.Names}}"]).await;
         assert_eq!(left, "busy\n");
         // Docker's own client reads the same.
-        let (ok, _, said) = test.try_docker("manager1", &["exec", "busy", "nothing"]).await;
-        assert!(!ok && said.contains("not found"), "{said}");
+        let (ok, _, output) = test.try_docker("manager1", &["exec", "busy", "nothing"]).await;
+        assert!(!ok && output.contains("not found"), "{output}");
     });
 }
 

@@ -57,8 +57,8 @@ fn root_exec_and_cp_reach_a_task_on_any_node() {
         let expected = "slot1\nslot2\nslot3\nmanager1\nworker2\nslot3\n1000 b /etc\n7\nbad\n127\n1\na/big\n\
                         only there\nresult\n";
         assert_eq!(test.shoal_script(script).await, expected);
-        let said = test.refused("worker1", "svc exec web true").await;
-        assert!(said.contains("not a swarm manager"), "{said}");
+        let refusal = test.refused("worker1", "svc exec web true").await;
+        assert!(refusal.contains("not a swarm manager"), "{refusal}");
     });
 }
 
@@ -127,8 +127,8 @@ fn root_exec_whose_node_goes_away_fails() {
         client.stdout.as_mut().unwrap().read_u8().await.unwrap();
         test.cluster_mut().host_mut("worker1").unwrap().stop_daemon().await.unwrap();
         let output = timeout(SOON, client.wait_with_output()).await.unwrap().unwrap();
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(said.contains("the connection to the task was lost"), "{said}");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(stderr.contains("the connection to the task was lost"), "{stderr}");
         assert_eq!(output.status.code(), Some(1));
     });
 }
@@ -259,12 +259,13 @@ fn root_answers_of_a_hostile_node_are_confined_and_bounded() {
         let impostor = endpoint(test, "worker1", 2378);
         let _serving = impostor.serve(Arc::new(Hostile));
         let out = test.dir().join("out");
-        let said = test.refused("manager1", &format!("svc cp far:/data {}", out.display())).await;
-        assert!(said.contains("planted") && !test.dir().join("planted").exists(), "{said}");
-        let said = test.refused("manager1", "svc cp far:/colours -").await;
-        assert!(said.contains("owned") && !said.contains('\x1b'), "{said:?}");
-        let said = test.refused("manager1", "svc exec far true").await;
-        assert!(said.contains("length limit"), "{said}");
+        let refusal =
+            test.refused("manager1", &format!("svc cp far:/data {}", out.display())).await;
+        assert!(refusal.contains("planted") && !test.dir().join("planted").exists(), "{refusal}");
+        let refusal = test.refused("manager1", "svc cp far:/colours -").await;
+        assert!(refusal.contains("owned") && !refusal.contains('\x1b'), "{refusal:?}");
+        let refusal = test.refused("manager1", "svc exec far true").await;
+        assert!(refusal.contains("length limit"), "{refusal}");
         impostor.shutdown().await;
     });
 }

@@ -14,12 +14,15 @@ fn root_update_to_an_image_that_is_not_there_stops_nothing_and_is_no_success() {
         }
         let before = test.shoal("manager1", "ps -q").await;
         let update = "svc update --no-resolve-image --image 127.0.0.1:9/typo:1";
-        let said = test.refused("manager1", &format!("{update} one")).await;
-        assert!(said.contains("update paused: 1 task") && said.contains("typo"), "{said}");
-        let said = test.refused("manager1", &format!("{update} two")).await;
-        assert!(said.contains("update rolled back: 1 task") && said.contains("typo"), "{said}");
-        let said = test.refused("manager1", "svc rollback two").await;
-        assert!(said.contains("already running that spec"), "{said}");
+        let refusal = test.refused("manager1", &format!("{update} one")).await;
+        assert!(refusal.contains("update paused: 1 task") && refusal.contains("typo"), "{refusal}");
+        let refusal = test.refused("manager1", &format!("{update} two")).await;
+        assert!(
+            refusal.contains("update rolled back: 1 task") && refusal.contains("typo"),
+            "{refusal}"
+        );
+        let refusal = test.refused("manager1", "svc rollback two").await;
+        assert!(refusal.contains("already running that spec"), "{refusal}");
         assert_eq!(test.shoal("manager1", "ps -q").await, before);
 
         // The way out of a pause.
@@ -70,8 +73,11 @@ fn root_version_that_crashes_after_a_second_leaves_the_service_up() {
             wait_for_update(test, name, "paused").await;
             let after = containers(test, name).await;
             assert_eq!(before.iter().filter(|id| after.contains(id)).count(), survivors, "{name}");
-            let said = test.shoal("manager1", &format!("svc explain {name}")).await;
-            assert!(said.contains("update paused") && said.contains("svc rollback"), "{said}");
+            let output = test.shoal("manager1", &format!("svc explain {name}")).await;
+            assert!(
+                output.contains("update paused") && output.contains("svc rollback"),
+                "{output}"
+            );
         }
     });
 }
@@ -93,9 +99,9 @@ fn root_update_that_fits_nowhere_stops_nothing_and_is_explained() {
         let before = containers(test, "web").await;
         test.shoal("manager1", "svc update -d --reserve-cpu 5000 web").await;
         eventually("the update is explained", async || {
-            let said = test.shoal("manager1", "svc explain web").await;
+            let output = test.shoal("manager1", "svc explain web").await;
             let words = ["update is stuck on `web.", "--reserve-cpu", "shoal svc rollback web"];
-            if words.iter().all(|word| said.contains(word)) { Ok(()) } else { Err(said) }
+            if words.iter().all(|word| output.contains(word)) { Ok(()) } else { Err(output) }
         })
         .await;
         test.shoal("manager1", "svc rollback web").await;

@@ -107,8 +107,8 @@ fn root_slot_waits_for_the_node_of_its_volume_and_can_get_an_empty_one() {
         test.cluster_mut().host_mut(&home).unwrap().kill().await.unwrap();
         eventually("the reason and the way out are told", async || {
             let text = test.shoal("manager1", "svc explain db").await;
-            let told = text.contains("data") && text.contains("shoal volume reset data");
-            if told { Ok(()) } else { Err(text) }
+            let is_shown = text.contains("data") && text.contains("shoal volume reset data");
+            if is_shown { Ok(()) } else { Err(text) }
         })
         .await;
         assert_eq!(test.shoal("manager1", "svc ls --format {{.Replicas}}").await, "0/1\n");

@@ -396,7 +396,7 @@ impl Endpoint {
             })
     }
 
-    /// A worker's patience with a manager. If thousands gave up and dialled again, none of them would be served.
+    /// How long a worker waits for a manager. If thousands gave up and dialled again, none of them would be served.
     fn slowed(&self, time: Duration) -> Duration {
         let is_worker = self.0.identity.current().is_some_and(|own| own.role() == NodeRole::Worker);
         let slowdown = (*self.0.slowdown.borrow()).min(self.0.options.slowdown_max).max(1);

@@ -37,7 +37,7 @@ struct Slot {
 struct SlotState {
     link: Option<Link>,
     /// Datagrams received when the count last changed, and when that was noticed.
-    heard: Option<(u64, Instant)>,
+    last_received: Option<(u64, Instant)>,
     failure: Option<(Instant, TransportError)>,
 }
 
@@ -79,7 +79,7 @@ impl Pool {
         }
         let result = dial().await;
         let mut state = slot.state.lock();
-        state.heard = None;
+        state.last_received = None;
         match &result {
             Ok(link) => {
                 state.link = Some(link.clone());
@@ -134,14 +134,14 @@ impl Slot {
         }
         let link = link.clone();
         let received = link.connection.stats().udp_rx.datagrams;
-        match state.heard {
+        match state.last_received {
             Some((count, since)) if count == received => {
                 if since.elapsed() >= silence_max {
                     state.link = None;
                     return None;
                 }
             }
-            _ => state.heard = Some((received, Instant::now())),
+            _ => state.last_received = Some((received, Instant::now())),
         }
         Some(link)
     }

@@ -58,13 +58,13 @@ pub fn relay(plain: Plain<'_>, carrier: Carrier) -> BoxFuture<'_, io::Result<()>
                 outcome = &mut sending, if sent.is_none() => sent = Some(outcome),
                 _ = window.acquire_many(WINDOW_FRAMES as u32), if sent.is_some() && !is_taken => is_taken = true,
                 is_whole = &mut receiving => {
-                    let mut patience = pin!(tokio::time::sleep(LINGER_MAX));
+                    let mut linger_timer = pin!(tokio::time::sleep(LINGER_MAX));
                     // `sending` is still polled, because it may hold the lock on `to_peer` that `delivering` needs.
                     while delivered.is_none() {
                         tokio::select! {
                             outcome = &mut delivering => delivered = Some(outcome),
                             outcome = &mut sending, if sent.is_none() => sent = Some(outcome),
-                            () = &mut patience, if !is_whole => return Err(io::ErrorKind::TimedOut.into()),
+                            () = &mut linger_timer, if !is_whole => return Err(io::ErrorKind::TimedOut.into()),
                         }
                     }
                     delivered.transpose()?;

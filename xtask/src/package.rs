@@ -61,9 +61,9 @@ impl Release {
     pub(crate) fn new(dir: &Path, native: &Path) -> Result<Self> {
         install(TOOLS)?;
         let native = native.canonicalize().with_context(|| format!("`{}`", native.display()))?;
-        let said = output(Command::new(&native).arg("--version"))?;
-        let version = said.split([' ', ',']).find(|word| word.starts_with(char::is_numeric));
-        let version = version.with_context(|| format!("there is no version in `{said}`"))?;
+        let printed = output(Command::new(&native).arg("--version"))?;
+        let version = printed.split([' ', ',']).find(|word| word.starts_with(char::is_numeric));
+        let version = version.with_context(|| format!("there is no version in `{printed}`"))?;
         let time =
             output(Command::new("git").current_dir(root()).args(["log", "-1", "--format=%ct"]))?;
         run(Command::new("rm").arg("-rf").arg(dir))?;

@@ -89,12 +89,12 @@ impl Shoal {
     fn refusal(&self, file: &Path) -> Result<Option<String>> {
         loop {
             let plan = self.run("stack deploy --plan --resolve-image never -c FILE s", file)?;
-            let said = String::from_utf8_lossy(&plan.stderr);
-            if plan.status.success() || said.contains("the plan does not fit") {
+            let stderr = String::from_utf8_lossy(&plan.stderr);
+            if plan.status.success() || stderr.contains("the plan does not fit") {
                 return Ok(None);
             }
             let mut has_created = false;
-            for missing in said.split("the external ").skip(1) {
+            for missing in stderr.split("the external ").skip(1) {
                 let [kind, name, ..] = missing.split('`').collect::<Vec<_>>()[..] else { continue };
                 let words = match kind.trim() {
                     "network" => format!("network create -d overlay {name}"),
@@ -103,7 +103,7 @@ impl Shoal {
                 has_created |= self.run(&words, file)?.status.success();
             }
             if !has_created {
-                let errors = said.lines().filter(|line| !line.starts_with("WARNING"));
+                let errors = stderr.lines().filter(|line| !line.starts_with("WARNING"));
                 return Ok(Some(errors.collect::<Vec<_>>().join("\n")));
             }
         }

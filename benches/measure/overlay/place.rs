@@ -82,10 +82,10 @@ impl Place {
     /// A program's output, or an error if it fails.
     pub(crate) async fn run(&self, argv: &[&str]) -> Result<String> {
         let output = self.command(argv).output().await?;
-        let said = String::from_utf8_lossy(&output.stdout).into_owned();
+        let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
         let error = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "{argv:?}: {error}{said}");
-        Ok(said)
+        ensure!(output.status.success(), "{argv:?}: {error}{stdout}");
+        Ok(stdout)
     }
 
     /// Waits until a process listens at a TCP port there.

@@ -197,8 +197,8 @@ impl Trackers {
         wait_for_answer(from, &url).await?;
         for (kind, options) in HABITS {
             self.clear().await?;
-            let said = wrk(from, &url, options, SECONDS).await?;
-            let after = |word| after(&said, word);
+            let output = wrk(from, &url, options, SECONDS).await?;
+            let after = |word| after(&output, word);
             let (rate, p50, p99) = (after("Requests/sec:"), after("50%"), after("99%"));
             let errors = after("Socket errors:");
             println!(

@@ -44,8 +44,8 @@ impl WireguardGo {
             let peer = ["peer", &other.public_key, "allowed-ips", &allowed];
             let set = ["wg", "set", &own.name];
             let words = [&set[..], &peer[..], &["endpoint", &endpoint]].concat();
-            let said = own.host.run(&words).await;
-            said.with_context(|| format!("wireguard-go on {host}"))?;
+            let output = own.host.run(&words).await;
+            output.with_context(|| format!("wireguard-go on {host}"))?;
             own.ip(&["route", "add", &allowed, "dev", &own.name]).await?;
         }
         Ok(Self { ends })

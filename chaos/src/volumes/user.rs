@@ -235,13 +235,13 @@ impl User {
             let request = request(volume, self.new_id(), Source::Copy);
             self.api.insist(ReplaceVolumeData { holder_is_off: true, ..request }).await;
         }
-        let patience = self.interruption().unwrap_or(OUTAGE_MAX);
+        let wait_max = self.interruption().unwrap_or(OUTAGE_MAX);
         let has_ended = |state: &State| {
             let now = self.volume(state)?;
             let has_failed = is_by_hand && now.status.operation.is_none();
             (now.epoch > volume.epoch || has_failed).then_some(())
         };
-        drop(timeout(patience, self.api.wait_for(has_ended)).await);
+        drop(timeout(wait_max, self.api.wait_for(has_ended)).await);
         world.with_plan(|plan| plan.outages.remove(self.database.name()));
     }
 }

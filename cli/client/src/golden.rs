@@ -90,8 +90,8 @@ fn golden_errors_of_the_command_line() {
     let mut text = String::new();
     for line in refusals {
         let words: Vec<&str> = line.split_whitespace().collect();
-        let said = printed(&words);
-        text.push_str(&format!("$ shoal {line}\n{}\n\n", said.trim_end()));
+        let output = printed(&words);
+        text.push_str(&format!("$ shoal {line}\n{}\n\n", output.trim_end()));
     }
     check("errors.txt", &text);
 }

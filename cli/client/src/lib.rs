@@ -80,7 +80,7 @@ pub enum Server {
     Proxy { listeners: [i32; 2] },
     /// The parent of that proxy.
     ProxyKeeper { run_root: PathBuf, access_log: PathBuf },
-    /// The keeper of a stopped daemon's streams.
+    /// The process that carries on the streams of a stopped daemon.
     Streams { socket: PathBuf },
     /// The holder of a listening socket between two daemons.
     SocketKeeper { socket: PathBuf, inode: u64 },

@@ -51,8 +51,11 @@ mod tests {
             ("security_opt: ['seccomp=/etc/passwd']", "no other file is read here"),
         ] {
             let text = format!("services: {{a: {{image: x, {service}}}}}");
-            let said = standalone(&text, "s").unwrap_err().to_string();
-            assert!(said.starts_with("compose.yaml:1") && said.contains(problem), "{said}");
+            let message = standalone(&text, "s").unwrap_err().to_string();
+            assert!(
+                message.starts_with("compose.yaml:1") && message.contains(problem),
+                "{message}"
+            );
         }
     }
 

@@ -67,8 +67,8 @@ fn a_later_file_overrides_what_an_earlier_one_includes() {
             ("/app/one".into(), "include: [included]".to_owned()),
             ("/app/two".into(), format!("services: {{a: {{{service}}}}}")),
         ]);
-        let said = outcome(&disk, "deploy -c one -c two");
-        assert_eq!(said.matches(expected).count(), count, "{service}: {said}");
+        let output = outcome(&disk, "deploy -c one -c two");
+        assert_eq!(output.matches(expected).count(), count, "{service}: {output}");
     }
 }
 
@@ -94,8 +94,8 @@ fn small_files_cannot_fill_the_memory_or_the_stack() {
     ] {
         let disk =
             Disk::from([("/app/compose.yaml".into(), text), ("/app/.env".into(), variables)]);
-        let said = outcome(&disk, "deploy");
-        assert!(said.contains(problem), "{problem}: {said}");
+        let output = outcome(&disk, "deploy");
+        assert!(output.contains(problem), "{problem}: {output}");
     }
     let mut disk: Disk = (0..30)
         .map(|n| (format!("/app/{n}").into(), format!("include: ['{0}', '{0}']", n + 1)))

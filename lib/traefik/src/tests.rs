@@ -58,30 +58,30 @@ impl Cluster {
         translate(&Input { settings: &self.settings, sources, own_routes: own.collect() })
     }
 
-    /// In `routes`, `!` marks a closed route and `+` a guarded one. `said` is a part of what the user is told.
+    /// In `routes`, `!` marks a closed route and `+` a guarded one. `expected_reports` is a part of what the user is told.
     #[track_caller]
-    fn check(&self, services: &str, routes: &str, said: &str) {
+    fn check(&self, services: &str, routes: &str, expected_reports: &str) {
         let translation = self.translate(services);
         let name = |made: &MadeRoute| match &made.spec {
             spec if spec.is_closed() => format!("!{}", spec.key),
             spec if middleware::is_guarded(&spec.options) => format!("+{}", spec.key),
             spec => spec.key.to_string(),
         };
-        let told = translation.all_reports().map(ToString::to_string);
-        let told =
-            Vec::from_iter(told.chain(translation.notes.values().flatten().cloned())).join("\n");
+        let reports = translation.all_reports().map(ToString::to_string);
+        let reports =
+            Vec::from_iter(reports.chain(translation.notes.values().flatten().cloned())).join("\n");
         assert_eq!(
             Vec::from_iter(translation.routes.values().map(name)).join(" "),
             routes,
-            "{told}"
+            "{reports}"
         );
-        assert!(told.contains(said), "{told}");
+        assert!(reports.contains(expected_reports), "{reports}");
     }
 }
 
 #[track_caller]
-fn check(services: &str, routes: &str, said: &str) {
-    reviewed().check(services, routes, said);
+fn check(services: &str, routes: &str, expected_reports: &str) {
+    reviewed().check(services, routes, expected_reports);
 }
 
 fn options(middleware: &str) -> RouteOptions {
@@ -117,7 +117,7 @@ fn rules_become_keys() {
 
 #[test]
 fn router_that_is_not_honoured_closes_its_host_and_path_for_all_services() {
-    for (labels, said) in [
+    for (labels, expected_reports) in [
         ("r.admin.service=noop@internal", "noop@internal"),
         ("r.admin.middlewares=sso@file", "`sso@file` is not defined"),
         ("r.admin.middlewares=X\nm.y.compress=true", "`X` is not defined"),
@@ -136,7 +136,11 @@ fn router_that_is_not_honoured_closes_its_host_and_path_for_all_services() {
         ("r.admin.entrypoints=lan", "--traefik-entrypoint"),
     ] {
         for between in ["\n", "---"] {
-            check(&format!("{SITE}{between}{ADMIN}\n{labels}"), "a.io !a.io/admin", said);
+            check(
+                &format!("{SITE}{between}{ADMIN}\n{labels}"),
+                "a.io !a.io/admin",
+                expected_reports,
+            );
         }
     }
     check(&format!("{SITE}---{ADMIN}\nr.admin.tls.options=clients@file"), "", "tls.options");

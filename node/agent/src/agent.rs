@@ -164,9 +164,9 @@ impl Agent {
                 random: StdRng::seed_from_u64(options.seed),
             };
             tracker.spawn(cancel.clone().run_until_cancelled_owned(session.run()).boxed());
-            let keeper = tasks.clone();
+            let saver = tasks.clone();
             let disk = options.disk;
-            tracker.spawn(async move { keeper.keep_on_disk(disk).await }.boxed());
+            tracker.spawn(async move { saver.keep_on_disk(disk).await }.boxed());
             Ok(AgentHandle {
                 tasks,
                 description: Arc::new(description),
@@ -273,9 +273,9 @@ impl AgentHandle {
     async fn tell(&self, announcement: Announcement) -> bool {
         // If the session ends, it drops `done`. The announcement is then sent again, to the next session.
         loop {
-            let (done, told) = oneshot::channel();
+            let (done, finished) = oneshot::channel();
             let sent = self.announcements.send((announcement, done)).await.is_ok();
-            if !sent || told.await.is_ok() {
+            if !sent || finished.await.is_ok() {
                 return sent;
             }
         }

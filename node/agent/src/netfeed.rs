@@ -81,7 +81,7 @@ pub(crate) async fn follow_lease(
 ) {
     let mut deadlines = lease.subscribe();
     let started = Instant::now();
-    let mut told = None;
+    let mut sent = None;
     loop {
         let deadline = deadlines.borrow_and_update().map(|grant| grant.expires_at_ns);
         let left = match deadline {
@@ -90,9 +90,9 @@ pub(crate) async fn follow_lease(
         };
         let live = !left.is_zero();
         // Before the first lease nothing is known: the overlay keeps the value that the previous daemon left.
-        if told != Some(live) && (deadline.is_some() || !live) {
+        if sent != Some(live) && (deadline.is_some() || !live) {
             sink.lease(live).await;
-            told = Some(live);
+            sent = Some(live);
         }
         let over = async {
             if live {

@@ -464,9 +464,9 @@ impl Tasks {
                 state.volumes_seen.extend(present.iter().cloned());
                 // Only volumes that were reported before count. Anonymous ones come and go with their containers.
                 let removed = removed.into_iter().collect::<BTreeSet<_>>();
-                let told =
+                let is_shown =
                     |name: &String| state.volumes_seen.contains(name) && !present.contains(name);
-                let removed = removed.into_iter().filter(told).collect();
+                let removed = removed.into_iter().filter(is_shown).collect();
                 let mut present = Vec::from_iter(present);
                 if present.len() > VOLUMES_REPORTED_MAX {
                     // The managers only need the volumes of tasks. Anonymous volumes have the longest names, so they are

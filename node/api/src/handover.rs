@@ -3,7 +3,7 @@
 use crate::feed::{Feed, Slot};
 use crate::first_line::FirstLine;
 use crate::hijack::{self, Session};
-use crate::keeper::{Job, LAST_CHUNK, OpenResponse};
+use crate::streams_process::{Job, LAST_CHUNK, OpenResponse};
 use axum::body::Body;
 use axum::response::Response;
 use futures_util::FutureExt as _;
@@ -71,7 +71,7 @@ impl OpenStreams {
             if fd_messages.is_empty() {
                 return;
             }
-            match self.start_keeper(&fd_messages, run_root) {
+            match self.start_streams_process(&fd_messages, run_root) {
                 Ok(()) => {
                     tracing::info!(count = fd_messages.len(), "open streams and execs carry on")
                 }
@@ -82,7 +82,7 @@ impl OpenStreams {
         })
     }
 
-    fn start_keeper(&self, fd_messages: &[FdMessage], run_root: &Path) -> io::Result<()> {
+    fn start_streams_process(&self, fd_messages: &[FdMessage], run_root: &Path) -> io::Result<()> {
         let log =
             std::fs::File::options().create(true).append(true).open(run_root.join("streams.log"));
         let mut command = Command::new(OWN_PROGRAM);

@@ -256,7 +256,10 @@ async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), 
         events: events.clone(),
         engine: engine.clone(),
         spread: spread.clone(),
-        keeper: shoal_volumes::Keeper::new(engine.clone(), rehearsals.with_spread(spread.clone())),
+        volume_supervisor: shoal_volumes::VolumeSupervisor::new(
+            engine.clone(),
+            rehearsals.with_spread(spread.clone()),
+        ),
         this_node: this_node.clone(),
         overlay,
     };

@@ -117,7 +117,7 @@ impl Reporter {
             .map(|(kind, what, command)| new(kind, Severity::Warning, &what, command))
             .collect();
         let absence = self.absence();
-        let patience = absence.as_ref().map(|absence| absence.patience);
+        let grace = absence.as_ref().map(|absence| absence.grace);
         found.extend(absence.map(|Absence { what, error, command, .. }| {
             new(Kind::Disconnected, Severity::Critical, what, command).quoting(&error)
         }));
@@ -128,7 +128,7 @@ impl Reporter {
             }
             known.clone_from(&found);
         });
-        found.retain(|it| it.kind != Kind::Disconnected || Some(now.since(it.since)) >= patience);
+        found.retain(|it| it.kind != Kind::Disconnected || Some(now.since(it.since)) >= grace);
         found
     }
 
@@ -138,7 +138,7 @@ impl Reporter {
             matches!(*agent.session_state().borrow(), SessionState::Open { .. })
         });
         let lasting =
-            |what, error, command| Absence { what, error, command, patience: Duration::ZERO };
+            |what, error, command| Absence { what, error, command, grace: Duration::ZERO };
         Some(match (local.state, local.manager_fault) {
             (LocalState::Inactive, _) => return None,
             (LocalState::Locked, _) => lasting("is locked", String::new(), "shoal swarm unlock"),
@@ -148,7 +148,7 @@ impl Reporter {
             (_, Some(why)) => lasting("does not run its manager", why, "shoal doctor"),
             _ if is_connected => return None,
             (LocalState::Pending | LocalState::Active, None) => Absence {
-                patience: SEARCH_MAX,
+                grace: SEARCH_MAX,
                 ..lasting("has no contact with a leader", String::new(), "shoal doctor")
             },
         })
@@ -163,7 +163,7 @@ struct Absence {
     /// The command that helps.
     command: &'static str,
     /// For how long this is normal.
-    patience: Duration,
+    grace: Duration,
 }
 
 fn of_container(container: &ContainerInfo, now: Timestamp) -> impl Iterator<Item = Condition> {

@@ -86,7 +86,7 @@ impl Engine {
             networks,
             overlay: Overlay::open(&options)?,
             directory: OnceLock::new(),
-            log_keeper: OnceLock::new(),
+            removed_log_sink: OnceLock::new(),
             containers_dir,
             closing: options.closing.into(),
             base_layer: crate::images::base_layer::ensure(&options.data_root),

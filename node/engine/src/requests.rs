@@ -96,7 +96,7 @@ pub struct RemovedLog<'a> {
     pub path: &'a std::path::Path,
 }
 
-pub(crate) type LogKeeper = Box<dyn Fn(RemovedLog<'_>) + Send + Sync>;
+pub(crate) type RemovedLogSink = Box<dyn Fn(RemovedLog<'_>) + Send + Sync>;
 
 /// One line of a log, with its line end.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -152,8 +152,9 @@ impl Assembly {
         holder: &str,
     ) -> Result<ImageLease, CreateError> {
         let ids: Vec<_> = images.iter().map(|image| &image.id).collect();
-        let said = attested.iter().flatten().map(|one| (&one.names, sha256(&one.predicate)));
-        let mark = sha256(sorted_json(&(ids, &self.form, said.collect::<Vec<_>>())).to_string());
+        let statements = attested.iter().flatten().map(|one| (&one.names, sha256(&one.predicate)));
+        let mark =
+            sha256(sorted_json(&(ids, &self.form, statements.collect::<Vec<_>>())).to_string());
         let mut attestations = Vec::new();
         let (mut entries, mut kept, mut own) = (Vec::new(), Vec::new(), None);
         let platforms: Vec<_> = images.iter().map(Image::platform).collect();

@@ -40,7 +40,7 @@ impl Activity {
 
     /// When the connection has been silent for too long, unless something moves.
     pub(crate) fn deadline(&self, limits: &Limits, idle: Duration) -> Instant {
-        let patience = if self.begun.load(Relaxed) == 0 {
+        let silence_max = if self.begun.load(Relaxed) == 0 {
             limits.handshake
         } else if self.is_idle() {
             idle
@@ -49,7 +49,7 @@ impl Activity {
         } else {
             limits.stream_silence.max(limits.answer * 2 + limits.hold)
         };
-        self.last_move() + patience
+        self.last_move() + silence_max
     }
 
     /// Whether the client starts requests only to cancel them, which costs it nothing and the backends much.

@@ -56,7 +56,7 @@ impl Exchange<'_> {
             }
             sendings += 1;
             let mut spare = (is_repeatable && sendings < SENDINGS_MAX).then(|| copy(&request));
-            link.set_patience(Some(if spare.is_some() {
+            link.set_ack_timeout(Some(if spare.is_some() {
                 HASTE
             } else {
                 self.limits.unacknowledged
@@ -70,7 +70,7 @@ impl Exchange<'_> {
                     if length.is_none_or(|length| length > BUFFER_BYTES as u64)
                         || response.status().is_informational()
                     {
-                        link.set_patience(None);
+                        link.set_ack_timeout(None);
                     }
                     lease.link = Some(link);
                     return Ok((response, lease));

@@ -63,7 +63,7 @@ pub(crate) struct Link {
 #[derive(Default)]
 struct Orders {
     /// Zero leaves it to the kernel.
-    patience_ms: AtomicU64,
+    ack_timeout_ms: AtomicU64,
     /// Of the present request.
     written_bytes: AtomicUsize,
     closes_gently: AtomicBool,
@@ -73,12 +73,12 @@ impl Link {
     pub(crate) async fn connect(address: SocketAddr, kind: Kind) -> io::Result<Self> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
-        // A silent stream ends 24 s after its machine has died. Several probes fit into a shorter patience.
+        // A silent stream ends 24 s after its machine has died. Several probes fit into a shorter timeout.
         let probes = TcpKeepalive::new().with_time(Duration::from_secs(10));
         let probes = probes.with_interval(Duration::from_secs(2)).with_retries(7);
         SockRef::from(&stream).set_tcp_keepalive(&probes)?;
         let orders = Arc::new(Orders::default());
-        let wire = TokioIo::new(Wire { stream, orders: Arc::clone(&orders), patience_ms: 0 });
+        let wire = TokioIo::new(Wire { stream, orders: Arc::clone(&orders), ack_timeout_ms: 0 });
         let (sender, driver): (_, Option<Driver>) = if kind.is_http2 {
             let mut builder = http2::Builder::new(Spawner);
             builder
@@ -98,8 +98,10 @@ impl Link {
     }
 
     /// For how long the other machine may acknowledge nothing. It holds while the request is small.
-    pub(crate) fn set_patience(&self, patience: Option<Duration>) {
-        self.orders.patience_ms.store(patience.unwrap_or_default().as_millis() as u64, Relaxed);
+    pub(crate) fn set_ack_timeout(&self, ack_timeout: Option<Duration>) {
+        self.orders
+            .ack_timeout_ms
+            .store(ack_timeout.unwrap_or_default().as_millis() as u64, Relaxed);
     }
 
     /// Has the connection closed in the orderly way if it ends before the next request. At other times it is reset,
@@ -150,16 +152,16 @@ impl Link {
 struct Wire {
     stream: TcpStream,
     orders: Arc<Orders>,
-    patience_ms: u64,
+    ack_timeout_ms: u64,
 }
 
 impl Wire {
     fn stream(&mut self) -> io::Result<Pin<&mut TcpStream>> {
         let is_small = self.orders.written_bytes.load(Relaxed) <= UNREAD_BYTES_MAX;
-        let wanted = if is_small { self.orders.patience_ms.load(Relaxed) } else { 0 };
-        if std::mem::replace(&mut self.patience_ms, wanted) != wanted {
-            let patience = (wanted > 0).then(|| Duration::from_millis(wanted));
-            SockRef::from(&self.stream).set_tcp_user_timeout(patience)?;
+        let wanted = if is_small { self.orders.ack_timeout_ms.load(Relaxed) } else { 0 };
+        if std::mem::replace(&mut self.ack_timeout_ms, wanted) != wanted {
+            let ack_timeout = (wanted > 0).then(|| Duration::from_millis(wanted));
+            SockRef::from(&self.stream).set_tcp_user_timeout(ack_timeout)?;
         }
         Ok(Pin::new(&mut self.stream))
     }

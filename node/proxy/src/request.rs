@@ -7,7 +7,7 @@ use crate::reply::{self, Content, Reply, Ticket};
 use crate::router::{Found, host_name};
 use crate::shared::Connection;
 use crate::table::Route;
-use crate::tunnel::Wish;
+use crate::tunnel::UpgradeRequest;
 use crate::upload::{Rules, Upload};
 use crate::{forward_auth, path};
 use hyper::body::{Body, Incoming};
@@ -31,12 +31,12 @@ pub(crate) async fn handle(
     let started = Instant::now();
     let (is_head, is_http2) =
         (request.method() == Method::HEAD, request.version() == Version::HTTP_2);
-    let wish = Wish::of(&mut request);
+    let upgrade_request = UpgradeRequest::of(&mut request);
     let mut response = match direct(&connection, &mut request, &mut ticket) {
         Ok(Direction::Route(route, client)) => {
             let passage = Passage { connection: &connection, route: &route, client };
             let mut response =
-                passage.run(request, wish, &mut ticket).await.unwrap_or_else(reply::own);
+                passage.run(request, upgrade_request, &mut ticket).await.unwrap_or_else(reply::own);
             set_headers(&route, &mut response);
             route.count(response.status(), started.elapsed());
             response
@@ -149,7 +149,7 @@ impl Passage<'_> {
     async fn run(
         &self,
         request: Request<Incoming>,
-        wish: Option<Wish>,
+        upgrade_request: Option<UpgradeRequest>,
         ticket: &mut Ticket,
     ) -> Outcome {
         let (shared, options) = (&self.connection.shared, &self.route.source.options);
@@ -187,7 +187,7 @@ impl Passage<'_> {
         let cookie = options.sticky_cookie.as_deref();
         let sticky =
             cookie.and_then(|name| headers::cookie(&head.headers, name)).map(<[u8]>::to_vec);
-        let (request, is_http2) = self.outgoing(head, body, wish.as_ref())?;
+        let (request, is_http2) = self.outgoing(head, body, upgrade_request.as_ref())?;
         let exchange = Exchange {
             target: self.route.target(),
             present_target: &|| Some(shared.table().successor(self.route)?.target()),
@@ -202,13 +202,13 @@ impl Passage<'_> {
             entry.line.task = Some(lease.task.id);
         }
         let cookie = self.sticky_cookie(sticky.as_deref(), &lease.task.token);
-        let mut response = match wish {
-            Some(wish) if response.status() == StatusCode::SWITCHING_PROTOCOLS => {
-                Box::pin(wish.grant(response, lease, self.connection)).await?
+        let mut response = match upgrade_request {
+            Some(upgrade_request) if response.status() == StatusCode::SWITCHING_PROTOCOLS => {
+                Box::pin(upgrade_request.grant(response, lease, self.connection)).await?
             }
-            wish => {
+            upgrade_request => {
                 // A backend that was asked for another protocol may have stopped reading HTTP, whatever it says.
-                lease.is_spoiled |= wish.is_some();
+                lease.is_spoiled |= upgrade_request.is_some();
                 reply::relayed(response, lease)?
             }
         };
@@ -279,7 +279,7 @@ impl Passage<'_> {
         &self,
         mut head: Parts,
         body: Incoming,
-        wish: Option<&Wish>,
+        upgrade_request: Option<&UpgradeRequest>,
     ) -> Result<(Request<Upload>, bool), StatusCode> {
         let (options, limits) = (&self.route.source.options, &self.connection.shared.limits);
         let (length, bytes_max) =
@@ -300,7 +300,8 @@ impl Passage<'_> {
                 content_type.strip_prefix(b"application/grpc"),
                 Some([] | [b'+' | b';', ..])
             );
-        let is_http2 = wish.is_none() && (is_grpc || options.protocol == BackendProtocol::H2c);
+        let is_http2 =
+            upgrade_request.is_none() && (is_grpc || options.protocol == BackendProtocol::H2c);
         let had_length = head.headers.remove(header::CONTENT_LENGTH).is_some();
         if body.is_end_stream() {
             head.headers.extend(had_length.then(|| (header::CONTENT_LENGTH, HeaderValue::from(0))));
@@ -310,8 +311,8 @@ impl Passage<'_> {
             head.headers.insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
         }
         head.headers.remove(header::EXPECT);
-        if let Some(wish) = wish {
-            wish.announce(&mut head.headers);
+        if let Some(upgrade_request) = upgrade_request {
+            upgrade_request.announce(&mut head.headers);
         }
         if is_http2 {
             let host = head.headers.remove(header::HOST).ok_or(StatusCode::BAD_REQUEST)?;

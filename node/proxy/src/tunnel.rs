@@ -12,14 +12,14 @@ use hyper_util::rt::TokioIo;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-/// A client's wish for another protocol.
-pub(crate) struct Wish {
+/// A client's request to switch to another protocol.
+pub(crate) struct UpgradeRequest {
     protocol: HeaderValue,
     client: OnUpgrade,
 }
 
-impl Wish {
-    /// A wish for another version of HTTP is ignored: the requests in such a tunnel would pass no route's guard.
+impl UpgradeRequest {
+    /// A request for another version of HTTP is ignored: the requests in such a tunnel would pass no route's guard.
     pub(crate) fn of(request: &mut Request<Incoming>) -> Option<Self> {
         let protocol = request.headers().get(header::UPGRADE)?.clone();
         let name = protocol.to_str().ok()?.to_ascii_lowercase();

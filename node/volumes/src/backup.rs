@@ -1,11 +1,11 @@
 //! Backups of volumes: making them. See docs/guides/backups.md.
 
+use crate::capture::{self, Capture};
 use crate::context::Context;
 use crate::error::{Result, VolumeError};
 use crate::restic::{Content, Restic};
 use crate::retention::{INSTANT, WITH};
 use crate::round::{Member, Taken};
-use crate::still::{self, Still};
 use shoal_model::error::chain;
 use shoal_model::volume::checks::CheckVerdict;
 use shoal_model::volume::credentials::Credentials;
@@ -57,9 +57,9 @@ pub(crate) async fn make(context: &Context, id: OperationId) -> Result<MadeBacku
         commands_turn: Arc::clone(&context.commands_turn),
         is_repeated,
     };
-    let Taken { still, commands, at, split, receipt } = seat.take(member).await?;
-    let still = match still {
-        Ok(still) => still,
+    let Taken { capture, commands, at, split, receipt } = seat.take(member).await?;
+    let capture = match capture {
+        Ok(capture) => capture,
         Err(err) => {
             drop(commands.end().await);
             return Err(err);
@@ -67,14 +67,14 @@ pub(crate) async fn make(context: &Context, id: OperationId) -> Result<MadeBacku
     };
     // Without a freeze, a snapshot shows one instant only of its own volume, and not of the whole group.
     let is_frozen = !policy.pause_max.is_zero();
-    let is_instant = split.is_none() && (is_frozen || (others.is_empty() && !still.is_live()));
+    let is_instant = split.is_none() && (is_frozen || (others.is_empty() && !capture.is_live()));
     let mut tags = vec![TAG.to_owned(), format!("{NAME}={}", volume.name), id_tag, backup_tag];
     tags.extend(others.iter().map(|other| format!("{WITH}={}", other.name)));
     tags.extend(is_instant.then(|| format!("{INSTANT}={id}")));
     let (made, after) = if is_frozen {
-        tokio::join!(upload(&restic, still, &tags, at), commands.end())
+        tokio::join!(upload(&restic, capture, &tags, at), commands.end())
     } else {
-        (upload(&restic, still, &tags, at).await, commands.end().await)
+        (upload(&restic, capture, &tags, at).await, commands.end().await)
     };
     let removal = receipt.hand_in(made.as_ref().ok().cloned()).await;
     let mut made = MadeBackup { split, ..made? };
@@ -98,21 +98,21 @@ fn open_own<'a>(context: &Context, order: &'a VolumeOrder) -> Result<(&'a Backup
     Ok((policy, restic.on_node(context.node_id)))
 }
 
-/// Gives up as soon as the volume's tasks need the room that `still` takes.
+/// Gives up as soon as the volume's tasks need the room that `capture` takes.
 async fn upload(
     restic: &Restic,
-    still: Still,
+    capture: Capture,
     tags: &[String],
     at: Timestamp,
 ) -> Result<MadeBackup> {
-    let path = still.path();
-    let content = if still.is_live() { Content::Live(path) } else { Content::Still(path) };
+    let path = capture.path();
+    let content = if capture.is_live() { Content::Live(path) } else { Content::Capture(path) };
     let made = tokio::select! {
         made = restic.back_up(content, tags, at) => made,
-        err = still.crowded() => Err(VolumeError::Failed(chain(&err))),
+        err = capture.crowded() => Err(VolumeError::Failed(chain(&err))),
     };
-    let pause = still.pause();
-    still.remove().await;
+    let pause = capture.pause();
+    capture.remove().await;
     Ok(MadeBackup { pause, ..made? })
 }
 
@@ -122,7 +122,7 @@ pub(crate) fn clear_scratch(data_root: &Path) {
         // A backup that has begun meanwhile holds this lock, and has emptied the directory itself.
         let lock = std::fs::File::open(entry.path()).ok().filter(|dir| dir.try_lock().is_ok());
         if lock.is_some()
-            && let Err(err) = still::clear(&entry.path())
+            && let Err(err) = capture::clear(&entry.path())
         {
             tracing::warn!(path = %entry.path().display(), %err, "failed to remove the copy for a backup");
         }

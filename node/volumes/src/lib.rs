@@ -32,6 +32,7 @@
 
 mod adoption;
 mod backup;
+mod capture;
 pub mod cluster_backup;
 mod commands;
 mod context;
@@ -43,7 +44,6 @@ mod holder;
 mod holdings;
 mod images;
 mod jobs;
-mod keeper;
 mod moving;
 pub mod orders;
 mod pipe;
@@ -52,13 +52,13 @@ mod restic;
 mod restore;
 mod retention;
 mod round;
-mod still;
+mod supervisor;
 mod target;
 mod tidy;
 mod worker;
 
 pub use context::Context;
 pub use error::{Result, VolumeError};
-pub use keeper::{Keeper, Link};
 pub use restic::installed_programs;
 pub use restore::{list_backups, serve_file};
+pub use supervisor::{Link, VolumeSupervisor};

@@ -388,8 +388,8 @@ async fn serve(
     let Ok(Some(mut staged)) = accepted else {
         let answer =
             accepted.as_ref().map(|_| false).map_err(|err| ReportedError::new(err.to_string()));
-        let told = async { stream.send(&answer).await.and(stream.finish().await) }.await;
-        return accepted.and(told.map_err(VolumeError::from));
+        let sent = async { stream.send(&answer).await.and(stream.finish().await) }.await;
+        return accepted.and(sent.map_err(VolumeError::from));
     };
     stream.send(&Ok::<bool, ReportedError>(true)).await?;
     if matches!(offer, Offer::EarlySnapshot | Offer::LastSnapshot) {

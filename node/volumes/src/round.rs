@@ -4,11 +4,11 @@
 //! by a *round*, a task that lives as long as any of their backups: it runs the first commands, takes all files under one
 //! freeze, and removes old backups at the end. It waits only briefly for a volume whose repository hangs.
 
+use crate::capture::{self, Capture};
 use crate::commands::{Commands, Turn};
 use crate::error::{Result, VolumeError};
 use crate::restic::Restic;
 use crate::retention::{self, Series};
-use crate::still::{self, Still};
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
@@ -63,7 +63,7 @@ pub(crate) struct Member {
 
 /// A volume's files, ready for the upload.
 pub(crate) struct Taken {
-    pub(crate) still: Result<Still>,
+    pub(crate) capture: Result<Capture>,
     pub(crate) commands: Commands,
     /// The same for all volumes of a round.
     pub(crate) at: Timestamp,
@@ -198,7 +198,7 @@ async fn take(
         match Commands::begin(engine, &volume.name, policy, commands_turn).await {
             Ok(commands) => {
                 ready.push((taken, commands, Receipt(receipt)));
-                requests.push(still::Request {
+                requests.push(capture::Request {
                     name: volume.name.clone(),
                     scratch: scratch.clone(),
                     pause_max: policy.pause_max,
@@ -208,16 +208,16 @@ async fn take(
         }
         members.push((member, upload));
     }
-    let still::Stills { each, split } = still::take(engine, &requests).await;
+    let capture::Captures { each, split } = capture::take(engine, &requests).await;
     let at = SystemTime::now().into();
     let absent = group.iter().find(|name| requests.iter().all(|request| request.name != **name));
     let absent = absent.map(|name| format!("volume `{name}` was not ready for its backup"));
     let is_repeated = members.iter().any(|(member, _)| member.is_repeated);
     let repeated = is_repeated.then(|| "the backup was cut short, and was made again".to_owned());
     let split = absent.or(repeated).or(split);
-    for ((taken, commands, receipt), still) in ready.into_iter().zip(each) {
-        let still = still.map_err(|err| VolumeError::Failed(shoal_model::error::chain(&err)));
-        drop(taken.send(Ok(Taken { still, commands, at, split: split.clone(), receipt })));
+    for ((taken, commands, receipt), capture) in ready.into_iter().zip(each) {
+        let capture = capture.map_err(|err| VolumeError::Failed(shoal_model::error::chain(&err)));
+        drop(taken.send(Ok(Taken { capture, commands, at, split: split.clone(), receipt })));
     }
     members
 }

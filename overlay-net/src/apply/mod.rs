@@ -18,7 +18,7 @@ pub use error::ApplyError;
 pub use interface::InterfaceSpec;
 
 use crate::local::LocalNetError;
-use crate::local::firewall::FirewallKeeper;
+use crate::local::firewall::FirewallController;
 use crate::local::netns::connect;
 use crate::metrics::Traffic;
 use crate::nft::{self, Batch, FAMILY_INET, Model};
@@ -109,7 +109,7 @@ pub struct DataPlane {
     options: Arc<DataPlaneOptions>,
     names: Arc<LinkNames>,
     kernel: Kernel,
-    firewall: Option<FirewallKeeper>,
+    firewall: Option<FirewallController>,
     in_force: Arc<Mutex<InForce>>,
     session: Arc<parking_lot::Mutex<nft::Session>>,
 }
@@ -160,7 +160,7 @@ impl DataPlane {
     }
 
     /// Makes it follow the host's firewall before it writes its whole table, as it does after `nft flush ruleset`.
-    pub fn behind(self, firewall: Option<FirewallKeeper>) -> Self {
+    pub fn behind(self, firewall: Option<FirewallController>) -> Self {
         Self { firewall, ..self }
     }
 
@@ -338,7 +338,7 @@ impl DataPlane {
         let (filter, table) = (filter.clone(), self.names.table.clone());
         let firewall = self.firewall.clone();
         let rewrite = move || {
-            firewall.as_ref().map_or(Ok(()), FirewallKeeper::follow)?;
+            firewall.as_ref().map_or(Ok(()), FirewallController::follow)?;
             let write = |model: &Model| nft::commit(&table, model.replace(FAMILY_INET, &table));
             let learnt = nft::listing::with_learnt(filter.clone(), FAMILY_INET, &table);
             // The sticky maps that another version left behind may not fit this table.

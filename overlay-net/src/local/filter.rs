@@ -2,7 +2,7 @@
 //!
 //! A change is the difference between two models. Containers share no element, so their models are compared alone.
 
-use super::firewall::FirewallKeeper;
+use super::firewall::FirewallController;
 use super::plan::{BridgeSpec, ContainerRules, HostPolicy};
 use super::{metadata, ruleset, sources};
 use crate::nft::{self, Batch, FAMILY_BRIDGE, Family, Model, NftError, Session, listing};
@@ -20,7 +20,7 @@ pub(super) struct Filter {
     bridges: Vec<BridgeSpec>,
     containers: BTreeMap<String, ContainerRules>,
     session: Session,
-    firewall: FirewallKeeper,
+    firewall: FirewallController,
     closes_metadata: bool,
     /// The tables have been written, and not removed since.
     started: bool,
@@ -31,7 +31,7 @@ pub(super) struct Filter {
 }
 
 impl Filter {
-    pub(super) fn new(tag: InstanceTag, policy: HostPolicy, firewall: FirewallKeeper) -> Self {
+    pub(super) fn new(tag: InstanceTag, policy: HostPolicy, firewall: FirewallController) -> Self {
         Self {
             tag,
             policy,

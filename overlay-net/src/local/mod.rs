@@ -32,7 +32,7 @@ pub use siblings::{Presence, Turn};
 
 use crate::InstanceTag;
 use filter::Filter;
-use firewall::FirewallKeeper;
+use firewall::FirewallController;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -48,7 +48,7 @@ pub struct LocalNet {
     policy: Arc<HostPolicy>,
     /// Locked on blocking threads only.
     filter: Arc<Mutex<Filter>>,
-    firewall: FirewallKeeper,
+    firewall: FirewallController,
     retired: Arc<Mutex<Vec<PathBuf>>>,
     /// Held while retired namespaces are unpinned.
     clearing: Arc<tokio::sync::Mutex<()>>,
@@ -80,7 +80,7 @@ impl LocalNet {
             path: PathBuf::from("/proc/self/ns/net"),
             err,
         })?;
-        let firewall = FirewallKeeper::new(tag.clone(), &policy);
+        let firewall = FirewallController::new(tag.clone(), &policy);
         Ok(Self {
             filter: Arc::new(Mutex::new(Filter::new(
                 tag.clone(),
@@ -148,7 +148,7 @@ impl LocalNet {
     }
 
     /// This daemon's dealings with the host's firewall.
-    pub fn firewall(&self) -> FirewallKeeper {
+    pub fn firewall(&self) -> FirewallController {
         self.firewall.clone()
     }
 

@@ -60,7 +60,7 @@ impl KernelError {
 #[derive(Debug)]
 pub(super) struct KernelDevice {
     name: String,
-    told: BTreeMap<NodeId, DevicePeer>,
+    configured: BTreeMap<NodeId, DevicePeer>,
     /// Nodes that use their next key already.
     moved: BTreeSet<NodeId>,
 }
@@ -91,7 +91,7 @@ impl KernelDevice {
             }
             Err(err) => return Err(failed(err)),
         }
-        Ok(Self { name: name.to_owned(), told: BTreeMap::new(), moved: BTreeSet::new() })
+        Ok(Self { name: name.to_owned(), configured: BTreeMap::new(), moved: BTreeSet::new() })
     }
 
     pub(super) async fn make(&mut self, spec: DeviceSpec) -> Result<u16, KernelError> {
@@ -110,7 +110,7 @@ impl KernelDevice {
     }
 
     pub(super) async fn set_peers(&mut self, update: PeerUpdate) -> Result<(), KernelError> {
-        let mut wanted = if update.complete { BTreeMap::new() } else { self.told.clone() };
+        let mut wanted = if update.complete { BTreeMap::new() } else { self.configured.clone() };
         for node in &update.remove {
             wanted.remove(node);
         }
@@ -119,7 +119,7 @@ impl KernelDevice {
         let found = if update.complete { Some(self.read().await?.peers) } else { None };
         let changes = self.changes_to(&wanted, found.as_ref());
         self.write(changes).await?;
-        self.told = wanted;
+        self.configured = wanted;
         Ok(())
     }
 
@@ -129,12 +129,12 @@ impl KernelDevice {
         wanted: &BTreeMap<NodeId, DevicePeer>,
         found: Option<&BTreeMap<[u8; 32], ReadPeer>>,
     ) -> Vec<([u8; 32], Change)> {
-        let before = by_key(&self.told, &self.moved);
+        let before = by_key(&self.configured, &self.moved);
         // A next key that became the key in use needs no mark any more.
-        let told = &self.told;
+        let configured = &self.configured;
         self.moved.retain(|node| {
             let keys = |peer: &DevicePeer| (peer.public_key, peer.next_key);
-            wanted.get(node).map(keys) == told.get(node).map(keys)
+            wanted.get(node).map(keys) == configured.get(node).map(keys)
         });
         if let Some(found) = found {
             self.moved.extend(moved_to_next_key(wanted, found));
@@ -155,7 +155,7 @@ impl KernelDevice {
         let read = self.read().await?;
         self.follow_keys(&read.peers).await?;
         let now = SystemTime::now();
-        let peers = self.told.iter().map(|(node, peer)| {
+        let peers = self.configured.iter().map(|(node, peer)| {
             let next = peer.next_key.filter(|_| self.moved.contains(node));
             let key = next.unwrap_or(peer.public_key);
             let Some(found) = read.peers.get(&key) else {
@@ -181,12 +181,12 @@ impl KernelDevice {
         read: &BTreeMap<[u8; 32], ReadPeer>,
     ) -> Result<(), KernelError> {
         let mut moved = self.moved.clone();
-        moved.extend(moved_to_next_key(&self.told, read));
+        moved.extend(moved_to_next_key(&self.configured, read));
         if self.moved == moved {
             return Ok(());
         }
-        let before = by_key(&self.told, &self.moved);
-        let changes = changes_of_known(&before, by_key(&self.told, &moved));
+        let before = by_key(&self.configured, &self.moved);
+        let changes = changes_of_known(&before, by_key(&self.configured, &moved));
         self.write(changes).await?;
         self.moved = moved;
         Ok(())
@@ -216,7 +216,7 @@ impl KernelDevice {
     }
 
     pub(super) async fn remove(&mut self) -> Result<(), KernelError> {
-        self.told.clear();
+        self.configured.clear();
         self.moved.clear();
         let netlink = crate::local::connect().map_err(KernelError::Socket)?;
         delete_link(&netlink, &self.name).await
@@ -364,8 +364,9 @@ mod tests {
                 DevicePeer { public_key, next_key, endpoint: None, allowed, keepalive_s: None };
             BTreeMap::from([(node, peer)])
         };
-        let told = peers([1; 32], Some([2; 32]), BTreeSet::from([block]));
-        let mut device = KernelDevice { name: String::new(), told, moved: BTreeSet::from([node]) };
+        let configured = peers([1; 32], Some([2; 32]), BTreeSet::from([block]));
+        let mut device =
+            KernelDevice { name: String::new(), configured, moved: BTreeSet::from([node]) };
         let changes = device.changes_to(&peers([2; 32], None, BTreeSet::new()), None);
         let binned = changes.into_iter().find_map(|(key, change)| match change {
             Change::Set { peer, .. } if key == BIN_KEY => Some(peer.allowed),

@@ -10,9 +10,9 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 /// How long a peer is given to answer at one place before the next one is tried.
-pub(super) const CANDIDATE_PATIENCE: Duration = Duration::from_secs(5);
+pub(super) const CANDIDATE_GRACE: Duration = Duration::from_secs(5);
 /// How long a peer may be silent everywhere before its packets take the way over another node.
-pub(super) const RELAY_PATIENCE: Duration = Duration::from_secs(12);
+pub(super) const RELAY_GRACE: Duration = Duration::from_secs(12);
 /// If this many bytes sent to a peer get no answer within `ANSWER_WITHIN`, they are not arriving: probes alone send
 /// more in a second or two. Packets that only keep a path open are not answered, and stay below it.
 const UNANSWERED_BYTES_MAX: u64 = 1_000;
@@ -31,7 +31,7 @@ struct Search {
     since: Instant,
     /// When the peer was last heard of, or looked for the first time; `None`: it is reached.
     silent_since: Option<Instant>,
-    heard: Heard,
+    last_received: LastReceived,
     relay: Option<NodeId>,
 }
 
@@ -42,16 +42,16 @@ impl Search {
         self.at = at.unwrap_or(0);
         let Some(Relayed { relay, rx_bytes, tx_bytes }) = detour.relayed else { return };
         if plan.peers.get(&relay).is_some_and(|peer| peer.relay) {
-            let long_ago = now.checked_sub(RELAY_PATIENCE).unwrap_or(now);
+            let long_ago = now.checked_sub(RELAY_GRACE).unwrap_or(now);
             self.silent_since = Some(long_ago);
             // Without the counters, old bytes of a session that has not expired yet would pass for an answer.
-            self.heard = Heard { at: long_ago, rx_bytes, tx_bytes };
+            self.last_received = LastReceived { at: long_ago, rx_bytes, tx_bytes };
             self.relay = Some(relay);
         }
     }
 
     fn detour(&self) -> Detour {
-        let Heard { rx_bytes, tx_bytes, .. } = self.heard;
+        let LastReceived { rx_bytes, tx_bytes, .. } = self.last_received;
         Detour {
             endpoint: self.candidates.get(self.at).copied().filter(|_| self.at > 0),
             relayed: self.relay.map(|relay| Relayed { relay, rx_bytes, tx_bytes }),
@@ -61,7 +61,7 @@ impl Search {
 
 /// The last sign of life from a peer on its direct path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Heard {
+struct LastReceived {
     at: Instant,
     /// The bytes received from the peer until then.
     rx_bytes: u64,
@@ -69,7 +69,7 @@ struct Heard {
     tx_bytes: u64,
 }
 
-impl Heard {
+impl LastReceived {
     /// Takes the device's counters; returns whether the peer is reachable by its direct path.
     fn follow(&mut self, peer: &DevicePeerStatus, now: Instant) -> bool {
         if peer.rx_bytes != self.rx_bytes || peer.tx_bytes < self.tx_bytes {
@@ -113,7 +113,7 @@ impl Paths {
                 at: 0,
                 since: now,
                 silent_since: Some(now),
-                heard: Heard { at: now, rx_bytes: 0, tx_bytes: 0 },
+                last_received: LastReceived { at: now, rx_bytes: 0, tx_bytes: 0 },
                 relay: None,
             });
             if search.candidates != peer.endpoints {
@@ -133,7 +133,7 @@ impl Paths {
     pub(super) fn observe(&mut self, plan: &MeshPlan, status: &DeviceStatus, now: Instant) {
         let reached = self.searches.iter_mut().filter_map(|(node, search)| {
             let peer = status.peers.get(node)?;
-            search.heard.follow(peer, now).then_some(*node)
+            search.last_received.follow(peer, now).then_some(*node)
         });
         let alive: BTreeSet<NodeId> = reached.collect();
         for (node, search) in &mut self.searches {
@@ -143,14 +143,13 @@ impl Paths {
                 search.relay = None;
                 continue;
             }
-            let silent = *search.silent_since.get_or_insert(search.heard.at);
-            if now.duration_since(search.since) >= CANDIDATE_PATIENCE
-                && !search.candidates.is_empty()
+            let silent = *search.silent_since.get_or_insert(search.last_received.at);
+            if now.duration_since(search.since) >= CANDIDATE_GRACE && !search.candidates.is_empty()
             {
                 search.at = (search.at + 1) % search.candidates.len();
                 search.since = now;
             }
-            let lost = now.duration_since(silent) >= RELAY_PATIENCE;
+            let lost = now.duration_since(silent) >= RELAY_GRACE;
             search.relay = if lost { relay_for(*node, plan, &alive) } else { None };
         }
     }
@@ -210,21 +209,21 @@ fn relay_for(peer: NodeId, plan: &MeshPlan, alive: &BTreeSet<NodeId>) -> Option<
 
 /// The difference between a device's current and desired configuration.
 pub(super) fn difference(
-    told: &BTreeMap<NodeId, DevicePeer>,
+    configured: &BTreeMap<NodeId, DevicePeer>,
     wanted: &BTreeMap<NodeId, DevicePeer>,
 ) -> PeerUpdate {
     // Of two peers with one key the device keeps only one. The other is set again when that one changes or goes.
     let keys = |peer: &DevicePeer| std::iter::once(peer.public_key).chain(peer.next_key);
-    let changed = told.iter().filter(|(node, peer)| wanted.get(node) != Some(peer));
+    let changed = configured.iter().filter(|(node, peer)| wanted.get(node) != Some(peer));
     let released: BTreeSet<_> = changed.flat_map(|(_, peer)| keys(peer)).collect();
     let set = wanted
         .iter()
         .filter(|(node, peer)| {
-            told.get(node) != Some(peer) || keys(peer).any(|key| released.contains(&key))
+            configured.get(node) != Some(peer) || keys(peer).any(|key| released.contains(&key))
         })
         .map(|(node, peer)| (*node, peer.clone()))
         .collect();
-    let remove = told.keys().filter(|node| !wanted.contains_key(node)).copied().collect();
+    let remove = configured.keys().filter(|node| !wanted.contains_key(node)).copied().collect();
     PeerUpdate { complete: false, set, remove }
 }
 
@@ -256,9 +255,9 @@ mod tests {
         plan.peers.get_mut(&FAR).unwrap().next_key = Some(victims);
         assert_eq!(paths.device_peers(&plan)[&FAR].next_key, None);
         plan.peers.get_mut(&FAR).unwrap().public_key = victims;
-        let told = paths.device_peers(&plan);
+        let configured = paths.device_peers(&plan);
         plan.peers.remove(&FAR);
-        let update = difference(&told, &paths.device_peers(&plan));
+        let update = difference(&configured, &paths.device_peers(&plan));
         assert!(update.set.keys().eq([&RELAY]), "{update:?}");
     }
 
@@ -272,7 +271,7 @@ mod tests {
     /// The direct way broke during a session, the relay took over, and the daemon restarted with `next`.
     fn restarted(next: &MeshPlan) -> (Paths, Instant) {
         let (mut paths, start) = (Paths::resume(BTreeMap::new()), Instant::now());
-        let now = start + RELAY_PATIENCE;
+        let now = start + RELAY_GRACE;
         paths.follow(&plan(), start);
         paths.observe(&plan(), &status(500, 500), start);
         paths.observe(&plan(), &status(500, 5_000), now);

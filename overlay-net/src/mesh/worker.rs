@@ -43,7 +43,7 @@ pub(super) struct Worker {
     plan: Option<MeshPlan>,
     paths: Paths,
     /// The peers configured on the device; `None` if it is unconfigured or its state is unknown.
-    told: Option<BTreeMap<NodeId, DevicePeer>>,
+    configured: Option<BTreeMap<NodeId, DevicePeer>>,
     /// The first version of the state that announces the next key to the peers.
     announced_in: Option<Version>,
     confirmed: Version,
@@ -76,7 +76,7 @@ impl Worker {
             port,
             plan: None,
             paths,
-            told: None,
+            configured: None,
             announced_in: None,
             confirmed: Version::default(),
             description,
@@ -118,7 +118,7 @@ impl Worker {
             }
             Message::Leave(answer) => {
                 self.left = true;
-                self.told = None;
+                self.configured = None;
                 drop(answer.send(self.backend.remove().await));
             }
         }
@@ -148,16 +148,16 @@ impl Worker {
             return Ok(());
         };
         let wanted = self.paths.device_peers(plan);
-        let update = match &self.told {
-            Some(told) => difference(told, &wanted),
+        let update = match &self.configured {
+            Some(configured) => difference(configured, &wanted),
             None => PeerUpdate { complete: true, set: wanted.clone(), ..PeerUpdate::default() },
         };
         if !update.is_empty() {
             // The device's state is unknown until this succeeds.
-            self.told = None;
+            self.configured = None;
             self.backend.set_peers(update).await?;
         }
-        self.told = Some(wanted);
+        self.configured = Some(wanted);
         let detours = self.paths.detours();
         self.options.memory.keep(|learnt| learnt.detours = detours).await;
         Ok(())
@@ -194,7 +194,7 @@ impl Worker {
     /// Nodes that change their keys together take turns. In the kernel, two handshakes that cross both fail, and the
     /// next attempt comes after 5 s.
     fn switch_turn(&self) -> u32 {
-        let (own, peers) = (self.keys.next_public_key(), self.told.iter().flatten());
+        let (own, peers) = (self.keys.next_public_key(), self.configured.iter().flatten());
         let earlier = peers.filter(|(_, peer)| peer.next_key.is_some() && peer.next_key < own);
         (earlier.count() % SWITCH_TURNS_MAX) as u32
     }
@@ -250,7 +250,7 @@ impl Worker {
     }
 
     async fn restore(&mut self) -> Result<(), MeshError> {
-        self.told = None;
+        self.configured = None;
         let port = make_device(&mut self.backend, &self.options, &self.keys, false).await?;
         self.remember_port(port).await?;
         self.describe();
@@ -282,8 +282,8 @@ impl Worker {
     }
 
     fn awaits_change(&self) -> bool {
-        let told = self.told.iter().flat_map(|told| told.values());
-        !self.backend.is_userspace() && told.into_iter().any(|peer| peer.next_key.is_some())
+        let configured = self.configured.iter().flat_map(|configured| configured.values());
+        !self.backend.is_userspace() && configured.into_iter().any(|peer| peer.next_key.is_some())
     }
 
     async fn peers(&mut self) -> Result<Vec<MeshPeerStatus>, MeshError> {

@@ -102,8 +102,8 @@ impl Netd {
         let connection = connect_or_spawn(&options).await?;
         let (calls, queue) = mpsc::channel(QUEUE_MAX);
         let (announce, generation) = watch::channel(1);
-        let keeper = Keeper { options, queue, announce, number: 0 };
-        shoal_spawn::spawn(keeper.run(connection));
+        let supervisor = Supervisor { options, queue, announce, number: 0 };
+        shoal_spawn::spawn(supervisor.run(connection));
         Ok(Self { calls, generation, path: Arc::new(path) })
     }
 
@@ -160,7 +160,7 @@ impl Netd {
 }
 
 /// Keeps a netd running for as long as requests may arrive.
-struct Keeper {
+struct Supervisor {
     options: NetdOptions,
     queue: mpsc::Receiver<Call>,
     announce: watch::Sender<u64>,
@@ -174,7 +174,7 @@ enum Ended {
     Lost,
 }
 
-impl Keeper {
+impl Supervisor {
     async fn run(mut self, mut connection: UnixStream) {
         let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
         loop {

@@ -3,7 +3,7 @@
 use crate::InstanceTag;
 use crate::apply::ApplyError;
 use crate::dns::DnsOptions;
-use crate::local::firewall::FirewallKeeper;
+use crate::local::firewall::FirewallController;
 use crate::mesh::{MeshError, WireGuardChoice};
 use crate::netd::NetdError;
 use ipnet::IpNet;
@@ -41,7 +41,7 @@ pub struct OverlayOptions {
     /// UDP ports of the daemons of the cluster, which no container may reach at any node's address.
     pub daemon_ports: BTreeSet<u16>,
     /// Keeps published ports behind the host's firewall.
-    pub firewall: Option<FirewallKeeper>,
+    pub firewall: Option<FirewallController>,
 }
 
 /// A container that is to be in overlay networks.

@@ -137,7 +137,7 @@ impl Worker {
             narrow: None,
             recalled,
             path_mtus: PathMtus::default(),
-            told: false,
+            is_sent: false,
             claimed: None,
             crowded: false,
             siblings: BTreeMap::new(),
@@ -324,8 +324,8 @@ impl Worker {
             suspects: &view.suspects,
             leased: view.leased,
         };
-        let told = self.names.update(&view.state, &outlook).await;
-        told.map_err(OverlayError::Netd)
+        let sent = self.names.update(&view.state, &outlook).await;
+        sent.map_err(OverlayError::Netd)
     }
 
     pub(super) async fn check(&self) -> NodeNetCheck {
@@ -517,7 +517,7 @@ struct Rounds {
     recalled: Learnt,
     path_mtus: PathMtus,
     /// Whether the running netd knows at which address to answer probes.
-    told: bool,
+    is_sent: bool,
     /// The ports that netd reserves for the cluster.
     claimed: Option<PortClaims>,
     /// The ports that netd could not reserve.
@@ -532,7 +532,7 @@ impl Rounds {
     async fn run(mut self) {
         let mut failed = false;
         while let Some(worker) = self.wait(failed).await {
-            let anew = self.generation.has_changed().unwrap_or(false) || !self.told;
+            let anew = self.generation.has_changed().unwrap_or(false) || !self.is_sent;
             if anew || self.made.has_changed().unwrap_or(false) {
                 self.resync_at = Instant::now();
             }
@@ -570,7 +570,7 @@ impl Rounds {
                 tracing::warn!(version = %state.version, err = %reason, "the networks do not match the desired state");
             }
             failed = failure.is_some();
-            self.told = !failed;
+            self.is_sent = !failed;
             self.report.send_modify(|done| {
                 done.number = wanted.number;
                 done.failure = failure;
@@ -723,8 +723,8 @@ impl Rounds {
             prober.set_peers(&peers);
         }
         if anew || before != address {
-            let told = worker.netd.execute(NetdRequest::Responder(address)).await;
-            told.map_err(OverlayError::Netd)?;
+            let sent = worker.netd.execute(NetdRequest::Responder(address)).await;
+            sent.map_err(OverlayError::Netd)?;
         }
         Ok(())
     }

@@ -103,7 +103,7 @@ async fn join(mut client: TcpStream, to: SocketAddr) -> io::Result<()> {
 struct Client {
     socket: Arc<UdpSocket>,
     answering: AbortHandle,
-    heard: Instant,
+    received_at: Instant,
 }
 
 async fn pass_on(socket: Arc<UdpSocket>, to: SocketAddr) {
@@ -124,7 +124,7 @@ async fn pass_on(socket: Arc<UdpSocket>, to: SocketAddr) {
         if !clients.contains_key(&from) {
             if clients.len() >= UDP_CLIENTS_MAX
                 && let Some((&oldest, client)) =
-                    clients.iter().min_by_key(|(_, client)| client.heard)
+                    clients.iter().min_by_key(|(_, client)| client.received_at)
             {
                 client.answering.abort();
                 clients.remove(&oldest);
@@ -144,11 +144,11 @@ async fn pass_on(socket: Arc<UdpSocket>, to: SocketAddr) {
             };
             let answering =
                 loops.spawn(answer(Arc::clone(&opened), Arc::clone(&socket), from).boxed());
-            let client = Client { socket: opened, answering, heard: Instant::now() };
+            let client = Client { socket: opened, answering, received_at: Instant::now() };
             clients.insert(from, client);
         }
         let Some(client) = clients.get_mut(&from) else { continue };
-        client.heard = Instant::now();
+        client.received_at = Instant::now();
         if let Err(err) = client.socket.send(&buffer[..length]).await {
             tracing::trace!(%to, %err, "a datagram via [::1] was refused");
         }

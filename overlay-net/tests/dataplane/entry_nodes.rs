@@ -1,8 +1,8 @@
 //! One client address and port, connecting through several hosts to a service with a single task: connections that the
 //! task itself could not distinguish.
 
-use crate::scene::{
-    Container, Host, PATIENCE, Space, Wire, endpoint, inside, port, service, state_of, task,
+use crate::fixture::{
+    Container, Host, Space, WAIT_MAX, Wire, endpoint, inside, port, service, state_of, task,
     three_hosts, view,
 };
 use nix::sys::socket::{
@@ -125,10 +125,10 @@ fn dial(kind: SockType, own_port: u16, to: SocketAddr) -> io::Result<OwnedFd> {
         SocketAddr::V6(_) => (AddressFamily::Inet6, Ipv6Addr::UNSPECIFIED.into()),
     };
     let fd = socket(family, kind, SockFlag::SOCK_CLOEXEC, None)?;
-    let patience = TimeVal::new(PATIENCE.as_secs().try_into().unwrap(), 0);
+    let wait_max = TimeVal::new(WAIT_MAX.as_secs().try_into().unwrap(), 0);
     setsockopt(&fd, sockopt::ReuseAddr, &true)?;
-    setsockopt(&fd, sockopt::SendTimeout, &patience)?;
-    setsockopt(&fd, sockopt::ReceiveTimeout, &patience)?;
+    setsockopt(&fd, sockopt::SendTimeout, &wait_max)?;
+    setsockopt(&fd, sockopt::ReceiveTimeout, &wait_max)?;
     let own = SockaddrStorage::from(SocketAddr::new(any, own_port));
     bind(fd.as_raw_fd(), &own)?;
     connect(fd.as_raw_fd(), &SockaddrStorage::from(to))?;
@@ -163,8 +163,8 @@ impl Talk for Stream {
         let line = format!("{what}\n");
         self.0.get_mut().write_all(line.as_bytes()).unwrap();
         let mut answer = String::new();
-        let heard = self.0.read_line(&mut answer);
-        assert!(heard.is_ok(), "no answer through {}: {heard:?}", self.1);
+        let received = self.0.read_line(&mut answer);
+        assert!(received.is_ok(), "no answer through {}: {received:?}", self.1);
         answer
     }
 }
@@ -183,8 +183,8 @@ impl Talk for Datagrams {
     fn say(&mut self, what: &str) -> String {
         self.0.send(what.as_bytes()).unwrap();
         let mut buffer = [0; 200];
-        let heard = self.0.recv(&mut buffer);
-        let length = heard.unwrap_or_else(|err| panic!("no answer through {}: {err}", self.1));
+        let received = self.0.recv(&mut buffer);
+        let length = received.unwrap_or_else(|err| panic!("no answer through {}: {err}", self.1));
         String::from_utf8_lossy(&buffer[..length]).into_owned()
     }
 }

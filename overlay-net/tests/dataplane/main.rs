@@ -5,11 +5,11 @@
 #[path = "../carrier/mod.rs"]
 mod carrier;
 mod entry_nodes;
+mod fixture;
 mod restarts;
-mod scene;
 
-use scene::{
-    Container, Host, PATIENCE, Space, Wire, ask, ask_udp, base_state, endpoint, inside, port,
+use fixture::{
+    Container, Host, Space, WAIT_MAX, Wire, ask, ask_udp, base_state, endpoint, inside, port,
     service, task, two_hosts, view,
 };
 use shoal_model::netstate::{EndpointId, NetRecord, NetService, NetState};
@@ -87,11 +87,11 @@ fn vip() -> [IpAddr; 2] {
 }
 
 fn spread(mut answer: impl FnMut() -> String, count: usize) -> BTreeMap<String, usize> {
-    let mut heard = BTreeMap::new();
+    let mut answers = BTreeMap::new();
     for _ in 0..count {
-        *heard.entry(answer()).or_default() += 1;
+        *answers.entry(answer()).or_default() += 1;
     }
-    heard
+    answers
 }
 
 #[test]
@@ -113,11 +113,11 @@ fn a_virtual_address_spreads_connections_over_all_backends() {
     let web = Web::new();
     let client = web.client(1, 1);
     for vip in vip() {
-        let heard = spread(|| ask(&client.space, vip, 8080).unwrap().0, 60);
-        assert_eq!(heard.len(), 2, "{heard:?}");
-        assert!(heard.values().all(|count| *count > 12), "{heard:?}");
-        let heard = spread(|| ask_udp(&client.space, vip, 8080).unwrap().0, 30);
-        assert_eq!(heard.len(), 2, "{heard:?}");
+        let answers = spread(|| ask(&client.space, vip, 8080).unwrap().0, 60);
+        assert_eq!(answers.len(), 2, "{answers:?}");
+        assert!(answers.values().all(|count| *count > 12), "{answers:?}");
+        let answers = spread(|| ask_udp(&client.space, vip, 8080).unwrap().0, 30);
+        assert_eq!(answers.len(), 2, "{answers:?}");
     }
 }
 
@@ -144,7 +144,7 @@ fn a_published_port_of_any_host_leads_to_any_backend_which_sees_the_client() {
     for host in &web.hosts {
         let entries = [IpAddr::V4(host.wire()), IpAddr::V6(host.wire6())];
         for (entry, own) in entries.into_iter().zip(own) {
-            let heard = spread(
+            let answers = spread(
                 || {
                     let (name, seen) = ask(&outsider, entry, 80).unwrap();
                     assert_eq!(seen, own, "through {entry} to {name}");
@@ -152,7 +152,7 @@ fn a_published_port_of_any_host_leads_to_any_backend_which_sees_the_client() {
                 },
                 30,
             );
-            assert_eq!(heard.len(), 2, "{heard:?}");
+            assert_eq!(answers.len(), 2, "{answers:?}");
             let (_, seen) = ask_udp(&outsider, entry, 80).unwrap();
             assert_eq!(seen, own);
         }
@@ -353,8 +353,8 @@ fn sticky_clients_stay_with_their_backend() {
     assert!(ruleset(&web).contains("jhash ip saddr mod 2"));
     let client = web.client(1, 1);
     for vip in vip() {
-        let heard = spread(|| ask(&client.space, vip, 8080).unwrap().0, 20);
-        assert_eq!(heard.len(), 1, "{heard:?}");
+        let answers = spread(|| ask(&client.space, vip, 8080).unwrap().0, 20);
+        assert_eq!(answers.len(), 1, "{answers:?}");
     }
     // Its backend leaves: it goes to another one, and stays there when the first comes back.
     let (first, _) = ask(&client.space, vip()[0], 8080).unwrap();
@@ -363,8 +363,8 @@ fn sticky_clients_stay_with_their_backend() {
     let (second, _) = ask(&client.space, vip()[0], 8080).unwrap();
     assert_ne!(first, second);
     web.set_rotation(left, true);
-    let heard = spread(|| ask(&client.space, vip()[0], 8080).unwrap().0, 20);
-    assert_eq!(heard, BTreeMap::from([(second, 20)]));
+    let answers = spread(|| ask(&client.space, vip()[0], 8080).unwrap().0, 20);
+    assert_eq!(answers, BTreeMap::from([(second, 20)]));
 }
 
 #[test]
@@ -374,21 +374,21 @@ fn suspects_get_nothing_and_a_lost_lease_stops_what_must_stop() {
     let mut sees = view(&web.state);
     sees.suspects = Arc::new(BTreeSet::from([NodeId::from_bits(2)]));
     web.hosts[0].apply(&sees);
-    let heard = spread(|| ask(&client.space, vip()[0], 8080).unwrap().0, 15);
-    assert_eq!(heard.keys().collect::<Vec<_>>(), ["web-1"]);
+    let answers = spread(|| ask(&client.space, vip()[0], 8080).unwrap().0, 15);
+    assert_eq!(answers.keys().collect::<Vec<_>>(), ["web-1"]);
     // `keep`: a lost lease changes nothing.
     let mut sees = view(&web.state);
     sees.leased = false;
     assert!(!web.hosts[0].apply(&sees).is_empty());
     assert!(web.hosts[0].apply(&sees).is_empty());
-    let heard = spread(|| ask(&client.space, vip()[0], 8080).unwrap().0, 30);
-    assert_eq!(heard.len(), 2);
+    let answers = spread(|| ask(&client.space, vip()[0], 8080).unwrap().0, 30);
+    assert_eq!(answers.len(), 2);
     web.service().on_partition = OnPartition::Stop;
     let mut sees = view(&web.state);
     sees.leased = false;
     web.hosts[0].apply(&sees);
-    let heard = spread(|| ask(&client.space, vip()[0], 8080).unwrap().0, 15);
-    assert_eq!(heard.keys().collect::<Vec<_>>(), ["web-1"]);
+    let answers = spread(|| ask(&client.space, vip()[0], 8080).unwrap().0, 15);
+    assert_eq!(answers.keys().collect::<Vec<_>>(), ["web-1"]);
 }
 
 #[test]
@@ -402,7 +402,7 @@ fn datagrams_leave_a_backend_that_rests_and_connections_one_that_is_gone() {
     let to = vip()[0];
     let talker = inside(client.space.enter(), move || {
         let socket = std::net::UdpSocket::bind("0.0.0.0:0").unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.set_read_timeout(Some(WAIT_MAX)).unwrap();
         socket.connect((to, 8080)).unwrap();
         for () in talked {
             let mut buffer = [0; 100];
@@ -555,7 +555,7 @@ fn no_connection_is_refused_while_the_backends_change() {
     web.state.endpoints.clear();
     web.hosts[0].apply(&view(&web.state));
     let start = std::time::Instant::now();
-    while web.hosts[0].drops("refused") == refused && start.elapsed() < PATIENCE {}
+    while web.hosts[0].drops("refused") == refused && start.elapsed() < WAIT_MAX {}
     done.store(true, Ordering::Relaxed);
     floods.into_iter().for_each(|flood| flood.join().unwrap());
     assert_eq!(refused, 0);

@@ -1,6 +1,6 @@
 //! Traffic across a restart of the daemon, which rewrites the packet filter and does not know the state before.
 
-use crate::scene::{PATIENCE, Space, ask, inside, port, service, view};
+use crate::fixture::{Space, WAIT_MAX, ask, inside, port, service, view};
 use crate::{Web, vip};
 use shoal_model::TaskId;
 use shoal_model::netstate::{EndpointId, NetRecord};
@@ -15,7 +15,7 @@ const RESTARTS: u32 = 20;
 
 fn connected(to: SocketAddr) -> UdpSocket {
     let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(WAIT_MAX)).unwrap();
     socket.connect(to).unwrap();
     socket
 }

@@ -1,7 +1,7 @@
 //! `mesh bench`: one and four TCP streams and UDP between two hosts, by raw link, by this device, and by Debian's
 //! wireguard-go, in one run. Needs iperf3, and wireguard-go with wireguard-tools for the comparison.
 
-use super::hosts::{Scene, eventually, in_namespace, ip};
+use super::hosts::{Fixture, eventually, in_namespace, ip};
 use std::net::{IpAddr, UdpSocket};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -12,27 +12,27 @@ const ROUND_TRIPS: usize = 5_000;
 
 pub(crate) fn run() {
     println!("{:<14} {:>16} {:>9} {:>9}", "", "Mbit/s", "retrans.", "CPU s/Gb");
-    let mut scene = Scene::new(2);
-    row(&scene, "raw veth", "192.0.2.2", &[]);
-    scene.introduce();
-    scene.reach(0, 1);
-    let netds: Vec<i32> = scene.hosts.iter().map(super::hosts::Host::netd_pid).collect();
-    for (host, pid) in scene.hosts.iter().zip(&netds) {
+    let mut fixture = Fixture::new(2);
+    row(&fixture, "raw veth", "192.0.2.2", &[]);
+    fixture.introduce();
+    fixture.reach(0, 1);
+    let netds: Vec<i32> = fixture.hosts.iter().map(super::hosts::Host::netd_pid).collect();
+    for (host, pid) in fixture.hosts.iter().zip(&netds) {
         println!("netd {}: {} KiB resident before", host.number, resident_kib(*pid));
     }
-    let target = scene.hosts[1].mesh_ipv4().to_string();
-    row(&scene, "shoal netd", &target, &netds);
-    for (host, pid) in scene.hosts.iter().zip(&netds) {
+    let target = fixture.hosts[1].mesh_ipv4().to_string();
+    row(&fixture, "shoal netd", &target, &netds);
+    for (host, pid) in fixture.hosts.iter().zip(&netds) {
         println!("netd {}: {} KiB resident after", host.number, resident_kib(*pid));
     }
     if Command::new("wireguard-go").arg("--version").output().is_ok() {
-        let peers = WireguardGo::start(&scene);
-        row(&scene, "wireguard-go", "10.88.0.2", &peers.pids());
+        let peers = WireguardGo::start(&fixture);
+        row(&fixture, "wireguard-go", "10.88.0.2", &peers.pids());
     }
 }
 
-fn row(scene: &Scene, name: &str, target: &str, pids: &[i32]) {
-    let server = iperf(scene, 1, &["-s"]);
+fn row(fixture: &Fixture, name: &str, target: &str, pids: &[i32]) {
+    let server = iperf(fixture, 1, &["-s"]);
     let kinds: [(&str, &[&str]); 3] = [
         ("TCP, 1 stream", &[]),
         ("TCP, 4 streams", &["-P", "4"]),
@@ -43,19 +43,19 @@ fn row(scene: &Scene, name: &str, target: &str, pids: &[i32]) {
         let seconds = SECONDS.to_string();
         let mut arguments = vec!["-c", target, "-t", &seconds, "-J"];
         arguments.extend(options);
-        let client = iperf(scene, 0, &arguments);
+        let client = iperf(fixture, 0, &arguments);
         let output = client.wait_with_output().unwrap();
-        let said = String::from_utf8_lossy(&output.stdout).into_owned();
-        let sum = said.rfind("\"sum_received\"").or_else(|| said.rfind("\"sum\""));
-        let received = &said[sum.unwrap_or(0)..];
+        let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+        let sum = stdout.rfind("\"sum_received\"").or_else(|| stdout.rfind("\"sum\""));
+        let received = &stdout[sum.unwrap_or(0)..];
         let bits = number_after(received, "\"bits_per_second\":");
         let again =
-            number_after(&said[said.rfind("\"sum_sent\"").unwrap_or(0)..], "\"retransmits\":");
+            number_after(&stdout[stdout.rfind("\"sum_sent\"").unwrap_or(0)..], "\"retransmits\":");
         let cpu = (cpu_seconds(pids) - before) / (bits * f64::from(SECONDS) / 1e9);
         println!("{name:<13} {kind:<15} {:>8.0} {again:>9.0} {cpu:>9.2}", bits / 1e6);
     }
     stop(server);
-    let (p50, p99) = round_trips(scene, target.parse().unwrap());
+    let (p50, p99) = round_trips(fixture, target.parse().unwrap());
     println!("{name:<13} round trip p50 {p50:?}, p99 {p99:?}");
 }
 
@@ -66,8 +66,8 @@ fn number_after(text: &str, key: &str) -> f64 {
     rest[..end].trim().parse().unwrap_or(0.0)
 }
 
-fn iperf(scene: &Scene, host: usize, arguments: &[&str]) -> Child {
-    let namespace = &scene.hosts[host].namespace;
+fn iperf(fixture: &Fixture, host: usize, arguments: &[&str]) -> Child {
+    let namespace = &fixture.hosts[host].namespace;
     let child = Command::new("ip")
         .args(["netns", "exec", namespace, "iperf3"])
         .args(arguments)
@@ -90,9 +90,9 @@ fn stop(mut child: Child) {
 }
 
 /// Median and 99th percentile of small datagrams there and back.
-fn round_trips(scene: &Scene, target: IpAddr) -> (Duration, Duration) {
+fn round_trips(fixture: &Fixture, target: IpAddr) -> (Duration, Duration) {
     let (ready, port) = std::sync::mpsc::channel();
-    let server = in_namespace(&scene.hosts[1].namespace, move || {
+    let server = in_namespace(&fixture.hosts[1].namespace, move || {
         let socket = UdpSocket::bind((target, 0)).unwrap();
         ready.send(socket.local_addr().unwrap().port()).unwrap();
         let mut buffer = [0; 64];
@@ -102,7 +102,7 @@ fn round_trips(scene: &Scene, target: IpAddr) -> (Duration, Duration) {
         }
     });
     let port = port.recv().unwrap();
-    let client = in_namespace(&scene.hosts[0].namespace, move || {
+    let client = in_namespace(&fixture.hosts[0].namespace, move || {
         let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
         socket.connect((target, port)).unwrap();
         let mut times = Vec::with_capacity(ROUND_TRIPS);
@@ -142,10 +142,10 @@ fn resident_kib(pid: i32) -> u64 {
 struct WireguardGo(Vec<Child>);
 
 impl WireguardGo {
-    fn start(scene: &Scene) -> Self {
+    fn start(fixture: &Fixture) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let children = [0, 1].map(|host| {
-            let namespace = &scene.hosts[host].namespace;
+            let namespace = &fixture.hosts[host].namespace;
             let name = format!("wgo{}-{host}", std::process::id() % 10_000);
             let child = Command::new("ip")
                 .args(["netns", "exec", namespace, "wireguard-go", "-f", &name])
@@ -175,7 +175,7 @@ impl WireguardGo {
         });
         for (host, other) in [(0, 1), (1, 0)] {
             let (name, public) = (&children[host].1, &children[other].2);
-            let namespace = &scene.hosts[host].namespace;
+            let namespace = &fixture.hosts[host].namespace;
             ip(&format!(
                 "netns exec {namespace} wg set {name} peer {public} allowed-ips 10.88.0.0/24 endpoint \
                  192.0.2.{}:5182{other}",

@@ -1,6 +1,6 @@
 //! Connections that are watched while something happens to them.
 
-use super::hosts::{Host, Scene, in_namespace};
+use super::hosts::{Fixture, Host, in_namespace};
 use std::io::{Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
@@ -28,14 +28,14 @@ fn block(number: u64) -> Vec<u8> {
 }
 
 /// Two nodes that know each other, and a connection from the first to the second that is in use.
-pub(crate) fn between_two() -> (Scene, Flow) {
-    let mut scene = Scene::new(2);
-    scene.introduce();
-    scene.reach(0, 1);
-    let target = scene.hosts[1].mesh_ipv4().into();
-    let flow = Flow::start(&scene.hosts[0], &scene.hosts[1], target);
+pub(crate) fn between_two() -> (Fixture, Flow) {
+    let mut fixture = Fixture::new(2);
+    fixture.introduce();
+    fixture.reach(0, 1);
+    let target = fixture.hosts[1].mesh_ipv4().into();
+    let flow = Flow::start(&fixture.hosts[0], &fixture.hosts[1], target);
     flow.advance(1 << 20);
-    (scene, flow)
+    (fixture, flow)
 }
 
 impl Flow {
@@ -90,7 +90,7 @@ impl Flow {
     #[track_caller]
     pub(crate) fn advance(&self, bytes: u64) {
         let target = self.bytes() + bytes;
-        super::hosts::eventually("the flow goes on", super::hosts::PATIENCE, || {
+        super::hosts::eventually("the flow goes on", super::hosts::WAIT_MAX, || {
             self.bytes() >= target
         });
     }

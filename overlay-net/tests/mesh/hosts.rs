@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 
 /// Longest time that anything may take that is waited for.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(20);
 
 pub(crate) const CLUSTER: ClusterId = ClusterId::from_bits(1);
 
@@ -32,8 +32,8 @@ pub(crate) fn chosen() -> WireGuardChoice {
 
 pub(crate) fn ip(arguments: &str) {
     let output = Command::new("ip").args(arguments.split_whitespace()).output().unwrap();
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "ip {arguments}: {said}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "ip {arguments}: {stderr}");
 }
 
 /// The output of `ip`, or nothing if it fails.
@@ -46,12 +46,12 @@ pub(crate) fn ip_says(arguments: &str) -> String {
 #[track_caller]
 pub(crate) fn eventually(
     what: &str,
-    patience: Duration,
+    wait_max: Duration,
     mut condition: impl FnMut() -> bool,
 ) -> Duration {
     let began = Instant::now();
     while !condition() {
-        assert!(began.elapsed() < patience, "{what}: not within {patience:?}");
+        assert!(began.elapsed() < wait_max, "{what}: not within {wait_max:?}");
         std::thread::park_timeout(Duration::from_millis(5));
     }
     began.elapsed()
@@ -77,7 +77,7 @@ pub(crate) fn in_namespace<T: Send + 'static>(
 static SCENES: AtomicU32 = AtomicU32::new(0);
 
 /// Hosts at one switch.
-pub(crate) struct Scene {
+pub(crate) struct Fixture {
     pub(crate) switch: String,
     pub(crate) hosts: Vec<Host>,
     pub(crate) version: u64,
@@ -96,7 +96,7 @@ pub(crate) struct Host {
     pub(crate) abandoned: bool,
 }
 
-impl Scene {
+impl Fixture {
     /// This many hosts, with addresses in the mesh, that do not know each other yet.
     pub(crate) fn new(hosts: u8) -> Self {
         let number = SCENES.fetch_add(1, Ordering::Relaxed);
@@ -145,7 +145,7 @@ impl Scene {
         let target = self.hosts[to].mesh_ipv4();
         let began = Instant::now();
         while !self.pings(from, target.into()) {
-            assert!(began.elapsed() < PATIENCE, "no ping: {}", self.report());
+            assert!(began.elapsed() < WAIT_MAX, "no ping: {}", self.report());
         }
         began.elapsed()
     }
@@ -171,7 +171,7 @@ impl Scene {
     }
 }
 
-impl Drop for Scene {
+impl Drop for Fixture {
     fn drop(&mut self) {
         for host in &mut self.hosts {
             host.end();

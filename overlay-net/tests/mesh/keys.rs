@@ -2,7 +2,7 @@
 
 use super::Test;
 use super::flows::between_two;
-use super::hosts::{PATIENCE, Scene, eventually};
+use super::hosts::{Fixture, WAIT_MAX, eventually};
 use shoal_model::Version;
 use std::time::Duration;
 
@@ -10,10 +10,10 @@ pub(crate) const TESTS: &[Test] = &[("a_key_changes_without_losing_a_connection"
 
 /// Both nodes change their keys, one after the other and then at the same time, as the managers carry it.
 fn rotation() {
-    let (mut scene, flow) = between_two();
+    let (mut fixture, flow) = between_two();
     for who in [&[0][..], &[1], &[0, 1]] {
         flow.forget_gaps();
-        change_keys(&mut scene, who);
+        change_keys(&mut fixture, who);
         flow.advance(8 << 20);
         let gap = flow.longest_gap();
         assert!(
@@ -24,34 +24,34 @@ fn rotation() {
     flow.finish();
 }
 
-fn change_keys(scene: &mut Scene, who: &[usize]) {
-    let old: Vec<[u8; 32]> = scene.hosts.iter().map(key_in_use).collect();
+fn change_keys(fixture: &mut Fixture, who: &[usize]) {
+    let old: Vec<[u8; 32]> = fixture.hosts.iter().map(key_in_use).collect();
     for host in who {
-        let mesh = scene.hosts[*host].mesh.clone();
-        scene.hosts[*host].run(async move { mesh.rotate().await }).unwrap();
-        let next = scene.hosts[*host].mesh.description().borrow().next_key;
+        let mesh = fixture.hosts[*host].mesh.clone();
+        fixture.hosts[*host].run(async move { mesh.rotate().await }).unwrap();
+        let next = fixture.hosts[*host].mesh.description().borrow().next_key;
         assert!(next.is_some(), "announced before it is used");
-        assert_eq!(key_in_use(&scene.hosts[*host]), old[*host]);
+        assert_eq!(key_in_use(&fixture.hosts[*host]), old[*host]);
     }
     // All nodes learn the next keys, and say so.
-    scene.introduce();
-    let version = Version(scene.version);
-    for host in &scene.hosts {
+    fixture.introduce();
+    let version = Version(fixture.version);
+    for host in &fixture.hosts {
         let mesh = host.mesh.clone();
         host.run(async move { mesh.confirmed(version).await });
     }
     for host in who {
-        let host = &scene.hosts[*host];
-        eventually("the new key is used", PATIENCE, || {
+        let host = &fixture.hosts[*host];
+        eventually("the new key is used", WAIT_MAX, || {
             let description = host.mesh.description().borrow().clone();
             description.next_key.is_none()
                 && description.public_key != old[usize::from(host.number) - 1]
         });
     }
-    scene.reach(0, 1);
+    fixture.reach(0, 1);
     // The old keys go everywhere.
-    scene.introduce();
-    scene.reach(1, 0);
+    fixture.introduce();
+    fixture.reach(1, 0);
 }
 
 fn key_in_use(host: &super::hosts::Host) -> [u8; 32] {

@@ -2,7 +2,7 @@
 
 use super::Test;
 use super::flows::between_two;
-use super::hosts::{PATIENCE, Scene, eventually, in_namespace, ip_says};
+use super::hosts::{Fixture, WAIT_MAX, eventually, in_namespace, ip_says};
 use ipnet::IpNet;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -24,15 +24,15 @@ pub(crate) const TESTS: &[Test] = &[
 ];
 
 fn daemon_restart() {
-    let (mut scene, flow) = between_two();
+    let (mut fixture, flow) = between_two();
     flow.forget_gaps();
-    let before = (scene.hosts[0].netd_pid(), scene.hosts[0].outside());
-    scene.hosts[0].restart_daemon();
+    let before = (fixture.hosts[0].netd_pid(), fixture.hosts[0].outside());
+    fixture.hosts[0].restart_daemon();
     flow.advance(1 << 20);
     // The new daemon resends the same configuration, with no visible effect.
-    scene.introduce();
+    fixture.introduce();
     flow.advance(8 << 20);
-    let after = (scene.hosts[0].netd_pid(), scene.hosts[0].outside());
+    let after = (fixture.hosts[0].netd_pid(), fixture.hosts[0].outside());
     assert_eq!(after, before);
     let gap = flow.longest_gap();
     assert!(gap < Duration::from_millis(500), "the flow paused for {gap:?}");
@@ -40,70 +40,70 @@ fn daemon_restart() {
 }
 
 fn addresses_stay() {
-    let mut scene = Scene::new(2);
-    scene.introduce();
-    scene.reach(0, 1);
+    let mut fixture = Fixture::new(2);
+    fixture.introduce();
+    fixture.reach(0, 1);
     // So many that they are written and read in several parts, with the IPv6 address in the last one.
     let more = (0..4_000).map(|number| IpAddr::V4(Ipv4Addr::from_bits(0x0ac8_0000 + number)));
-    let mut plan = scene.plan(0);
+    let mut plan = fixture.plan(0);
     plan.peers.values_mut().next().unwrap().allowed.extend(more.map(IpNet::from));
-    scene.send_plan(0, plan.clone());
+    fixture.send_plan(0, plan.clone());
     let (restarting, done) = mpsc::channel::<()>();
-    let target = scene.hosts[1].mesh_ipv6();
-    let sink = in_namespace(&scene.hosts[1].namespace, move || UdpSocket::bind((target, 0)));
+    let target = fixture.hosts[1].mesh_ipv6();
+    let sink = in_namespace(&fixture.hosts[1].namespace, move || UdpSocket::bind((target, 0)));
     let sink = sink.join().unwrap().unwrap();
     let to = sink.local_addr().unwrap();
-    let sender = in_namespace(&scene.hosts[0].namespace, move || {
+    let sender = in_namespace(&fixture.hosts[0].namespace, move || {
         let socket = UdpSocket::bind("[::]:0").unwrap();
-        sink.set_read_timeout(Some(PATIENCE)).unwrap();
+        sink.set_read_timeout(Some(WAIT_MAX)).unwrap();
         while done.try_recv() == Err(TryRecvError::Empty) {
             socket.send_to(b"?", to).unwrap();
             sink.recv(&mut [0; 1]).expect("a datagram was lost");
         }
     });
     for _ in 0..3 {
-        scene.hosts[0].restart_daemon();
-        scene.send_plan(0, plan.clone());
-        scene.send_plan(0, scene.plan(0));
-        scene.send_plan(0, plan.clone());
+        fixture.hosts[0].restart_daemon();
+        fixture.send_plan(0, plan.clone());
+        fixture.send_plan(0, fixture.plan(0));
+        fixture.send_plan(0, plan.clone());
     }
     drop(restarting);
     sender.join().unwrap();
 }
 
 fn netd_killed() {
-    let (scene, flow) = between_two();
-    let before = (scene.hosts[0].netd_pid(), scene.hosts[0].outside());
+    let (fixture, flow) = between_two();
+    let before = (fixture.hosts[0].netd_pid(), fixture.hosts[0].outside());
     flow.forget_gaps();
     kill(Pid::from_raw(before.0), Signal::SIGKILL).unwrap();
     flow.advance(8 << 20);
     let gap = flow.longest_gap();
     assert!(gap < Duration::from_secs(1), "back after {gap:?}");
     flow.finish();
-    assert_ne!(scene.hosts[0].netd_pid(), before.0);
-    assert_eq!(scene.hosts[0].outside(), before.1);
+    assert_ne!(fixture.hosts[0].netd_pid(), before.0);
+    assert_eq!(fixture.hosts[0].outside(), before.1);
 }
 
 fn run_root_gone() {
-    let mut scene = Scene::new(1);
-    scene.hosts[0].abandoned = true;
-    let host = &scene.hosts[0];
+    let mut fixture = Fixture::new(1);
+    fixture.hosts[0].abandoned = true;
+    let host = &fixture.hosts[0];
     let (device, namespace) = (host.mesh.device().to_owned(), host.namespace.clone());
     let pid = host.netd_pid();
     // Nothing can reach it any more; the daemon, which would start another one, can't either.
     std::fs::remove_dir_all(host.dir.path()).unwrap();
-    eventually("netd ends", PATIENCE, || {
+    eventually("netd ends", WAIT_MAX, || {
         !std::fs::read_to_string(format!("/proc/{pid}/comm"))
             .is_ok_and(|comm| comm.contains("mesh"))
     });
-    eventually("its device goes", PATIENCE, || {
+    eventually("its device goes", WAIT_MAX, || {
         !ip_says(&format!("-n {namespace} link show")).contains(&device)
     });
 }
 
 fn leave() {
-    let scene = Scene::new(1);
-    let host = &scene.hosts[0];
+    let fixture = Fixture::new(1);
+    let host = &fixture.hosts[0];
     let shown = || ip_says(&format!("-n {} link show", host.namespace));
     assert!(shown().contains(host.mesh.device()));
     let mesh = host.mesh.clone();
@@ -112,8 +112,8 @@ fn leave() {
 }
 
 fn exiting() {
-    let mut scene = Scene::new(1);
-    let host = &mut scene.hosts[0];
+    let mut fixture = Fixture::new(1);
+    let host = &mut fixture.hosts[0];
     let (netd, before) = (host.netd.clone(), host.netd_pid());
     // netd gives an open connection some time before it exits.
     let _open = std::os::unix::net::UnixStream::connect(netd.socket()).unwrap();
@@ -123,10 +123,10 @@ fn exiting() {
 }
 
 fn port_taken() {
-    let mut scene = Scene::new(2);
-    scene.introduce();
-    scene.reach(0, 1);
-    let host = &mut scene.hosts[0];
+    let mut fixture = Fixture::new(2);
+    fixture.introduce();
+    fixture.reach(0, 1);
+    let host = &mut fixture.hosts[0];
     let before = host.outside().port();
     let mesh = host.mesh.clone();
     host.run(async move { mesh.leave().await }).unwrap();
@@ -136,15 +136,15 @@ fn port_taken() {
     host.give_addresses();
     let after = host.outside().port();
     assert!(after != before && after != 0, "{before}, then {after}");
-    scene.introduce();
-    scene.reach(0, 1);
+    fixture.introduce();
+    fixture.reach(0, 1);
     drop(taken);
 }
 
 /// Without a device there is a choice; an existing one is kept.
 fn choice() {
-    let mut scene = Scene::new(1);
-    let host = &mut scene.hosts[0];
+    let mut fixture = Fixture::new(1);
+    let host = &mut fixture.hosts[0];
     let leave = |host: &super::hosts::Host| {
         let mesh = host.mesh.clone();
         host.run(async move { mesh.leave().await }).unwrap();

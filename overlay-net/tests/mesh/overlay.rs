@@ -1,7 +1,7 @@
 //! Whole overlays on the hosts: what the next daemon knows of the previous one's findings.
 
 use super::Test;
-use super::hosts::{CLUSTER, Host, PATIENCE, Scene, chosen, eventually, ip, ip_says};
+use super::hosts::{CLUSTER, Fixture, Host, WAIT_MAX, chosen, eventually, ip, ip_says};
 use shoal_model::netstate::{
     EndpointId, NetEndpoint, NetLease, NetNetwork, NetNode, NetRecord, NetService, NetState,
 };
@@ -24,20 +24,20 @@ const SERVICE: ServiceId = ServiceId::from_bits(1);
 
 fn suspect() {
     let mut pair = Pair::new();
-    eventually("an answer", PATIENCE, || pair.peer().probes_answered > 0);
-    ip(&format!("-n {} link set h2 nomaster", pair.scene.switch));
-    eventually("a suspicion", PATIENCE, || !pair.uses_remote_task());
+    eventually("an answer", WAIT_MAX, || pair.peer().probes_answered > 0);
+    ip(&format!("-n {} link set h2 nomaster", pair.fixture.switch));
+    eventually("a suspicion", WAIT_MAX, || !pair.uses_remote_task());
     pair.restart();
     assert!(!pair.uses_remote_task() && pair.peer().suspect);
-    ip(&format!("-n {} link set h2 master br0", pair.scene.switch));
-    eventually("trust", PATIENCE, || pair.uses_remote_task());
+    ip(&format!("-n {} link set h2 master br0", pair.fixture.switch));
+    eventually("trust", WAIT_MAX, || pair.uses_remote_task());
 }
 
 fn narrow() {
     let mut pair = Pair::new();
-    ip(&format!("-n {} link set h2 mtu 1460", pair.scene.switch));
-    let routes = format!("-n {} route", pair.scene.hosts[0].namespace);
-    eventually("a smaller MTU", PATIENCE, || ip_says(&routes).contains("1380"));
+    ip(&format!("-n {} link set h2 mtu 1460", pair.fixture.switch));
+    let routes = format!("-n {} route", pair.fixture.hosts[0].namespace);
+    eventually("a smaller MTU", WAIT_MAX, || ip_says(&routes).contains("1380"));
     pair.restart();
     assert!(ip_says(&routes).contains("1380"), "{}", ip_says(&routes));
     pair.apply(0);
@@ -48,13 +48,13 @@ fn lease() {
     let mut pair = Pair::new();
     for live in [false, true, false] {
         let overlay = pair.overlays[0].clone();
-        pair.scene.hosts[0].run(async move { overlay.lease(live).await });
+        pair.fixture.hosts[0].run(async move { overlay.lease(live).await });
         pair.restart();
         assert_eq!(pair.uses_remote_task(), live);
     }
     // It goes with the overlay.
     let overlay = pair.overlays[0].clone();
-    pair.scene.hosts[0].run(async move { overlay.leave().await }).unwrap();
+    pair.fixture.hosts[0].run(async move { overlay.leave().await }).unwrap();
     pair.replace_daemon();
     assert!(pair.uses_remote_task());
 }
@@ -63,14 +63,14 @@ fn lease() {
 struct Pair {
     overlays: Vec<OverlayHandle>,
     state: Arc<NetState>,
-    scene: Scene,
+    fixture: Fixture,
 }
 
 impl Pair {
     fn new() -> Self {
-        let scene = Scene::new(2);
-        let overlays = scene.hosts.iter().map(start).collect();
-        let pair = Self { overlays, state: Arc::new(state(&scene)), scene };
+        let fixture = Fixture::new(2);
+        let overlays = fixture.hosts.iter().map(start).collect();
+        let pair = Self { overlays, state: Arc::new(state(&fixture)), fixture };
         pair.apply(0);
         pair.apply(1);
         pair
@@ -78,7 +78,7 @@ impl Pair {
 
     fn apply(&self, host: usize) {
         let (overlay, state) = (self.overlays[host].clone(), Arc::clone(&self.state));
-        self.scene.hosts[host].run(async move { overlay.apply(state).await }).unwrap();
+        self.fixture.hosts[host].run(async move { overlay.apply(state).await }).unwrap();
     }
 
     /// Lets the first host's daemon finish its round, and replaces it.
@@ -88,21 +88,21 @@ impl Pair {
     }
 
     fn replace_daemon(&mut self) {
-        self.scene.hosts[0].restart_daemon();
-        self.overlays[0] = start(&self.scene.hosts[0]);
+        self.fixture.hosts[0].restart_daemon();
+        self.overlays[0] = start(&self.fixture.hosts[0]);
         self.apply(0);
     }
 
     /// The second host as the first sees it.
     fn peer(&self) -> PeerCheck {
         let overlay = self.overlays[0].clone();
-        self.scene.hosts[0].run(async move { overlay.check().await }).peers.remove(0)
+        self.fixture.hosts[0].run(async move { overlay.check().await }).peers.remove(0)
     }
 
     /// Whether the first host's packet filter sends connections to the task of the second.
     fn uses_remote_task(&self) -> bool {
         let rules =
-            ip_says(&format!("netns exec {} nft list ruleset", self.scene.hosts[0].namespace));
+            ip_says(&format!("netns exec {} nft list ruleset", self.fixture.hosts[0].namespace));
         assert!(rules.contains(&task_address(1).to_string()), "{rules}");
         rules.contains(&task_address(2).to_string())
     }
@@ -131,7 +131,7 @@ fn task_address(host: u8) -> Ipv4Addr {
     Ipv4Addr::new(10, 0, 1, host * 16 + 1)
 }
 
-fn state(scene: &Scene) -> NetState {
+fn state(fixture: &Fixture) -> NetState {
     let mut state = NetState { version: Version(1), ..NetState::default() };
     let subnet = "10.0.1.0/24".parse().unwrap();
     let gateway = Ipv4Addr::new(10, 0, 1, 1);
@@ -155,7 +155,7 @@ fn state(scene: &Scene) -> NetState {
         on_partition: OnPartition::Stop,
         stack: String::new(),
     }));
-    for record in scene.hosts.iter().flat_map(records_of) {
+    for record in fixture.hosts.iter().flat_map(records_of) {
         state.put(record);
     }
     state

@@ -1,7 +1,7 @@
 //! Peers that are not where they were first looked for.
 
 use super::Test;
-use super::hosts::{PATIENCE, Scene, eventually, ip};
+use super::hosts::{Fixture, WAIT_MAX, eventually, ip};
 use shoal_overlay_net::PeerPath;
 use shoal_overlay_net::mesh::MeshPeerStatus;
 use std::net::SocketAddr;
@@ -17,84 +17,87 @@ pub(crate) const TESTS: &[Test] = &[
 const NOBODY: &str = "192.0.2.250:4500";
 
 fn second_address() {
-    let mut scene = Scene::new(2);
-    scene.version += 1;
+    let mut fixture = Fixture::new(2);
+    fixture.version += 1;
     let plans = [0, 1].map(|host| {
-        let mut plan = scene.plan(host);
+        let mut plan = fixture.plan(host);
         for peer in plan.peers.values_mut() {
             let nobody: SocketAddr = NOBODY.parse().unwrap();
             peer.endpoints.insert(0, nobody);
         }
-        scene.send_plan(host, plan.clone());
+        fixture.send_plan(host, plan.clone());
         plan
     });
-    let found = scene.reach(0, 1);
+    let found = fixture.reach(0, 1);
     assert!(found < Duration::from_secs(9), "found after {found:?}");
     // The next daemon stays at the second address. Either host may be the one that went on to it.
     for (host, plan) in plans.into_iter().enumerate() {
         // Returns once the old daemon has finished its current step.
-        status(&scene, host, 1 - host);
-        scene.hosts[host].restart_daemon();
-        scene.send_plan(host, plan);
-        assert_eq!(status(&scene, host, 1 - host).endpoint, Some(scene.hosts[1 - host].outside()));
+        status(&fixture, host, 1 - host);
+        fixture.hosts[host].restart_daemon();
+        fixture.send_plan(host, plan);
+        assert_eq!(
+            status(&fixture, host, 1 - host).endpoint,
+            Some(fixture.hosts[1 - host].outside())
+        );
     }
 }
 
 fn moves() {
-    let mut scene = Scene::new(2);
-    scene.introduce();
-    scene.reach(0, 1);
-    let namespace = scene.hosts[0].namespace.clone();
+    let mut fixture = Fixture::new(2);
+    fixture.introduce();
+    fixture.reach(0, 1);
+    let namespace = fixture.hosts[0].namespace.clone();
     ip(&format!("-n {namespace} addr del 192.0.2.1/24 dev eth0"));
     ip(&format!("-n {namespace} addr add 192.0.2.77/24 dev eth0"));
     // Its own packets show where it is now.
-    scene.reach(0, 1);
-    scene.reach(1, 0);
-    let mesh = scene.hosts[1].mesh.clone();
-    let peers = scene.hosts[1].run(async move { mesh.peers().await }).unwrap();
+    fixture.reach(0, 1);
+    fixture.reach(1, 0);
+    let mesh = fixture.hosts[1].mesh.clone();
+    let peers = fixture.hosts[1].run(async move { mesh.peers().await }).unwrap();
     let endpoint = peers[0].endpoint.unwrap();
     assert_eq!(endpoint.ip().to_string(), "192.0.2.77");
 }
 
 fn relay() {
-    let mut scene = Scene::new(3);
+    let mut fixture = Fixture::new(3);
     // The first and the third are cut off from each other.
     for (here, there) in [(0, 3), (2, 1)] {
-        let namespace = scene.hosts[here].namespace.clone();
+        let namespace = fixture.hosts[here].namespace.clone();
         ip(&format!("-n {namespace} route add blackhole 192.0.2.{there}/32"));
     }
-    let middle = scene.hosts[1].namespace.clone();
+    let middle = fixture.hosts[1].namespace.clone();
     ip(&format!("netns exec {middle} sysctl -qw net.ipv4.ip_forward=1"));
-    scene.version += 1;
-    let relay = scene.hosts[1].node;
+    fixture.version += 1;
+    let relay = fixture.hosts[1].node;
     let plans = [0, 1, 2].map(|host| {
-        let mut plan = scene.plan(host);
+        let mut plan = fixture.plan(host);
         for (node, peer) in &mut plan.peers {
             peer.relay = *node == relay;
         }
-        scene.send_plan(host, plan.clone());
+        fixture.send_plan(host, plan.clone());
         plan
     });
-    let target = scene.hosts[2].mesh_ipv4();
-    eventually("the way over the relay", 2 * PATIENCE, || scene.pings(0, target.into()));
-    assert_eq!(status(&scene, 0, 2).path, PeerPath::Relay(relay));
+    let target = fixture.hosts[2].mesh_ipv4();
+    eventually("the way over the relay", 2 * WAIT_MAX, || fixture.pings(0, target.into()));
+    assert_eq!(status(&fixture, 0, 2).path, PeerPath::Relay(relay));
     // The next daemon stays with the relay.
-    scene.hosts[0].restart_daemon();
-    scene.send_plan(0, plans[0].clone());
-    assert_eq!(status(&scene, 0, 2).path, PeerPath::Relay(relay));
-    assert!(scene.pings(0, target.into()));
+    fixture.hosts[0].restart_daemon();
+    fixture.send_plan(0, plans[0].clone());
+    assert_eq!(status(&fixture, 0, 2).path, PeerPath::Relay(relay));
+    assert!(fixture.pings(0, target.into()));
     // The direct way opens, and is taken again.
     for (here, there) in [(0, 3), (2, 1)] {
-        let namespace = scene.hosts[here].namespace.clone();
+        let namespace = fixture.hosts[here].namespace.clone();
         ip(&format!("-n {namespace} route del blackhole 192.0.2.{there}/32"));
     }
-    eventually("the direct way", PATIENCE, || status(&scene, 0, 2).path == PeerPath::Direct);
-    scene.reach(0, 2);
+    eventually("the direct way", WAIT_MAX, || status(&fixture, 0, 2).path == PeerPath::Direct);
+    fixture.reach(0, 2);
 }
 
 /// How one host sees another.
-fn status(scene: &Scene, host: usize, of: usize) -> MeshPeerStatus {
-    let mesh = scene.hosts[host].mesh.clone();
-    let peers = scene.hosts[host].run(async move { mesh.peers().await }).unwrap();
-    peers.into_iter().find(|peer| peer.node_id == scene.hosts[of].node).unwrap()
+fn status(fixture: &Fixture, host: usize, of: usize) -> MeshPeerStatus {
+    let mesh = fixture.hosts[host].mesh.clone();
+    let peers = fixture.hosts[host].run(async move { mesh.peers().await }).unwrap();
+    peers.into_iter().find(|peer| peer.node_id == fixture.hosts[of].node).unwrap()
 }

@@ -2,7 +2,7 @@
 
 use super::Test;
 use super::flows::Flow;
-use super::hosts::{PATIENCE, Scene, eventually, in_namespace, ip, ip_says, on_kernel};
+use super::hosts::{Fixture, WAIT_MAX, eventually, in_namespace, ip, ip_says, on_kernel};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::os::fd::{AsRawFd, OwnedFd};
 
@@ -15,16 +15,16 @@ pub(crate) const TESTS: &[Test] = &[
 ];
 
 fn sizes() {
-    let mut scene = Scene::new(2);
-    scene.introduce();
-    scene.reach(0, 1);
-    let [a, b] = &scene.hosts[..] else { panic!() };
+    let mut fixture = Fixture::new(2);
+    fixture.introduce();
+    fixture.reach(0, 1);
+    let [a, b] = &fixture.hosts[..] else { panic!() };
     let addresses: [IpAddr; 2] = [b.mesh_ipv4().into(), b.mesh_ipv6().into()];
     for address in addresses {
         let flow = Flow::start(a, b, address);
         flow.advance(64 << 20);
         flow.finish();
-        udp(&scene, address);
+        udp(&fixture, address);
     }
     // In the other direction too.
     let flow = Flow::start(b, a, a.mesh_ipv4().into());
@@ -33,9 +33,9 @@ fn sizes() {
 }
 
 /// Datagrams of sizes around every boundary come back as they were.
-fn udp(scene: &Scene, address: IpAddr) {
+fn udp(fixture: &Fixture, address: IpAddr) {
     let (ready, port) = std::sync::mpsc::channel();
-    let server = in_namespace(&scene.hosts[1].namespace, move || {
+    let server = in_namespace(&fixture.hosts[1].namespace, move || {
         let socket = UdpSocket::bind(SocketAddr::new(address, 0)).unwrap();
         ready.send(socket.local_addr().unwrap().port()).unwrap();
         let mut buffer = vec![0; 65_535];
@@ -48,12 +48,12 @@ fn udp(scene: &Scene, address: IpAddr) {
         }
     });
     let target = SocketAddr::new(address, port.recv().unwrap());
-    let client = in_namespace(&scene.hosts[0].namespace, move || {
+    let client = in_namespace(&fixture.hosts[0].namespace, move || {
         let any: IpAddr =
             if target.is_ipv4() { "0.0.0.0".parse().unwrap() } else { "::".parse().unwrap() };
         let socket = UdpSocket::bind(SocketAddr::new(any, 0)).unwrap();
         socket.connect(target).unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.set_read_timeout(Some(WAIT_MAX)).unwrap();
         let mut buffer = vec![0; 65_535];
         // 1,392 and 1,372 fill one packet; the larger ones are fragments.
         for bytes in [1, 2, 1_371, 1_372, 1_373, 1_391, 1_392, 1_393, 4_000, 60_000, 0] {
@@ -68,52 +68,52 @@ fn udp(scene: &Scene, address: IpAddr) {
 }
 
 fn removed() {
-    let mut scene = Scene::new(2);
-    scene.introduce();
-    scene.reach(0, 1);
-    scene.reach(1, 0);
-    let mut plan = scene.plan(1);
+    let mut fixture = Fixture::new(2);
+    fixture.introduce();
+    fixture.reach(0, 1);
+    fixture.reach(1, 0);
+    let mut plan = fixture.plan(1);
     plan.peers.clear();
-    scene.send_plan(1, plan);
+    fixture.send_plan(1, plan);
     // The other one does not know yet, and has a live session.
-    assert!(!scene.pings(0, scene.hosts[1].mesh_ipv4().into()));
+    assert!(!fixture.pings(0, fixture.hosts[1].mesh_ipv4().into()));
     // And back again.
-    scene.introduce();
-    scene.reach(0, 1);
+    fixture.introduce();
+    fixture.reach(0, 1);
 }
 
 fn withdrawn() {
-    let mut scene = Scene::new(2);
-    scene.introduce();
-    let addresses = [scene.hosts[1].mesh_ipv4().into(), scene.hosts[1].mesh_ipv6().into()];
+    let mut fixture = Fixture::new(2);
+    fixture.introduce();
+    let addresses = [fixture.hosts[1].mesh_ipv4().into(), fixture.hosts[1].mesh_ipv6().into()];
     for restart in [false, true] {
-        scene.send_plan(0, scene.plan(0));
-        scene.reach(0, 1);
-        assert!(scene.pings(0, addresses[1]));
-        let mut plan = scene.plan(0);
+        fixture.send_plan(0, fixture.plan(0));
+        fixture.reach(0, 1);
+        assert!(fixture.pings(0, addresses[1]));
+        let mut plan = fixture.plan(0);
         plan.peers.values_mut().next().unwrap().allowed.retain(|net| net.addr().is_ipv4());
         if restart {
-            scene.hosts[0].restart_daemon();
+            fixture.hosts[0].restart_daemon();
         }
-        scene.send_plan(0, plan);
-        assert_eq!(addresses.map(|address| scene.pings(0, address)), [true, false]);
+        fixture.send_plan(0, plan);
+        assert_eq!(addresses.map(|address| fixture.pings(0, address)), [true, false]);
     }
 }
 
 fn hostile() {
-    let mut scene = Scene::new(2);
-    scene.introduce();
-    scene.reach(0, 1);
-    replay(&scene);
-    foreign(&scene);
+    let mut fixture = Fixture::new(2);
+    fixture.introduce();
+    fixture.reach(0, 1);
+    replay(&fixture);
+    foreign(&fixture);
 }
 
 /// Sends an encrypted frame a second time: its payload arrives once.
-fn replay(scene: &Scene) {
-    let [a, b] = &scene.hosts[..] else { panic!() };
+fn replay(fixture: &Fixture) {
+    let [a, b] = &fixture.hosts[..] else { panic!() };
     let port = b.outside().port();
     let (ready, begun) = std::sync::mpsc::channel();
-    let wire = in_namespace(&scene.switch, move || {
+    let wire = in_namespace(&fixture.switch, move || {
         let (from, to) = (packet_socket("h1"), packet_socket("h2"));
         ready.send(()).unwrap();
         let mut frame = vec![0; 2_000];
@@ -136,7 +136,7 @@ fn replay(scene: &Scene) {
     let address: IpAddr = b.mesh_ipv4().into();
     let bound = in_namespace(&b.namespace, move || UdpSocket::bind((address, 0)));
     let receiver = bound.join().unwrap().unwrap();
-    receiver.set_read_timeout(Some(PATIENCE)).unwrap();
+    receiver.set_read_timeout(Some(WAIT_MAX)).unwrap();
     let target = receiver.local_addr().unwrap();
     let bound = in_namespace(&a.namespace, || UdpSocket::bind("0.0.0.0:0"));
     let sender = bound.join().unwrap().unwrap();
@@ -154,7 +154,7 @@ fn replay(scene: &Scene) {
         // It drops them without counting.
         return;
     }
-    eventually("the replayed packet is counted", PATIENCE, || {
+    eventually("the replayed packet is counted", WAIT_MAX, || {
         b.drops()["replay"] == before["replay"] + 1
     });
 }
@@ -186,8 +186,8 @@ fn packet_socket(link: &str) -> OwnedFd {
 }
 
 /// A packet from an address that is not the sender's does not get out of the device.
-fn foreign(scene: &Scene) {
-    let [a, b] = &scene.hosts[..] else { panic!() };
+fn foreign(fixture: &Fixture) {
+    let [a, b] = &fixture.hosts[..] else { panic!() };
     ip(&format!("-n {} addr add 10.99.0.9/32 dev lo", a.namespace));
     ip(&format!("-n {} route add 10.99.0.9/32 dev {}", b.namespace, b.mesh.device()));
     let target = SocketAddr::new(b.mesh_ipv4().into(), 9);
@@ -199,14 +199,14 @@ fn foreign(scene: &Scene) {
         }
     });
     sent.join().unwrap();
-    eventually("the spoofed packets are counted", PATIENCE, || {
+    eventually("the spoofed packets are counted", WAIT_MAX, || {
         b.drops()["foreign-source"] == before + 7
     });
 }
 
 fn mtu() {
-    let scene = Scene::new(1);
-    let host = &scene.hosts[0];
+    let fixture = Fixture::new(1);
+    let host = &fixture.hosts[0];
     let shown = ip_says(&format!("-n {} link show {}", host.namespace, host.mesh.device()));
     assert!(shown.contains("mtu 1420") && shown.contains("UP"), "{shown}");
 }

@@ -143,12 +143,12 @@ async fn show_steps(call: Call, redraws: bool) -> Result<Option<Aux>> {
         steps.terminal = redraws.then_some((size.0.into(), size.1.into()));
         tokio::select! {
             _ = ticks.tick() => {}
-            said = messages.next() => match said.map(|said| said.and_then(unless_error)) {
+            reported = messages.next() => match reported.map(|reported| reported.and_then(unless_error)) {
                 None => break Ok(result),
                 Some(Err(err)) => break Err(err),
-                Some(Ok(said)) => {
-                    steps.hear(&said, start.elapsed());
-                    result = said.aux.or(result);
+                Some(Ok(reported)) => {
+                    steps.hear(&reported, start.elapsed());
+                    result = reported.aux.or(result);
                     if redraws {
                         continue;
                     }
@@ -168,12 +168,12 @@ async fn show_steps(call: Call, redraws: bool) -> Result<Option<Aux>> {
 async fn show_raw(call: Call) -> Result<Option<Aux>> {
     let mut messages = call.query(&[("rawjson", true)]).json_lines::<Message>().await?;
     let mut result = None;
-    while let Some(said) = messages.next().await {
-        let said = said.and_then(unless_error)?;
-        if let Some(update) = said.rawjson {
+    while let Some(reported) = messages.next().await {
+        let reported = reported.and_then(unless_error)?;
+        if let Some(update) = reported.rawjson {
             eprintln!("{update}");
         }
-        result = said.aux.or(result);
+        result = reported.aux.or(result);
     }
     Ok(result)
 }

@@ -32,7 +32,7 @@ pub(crate) struct Session {
     serving: Option<AbortOnDropHandle<()>>,
     outputs: Vec<(Place, mpsc::Sender<io::Result<Bytes>>, Chunks)>,
     /// Each ends its agent when it is dropped.
-    keepers: Vec<Child>,
+    ssh_agents: Vec<Child>,
 }
 
 /// The parameters of `POST /build` that refer to the session.
@@ -55,7 +55,7 @@ struct Exporter {
 }
 
 /// Loads keys into a new agent, and ends it when standard input closes, however this process ends.
-const KEEPER: &str = r#"trap 'kill $SSH_AGENT_PID' EXIT; trap exit HUP INT PIPE TERM
+const SSH_AGENT_SCRIPT: &str = r#"trap 'kill $SSH_AGENT_PID' EXIT; trap exit HUP INT PIPE TERM
 for key; do ssh-add -q - <"$key" || exit; done; echo "$SSH_AUTH_SOCK"; read -r line"#;
 
 enum Place {
@@ -68,9 +68,9 @@ impl Session {
     pub(crate) async fn open(client: &Client, args: &BuildArgs) -> Result<Self> {
         let (mut offer, mut query, mut outputs) =
             (SessionOffer::default(), SessionQuery::default(), Vec::new());
-        let mut keepers = Vec::new();
+        let mut ssh_agents = Vec::new();
         for text in &args.ssh {
-            let (id, socket) = agent(text, &mut keepers).await?;
+            let (id, socket) = agent(text, &mut ssh_agents).await?;
             offer.agents.insert(id, socket);
         }
         for (number, text) in args.build_context.iter().enumerate() {
@@ -95,14 +95,14 @@ impl Session {
         }
         let directories = offer.uploads.len() + offer.readable.len() + offer.writable.len();
         if offer.agents.is_empty() && directories == 0 && outputs.is_empty() {
-            return Ok(Self { query, cache_to, serving: None, outputs, keepers });
+            return Ok(Self { query, cache_to, serving: None, outputs, ssh_agents });
         }
         let id = random_id();
         let connection = client.post(&["session"]).session(&id).await?;
         query.session = Some(id);
         let serving =
             Some(AbortOnDropHandle::new(shoal_spawn::spawn(offer.serve(Box::new(connection)))));
-        Ok(Self { query, cache_to, serving, outputs, keepers })
+        Ok(Self { query, cache_to, serving, outputs, ssh_agents })
     }
 
     /// Whether standard output carries an archive.
@@ -112,7 +112,7 @@ impl Session {
 
     /// Writes the outputs while the build runs.
     pub(crate) async fn during<T: Default>(self, build: BoxFuture<'_, Result<T>>) -> Result<T> {
-        let Self { serving, outputs, keepers: _keepers, .. } = self;
+        let Self { serving, outputs, ssh_agents: _ssh_agents, .. } = self;
         if outputs.is_empty() {
             return build.await;
         }
@@ -160,19 +160,19 @@ impl Place {
 }
 
 /// The id and the socket of `--ssh`. Keys get an agent of their own.
-async fn agent(text: &str, keepers: &mut Vec<Child>) -> Result<(String, PathBuf)> {
+async fn agent(text: &str, ssh_agents: &mut Vec<Child>) -> Result<(String, PathBuf)> {
     let (id, socket) = match text.split_once('=') {
         Some((id, keys)) if keys.split(',').all(|key| Path::new(key).is_file()) => {
             let mut command = Command::new("ssh-agent");
-            command.args(["sh", "-c", KEEPER, "sh"]).args(keys.split(','));
+            command.args(["sh", "-c", SSH_AGENT_SCRIPT, "sh"]).args(keys.split(','));
             let started = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
-            let mut keeper = started.map_err(CliError::io("run `ssh-agent` for --ssh"))?;
+            let mut ssh_agent = started.map_err(CliError::io("run `ssh-agent` for --ssh"))?;
             let mut socket = String::new();
-            if let Some(output) = keeper.stdout.take() {
+            if let Some(output) = ssh_agent.stdout.take() {
                 let read = BufReader::new(output).read_line(&mut socket).await;
                 read.map_err(CliError::io("read from `ssh-agent`"))?;
             }
-            keepers.push(keeper);
+            ssh_agents.push(ssh_agent);
             (id, PathBuf::from(socket.trim_end()))
         }
         Some((id, socket)) => (id, socket.into()),

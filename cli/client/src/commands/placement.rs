@@ -50,7 +50,7 @@ async fn chosen(client: &Client, names: &[String]) -> Result<Vec<Service>> {
 async fn follow(client: &Client, request: &RebalanceRequest, before: &[Service]) -> Result<()> {
     let versions: BTreeMap<_, _> = before.iter().map(|it| (&it.id, it.version.index)).collect();
     let changes = Changes::watch(client, "service", None).await.or_every(LOOK_PERIOD);
-    let mut told = BTreeMap::new();
+    let mut printed = BTreeMap::new();
     let services = wait_until(changes, async || {
         let mut services = chosen(client, &request.services).await?;
         // The status of a service that the request has passed over is that of an earlier one.
@@ -59,7 +59,7 @@ async fn follow(client: &Client, request: &RebalanceRequest, before: &[Service])
         });
         for service in &services {
             let (name, moved) = (&service.spec.name, service.shoal.rebalance.moved_tasks);
-            if moved > 0 && told.insert(name.clone(), moved) != Some(moved) {
+            if moved > 0 && printed.insert(name.clone(), moved) != Some(moved) {
                 eprintln!("{name}: {moved} moved so far");
             }
         }
@@ -67,7 +67,7 @@ async fn follow(client: &Client, request: &RebalanceRequest, before: &[Service])
         Ok(if is_running { Look::Pending } else { Look::Done(services) })
     })
     .await?;
-    for (name, moved) in &told {
+    for (name, moved) in &printed {
         print(&format!("{name}: moved {moved} {}\n", if *moved == 1 { "task" } else { "tasks" }))?;
     }
     let failures = services.iter().map(|it| escaped(&it.shoal.rebalance.failure));
@@ -76,7 +76,7 @@ async fn follow(client: &Client, request: &RebalanceRequest, before: &[Service])
         return Err(CliError::NotConverged(failures.join("\n")));
     }
     confirm_level(client, request, &services).await?;
-    if told.is_empty() { print(LEVEL) } else { Ok(()) }
+    if printed.is_empty() { print(LEVEL) } else { Ok(()) }
 }
 
 /// Fails unless the `services` of the request are level. The leader also ends a request for an update, and when nodes or

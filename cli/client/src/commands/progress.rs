@@ -34,22 +34,22 @@ impl Progress {
         };
         let clear = if live { "\x1b[K" } else { "" };
         let mut messages = call.json_lines::<Message>().await?;
-        while let Some(said) = messages.next().await.transpose()? {
-            let said = unless_error(said)?;
-            if matches!(said.aux, Some(Aux::PushedOnePlatform { .. })) {
+        while let Some(message) = messages.next().await.transpose()? {
+            let message = unless_error(message)?;
+            if matches!(message.aux, Some(Aux::PushedOnePlatform { .. })) {
                 eprintln!(
                     "{clear}Not all platforms of the image are here, so only one was pushed, with its own digest."
                 );
             }
-            result = said.aux.or(result);
-            let about = match said.id.as_str() {
+            result = message.aux.or(result);
+            let about = match message.id.as_str() {
                 "" => clear.to_owned(),
                 id => format!("{clear}{id}: "),
             };
-            let detail = said.progress_detail.unwrap_or_default();
+            let detail = message.progress_detail.unwrap_or_default();
             let (done, total) = (detail.current.unwrap_or(0), detail.total.unwrap_or(0));
-            let line = match (said.status.as_str(), done) {
-                ("", _) => format!("{clear}{}", said.stream),
+            let line = match (message.status.as_str(), done) {
+                ("", _) => format!("{clear}{}", message.stream),
                 (status, 0) => format!("{about}{status}\n"),
                 (status, _) if live => format!("{about}{status} {}/{}\r", size(done), size(total)),
                 _ => continue,
@@ -65,9 +65,9 @@ impl Progress {
 }
 
 /// A message, or the error that it reports.
-pub(crate) fn unless_error(said: Message) -> Result<Message> {
-    match said.error_detail.as_ref().map_or(&said.error, |detail| &detail.message).as_str() {
-        "" if said.error_detail.is_none() => Ok(said),
+pub(crate) fn unless_error(report: Message) -> Result<Message> {
+    match report.error_detail.as_ref().map_or(&report.error, |detail| &detail.message).as_str() {
+        "" if report.error_detail.is_none() => Ok(report),
         message => Err(CliError::daemon(StatusCode::INTERNAL_SERVER_ERROR, message)),
     }
 }

@@ -26,7 +26,7 @@ const LOG_BYTES_MAX: usize = 4 << 20;
 pub(super) struct Reasons {
     ask_at: Instant,
     /// The texts in the last answer.
-    heard: BTreeSet<String>,
+    seen: BTreeSet<String>,
     /// The texts that were printed and still apply.
     shown: BTreeSet<String>,
     /// Whether there was a look before this one, and the time of the newest failure until then.
@@ -41,7 +41,7 @@ impl Reasons {
     pub(super) fn new() -> Self {
         Self {
             ask_at: Instant::now() + FIRST_QUESTION_AFTER,
-            heard: BTreeSet::new(),
+            seen: BTreeSet::new(),
             shown: BTreeSet::new(),
             has_looked: false,
             failed_at: None,
@@ -92,10 +92,9 @@ impl Reasons {
         parts.insert(0, Paragraph { names: String::new(), text: harmless(&summary) + "\n" });
         let present: BTreeSet<_> = parts.iter().map(|part| part.text.clone()).collect();
         // A reason that was missing from a single answer is not printed again.
-        self.shown.retain(|text| present.contains(text) || self.heard.contains(text));
-        parts
-            .retain(|part| self.heard.contains(&part.text) && self.shown.insert(part.text.clone()));
-        self.heard = present;
+        self.shown.retain(|text| present.contains(text) || self.seen.contains(text));
+        parts.retain(|part| self.seen.contains(&part.text) && self.shown.insert(part.text.clone()));
+        self.seen = present;
         parts.iter().map(|it| format!("{} {}", it.names, it.text).trim_start().to_owned()).collect()
     }
 }

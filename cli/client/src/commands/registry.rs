@@ -98,14 +98,14 @@ fn run_helper(name: &str, action: &str, input: &str) -> Result<Option<String>> {
         return Err(failed()(err));
     }
     let output = child.wait_with_output().map_err(failed())?;
-    let said = String::from_utf8_lossy(&output.stdout);
+    let stdout = String::from_utf8_lossy(&output.stdout);
     if !output.status.success() {
-        if said.contains(HELPER_KNOWS_NOTHING) {
+        if stdout.contains(HELPER_KNOWS_NOTHING) {
             return Ok(None);
         }
-        return Err(failed()(std::io::Error::other(said.trim().to_owned())));
+        return Err(failed()(std::io::Error::other(stdout.trim().to_owned())));
     }
-    Ok(Some(said.into_owned()))
+    Ok(Some(stdout.into_owned()))
 }
 
 /// The name of an image's registry as it appears in the credentials file.

@@ -46,7 +46,7 @@ pub(super) async fn push(client: &Client, args: TransferArgs) -> Result<()> {
 pub(super) async fn await_second_copy(client: &Client, service: &str, quiet: bool) {
     let began = Instant::now();
     let mut active = began;
-    let mut is_told = quiet;
+    let mut is_printed = quiet;
     let ended = wait_until(Changes::every(COPY_POLL), async || {
         let unknown =
             || format!("the managers can't tell whether the image of `{service}` is on two nodes");
@@ -54,7 +54,7 @@ pub(super) async fn await_second_copy(client: &Client, service: &str, quiet: boo
             Ok(SecondCopy::Missing { image, holder, progress }) => {
                 if progress == CopyProgress::Transferring {
                     active = Instant::now();
-                    if !std::mem::replace(&mut is_told, true) {
+                    if !std::mem::replace(&mut is_printed, true) {
                         eprintln!("waiting for a second copy of image `{image}`");
                     }
                 }

@@ -236,8 +236,8 @@ impl Machine {
         let script = "$shoal.new doctor --machine --format json || { rm $shoal.new; exit 1; }";
         let output = self.try_run(script, &[]).await?;
         let Ok(report) = serde_json::from_str::<Report>(&output.stdout) else {
-            let said = output.stderr;
-            return Err(CliError::Refused(format!("the binary does not work there\n{said}")));
+            let stderr = output.stderr;
+            return Err(CliError::Refused(format!("the binary does not work there\n{stderr}")));
         };
         let problems = report.problems().map(ToString::to_string).collect::<Vec<_>>().join("\n");
         if report.has_errors() {

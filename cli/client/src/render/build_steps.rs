@@ -42,8 +42,8 @@ struct Step {
 
 impl Steps {
     /// Takes in one message.
-    pub(crate) fn hear(&mut self, said: &Message, now: Duration) {
-        let Some((id, ref event)) = said.step else { return };
+    pub(crate) fn hear(&mut self, message: &Message, now: Duration) {
+        let Some((id, ref event)) = message.step else { return };
         match event {
             StepEvent::Platform(name) => self.platform = format!("{name} "),
             StepEvent::Started { of, instruction } => {
@@ -61,8 +61,8 @@ impl Steps {
             }
             StepEvent::Output(words) => self.output(id, words, now),
             StepEvent::Pull => {
-                let line = format!("{} {}", said.id, said.status);
-                let detail = said.progress_detail.clone().unwrap_or_default();
+                let line = format!("{} {}", message.id, message.status);
+                let detail = message.progress_detail.clone().unwrap_or_default();
                 match [detail.current, detail.total].map(Option::unwrap_or_default) {
                     [0, _] => self.output(id, &format!("{}\n", line.trim()), now),
                     [done, total] => {

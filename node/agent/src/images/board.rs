@@ -15,7 +15,7 @@ const BAND_PIECES: u32 = 32;
 /// How many pieces are considered for each request.
 const WINDOW_PIECES: usize = 64;
 /// How long a piece is only requested from relays, and how long a voucher may lag behind another origin.
-const PATIENCE_MS: u64 = 1_000;
+const GRACE_MS: u64 = 1_000;
 /// Pauses after a refusal or failure.
 const TAKEN_PAUSE_MS: u64 = 150;
 const FULL_PAUSE_MS: u64 = 40;
@@ -196,7 +196,7 @@ impl Board {
             }
         }
         let (origin, .., peer) = least?;
-        let spares_origins = relayed_ms != u64::MAX && now_ms < relayed_ms + PATIENCE_MS;
+        let spares_origins = relayed_ms != u64::MAX && now_ms < relayed_ms + GRACE_MS;
         (!(origin && spares_origins)).then_some(Ask { peer, piece, hash, scarce: origin })
     }
 
@@ -219,7 +219,7 @@ impl Board {
             let bid = slot.bids.iter().find(|bid| self.is_origin(bid.peer))?;
             let mut vouchers = self.vouchers.get(&piece.blob).into_iter().flatten();
             let has_one = vouchers.any(|voucher| self.is_origin(*voucher));
-            (!has_one || now_ms >= bid.since_ms + PATIENCE_MS).then_some((piece.blob, bid.peer))
+            (!has_one || now_ms >= bid.since_ms + GRACE_MS).then_some((piece.blob, bid.peer))
         });
         if let Some((blob, peer)) = new {
             self.vouchers.entry(blob).or_default().push(peer);

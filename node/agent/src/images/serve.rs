@@ -170,12 +170,12 @@ impl PieceServer {
             }
         });
         let (mut sender, mut receiver) = stream.split();
-        let (mut log, mut told) = (piece_store.log.subscribe(), 0);
+        let (mut log, mut sent) = (piece_store.log.subscribe(), 0);
         let announce = async {
-            while log.wait_for(|log| log.len() > told).await.is_ok() {
+            while log.wait_for(|log| log.len() > sent).await.is_ok() {
                 let news: Vec<_> =
-                    log.borrow()[told..].iter().take(PIECES_PER_FRAME_MAX).copied().collect();
-                told += news.len();
+                    log.borrow()[sent..].iter().take(PIECES_PER_FRAME_MAX).copied().collect();
+                sent += news.len();
                 let news = news.into_iter().filter_map(|(at, index, hash)| {
                     Some((Piece { blob: *wanted.get(&at)?, index }, hash))
                 });

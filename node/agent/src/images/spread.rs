@@ -1,6 +1,6 @@
 //! The handle: gets images for tasks, resolves names, pushes to the cluster, and serves the bulk port.
 
-use super::keeper::Keeper;
+use super::controller::ImageController;
 use super::link::{Link, stopping};
 use super::names;
 use super::needs::NeedsFile;
@@ -43,7 +43,7 @@ pub struct Spread(Opaque<Inner>);
 struct Inner {
     engine: EngineHandle,
     piece_server: PieceServer,
-    keeper: Keeper,
+    controller: ImageController,
     needs: NeedsFile,
     /// The link to the cluster, and the loop that talks to the leader.
     link: Mutex<Option<(Link, JoinSet<()>)>>,
@@ -71,7 +71,7 @@ impl Spread {
     pub fn new(engine: EngineHandle, options: SpreadOptions, agent_folder: &Path) -> Self {
         Self(Opaque::new(Inner {
             piece_server: PieceServer::new(engine.image_store().clone(), options.bytes_per_second),
-            keeper: Keeper::new(engine.clone(), options),
+            controller: ImageController::new(engine.clone(), options),
             needs: NeedsFile::new(agent_folder),
             engine,
             link: Mutex::default(),
@@ -99,12 +99,13 @@ impl Spread {
     }
 
     async fn follow_leader(&self, link: &Link) {
-        let (keeper, orders) = (&self.0.keeper, watch::Sender::new(ImageDirectives::default()));
+        let (controller, orders) =
+            (&self.0.controller, watch::Sender::new(ImageDirectives::default()));
         let (mut for_cleaning, mut for_spares) = (orders.subscribe(), orders.subscribe());
         let clean = async {
             while for_cleaning.changed().await.is_ok() {
                 let idle = for_cleaning.borrow_and_update().idle.clone();
-                keeper.clean(&idle).await;
+                controller.clean(&idle).await;
             }
         };
         let keep_spares = async {
@@ -113,7 +114,7 @@ impl Spread {
                 failed.retain(|_, at| at.elapsed() < SPARE_PAUSE);
                 let spares = for_spares.borrow_and_update().spares.clone();
                 for name in spares {
-                    if failed.contains_key(&name) || !keeper.has_room() {
+                    if failed.contains_key(&name) || !controller.has_room() {
                         continue;
                     }
                     let taken = self.take_spare(&name).await;
@@ -127,7 +128,7 @@ impl Spread {
             }
         };
         let save_needs = self.0.needs.follow(orders.subscribe());
-        tokio::join!(keeper.announce(link, &orders), clean, keep_spares, save_needs);
+        tokio::join!(controller.announce(link, &orders), clean, keep_spares, save_needs);
     }
 
     /// What services need of this node: the leader's answer, or without one the last that was saved.
@@ -137,7 +138,7 @@ impl Spread {
     pub fn needs(&self) -> BoxFuture<'_, Result<Needs, RpcError>> {
         Box::pin(async move {
             let ask = async {
-                let held = self.0.keeper.holdings().await?;
+                let held = self.0.controller.holdings().await?;
                 self.link()?.ask(ImageRequest::Needs(held)).await
             };
             match tokio::time::timeout(NEEDS_WAIT_MAX, ask).await {
@@ -154,7 +155,7 @@ impl Spread {
 
     /// Protects the image with this manifest from cleanup, because a task is about to use it.
     pub(crate) fn touch(&self, manifest: &Digest) {
-        self.0.keeper.touch(manifest);
+        self.0.controller.touch(manifest);
     }
 
     /// Bytes of layers that all transfers have brought so far.

@@ -89,7 +89,7 @@ impl NetworkSink for FakeSink {
     }
 }
 
-struct Scene {
+struct FeedFixture {
     fixture: Fixture,
     sink: Arc<FakeSink>,
     disk: Arc<MemoryDisk>,
@@ -102,7 +102,7 @@ fn saved_on(disk: &Arc<MemoryDisk>) -> SavedNetwork {
     })
 }
 
-impl Scene {
+impl FeedFixture {
     async fn new() -> Self {
         Self::with(Arc::default(), Arc::default()).await
     }
@@ -188,24 +188,24 @@ fn networks(state: &NetState) -> Vec<u128> {
 
 #[tokio::test(start_paused = true)]
 async fn a_state_is_applied_kept_and_acknowledged() {
-    let mut scene = Scene::new().await;
-    let (_manager, mut feed) = scene.feed().await;
+    let mut setup = FeedFixture::new().await;
+    let (_manager, mut feed) = setup.feed().await;
     send(&mut feed, COMPLETE, 5, vec![network(1), network(2)]).await;
     assert_eq!(applied(&mut feed).await, 5);
     send(&mut feed, CHANGE, 8, vec![removal(1), network(3)]).await;
     assert_eq!(applied(&mut feed).await, 8);
-    assert_eq!(networks(&scene.sink.last()), [2, 3]);
+    assert_eq!(networks(&setup.sink.last()), [2, 3]);
     let confirmed = NetFeedMessage::Confirmed { version: Version(8) };
     feed.send(&confirmed).await.unwrap();
     feed.send(&NetFeedMessage::RotateKey).await.unwrap();
     send(&mut feed, CHANGE, 9, Vec::new()).await;
     assert_eq!(applied(&mut feed).await, 9);
-    assert_eq!(*scene.sink.confirmed.lock(), [Version(8)]);
-    assert_eq!(*scene.sink.rotations.lock(), 1);
-    scene.fixture.agent.shutdown().await;
+    assert_eq!(*setup.sink.confirmed.lock(), [Version(8)]);
+    assert_eq!(*setup.sink.rotations.lock(), 1);
+    setup.fixture.agent.shutdown().await;
 
     let sink = Arc::new(FakeSink::default());
-    let again = Scene::with(Arc::clone(&sink), scene.disk).await;
+    let again = FeedFixture::with(Arc::clone(&sink), setup.disk).await;
     assert_eq!(sink.versions(), [9], "the last state is in force before any manager is found");
     assert_eq!(networks(&sink.last()), [2, 3]);
     assert_eq!(*sink.routed.lock(), [0; 0], "a saved state would end the proxy");
@@ -214,42 +214,42 @@ async fn a_state_is_applied_kept_and_acknowledged() {
 
 #[tokio::test(start_paused = true)]
 async fn an_acknowledgement_waits_a_while_for_open_requests_and_later_states_do_not() {
-    let mut scene = Scene::new().await;
-    let (mut manager, mut feed) = scene.feed().await;
+    let mut setup = FeedFixture::new().await;
+    let (mut manager, mut feed) = setup.feed().await;
     // The wait is longer than a session lasts without answers to its heartbeats.
     let _answers = shoal_spawn::spawn(async move { manager.until("never", |_| false).await });
-    *scene.sink.drains.lock() = Duration::from_secs(3_600);
+    *setup.sink.drains.lock() = Duration::from_secs(3_600);
     let begun = tokio::time::Instant::now();
     send(&mut feed, COMPLETE, 5, vec![network(1)]).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
     send(&mut feed, CHANGE, 6, vec![network(2)]).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
-    assert_eq!(*scene.sink.routed.lock(), [5, 6]);
+    assert_eq!(*setup.sink.routed.lock(), [5, 6]);
     assert_eq!(applied(&mut feed).await, 5);
     assert_eq!(begun.elapsed().as_secs(), 4);
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_update_in_parts_is_applied_once_it_is_whole() {
-    let mut scene = Scene::new().await;
-    let (_manager, mut feed) = scene.feed().await;
+    let mut setup = FeedFixture::new().await;
+    let (_manager, mut feed) = setup.feed().await;
     send(&mut feed, (true, true), 5, vec![network(1)]).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
-    assert_eq!(scene.sink.versions(), [0; 0]);
+    assert_eq!(setup.sink.versions(), [0; 0]);
     send(&mut feed, (true, false), 5, vec![network(2)]).await;
     assert_eq!(applied(&mut feed).await, 5);
-    assert_eq!(networks(&scene.sink.last()), [1, 2]);
+    assert_eq!(networks(&setup.sink.last()), [1, 2]);
     send(&mut feed, (true, true), 6, vec![network(3)]).await;
     send(&mut feed, (true, false), 6, vec![network(4)]).await;
     assert_eq!(applied(&mut feed).await, 6);
-    assert_eq!(networks(&scene.sink.last()), [3, 4], "a complete update replaces everything");
+    assert_eq!(networks(&setup.sink.last()), [3, 4], "a complete update replaces everything");
 }
 
 #[tokio::test(start_paused = true)]
 async fn what_comes_while_one_state_is_applied_is_applied_together() {
-    let mut scene = Scene::new().await;
-    let (_manager, mut feed) = scene.feed().await;
-    *scene.sink.takes.lock() = Duration::from_millis(100);
+    let mut setup = FeedFixture::new().await;
+    let (_manager, mut feed) = setup.feed().await;
+    *setup.sink.takes.lock() = Duration::from_millis(100);
     send(&mut feed, COMPLETE, 1, Vec::new()).await;
     tokio::time::sleep(Duration::from_millis(10)).await;
     for version in 2..50 {
@@ -257,15 +257,15 @@ async fn what_comes_while_one_state_is_applied_is_applied_together() {
     }
     assert_eq!(applied(&mut feed).await, 1);
     assert_eq!(applied(&mut feed).await, 49);
-    assert_eq!(scene.sink.versions(), [1, 49]);
-    assert_eq!(scene.sink.last().networks.len(), 48);
+    assert_eq!(setup.sink.versions(), [1, 49]);
+    assert_eq!(setup.sink.last().networks.len(), 48);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_failure_is_retried_and_nothing_is_acknowledged_before() {
-    let mut scene = Scene::new().await;
-    let (_manager, mut feed) = scene.feed().await;
-    *scene.sink.failures.lock() = 3;
+    let mut setup = FeedFixture::new().await;
+    let (_manager, mut feed) = setup.feed().await;
+    *setup.sink.failures.lock() = 3;
     let begun = Instant::now();
     send(&mut feed, COMPLETE, 5, vec![network(1)]).await;
     assert_eq!(applied(&mut feed).await, 5);
@@ -274,7 +274,7 @@ async fn a_failure_is_retried_and_nothing_is_acknowledged_before() {
     assert!(took >= longest / 2 && took < longest * 2, "{took:?}");
 
     // A newer state is tried at once: it may contain the missing piece.
-    *scene.sink.failures.lock() = 1;
+    *setup.sink.failures.lock() = 1;
     send(&mut feed, CHANGE, 6, Vec::new()).await;
     tokio::time::sleep(Duration::from_millis(1)).await;
     let begun = Instant::now();
@@ -285,22 +285,22 @@ async fn a_failure_is_retried_and_nothing_is_acknowledged_before() {
 
 #[tokio::test(start_paused = true)]
 async fn a_broken_feed_is_opened_again_and_begins_anew() {
-    let mut scene = Scene::new().await;
-    let (_manager, mut feed) = scene.feed().await;
+    let mut setup = FeedFixture::new().await;
+    let (_manager, mut feed) = setup.feed().await;
     send(&mut feed, COMPLETE, 5, vec![network(1)]).await;
     assert_eq!(applied(&mut feed).await, 5);
     send(&mut feed, (true, true), 6, vec![network(2)]).await;
     drop(feed);
-    let mut feed = scene.feed_again().await;
-    assert_eq!(networks(&scene.sink.last()), [1], "half of an update is nothing");
+    let mut feed = setup.feed_again().await;
+    assert_eq!(networks(&setup.sink.last()), [1], "half of an update is nothing");
     send(&mut feed, COMPLETE, 7, vec![network(3)]).await;
     assert_eq!(applied(&mut feed).await, 7);
-    assert_eq!(networks(&scene.sink.last()), [3]);
+    assert_eq!(networks(&setup.sink.last()), [3]);
 
     send(&mut feed, CHANGE, 8, Vec::new()).await;
     assert_eq!(applied(&mut feed).await, 8);
     drop(feed);
-    let mut feed = scene.feed_again().await;
+    let mut feed = setup.feed_again().await;
     send(&mut feed, CHANGE, 9, Vec::new()).await;
     let ended = feed.recv::<NetFeedRequest>().await;
     assert!(!matches!(ended, Ok(Some(_))), "a feed begins with everything: {ended:?}");
@@ -314,21 +314,21 @@ async fn a_damaged_state_is_none() {
     if let Some(byte) = disk.0.lock().as_mut().and_then(|bytes| bytes.last_mut()) {
         *byte ^= 1;
     }
-    let mut scene = Scene::with(Arc::default(), disk).await;
-    assert_eq!(scene.sink.versions(), [0; 0]);
-    let (_manager, mut feed) = scene.feed().await;
+    let mut setup = FeedFixture::with(Arc::default(), disk).await;
+    assert_eq!(setup.sink.versions(), [0; 0]);
+    let (_manager, mut feed) = setup.feed().await;
     send(&mut feed, COMPLETE, 5, Vec::new()).await;
     assert_eq!(applied(&mut feed).await, 5);
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_overlay_hears_of_the_lease_and_of_its_end() {
-    let mut scene = Scene::new().await;
-    let (mut manager, _feed) = scene.feed().await;
-    let mut leases = scene.sink.leases.subscribe();
-    let sink = Arc::clone(&scene.sink);
+    let mut setup = FeedFixture::new().await;
+    let (mut manager, _feed) = setup.feed().await;
+    let mut leases = setup.sink.leases.subscribe();
+    let sink = Arc::clone(&setup.sink);
     manager.until("a lease", |_| !sink.leases.borrow().is_empty()).await;
-    assert_eq!(*scene.sink.leases.borrow(), [true]);
+    assert_eq!(*setup.sink.leases.borrow(), [true]);
     let lost_at = Instant::now();
     drop(manager);
     let told = leases.wait_for(|told| told.len() == 2);
@@ -336,15 +336,15 @@ async fn the_overlay_hears_of_the_lease_and_of_its_end() {
     assert_eq!(*told.unwrap().unwrap(), [true, false]);
     let after = lost_at.elapsed();
     assert!(after <= Duration::from_secs(2), "{after:?}");
-    let (mut manager, _feed) = scene.feed().await;
+    let (mut manager, _feed) = setup.feed().await;
     manager.until("a new lease", |_| sink.leases.borrow().len() == 3).await;
-    assert_eq!(*scene.sink.leases.borrow(), [true, false, true]);
+    assert_eq!(*setup.sink.leases.borrow(), [true, false, true]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_agent_that_finds_no_manager_says_that_it_has_no_lease() {
-    let scene = Scene::new().await;
-    let mut leases = scene.sink.leases.subscribe();
+    let setup = FeedFixture::new().await;
+    let mut leases = setup.sink.leases.subscribe();
     let begun = Instant::now();
     let told = leases.wait_for(|told| !told.is_empty());
     let told = tokio::time::timeout(Duration::from_secs(60), told).await;
@@ -370,22 +370,22 @@ async fn a_task_that_stops_is_not_restarted_by_a_leader_that_does_not_know() {
 
 #[tokio::test(start_paused = true)]
 async fn a_removed_node_takes_down_its_tasks_and_networks() {
-    let mut scene = Scene::new().await;
-    let mut manager = scene.fixture.session(vec![task()]).await;
-    let mut feed = scene.feed_again().await;
+    let mut setup = FeedFixture::new().await;
+    let mut manager = setup.fixture.session(vec![task()]).await;
+    let mut feed = setup.feed_again().await;
     send(&mut feed, COMPLETE, 5, vec![network(1)]).await;
     assert_eq!(applied(&mut feed).await, 5);
     manager.until_state(ID, TaskState::Running).await;
     manager.stream.send(&ManagerMessage::Removed).await.unwrap();
-    let mut state = scene.fixture.agent.session_state();
+    let mut state = setup.fixture.agent.session_state();
     let removed = state.wait_for(|state| *state == SessionState::Removed);
     removed.await.unwrap();
     let cleared = async {
-        while scene.fixture.runtime.len() > 0 || !networks(&scene.sink.last()).is_empty() {
+        while setup.fixture.runtime.len() > 0 || !networks(&setup.sink.last()).is_empty() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
     let limit = Duration::from_secs(60);
     tokio::time::timeout(limit, cleared).await.unwrap();
-    assert!(scene.fixture.agent.statuses().is_empty());
+    assert!(setup.fixture.agent.statuses().is_empty());
 }

@@ -21,7 +21,7 @@ pub(crate) const TESTS: &[Test] = &[
 ];
 
 /// Longest wait for anything: 15 s.
-const PATIENCE: Duration = Duration::from_secs(15);
+const WAIT_MAX: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_millis(10);
 
 async fn launch(runtime: &EngineRuntime, task: &Task, deadline: Option<u64>) -> ContainerId {
@@ -32,7 +32,7 @@ async fn launch(runtime: &EngineRuntime, task: &Task, deadline: Option<u64>) -> 
 }
 
 async fn exited(runtime: &EngineRuntime, id: ContainerId, known: Health) -> Exit {
-    let change = tokio::time::timeout(PATIENCE, runtime.changed(id, known)).await;
+    let change = tokio::time::timeout(WAIT_MAX, runtime.changed(id, known)).await;
     match change.expect("the container ends").unwrap() {
         ContainerChange::Exited(exit) => exit,
         other => panic!("{other:?}"),
@@ -96,7 +96,7 @@ fn health() {
                 _ if known == Health::Healthy => std::fs::remove_file(&file).unwrap(),
                 _ => {}
             }
-            let change = tokio::time::timeout(PATIENCE, runtime.changed(id, known)).await;
+            let change = tokio::time::timeout(WAIT_MAX, runtime.changed(id, known)).await;
             let change = change.expect("its health changes").unwrap();
             assert_eq!(change, ContainerChange::Health(expected));
             known = expected;
@@ -290,7 +290,7 @@ fn halted_earlier() {
         };
         tokio::select! {
             _ = engine.stop_all(Duration::ZERO) => panic!("the task did not outlive the engine"),
-            recorded = tokio::time::timeout(PATIENCE, recorded) => recorded.expect("a record of the halt"),
+            recorded = tokio::time::timeout(WAIT_MAX, recorded) => recorded.expect("a record of the halt"),
         }
         engine.shutdown().await;
         drop((engine, runtime));
@@ -305,7 +305,7 @@ fn halted_earlier() {
                 }
             }
         };
-        let engine = tokio::time::timeout(PATIENCE, reopened).await.expect("a second engine");
+        let engine = tokio::time::timeout(WAIT_MAX, reopened).await.expect("a second engine");
         let runtime = EngineRuntime::new(engine.clone(), &site.options().run_root);
         let pid = engine.inspect(&id.to_string()).await.unwrap().state.pid;
         assert_ne!(pid, 0);

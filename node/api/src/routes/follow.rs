@@ -3,7 +3,7 @@
 //! Every node that has a task of the service has one open call, which receives new tasks. If the managers are
 //! unavailable, the lines already streaming are not affected.
 
-use super::log_lines::{Said, Subject};
+use super::log_lines::{Subject, TaskLine};
 use crate::cluster;
 use crate::error::{ApiError, ApiResult};
 use crate::state::Api;
@@ -33,7 +33,7 @@ const FURTHER_WAITING_MAX: usize = 16;
 type Watch = BoxStream<'static, Result<WatchEvent, RpcError>>;
 
 /// A line, or, once, the end of a node's call with the error that broke it.
-enum Heard {
+enum Report {
     Line(LogLine),
     End(Option<RpcError>),
 }
@@ -51,7 +51,7 @@ struct Followed {
     slot: u64,
     over: bool,
     /// Whether this task was already sent to its node's log call.
-    told: bool,
+    is_sent: bool,
     /// The newest line that was shown.
     shown: Option<Timestamp>,
     /// A call that was made again repeats the lines up to here.
@@ -68,7 +68,7 @@ struct Follower {
     calls: BTreeMap<NodeId, mpsc::Sender<Vec<TaskId>>>,
     /// Nodes whose last call broke: that was reported, and is not reported again until a line comes.
     broken: BTreeSet<NodeId>,
-    heard: SelectAll<BoxStream<'static, (NodeId, Heard)>>,
+    reports: SelectAll<BoxStream<'static, (NodeId, Report)>>,
     watch: Option<Watch>,
     looking: Option<BoxFuture<'static, Look>>,
     look_at: Instant,
@@ -82,7 +82,7 @@ pub(super) fn lines(
     subject: Subject,
     request: LogsRequest,
     tasks: Vec<Task>,
-) -> impl Stream<Item = Said> + Send + use<> {
+) -> impl Stream<Item = TaskLine> + Send + use<> {
     let service_id = match (subject, tasks.first()) {
         (Subject::Service(id), _) => id,
         (Subject::Task(_), task) => task.map(|task| task.service_id).unwrap_or_default(),
@@ -95,7 +95,7 @@ pub(super) fn lines(
         tasks: BTreeMap::new(),
         calls: BTreeMap::new(),
         broken: BTreeSet::new(),
-        heard: SelectAll::new(),
+        reports: SelectAll::new(),
         watch: None,
         looking: None,
         // The first look also begins to watch.
@@ -110,15 +110,15 @@ pub(super) fn lines(
         follower.request.since = follower.request.since.max(Some(now));
     }
     stream::unfold(follower, async |mut follower| {
-        let said = follower.next().await?;
-        Some((said, follower))
+        let task_line = follower.next().await?;
+        Some((task_line, follower))
     })
 }
 
 impl Follower {
-    async fn next(&mut self) -> Option<Said> {
+    async fn next(&mut self) -> Option<TaskLine> {
         loop {
-            if self.over && self.heard.is_empty() {
+            if self.over && self.reports.is_empty() {
                 return None;
             }
             let idle = self.looking.is_none() && !self.over;
@@ -137,11 +137,11 @@ impl Follower {
                 }
             };
             tokio::select! {
-                heard = self.heard.next(), if !self.heard.is_empty() => {
-                    if let Some((node_id, heard)) = heard
-                        && let Some(said) = self.hear(node_id, heard)
+                report = self.reports.next(), if !self.reports.is_empty() => {
+                    if let Some((node_id, report)) = report
+                        && let Some(task_line) = self.receive(node_id, report)
                     {
-                        return Some(said);
+                        return Some(task_line);
                     }
                 }
                 look = look => {
@@ -180,8 +180,8 @@ impl Follower {
             Ok(Some(tasks)) => {
                 self.take(tasks);
                 self.open_calls();
-                let told = self.tasks.values().all(|task| task.told);
-                self.look_at = if told && self.watch.is_some() {
+                let is_sent = self.tasks.values().all(|task| task.is_sent);
+                self.look_at = if is_sent && self.watch.is_some() {
                     Instant::now() + QUIET_LOOK_PERIOD
                 } else {
                     Instant::now() + RETRY_PERIOD
@@ -214,14 +214,14 @@ impl Follower {
                 node_id,
                 slot: task.slot,
                 over,
-                told: false,
+                is_sent: false,
                 shown: None,
                 repeated: None,
             });
             followed.over = over;
         }
         let single = matches!(self.subject, Subject::Task(_));
-        if single && self.tasks.values().all(|task| task.over && task.told) {
+        if single && self.tasks.values().all(|task| task.over && task.is_sent) {
             self.end();
         }
     }
@@ -230,12 +230,12 @@ impl Follower {
     fn open_calls(&mut self) {
         let mut untold: BTreeMap<NodeId, Vec<TaskId>> = BTreeMap::new();
         for (id, task) in &self.tasks {
-            if !task.told {
+            if !task.is_sent {
                 untold.entry(task.node_id).or_default().push(*id);
             }
         }
         for (node_id, ids) in untold {
-            let told = match self.calls.get(&node_id) {
+            let is_sent = match self.calls.get(&node_id) {
                 // A queue that is full is tried again with the next look.
                 Some(call) => call.try_send(ids.clone()).is_ok(),
                 None => {
@@ -245,7 +245,7 @@ impl Follower {
             };
             for id in ids {
                 if let Some(task) = self.tasks.get_mut(&id) {
-                    task.told = told;
+                    task.is_sent = is_sent;
                 }
             }
         }
@@ -259,15 +259,15 @@ impl Follower {
         let request =
             LogsRequest { since: self.request.since.max(oldest), task_ids, ..self.request.clone() };
         let lines = shoal_queries::task_logs(self.api.control.nodes(), node_id, request, further);
-        let heard = lines.map(|line| line.map_or_else(|err| Heard::End(Some(err)), Heard::Line));
-        let heard = heard.chain(stream::once(future::ready(Heard::End(None))));
-        self.heard.push(heard.map(move |heard| (node_id, heard)).boxed());
+        let report = lines.map(|line| line.map_or_else(|err| Report::End(Some(err)), Report::Line));
+        let report = report.chain(stream::once(future::ready(Report::End(None))));
+        self.reports.push(report.map(move |report| (node_id, report)).boxed());
         self.calls.insert(node_id, sender);
     }
 
-    fn hear(&mut self, node_id: NodeId, heard: Heard) -> Option<Said> {
-        match heard {
-            Heard::Line(line) => {
+    fn receive(&mut self, node_id: NodeId, report: Report) -> Option<TaskLine> {
+        match report {
+            Report::Line(line) => {
                 self.broken.remove(&node_id);
                 if let Some(task) = self.tasks.get_mut(&line.task_id) {
                     if task.repeated.is_some_and(|last| line.at <= last) {
@@ -275,36 +275,41 @@ impl Follower {
                     }
                     task.shown = task.shown.max(Some(line.at));
                 }
-                Some(self.said(node_id, line.task_id, Ok(line)))
+                Some(self.task_line(node_id, line.task_id, Ok(line)))
             }
-            Heard::End(None) => {
+            Report::End(None) => {
                 if self.calls.remove(&node_id).is_some() {
                     self.ask_again(node_id);
                 }
                 None
             }
-            Heard::End(Some(err)) => {
+            Report::End(Some(err)) => {
                 self.calls.remove(&node_id);
                 if err.code.is_retryable() && !self.over {
                     self.ask_again(node_id);
                 }
                 let first = self.tasks.iter().find(|(_, task)| task.node_id == node_id);
                 let first = first.map(|(id, _)| *id).unwrap_or_default();
-                self.broken.insert(node_id).then(|| self.said(node_id, first, Err(err)))
+                self.broken.insert(node_id).then(|| self.task_line(node_id, first, Err(err)))
             }
         }
     }
 
-    fn said(&self, node_id: NodeId, task_id: TaskId, line: Result<LogLine, RpcError>) -> Said {
+    fn task_line(
+        &self,
+        node_id: NodeId,
+        task_id: TaskId,
+        line: Result<LogLine, RpcError>,
+    ) -> TaskLine {
         let slot = self.tasks.get(&task_id).map_or(0, |task| task.slot);
-        Said { node_id, service_id: self.service_id, slot, task_id, line }
+        TaskLine { node_id, service_id: self.service_id, slot, task_id, line }
     }
 
     /// The node has lost its call: its tasks are resent after a delay.
     fn ask_again(&mut self, node_id: NodeId) {
         for task in self.tasks.values_mut() {
             if task.node_id == node_id {
-                task.told = false;
+                task.is_sent = false;
                 task.repeated = task.shown;
             }
         }

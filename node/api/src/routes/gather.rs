@@ -30,7 +30,7 @@ const SEEN_EVENTS_MAX: usize = 16_384;
 const WAITING_LINES_MAX: usize = 64;
 
 /// A frame of a node, or the error that ends its answer.
-type Heard = (Arc<Peer>, Result<Frame, RpcError>);
+type Report = (Arc<Peer>, Result<Frame, RpcError>);
 /// The same while following, where `None` is the end of a call.
 type Followed = (Arc<Peer>, Option<Result<Frame, RpcError>>);
 
@@ -87,13 +87,13 @@ impl Gathering {
                 (peers::within(answer, PAST_WAIT_MAX, PAST_WAIT_PER_EVENT), Arc::clone(peer));
             Some(answer.map(move |frame| (Arc::clone(&peer), frame)).boxed())
         });
-        let mut past = by_time(answers.collect(), |(_, frame): &Heard| match frame {
+        let mut past = by_time(answers.collect(), |(_, frame): &Report| match frame {
             Ok(Frame::Record(record)) => record.event.time,
             Ok(Frame::Begin(_)) | Err(_) => Timestamp(i64::MIN),
         });
         let mut newest = VecDeque::new();
-        while let Some(heard) = past.next().await {
-            match (self.hear(heard), query.tail) {
+        while let Some(report) = past.next().await {
+            match (self.receive(report), query.tail) {
                 (Some(line @ EventLine::Event(_)), Some(tail)) => {
                     newest.push_back(line);
                     newest.drain(..newest.len().saturating_sub(tail));
@@ -114,16 +114,16 @@ impl Gathering {
         let (mut answers, mut period) = (SelectAll::new(), tokio::time::interval(CALL_PERIOD));
         period.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
-            let heard = tokio::select! {
-                Some(heard) = answers.next() => heard,
+            let report = tokio::select! {
+                Some(report) = answers.next() => report,
                 _ = period.tick() => {
                     answers.extend(self.call_again(begun));
                     continue;
                 }
             };
-            match heard {
+            match report {
                 (peer, Some(frame)) => {
-                    if let Some(line) = self.hear((peer, frame)) {
+                    if let Some(line) = self.receive((peer, frame)) {
                         self.out.send(line).await.ok()?;
                     }
                 }
@@ -160,7 +160,7 @@ impl Gathering {
         Some(shoal_queries::events(self.api.control.nodes(), peer.id, query))
     }
 
-    fn hear(&mut self, (peer, frame): Heard) -> Option<EventLine> {
+    fn receive(&mut self, (peer, frame): Report) -> Option<EventLine> {
         let call = self.calls.entry(peer.id).or_default();
         match frame {
             Err(err) => (!std::mem::replace(&mut call.is_silent, true))

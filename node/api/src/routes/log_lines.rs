@@ -15,7 +15,7 @@ pub(super) enum Subject {
 }
 
 /// A line of a task, or the error that has ended its node's answer.
-pub(super) struct Said {
+pub(super) struct TaskLine {
     pub(super) node_id: NodeId,
     pub(super) service_id: ServiceId,
     pub(super) slot: u64,
@@ -23,7 +23,7 @@ pub(super) struct Said {
     pub(super) line: Result<LogLine, RpcError>,
 }
 
-impl Said {
+impl TaskLine {
     /// As Docker's API has it.
     pub(super) fn bytes(&self, format: LineFormat) -> Bytes {
         let about = attributes(self.node_id, self.service_id, self.task_id);

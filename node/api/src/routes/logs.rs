@@ -73,7 +73,8 @@ async fn logs(
         return Err(ApiError::field("until", reason));
     }
     if request.follow {
-        let lines = follow::lines(api, subject, request, tasks).map(move |said| said.bytes(format));
+        let lines = follow::lines(api, subject, request, tasks)
+            .map(move |task_line| task_line.bytes(format));
         return Ok(streaming(api, output_type(format.tty), lines));
     }
     let mut by_node: BTreeMap<NodeId, Vec<Task>> = BTreeMap::new();

@@ -1,7 +1,7 @@
 //! The logs of a stack, a service or a task as typed lines, with those of containers that were removed.
 
 use super::follow;
-use super::log_lines::{Said, Subject};
+use super::log_lines::{Subject, TaskLine};
 use super::peers::{self, Peer};
 use crate::caller::Permission::ReadSensitive;
 use crate::cluster;
@@ -109,7 +109,8 @@ fn request(uri: &Uri) -> ApiResult<LogsRequest> {
 async fn answer(api: &Api, sources: Sources, request: LogsRequest) -> ApiResult {
     let mut peers = peers::all(api);
     let answers = peers.iter().filter_map(|peer| past(api, peer, &sources, &request));
-    let time = |said: &Said| said.line.as_ref().map_or(Timestamp(i64::MIN), |line| line.at);
+    let time =
+        |task_line: &TaskLine| task_line.line.as_ref().map_or(Timestamp(i64::MIN), |line| line.at);
     let past = by_time(answers.collect(), time);
     let (Sources { services, subjects, .. }, mut followed) = (sources, Vec::new());
     if request.follow {
@@ -119,15 +120,15 @@ async fn answer(api: &Api, sources: Sources, request: LogsRequest) -> ApiResult 
         }
     }
     let (own, mut known) = (api.clone(), BTreeMap::new());
-    let lines = past.chain(stream::select_all(followed)).map(move |said| {
-        let node = known.entry(said.node_id).or_insert_with(|| {
-            if !peers.iter().any(|peer| peer.id == Some(said.node_id)) {
+    let lines = past.chain(stream::select_all(followed)).map(move |task_line| {
+        let node = known.entry(task_line.node_id).or_insert_with(|| {
+            if !peers.iter().any(|peer| peer.id == Some(task_line.node_id)) {
                 peers = peers::all(&own);
             }
-            peers::name(&peers, said.node_id)
+            peers::name(&peers, task_line.node_id)
         });
-        let service = services.get(&said.service_id).cloned().unwrap_or_default();
-        write(said, service, node.clone())
+        let service = services.get(&task_line.service_id).cloned().unwrap_or_default();
+        write(task_line, service, node.clone())
     });
     Ok(v1_lines(api, lines.boxed()))
 }
@@ -138,7 +139,7 @@ fn past(
     peer: &Peer,
     sources: &Sources,
     request: &LogsRequest,
-) -> Option<BoxStream<'static, Said>> {
+) -> Option<BoxStream<'static, TaskLine>> {
     let node_id = peer.id?;
     let tasks = sources.subjects.iter().flat_map(|(_, tasks)| tasks);
     let here = tasks.filter(|task| task.node_id == Some(node_id) && !request.follow);
@@ -158,7 +159,7 @@ fn past(
     let removed_of = request.removed_of.clone();
     // Nothing is followed, so no further task comes.
     let lines = shoal_queries::task_logs(api.control.nodes(), node_id, asked, mpsc::channel(1).1);
-    let said = peers::within(lines, wait_max, wait_per_line).filter_map(move |line| {
+    let task_line = peers::within(lines, wait_max, wait_per_line).filter_map(move |line| {
         let source = match &line {
             Ok(line) => match line.removed_from {
                 Some((id, slot)) => removed_of.contains(&id).then_some((id, slot, line.task_id)),
@@ -166,21 +167,22 @@ fn past(
             },
             Err(_) => Some(Default::default()),
         };
-        let said = |(service_id, slot, task_id)| Said { node_id, service_id, slot, task_id, line };
-        future::ready(source.map(said))
+        let task_line =
+            |(service_id, slot, task_id)| TaskLine { node_id, service_id, slot, task_id, line };
+        future::ready(source.map(task_line))
     });
-    Some(said.boxed())
+    Some(task_line.boxed())
 }
 
-fn write(said: Said, service: String, node: String) -> LogsLine {
-    match said.line {
-        Err(err) => LogsLine::Silent(peers::silent(Some(said.node_id), node, &err)),
+fn write(task_line: TaskLine, service: String, node: String) -> LogsLine {
+    match task_line.line {
+        Err(err) => LogsLine::Silent(peers::silent(Some(task_line.node_id), node, &err)),
         Ok(line) => LogsLine::Line(LogLine {
             time: rfc3339(line.at),
             service,
-            task_id: said.task_id.to_string(),
-            slot: said.slot,
-            node_id: said.node_id.to_string(),
+            task_id: task_line.task_id.to_string(),
+            slot: task_line.slot,
+            node_id: task_line.node_id.to_string(),
             node,
             stream: if line.stderr { LogStream::Stderr } else { LogStream::Stdout },
             text: String::from_utf8_lossy(&line.data).into_owned(),

@@ -144,8 +144,8 @@ async fn requests_are_taken_as_docker_takes_them() {
     let path = "/proc/sys/net/ipv4/ip_unprivileged_port_start";
     assert_eq!(run(&format!("run --rm busybox cat {path}")).await, "0");
     let sized = r#"{"Image":"busybox","Tty":true,"Cmd":["stty","size"],"HostConfig":{"ConsoleSize":[33,99]}}"#;
-    let (status, said) = server.request("POST", "/containers/create?name=sized", sized).await;
-    assert_eq!(status, 201, "{said}");
+    let (status, output) = server.request("POST", "/containers/create?name=sized", sized).await;
+    assert_eq!(status, 201, "{output}");
     run("start sized").await;
     run("wait sized").await;
     assert_eq!(run("logs sized").await, "33 99");
@@ -162,8 +162,8 @@ async fn requests_are_taken_as_docker_takes_them() {
         ("run --userns private busybox", "user"),
     ] {
         let args: Vec<_> = line.split_whitespace().collect();
-        let said = server.docker_refused(client, &args).await;
-        assert!(said.contains(told) && !said.contains("Unable to find"), "{line}: {said}");
+        let output = server.docker_refused(client, &args).await;
+        assert!(output.contains(told) && !output.contains("Unable to find"), "{line}: {output}");
     }
     run("system prune -f").await;
     server.stop().await;
@@ -181,14 +181,14 @@ async fn execs_that_are_over_at_once_have_a_code() {
         let (_, exec) = server.request("POST", path, create).await;
         let path = format!("/exec/{}/start", exec["Id"].as_str().unwrap());
         let start = r#"{"Tty":true,"ConsoleSize":[24,80]}"#;
-        let (status, said) = server.request("POST", &path, start).await;
-        assert_eq!(status, 200, "{said}");
+        let (status, printed) = server.request("POST", &path, start).await;
+        assert_eq!(status, 200, "{printed}");
     }
     let nobody = ["exec", "-u", "nouser", "box", "true"];
     let output = server.docker(client, &nobody).await;
     assert_eq!(output.status.code(), Some(1), "{output:?}");
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(said.contains("unable to find user nouser"), "{said}");
+    let printed = String::from_utf8_lossy(&output.stderr);
+    assert!(printed.contains("unable to find user nouser"), "{printed}");
     server.docker_ok(client, &["rm", "-f", "box"]).await;
     server.stop().await;
 }
@@ -198,14 +198,14 @@ async fn an_error_is_heard_by_a_client_that_still_sends() {
     for client in clients() {
         for (line, told) in [("load", "archive"), ("import -c 'NOSUCH x' -", "NOSUCH")] {
             let script = format!("head -c 200M /dev/zero | {client} {line} 2>&1 || true");
-            let said = server.docker_shell(&script).await;
-            assert!(said.contains(told) && !said.contains("pipe"), "{said}");
+            let output = server.docker_shell(&script).await;
+            assert!(output.contains(told) && !output.contains("pipe"), "{output}");
         }
     }
     server.stop().await;
 }
 
-const PATIENCE: std::time::Duration = std::time::Duration::from_secs(20);
+const WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(20);
 
 /// Files and sockets that this process, which is the server, has open.
 fn descriptors() -> usize {
@@ -233,7 +233,7 @@ async fn followers_that_hang_up_are_let_go() {
     let start = std::time::Instant::now();
     while descriptors() > before {
         let seen = descriptors();
-        assert!(start.elapsed() < PATIENCE, "{before} at first, {seen} now");
+        assert!(start.elapsed() < WAIT_MAX, "{before} at first, {seen} now");
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
     server.docker_ok(client, &["rm", "-f", "quiet"]).await;

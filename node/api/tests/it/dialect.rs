@@ -23,7 +23,7 @@ pub(crate) const TESTS: &[Test] = &[
     }),
 ];
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const WAIT_MAX: Duration = Duration::from_secs(20);
 
 async fn answers_follow_the_version() {
     let server = with_busybox().await;
@@ -149,7 +149,7 @@ async fn a_web_socket_carries_both_ways() {
     socket.write_all(request).await.unwrap();
     let mut answer = vec![socket.read_u8().await.unwrap()];
     socket.write_all(b"\x89\x80\0\0\0\0\x81\x83\x20\x20\0\0HI\n").await.unwrap();
-    tokio::time::timeout(PATIENCE, socket.read_to_end(&mut answer)).await.unwrap().unwrap();
+    tokio::time::timeout(WAIT_MAX, socket.read_to_end(&mut answer)).await.unwrap().unwrap();
     let shown = answer.escape_ascii().to_string();
     assert!(shown.contains("s3pPLMBiTxaQ9kYGzzhZRbK+xOo="), "{shown}");
     assert!(answer.ends_with(b"\r\n\r\n\x8a\0\x82\x05hihi\n\x88\x02\x03\xe8"), "{shown}");
@@ -173,8 +173,8 @@ async fn texts_may_be_long_and_in_any_script() {
     for (new, told) in
         [("魚群", "Invalid container name (魚群)"), (&name.repeat(2), "longer than 4096")]
     {
-        let said = server.docker_refused(clients()[0], &["rename", &name, new]).await;
-        assert!(said.contains(told), "{said}");
+        let refusal = server.docker_refused(clients()[0], &["rename", &name, new]).await;
+        assert!(refusal.contains(told), "{refusal}");
     }
     server.stop().await;
 }
@@ -199,7 +199,7 @@ async fn send(server: &Server, line: &str, body: Value) -> Value {
     let (method, path) = line.split_once(' ').unwrap();
     let body = if body.is_null() { String::new() } else { body.to_string() };
     let (status, answer) =
-        tokio::time::timeout(PATIENCE, server.request(method, path, body)).await.unwrap();
+        tokio::time::timeout(WAIT_MAX, server.request(method, path, body)).await.unwrap();
     assert!(status < 300, "{line}: {status} {answer}");
     answer
 }
@@ -207,7 +207,7 @@ async fn send(server: &Server, line: &str, body: Value) -> Value {
 async fn until(server: &Server, path: &str, holds: fn(&Value) -> bool) {
     let start = Instant::now();
     while let Some(seen) = Some(server.request("GET", path, "").await.1).filter(|it| !holds(it)) {
-        assert!(start.elapsed() < PATIENCE, "{path}: {seen}");
+        assert!(start.elapsed() < WAIT_MAX, "{path}: {seen}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }

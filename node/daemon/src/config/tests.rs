@@ -49,8 +49,8 @@ fn a_bad_file_is_refused_with_line_key_and_reason() {
             "(from flag: a, from file: http://xxxxx:xxxxx@b)",
         ),
     ] {
-        let said = load(flags, file).err().expect(file).to_string();
-        assert!(said.contains(expected), "{said}");
+        let message = load(flags, file).err().expect(file).to_string();
+        assert!(message.contains(expected), "{message}");
     }
 }
 

@@ -34,7 +34,7 @@ pub(super) struct BulkHandler {
     /// Signals when `managers` has changed.
     pub(super) control: Arc<dyn RpcHandler>,
     pub(super) spread: Spread,
-    pub(super) keeper: shoal_volumes::Keeper,
+    pub(super) volume_supervisor: shoal_volumes::VolumeSupervisor,
     pub(super) this_node: ThisNode,
 }
 
@@ -64,7 +64,7 @@ impl RpcHandler for BulkHandler {
             }
             Method::VolumeFiles | Method::VolumeSnapshot => {
                 let Some(caller) = &peer.identity else { return };
-                self.keeper.serve(caller, method, stream).await
+                self.volume_supervisor.serve(caller, method, stream).await
             }
             _ => self.this_node.serve(method, stream).await,
         };

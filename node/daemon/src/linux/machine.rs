@@ -19,14 +19,14 @@ use shoal_model::volume::{BtrfsSupport, Programs};
 use shoal_model::{NodeId, Resources};
 use shoal_transport::join::AnonymousConnector;
 use shoal_transport::{Connector, Endpoint, EndpointOptions, IdentityHandle};
-use shoal_volumes::{Keeper, Link};
+use shoal_volumes::{Link, VolumeSupervisor};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 pub(crate) struct LinuxMachine {
     pub(crate) engine: EngineHandle,
     pub(crate) spread: Spread,
-    pub(crate) keeper: Keeper,
+    pub(crate) volume_supervisor: VolumeSupervisor,
     pub(crate) this_node: ThisNode,
     pub(crate) events: shoal_history::events::NodeEvents,
     pub(crate) disk: DiskWatch,
@@ -41,7 +41,7 @@ impl Machine for LinuxMachine {
             managers: options.managers.clone(),
             control: options.control.clone(),
             spread: self.spread.clone(),
-            keeper: self.keeper.clone(),
+            volume_supervisor: self.volume_supervisor.clone(),
             this_node: self.this_node.clone(),
         };
         Ok(Arc::new(QuicPorts::open(options, Arc::new(bulk), Some(self.spread.clone()))?))
@@ -82,7 +82,7 @@ impl Machine for LinuxMachine {
         ports: &dyn Ports,
         agent: &AgentHandle,
     ) -> BoxFuture<'static, ()> {
-        self.keeper.run(Link {
+        self.volume_supervisor.run(Link {
             node_id,
             leaders: agent.leaders(),
             calls: ports.calls(),
@@ -92,7 +92,7 @@ impl Machine for LinuxMachine {
     }
 
     async fn release_volumes(&self) {
-        self.keeper.release().await;
+        self.volume_supervisor.release().await;
     }
 
     fn btrfs_support(&self) -> BtrfsSupport {

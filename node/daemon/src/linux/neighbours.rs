@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 /// Longest wait for the holder's answer, and then for its connections to let go of the socket.
-const PATIENCE: Duration = Duration::from_secs(2);
+const WAIT_MAX: Duration = Duration::from_secs(2);
 const BIND_PAUSE: Duration = Duration::from_millis(5);
 
 /// Shared by all daemons of a machine, whatever their run roots.
@@ -52,14 +52,14 @@ pub(super) fn ask_for(addr: std::net::SocketAddr) -> io::Result<()> {
         return Ok(());
     }
     let mut holder = UnixStream::connect(name(addr.port())?)?;
-    holder.set_read_timeout(Some(PATIENCE))?;
+    holder.set_read_timeout(Some(WAIT_MAX))?;
     let _hung_up = holder.read(&mut [0])?;
-    if is_free_within(addr, PATIENCE) { Ok(()) } else { Err(io::ErrorKind::AddrInUse.into()) }
+    if is_free_within(addr, WAIT_MAX) { Ok(()) } else { Err(io::ErrorKind::AddrInUse.into()) }
 }
 
 /// Waits for a socket that is being closed.
-pub(super) fn is_free_within(addr: std::net::SocketAddr, patience: Duration) -> bool {
-    let deadline = Instant::now() + patience;
+pub(super) fn is_free_within(addr: std::net::SocketAddr, wait_max: Duration) -> bool {
+    let deadline = Instant::now() + wait_max;
     while UdpSocket::bind(addr).is_err_and(|err| err.kind() == io::ErrorKind::AddrInUse) {
         if Instant::now() >= deadline {
             return false;

@@ -15,7 +15,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_MAX: Duration = Duration::from_secs(30);
 const POLL_PERIOD: Duration = Duration::from_millis(10);
 
 pub(super) struct Host {
@@ -73,7 +73,7 @@ impl Host {
     }
 
     pub(super) async fn resume(&self) {
-        let resumed = tokio::time::timeout(PATIENCE, self.node.resume()).await;
+        let resumed = tokio::time::timeout(WAIT_MAX, self.node.resume()).await;
         assert!(resumed.is_ok(), "{:?}", self.node);
     }
 
@@ -106,7 +106,7 @@ impl Host {
 
     /// Retries, because the node's own reports change its version.
     pub(super) async fn set_role(&self, id: NodeId, role: NodeRole) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_MAX;
         loop {
             let node = self.store().node(id).unwrap().clone();
             let spec = Box::new(NodeSpec { role, ..node.spec.clone() });
@@ -120,7 +120,7 @@ impl Host {
     }
 
     pub(super) async fn wait(&self, what: &str, holds: impl Fn() -> bool) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_MAX;
         while !holds() {
             assert!(Instant::now() < deadline, "waiting for {what}: {:?}", self.node);
             sleep(POLL_PERIOD).await;

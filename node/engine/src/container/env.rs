@@ -12,7 +12,7 @@ use crate::network::overlay::Overlay;
 use crate::oci::user::{Accounts, Identity};
 use crate::options::EngineOptions;
 use crate::policy::Policy;
-use crate::requests::LogKeeper;
+use crate::requests::RemovedLogSink;
 use crate::volume::gates::Gates;
 use crate::volume::sources::Sources;
 use crate::volume::{VolumeActor, VolumeDir};
@@ -42,7 +42,7 @@ pub(crate) struct Env {
     pub(crate) events: Addr<EventBus>,
     /// Set as soon as the supervisor runs, which itself needs this `Env`.
     pub(crate) directory: OnceLock<Directory>,
-    pub(crate) log_keeper: OnceLock<LogKeeper>,
+    pub(crate) removed_log_sink: OnceLock<RemovedLogSink>,
     pub(crate) sources: Sources,
     pub(crate) policy: tokio::sync::watch::Sender<Arc<Policy>>,
     pub(crate) containers_dir: PathBuf,

@@ -51,9 +51,9 @@ pub(super) async fn remove(
     env.publish(destroyed).await;
     let (runtime, id) = (env.runtime.clone(), record.id);
     let delete = move || {
-        if let Some((keeper, name)) = env.log_keeper.get().zip(dir.log(&id).file_name()) {
+        if let Some((sink, name)) = env.removed_log_sink.get().zip(dir.log(&id).file_name()) {
             let (config, path) = (&record.config, &hidden.join(name));
-            keeper(RemovedLog { id, created: record.created, config, path });
+            sink(RemovedLog { id, created: record.created, config, path });
         }
         disk::remove_dir_all(&hidden)
     };

@@ -17,13 +17,13 @@ use tokio::time::timeout;
 const KILL_WAIT_MIN: Duration = Duration::from_secs(5);
 
 impl EngineHandle {
-    /// Stops every container, and refuses starts from now on. Gives up after `patience`, but never before a
+    /// Stops every container, and refuses starts from now on. Gives up after `wait_max`, but never before a
     /// container has had its own stop timeout.
-    pub fn stop_all(&self, patience: Duration) -> BoxFuture<'_, Result<()>> {
+    pub fn stop_all(&self, wait_max: Duration) -> BoxFuture<'_, Result<()>> {
         self.engine.env.closing.store(true, Ordering::SeqCst);
         Box::pin(async move {
             let entries = self.engine.supervisor.send(All).await?;
-            join_all(entries.iter().map(|entry| self.halt(entry, patience))).await;
+            join_all(entries.iter().map(|entry| self.halt(entry, wait_max))).await;
             Ok(())
         })
     }
@@ -41,7 +41,7 @@ impl EngineHandle {
         })
     }
 
-    async fn halt(&self, entry: &Entry, patience: Duration) {
+    async fn halt(&self, entry: &Entry, wait_max: Duration) {
         // The answer comes after a start that is under way.
         let Ok(Ok(shim)) = entry.address.send(Halt).await else {
             return;
@@ -54,7 +54,7 @@ impl EngineHandle {
             None => self.engine.env.options.stop_timeout,
             Some(seconds) => u64::try_from(seconds).map_or(Duration::MAX, Duration::from_secs),
         };
-        let rest = patience.saturating_sub(grace).max(KILL_WAIT_MIN);
+        let rest = wait_max.saturating_sub(grace).max(KILL_WAIT_MIN);
         let mut snapshots = entry.snapshots.clone();
         for (signal, wait) in [(info.config.stop_signal_number(), grace), (libc::SIGKILL, rest)] {
             let mut sent = shim.kill(signal, false).await;

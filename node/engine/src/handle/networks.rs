@@ -12,7 +12,7 @@ use shoal_model::ContainerId;
 use shoal_model::ingress::PROXY_PORTS;
 use shoal_model::spec::{PortConfig, PublishMode};
 use shoal_overlay_net::Transport;
-use shoal_overlay_net::local::firewall::{FirewallKeeper, ListenPort};
+use shoal_overlay_net::local::firewall::{FirewallController, ListenPort};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ fn proxy_ports(is_used: bool) -> Vec<ListenPort> {
 
 impl EngineHandle {
     /// This daemon's dealings with the host's firewall.
-    pub fn firewall(&self) -> FirewallKeeper {
+    pub fn firewall(&self) -> FirewallController {
         self.engine.env.networks.firewall()
     }
 

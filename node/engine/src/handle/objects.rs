@@ -10,7 +10,7 @@ use crate::handle::list::{NamePatterns, labels_match};
 use crate::host;
 use crate::images::{self, Pull, PullRequest, image_error, image_event};
 use crate::info::{EngineInfo, VolumeInfo};
-use crate::requests::{EventFilter, EventTap, LogKeeper, Pruned, VolumeCreate};
+use crate::requests::{EventFilter, EventTap, Pruned, RemovedLogSink, VolumeCreate};
 use crate::volume::mounts::VolumeRequest;
 use crate::volume::{EnsureVolume, GetVolume, ListVolumes};
 use futures_util::stream::BoxStream;
@@ -423,9 +423,9 @@ impl EngineHandle {
         }
     }
 
-    /// Offers `keeper` the log of each removed container, just before its files are deleted. It may block.
-    pub fn offer_removed_logs(&self, keeper: LogKeeper) {
-        self.engine.env.log_keeper.get_or_init(|| keeper);
+    /// Offers `sink` the log of each removed container, just before its files are deleted. It may block.
+    pub fn offer_removed_logs(&self, sink: RemovedLogSink) {
+        self.engine.env.removed_log_sink.get_or_init(|| sink);
     }
 
     /// Counts and facts of the machine.

@@ -170,8 +170,11 @@ mod tests {
             ("journald labels-regex=(", "regular expression"),
             ("journald tag={{.Name", "tag"),
         ] {
-            let said = config(line).check().err().map(|err| err.to_string()).unwrap_or_default();
-            assert!(said.contains(error) && said.is_empty() == error.is_empty(), "{line}: {said}");
+            let message = config(line).check().err().map(|err| err.to_string()).unwrap_or_default();
+            assert!(
+                message.contains(error) && message.is_empty() == error.is_empty(),
+                "{line}: {message}"
+            );
         }
     }
 }

@@ -14,7 +14,7 @@ use crate::error::{EngineError, ErrorKind, Result, chain};
 use crate::options::EngineOptions;
 use parking_lot::{Mutex, MutexGuard};
 use shoal_model::ContainerId;
-use shoal_overlay_net::local::firewall::{FirewallKeeper, ListenPort};
+use shoal_overlay_net::local::firewall::{FirewallController, ListenPort};
 use shoal_overlay_net::local::{HostPolicy, HostPorts, Turn};
 use shoal_overlay_net::netd::{LocalFeed, NetdOptions};
 use shoal_overlay_net::{InstanceTag, LocalNet, LocalNetError};
@@ -165,7 +165,7 @@ impl Networks {
         shoal_spawn::spawn_blocking(warnings).await.unwrap_or_default()
     }
 
-    pub(crate) fn firewall(&self) -> FirewallKeeper {
+    pub(crate) fn firewall(&self) -> FirewallController {
         self.local.firewall()
     }
 

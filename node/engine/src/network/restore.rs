@@ -9,7 +9,7 @@ use crate::disk;
 use crate::error::{EngineError, Result, chain};
 use futures_util::FutureExt as _;
 use shoal_overlay_net::LocalNet;
-use shoal_overlay_net::local::firewall::FirewallKeeper;
+use shoal_overlay_net::local::firewall::FirewallController;
 use shoal_overlay_net::local::{Presence, Turn};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -153,7 +153,7 @@ async fn keep_filter(local: LocalNet, _presence: Presence) {
     }
 }
 
-async fn follow_firewall(firewall: FirewallKeeper) {
+async fn follow_firewall(firewall: FirewallController) {
     let mut failing = false;
     loop {
         tokio::time::sleep(FIREWALL_PERIOD).await;

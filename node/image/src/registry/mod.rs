@@ -427,8 +427,8 @@ impl Registry {
             attempt += 1;
             if attempt > self.retries_max {
                 let err = failure.unwrap_or_else(|| io::ErrorKind::UnexpectedEof.into());
-                let told = sender.send(Err(io::Error::new(err.kind(), "transfer broke off"))).await;
-                drop(told);
+                let sent = sender.send(Err(io::Error::new(err.kind(), "transfer broke off"))).await;
+                drop(sent);
                 return Err(RegistryError::Broken {
                     registry: self.host.clone(),
                     retries: self.retries_max,
@@ -618,8 +618,8 @@ mod tests {
             ImageStoreOptions { certs_dir: Some("/certs".into()), ..ImageStoreOptions::default() };
         let cause = io::Error::other(rustls::Error::from(rustls::CertificateError::UnknownIssuer));
         let error = RegistryError::Unreachable { registry: "r:5000".to_owned(), err: cause.into() };
-        let told = with_way_out(&options, error, false).await.to_string();
-        assert!(told.contains("`/certs/r:5000/ca.crt`"), "{told}");
+        let message = with_way_out(&options, error, false).await.to_string();
+        assert!(message.contains("`/certs/r:5000/ca.crt`"), "{message}");
     }
 
     #[test]

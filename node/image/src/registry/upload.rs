@@ -176,7 +176,7 @@ impl Registry {
         sent: &Digest,
     ) -> Result<(), RegistryError> {
         match super::announced_digest(response) {
-            Some(said) if said.algorithm() == sent.algorithm() && said != *sent => {
+            Some(reported) if reported.algorithm() == sent.algorithm() && reported != *sent => {
                 Err(RegistryError::WrongDigest {
                     registry: self.host.clone(),
                     expected: sent.to_string(),

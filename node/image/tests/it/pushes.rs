@@ -306,8 +306,8 @@ async fn a_push_to_a_registry_that_lies_or_resets_fails_with_the_reason() {
     ];
     for (number, (request, fault, expected)) in cases.into_iter().enumerate() {
         let name = reference(&faulty(&registry, request, fault).host, &format!("web{number}"));
-        let told = chain(&push(&fixture, &image, &name, Push::default()).await.unwrap_err());
-        assert!(told.contains(expected), "{request:?}: {told}");
+        let message = chain(&push(&fixture, &image, &name, Push::default()).await.unwrap_err());
+        assert!(message.contains(expected), "{request:?}: {message}");
     }
     assert_eq!(fixture.store.resolve("own:1").unwrap().repo_digests, [""; 0]);
     let blob = fixture.root().join("blobs/sha256").join(image.layers[0].blob.hex());
@@ -356,8 +356,8 @@ async fn a_pull_from_a_registry_that_lies_or_resets_leaves_nothing() {
     ];
     for (request, fault, expected) in cases {
         let name = reference(&faulty(&registry, request, fault).host, "web");
-        let told = chain(&pull(&fixture, &name).await.unwrap_err());
-        assert!(told.contains(expected), "{request:?}: {told}");
+        let message = chain(&pull(&fixture, &name).await.unwrap_err());
+        assert!(message.contains(expected), "{request:?}: {message}");
         assert!(fixture.store.list().is_empty());
     }
     // The bytes decide what a document or a layer is.
@@ -446,8 +446,8 @@ async fn tokens_are_asked_for_pushing_mounting_and_deleting() {
     let (registry, (fixture, image)) = (Registry::start(false).await, home_made().await);
     let front = Meddler::start(&registry.host, with_tokens);
     let (name, second) = (reference(&front.host, "web"), reference(&front.host, "second"));
-    let told = chain(&push(&fixture, &image, &name, Push::default()).await.unwrap_err());
-    assert!(told.contains("push access denied"), "{told}");
+    let message = chain(&push(&fixture, &image, &name, Push::default()).await.unwrap_err());
+    assert!(message.contains("push access denied"), "{message}");
     let with = |auth: &RegistryAuth| Push { auth: Some(auth.clone()), ..Push::default() };
     let basic = RegistryAuth::Basic { username: "a".to_owned(), password: "b".to_owned() };
     push(&fixture, &image, &name, with(&basic)).await.unwrap();

@@ -1,7 +1,7 @@
 //! gRPC: HTTP/2 to the task, streams in both directions, and trailers.
 
 use crate::site::{Site, tcp};
-use crate::wire::PATIENCE;
+use crate::wire::WAIT_MAX;
 use bytes::Bytes;
 use h2::{RecvStream, server::SendResponse};
 use http::{HeaderMap, Request, Response};
@@ -66,7 +66,7 @@ async fn converse(site: &Site, content_type: &str) {
 async fn a_call_streams_both_ways_and_ends_with_its_trailers() {
     let port = start_task().await;
     let mut site = Site::new(port);
-    tokio::time::timeout(PATIENCE, converse(&site, "application/grpc+proto")).await.unwrap();
+    tokio::time::timeout(WAIT_MAX, converse(&site, "application/grpc+proto")).await.unwrap();
     site.route("shop.test", port, |route| route.options.protocol = BackendProtocol::H2c);
-    tokio::time::timeout(PATIENCE, converse(&site, "text/plain")).await.unwrap();
+    tokio::time::timeout(WAIT_MAX, converse(&site, "text/plain")).await.unwrap();
 }

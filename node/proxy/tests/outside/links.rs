@@ -2,7 +2,7 @@
 
 use crate::process::{backends, service};
 use crate::site::{SHORT, Site, Tasks, echo, get, request};
-use crate::wire::{PATIENCE, Wire, until};
+use crate::wire::{WAIT_MAX, Wire, until};
 use shoal_model::route::ForwardAuth;
 use socket2::{SockFilter, SockRef};
 use std::io::{ErrorKind, Read};
@@ -11,7 +11,7 @@ use std::net::{TcpListener, TcpStream};
 /// A task whose connections the test serves itself.
 fn listen() -> (TcpListener, u16) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    SockRef::from(&listener).set_read_timeout(Some(PATIENCE)).unwrap();
+    SockRef::from(&listener).set_read_timeout(Some(WAIT_MAX)).unwrap();
     let port = listener.local_addr().unwrap().port();
     (listener, port)
 }

@@ -1,7 +1,7 @@
 //! A proxy with the host `shop.test`, tasks that record what they are sent, and connections to the proxy.
 
 use crate::process::{self, Process};
-use crate::wire::{Message, PATIENCE, Wire};
+use crate::wire::{Message, WAIT_MAX, Wire};
 use parking_lot::Mutex;
 use rustls::pki_types::{CertificateDer, pem::PemObject};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
@@ -200,7 +200,7 @@ pub(crate) fn tcp(client: u8, port: u16) -> TcpStream {
     socket.connect(&SocketAddr::from(([127, 0, 0, 1], port)).into()).unwrap();
     let stream = TcpStream::from(socket);
     stream.set_nodelay(true).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    stream.set_write_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
+    stream.set_write_timeout(Some(WAIT_MAX)).unwrap();
     stream
 }

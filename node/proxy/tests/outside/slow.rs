@@ -3,7 +3,7 @@
 use crate::frames::{CONTINUATION, Frames, HEADERS, PING, SETTINGS, block, frame, pseudo};
 use crate::site::{SHORT, Site, Tasks, echo, get, request, tcp};
 use crate::streams::{CHUNKED, HI, open_web_socket, web_socket};
-use crate::wire::{PATIENCE, Wire};
+use crate::wire::{WAIT_MAX, Wire};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Instant;
 
@@ -12,7 +12,7 @@ fn drip(what: &str, mut wire: Wire, start: &[u8], piece: &[u8]) {
     let begun = Instant::now();
     wire.send(start);
     while wire.send(piece) {
-        assert!(begun.elapsed() < PATIENCE, "{what} keeps its connection");
+        assert!(begun.elapsed() < WAIT_MAX, "{what} keeps its connection");
         std::thread::sleep(SHORT / 10);
     }
 }
@@ -95,7 +95,7 @@ fn silence_of_either_end_frees_the_other() {
     frames.0.send(frame(SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 0]));
     frames.headers(1, &pseudo("GET", "/flood"), true);
     for number in 0..6 {
-        assert!(released.recv_timeout(PATIENCE).is_ok(), "only {number} tasks were released");
+        assert!(released.recv_timeout(WAIT_MAX).is_ok(), "only {number} tasks were released");
     }
     assert_eq!(wires[0].message().unwrap().status(), 504);
     assert!(wires[1].message().is_none());
@@ -113,7 +113,7 @@ fn a_client_that_leaves_frees_its_task_at_once() {
     let socket = open_web_socket(&site);
     crate::wire::until("all have arrived", || tasks.heads().len() == 3);
     drop((wire, frames, socket));
-    (0..3).for_each(|_| released.recv_timeout(PATIENCE).unwrap());
+    (0..3).for_each(|_| released.recv_timeout(WAIT_MAX).unwrap());
 }
 
 /// traefik#11943.

@@ -106,7 +106,7 @@ fn a_body_that_is_cut_off_does_not_look_whole() {
     wire.send(request("POST", "/up", "Transfer-Encoding: chunked\r\n") + "4\r\nhalf\r\n");
     arrived(1);
     drop(wire);
-    assert_eq!(uploads.recv_timeout(crate::wire::PATIENCE), Ok(None));
+    assert_eq!(uploads.recv_timeout(crate::wire::WAIT_MAX), Ok(None));
     // A reset that names no error, and one that cancels.
     for (stream, code, count) in [(3, 0, 2), (5, 8, 3)] {
         use crate::frames::{DATA, RESET, frame};
@@ -114,7 +114,7 @@ fn a_body_that_is_cut_off_does_not_look_whole() {
         frames.0.send(frame(DATA, 0, stream, b"half"));
         arrived(count);
         frames.0.send(frame(RESET, 0, stream, &[0, 0, 0, code]));
-        assert_eq!(uploads.recv_timeout(crate::wire::PATIENCE), Ok(None), "code {code}");
+        assert_eq!(uploads.recv_timeout(crate::wire::WAIT_MAX), Ok(None), "code {code}");
     }
 }
 

@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::time::{Duration, Instant};
 
 /// How long a test waits for anything. Only a failing test waits that long.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(30);
 
 pub(crate) trait Stream: Read + Write + Send {}
 impl<T: Read + Write + Send> Stream for T {}
@@ -125,7 +125,7 @@ impl Wire {
 
 fn unless_closed<T>(result: std::io::Result<T>) -> Option<T> {
     let is_silent = result.as_ref().is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
-    assert!(!is_silent, "the peer has neither sent nor closed for {PATIENCE:?}");
+    assert!(!is_silent, "the peer has neither sent nor closed for {WAIT_MAX:?}");
     result.ok()
 }
 
@@ -133,7 +133,7 @@ fn unless_closed<T>(result: std::io::Result<T>) -> Option<T> {
 pub(crate) fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let start = Instant::now();
     while !holds() {
-        assert!(start.elapsed() < PATIENCE, "waited in vain until {what}");
+        assert!(start.elapsed() < WAIT_MAX, "waited in vain until {what}");
         std::thread::sleep(Duration::from_millis(5));
     }
 }

@@ -105,7 +105,10 @@ fn run_one(hook: &Hook, state: &str) -> io::Result<()> {
     if status.success() {
         return Ok(());
     }
-    let mut said = [0; OUTPUT_BYTES_MAX];
-    let count = output.read_at(&mut said, 0)?;
-    Err(io::Error::other(format!("{status}: {}", String::from_utf8_lossy(&said[..count]).trim())))
+    let mut printed = [0; OUTPUT_BYTES_MAX];
+    let count = output.read_at(&mut printed, 0)?;
+    Err(io::Error::other(format!(
+        "{status}: {}",
+        String::from_utf8_lossy(&printed[..count]).trim()
+    )))
 }

@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 /// No step of a test takes longer, unless it hangs.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(20);
 
 static NUMBER: AtomicU32 = AtomicU32::new(0);
 
@@ -49,7 +49,7 @@ impl Drop for Fixture {
             while dir.exists() && std::fs::remove_dir(&dir).is_err() {
                 let pids = std::fs::read_to_string(dir.join("cgroup.procs")).unwrap_or_default();
                 pids.lines().filter_map(|p| p.parse().ok()).for_each(kill_now);
-                if start.elapsed() > PATIENCE {
+                if start.elapsed() > WAIT_MAX {
                     eprintln!("{} can't be removed", dir.display());
                     break;
                 }
@@ -239,16 +239,16 @@ const APPLETS: &[&str] = &[
     "sed", "sort", "readlink", "stat", "tail", "seq", "ip", "awk", "trap", "printf", "rm", "date",
 ];
 
-/// `future`, which must not take longer than [`PATIENCE`].
+/// `future`, which must not take longer than [`WAIT_MAX`].
 pub(crate) async fn within<F: Future>(future: F) -> F::Output {
-    tokio::time::timeout(PATIENCE, future).await.expect("took too long")
+    tokio::time::timeout(WAIT_MAX, future).await.expect("took too long")
 }
 
 /// Waits until `condition` holds, looking every few milliseconds.
 pub(crate) async fn until(what: &str, mut condition: impl FnMut() -> bool) {
     let start = Instant::now();
     while !condition() {
-        assert!(start.elapsed() < PATIENCE, "{what} did not happen");
+        assert!(start.elapsed() < WAIT_MAX, "{what} did not happen");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }

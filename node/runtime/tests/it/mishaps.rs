@@ -1,7 +1,7 @@
 //! Daemons that die or hang, shims that are killed, disks that are full, steps that fail: the leftovers and the error
 //! messages.
 
-use crate::fixture::{Fixture, HostMount, PATIENCE, exe, until, within};
+use crate::fixture::{Fixture, HostMount, WAIT_MAX, exe, until, within};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::json;
@@ -95,7 +95,7 @@ async fn a_daemon_that_hangs_or_dies_loses_its_container_at_the_deadline() {
         let exit = within(handle.wait()).await.unwrap();
         assert!(exit.fenced, "{exit:?}");
         let late = stopped.elapsed();
-        assert!(late < LEASE + PATIENCE / 10, "{signal}: {late:?}");
+        assert!(late < LEASE + WAIT_MAX / 10, "{signal}: {late:?}");
         handle.delete(false).await.unwrap();
         fixture.assert_clean();
     };

@@ -1,7 +1,7 @@
 //! Control groups of the second generation. A shim finds them where a host has nothing else; on other hosts in a mount
 //! namespace whose `/sys/fs/cgroup` is this host's unified hierarchy, with or without controllers in it.
 
-use crate::fixture::{Fixture, PATIENCE, until, within};
+use crate::fixture::{Fixture, WAIT_MAX, until, within};
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 use shoal_runtime::{AttachOptions, ExecSpec, ExecStdio, ShimHandle, spec};
@@ -50,7 +50,7 @@ async fn a_container_is_born_in_its_group_with_its_devices_frozen_and_removed() 
     handle.resume().await.unwrap();
     let is_frozen =
         || std::fs::read_to_string(group.join("cgroup.events")).unwrap().contains("frozen 1");
-    let frozen = handle.freeze(PATIENCE).await.unwrap();
+    let frozen = handle.freeze(WAIT_MAX).await.unwrap();
     assert!(is_frozen());
     frozen.thaw().await.unwrap();
     until("the thaw", || !is_frozen()).await;

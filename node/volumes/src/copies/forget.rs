@@ -1,6 +1,6 @@
 //! Removes the copies that a leader's orders no longer want.
 
-use super::shelf::{self, Shelf};
+use super::copy_store::{self, CopyStore};
 use crate::error::Result;
 use shoal_engine::EngineHandle;
 use shoal_model::VolumeId;
@@ -33,7 +33,7 @@ impl Forgetter {
         keep: BTreeSet<VolumeId>,
     ) -> Result<()> {
         let data_root = &engine.options().data_root;
-        let present = shelf::volumes(data_root);
+        let present = copy_store::volumes(data_root);
         self.known.retain(|it| present.contains(it));
         self.known.extend(&keep);
         let should_warn = !std::mem::replace(&mut self.has_warned, true);
@@ -41,9 +41,9 @@ impl Forgetter {
             if self.known.contains(&volume_id) || self.began.elapsed() > UNKNOWN_KEPT {
                 tracing::info!(%volume_id, "removing a standby copy that is no longer wanted");
                 let data_root = data_root.clone();
-                blocking(move || Shelf::lock(&data_root, volume_id)?.remove()).await?;
+                blocking(move || CopyStore::lock(&data_root, volume_id)?.remove()).await?;
             } else if should_warn {
-                let path = shelf::path(data_root, volume_id);
+                let path = copy_store::path(data_root, volume_id);
                 tracing::warn!(path = %path.display(), "the cluster does not know this standby copy; it stays for a week");
             }
         }

@@ -1,5 +1,6 @@
 //! Standby copies: snapshots of btrfs that a holder sends to other nodes. See docs/explanations/volumes.md.
 
+mod copy_store;
 mod forget;
 mod groups;
 mod holder;
@@ -7,7 +8,6 @@ mod lane;
 mod member;
 mod moment;
 pub(crate) mod moves;
-mod shelf;
 mod standby;
 mod wire;
 

@@ -1,7 +1,7 @@
 //! A standby's part: receives snapshots, says how old its copy is, and stages it for a failover.
 
+use super::copy_store::{CopyStore, Record};
 use super::moment::{Clocks, Moment};
-use super::shelf::{Record, Shelf};
 use super::wire::{self, Checksum, Offer, Piece, Plan, next};
 use crate::context::Context;
 use crate::error::{Result, VolumeError};
@@ -45,7 +45,7 @@ pub(crate) async fn receive(ctx: &Context, mut stream: RpcStream) -> Result<()> 
         ctx.report(|report| report.copy_problem = received.as_ref().err().map(|err| chain(err)));
     }
     if received.is_err()
-        && let Err(err) = on_shelf(ctx, |shelf| shelf.tidy()).await
+        && let Err(err) = with_copy_store(ctx, |copy_store| copy_store.tidy()).await
     {
         tracing::warn!(err = chain(&err), "a part of a snapshot is left");
     }
@@ -54,10 +54,10 @@ pub(crate) async fn receive(ctx: &Context, mut stream: RpcStream) -> Result<()> 
 
 /// Stages the copy for a failover. The copy itself stays, so the operation can still be cancelled.
 pub(crate) async fn promote(ctx: &Context, operation: OperationId) -> Result<()> {
-    // The shelf stays locked until the data is staged.
-    let (found, _shelf) = on_shelf(ctx, |shelf| {
-        shelf.tidy()?;
-        Ok((shelf.open()?, shelf))
+    // The copy store stays locked until the data is staged.
+    let (found, _copy_store) = with_copy_store(ctx, |copy_store| {
+        copy_store.tidy()?;
+        Ok((copy_store.open()?, copy_store))
     })
     .await?;
     let Some((store, record)) = found else {
@@ -78,9 +78,9 @@ pub(crate) async fn promote(ctx: &Context, operation: OperationId) -> Result<()>
 
 async fn find(ctx: &Context) -> Result<()> {
     let reporter = ctx.clone();
-    // With the lock held, this can't overwrite what a stream reports after its own look at the shelf.
-    on_shelf(ctx, move |shelf| {
-        if let Some((_, record)) = shelf.open()? {
+    // With the lock held, this can't overwrite what a stream reports after its own look at the copy store.
+    with_copy_store(ctx, move |copy_store| {
+        if let Some((_, record)) = copy_store.open()? {
             report(&reporter, &record.as_of, &record.snapshots);
             reporter.report(|report| report.copy_problem = None);
         }
@@ -114,20 +114,22 @@ async fn exchange(ctx: &Context, stream: &mut RpcStream) -> Result<()> {
             return Err(VolumeError::Unavailable("the holder has ignored the offer".to_owned()));
         }
         let snapshots: Vec<_> = [name].into_iter().chain(parent.clone()).collect();
-        let (store, home) = on_shelf(ctx, move |shelf| match parent {
-            Some(parent) => shelf.prepare_difference(&parent),
-            None => shelf.prepare_all(size_bytes),
+        let (store, home) = with_copy_store(ctx, move |copy_store| match parent {
+            Some(parent) => copy_store.prepare_difference(&parent),
+            None => copy_store.prepare_all(size_bytes),
         })
         .await?;
         let unpacked = unpack(stream, &store).await;
         if matches!(unpacked, Err(VolumeError::Failed(_))) && snapshots.len() > 1 {
-            on_shelf(ctx, |shelf| shelf.ask_for_all()).await?;
+            with_copy_store(ctx, |copy_store| copy_store.ask_for_all()).await?;
         }
         unpacked?;
         offered.clone_from(&snapshots);
         let record = Record { home, snapshots, as_of: as_of.clone(), needs_all: false };
-        on_shelf(ctx, move |shelf| shelf.commit(&store, &record).and_then(|()| shelf.tidy()))
-            .await?;
+        with_copy_store(ctx, move |copy_store| {
+            copy_store.commit(&store, &record).and_then(|()| copy_store.tidy())
+        })
+        .await?;
     }
     report(ctx, &as_of, &offered);
     stream.send(&()).await?;
@@ -137,7 +139,7 @@ async fn exchange(ctx: &Context, stream: &mut RpcStream) -> Result<()> {
 /// A store that can't be opened offers nothing, and so is replaced.
 async fn offer(ctx: &Context, size_bytes: Option<u64>) -> Result<Vec<String>> {
     let reporter = ctx.clone();
-    on_shelf(ctx, move |shelf| match shelf.open() {
+    with_copy_store(ctx, move |copy_store| match copy_store.open() {
         Ok(Some((store, record))) if !record.needs_all && !store.is_shared() => {
             let shortage = images::enlarge(&store, size_bytes, true)?;
             reporter.report(|report| report.shortage = shortage);
@@ -195,10 +197,10 @@ async fn feed(stream: &mut RpcStream, store: &Store, mut input: Option<ChildStdi
     }
 }
 
-async fn on_shelf<T: Send + 'static>(
+async fn with_copy_store<T: Send + 'static>(
     ctx: &Context,
-    work: impl FnOnce(Shelf) -> Result<T> + Send + 'static,
+    work: impl FnOnce(CopyStore) -> Result<T> + Send + 'static,
 ) -> Result<T> {
     let (data_root, volume_id) = (ctx.data_root().to_owned(), ctx.stamp.volume_id);
-    blocking(move || work(Shelf::lock(&data_root, volume_id)?)).await
+    blocking(move || work(CopyStore::lock(&data_root, volume_id)?)).await
 }

@@ -95,10 +95,10 @@ pub(super) fn start(command: std::process::Command) -> Result<Child> {
 /// # Errors
 /// [`VolumeError::Failed`] with its own words, and nothing else.
 pub(super) async fn outcome(mut child: Child, what: &str) -> Result<()> {
-    let mut said = Vec::new();
+    let mut stderr = Vec::new();
     let ended = async {
         if let Some(mut errors) = child.stderr.take() {
-            (&mut errors).take(REASON_CHARS_MAX as u64).read_to_end(&mut said).await?;
+            (&mut errors).take(REASON_CHARS_MAX as u64).read_to_end(&mut stderr).await?;
             tokio::io::copy(&mut errors, &mut tokio::io::sink()).await?;
         }
         child.wait().await
@@ -108,9 +108,9 @@ pub(super) async fn outcome(mut child: Child, what: &str) -> Result<()> {
         Ok(status) => status.to_string(),
         Err(err) => err.to_string(),
     };
-    let said =
-        printable(&String::from_utf8_lossy(&said).trim().replace('\n', "; "), REASON_CHARS_MAX);
-    Err(VolumeError::Failed(format!("`btrfs {what}` failed ({end}): {said}")))
+    let stderr =
+        printable(&String::from_utf8_lossy(&stderr).trim().replace('\n', "; "), REASON_CHARS_MAX);
+    Err(VolumeError::Failed(format!("`btrfs {what}` failed ({end}): {stderr}")))
 }
 
 #[cfg(test)]

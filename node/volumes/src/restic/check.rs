@@ -3,7 +3,7 @@
 //! The lock of `restic check` would keep every backup out, and for half an hour more after a crash. Without it, a removal
 //! of old backups at the same time looks like damage. So damage counts only if it is found again while nothing is removed.
 
-use super::said::{Trouble, gist};
+use super::output::{Trouble, gist};
 use super::{Call, Restic, WORK_SILENCE_MAX};
 use crate::error::Result;
 use shoal_model::volume::checks::{CheckVerdict, Checks, Share};
@@ -36,8 +36,8 @@ impl Restic {
             let remaining = self.files("snapshots").await?;
             let mut forgotten =
                 snapshots.difference(&remaining).filter_map(|id| id.get(..SHORT_ID_CHARS));
-            if !was_pruned && !forgotten.any(|id| ended.said.contains(id)) {
-                return Ok(CheckVerdict { share, damage: Some(gist(&ended.said)) });
+            if !was_pruned && !forgotten.any(|id| ended.error_output.contains(id)) {
+                return Ok(CheckVerdict { share, damage: Some(gist(&ended.error_output)) });
             }
         }
         Err(self.failure("check", "old backups were removed during each attempt"))

@@ -44,7 +44,7 @@ const SCRATCH_BYTES_MAX: u64 = 1 << 30;
 /// Where a child of the program may write its errors. restic drops those of an ssh that ends too quickly.
 pub(super) const CHILD_LOG: &str = "/tmp/child.log";
 /// The end of the standard error that is kept.
-const SAID_BYTES_MAX: usize = 8 << 10;
+const STDERR_BYTES_MAX: usize = 8 << 10;
 /// A program that reads and writes less than this is silent. Renewing a lock takes less.
 const ACTIVITY_BYTES_MIN: u64 = 128 << 10;
 const ACTIVITY_PERIOD: Duration = Duration::from_secs(5);
@@ -82,7 +82,7 @@ pub(super) struct Ended {
     /// `None`: by a signal.
     pub(super) code: Option<i32>,
     /// The start of [`CHILD_LOG`], and the end of its standard error.
-    pub(super) said: String,
+    pub(super) error_output: String,
 }
 
 type Started = (Process, ChildStdin, ChildStdout);
@@ -160,8 +160,11 @@ fn attend(mut child: Child, started: oneshot::Sender<io::Result<Started>>) {
     };
     // This thread is still in the program's root. Most calls leave no log.
     let mut log = Vec::new();
-    drop(File::open(CHILD_LOG).and_then(|it| it.take(SAID_BYTES_MAX as u64).read_to_end(&mut log)));
-    if exited.send(Ended { code, said: String::from_utf8_lossy(&log).into_owned() }).is_ok() {
+    drop(
+        File::open(CHILD_LOG).and_then(|it| it.take(STDERR_BYTES_MAX as u64).read_to_end(&mut log)),
+    );
+    if exited.send(Ended { code, error_output: String::from_utf8_lossy(&log).into_owned() }).is_ok()
+    {
         // Nothing is ever sent.
         while dropped.recv().is_ok() {}
     }
@@ -171,12 +174,12 @@ fn attend(mut child: Child, started: oneshot::Sender<io::Result<Started>>) {
 impl Process {
     /// Waits for the end. It gives up only on a program that is silent for `silence_max`, never on a slow one.
     pub(super) async fn finish(&mut self, silence_max: Duration) -> Ended {
-        let (mut said, mut chunk) = (Vec::new(), vec![0; SAID_BYTES_MAX]);
+        let (mut error_output, mut chunk) = (Vec::new(), vec![0; STDERR_BYTES_MAX]);
         let pid = self.pid;
         let ending = async {
             while let Ok(count @ 1..) = self.stderr.read(&mut chunk).await {
-                said.extend_from_slice(&chunk[..count]);
-                said.drain(..said.len().saturating_sub(SAID_BYTES_MAX));
+                error_output.extend_from_slice(&chunk[..count]);
+                error_output.drain(..error_output.len().saturating_sub(STDERR_BYTES_MAX));
             }
             (&mut self.exit).await.unwrap_or_default()
         };
@@ -184,11 +187,11 @@ impl Process {
             ended = ending => ended,
             () = silence(pid, silence_max) => {
                 self.kill();
-                said.extend(format!("\nnothing was transferred for {} s", silence_max.as_secs()).bytes());
+                error_output.extend(format!("\nnothing was transferred for {} s", silence_max.as_secs()).bytes());
                 Ended::default()
             }
         };
-        ended.said += &String::from_utf8_lossy(&said);
+        ended.error_output += &String::from_utf8_lossy(&error_output);
         ended
     }
 

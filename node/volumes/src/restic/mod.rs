@@ -4,16 +4,16 @@
 
 mod check;
 mod jail;
+mod output;
 mod reading;
-mod said;
 
 use crate::error::{Result, VolumeError};
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
 use jail::{CHILD_LOG, Ended, Jail};
-pub(crate) use said::Snapshot;
-use said::{Summary, Trouble, gist};
+pub(crate) use output::Snapshot;
+use output::{Summary, Trouble, gist};
 use shoal_backoff::Backoff;
 use shoal_engine::sandbox::Bind;
 use shoal_model::volume::Programs;
@@ -64,7 +64,7 @@ pub(crate) type Feed<'a> = &'a (dyn Fn() -> Result<BoxStream<'static, io::Result
 #[derive(Clone, Copy)]
 pub(crate) enum Content<'a> {
     /// A directory that nothing changes.
-    Still(&'a Path),
+    Capture(&'a Path),
     /// A directory whose files may vanish meanwhile.
     Live(&'a Path),
     /// One file with this name.
@@ -232,7 +232,7 @@ impl Restic {
             Call::writing(&["backup", "--json", "--force", "--host", &host, "--time", &time]);
         call.args.extend(tags.iter().map(|tag| format!("--tag={tag}")));
         match content {
-            Content::Still(dir) | Content::Live(dir) => {
+            Content::Capture(dir) | Content::Live(dir) => {
                 call.args.push(VOLUME.to_owned());
                 call.bind = Some(Bind::new(dir, VOLUME).without_symlinks());
             }
@@ -245,7 +245,7 @@ impl Restic {
         let summary = Summary::find(&output);
         let warning = match (ended.code, &summary, content) {
             (Some(INCOMPLETE), Some(_), Content::Live(_)) => {
-                Some(format!("some files could not be read: {}", gist(&ended.said)))
+                Some(format!("some files could not be read: {}", gist(&ended.error_output)))
             }
             (Some(INCOMPLETE), Some(summary), _) => {
                 return Err(self.withdraw(summary, &ended).await);
@@ -265,7 +265,7 @@ impl Restic {
 
     /// Removes a snapshot that lacks files, because a restore would take it for a whole one.
     async fn withdraw(&self, summary: &Summary, ended: &Ended) -> VolumeError {
-        let (id, why) = (&summary.snapshot_id, gist(&ended.said));
+        let (id, why) = (&summary.snapshot_id, gist(&ended.error_output));
         match self.run_locking(&Call::writing(&["forget", id]), BACKUP_LOCK_WAIT_MAX).await {
             Ok((Ended { code: Some(0), .. }, _)) => self.failure("back up to", &why),
             _ => self.failure(
@@ -294,16 +294,17 @@ impl Restic {
             Call::reading(&["snapshots", "--json", &format!("--tag={tag}")], LOOK_SILENCE_MAX);
         let (ended, output) = self.run(&call).await?;
         self.check("read", &ended)?;
-        if ended.said.contains("Ignoring") || ended.said.contains("could not load") {
-            let said = gist(&ended.said);
+        if ended.error_output.contains("Ignoring") || ended.error_output.contains("could not load")
+        {
+            let error_output = gist(&ended.error_output);
             tracing::warn!(
                 repository = self.location,
-                quote = said,
+                quote = error_output,
                 "a repository has a damaged snapshot"
             );
             if needs_all {
                 let why = format!(
-                    "a snapshot is damaged: see `restic check`, and restore a good one with `--snapshot`: {said}"
+                    "a snapshot is damaged: see `restic check`, and restore a good one with `--snapshot`: {error_output}"
                 );
                 return Err(self.failure("read", &why));
             }
@@ -341,7 +342,7 @@ impl Restic {
         let (ended, consumed) = tokio::join!(process.finish(call.silence_max), consume(stdout));
         // If `consume` fails and closes the pipe, restic dies of SIGPIPE and prints nothing. So anything that it has
         // printed is the real cause.
-        if consumed.is_err() && !ended.said.trim().is_empty() {
+        if consumed.is_err() && !ended.error_output.trim().is_empty() {
             self.check("restore from", &ended)?;
         }
         consumed
@@ -365,7 +366,7 @@ impl Restic {
     async fn run(&self, call: &Call<'_>) -> Result<(Ended, Vec<u8>)> {
         // This is asked first. After a failed start, the backup of another volume may have made the folder.
         if self.lacks_folder().await {
-            return Ok((Ended { code: Some(10), said: String::new() }, Vec::new()));
+            return Ok((Ended { code: Some(10), error_output: String::new() }, Vec::new()));
         }
         let mut input = call.feed.map(|feed| feed()).transpose()?;
         // The input is declared first, and so closed after the kill. restic would take its end for the end of the file.
@@ -428,7 +429,7 @@ impl Restic {
                 format!("wrong password: check {PASSWORD} in the credentials")
             }
             Trouble::Locked => "another run of restic holds its lock".to_owned(),
-            Trouble::Other => gist(&ended.said),
+            Trouble::Other => gist(&ended.error_output),
         };
         Err(self.failure(action, &why))
     }

@@ -5,18 +5,18 @@
 //! lets the traffic of containers through chains that would drop it (`accepts`). It never opens a port to other machines.
 
 mod accepts;
+mod controller;
 mod decisions;
 mod expressions;
 mod flows;
 mod gate;
 mod iptables;
-mod keeper;
 mod legacy;
 mod packet;
 mod program;
 mod report;
 mod tables;
 
-pub use keeper::FirewallKeeper;
+pub use controller::FirewallController;
 pub use program::{ChainName, NFTABLES_CONF, Program};
 pub use report::{Firewall, ListenPort};

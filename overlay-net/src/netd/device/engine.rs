@@ -28,7 +28,7 @@ const BATCHES_PER_TURN: usize = 32;
 /// How often sessions' timers are looked at.
 const TIMER_PERIOD: Duration = Duration::from_millis(250);
 /// How long a peer without a session is given to answer a handshake.
-const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(1);
+const HANDSHAKE_GRACE: Duration = Duration::from_secs(1);
 /// Handshakes that are begun per timer period because there is no session; the rest waits for its turn.
 const HANDSHAKES_PER_PERIOD: usize = 25;
 /// Bytes that WireGuard adds to a packet.
@@ -470,7 +470,7 @@ impl Engine {
         let mut due = self.peers.without_session();
         due.retain(|group| {
             let tried = self.peers.group(*group).and_then(|group| group.tried);
-            tried.is_none_or(|tried| now.duration_since(tried) >= HANDSHAKE_PATIENCE)
+            tried.is_none_or(|tried| now.duration_since(tried) >= HANDSHAKE_GRACE)
         });
         // Those that waited longest are first.
         due.sort_by_key(|group| self.peers.group(*group).and_then(|group| group.tried));

@@ -18,7 +18,7 @@ const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 /// How often another free port is tried when only one family has it.
 const PORT_ATTEMPTS: usize = 8;
 /// How long a full socket is waited for before a datagram is dropped.
-const SEND_PATIENCE: Duration = Duration::from_millis(5);
+const SEND_WAIT_MAX: Duration = Duration::from_millis(5);
 
 /// One socket per family at the same port.
 #[derive(Debug)]
@@ -165,8 +165,8 @@ impl UdpEnd {
     fn wait_for_room(&self) -> nix::Result<()> {
         use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
         let mut wanted = [PollFd::new(self.fd.as_fd(), PollFlags::POLLOUT)];
-        let patience = PollTimeout::try_from(SEND_PATIENCE).unwrap_or(PollTimeout::ZERO);
-        poll(&mut wanted, patience).map(drop)
+        let wait_max = PollTimeout::try_from(SEND_WAIT_MAX).unwrap_or(PollTimeout::ZERO);
+        poll(&mut wanted, wait_max).map(drop)
     }
 
     /// Receives the available data; `EAGAIN` if there is none.

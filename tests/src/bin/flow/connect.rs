@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// Longest wait for a connection or an answer.
-const PATIENCE: Duration = Duration::from_secs(10);
+const WAIT_MAX: Duration = Duration::from_secs(10);
 /// The kernel sends a SYN again after a second: a connection that took nearly as long lost one.
 const SLOW: Duration = Duration::from_millis(900);
 
@@ -70,9 +70,9 @@ fn ask(to: SocketAddr) -> Result<(String, Duration), String> {
         let what = what.to_owned();
         move |error: std::io::Error| format!("{what}: {error}")
     };
-    let mut stream = TcpStream::connect_timeout(&to, PATIENCE).map_err(said("connect"))?;
+    let mut stream = TcpStream::connect_timeout(&to, WAIT_MAX).map_err(said("connect"))?;
     let took = start.elapsed();
-    stream.set_read_timeout(Some(PATIENCE)).map_err(said("set"))?;
+    stream.set_read_timeout(Some(WAIT_MAX)).map_err(said("set"))?;
     stream.write_all(&[WHO]).map_err(said("ask"))?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer).map_err(said("answer"))?;

@@ -13,11 +13,11 @@ const BURST: u64 = 64;
 /// Pause between them.
 const PERIOD: Duration = Duration::from_millis(2);
 /// Longest wait for a connection, a read or a write.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// The reader's observations.
 #[derive(Default)]
-struct Heard {
+struct Received {
     numbers: u64,
     /// Where the numbers first were not those that were sent.
     wrong_at: Option<u64>,
@@ -26,11 +26,11 @@ struct Heard {
 }
 
 pub(crate) fn run(to: SocketAddr, ended: &AtomicBool) -> Result<()> {
-    let mut stream = TcpStream::connect_timeout(&to, PATIENCE).context("failed to connect")?;
+    let mut stream = TcpStream::connect_timeout(&to, WAIT_MAX).context("failed to connect")?;
     stream.set_nodelay(true)?;
     // A read or write that has begun keeps its timeout, so a black hole would hang the report.
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.set_write_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(WAIT_MAX))?;
+    stream.set_write_timeout(Some(WAIT_MAX))?;
     stream.write_all(&[ECHO])?;
     let reading = stream.try_clone()?;
     let reader = std::thread::spawn(move || listen(reading));
@@ -49,19 +49,19 @@ pub(crate) fn run(to: SocketAddr, ended: &AtomicBool) -> Result<()> {
     if let Err(error) = stream.shutdown(Shutdown::Write) {
         send_error = format!("{send_error} {error}");
     }
-    let heard = reader.join().unwrap_or_default();
+    let replies = reader.join().unwrap_or_default();
     Report::default()
         .number("sent", sent.into())
-        .number("received", heard.numbers.into())
-        .number("wrong", heard.wrong_at.map_or(0, |_| 1))
-        .number("longest_silence_ms", heard.longest_silence_ms)
-        .text("error", format!("{send_error} {}", heard.error).trim())
+        .number("received", replies.numbers.into())
+        .number("wrong", replies.wrong_at.map_or(0, |_| 1))
+        .number("longest_silence_ms", replies.longest_silence_ms)
+        .text("error", format!("{send_error} {}", replies.error).trim())
         .print();
     Ok(())
 }
 
-fn listen(mut stream: TcpStream) -> Heard {
-    let (mut heard, mut silence) = (Heard::default(), Silence::new());
+fn listen(mut stream: TcpStream) -> Received {
+    let (mut replies, mut silence) = (Received::default(), Silence::new());
     let (mut buffer, mut rest) = (vec![0; 64 << 10], Vec::new());
     loop {
         let count = match stream.read(&mut buffer) {
@@ -69,7 +69,7 @@ fn listen(mut stream: TcpStream) -> Heard {
             Ok(count) => count,
             Err(error) if error.kind() == ErrorKind::Interrupted => continue,
             Err(error) => {
-                heard.error = error.to_string();
+                replies.error = error.to_string();
                 break;
             }
         };
@@ -77,16 +77,16 @@ fn listen(mut stream: TcpStream) -> Heard {
         rest.extend_from_slice(&buffer[..count]);
         let whole = rest.len() / 8 * 8;
         for number in rest[..whole].chunks_exact(8) {
-            if number != heard.numbers.to_le_bytes() {
-                heard.wrong_at.get_or_insert(heard.numbers);
+            if number != replies.numbers.to_le_bytes() {
+                replies.wrong_at.get_or_insert(replies.numbers);
             }
-            heard.numbers += 1;
+            replies.numbers += 1;
         }
         rest.drain(..whole);
     }
     if !rest.is_empty() {
-        heard.error = format!("{} a number was cut", heard.error);
+        replies.error = format!("{} a number was cut", replies.error);
     }
-    heard.longest_silence_ms = silence.longest_ms();
-    heard
+    replies.longest_silence_ms = silence.longest_ms();
+    replies
 }

@@ -18,7 +18,7 @@ const BYTES: usize = 64;
 
 /// The replies received.
 #[derive(Default)]
-struct Heard {
+struct Received {
     /// How often, by number.
     times: Vec<u8>,
     longest_silence_ms: u128,
@@ -36,7 +36,7 @@ pub(crate) fn run(to: SocketAddr, ended: &AtomicBool) -> Result<()> {
     socket.set_read_timeout(Some(LOOK_PERIOD))?;
     let done = AtomicBool::new(false);
     println!("connected");
-    let (sent, refused, heard) = std::thread::scope(|scope| {
+    let (sent, refused, replies) = std::thread::scope(|scope| {
         let reader = scope.spawn(|| listen(&socket, &done));
         let (mut sent, mut refused) = (0_u64, 0_u64);
         let start = Instant::now();
@@ -56,10 +56,10 @@ pub(crate) fn run(to: SocketAddr, ended: &AtomicBool) -> Result<()> {
         done.store(true, Ordering::Relaxed);
         (sent, refused, reader.join().unwrap_or_default())
     });
-    let received = heard.times.iter().filter(|times| **times > 0).count();
-    let doubled = heard.times.iter().filter(|times| **times > 1).count();
+    let received = replies.times.iter().filter(|times| **times > 0).count();
+    let doubled = replies.times.iter().filter(|times| **times > 1).count();
     let first_lost = (0..sent)
-        .find(|number| heard.times.get(*number as usize).is_none_or(|times| *times == 0))
+        .find(|number| replies.times.get(*number as usize).is_none_or(|times| *times == 0))
         .unwrap_or(sent);
     Report::default()
         .number("sent", sent.into())
@@ -67,14 +67,14 @@ pub(crate) fn run(to: SocketAddr, ended: &AtomicBool) -> Result<()> {
         .number("lost", u128::from(sent).saturating_sub(received as u128))
         .number("first_lost", first_lost.into())
         .number("doubled", doubled as u128)
-        .number("errors", u128::from(refused + heard.errors))
-        .number("longest_silence_ms", heard.longest_silence_ms)
+        .number("errors", u128::from(refused + replies.errors))
+        .number("longest_silence_ms", replies.longest_silence_ms)
         .print();
     Ok(())
 }
 
-fn listen(socket: &UdpSocket, done: &AtomicBool) -> Heard {
-    let (mut heard, mut silence) = (Heard::default(), Silence::new());
+fn listen(socket: &UdpSocket, done: &AtomicBool) -> Received {
+    let (mut replies, mut silence) = (Received::default(), Silence::new());
     let mut buffer = [0; 2048];
     while !done.load(Ordering::Relaxed) {
         match socket.recv(&mut buffer) {
@@ -83,20 +83,20 @@ fn listen(socket: &UdpSocket, done: &AtomicBool) -> Heard {
                 let number: [u8; 8] = std::array::from_fn(|place| buffer[place]);
                 let number = usize::try_from(u64::from_le_bytes(number)).unwrap_or(usize::MAX);
                 // A number that was never sent is an error, and must not cost memory.
-                if number > heard.times.len() + 1_000_000 {
-                    heard.errors += 1;
+                if number > replies.times.len() + 1_000_000 {
+                    replies.errors += 1;
                     continue;
                 }
-                if heard.times.len() <= number {
-                    heard.times.resize(number + 1, 0);
+                if replies.times.len() <= number {
+                    replies.times.resize(number + 1, 0);
                 }
-                heard.times[number] = heard.times[number].saturating_add(1);
+                replies.times[number] = replies.times[number].saturating_add(1);
             }
-            Ok(_) => heard.errors += 1,
+            Ok(_) => replies.errors += 1,
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {}
-            Err(_) => heard.errors += 1,
+            Err(_) => replies.errors += 1,
         }
     }
-    heard.longest_silence_ms = silence.longest_ms();
-    heard
+    replies.longest_silence_ms = silence.longest_ms();
+    replies
 }

@@ -35,12 +35,12 @@ pub(super) async fn deploy(client: &Client, args: &DeployArgs) -> Result<()> {
     let credentials = |image: &str| registry::credentials(image).unwrap_or_default();
     images::pin_all(client, args.resolve_image, &mut stack.services, &present, &built, credentials)
         .await?;
-    let told = std::mem::take(&mut stack.warnings);
+    let printed = std::mem::take(&mut stack.warnings);
     let objects = request(stack, args.with_registry_auth)?;
     let request = DeployRequest { follows: follows.unwrap_or_default(), file, options, ..objects };
     let answer = client.v1(&DEPLOY, &[&args.stack]).body(&request).send().await;
     let mut deployed: Deployed = answer.map_err(refusal)?;
-    drop_repeated(&mut deployed.warnings, &told);
+    drop_repeated(&mut deployed.warnings, &printed);
     watch::report(client, &args.stack, deployed, &args.wait).await
 }
 
@@ -55,10 +55,10 @@ pub(super) fn check_prune(stack: &Stack, options: &DeployOptions) -> Result<()> 
 }
 
 /// Removes the warnings of the daemon that the conversion of the files has `told` already.
-pub(super) fn drop_repeated(warnings: &mut Vec<String>, told: &[String]) {
+pub(super) fn drop_repeated(warnings: &mut Vec<String>, printed: &[String]) {
     warnings.retain(|warning| {
         let text = warning.split_once(": ").map_or(warning.as_str(), |(_place, text)| text);
-        !told.iter().any(|it| it.ends_with(text))
+        !printed.iter().any(|it| it.ends_with(text))
     });
 }
 

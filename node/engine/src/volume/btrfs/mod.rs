@@ -6,7 +6,7 @@
 //! |---|---|---|
 //! | `btrfs.img`, `fs` | absent | the image, and its mount point |
 //! | `_data` | a subvolume | a link to a subvolume in `fs`, so that it is never an empty directory |
-//! | `snapshots`, `stills`, `outgoing` | for standby copies, for backups and for a move | in `fs` |
+//! | `snapshots`, `backup_snapshots`, `outgoing` | for standby copies, for backups and for a move | in `fs` |
 
 mod image;
 mod programs;
@@ -29,7 +29,7 @@ const IMAGE: &str = "btrfs.img";
 const MOUNT_POINT: &str = "fs";
 const DATA: &str = "_data";
 const SNAPSHOTS: &str = "snapshots";
-const STILLS: &str = "stills";
+const BACKUP_SNAPSHOTS: &str = "stills";
 const OUTGOING: &str = "outgoing";
 
 /// Whether this machine can have volumes with standby copies. It is cheap enough to be asked again and again.
@@ -86,7 +86,7 @@ pub(crate) fn mount(home: &Path) -> Result<()> {
 
 /// Prepares a home after a start of the daemon.
 pub(crate) fn recover(home: &Path) -> Result<()> {
-    remove_all_in(&Store::open(home)?.top.join(STILLS), &[])
+    remove_all_in(&Store::open(home)?.top.join(BACKUP_SNAPSHOTS), &[])
 }
 
 /// Unmounts the image in `home`. Its loop device goes away once nothing uses it.
@@ -102,7 +102,7 @@ pub(crate) fn unmount(home: &Path) -> Result<()> {
 pub fn remove(home: &Path) -> Result<()> {
     unmount(home)?;
     remove_all_in(&home.join(SNAPSHOTS), &[])?;
-    remove_all_in(&home.join(STILLS), &[])?;
+    remove_all_in(&home.join(BACKUP_SNAPSHOTS), &[])?;
     remove_all_in(&home.join(OUTGOING), &[])?;
     if layout(home) == Layout::Btrfs {
         remove_entry(&home.join(DATA))?;
@@ -390,9 +390,10 @@ impl Snapshot {
         if layout(home) == Layout::Directory {
             return Ok(None);
         }
-        let (stills, data) = (Store::open(home)?.top.join(STILLS), home.join(DATA));
-        disk::create_dir_all(&stills, 0o700)?;
-        let snapshot = Self(stills.join(crate::clock::hex_id()));
+        let (backup_snapshots, data) =
+            (Store::open(home)?.top.join(BACKUP_SNAPSHOTS), home.join(DATA));
+        disk::create_dir_all(&backup_snapshots, 0o700)?;
+        let snapshot = Self(backup_snapshots.join(crate::clock::hex_id()));
         let has_children = subvolume::snapshot(&data, &snapshot.0, Access::ReadOnly)
             .and_then(|()| subvolume::has_children(&data))
             .map_err(EngineError::disk("take a snapshot of", &data))?;

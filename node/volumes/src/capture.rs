@@ -35,9 +35,9 @@ const MS_NOSYMFOLLOW: MsFlags = MsFlags::from_bits_retain(256);
 const WITHOUT_A_COPY: &str = "write a dump with `--before` and set `--max-pause 0`, or give the volume snapshots with \
                               `shoal volume update --snapshots` or a data root on btrfs";
 
-/// Why there is no [`Still`]. The volume is unchanged, and its containers run.
+/// Why there is no [`Capture`]. The volume is unchanged, and its containers run.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum StillError {
+pub(crate) enum CaptureError {
     #[error("volume `{0}` has no data on this node's disk")]
     Missing(String),
     #[error(
@@ -71,7 +71,7 @@ pub(crate) enum StillError {
 }
 
 /// One failure may hit several volumes.
-type SharedError = Arc<StillError>;
+type SharedError = Arc<CaptureError>;
 
 /// A volume whose files are wanted.
 pub(crate) struct Request {
@@ -83,15 +83,15 @@ pub(crate) struct Request {
 }
 
 /// The answers to some [`Request`]s.
-pub(crate) struct Stills {
+pub(crate) struct Captures {
     /// In the order of the requests.
-    pub(crate) each: Vec<Result<Still, SharedError>>,
+    pub(crate) each: Vec<Result<Capture, SharedError>>,
     /// Why those that allow a freeze are not of one instant.
     pub(crate) split: Option<String>,
 }
 
 /// The files of a volume. They are removed in the background when this is dropped.
-pub(crate) struct Still {
+pub(crate) struct Capture {
     name: String,
     path: PathBuf,
     way: Way,
@@ -127,44 +127,44 @@ struct Leavings {
 }
 
 /// Takes the files of all volumes at one instant, or else each by itself.
-pub(crate) async fn take(engine: &EngineHandle, requests: &[Request]) -> Stills {
+pub(crate) async fn take(engine: &EngineHandle, requests: &[Request]) -> Captures {
     let mut opened = Vec::new();
     for request in requests {
-        opened.push(Still::open(engine, request).await.map_err(Arc::new));
+        opened.push(Capture::open(engine, request).await.map_err(Arc::new));
     }
-    let stills: Vec<_> = opened.iter().flatten().collect();
+    let captures: Vec<_> = opened.iter().flatten().collect();
     let mut watches = vec![pending().boxed()];
-    watches.extend(stills.iter().map(|still| still.crowded().boxed()));
+    watches.extend(captures.iter().map(|capture| capture.crowded().boxed()));
     let (pauses, split) = tokio::select! {
-        settled = settle(engine, &stills) => settled,
-        (err, ..) = select_all(watches) => (vec![Err(Arc::new(err)); stills.len()], None),
+        settled = settle(engine, &captures) => settled,
+        (err, ..) = select_all(watches) => (vec![Err(Arc::new(err)); captures.len()], None),
     };
     let mut pauses = pauses.into_iter();
     let mut each = Vec::new();
-    for still in opened {
-        each.push(match still {
-            Ok(still) => still.show(pauses.next().unwrap_or(Ok(Duration::ZERO))).await,
+    for capture in opened {
+        each.push(match capture {
+            Ok(capture) => capture.show(pauses.next().unwrap_or(Ok(Duration::ZERO))).await,
             Err(why) => Err(why),
         });
     }
-    let failure = each.iter().find_map(|still| still.as_ref().err()).map(|err| chain(err));
-    Stills { each, split: split.or(failure) }
+    let failure = each.iter().find_map(|capture| capture.as_ref().err()).map(|err| chain(err));
+    Captures { each, split: split.or(failure) }
 }
 
 /// Returns the pause of each volume, and why they are not of one instant.
 async fn settle(
     engine: &EngineHandle,
-    stills: &[&Still],
+    captures: &[&Capture],
 ) -> (Vec<Result<Duration, SharedError>>, Option<String>) {
     let frozen: Vec<_> =
-        stills.iter().copied().filter(|still| !still.pause_max.is_zero()).collect();
+        captures.iter().copied().filter(|capture| !capture.pause_max.is_zero()).collect();
     match freeze(engine, &frozen).await {
-        Ok(pause) => (vec![Ok(pause); stills.len()], None),
-        Err(err) if stills.len() == 1 => (vec![Err(Arc::new(err))], None),
+        Ok(pause) => (vec![Ok(pause); captures.len()], None),
+        Err(err) if captures.len() == 1 => (vec![Err(Arc::new(err))], None),
         Err(err) => {
             let mut separate = Vec::new();
-            for &still in stills {
-                separate.push(async move { freeze(engine, &[still]).await.map_err(Arc::new) });
+            for &capture in captures {
+                separate.push(async move { freeze(engine, &[capture]).await.map_err(Arc::new) });
             }
             (join_all(separate).await, Some(chain(&err)))
         }
@@ -172,35 +172,36 @@ async fn settle(
 }
 
 /// Brings the files to one instant, and returns the time for which containers were frozen.
-async fn freeze(engine: &EngineHandle, stills: &[&Still]) -> Result<Duration, StillError> {
-    let Some(pause_max) = stills.iter().map(|still| still.pause_max).min() else {
+async fn freeze(engine: &EngineHandle, captures: &[&Capture]) -> Result<Duration, CaptureError> {
+    let Some(pause_max) = captures.iter().map(|capture| capture.pause_max).min() else {
         return Ok(Duration::ZERO);
     };
     // A single volume needs no freeze if it has a snapshot, which is atomic, or if its live files are read.
-    if matches!(stills, [Still { way: Way::Snapshot { .. } | Way::Live(_), .. }]) {
+    if matches!(captures, [Capture { way: Way::Snapshot { .. } | Way::Live(_), .. }]) {
         return Ok(Duration::ZERO);
     }
-    let names: Vec<_> = stills.iter().map(|still| still.name.as_str()).collect();
+    let names: Vec<_> = captures.iter().map(|capture| capture.name.as_str()).collect();
     let name = names.join("` with `");
     let mut freezes = 0;
     loop {
-        for still in stills {
-            still.catch_up().await?;
+        for capture in captures {
+            capture.catch_up().await?;
         }
         freezes += 1;
-        let last = try_join_all(Vec::from_iter(stills.iter().map(|still| still.finish().boxed())));
+        let last =
+            try_join_all(Vec::from_iter(captures.iter().map(|capture| capture.finish().boxed())));
         match engine.while_frozen(&names, pause_max, last.boxed()).await {
             Ok((snapshots, pause)) => {
-                for (still, snapshot) in stills.iter().zip(snapshots?) {
-                    still.keep(snapshot).await?;
+                for (capture, snapshot) in captures.iter().zip(snapshots?) {
+                    capture.keep(snapshot).await?;
                 }
                 return Ok(pause);
             }
             Err(FreezeError::Broken { .. }) if freezes < FREEZES_MAX => {}
             Err(FreezeError::Overrun { .. }) => {
-                return Err(StillError::PauseTooLong { name, pause_max });
+                return Err(CaptureError::PauseTooLong { name, pause_max });
             }
-            Err(err) => return Err(StillError::Freeze { name, err }),
+            Err(err) => return Err(CaptureError::Freeze { name, err }),
         }
     }
 }
@@ -211,7 +212,7 @@ pub(crate) fn clear(scratch: &Path) -> io::Result<()> {
     shoal_tree::remove_tree(scratch)
 }
 
-impl Still {
+impl Capture {
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }
@@ -227,7 +228,7 @@ impl Still {
     }
 
     /// Returns only if the disk fills up while it has the copy or the snapshot. The volume's tasks then need the room more.
-    pub(crate) async fn crowded(&self) -> StillError {
+    pub(crate) async fn crowded(&self) -> CaptureError {
         loop {
             tokio::time::sleep(SPACE_WATCH_PERIOD).await;
             match &self.way {
@@ -236,7 +237,7 @@ impl Still {
                     let store = store.clone();
                     let free = self.blocking(move || Ok(unpromised_bytes(&store))).await;
                     if matches!(free, Ok(Ok(free)) if free < self.reserve_bytes) {
-                        return StillError::SnapshotInTheWay(self.name.clone());
+                        return CaptureError::SnapshotInTheWay(self.name.clone());
                     }
                 }
                 Way::Copy(_) => {
@@ -267,13 +268,13 @@ impl Still {
     }
 
     /// Chooses the way. A volume with snapshots gets one at once, which also shortens the freeze for a later one.
-    async fn open(engine: &EngineHandle, request: &Request) -> Result<Self, StillError> {
+    async fn open(engine: &EngineHandle, request: &Request) -> Result<Self, CaptureError> {
         let Request { name, scratch, pause_max } = request;
         let volume = engine.volume_local(name).await?.filter(|volume| volume.is_on_disk);
         let LocalVolume { data, home, .. } =
-            volume.ok_or_else(|| StillError::Missing(name.clone()))?;
+            volume.ok_or_else(|| CaptureError::Missing(name.clone()))?;
         let dir = scratch.clone();
-        let mut still = Self {
+        let mut capture = Self {
             name: name.clone(),
             path: scratch.join(DATA),
             way: Way::Live(data.clone()),
@@ -282,18 +283,19 @@ impl Still {
             reserve_bytes: 0,
             scratch: Arc::new(on_disk(name, move || Scratch::open(&dir)).await?),
         };
-        if let Some(snapshot) = still.snapshot(&home).await? {
-            still.keep(Some(snapshot)).await?;
+        if let Some(snapshot) = capture.snapshot(&home).await? {
+            capture.keep(Some(snapshot)).await?;
             let dir = home.clone();
             let (store, reserve_bytes) =
-                still.blocking(move || Ok(snapshot_reserve(&dir))).await??;
-            still.reserve_bytes = reserve_bytes;
-            still.way = Way::Snapshot { home, store };
+                capture.blocking(move || Ok(snapshot_reserve(&dir))).await??;
+            capture.reserve_bytes = reserve_bytes;
+            capture.way = Way::Snapshot { home, store };
         } else if !pause_max.is_zero() {
-            still.reserve_bytes = still.check_room(&data).await?;
-            still.way = Way::Copy(Arc::new(Mutex::new(Local::scratch(data, still.path.clone()))));
+            capture.reserve_bytes = capture.check_room(&data).await?;
+            capture.way =
+                Way::Copy(Arc::new(Mutex::new(Local::scratch(data, capture.path.clone()))));
         }
-        Ok(still)
+        Ok(capture)
     }
 
     /// Puts the files at their path, after a freeze that has taken `pause` or has failed.
@@ -318,7 +320,7 @@ impl Still {
     }
 
     /// Returns the space that must stay free.
-    async fn check_room(&self, data: &Path) -> Result<u64, StillError> {
+    async fn check_room(&self, data: &Path) -> Result<u64, CaptureError> {
         let size = shoal_engine::tree_bytes(data.to_owned()).await?;
         let path = self.path.clone();
         let Space { free_bytes, total_bytes, may_share } =
@@ -335,7 +337,7 @@ impl Still {
     }
 
     /// Does all that can be done before the freeze.
-    async fn catch_up(&self) -> Result<(), StillError> {
+    async fn catch_up(&self) -> Result<(), CaptureError> {
         let Way::Copy(mirror) = &self.way else { return Ok(()) };
         let mut previous = self.pass(mirror, Pass::Early).await?;
         for _ in 1..EARLY_PASSES_MAX {
@@ -348,12 +350,12 @@ impl Still {
     }
 
     /// Does what needs the freeze. A snapshot counts only once the freeze is known to have held.
-    async fn finish(&self) -> Result<Option<Snapshot>, StillError> {
+    async fn finish(&self) -> Result<Option<Snapshot>, CaptureError> {
         match &self.way {
             Way::Live(_) => Ok(None),
             Way::Copy(mirror) => self.pass(mirror, Pass::Last).await.map(|_| None),
             Way::Snapshot { home, .. } => {
-                let nested = || StillError::Disk {
+                let nested = || CaptureError::Disk {
                     name: self.name.clone(),
                     err: io::Error::other("it has got subvolumes inside"),
                 };
@@ -363,13 +365,13 @@ impl Still {
     }
 
     /// `None`: the volume can't have snapshots.
-    async fn snapshot(&self, home: &Path) -> Result<Option<Snapshot>, StillError> {
+    async fn snapshot(&self, home: &Path) -> Result<Option<Snapshot>, CaptureError> {
         let home = home.to_owned();
         Ok(self.blocking(move || Ok(Snapshot::take(&home))).await??)
     }
 
     /// Removes the snapshot that it had before.
-    async fn keep(&self, snapshot: Option<Snapshot>) -> Result<(), StillError> {
+    async fn keep(&self, snapshot: Option<Snapshot>) -> Result<(), CaptureError> {
         let scratch = Arc::clone(&self.scratch);
         self.blocking(move || {
             scratch.keep(snapshot);
@@ -379,12 +381,12 @@ impl Still {
     }
 
     /// Dropping this cancels the pass.
-    async fn pass(&self, mirror: &Arc<Mutex<Local>>, pass: Pass) -> Result<Summary, StillError> {
+    async fn pass(&self, mirror: &Arc<Mutex<Local>>, pass: Pass) -> Result<Summary, CaptureError> {
         let limits = Limits { free_bytes_min: self.reserve_bytes, ..Limits::default() };
         let (mirror, _cancel) = (Arc::clone(mirror), limits.cancel.clone().drop_guard());
         let work = move || mirror.lock().pass(pass, &limits);
         match self.blocking(work).await {
-            Err(StillError::Disk { err, .. }) if err.kind() == io::ErrorKind::StorageFull => {
+            Err(CaptureError::Disk { err, .. }) if err.kind() == io::ErrorKind::StorageFull => {
                 Err(self.no_room("it would get too full".to_owned()))
             }
             passed => passed,
@@ -394,7 +396,7 @@ impl Still {
     async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> io::Result<T> + Send + 'static,
-    ) -> Result<T, StillError> {
+    ) -> Result<T, CaptureError> {
         let scratch = Arc::clone(&self.scratch);
         on_disk(&self.name, move || {
             let _scratch = scratch;
@@ -403,8 +405,8 @@ impl Still {
         .await
     }
 
-    fn no_room(&self, reason: String) -> StillError {
-        StillError::NoRoom { name: self.name.clone(), reason }
+    fn no_room(&self, reason: String) -> CaptureError {
+        CaptureError::NoRoom { name: self.name.clone(), reason }
     }
 }
 
@@ -492,9 +494,9 @@ fn unpromised_bytes(store: &Store) -> Result<u64, EngineError> {
 async fn on_disk<T: Send + 'static>(
     name: &str,
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> Result<T, StillError> {
+) -> Result<T, CaptureError> {
     let done = shoal_spawn::spawn_blocking(work).await.map_err(|_| EngineError::ShuttingDown)?;
-    done.map_err(|err| StillError::Disk { name: name.to_owned(), err })
+    done.map_err(|err| CaptureError::Disk { name: name.to_owned(), err })
 }
 
 /// Mounts a directory for reading. A task that swaps a directory for a link then leads the reader nowhere.

@@ -6,7 +6,7 @@ use shoal_model::Timestamp;
 use shoal_model::error::printable;
 
 /// The most that is repeated of restic's words.
-const SAID_CHARS_MAX: usize = 300;
+const GIST_CHARS_MAX: usize = 300;
 /// The most that is repeated of a name from a repository.
 const NAME_CHARS_MAX: usize = 255;
 
@@ -41,16 +41,18 @@ impl Trouble {
             Some(10) => Self::Missing,
             Some(11) => Self::Locked,
             Some(12) => Self::WrongPassword,
-            Some(1) if ended.said.contains("wrong password or no key found") => Self::WrongPassword,
-            Some(1) if ended.said.contains("repository is already locked") => Self::Locked,
-            Some(1) if ended.said.lines().any(is_absent) => Self::Missing,
+            Some(1) if ended.error_output.contains("wrong password or no key found") => {
+                Self::WrongPassword
+            }
+            Some(1) if ended.error_output.contains("repository is already locked") => Self::Locked,
+            Some(1) if ended.error_output.lines().any(is_absent) => Self::Missing,
             _ => Self::Other,
         }
     }
 }
 
 /// The gist of an error output: its first line, which tends to have the cause, and the verdict.
-pub(super) fn gist(said: &str) -> String {
+pub(super) fn gist(error_output: &str) -> String {
     #[derive(Deserialize)]
     struct Line {
         message: String,
@@ -61,13 +63,13 @@ pub(super) fn gist(said: &str) -> String {
     let is_noise = |line: &str| {
         line.trim().is_empty() || line.contains("unable to open tty") || line.contains("@@@@")
     };
-    let lines = said.lines().filter(|line| !is_noise(line));
+    let lines = error_output.lines().filter(|line| !is_noise(line));
     let lines: Vec<_> = lines.map(plain).collect();
     let verdict = lines.iter().rfind(|line| line.starts_with("Fatal")).or(lines.last());
     let mut parts: Vec<_> = [lines.first(), verdict].into_iter().flatten().collect();
     parts.dedup();
     let parts =
-        parts.iter().map(|line| printable(line.trim_start_matches("Fatal: "), SAID_CHARS_MAX));
+        parts.iter().map(|line| printable(line.trim_start_matches("Fatal: "), GIST_CHARS_MAX));
     let gist = parts.collect::<Vec<_>>().join("; ");
     if gist.is_empty() { "restic has ended without a word".to_owned() } else { gist }
 }
@@ -149,9 +151,9 @@ mod tests {
     #[test]
     fn only_a_server_that_says_so_has_no_repository() {
         let check = |reason: &str, expected| {
-            let said =
+            let error_output =
                 format!("Fatal: {reason}\nIs there a repository at the following location?\nr");
-            assert_eq!(Trouble::of(&Ended { code: Some(1), said }), expected, "{reason}");
+            assert_eq!(Trouble::of(&Ended { code: Some(1), error_output }), expected, "{reason}");
         };
         check(
             "unable to open config file: stat r/config: no such file or directory",

@@ -27,7 +27,7 @@ enum Manner {
 }
 
 /// A server at work; it ends when it is dropped.
-pub(crate) struct Outside {
+pub(crate) struct UpstreamServer {
     seen: Arc<Seen>,
     threads: Vec<JoinHandle<()>>,
 }
@@ -40,7 +40,7 @@ struct Seen {
     edns: Mutex<Option<(u16, bool)>>,
 }
 
-impl Outside {
+impl UpstreamServer {
     pub(crate) fn start(netns: Option<PathBuf>, at: SocketAddr, address: &str) -> Self {
         Self::run(netns, at, Manner::Address(address.parse().unwrap()))
     }
@@ -78,7 +78,7 @@ impl Outside {
     }
 }
 
-impl Drop for Outside {
+impl Drop for UpstreamServer {
     fn drop(&mut self) {
         self.seen.stop.store(true, Ordering::SeqCst);
         for thread in self.threads.drain(..) {

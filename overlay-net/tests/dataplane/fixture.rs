@@ -22,7 +22,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 /// How long a client waits before it takes a packet for dropped.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(2);
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(2);
 
 type Job = Box<dyn FnOnce(&tokio::runtime::Runtime) + Send>;
 
@@ -243,15 +243,15 @@ pub(crate) fn ask(
     port: u16,
 ) -> Result<(String, IpAddr), String> {
     let to = SocketAddr::new(to.into(), port);
-    let heard = inside(from.enter(), move || {
+    let received = inside(from.enter(), move || {
         let mut stream =
-            TcpStream::connect_timeout(&to, PATIENCE).map_err(|err| err.to_string())?;
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+            TcpStream::connect_timeout(&to, WAIT_MAX).map_err(|err| err.to_string())?;
+        stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
         let mut text = String::new();
         stream.read_to_string(&mut text).map_err(|err| err.to_string())?;
         Ok(text)
     });
-    heard.join().unwrap().map(|text: String| parse(&text))
+    received.join().unwrap().map(|text: String| parse(&text))
 }
 
 /// The same over UDP.
@@ -261,20 +261,20 @@ pub(crate) fn ask_udp(
     port: u16,
 ) -> Result<(String, IpAddr), String> {
     let to = SocketAddr::new(to.into(), port);
-    let heard = inside(from.enter(), move || {
+    let received = inside(from.enter(), move || {
         let any: IpAddr = match to.ip() {
             IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
             IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
         };
         let socket = UdpSocket::bind((any, 0)).unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.set_read_timeout(Some(WAIT_MAX)).unwrap();
         socket.connect(to).map_err(|err| err.to_string())?;
         socket.send(b"?").map_err(|err| err.to_string())?;
         let mut buffer = [0; 200];
         let length = socket.recv(&mut buffer).map_err(|err| err.to_string())?;
         Ok(String::from_utf8_lossy(&buffer[..length]).into_owned())
     });
-    heard.join().unwrap().map(|text: String| parse(&text))
+    received.join().unwrap().map(|text: String| parse(&text))
 }
 
 fn parse(text: &str) -> (String, IpAddr) {

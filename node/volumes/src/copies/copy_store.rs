@@ -29,12 +29,12 @@ pub(super) struct Record {
 }
 
 /// The directory of one volume's copy, locked: the blocking work of a cancelled stream may still be running.
-pub(super) struct Shelf {
+pub(super) struct CopyStore {
     dir: PathBuf,
     _lock: File,
 }
 
-/// The volumes that have a shelf.
+/// The volumes that have a copy store.
 pub(super) fn volumes(data_root: &Path) -> Vec<VolumeId> {
     let entries = fs::read_dir(data_root.join(COPIES)).into_iter().flatten().flatten();
     entries.filter_map(|it| it.file_name().to_str()?.parse().ok()).collect()
@@ -44,7 +44,7 @@ pub(super) fn path(data_root: &Path, volume_id: VolumeId) -> PathBuf {
     data_root.join(COPIES).join(volume_id.to_string())
 }
 
-impl Shelf {
+impl CopyStore {
     pub(super) fn lock(data_root: &Path, volume_id: VolumeId) -> Result<Self> {
         use std::os::unix::fs::DirBuilderExt as _;
         let dir = path(data_root, volume_id);

@@ -1,8 +1,8 @@
 //! A host with containers, their resolver, and name servers outside.
 
-mod outside;
+mod upstream;
 
-pub(crate) use outside::Outside;
+pub(crate) use upstream::UpstreamServer;
 
 use crate::scratch::Scratch;
 use nix::mount::{MsFlags, mount};
@@ -32,7 +32,7 @@ const BACKEND: NetworkId = NetworkId::from_bits(1);
 /// How long a condition may take to come true.
 const DEADLINE: Duration = Duration::from_secs(10);
 
-pub(crate) struct Scene {
+pub(crate) struct Fixture {
     pub(crate) server: DnsServer,
     table: Mutex<DnsTable>,
     dir: Scratch,
@@ -40,7 +40,7 @@ pub(crate) struct Scene {
 
 /// Runs `body` in namespaces of its own, beside a runtime whose threads are in them too.
 pub(crate) fn in_own_namespaces<F: Future<Output = ()>>(
-    body: impl FnOnce(Scene) -> F + Send + 'static,
+    body: impl FnOnce(Fixture) -> F + Send + 'static,
 ) {
     std::thread::spawn(move || {
         unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS).expect("needs root");
@@ -52,13 +52,13 @@ pub(crate) fn in_own_namespaces<F: Future<Output = ()>>(
             .enable_all()
             .build()
             .unwrap();
-        runtime.block_on(async { body(Scene::new()).await });
+        runtime.block_on(async { body(Fixture::new()).await });
     })
     .join()
     .unwrap();
 }
 
-impl Scene {
+impl Fixture {
     /// Tasks of the service `web`: more than fit into a small answer.
     pub(crate) const TASKS: usize = 40;
 
@@ -206,7 +206,7 @@ impl Scene {
             let mut failures = 0;
             let mut answer = [0; 512];
             for number in 0..count {
-                socket.send(&outside::question(&format!("n{number}.example."), number)).unwrap();
+                socket.send(&upstream::question(&format!("n{number}.example."), number)).unwrap();
                 if number >= WAITING_MAX && socket.recv(&mut answer).is_ok() && answer[3] & 15 == 2
                 {
                     failures += 1;
@@ -251,7 +251,7 @@ fn table(vip: Ipv4Addr) -> DnsTable {
     DnsTable::of(&state(vip), &outlook(&BTreeSet::new()))
 }
 
-/// The network `backend` with the service `web` of [`Scene::TASKS`] tasks: slot N has 10.0.0.(100 + N).
+/// The network `backend` with the service `web` of [`Fixture::TASKS`] tasks: slot N has 10.0.0.(100 + N).
 pub(crate) fn state(vip: Ipv4Addr) -> NetState {
     let mut state = NetState::default();
     let subnets = Subnets {
@@ -282,7 +282,7 @@ pub(crate) fn state(vip: Ipv4Addr) -> NetState {
         stack: String::new(),
     };
     state.services.insert(service.id, service);
-    for slot in 1..=Scene::TASKS as u8 {
+    for slot in 1..=Fixture::TASKS as u8 {
         let ipv4 = Ipv4Addr::new(10, 0, 0, 100 + slot);
         let endpoint = NetEndpoint {
             id: EndpointId::Task(TaskId::from_bits(u128::from(slot))),

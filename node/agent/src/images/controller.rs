@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep};
 const SEARCH_PAUSE_FIRST: Duration = Duration::from_millis(25);
 const SEARCH_PAUSE_MAX: Duration = Duration::from_secs(1);
 
-pub(super) struct Keeper {
+pub(super) struct ImageController {
     engine: EngineHandle,
     options: SpreadOptions,
     /// Since when each image has been idle, and with which need.
@@ -30,7 +30,7 @@ pub(super) struct Keeper {
     outdated: Notify,
 }
 
-impl Keeper {
+impl ImageController {
     pub(super) fn new(engine: EngineHandle, options: SpreadOptions) -> Self {
         Self { engine, options, idle: Mutex::default(), outdated: Notify::new() }
     }
@@ -72,23 +72,23 @@ impl Keeper {
         let opened = link.calls.open(manager.addr, Expect::listed(manager), Method::Images).await;
         let mut stream = opened.map_err(|err| unavailable(chain(&err)))?;
         let mut changes = self.engine.image_store().changes();
-        let mut told = self.holdings().await?;
-        stream.send(&ImageRequest::Announce(told.clone())).await.map_err(broken)?;
+        let mut sent = self.holdings().await?;
+        stream.send(&ImageRequest::Announce(sent.clone())).await.map_err(broken)?;
         loop {
             tokio::select! {
                 changed = changes.changed() => {
                     changed.map_err(|_| stopping())?;
                     let holdings = self.holdings().await?;
-                    if holdings != told {
+                    if holdings != sent {
                         stream.send(&holdings).await.map_err(broken)?;
-                        told = holdings;
+                        sent = holdings;
                     }
                 }
                 // Sending the list again makes the leader send new orders.
-                () = self.outdated.notified() => stream.send(&told).await.map_err(broken)?,
-                heard = stream.recv::<Result<ImageDirectives, RpcError>>() => {
-                    let Some(heard) = heard.map_err(broken)? else { return Ok(()) };
-                    orders.send_replace(heard?);
+                () = self.outdated.notified() => stream.send(&sent).await.map_err(broken)?,
+                received = stream.recv::<Result<ImageDirectives, RpcError>>() => {
+                    let Some(received) = received.map_err(broken)? else { return Ok(()) };
+                    orders.send_replace(received?);
                 }
             }
         }

@@ -29,9 +29,9 @@ use tokio::sync::{mpsc, watch};
 /// Streams of one kind that may wait for a worker.
 const STREAMS_WAITING_MAX: usize = 2;
 
-/// Looks after the cluster's volumes on this node. Clones are the same keeper.
+/// Looks after the cluster's volumes on this node. Clones are the same supervisor.
 #[derive(Clone)]
-pub struct Keeper {
+pub struct VolumeSupervisor {
     engine: EngineHandle,
     rehearser: Rehearser,
     entrances: Arc<Mutex<BTreeMap<VolumeId, Entrance>>>,
@@ -64,8 +64,8 @@ struct Worker {
     _task: AbortOnDropHandle<()>,
 }
 
-impl Keeper {
-    /// A keeper that only removes leftovers before [`Self::run`].
+impl VolumeSupervisor {
+    /// A supervisor that only removes leftovers before [`Self::run`].
     ///
     /// `runtime` makes the containers of rehearsals. It must not share its directory of secrets with that of the agent.
     pub fn new(engine: EngineHandle, runtime: EngineRuntime) -> Self {
@@ -81,16 +81,16 @@ impl Keeper {
 
     /// Follows the leader's orders, until dropped. All data stays as it is then.
     pub fn run(&self, link: Link) -> BoxFuture<'static, ()> {
-        let keeper = self.clone();
+        let supervisor = self.clone();
         Box::pin(async move {
             let Link { node_id, leaders, calls, peers, transfers } = link;
             let (orders, reports) = (watch::Sender::default(), Reports::default());
-            let tidying = Tidy::new(keeper.engine.clone(), node_id, orders.subscribe()).run();
-            let engine = keeper.engine.clone();
+            let tidying = Tidy::new(supervisor.engine.clone(), node_id, orders.subscribe()).run();
+            let engine = supervisor.engine.clone();
             let holdings = Holdings::default();
             let copying = copies::send(holdings.clone());
             let crew = Crew {
-                keeper,
+                supervisor,
                 node_id,
                 peers,
                 reports: reports.clone(),
@@ -161,7 +161,7 @@ impl Entrance {
 
 /// The workers of one membership.
 struct Crew {
-    keeper: Keeper,
+    supervisor: VolumeSupervisor,
     node_id: NodeId,
     peers: Arc<dyn Connector>,
     reports: Reports,
@@ -179,14 +179,14 @@ impl Crew {
             self.holdings.touch();
             let trusted =
                 held(&newest, self.node_id).filter(|volume| volume.status.doubt.is_none());
-            self.keeper.engine.volume_confirm_stamps(trusted.map(stamp_of).collect());
+            self.supervisor.engine.volume_confirm_stamps(trusted.map(stamp_of).collect());
             if let Some(last) =
                 last.replace(Arc::clone(&newest)).filter(|last| last.stream == newest.stream)
             {
                 self.unstamp_forgotten(&last, &newest).await;
             }
             if guarded.as_ref() != Some(&names) {
-                match self.keeper.engine.volume_release(names.clone()).await {
+                match self.supervisor.engine.volume_release(names.clone()).await {
                     Ok(()) => guarded = Some(names),
                     Err(err) => tracing::warn!(err = chain(&err), "failed to open a volume"),
                 }
@@ -200,7 +200,7 @@ impl Crew {
         let known: BTreeSet<VolumeId> = after.volumes.iter().map(|order| order.volume.id).collect();
         for volume in held(before, self.node_id).filter(|volume| !known.contains(&volume.id)) {
             if let Err(err) =
-                self.keeper.engine.volume_unstamp(&volume.name, stamp_of(volume)).await
+                self.supervisor.engine.volume_unstamp(&volume.name, stamp_of(volume)).await
             {
                 tracing::warn!(
                     volume = volume.name,
@@ -229,7 +229,7 @@ impl Crew {
             self.workers.insert(volume.id, worker);
         }
         for id in old.keys() {
-            self.keeper.entrances().remove(id);
+            self.supervisor.entrances().remove(id);
             self.reports.send_modify(|reports| drop(reports.remove(id)));
         }
     }
@@ -259,19 +259,19 @@ impl Crew {
         let (files, files_in) = mpsc::channel(STREAMS_WAITING_MAX);
         let (snapshots, snapshots_in) = mpsc::channel(STREAMS_WAITING_MAX);
         let entrance = Entrance { own: self.node_id, order: order.clone(), files, snapshots };
-        self.keeper.entrances().insert(volume_id, entrance);
+        self.supervisor.entrances().insert(volume_id, entrance);
         let context = Context {
-            engine: self.keeper.engine.clone(),
+            engine: self.supervisor.engine.clone(),
             node_id: self.node_id,
             stamp: Stamp { volume_id, epoch },
             order,
             peers: Arc::clone(&self.peers),
             reports: self.reports.clone(),
-            rounds: self.keeper.rounds.clone(),
+            rounds: self.supervisor.rounds.clone(),
             commands_turn: Turn::default(),
         };
         let inbox = Inbox { files: files_in.into(), snapshots: snapshots_in.into() };
-        let rehearser = self.keeper.rehearser.clone();
+        let rehearser = self.supervisor.rehearser.clone();
         let task =
             shoal_spawn::spawn(worker::run(context, inbox, self.holdings.clone(), rehearser));
         Worker { order: sender, _task: AbortOnDropHandle::new(task) }
@@ -280,7 +280,7 @@ impl Crew {
 
 impl Drop for Crew {
     fn drop(&mut self) {
-        self.keeper.entrances().retain(|id, _| !self.workers.contains_key(id));
+        self.supervisor.entrances().retain(|id, _| !self.workers.contains_key(id));
     }
 }
 

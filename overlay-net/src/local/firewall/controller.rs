@@ -20,7 +20,7 @@ const RELOAD_GRACE: Duration = Duration::from_secs(3);
 
 /// Keeps this daemon's rules in line with the host's firewall. Cheap to clone. All methods block.
 #[derive(Clone)]
-pub struct FirewallKeeper(Arc<Shared>);
+pub struct FirewallController(Arc<Shared>);
 
 struct Shared {
     tag: InstanceTag,
@@ -43,13 +43,13 @@ struct State {
     session: Session,
 }
 
-impl fmt::Debug for FirewallKeeper {
+impl fmt::Debug for FirewallController {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("FirewallKeeper").field(&self.0.tag).finish()
+        f.debug_tuple("FirewallController").field(&self.0.tag).finish()
     }
 }
 
-impl FirewallKeeper {
+impl FirewallController {
     pub(crate) fn new(tag: InstanceTag, policy: &HostPolicy) -> Self {
         let (manage, open_published_ports) = (policy.manage_firewall, policy.open_published_ports);
         Self(Arc::new(Shared { tag, manage, open_published_ports, state: Mutex::default() }))
