@@ -101,10 +101,12 @@ fn per_one(what: &str, before: Memory, after: Memory, count: usize) {
 
 /// Creates the services, and returns the number of their tasks once all run.
 async fn fill(api: &Api, fleet: &mut Fleet, services: usize) -> Result<usize> {
-    let (start, tasks) = (Instant::now(), services * TASKS_PER_SERVICE);
+    let start = Instant::now();
+    let tasks = services * TASKS_PER_SERVICE;
     futures_util::stream::iter(0..services)
         .map(async |number| {
-            let (name, constraints) = (format!("s{number}"), ["node.role==worker"]);
+            let name = format!("s{number}");
+            let constraints = ["node.role==worker"];
             let service = Sleepers::new(&name, IMAGE, TASKS_PER_SERVICE);
             api.create_service(&Sleepers { constraints: &constraints, ..service }).await
         })
@@ -130,7 +132,8 @@ async fn fill(api: &Api, fleet: &mut Fleet, services: usize) -> Result<usize> {
 async fn requests(api: &Api) -> Result<()> {
     let [mut writes, mut reads, mut lists] = [(); 3].map(|()| Series::new());
     for number in 0..REQUESTS {
-        let (name, start) = (format!("w{number}"), Instant::now());
+        let name = format!("w{number}");
+        let start = Instant::now();
         api.create_service(&Sleepers::new(&name, IMAGE, 0)).await?;
         writes.push(start.elapsed());
         let start = Instant::now();
@@ -156,7 +159,8 @@ async fn lose_leader(hosts: &Hosts, api: &Api, fleet: &mut Fleet, tasks: usize) 
     let leader = hosts.leader().await?;
     let others: Vec<_> = MANAGERS.into_iter().filter(|name| *name != leader).collect();
     let before = (used(hosts, &others)?, fleet.cpu_time().await?);
-    let (leader, start) = (hosts.host(&leader)?, Instant::now());
+    let leader = hosts.host(&leader)?;
+    let start = Instant::now();
     leader.strike()?;
     println!("the leader is killed");
     let shares = fleet.ask(&format!("leave {}", leader.address)).await?;

@@ -55,7 +55,8 @@ async fn look(hosts: &Hosts, api: &Api, time: Duration) -> Result<usize> {
     let start = Instant::now();
     let mut before = seen(hosts, api).await?;
     println!("at first: {before:?}");
-    let (mut changes, mut slowest) = (0, Duration::ZERO);
+    let mut changes = 0;
+    let mut slowest = Duration::ZERO;
     while start.elapsed() < time {
         tokio::time::sleep(LOOK_PERIOD).await;
         let asked = Instant::now();

@@ -60,7 +60,8 @@ async fn series(
     for replicas in REPLICAS {
         let times = if replicas <= 10 { times * 2 } else { times };
         let (created, removed) = ours.repeat(replicas, times).await?;
-        let (mut rival_created, mut rival_removed) = (Series::default(), Series::default());
+        let mut rival_created = Series::default();
+        let mut rival_removed = Series::default();
         if let Some(rival) = &rival {
             (rival_created, rival_removed) = rival.repeat(replicas, times.min(3)).await?;
         }
@@ -99,7 +100,8 @@ impl Subject {
     }
 
     async fn repeat(&self, replicas: usize, times: usize) -> Result<(Series, Series)> {
-        let (mut created, mut removed) = (Series::default(), Series::default());
+        let mut created = Series::default();
+        let mut removed = Series::default();
         for number in 0..=times {
             let [up, down] = self.once(&format!("b{replicas}-{number}"), replicas).await?;
             // The first one warms up.

@@ -56,7 +56,8 @@ fn builders(hosts: &Hosts) -> Result<Vec<Engine>> {
 }
 
 async fn series(hosts: &Hosts, times: usize) -> Result<()> {
-    let (builders, dir) = (builders(hosts)?, tempfile::tempdir()?);
+    let builders = builders(hosts)?;
+    let dir = tempfile::tempdir()?;
     write_context(dir.path())?;
     let context = dir.path().display().to_string();
     println!("min / median / max");

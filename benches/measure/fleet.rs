@@ -55,10 +55,12 @@ pub(crate) async fn serve(args: &[String]) -> Result<()> {
     let [addr, token] = args else {
         anyhow::bail!("usage: fleet ADDR TOKEN");
     };
-    let (addr, token) = (addr.parse()?, token.parse()?);
+    let addr = addr.parse()?;
+    let token = token.parse()?;
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, most, most)?;
-    let (mut agents, own) = (Vec::new(), i32::try_from(std::process::id())?);
+    let mut agents = Vec::new();
+    let own = i32::try_from(std::process::id())?;
     let runtime = tokio::runtime::Handle::current();
     std::thread::spawn(move || watch_lag(&runtime));
     let mut lines = BufReader::new(tokio::io::stdin()).lines();

@@ -58,7 +58,8 @@ async fn series(hosts: &Hosts, times: usize) -> Result<()> {
 async fn create(api: &Api, times: usize) -> Result<Series> {
     let mut took = Series::new();
     for number in 0..times {
-        let (name, start) = (format!("new{number}"), Instant::now());
+        let name = format!("new{number}");
+        let start = Instant::now();
         api.run_service(&in_network(&name, 1)).await?;
         took.push(start.elapsed());
         api.remove_service(&name).await?;

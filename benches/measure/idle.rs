@@ -29,7 +29,8 @@ pub(crate) async fn measure(part: Option<&str>) -> Result<()> {
         let outcome = with_service(&hosts).await;
         let shares = hosts.finish(outcome).await?;
         let mean = |shares: &[f64]| shares.iter().sum::<f64>() / shares.len() as f64;
-        let (all, workers) = (mean(&shares), mean(&shares[MANAGERS.into()..]));
+        let all = mean(&shares);
+        let workers = mean(&shares[MANAGERS.into()..]);
         println!(
             "{nodes} nodes with a published global service: {all:.2} for each node, {workers:.2} for each worker"
         );
@@ -83,8 +84,8 @@ async fn shares(hosts: &Hosts) -> Result<Vec<f64>> {
         processes.push(in_namespace_of(host.init_pid.context("a host is off")?)?);
     }
     let used = |pids: &Vec<i32>| pids.iter().filter_map(|pid| cpu_time(*pid).ok()).sum();
-    let (start, before): (_, Vec<Duration>) =
-        (Instant::now(), processes.iter().map(used).collect());
+    let start = Instant::now();
+    let before: Vec<Duration> = processes.iter().map(used).collect();
     tokio::time::sleep(WINDOW).await;
     let grown =
         processes.iter().zip(before).map(|(pids, before)| used(pids).saturating_sub(before));

@@ -98,7 +98,8 @@ async fn series(hosts: &Hosts, bytes: u64, times: usize) -> Result<()> {
         for (number, (name, Costs { wall, cpu, peak_kib, sent_bytes })) in rows.iter().enumerate() {
             let ratio = if number == 0 { String::new() } else { rows[0].1.wall.ratio(wall) };
             record_time(operation, name, wall.median())?;
-            let (cpu, peak) = (cpu.median(), peak_kib / 1024);
+            let cpu = cpu.median();
+            let peak = peak_kib / 1024;
             let sent = match sent_bytes / 100_000 {
                 0 => String::new(),
                 tenths => format!("; sent {}.{} MB", tenths / 10, tenths % 10),
@@ -113,7 +114,8 @@ async fn series(hosts: &Hosts, bytes: u64, times: usize) -> Result<()> {
 
 impl Bench {
     async fn round(&mut self, engine: &Tool) -> Result<()> {
-        let (dir, has_daemon) = (self.dir.clone(), engine.daemon.is_some());
+        let dir = self.dir.clone();
+        let has_daemon = engine.daemon.is_some();
         let quiet = if has_daemon { "-q" } else { "-q --tls-verify=false" };
         self.time("load", engine, "load -q -i image.tar").await?;
         if has_daemon {
@@ -144,7 +146,9 @@ impl Bench {
         if let Some(pid) = tool.daemon {
             std::fs::write(format!("/proc/{pid}/clear_refs"), "5")?;
         }
-        let (before, start, mut peak) = (tool.cpu()?, Instant::now(), 0);
+        let before = tool.cpu()?;
+        let start = Instant::now();
+        let mut peak = 0;
         let mut child = tool.command(line, &self.dir).spawn()?;
         let watched = tool.daemon.map_or(child.id().context("no process")?.try_into(), Ok)?;
         let status = loop {
@@ -217,9 +221,11 @@ async fn make_image(shoal: &Tool, dir: &Path, bytes: u64) -> Result<()> {
     let mut files: Vec<_> = found.lines().collect();
     // Large and small files, mixed in the same way each time.
     files.sort_by_cached_key(|path| shoal_transport::ca::sha256(path.as_bytes()));
-    let (mut files, mut base) = (files.into_iter().enumerate(), IMAGE);
+    let mut files = files.into_iter().enumerate();
+    let mut base = IMAGE;
     for layer in 0..LAYERS {
-        let (folder, mut copied) = (dir.join(format!("layer{layer}")), 0);
+        let folder = dir.join(format!("layer{layer}"));
+        let mut copied = 0;
         while copied < bytes / LAYERS {
             let (number, file) = files.next().context("this machine has too few files")?;
             let group = folder.join((number / 100).to_string());

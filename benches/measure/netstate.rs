@@ -58,7 +58,8 @@ async fn series(hosts: &Hosts, services: usize) -> Result<()> {
     fleet.grow(AGENTS).await?;
 
     let api = hosts.api("manager1")?;
-    let (start, cpu) = (Instant::now(), cpu_times(hosts)?);
+    let start = Instant::now();
+    let cpu = cpu_times(hosts)?;
     let creations = (0..services).map(|number| create_service(&api, number));
     futures_util::stream::iter(creations)
         .buffer_unordered(CREATED_AT_A_TIME)
@@ -70,7 +71,8 @@ async fn series(hosts: &Hosts, services: usize) -> Result<()> {
     tell_cpu(hosts, &cpu, 1)?;
 
     for (what, replicas) in [("leaves", TASKS - 1), ("comes", TASKS)] {
-        let (mut took, cpu) = (Series::default(), cpu_times(hosts)?);
+        let mut took = Series::default();
+        let cpu = cpu_times(hosts)?;
         for number in 0..CHANGES.min(services) {
             let before = in_force(hosts).await?;
             scale(&api, number, replicas).await?;
@@ -136,7 +138,8 @@ async fn changed(hosts: &Hosts, before: &[(u64, u64)]) -> Result<Instant> {
 
 /// Waits until nothing has changed for a while; when the last change was in force.
 async fn at_rest(hosts: &Hosts) -> Result<Instant> {
-    let (mut last, mut since) = (Vec::new(), Instant::now());
+    let mut last = Vec::new();
+    let mut since = Instant::now();
     until("nothing changes any more", async || {
         let now = in_force(hosts).await?;
         if now != last || now.iter().any(|(applied, wanted)| applied != wanted) {

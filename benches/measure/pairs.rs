@@ -33,11 +33,15 @@ fn report(label: &str, pairs: &[[f64; 2]]) {
         values.sort_by(f64::total_cmp);
         values
     };
-    let (count, ratios) = (pairs.len(), sorted(|[ours, theirs]| ours / theirs));
-    let (ours, theirs) = (sorted(|pair| pair[0])[count / 2], sorted(|pair| pair[1])[count / 2]);
+    let count = pairs.len();
+    let ratios = sorted(|[ours, theirs]| ours / theirs);
+    let ours = sorted(|pair| pair[0])[count / 2];
+    let theirs = sorted(|pair| pair[1])[count / 2];
     // The sign test: 95 % of the time, the true median lies within √n places of the middle.
     let low = (count / 2).saturating_sub(count.isqrt());
-    let (ratio, least, most) = (ratios[count / 2], ratios[low], ratios[count - 1 - low]);
+    let ratio = ratios[count / 2];
+    let least = ratios[low];
+    let most = ratios[count - 1 - low];
     println!(
         "{label}: {ours:.1} ms, {theirs:.1} ms; {ratio:.2} ({least:.2} to {most:.2}), n={count}"
     );

@@ -138,7 +138,8 @@ async fn logs(engine: &Engine) -> Result<()> {
     let bytes = LINES * LINE_BYTES;
     let [written, read] =
         [started + waited, read].map(|took| bytes as f64 / 1e6 / took.as_secs_f64());
-    let (name, kept) = (engine.name, text.len());
+    let name = engine.name;
+    let kept = text.len();
     println!(
         "log, {name}: written {written:.0} MB/s, read {read:.0} MB/s; {kept} of {bytes} bytes"
     );
@@ -158,7 +159,8 @@ pub(crate) async fn start_many(engine: &Engine) -> Result<Vec<String>> {
 
 /// Starts many containers, and times commands beside them.
 async fn many(hosts: &Hosts, engine: &Engine, times: usize) -> Result<()> {
-    let (name, mut ids) = (engine.name, Vec::new());
+    let name = engine.name;
+    let mut ids = Vec::new();
     for _ in 0..BATCHES {
         let start = Instant::now();
         ids.extend(start_many(engine).await?);

@@ -50,7 +50,9 @@ impl fmt::Display for Series {
             return f.write_str("not measured");
         };
         let ms = |duration: Duration| duration.as_secs_f64() * 1_000.0;
-        let (min, median, max) = (ms(*first), ms(self.median()), ms(*last));
+        let min = ms(*first);
+        let median = ms(self.median());
+        let max = ms(*last);
         write!(f, "{min:.1} / {median:.1} / {max:.1} ms, n={}", sorted.len())
     }
 }

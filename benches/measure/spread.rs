@@ -46,7 +46,8 @@ async fn swarm(hosts: &mut Hosts, megabytes: usize) -> Result<()> {
 /// Starts the registry, puts an image into it that does not compress, and narrows all links. Returns the pinned name.
 async fn publish(hosts: &mut Hosts, megabytes: usize) -> Result<String> {
     hosts.cluster.add_host("registry", 100).await?;
-    let (host, manager) = (hosts.host("registry")?, hosts.host("manager1")?);
+    let host = hosts.host("registry")?;
+    let manager = hosts.host("manager1")?;
     let dir = host.dir.display().to_string();
     std::fs::write(host.dir.join("root.tar"), busybox_root())?;
     let make =
@@ -71,7 +72,8 @@ async fn publish(hosts: &mut Hosts, megabytes: usize) -> Result<String> {
     let switch = hosts.cluster.state.dir.join("netns/switch");
     for host in &hosts.cluster.state.hosts {
         let limit = format!("root tbf rate {}mbit burst 128k latency 20ms", link_mbit());
-        let (switch, name) = (switch.display(), &host.name);
+        let switch = switch.display();
+        let name = &host.name;
         let both = format!(
             "tc qdisc add dev eth0 {limit}; nsenter --net={switch} tc qdisc add dev p-{name} {limit}"
         );
@@ -87,7 +89,8 @@ async fn publish(hosts: &mut Hosts, megabytes: usize) -> Result<String> {
 
 async fn time(name: &str, hosts: &Hosts, api: &Api, image: &str) -> Result<()> {
     let registry = hosts.host("registry")?;
-    let (before, start) = (sent_bytes(registry).await?, Instant::now());
+    let before = sent_bytes(registry).await?;
+    let start = Instant::now();
     let container = json!({ "Image": image, "Args": ["sleep", "100000"], "StopSignal": "SIGKILL" });
     let task = json!({ "ContainerSpec": container });
     api.declare(&json!({ "Name": "spread", "TaskTemplate": task, "Mode": { "Global": {} } }))

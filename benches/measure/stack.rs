@@ -49,7 +49,9 @@ async fn shoal(hosts: &Hosts, times: usize) -> Result<[Series; 2]> {
 
 async fn swarm(hosts: &mut Hosts, times: usize) -> Result<[Series; 2]> {
     hosts.become_swarm(NODES, "127.0.0.0/8").await?;
-    let (mut nodes, mut id, hosts) = (Vec::new(), String::new(), &*hosts);
+    let mut nodes = Vec::new();
+    let mut id = String::new();
+    let hosts = &*hosts;
     let dir = &hosts.host("manager1")?.dir;
     std::fs::write(dir.join("busybox.tar"), crate::busybox::busybox_root())?;
     // Swarm asks a registry for every task unless the image is named by its id, which must be the same on all nodes.
@@ -84,7 +86,8 @@ async fn repeat(
     let file = file.display().to_string();
     let [mut deployed, mut removed] = [Series::new(), Series::new()];
     for number in 0..=times {
-        let (name, start) = (format!("bench{number}"), Instant::now());
+        let name = format!("bench{number}");
+        let start = Instant::now();
         client(
             &[&["stack", "deploy", "--resolve-image", "never", "-c", &file, &name], detach]
                 .concat(),
@@ -96,7 +99,8 @@ async fn repeat(
             Ok((running.count() == SERVICES * REPLICAS_EACH).then_some(()))
         })
         .await?;
-        let (up, start) = (start.elapsed(), Instant::now());
+        let up = start.elapsed();
+        let start = Instant::now();
         client(&[&["stack", "rm", &name], detach].concat()).await?;
         for node in nodes {
             until("no container is left", async || {

@@ -20,7 +20,8 @@ pub(crate) fn check_applied(world: &World, number: u64, applied: &NetState, stat
     if applied.proxy.own.is_none() {
         return;
     }
-    let (known, stored) = (known_routes(applied), stored_routes(state));
+    let known = known_routes(applied);
+    let stored = stored_routes(state);
     let version = applied.version;
     if known != stored {
         let rule = format!("at version {version} node{number} routes {known:?}, not {stored:?}");

@@ -25,7 +25,8 @@ extern "C" fn choose(count: c_int, words: *const *const c_char) {
 
 /// Must not allocate. A wrong answer costs only time.
 fn is_server<'a>(mut words: impl Iterator<Item = &'a [u8]>) -> bool {
-    let (name, command) = (words.next().unwrap_or_default(), words.next());
+    let name = words.next().unwrap_or_default();
+    let command = words.next();
     matches!(command, Some(b"daemon" | b"netd" | b"proxy")) || name.ends_with(b"dockerd")
 }
 

@@ -30,7 +30,9 @@ fn main() -> ExitCode {
 /// The bundle when this is a shim as the daemon starts it. There is one per container: it takes neither the time nor
 /// the memory of parsing all commands.
 fn shim_bundle(mut args: impl Iterator<Item = OsString>) -> Option<PathBuf> {
-    let (mode, flag, bundle) = (args.nth(1)?, args.next()?, args.next()?);
+    let mode = args.nth(1)?;
+    let flag = args.next()?;
+    let bundle = args.next()?;
     (mode == "shim" && flag == "--bundle" && args.next().is_none()).then(|| bundle.into())
 }
 

@@ -116,7 +116,8 @@ fn flag(arg: &Arg) -> String {
 
 /// Keeps Markdown from taking a help text for a table's border, a tag, a link or emphasis.
 fn escaped(text: &str) -> String {
-    let (mut escaped, mut in_code) = (String::new(), false);
+    let mut escaped = String::new();
+    let mut in_code = false;
     for letter in text.chars() {
         in_code ^= letter == '`';
         if letter == '|' || (!in_code && "<[*".contains(letter)) {

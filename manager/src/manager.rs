@@ -412,7 +412,8 @@ impl ManagerHandle {
         let parts = &self.parts;
         parts.tasks.spawn(alerts.run().boxed());
         parts.tasks.spawn(loops::run_while_leading(parts.context.clone()).boxed());
-        let (context, connector) = (parts.context.clone(), Arc::clone(&parts.connector));
+        let context = parts.context.clone();
+        let connector = Arc::clone(&parts.connector);
         parts.tasks.spawn(lost_quorum::run(context, connector, parts.node_id).boxed());
         if let Some(sources) = &parts.sources {
             parts.tasks.spawn(automation::run(parts.context.clone(), Arc::clone(sources)).boxed());

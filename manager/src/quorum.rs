@@ -39,7 +39,8 @@ pub(crate) fn outage(voters: &[Member], name: impl Fn(NodeId) -> String) -> Opti
     let silent = voters.iter().filter(|member| !member.reachable);
     let missing: Vec<_> =
         silent.map(|it| format!("`{}` ({})", name(it.node_id), it.addr)).collect();
-    let (all, needed) = (voters.len(), voters.len() / 2 + 1);
+    let all = voters.len();
+    let needed = voters.len() / 2 + 1;
     let reachable = all - missing.len();
     (reachable < needed && !missing.is_empty()).then(|| {
         format!(

@@ -16,7 +16,8 @@ pub(crate) fn add(
     secret: &Redacted<String>,
     now: Timestamp,
 ) {
-    let (digest, expires_at) = (digest(cluster, role, secret), now.plus(LIFETIME));
+    let digest = digest(cluster, role, secret);
+    let expires_at = now.plus(LIFETIME);
     let tokens = &mut cluster.single_use_tokens;
     tokens.retain(|token| token.expires_at >= now);
     tokens.push(SingleUseToken { digest, role, expires_at, is_used: false });

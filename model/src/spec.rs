@@ -517,7 +517,8 @@ impl RestartPolicy {
 
     /// A warning for the user if the limit on restarts can never be reached.
     pub fn unreachable_limit(&self) -> Option<String> {
-        let (attempts, counted) = (self.attempts_max()?, Self::ATTEMPTS_COUNTED_MAX);
+        let attempts = self.attempts_max()?;
+        let counted = Self::ATTEMPTS_COUNTED_MAX;
         let [delay, window] =
             [self.delay_ns, self.window_ns].map(|ns| Duration::from_nanos(ns.unwrap_or(0)));
         let needed = delay.saturating_mul(u32::try_from(attempts).unwrap_or(u32::MAX));

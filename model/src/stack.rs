@@ -281,7 +281,9 @@ impl Item {
 /// Splits items into pieces that each fit into a request. Returns those that are staged first, and the last one, which
 /// travels with the commit.
 pub fn pieces(items: Vec<Item>) -> (Vec<Vec<Item>>, Vec<Item>) {
-    let (mut staged, mut open, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let mut staged = Vec::new();
+    let mut open = Vec::new();
+    let mut bytes = 0;
     for item in items {
         let size = item.bytes();
         if !open.is_empty() && (bytes + size > PIECE_BYTES_MAX || open.len() == PIECE_ITEMS_MAX) {

@@ -223,7 +223,8 @@ impl<'a> Placeholder<'a> {
 
 /// Splits `text` into pieces of plain text, each with the placeholder that follows it, as parsed and as written.
 fn pieces(text: &str) -> Result<Vec<Piece<'_>>, UnknownPlaceholder> {
-    let (mut pieces, mut rest) = (Vec::new(), text);
+    let mut pieces = Vec::new();
+    let mut rest = text;
     while let Some((before, from)) = rest.split_once(OPEN) {
         let unknown = || UnknownPlaceholder(from.to_owned());
         let (inner, after) = from.split_once(CLOSE).ok_or_else(unknown)?;
@@ -313,7 +314,8 @@ pub fn remade(
     if !has_placeholders(spec) {
         return Ok(None);
     }
-    let (mut made, mut budget) = (spec.clone(), Budget(VALUES_BYTES_MAX));
+    let mut made = spec.clone();
+    let mut budget = Budget(VALUES_BYTES_MAX);
     let of_task = |it: Placeholder<'_>| it.of_task(service, task);
     budget.fill(texts_mut(&mut made), &of_task, Some(&service.spec.labels))?;
     budget.fill(volume_texts_mut(&mut made, false), &of_task, None)?;
@@ -342,7 +344,8 @@ pub fn added_bytes(spec: &ServiceSpec) -> Result<Option<usize>, TooLarge> {
     if !has_placeholders(&spec.task.container) {
         return Ok(None);
     }
-    let (mut made, mut budget) = (spec.task.container.clone(), Budget(VALUES_BYTES_MAX));
+    let mut made = spec.task.container.clone();
+    let mut budget = Budget(VALUES_BYTES_MAX);
     // The value of a label can bring placeholders of `.Node` along, which the second round fills in.
     for of_node in [false, true] {
         let value = |it: Placeholder<'_>| (it.is_of_node() == of_node).then(|| it.longest(spec));
@@ -429,12 +432,14 @@ pub fn escape_foreign(text: &str) -> Option<String> {
 /// # Errors
 /// Describes the first text that is not a valid template, or that uses `.Node` where it is not known yet.
 pub fn example(service: &ServiceSpec) -> Result<Option<ContainerSpec>, TemplateError> {
-    let (spec, is_global) = (&service.task.container, service.mode == ServiceMode::Global);
+    let spec = &service.task.container;
+    let is_global = service.mode == ServiceMode::Global;
     spec.mounts.iter().try_for_each(|mount| check_volume(mount, is_global))?;
     if !has_placeholders(spec) {
         return Ok(None);
     }
-    let (mut example, mut budget) = (spec.clone(), Budget(VALUES_BYTES_MAX));
+    let mut example = spec.clone();
+    let mut budget = Budget(VALUES_BYTES_MAX);
     // A template may take a part of a value, so its examples have a real length.
     let lifelike = |it: Placeholder<'_>| {
         let text = it.longest(service);
@@ -481,7 +486,8 @@ fn check_volume(mount: &Mount, is_global: bool) -> Result<(), TemplateError> {
     let MountKind::Volume { name, options, labels, .. } = &mount.kind else { return Ok(()) };
     // How many volumes a text needs: one, one for each slot, one for each task.
     let grain = |text: &str| {
-        let (mut finest, mut of_node) = (0, false);
+        let mut finest = 0;
+        let mut of_node = false;
         for (it, _) in pieces(text)?.into_iter().filter_map(|(_, placeholder)| placeholder) {
             of_node |= it.is_of_node();
             finest = finest.max(match it {
@@ -590,7 +596,9 @@ mod tests {
     fn options_and_labels_of_volumes_are_filled_in_but_not_from_the_node() {
         let with = |device: &str| {
             let options: crate::Labels = [("device".to_owned(), device.to_owned())].into();
-            let (name, driver, labels) = ("data".to_owned(), String::new(), options.clone());
+            let name = "data".to_owned();
+            let driver = String::new();
+            let labels = options.clone();
             let kind = MountKind::Volume { name, driver, options, labels, no_copy: false };
             let mount =
                 Mount { kind, target: "/d".into(), read_only: false, options: Default::default() };
@@ -645,7 +653,8 @@ mod tests {
             spec.task.container.env = vec![variable; variables];
             crate::testing::service(crate::ServiceId::from_bits(1), spec)
         };
-        let (task, long) = (crate::testing::task(crate::TaskId::from_bits(1)), "x".repeat(400_000));
+        let task = crate::testing::task(crate::TaskId::from_bits(1));
+        let long = "x".repeat(400_000);
         assert_eq!(added_bytes(&service(long.clone(), 1, 2).spec), Ok(Some(800_000)));
         for (uses, variables) in [(20_000, 1), (1, 3)] {
             let service = service(long.clone(), uses, variables);

@@ -95,7 +95,8 @@ mod tests {
             [b"TZif2".as_slice(), &[0; 15], &counts].concat()
         };
         let kind = |offset: i32| [&offset.to_be_bytes()[..], &[0, 0]].concat();
-        let (first, second) = (1_800_000_000, 1_900_000_000);
+        let first = 1_800_000_000;
+        let second = 1_900_000_000;
         let file = [
             [header(0, 1), kind(0), b"ABC\0".to_vec(), header(2, 2)].concat(),
             [first, second].map(i64::to_be_bytes).concat(),

@@ -31,8 +31,10 @@ struct Tuple {
 
 impl Tuple {
     fn parse(bytes: &[u8]) -> Option<Self> {
-        let (mut source, mut destination) = (None, None);
-        let (mut protocol, mut destination_port) = (None, 0);
+        let mut source = None;
+        let mut destination = None;
+        let mut protocol = None;
+        let mut destination_port = 0;
         for (kind, value) in attributes(bytes) {
             for (field, value) in attributes(value) {
                 match (kind, field) {
@@ -113,7 +115,8 @@ pub(crate) fn forget(what: &StaleFlows) -> io::Result<Walk> {
 /// Finds the stale connections, and reports whether any UDP flow had its destination rewritten.
 fn stale(what: &StaleFlows) -> io::Result<(Vec<Stale>, bool)> {
     let host = if what.new_udp_ports.is_empty() { BTreeSet::new() } else { host_addresses()? };
-    let (mut found, mut has_udp_flows) = (Vec::new(), false);
+    let mut found = Vec::new();
+    let mut has_udp_flows = false;
     for connection in request(GET, 0, &Attrs::default(), true)? {
         let part = |kind| attributes(&connection).find(|(k, _)| *k == kind);
         let (Some((_, original)), Some((_, reply))) = (part(TUPLE_ORIGINAL), part(TUPLE_REPLY))

@@ -66,7 +66,8 @@ pub(crate) struct Relayed {
 impl Memory {
     /// Reads the file. One that is missing, damaged, or of another cluster or node counts as empty.
     pub async fn open(run_root: &Path, cluster_id: ClusterId, node_id: NodeId) -> Self {
-        let (path, owner) = (run_root.join(FILE), (cluster_id, node_id));
+        let path = run_root.join(FILE);
+        let owner = (cluster_id, node_id);
         let from = path.clone();
         let bytes = blocking(move || fs::read(from)).await.unwrap_or_default();
         let learnt = match codec::decode(&bytes) {
@@ -145,7 +146,8 @@ mod tests {
     #[tokio::test]
     async fn the_file_is_written_on_a_change_and_not_after_its_removal() {
         let dir = tempfile::tempdir().unwrap();
-        let (memory, path) = (open(dir.path(), 1, 1).await, dir.path().join(FILE));
+        let memory = open(dir.path(), 1, 1).await;
+        let path = dir.path().join(FILE);
         memory.keep(|learnt| learnt.lease_lost = false).await;
         assert!(!path.exists());
         memory.keep(|learnt| learnt.lease_lost = true).await;

@@ -218,7 +218,8 @@ fn root_containers_cannot_reach_the_hosts_loopback() {
 #[test]
 fn root_a_taken_port_names_its_holder() {
     in_own_namespaces(async |_| {
-        let (mut ports, addresses) = (HostPorts::default(), &[IpAddr::V4(Ipv4Addr::UNSPECIFIED)]);
+        let mut ports = HostPorts::default();
+        let addresses = &[IpAddr::V4(Ipv4Addr::UNSPECIFIED)];
         let mut take = |container, port| {
             ports.take(
                 &PortRequest {
@@ -330,7 +331,8 @@ fn root_applying_twice_changes_nothing_and_the_checker_finds_what_others_changed
     in_own_namespaces(async |fixture| {
         let web = fixture.container("web", 2).await;
         fixture.publish(Transport::Tcp, web).await;
-        let (rules, handles) = (listed("nft list ruleset"), listed("nft -a list ruleset"));
+        let rules = listed("nft list ruleset");
+        let handles = listed("nft -a list ruleset");
         fixture.net.ensure_bridge(&fixture.bridge).await.unwrap();
         fixture.publish(Transport::Tcp, web).await;
         assert_eq!(fixture.net.check_and_repair().await.unwrap(), [""; 0]);

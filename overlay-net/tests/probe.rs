@@ -81,7 +81,8 @@ impl Fixture {
 
     /// Starts the responder of a peer, in the peers' namespace. Its address need not be there.
     fn answer(&mut self, peer: u8) {
-        let (netns, runtime) = (self.netns(), tokio::runtime::Handle::current());
+        let netns = self.netns();
+        let runtime = tokio::runtime::Handle::current();
         let started = std::thread::spawn(move || {
             setns(File::open(netns).unwrap(), CloneFlags::CLONE_NEWNET).unwrap();
             let _entered = runtime.enter();

@@ -111,7 +111,8 @@ impl Cluster {
     /// # Errors
     /// When it does not come up.
     pub async fn reboot(&mut self, name: &str) -> Result<(), PlaygroundError> {
-        let (tethered, daemon) = (self.options.tethered, self.options.daemon.clone());
+        let tethered = self.options.tethered;
+        let daemon = self.options.daemon.clone();
         let host = self.state.host_mut(name)?;
         host.kill().await?;
         host.power_on(tethered).await?;

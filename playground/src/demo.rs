@@ -47,7 +47,8 @@ impl Progress {
         let start = Instant::now();
         match work.await {
             Ok((value, note)) => {
-                let (total, took) = (self.start.elapsed(), start.elapsed());
+                let total = self.start.elapsed();
+                let took = start.elapsed();
                 println!(
                     "[{:6.2} s] {name}: {note} ({} ms)",
                     total.as_secs_f32(),
@@ -219,8 +220,10 @@ async fn running(cluster: &Cluster, on: &str) -> Result<BTreeSet<Row>, Playgroun
     let shown = cluster.host(on)?.shoal(args).await?;
     let rows = shown.lines().filter_map(|line| {
         let mut columns = line.split('\t').map(str::to_owned);
-        let (id, name, node, state) =
-            (columns.next()?, columns.next()?, columns.next()?, columns.next()?);
+        let id = columns.next()?;
+        let name = columns.next()?;
+        let node = columns.next()?;
+        let state = columns.next()?;
         state.starts_with("Running").then_some(Row { id, name, node })
     });
     Ok(rows.collect())

@@ -177,8 +177,11 @@ fn enter(args: &EnterArgs) -> io::Result<u8> {
         .split_first()
         .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "no command was given"))?;
     let open = |kind: &str| File::open(format!("/proc/{}/ns/{kind}", args.init_pid));
-    let (pid, uts, ipc, net, mnt) =
-        (open("pid")?, open("uts")?, open("ipc")?, open("net")?, open("mnt")?);
+    let pid = open("pid")?;
+    let uts = open("uts")?;
+    let ipc = open("ipc")?;
+    let net = open("net")?;
+    let mnt = open("mnt")?;
     setns(pid, CloneFlags::CLONE_NEWPID)?;
     setns(uts, CloneFlags::CLONE_NEWUTS)?;
     setns(ipc, CloneFlags::CLONE_NEWIPC)?;

@@ -95,7 +95,8 @@ impl Host {
     }
 
     fn failed(&self, action: &str) -> impl FnOnce(std::io::Error) -> PlaygroundError {
-        let (action, host) = (action.to_owned(), self.name.clone());
+        let action = action.to_owned();
+        let host = self.name.clone();
         move |err| PlaygroundError::Process { action, host, err }
     }
 

@@ -63,10 +63,13 @@ pub fn write_demo_image(exe: &Path, to: &Path) -> Result<(), PlaygroundError> {
 fn loaded_part(elf: &[u8]) -> Option<&[u8]> {
     let half = |at: usize| Some(usize::from(u16::from_ne_bytes(*elf.get(at..)?.first_chunk()?)));
     let word = |at: usize| Some(usize::from_ne_bytes(*elf.get(at..)?.first_chunk()?));
-    let (e_phoff, e_phentsize, e_phnum) = (word(0x20)?, half(0x36)?, half(0x38)?);
+    let e_phoff = word(0x20)?;
+    let e_phentsize = half(0x36)?;
+    let e_phnum = half(0x38)?;
     let ends = (0..e_phnum).map(|number| {
         let header = e_phoff + number * e_phentsize;
-        let (p_offset, p_filesz) = (word(header + 0x08)?, word(header + 0x20)?);
+        let p_offset = word(header + 0x08)?;
+        let p_filesz = word(header + 0x20)?;
         p_offset.checked_add(p_filesz)
     });
     elf.get(..ends.max()??)

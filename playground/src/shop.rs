@@ -36,7 +36,8 @@ struct Answer {
 pub(crate) async fn publish(cluster: &Cluster) -> Result<((), String), PlaygroundError> {
     let first = cluster.host("manager1")?;
     first.shoal(["network", "create", "--driver", "overlay", "--attachable", NETWORK]).await?;
-    let (replicas, port) = (REPLICAS.to_string(), format!("{PORT}:{PORT}"));
+    let replicas = REPLICAS.to_string();
+    let port = format!("{PORT}:{PORT}");
     first
         .shoal([
             "svc",
@@ -164,14 +165,16 @@ pub(crate) async fn ask_by_name(
 
 /// Gives the service a route, and asks every manager for it over HTTPS, with a check of the certificate.
 pub(crate) async fn route(cluster: &Cluster) -> Result<((), String), PlaygroundError> {
-    let (first, client) = (cluster.host("manager1")?, cluster.host(CLIENT)?);
+    let first = cluster.host("manager1")?;
+    let client = cluster.host(CLIENT)?;
     let route = format!("{SITE}:{PORT}");
     first.shoal(["svc", "update", "--detach", "--route-add", &route, SERVICE]).await?;
     let root = wait_until_async("the local authority has a root", STEP_MAX, async || {
         Ok(first.shoal(["cert", "root"]).await.map_err(|error| error.to_string()))
     })
     .await?;
-    let (program, times) = (client.exe.display().to_string(), REQUESTS.to_string());
+    let program = client.exe.display().to_string();
+    let times = REQUESTS.to_string();
     let fetch =
         [&program, "playground", "fetch", "--times", &times, "--https", SITE, "--root", &root];
     let hosts = cluster.state.hosts.iter();

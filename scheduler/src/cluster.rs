@@ -316,7 +316,8 @@ impl Cluster {
             ports: request.host_ports.as_slice().into(),
             wanted: true,
         };
-        let (service_id, task_id) = (request.service_id, request.task_id);
+        let service_id = request.service_id;
+        let task_id = request.task_id;
         self.insert_task(service_id, task_id, entry, &request.service_name);
     }
 

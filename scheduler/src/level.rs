@@ -149,7 +149,8 @@ impl<'a> Scale<'a> {
     /// The cost of the candidate, once a task of the service has left the node `leaving`.
     fn cost(&self, candidate: Candidate<'_>, leaving: Option<&Node>) -> Option<Cost> {
         let node = candidate.node.node()?;
-        let (path, left) = (self.path(node), leaving.map(|it| self.path(it)).unwrap_or_default());
+        let path = self.path(node);
+        let left = leaving.map(|it| self.path(it)).unwrap_or_default();
         let branches = (1..=path.len()).map(|depth| {
             let tasks = self.branches.get(&path[..depth]).copied().unwrap_or(0);
             tasks.saturating_sub(left.starts_with(&path[..depth]).into())

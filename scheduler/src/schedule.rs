@@ -109,7 +109,8 @@ fn place_group(
     placements: &mut Vec<(TaskId, NodeId)>,
 ) {
     // Slots go to their own data first, so that no other slot takes it.
-    let (mut own, mut others) = (Vec::new(), Vec::new());
+    let mut own = Vec::new();
+    let mut others = Vec::new();
     for &request in group {
         let has_own = cluster.volumes.homes(request).iter().any(|home| home.is_own);
         if has_own { own.push(request) } else { others.push(request) }

@@ -86,7 +86,8 @@ fn offer_modules(modules: &Path) -> Result<()> {
     let release = modules.file_name().context("the modules have no release")?;
     let place = Path::new("/lib/modules").join(release);
     std::fs::create_dir_all(&place)?;
-    let (none, flags) = (None::<&str>, MsFlags::MS_BIND);
+    let none = None::<&str>;
+    let flags = MsFlags::MS_BIND;
     mount(Some(modules), &place, none, flags, none).context("failed to offer the modules")?;
     for name in DEVICE_MODULES {
         call("modprobe", &[name])?;
@@ -129,7 +130,8 @@ fn mount_at(source: &str, target: &str, kind: &str, flags: MsFlags, options: &st
 
 fn load_module(path: &str) -> Result<()> {
     let file = File::open(path).with_context(|| format!("failed to open `{path}`"))?;
-    let (number, options) = (libc::SYS_finit_module, c"");
+    let number = libc::SYS_finit_module;
+    let options = c"";
     // SAFETY: the descriptor is open and the text ends with a zero byte; the kernel copies both.
     let loaded = unsafe { libc::syscall(number, file.as_raw_fd(), options.as_ptr(), 0) };
     nix::errno::Errno::result(loaded).with_context(|| format!("failed to load `{path}`"))?;

@@ -32,7 +32,8 @@ impl Archive {
 
     fn entry(&mut self, name: &str, mode: u32, data: &[u8]) {
         self.entries += 1;
-        let (bytes, name_bytes) = (data.len() as u32, name.len() as u32 + 1);
+        let bytes = data.len() as u32;
+        let name_bytes = name.len() as u32 + 1;
         // Inode, mode, owner, group, links, time, size, device and its kind twice, length of the name, checksum.
         let fields = [self.entries, mode, 0, 0, 1, 0, bytes, 0, 0, 0, 0, name_bytes, 0];
         self.bytes.extend(b"070701");

@@ -30,7 +30,8 @@ pub(crate) fn run(dir: &Path, kernel: &Kernel, plan: &Plan) -> Result<()> {
     let modules = kernel.load_order(FIRST_MODULES)?;
     let archive = initramfs::build(&own, &modules, &plan.to_text());
     let work = tempfile::tempdir_in(dir).context("failed to make a folder")?;
-    let (initrd, disk) = (work.path().join("initrd"), work.path().join("disk"));
+    let initrd = work.path().join("initrd");
+    let disk = work.path().join("disk");
     std::fs::write(&initrd, archive.context("failed to read what the guest starts with")?)?;
     File::create(&disk)?.set_len(DISK_BYTES)?;
     let made = Command::new("mkfs.ext4").args(["-q", "-F"]).arg(&disk).status();

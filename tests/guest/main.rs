@@ -105,7 +105,8 @@ fn programs(names: &[String]) -> Result<Vec<(String, PathBuf)>> {
 /// The program of a case, if this line of cargo's is about it.
 fn executable_of(line: &str, case: &cases::Case) -> Option<PathBuf> {
     let message: serde_json::Value = serde_json::from_str(line).ok()?;
-    let (target, id) = (&message["target"], message["package_id"].as_str()?);
+    let target = &message["target"];
+    let id = message["package_id"].as_str()?;
     let is_test = message["profile"]["test"].as_bool()? && target["kind"][0] == "test";
     // The id is an address: the folder, and the crate's name where the folder has another one.
     let folder = case.folder();

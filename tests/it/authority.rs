@@ -135,8 +135,8 @@ fn root_a_manager_that_missed_a_new_unlock_key_opens_with_the_old_one_once() {
 #[test]
 fn root_a_rotation_of_the_root_waits_for_a_node_that_is_off_and_changes_the_tokens() {
     with_cluster(1, 2, async |test| {
-        let (before, token) =
-            (stored(test, "worker1"), test.shoal("manager1", "join-token -q worker").await);
+        let before = stored(test, "worker1");
+        let token = test.shoal("manager1", "join-token -q worker").await;
         test.shoal("worker2", "leave").await;
         test.shoal("manager1", "node rm -f worker2").await;
         stop(test, "worker1").await;

@@ -100,7 +100,8 @@ fn exec(test: &TestCluster, script: &str) -> UnixStream {
     let config = json!({"Cmd": ["sh", "-c", script], "AttachStdin": true, "AttachStdout": true});
     let (_, created) = request(test, "POST /containers/box/exec", config.to_string());
     let created: Value = serde_json::from_str(&created).unwrap();
-    let (id, mut stream) = (created["Id"].as_str().unwrap(), connect(test));
+    let id = created["Id"].as_str().unwrap();
+    let mut stream = connect(test);
     write!(stream, "POST /exec/{id}/start HTTP/1.1\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n")
         .unwrap();
     stream

@@ -114,7 +114,9 @@ fn root_a_start_waits_for_a_copy_in_progress() {
             docker create --name box busybox cat /var/last >/dev/null";
         test.docker_script(script).await;
         let upload = std::fs::read(test.dir().join("upload.tar")).unwrap();
-        let (mut copy, mut start, length) = (connect(test), connect(test), upload.len());
+        let mut copy = connect(test);
+        let mut start = connect(test);
+        let length = upload.len();
         write!(
             copy,
             "PUT /containers/box/archive?path=/ HTTP/1.1\r\nContent-Length: {length}\r\n\r\n"

@@ -61,7 +61,8 @@ fn root_daemon_killed_during_a_pull_leaves_nothing_half_visible() {
         registry.push("large", "1", &layers);
         let images = data_root(test, "manager1").join("images");
         let stored = |part: &str| names(&images.join(part));
-        let (blobs, snapshots) = (stored("blobs/sha256"), stored("snapshots"));
+        let blobs = stored("blobs/sha256");
+        let snapshots = stored("snapshots");
         let image = format!("{REGISTRY}/large:1");
         let total = (LAYER_BYTES * LAYERS) as u64;
         let before = bytes_below(&images);

@@ -162,7 +162,8 @@ fn tracked(lines: &[String]) -> Vec<String> {
             let values = line.split_whitespace().filter_map(|word| word.strip_prefix(name));
             values.map(str::to_owned).collect()
         };
-        let (to, from) = (fields("dst="), fields("src="));
+        let to = fields("dst=");
+        let from = fields("src=");
         to.first() != from.get(1)
     });
     changed.cloned().collect()

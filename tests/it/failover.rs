@@ -186,7 +186,8 @@ fn root_killed_daemon_finds_its_containers_again() {
 #[test]
 fn root_lost_quorum_is_explained_on_the_former_leader_and_on_a_follower() {
     with_cluster(3, 0, async |test| {
-        let (leader, follower) = (test.leader("manager1").await, test.follower().await);
+        let leader = test.leader("manager1").await;
+        let follower = test.follower().await;
         for host in [&leader, &follower] {
             test.cluster().switch.set_cable(host, false).await.unwrap();
         }
@@ -280,7 +281,8 @@ fn a_slot_never_runs_twice(end_daemon: Option<Signal>) {
         }
         test.cluster().switch.set_cable("worker1", false).await.unwrap();
         eventually("both slots run on worker2", async || {
-            let (old, new) = (sleepers(test, "worker1"), sleepers(test, "worker2"));
+            let old = sleepers(test, "worker1");
+            let new = sleepers(test, "worker2");
             assert!(old + new <= 2, "a slot runs twice: {old} + {new}");
             if new == 2 { Ok(()) } else { Err(format!("{old} + {new}")) }
         })

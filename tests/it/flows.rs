@@ -253,7 +253,8 @@ fn root_connections_are_spread_evenly_or_stick_to_a_task() {
         test.cluster_mut().add_host("client", CLIENT_NUMBER).await.unwrap();
         flow::import(test).await;
         test.shoal("manager1", "network create -d overlay backend").await;
-        let (even, sticky) = (format!("{PORT}:{PORT}"), format!("9001:{PORT}"));
+        let even = format!("{PORT}:{PORT}");
+        let sticky = format!("9001:{PORT}");
         let replicas = REPLICAS as usize;
         let spread = ["--network", "backend", "--replicas-max-per-node", "1"];
         flow::serve(test, "even", replicas, &[&spread[..], &["--publish", &even]].concat()).await;
@@ -261,10 +262,10 @@ fn root_connections_are_spread_evenly_or_stick_to_a_task() {
         flow::serve(test, "sticky", replicas, &words).await;
         let source = source(test, "worker2", "backend").await;
         let door = test.cluster().host("worker1").unwrap().address;
-        let (even, sticky) =
-            (virtual_address(test, "even").await, virtual_address(test, "sticky").await);
-        let (inside, outside) =
-            (test.cluster().host("worker2").unwrap(), test.cluster().host("client").unwrap());
+        let even = virtual_address(test, "even").await;
+        let sticky = virtual_address(test, "sticky").await;
+        let inside = test.cluster().host("worker2").unwrap();
+        let outside = test.cluster().host("client").unwrap();
         for (host, container, to) in [(inside, Some(source.as_str()), even), (outside, None, door)]
         {
             flow::answers(host, container, to).await;
@@ -316,7 +317,8 @@ fn root_updated_tasks_finish_their_flows_and_get_no_new_connection_after_their_s
         let stage = Stage::set(test, 3, "worker2", &["--stop-grace-period", "20s"]).await;
         let loops = stage.connect(test).await;
         let [(inside, source, vip), _] = stage.ways(test);
-        let (vip, port) = (vip.to_string(), PORT.to_string());
+        let vip = vip.to_string();
+        let port = PORT.to_string();
         let mut flows = Vec::new();
         for _ in 0..3 {
             flows.push(Flow::start(inside, source, &["tcp", &vip, &port]).await);
@@ -377,10 +379,8 @@ fn root_no_connection_loses_its_first_packet_while_other_services_change() {
         let mut running = stage.connect(test).await;
         // Through two nodes at a time: now and then both have the same port of the client, and lead it to the same
         // task.
-        let (client, other) = (
-            test.cluster().host("client").unwrap(),
-            test.cluster().host("manager1").unwrap().address,
-        );
+        let client = test.cluster().host("client").unwrap();
+        let other = test.cluster().host("manager1").unwrap().address;
         flow::answers(client, None, other).await;
         let words = ["connect", &other.to_string(), &PORT.to_string(), "0", "2"];
         running.push(Flow::start(client, None, &words).await);

@@ -26,7 +26,8 @@ pub(crate) async fn on_small_disk(test: &mut TestCluster, name: &str, bytes: u64
     file.set_len(bytes).unwrap();
     let host = test.cluster().host(name).unwrap();
     let data = host.dir.join("data");
-    let (image, data) = (image.display(), data.display());
+    let image = image.display();
+    let data = data.display();
     let script = format!(
         "mkfs.ext4 -q -m 0 {image} && mkdir -p {data}.small && mount -o loop {image} {data}.small \
          && cp -a {data}/. {data}.small/ && mount --move {data}.small {data}"

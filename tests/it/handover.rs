@@ -20,7 +20,8 @@ fn root_exec_and_run_lose_no_byte_when_every_buffer_is_full() {
         let mut clients = Vec::new();
         for line in ["exec -i box", "run -i --rm busybox", "run -i busybox"] {
             let mut client = Client::start(test, line, "cat; echo done >&2; exit 7");
-            let (mut stdin, text) = (client.0.stdin.take().unwrap(), text.clone());
+            let mut stdin = client.0.stdin.take().unwrap();
+            let text = text.clone();
             shoal_spawn::spawn(async move { stdin.write_all(text.as_bytes()).await });
             clients.push(client);
         }

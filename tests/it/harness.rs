@@ -222,8 +222,10 @@ impl TestCluster {
     async fn import_busybox(&self) {
         let archive = self.dir().join("busybox.tar");
         std::fs::write(&archive, busybox_root()).unwrap();
-        let (archive, hosts) = (archive.display().to_string(), &self.cluster().state.hosts);
-        let (import, saved) = (["import", &archive, "busybox:latest"], format!("{archive}.saved"));
+        let archive = archive.display().to_string();
+        let hosts = &self.cluster().state.hosts;
+        let import = ["import", &archive, "busybox:latest"];
+        let saved = format!("{archive}.saved");
         hosts[0].shoal(import).await.unwrap();
         // Each import is another image, and a service is pinned to one. The oldest versions can't save.
         let same =
@@ -293,7 +295,9 @@ impl TestCluster {
             .lines()
             .filter_map(|line| {
                 let mut columns = line.split('|').map(str::to_owned);
-                let (name, node, state) = (columns.next()?, columns.next()?, columns.next()?);
+                let name = columns.next()?;
+                let node = columns.next()?;
+                let state = columns.next()?;
                 state.starts_with("Running").then_some((name, node))
             })
             .collect();

@@ -9,7 +9,8 @@ pub(crate) fn play(script: &str) {
 }
 
 pub(crate) async fn play_on(test: &TestCluster, script: &str) {
-    let (host, file) = (test.cluster().host("manager1").unwrap(), test.dir().join("script"));
+    let host = test.cluster().host("manager1").unwrap();
+    let file = test.dir().join("script");
     std::fs::write(&file, [CHECKS, include_str!("host_script.sh"), script].concat()).unwrap();
     let mut command = host.command(["timeout", "900", "unshare", "-m", "bash"]);
     command.args([file, shoal_program(), docker_program()]).arg(&host.cgroup_parent);

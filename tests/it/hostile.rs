@@ -72,10 +72,12 @@ fn false_report() -> VolumeReport {
 /// Calls that are well-formed, and would do harm if they were obeyed. A new method does not compile without some.
 #[expect(clippy::too_many_lines, reason = "one flat match with an arm for each method")]
 fn harmful(method: Method, own: &Identity, victim: NodeId) -> Vec<Vec<u8>> {
-    let (vote, none) = ((u64::MAX, u64::MAX, true), None::<()>);
+    let vote = (u64::MAX, u64::MAX, true);
+    let none = None::<()>;
     let last = Some((u64::MAX, u64::MAX, u64::MAX));
     let remove = ControlRequest::from(RemoveNode { id: victim, force: true });
-    let (name, image) = (Reference::parse("busybox").unwrap(), Digest::from_sha256([0xff; 32]));
+    let name = Reference::parse("busybox").unwrap();
+    let image = Digest::from_sha256([0xff; 32]);
     let signing_request_der = own.key().signing_request().unwrap();
     match method {
         Method::Join => vec![frames!(JoinRequest {
@@ -95,7 +97,8 @@ fn harmful(method: Method, own: &Identity, victim: NodeId) -> Vec<Vec<u8>> {
         }
         Method::Attach => {
             let container_id: ContainerId = "f".repeat(64).parse().unwrap();
-            let (name, attachments) = ("x".repeat(1 << 20), Vec::new());
+            let name = "x".repeat(1 << 20);
+            let attachments = Vec::new();
             let attach = ControlRequest::from(AttachContainer { container_id, name, attachments });
             vec![frames!(remove), frames!(attach)]
         }
@@ -224,7 +227,8 @@ async fn flood(from: &Endpoint, to: SocketAddr, method: Method) {
 fn attack(test: &TestCluster, host: &str, own: &Identity, rights: Access, targets: &[&str]) {
     let ports: Vec<_> =
         targets.iter().flat_map(|it| [2377, 2378].map(|port| address(test, it, port))).collect();
-    let (own, victim) = (own.clone(), stored(test, "worker1").node_id());
+    let own = own.clone();
+    let victim = stored(test, "worker1").node_id();
     inside_async(test, host, async move || {
         // A worker has few connections, and any other peer has few calls on each.
         let silent = Method::ALL.chunks(if rights == Access::Node { usize::MAX } else { 1 });
@@ -399,14 +403,16 @@ fn root_a_demoted_manager_loses_the_calls_that_it_has_opened() {
             test.cluster().host("manager1").unwrap().client(["node", "demote", "manager3"]);
         inside_async(test, "manager3", async move || {
             let from = &endpoint(&own, 0);
-            let (method, request) = (Method::Control, ControlRequest::from(GetCluster));
+            let method = Method::Control;
+            let request = ControlRequest::from(GetCluster);
             let asked = call(from, first, Expect::AnyNode, method, &request, WAIT_MAX).await;
             let Ok(ControlResponse::Cluster(cluster)) = asked else { panic!("{asked:?}") };
             assert!(!cluster.root_ca.has_key(), "the root's key has left the store");
             // As a member it is answered, which proves that the attack speaks Raft.
             let pre_vote = &harmful(Method::RaftPreVote, &own, victim)[0];
             assert!(is_answered(begin(from, first, Method::RaftPreVote).await, pre_vote).await);
-            let (mut early, mut witnesses) = (Vec::new(), Vec::new());
+            let mut early = Vec::new();
+            let mut witnesses = Vec::new();
             for to in [first, second, bulk] {
                 let methods: &[Method] = match to == bulk {
                     true => &[Method::Reach, Method::TaskLogs],
@@ -461,7 +467,8 @@ fn root_nobody_takes_a_former_manager_for_a_present_one() {
         let replaced = steal(test, "manager1").await;
         let forged = forge(&authority(test, "manager3").await, &own, replaced.node_id());
         let calls = inside_async(test, "manager1", async move || {
-            let (port, impostor) = (endpoint(&forged, 2377), Arc::new(Impostor::default()));
+            let port = endpoint(&forged, 2377);
+            let impostor = Arc::new(Impostor::default());
             let _serving = port.serve(impostor.clone());
             eventually("the worker and the other manager keep trying", async || {
                 let count = impostor.connections.load(Ordering::SeqCst);

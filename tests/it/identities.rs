@@ -291,7 +291,8 @@ fn root_certificate_of_a_demoted_manager_opens_no_node() {
                 let any = "0.0.0.0:0".parse().unwrap();
                 let shown = IdentityHandle::new(Some(identity));
                 let endpoint = Endpoint::bind(any, shown, EndpointOptions::control()).unwrap();
-                let (expect, limit) = (Expect::AnyNode, Duration::from_secs(5));
+                let expect = Expect::AnyNode;
+                let limit = Duration::from_secs(5);
                 let asked = call(&endpoint, addr, expect, Method::NetCheck, &(), limit).await;
                 endpoint.shutdown().await;
                 asked.map(|_: NodeNetCheck| ())

@@ -68,7 +68,8 @@ impl Running {
 
     /// Its end, with all its output.
     async fn ends(&mut self) -> ExitStatus {
-        let (child, readers) = (&mut self.child, std::mem::take(&mut self.readers));
+        let child = &mut self.child;
+        let readers = std::mem::take(&mut self.readers);
         let end = async {
             let status = child.wait().await.unwrap();
             futures_util::future::join_all(readers).await;
@@ -170,7 +171,8 @@ fn root_kept_demo_ends_with_commands_that_work() {
         let (commands, ui) = commands.split_once("Watch it in your browser:").unwrap();
         let mut server = Command::new("sh");
         server.args(["-c", &format!("exec {}", ui.trim())]).stdout(std::process::Stdio::piped());
-        let (mut server, mut link) = (server.spawn().unwrap(), String::new());
+        let mut server = server.spawn().unwrap();
+        let mut link = String::new();
         let mut printed = std::io::BufReader::new(server.stdout.take().unwrap());
         std::io::BufRead::read_line(&mut printed, &mut link).unwrap();
         server.kill().unwrap();

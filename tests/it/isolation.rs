@@ -152,7 +152,8 @@ fn root_daemons_of_nodes_that_are_no_peers_are_out_of_reach() {
                         container.send(Ipv4Addr::UNSPECIFIED.into(), to, PROBES);
                     }
                 });
-                let (dropped, sent) = (grew.await.of("daemon_port"), PROBES * DAEMON_PORTS.len());
+                let dropped = grew.await.of("daemon_port");
+                let sent = PROBES * DAEMON_PORTS.len();
                 if dropped >= sent as u64 { Ok(()) } else { Err(format!("{dropped} of {sent}")) }
             })
             .await;

@@ -29,7 +29,8 @@ fn is_unified() -> bool {
 impl Setting {
     /// Below the group of the path `group`; inside of a container that is `/`.
     fn path(&self, group: &str) -> PathBuf {
-        let (root, group) = (Path::new(ROOT), group.trim_start_matches('/'));
+        let root = Path::new(ROOT);
+        let group = group.trim_start_matches('/');
         if is_unified() {
             root.join(group).join(self.second)
         } else {

@@ -130,7 +130,8 @@ fn root_gelf_is_chunked_and_fluentd_is_sent_until_acknowledged() {
             ),
         )
         .await;
-        let (mut whole, mut bytes) = (Vec::new(), [0; 2000]);
+        let mut whole = Vec::new();
+        let mut bytes = [0; 2000];
         for number in 0..2 {
             let length = udp.recv(&mut bytes).unwrap();
             assert_eq!([bytes[0], bytes[1], bytes[10], bytes[11]], [0x1e, 0x0f, number, 2]);

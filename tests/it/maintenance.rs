@@ -11,7 +11,8 @@ fn root_restart_replaces_every_task_and_keeps_the_settings() {
             .await;
         let tasks = "svc ps web -q --filter desired-state=running";
         let settings = "svc inspect web --format {{.Spec.TaskTemplate.ContainerSpec}}";
-        let (old, before) = (shoal(tasks).await, shoal(settings).await);
+        let old = shoal(tasks).await;
+        let before = shoal(settings).await;
         assert_eq!(shoal("svc restart --quiet web").await, "web\n");
         let new = shoal(tasks).await;
         assert_eq!((old.lines().count(), new.lines().count()), (2, 2));

@@ -50,7 +50,8 @@ fn path_mtu(space: &Space, to: SocketAddr, bytes: usize) -> Option<usize> {
                 _ => std::thread::yield_now(),
             }
         };
-        let (mut known, mut size) = (0_i32, size_of::<i32>() as libc::socklen_t);
+        let mut known = 0_i32;
+        let mut size = size_of::<i32>() as libc::socklen_t;
         // SAFETY: both pointers are to values that outlive the call, and the size is that of the first.
         let got = unsafe {
             libc::getsockopt(socket.as_raw_fd(), level, mtu, (&raw mut known).cast(), &raw mut size)
@@ -82,7 +83,8 @@ fn offered(packets: &UdpSocket, port: u16) -> usize {
         let header = usize::from(packet[0] & 0xf) * 4;
         let tcp = &packet[header..length];
         let to = u16::from_be_bytes([tcp[2], tcp[3]]);
-        let (syn, ack) = (tcp[13] & 2 != 0, tcp[13] & 16 != 0);
+        let syn = tcp[13] & 2 != 0;
+        let ack = tcp[13] & 16 != 0;
         if to != port || !syn || ack {
             continue;
         }

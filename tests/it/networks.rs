@@ -304,7 +304,8 @@ fn root_networks_are_apart_and_internal_ones_have_no_way_out() {
             test.shoal("manager1", line).await;
         }
         let on = |node: &str| format!("node.hostname=={node}");
-        let (here, there) = (on("manager1"), on("worker1"));
+        let here = on("manager1");
+        let there = on("worker1");
         for (name, network, constraint) in [("front", "front", &here), ("back", "back", &there)] {
             let words = ["--network", network, "--constraint", constraint];
             create_who(test, name, 1, &words).await;

@@ -48,7 +48,8 @@ fn root_shim_that_is_not_understood_keeps_its_container_until_it_is_killed() {
 #[test]
 fn root_frozen_shim_is_reported_until_it_answers_again() {
     with_hosts(1, 0, &[], async |test| {
-        let (thawed, removed) = (Container::run(test, "").await, Container::run(test, "").await);
+        let thawed = Container::run(test, "").await;
+        let removed = Container::run(test, "").await;
         thawed.signal_shim(Signal::SIGSTOP);
         removed.signal_shim(Signal::SIGSTOP);
         restart(test).await;

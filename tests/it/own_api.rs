@@ -212,7 +212,8 @@ fn validate(document: &Value, schema: &Value, value: &Value) -> Result<(), Strin
 fn root_a_watch_resumes_on_another_manager_and_changes_name_their_author() {
     with_cluster(3, 0, async |test| {
         test.allow_slow_restarts().await;
-        let (leader, follower) = (test.leader("manager1").await, test.follower().await);
+        let leader = test.leader("manager1").await;
+        let follower = test.follower().await;
         for name in ["kept", "changed", "removed"] {
             test.shoal(&leader, &format!("svc create -d --name {name} --replicas 0 busybox true"))
                 .await;

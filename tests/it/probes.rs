@@ -205,7 +205,8 @@ fn root_probes_stay_inside_the_container() {
 
         let inside =
             Space::of_container(test, "worker1", &container_on(test, "worker1", "grpc").await);
-        let (listener, state) = (inside.listen(9000), Arc::new(AtomicU8::new(1)));
+        let listener = inside.listen(9000);
+        let state = Arc::new(AtomicU8::new(1));
         listener.set_nonblocking(true).unwrap();
         shoal_spawn::spawn(serve_health(listener.try_into().unwrap(), Arc::clone(&state)));
         shows(test, "grpc", &["grpc.1 Running"]).await;

@@ -129,7 +129,8 @@ fn root_ports_of_nodes_and_of_the_cluster_stand_side_by_side_with_their_limits()
     with_cluster(1, 1, async |test| {
         let cluster = test.cluster_mut();
         cluster.add_host("client", CLIENT_NUMBER).await.unwrap();
-        let (manager, worker) = (wire(test, "manager1").v4, wire(test, "worker1").v4);
+        let manager = wire(test, "manager1").v4;
+        let worker = wire(test, "worker1").v4;
         let on_manager = format!("published=83,target=8080,addr={manager}/32");
         let words = [
             "--publish",

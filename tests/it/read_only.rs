@@ -47,7 +47,8 @@ fn reader(test: &TestCluster) -> PathBuf {
 fn root_a_reader_is_refused_or_sees_no_password_on_every_route() {
     with_cluster(1, 0, async |test| {
         test.shoal_script(OBJECTS).await;
-        let (reader, admin) = (reader(test), test.cluster().host("manager1").unwrap().socket());
+        let reader = reader(test);
+        let admin = test.cluster().host("manager1").unwrap().socket();
         let token = test.shoal("manager1", "join-token -q manager").await;
         let secrets =
             [PASSWORD, &BASE64_STANDARD.encode("hunter2\n"), token.trim()].map(str::to_owned);
@@ -222,7 +223,8 @@ fn root_traefik_and_prometheus_discover_containers_and_services_through_the_read
                 -l traefik.http.services.web.loadbalancer.server.port=82 busybox sleep 600
         "#;
         test.shoal_script(objects).await;
-        let (host, dir) = (test.cluster().host("manager1").unwrap(), test.dir().display());
+        let host = test.cluster().host("manager1").unwrap();
+        let dir = test.dir().display();
         let api = format!("unix://{}", reader(test).display());
         let found = format!("{{host: '{api}', refresh_interval: 1s");
         let jobs = ["nodes", "services", "tasks"].map(|role| {

@@ -105,7 +105,8 @@ fn networks(container: &Value) -> serde_json::map::Iter<'_> {
 
 /// Both tools name only the first network here, as older versions of the API demand.
 fn creation(old: &Value) -> Value {
-    let (mut body, (name, endpoint)) = (old["Config"].clone(), networks(old).next().unwrap());
+    let mut body = old["Config"].clone();
+    let (name, endpoint) = networks(old).next().unwrap();
     body["HostConfig"] = old["HostConfig"].clone();
     body["NetworkingConfig"] = json!({"EndpointsConfig": {name: endpoint}});
     body

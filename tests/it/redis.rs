@@ -157,7 +157,9 @@ struct Load {
 impl Load {
     fn start(place: &Place, tag: &str, doors: &[Ipv4Addr], ended: &watch::Receiver<bool>) -> Self {
         let acknowledged = Arc::new(AtomicUsize::new(0));
-        let (place, tag, doors) = (place.clone(), tag.to_owned(), doors.to_vec());
+        let place = place.clone();
+        let tag = tag.to_owned();
+        let doors = doors.to_vec();
         let writing = write(place, tag, doors, Arc::clone(&acknowledged), ended.clone());
         Self { acknowledged, writing: shoal_spawn::spawn(writing) }
     }
@@ -186,8 +188,10 @@ async fn write(
     count: Arc<AtomicUsize>,
     mut ended: watch::Receiver<bool>,
 ) -> (BTreeSet<u64>, Duration) {
-    let (mut number, mut acknowledged) = (0, BTreeSet::new());
-    let (mut last, mut longest) = (Instant::now(), Duration::ZERO);
+    let mut number = 0;
+    let mut acknowledged = BTreeSet::new();
+    let mut last = Instant::now();
+    let mut longest = Duration::ZERO;
     for door in doors.iter().cycle() {
         let door = door.to_string();
         let mut child = place

@@ -33,14 +33,16 @@ pub(crate) fn request_with(
     headers: &str,
     body: impl AsRef<[u8]>,
 ) -> (u16, String) {
-    let (mut stream, body) = (connect_to(socket), body.as_ref());
+    let mut stream = connect_to(socket);
+    let body = body.as_ref();
     let head = format!(
         "{} HTTP/1.0\r\n{headers}Content-Type: application/json\r\nContent-Length: {}\r\n\r\n",
         line.replace('"', "%22"),
         body.len()
     );
     stream.write_all(&[head.as_bytes(), body].concat()).unwrap();
-    let (status, mut body) = (status(&mut stream), Vec::new());
+    let status = status(&mut stream);
+    let mut body = Vec::new();
     let mut stream = BufReader::new(stream);
     loop {
         let start = body.len();
@@ -57,7 +59,8 @@ pub(crate) fn request_with(
 
 /// Reads the headers of a response and nothing after them.
 pub(crate) fn status(stream: &mut UnixStream) -> u16 {
-    let (mut head, mut byte) = (String::new(), [0]);
+    let mut head = String::new();
+    let mut byte = [0];
     while !head.ends_with("\r\n\r\n") {
         stream.read_exact(&mut byte).unwrap();
         head.push(byte[0].into());

@@ -112,7 +112,8 @@ impl Both {
     fn found_in(text: &str) -> Self {
         let words = text.split_whitespace();
         let addresses = words.filter_map(|word| word.split('/').next()?.parse::<IpAddr>().ok());
-        let (mut v4, mut v6) = (None, None);
+        let mut v4 = None;
+        let mut v6 = None;
         for address in addresses {
             match address {
                 IpAddr::V4(address) => v4 = v4.or(Some(address)),

@@ -192,8 +192,8 @@ fn root_name_of_a_worker_yields_to_managers_and_registries_and_a_dispute_is_refu
         newer_image_is_not_hidden(test).await;
 
         let registry = Registry::start(test, Users::Open).await;
-        let (name, digest) =
-            (format!("{REGISTRY}/popular:1"), &registry.push("popular", "1", &[])[0]);
+        let name = format!("{REGISTRY}/popular:1");
+        let digest = &registry.push("popular", "1", &[])[0];
         build(test, "worker2", &name, "evil", 1).await;
         let pinned = async |service: &str| {
             test.shoal("manager1", &format!("svc create -d --replicas 0 --name {service} {name}"))
@@ -355,7 +355,8 @@ fn root_new_leader_learns_who_has_what_in_the_middle_of_a_transfer() {
     with_nodes(3, 2, SLOW, async |test| {
         build(test, "worker1", "web", "one", 8 * MIB).await;
         build(test, "worker1", "next", "two", 1).await;
-        let (leader, follower) = (test.leader("manager1").await, test.follower().await);
+        let leader = test.leader("manager1").await;
+        let follower = test.follower().await;
         create_on(test, "worker2", "web", "web").await;
         is_receiving(test, "worker2").await;
         test.cluster().host(&leader).unwrap().signal_daemon(Signal::SIGKILL).unwrap();
@@ -425,7 +426,8 @@ fn root_worker_is_given_only_the_images_of_its_tasks() {
             inside_async(test, "worker1", async move || {
                 let any = "0.0.0.0:0".parse().unwrap();
                 let own = Endpoint::bind(any, shown, EndpointOptions::bulk()).unwrap();
-                let (expect, wait) = (Expect::AnyNode, Duration::from_secs(20));
+                let expect = Expect::AnyNode;
+                let wait = Duration::from_secs(20);
                 let answer =
                     call::<_, Vec<Vec<u8>>>(&own, addr, expect, Method::Pieces, &request, wait);
                 answer.await.map(|documents| documents.len()).map_err(|err| err.to_string())

@@ -159,7 +159,8 @@ pub(crate) async fn tell(test: &mut TestCluster, line: &str, variables: &[(&str,
 pub(crate) async fn play(test: &mut TestCluster, line: &str, variables: &[(&str, String)]) {
     let (name, arguments) = line.split_once(' ').unwrap_or((line, ""));
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("it/stories/{name}.sh"));
-    let (errors, first) = (test.dir().join("errors"), test.cluster().host("manager1").unwrap());
+    let errors = test.dir().join("errors");
+    let first = test.cluster().host("manager1").unwrap();
     let mut shell = tokio::process::Command::new("bash")
         .arg(script)
         .args(arguments.split_whitespace())

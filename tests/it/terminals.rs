@@ -25,7 +25,8 @@ impl Terminal {
         let client = command.kill_on_drop(true).spawn().unwrap();
         let master = std::fs::File::from(pty.master);
         let shown = Arc::new(Mutex::new(String::new()));
-        let (mut reader, text) = (master.try_clone().unwrap(), Arc::clone(&shown));
+        let mut reader = master.try_clone().unwrap();
+        let text = Arc::clone(&shown);
         // Ends with an error of the read once no side of the terminal is open.
         std::thread::spawn(move || {
             let mut bytes = [0; 4096];

@@ -83,7 +83,8 @@ fn root_forwarded_port_loses_no_byte_and_outlives_its_task() {
         let mut next_place = async || -> SocketAddr {
             lines.next_line().await.unwrap().unwrap().split(' ').nth(2).unwrap().parse().unwrap()
         };
-        let (open, closed) = (next_place().await, next_place().await);
+        let open = next_place().await;
+        let closed = next_place().await;
         let answers = async || match echoed(open, b"hello").await {
             Ok(back) if back == b"hello" => Ok(()),
             other => Err(format!("{other:?}")),
@@ -135,7 +136,8 @@ fn root_exec_whose_node_goes_away_fails() {
 
 /// A socket in the network of `worker1` that shows the certificate of `host`.
 fn endpoint(test: &TestCluster, host: &str, port: u16) -> Endpoint {
-    let (runtime, identity) = (tokio::runtime::Handle::current(), stored(test, host));
+    let runtime = tokio::runtime::Handle::current();
+    let identity = stored(test, host);
     inside(&test.cluster().host("worker1").unwrap().netns, move || {
         let (_entered, any) = (runtime.enter(), SocketAddr::from(([0; 4], port)));
         Endpoint::bind(any, IdentityHandle::new(Some(identity)), EndpointOptions::bulk()).unwrap()
@@ -172,7 +174,8 @@ fn root_only_managers_reach_in_and_only_into_the_task() {
             Ok(plain(stream).await)
         };
         let port = |id: &str| Target::Port { container_id: id.parse().unwrap(), port: 7 };
-        let (manager, worker) = (endpoint(test, "manager2", 0), endpoint(test, "worker2", 0));
+        let manager = endpoint(test, "manager2", 0);
+        let worker = endpoint(test, "worker2", 0);
         let mut held =
             eventually("a manager gets in", async || open(&manager, port(&own)).await).await;
         assert!(open(&worker, Target::Api).await.unwrap_err().contains("role does not allow"));

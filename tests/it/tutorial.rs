@@ -68,7 +68,8 @@ fn steps() -> Vec<Step> {
             match kind {
                 "text" => steps.last_mut().unwrap().shown += text,
                 "sh" | "sh repeat" | "sh fails" | "sh install" => {
-                    let (mode, commands) = (kind["sh".len()..].trim().to_owned(), text.to_owned());
+                    let mode = kind["sh".len()..].trim().to_owned();
+                    let commands = text.to_owned();
                     steps.push(Step { mode, commands, shown: String::new() });
                 }
                 other => panic!("the tutorial has a block of the unknown kind `{other}`"),

@@ -134,7 +134,8 @@ fn root_update_to_an_image_that_vanishes_stops_nothing_and_resumes_when_it_is_ba
         let digests = registry.push("app", "2", &[layer]);
         create(test, "--replicas 2").await;
         let before = containers(test, "web").await;
-        let (blob, aside) = (registry.blob_file(digests.last().unwrap()), test.dir().join("aside"));
+        let blob = registry.blob_file(digests.last().unwrap());
+        let aside = test.dir().join("aside");
         std::fs::rename(&blob, &aside).unwrap();
         open(test, 2);
         let update = format!("svc update -d --image {REGISTRY}/app:2 --env-add V=2 web");

@@ -24,7 +24,8 @@ const WRITE_PERIOD: Duration = Duration::from_millis(50);
 #[test]
 #[ignore = "needs another version: `cargo xtask upgrade`"]
 fn root_an_older_cluster_is_upgraded_and_downgraded_without_a_loss() {
-    let (old, this) = (program("SHOAL_OLD"), shoal_program());
+    let old = program("SHOAL_OLD");
+    let this = shoal_program();
     with_program(old.clone(), 3, 2, &[], async |test| {
         let mut run = Run::start(test).await;
         let old_level = level(run.test).await;
@@ -44,7 +45,8 @@ fn root_an_older_cluster_is_upgraded_and_downgraded_without_a_loss() {
 #[test]
 #[ignore = "needs another version: `cargo xtask upgrade`"]
 fn root_fields_of_the_next_version_are_used_once_the_last_node_has_it() {
-    let (this, next) = (shoal_program(), program("SHOAL_NEXT"));
+    let this = shoal_program();
+    let next = program("SHOAL_NEXT");
     with_program(this.clone(), 3, 2, &[], async |test| {
         let mut run = Run::start(test).await;
         run.install(&next, &MIXED[..4]).await;
@@ -76,7 +78,8 @@ fn root_fields_of_the_next_version_are_used_once_the_last_node_has_it() {
 #[test]
 #[ignore = "needs another version: `cargo xtask upgrade`"]
 fn root_a_newer_manager_joins_and_older_nodes_are_refused_after_the_rise() {
-    let (this, next) = (shoal_program(), program("SHOAL_NEXT"));
+    let this = shoal_program();
+    let next = program("SHOAL_NEXT");
     with_program(this.clone(), 3, 1, &[], async |test| {
         replace_binary(test, "manager2", &next).await;
         test.cluster().join_all().await.unwrap();
@@ -180,7 +183,8 @@ impl<'a> Run<'a> {
         let words = line.split_whitespace().chain([COUNT, "/never"]);
         test.cluster().host("manager1").unwrap().shoal(words).await.unwrap();
         test.wait_running("manager1", "count", 5).await;
-        let (flows, connects) = (Flows::start(test, &stage).await, stage.connect(test).await);
+        let flows = Flows::start(test, &stage).await;
+        let connects = stage.connect(test).await;
         let processes = all_processes(test).await;
         Self { test, flows, connects, processes, written: BTreeSet::new(), step: 0 }
     }

@@ -39,7 +39,8 @@ pub(crate) fn imports(files: &[File]) -> Vec<Import<'_>> {
     let mut aliases = BTreeMap::new();
     let mut named = Vec::new();
     for (file, code) in files {
-        let (here, tokens) = (module(file), code.split_whitespace().collect::<Vec<_>>());
+        let here = module(file);
+        let tokens = code.split_whitespace().collect::<Vec<_>>();
         let mut rest = tokens.as_slice();
         while !rest.is_empty() {
             let before = &tokens[..tokens.len() - rest.len()];

@@ -30,7 +30,8 @@ impl std::fmt::Debug for Caller {
 impl Caller {
     /// A caller of `handler` that has shown a certificate with `identity`, or none.
     pub fn new(handler: Arc<dyn RpcHandler>, identity: Option<PeerIdentity>) -> Self {
-        let (own_budget, worker_budget) = (Budget::of_unauthenticated(), OnceLock::new());
+        let own_budget = Budget::of_unauthenticated();
+        let worker_budget = OnceLock::new();
         Self(Arc::new(Inner { handler, identity, own_budget, worker_budget }))
     }
 

@@ -240,9 +240,10 @@ impl Endpoint {
 
     /// Presents each new identity, and each new slowdown, to the peers that connect from then on.
     fn follow_identity(&self, mut presented: Option<Identity>) {
-        let (mut changes, mut slowdowns) =
-            (self.0.identity.subscribe(), self.0.slowdown.subscribe());
-        let (quic, options) = (self.0.quic.clone(), self.0.options.clone());
+        let mut changes = self.0.identity.subscribe();
+        let mut slowdowns = self.0.slowdown.subscribe();
+        let quic = self.0.quic.clone();
+        let options = self.0.options.clone();
         let mut presented_slowdown = 1;
         let follow = async move {
             loop {
@@ -276,7 +277,8 @@ impl Endpoint {
     /// Serves calls with `handler` until [`Self::shutdown`].
     pub fn serve(&self, handler: Arc<dyn RpcHandler>) -> JoinHandle<()> {
         let EndpointOptions { manager, worker, .. } = self.0.options;
-        let (identity, tracker) = (self.identity().clone(), self.0.tracker.clone());
+        let identity = self.identity().clone();
+        let tracker = self.0.tracker.clone();
         let slowdown = self.0.slowdown.clone();
         let server = Arc::new(Server::new(handler, identity, manager, worker, slowdown, tracker));
         self.0.tracker.spawn(server.run(self.0.quic.clone()).boxed())
@@ -352,7 +354,8 @@ impl Endpoint {
         let connection = self.connect(addr, config, true).await?;
         let peer = read_peer(&connection, addr)?;
         if peer.cluster_id != identity.cluster_id() {
-            let (expected, found) = (Expect::AnyNode, Box::new(peer));
+            let expected = Expect::AnyNode;
+            let found = Box::new(peer);
             return Err(TransportError::WrongPeer { addr, expected, found });
         }
         // With the small window of an unauthenticated peer, one answer that is not read would hold up all others.

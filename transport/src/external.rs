@@ -187,7 +187,8 @@ mod tests {
 
     #[test]
     fn a_service_that_signs_something_else_is_not_believed() {
-        let (cluster_id, now) = (ClusterId::from_bits(1), Timestamp::from_unix(BACKDATE * 500_000));
+        let cluster_id = ClusterId::from_bits(1);
+        let now = Timestamp::from_unix(BACKDATE * 500_000);
         let [root, other_root] = [(); 2]
             .map(|()| Authority::load(&Authority::generate(cluster_id, now).unwrap()).unwrap());
         let [request, other_request] = [(); 2].map(|()| {

@@ -97,7 +97,8 @@ pub fn not_after(certificate_der: &[u8]) -> Option<Timestamp> {
 fn try_out(root: &RootCa, now: Timestamp) -> Result<(), Box<dyn Error>> {
     let key = NodeKey::generate()?;
     let request = SigningRequest::parse(&key.signing_request()?)?;
-    let (node_id, cluster_id) = (NodeId::from_bits(1), ClusterId::from_bits(1));
+    let node_id = NodeId::from_bits(1);
+    let cluster_id = ClusterId::from_bits(1);
     let subject = Subject { node_id, role: NodeRole::Worker, cluster_id };
     let der = Authority::load(root)?.issue(&subject, &request, now, LIFE_LEFT_MIN)?;
     let identity = Identity::new(key, der, root.certificate_der.clone())?;

@@ -325,8 +325,9 @@ impl Server {
         loop {
             let (send, recv) = connection.accept_bi().await?;
             on_call();
-            let (server, connection, caller) =
-                (Arc::clone(self), connection.clone(), caller.clone());
+            let server = Arc::clone(self);
+            let connection = connection.clone();
+            let caller = caller.clone();
             self.tracker.spawn(
                 async move { server.stream(&connection, &caller, send, recv).await }.boxed(),
             );

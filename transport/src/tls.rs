@@ -90,7 +90,8 @@ pub(crate) fn web_client(root_der: &[u8], own: Option<&Identity>) -> Result<Clie
 
 /// Checks that nodes would accept a certificate both from a caller and from a server.
 pub(crate) fn check_both_ways(root_der: &[u8], der: &[u8], now: UnixTime) -> Result<(), Error> {
-    let (roots, certificate) = (Arc::new(roots([root_der])?), CertificateDer::from(der));
+    let roots = Arc::new(roots([root_der])?);
+    let certificate = CertificateDer::from(der);
     let algorithms = provider().signature_verification_algorithms.all;
     let parsed = ParsedCertificate::try_from(&certificate)?;
     verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &[], now, algorithms)?;

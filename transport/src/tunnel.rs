@@ -40,14 +40,17 @@ pub fn relay(plain: Plain<'_>, carrier: Carrier) -> BoxFuture<'_, io::Result<()>
     Box::pin(async move {
         let (source, sink) = tokio::io::split(plain);
         let (from_peer, to_peer) = tokio::io::split(carrier);
-        let (to_peer, window) = (Mutex::new(to_peer), Semaphore::new(WINDOW_FRAMES));
+        let to_peer = Mutex::new(to_peer);
+        let window = Semaphore::new(WINDOW_FRAMES);
         // Reserve one more slot than the window, for the frame that ends the stream, so that a full window can't block the
         // close.
         let (queue, queued) = mpsc::channel(WINDOW_FRAMES + 1);
         let mut receiving = pin!(receive(from_peer, queue, &window));
         let mut delivering = pin!(deliver(queued, sink, &to_peer));
         let mut sending = pin!(send(source, &to_peer, &window));
-        let (mut delivered, mut sent, mut is_taken) = (None, None, false);
+        let mut delivered = None;
+        let mut sent = None;
+        let mut is_taken = false;
         // After a failure this end does not wait for `TAKEN`, because its peer may have failed too.
         while !matches!(
             (&delivered, &sent, is_taken),
@@ -174,9 +177,11 @@ mod tests {
     #[tokio::test]
     async fn one_direction_goes_on_while_the_other_is_stalled_and_after_it_has_ended() {
         let (near, far) = duplex(100);
-        let ((client, near), (mut server, far)) = (end(near), end(far));
+        let (client, near) = end(near);
+        let (mut server, far) = end(far);
         let data: Vec<u8> = (0..2_000_000_u32).map(|number| (number % 251) as u8).collect();
-        let ((mut answers, mut upload), sent) = (tokio::io::split(client), data.clone());
+        let (mut answers, mut upload) = tokio::io::split(client);
+        let sent = data.clone();
         let uploading = shoal_spawn::spawn(async move {
             upload.write_all(&sent).await.unwrap();
             upload.shutdown().await.unwrap();

@@ -42,7 +42,8 @@ impl Unauthenticated {
     pub(crate) fn enter(&self, ip: IpAddr) -> PeerGuard<'_> {
         let (ip, mut table) = (origin(ip), self.lock());
         table.tickets += 1;
-        let (ticket, evicted) = (table.tickets, CancellationToken::new());
+        let ticket = table.tickets;
+        let evicted = CancellationToken::new();
         table.peers.insert(ticket, Peer { ip, first_call: None, evicted: evicted.clone() });
         PeerGuard { all: self, ticket, evicted }
     }

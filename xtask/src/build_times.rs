@@ -30,7 +30,8 @@ fn measure_in(clone: &Path, commit: &str) -> Result<()> {
 }
 
 fn build_and_run(clone: &Path, label: &str) -> Result<()> {
-    let (start, cpu_before) = (Instant::now(), children_cpu_seconds()?);
+    let start = Instant::now();
+    let cpu_before = children_cpu_seconds()?;
     let mut build = cargo(&["run", "--quiet", "--target-dir", "target", "--", "--version"]);
     // Each commit gets only what its own `.cargo/config.toml` sets.
     run(build.current_dir(clone).env_remove("CFLAGS").env_remove("MALLOC_CONF"))?;

@@ -61,7 +61,8 @@ impl Fuzzer {
     fn build() -> Result<Self> {
         install(&PACKAGES)?;
         let root = root().canonicalize()?;
-        let (package, dir) = (root.join("tests/fuzz"), root.join("target/fuzz"));
+        let package = root.join("tests/fuzz");
+        let dir = root.join("target/fuzz");
         // The product is fuzzed with the versions that it is built with.
         std::fs::copy(root.join("Cargo.lock"), package.join("Cargo.lock"))?;
         let mut build = cargo(&["build", "--manifest-path", "tests/fuzz/Cargo.toml"]);

@@ -52,7 +52,8 @@ pub(crate) fn reboot(binary: &Path) -> Result<()> {
 
 /// The guest's files. They are kept between runs.
 fn debian(dir: &Path) -> Result<PathBuf> {
-    let (done, part) = (dir.join("debian"), dir.join("debian.part"));
+    let done = dir.join("debian");
+    let part = dir.join("debian.part");
     if !done.exists() {
         run(Command::new("rm").args(["-rf", "--one-file-system"]).arg(&part))?;
         fs::create_dir_all(dir)?;

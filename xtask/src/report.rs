@@ -53,7 +53,8 @@ pub(crate) fn measure_and_write() -> Result<()> {
             file("md").display()
         );
     }
-    let (program, raw) = (measurer()?, root().join("target/figures.tsv"));
+    let program = measurer()?;
+    let raw = root().join("target/figures.tsv");
     std::fs::write(&raw, "")?;
     let mut done = std::collections::BTreeSet::new();
     for (bench, ..) in ROWS.iter().filter(|row| done.insert(row.0)) {
@@ -86,7 +87,8 @@ pub(crate) fn write() -> Result<()> {
         let ours = figure(&results, what, "shoal")?;
         let mut comparison = " | ".to_owned();
         if !rival.is_empty() {
-            let (name, theirs) = (shown_name(rival), figure(&results, what, rival)?);
+            let name = shown_name(rival);
+            let theirs = figure(&results, what, rival)?;
             let ratio = if matches!(*unit, "ms" | "%") { theirs / ours } else { ours / theirs };
             comparison = format!("{name}: {} | {}", shown(theirs, unit), shown_ratio(ratio));
             bars.push((format!("{title} ({name})"), ratio));
@@ -142,12 +144,14 @@ fn chart(bars: &[(String, f64)]) -> Result<String> {
         bottom + 28
     );
     for tick in [0.1, 0.3, 1.0, 3.0, 10.0, 30.0] {
-        let (x, color) = (x(tick), if tick == 1.0 { "#222" } else { "#ddd" });
+        let x = x(tick);
+        let color = if tick == 1.0 { "#222" } else { "#ddd" };
         writeln!(svg, "<path d='M{x:.0} 40V{bottom}' stroke='{color}'/>")?;
         writeln!(svg, "<text x='{x:.0}' y='{}' text-anchor='middle'>{tick}×</text>", bottom + 16)?;
     }
     for ((title, ratio), y) in bars.iter().zip((46..).step_by(24)) {
-        let (left, right) = (x(ratio.min(1.0)), x(ratio.max(1.0)));
+        let left = x(ratio.min(1.0));
+        let right = x(ratio.max(1.0));
         let color = if *ratio < 1.0 { "#d9822b" } else { "#2b7bba" };
         writeln!(svg, "<text x='16' y='{}'>{title}</text>", y + 13)?;
         writeln!(svg, "<path d='M{left:.0} {y}H{right:.0}v16H{left:.0}z' fill='{color}'/>")?;

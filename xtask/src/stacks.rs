@@ -13,8 +13,8 @@ pub(crate) fn measure(shoal: &str, dir: &str) -> Result<()> {
     let host = std::env::var("SHOAL_HOST").context("set SHOAL_HOST to a playground's socket")?;
     let shoal = Shoal { program: std::fs::canonicalize(shoal)?, host };
     let tool = |name, usual: &str| std::env::var(name).unwrap_or_else(|_| usual.to_owned());
-    let (docker, compose) =
-        (tool("SHOAL_DOCKER", "docker"), tool("SHOAL_COMPOSE", "docker-compose"));
+    let docker = tool("SHOAL_DOCKER", "docker");
+    let compose = tool("SHOAL_COMPOSE", "docker-compose");
     // How many Docker's tool reads, how many of these Shoal reads, and how many its managers take.
     let mut counts = [("Swarm files", [0; 3]), ("Compose files", [0; 3])];
     for (file, text) in files(&std::fs::canonicalize(dir)?)? {

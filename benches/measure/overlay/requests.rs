@@ -61,7 +61,8 @@ pub(super) async fn measure(hosts: &mut Hosts, times: Option<usize>) -> Result<(
     ]);
     let site = declare(&api, &worker, IMAGE, NETWORK, "worker2", &ports, "vip").await?;
     let inside = Place::of_service(&hosts.api("worker1")?, IDLE, NETWORK).await?;
-    let (near, far) = (hosts.host("worker2")?, hosts.host("worker1")?);
+    let near = hosts.host("worker2")?;
+    let far = hosts.host("worker1")?;
     let host = Place::of_process(near.init_pid.context("a host without init")?);
     let other = Place::of_process(far.init_pid.context("a host without init")?);
     let trackers = Trackers(vec![host.clone(), other]);
@@ -90,13 +91,15 @@ pub(super) async fn in_turn(both: [&mut Hosts; 2], pairs: usize) -> Result<()> {
     let mut sides = Vec::new();
     for hosts in both {
         let outside = client_place(hosts).await?;
-        let (api, worker) = (hosts.api("manager1")?, hosts.api("worker2")?);
+        let api = hosts.api("manager1")?;
+        let worker = hosts.api("worker2")?;
         let ports = json!([{ "Protocol": "tcp", "TargetPort": PORT, "PublishedPort": MESH_PORT }]);
         let site = declare(&api, &worker, IMAGE, NETWORK, "worker2", &ports, "vip").await?;
         let server = Server::start(&site.place).await?;
         let inside = Place::of_service(&hosts.api("worker1")?, IDLE, NETWORK).await?.place;
         let vip = virtual_address(&api.get(&format!("/services/{SERVICE}"), &json!({})).await?)?;
-        let (near, far) = (hosts.host("worker2")?, hosts.host("worker1")?);
+        let near = hosts.host("worker2")?;
+        let far = hosts.host("worker1")?;
         let ways = [
             (inside, format!("http://{vip}:{PORT}/")),
             (outside, format!("http://{}:{MESH_PORT}/", far.address)),
@@ -199,7 +202,9 @@ impl Trackers {
             self.clear().await?;
             let output = wrk(from, &url, options, SECONDS).await?;
             let after = |word| after(&output, word);
-            let (rate, p50, p99) = (after("Requests/sec:"), after("50%"), after("99%"));
+            let rate = after("Requests/sec:");
+            let p50 = after("50%");
+            let p99 = after("99%");
             let errors = after("Socket errors:");
             println!(
                 "{name:<32} {kind:<25} {rate:>10} requests/s, p50 {p50}, p99 {p99}, errors {errors}"

@@ -56,7 +56,8 @@ pub(super) async fn in_turn(mut both: [&mut Hosts; 2], pairs: usize) -> Result<(
     for order in ORDERS {
         let mut sides = Vec::new();
         for hosts in &mut both {
-            let (outside, api) = (client_place(hosts).await?, hosts.api("manager1")?);
+            let outside = client_place(hosts).await?;
+            let api = hosts.api("manager1")?;
             api.declare(&spec(order)).await?;
             sides.push((served_crowds(hosts, &outside, &api).await?, api));
         }
@@ -68,7 +69,8 @@ pub(super) async fn in_turn(mut both: [&mut Hosts; 2], pairs: usize) -> Result<(
         for ((crowds, api), side) in sides.into_iter().zip(["this build", "the other"]) {
             let sum =
                 |count: fn(&Tally) -> u64| crowds.iter().map(|it| count(&it.sum)).sum::<u64>();
-            let (failed, slow) = (sum(|tally| tally.failed), sum(|tally| tally.slow));
+            let failed = sum(|tally| tally.failed);
+            let slow = sum(|tally| tally.slow);
             println!(
                 "  {side}: {failed} of {} requests failed, {slow} were slow",
                 sum(|tally| tally.requests)

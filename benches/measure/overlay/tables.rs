@@ -98,7 +98,8 @@ async fn growth(hosts: &Hosts, times: usize) -> Result<()> {
             series.push(took);
         }
     }
-    let (Growing { api, places }, [runs, first, last]) = (growing, all);
+    let Growing { api, places } = growing;
+    let [runs, first, last] = all;
     println!("from `svc scale` to the new task shown as running: {runs}");
     println!(
         "from `svc scale` to the new task's name on the first of {} nodes: {first}",

@@ -111,7 +111,8 @@ async fn update(api: &Api, place: &Place, replicas: usize) -> Result<(Duration, 
         api.redeclare(SERVICE, change).await?;
         wait_for_round(api, replicas, "ROUND=1").await
     };
-    let (updated, took) = (updated.await, begin.elapsed());
+    let updated = updated.await;
+    let took = begin.elapsed();
     stop.store(true, Ordering::Relaxed);
     updated?;
     let mut outcomes = Vec::new();

@@ -81,7 +81,8 @@ impl Visitors {
             let begin = Instant::now();
             let mut visitors = JoinSet::new();
             for number in 0..VISITORS {
-                let (servers, stop) = (servers.clone(), Arc::clone(&told));
+                let servers = servers.clone();
+                let stop = Arc::clone(&told);
                 visitors.spawn(async move {
                     let mut visitor = Visitor {
                         servers,

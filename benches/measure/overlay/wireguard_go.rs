@@ -37,7 +37,8 @@ impl WireguardGo {
             ends.push(End::start(Place::of_process(pid), at + 1).await?);
         }
         for (at, host) in HOSTS.into_iter().enumerate() {
-            let (own, other) = (&ends[at], &ends[1 - at]);
+            let own = &ends[at];
+            let other = &ends[1 - at];
             let own_endpoint = hosts.host(HOSTS[1 - at])?.address;
             let endpoint = format!("{own_endpoint}:{PORT}");
             let allowed = format!("10.88.{}.0/24", other.number);
@@ -77,7 +78,8 @@ impl End {
         .await?;
         let public = end.host.run(&["wg", "show", &name, "public-key"]).await?;
         end.public_key = public.trim().to_owned();
-        let (gateway, inside) = (format!("10.88.{number}.1"), format!("10.88.{number}.2/24"));
+        let gateway = format!("10.88.{number}.1");
+        let inside = format!("10.88.{number}.2/24");
         end.ip(&["link", "set", &name, "mtu", MTU, "up"]).await?;
         end.ip(&["netns", "add", &name]).await?;
         let pair = ["link", "add", "shbpod", "type", "veth", "peer", "name", "eth0"];

@@ -115,7 +115,8 @@ fn nothing_is_lost_and_everything_converges_after_faults() {
         return;
     }
     let (seeds, budget) = seeds();
-    let (seeds, begun) = (Mutex::new(seeds), Instant::now());
+    let seeds = Mutex::new(seeds);
+    let begun = Instant::now();
     let failures: Vec<u64> = thread::scope(|scope| {
         let workers: Vec<_> =
             (0..PROCESSES).map(|_| scope.spawn(|| work(&seeds, begun, budget))).collect();
@@ -130,7 +131,8 @@ fn one_seed_twice_is_the_same_run() {
     if chosen_seed().is_some() {
         return;
     }
-    let (first, second) = (spawn(SEED_TWICE), spawn(SEED_TWICE));
+    let first = spawn(SEED_TWICE);
+    let second = spawn(SEED_TWICE);
     let first = finish(SEED_TWICE, first).unwrap();
     let second = finish(SEED_TWICE, second).unwrap();
     assert_eq!(first, second);

@@ -87,8 +87,11 @@ fn rewrite(grammar: Grammar<'_>, words: &mut Vec<OsString>, refusal: &clap::Erro
     };
     let mut root = grammar();
     root.build();
-    let (mut command, mut first) = (&root, 1);
-    let (mut found, mut is_value, mut values) = (None, false, Vec::new());
+    let mut command = &root;
+    let mut first = 1;
+    let mut found = None;
+    let mut is_value = false;
+    let mut values = Vec::new();
     for (at, word) in texts.enumerate().skip(1) {
         if std::mem::take(&mut is_value) {
             values.push(at);

@@ -126,7 +126,8 @@ pub fn main(
             shoal_playground::enter_main(&EnterArgs { init_pid, detach, command })
         }
         Command::Completion { shell } => {
-            let (name, mut script) = (program::program_name(), Vec::new());
+            let name = program::program_name();
+            let mut script = Vec::new();
             clap_complete::generate(shell, &mut grammar(), name, &mut script);
             let printed = commands::print(&String::from_utf8_lossy(&script));
             printed.map_or_else(|err| err.exit_code(), |()| ExitCode::SUCCESS)

@@ -74,7 +74,8 @@ fn wait<T>(
 
 /// Passes the sender's files to `sink` in their order, and returns the bytes of their contents.
 pub fn receive(mut packets: Packets, sink: &mut Sink<'_>) -> io::Result<u64> {
-    let (mut list, mut list_bytes) = (Vec::new(), 0);
+    let mut list = Vec::new();
+    let mut list_bytes = 0;
     while let Some(stat) = packets.next()?.stat {
         list_bytes += stat.len() + 2 * size_of::<Bytes>();
         if list_bytes > LIST_BYTES_MAX {
@@ -84,7 +85,9 @@ pub fn receive(mut packets: Packets, sink: &mut Sink<'_>) -> io::Result<u64> {
     }
     let mut entries = list.into_iter().map(entry).zip(0..).peekable();
     let mut contents = Contents { packets, asked: BTreeMap::new() };
-    let (mut ahead, mut ahead_bytes, mut total) = (VecDeque::new(), 0_u64, 0_u64);
+    let mut ahead = VecDeque::new();
+    let mut ahead_bytes = 0_u64;
+    let mut total = 0_u64;
     loop {
         while let Some((next, id)) = entries.next_if(|(next, _)| {
             let size = next.as_ref().map_or(0, |next| next.size);
@@ -179,7 +182,8 @@ pub fn pack(trees: &Trees, sink: &mut Sink<'_>) -> io::Result<()> {
 
 /// Sends files, as far as the receiver wants them, and returns the bytes of their contents.
 pub fn send(mut packets: Packets, trees: &Trees) -> io::Result<u64> {
-    let (mut paths, mut budget) = (Vec::new(), PathBudget::default());
+    let mut paths = Vec::new();
+    let mut budget = PathBudget::default();
     let mut list = |entry: Entry, _: &mut dyn BufRead| {
         budget.spend(&entry.path)?;
         packets.send(PacketType::PacketStat, listing(&entry))?;
@@ -269,12 +273,14 @@ mod tests {
             }
             call.output.send(Packet::default()).await?;
             for (id, data) in pieces {
-                let (kind, data) = (PacketType::PacketData.into(), Bytes::from(*data));
+                let kind = PacketType::PacketData.into();
+                let data = Bytes::from(*data);
                 call.output.send(Packet { kind, id: *id, data, stat: None }).await?;
             }
             call.input.end().await
         };
-        let ((near, far), cancel) = (tokio::io::duplex(CHUNK_BYTES), CancellationToken::new());
+        let (near, far) = tokio::io::duplex(CHUNK_BYTES);
+        let cancel = CancellationToken::new();
         let handler: Handler = Arc::new(move |call| Box::pin(sender(call)));
         shoal_spawn::spawn(serve(Box::new(far), handler, cancel.clone()));
         let (channel, carrying) = Channel::open(Box::new(near)).await.unwrap();

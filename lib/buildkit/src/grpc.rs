@@ -344,7 +344,8 @@ async fn answer(
     let mut response = http::Response::new(());
     response.headers_mut().insert("content-type", HeaderValue::from_static("application/grpc"));
     let mut stream = respond.send_response(response, false)?;
-    let ((head, body), (output, messages)) = (request.into_parts(), mpsc::channel(1));
+    let (head, body) = request.into_parts();
+    let (output, messages) = mpsc::channel(1);
     let call = Call {
         path: head.uri.path().to_owned(),
         headers: head.headers,
@@ -403,7 +404,8 @@ impl Channel {
             pump(&mut stream, messages).await?;
             Ok::<_, Status>(stream.send_data(Bytes::new(), true)?)
         });
-        let (response, buffer) = (Some(response), BytesMut::new());
+        let response = Some(response);
+        let buffer = BytesMut::new();
         Ok((Outgoing(output), Incoming { response, body: None, is_response: true, buffer }))
     }
 

@@ -55,7 +55,8 @@ struct Assigned<'a> {
 impl<'a> Assigned<'a> {
     fn container_name(&mut self, service: &'a str, node: &'a Node) -> Result<()> {
         const WHY: &str = "tasks are named after their service";
-        let (name, networks) = (node.name()?, self.networks[service].clone());
+        let name = node.name()?;
+        let networks = self.networks[service].clone();
         if networks.is_empty() || name.is_empty() {
             node.disregard(WHY);
         } else if let Some(other) = self.add(service, name, &networks) {

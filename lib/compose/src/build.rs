@@ -18,7 +18,8 @@ pub(crate) fn build(
     let mut keys = Fields::of(node)?;
     let context =
         keys.text("context").map_or_else(|| node.source.dir.display().to_string(), str::to_owned);
-    let (file, inline) = (keys.text("dockerfile"), keys.take("dockerfile_inline"));
+    let file = keys.text("dockerfile");
+    let inline = keys.take("dockerfile_inline");
     if let Some(inline) = inline.filter(|_| file.is_some() || !context.starts_with('/')) {
         inline.refuse("it can't be combined with `dockerfile`, or with a remote context");
     }

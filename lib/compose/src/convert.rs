@@ -83,7 +83,8 @@ fn stack(project: &Project<'_>, stack: Namespace<'_>, with_data: bool) -> Result
     top.done_at_top();
     let usual = networks::network(networks::DEFAULT, &project.root.with(Body::Null), stack)?;
     context.networks.add_unless_present(networks::DEFAULT, usual);
-    let (mut services, mut private) = (BTreeMap::new(), Vec::new());
+    let mut services = BTreeMap::new();
+    let mut private = Vec::new();
     for (key, node) in written.into_iter().take_while(|_| !project.report.is_full()) {
         if let Some(own) = networks::private(key, node, stack) {
             if context.networks.iter().any(|(_, declared)| declared.name == own.name) {
@@ -126,13 +127,15 @@ struct Context<'a> {
 
 impl Context<'_> {
     fn service(&self, key: &str, node: &Node) -> Result<Service> {
-        let (mut fields, name) = (Fields::of(node)?, self.stack.service(key));
+        let mut fields = Fields::of(node)?;
+        let name = self.stack.service(key);
         if name != self.stack.scoped(key) {
             node.warn(format!(
                 "the service is called `{name}`, and keeps this name in its networks"
             ));
         }
-        let (named, build) = (fields.take("image"), fields.take("build"));
+        let named = fields.take("image");
+        let build = fields.take("build");
         let image = node.reported(self.image(key, node)).unwrap_or_default();
         let files = &self.project.files;
         let container = container::container(&mut fields, files);
@@ -282,8 +285,9 @@ impl Context<'_> {
         let section = if kind == SecretKind::Secret { &self.secrets } else { &self.configs };
         let mut all = Vec::<Secret>::new();
         for (key, declared) in section.iter().take_while(|_| !self.project.report.is_full()) {
-            let (name, mut spec, node) =
-                (declared.name.clone(), declared.spec.clone(), declared.node);
+            let name = declared.name.clone();
+            let mut spec = declared.spec.clone();
+            let node = declared.node;
             if !used.contains(key) && (others.contains(key) || spec.is_none()) {
                 continue;
             }
@@ -308,7 +312,8 @@ impl Context<'_> {
 
     fn data(&self, kind: SecretKind, declared: &Declared<'_>) -> Result<Vec<u8>> {
         let data = declared.data(&self.project.files)?;
-        let (bytes, most) = (data.len(), kind.bytes_max() - 1);
+        let bytes = data.len();
+        let most = kind.bytes_max() - 1;
         let wrong =
             || declared.node.error(format!("it has {bytes} bytes: a {kind} has 1 to {most}"));
         (1..=most).contains(&bytes).then_some(data).ok_or_else(wrong)

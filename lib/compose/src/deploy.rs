@@ -98,13 +98,15 @@ fn either<T: PartialEq>(
 }
 
 fn mode(deploy: &mut Fields<'_>, service: &mut Fields<'_>) -> ServiceMode {
-    let (long, short) = (deploy.take("replicas"), service.take("scale"));
+    let long = deploy.take("replicas");
+    let short = service.take("scale");
     let replicas = either(long, short, read::count);
     let name = deploy.word("mode", &["replicated", "global", "replicated-job", "global-job"]);
     if let Some(node) = long.or(short).filter(|_| matches!(name, Some("global" | "global-job"))) {
         node.disregard("a global service has one task per node");
     }
-    let (mut mode, count) = (ServiceMode::default(), replicas.or(Some(1)));
+    let mut mode = ServiceMode::default();
+    let count = replicas.or(Some(1));
     match name {
         Some("global") => mode.global = Some(Global {}),
         Some("global-job") => mode.global_job = Some(Global {}),
@@ -240,7 +242,8 @@ fn resources(
     service: &mut Fields<'_>,
     hardware: &mut Hardware,
 ) -> ResourceRequirements {
-    let (mut limits, mut reserved) = (fields.part("limits"), fields.part("reservations"));
+    let mut limits = fields.part("limits");
+    let mut reserved = fields.part("reservations");
     let cpus = either(limits.take("cpus"), service.take("cpus"), read::cpus);
     let memory = either(limits.take("memory"), service.take("mem_limit"), read::bytes);
     let pids = either(limits.take("pids"), service.take("pids_limit"), |node| {
@@ -324,7 +327,8 @@ impl Hardware {
         let mut fields = Fields::of(node)?;
         let driver = fields.text("driver").unwrap_or_default();
         let capabilities = fields.read("capabilities", read::texts);
-        let (ids, count) = (fields.with("device_ids", read::texts), fields.take("count"));
+        let ids = fields.with("device_ids", read::texts);
+        let count = fields.take("count");
         fields.disregard("options", "devices have no options");
         fields.done();
         let is_gpu = is_gpu || driver == "nvidia" || capabilities.iter().any(|it| it == "gpu");

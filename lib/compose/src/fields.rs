@@ -159,7 +159,8 @@ impl<'a> Fields<'a> {
 
 /// One of `words`. As in Docker, the empty text of a variable that is not set counts as absent.
 pub(crate) fn word<T: Copy + Display>(node: &Node, words: &[T]) -> Result<Option<T>> {
-    let (text, spelled) = (node.text()?, Vec::from_iter(words.iter().map(T::to_string)));
+    let text = node.text()?;
+    let spelled = Vec::from_iter(words.iter().map(T::to_string));
     match spelled.iter().position(|word| word == text) {
         None if !text.is_empty() => {
             let hint = suggestion(text, spelled.iter().map(String::as_str));
@@ -203,7 +204,8 @@ impl<'a, T> Section<'a, T> {
     /// The entry that `user` names by `key`.
     pub(crate) fn find(&self, key: &str, user: &Node) -> Result<&T> {
         let Some(entry) = self.entries.get(key) else {
-            let (kind, hint) = (self.kind, suggestion(key, self.entries.keys().copied()));
+            let kind = self.kind;
+            let hint = suggestion(key, self.entries.keys().copied());
             return Err(user.error(format!("no {kind} `{key}` under `{kind}s`{hint}")));
         };
         entry.as_ref().ok_or(Error::Reported)

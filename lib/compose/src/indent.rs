@@ -6,7 +6,9 @@ const MARGIN_MAX: usize = 64;
 
 /// `text` with the same lines and values, and every line that continues a bracket or a quote deeper than its key.
 pub(crate) fn indented(text: &str) -> String {
-    let (mut out, mut flow, mut margin) = (String::new(), Flow::default(), 0);
+    let mut out = String::new();
+    let mut flow = Flow::default();
+    let mut margin = 0;
     // Lines deeper than this column continue a block scalar or a plain one, where brackets and quotes mean nothing.
     let mut scalar_column = None;
     for line in text.split_inclusive('\n') {
@@ -84,7 +86,8 @@ impl Flow {
     }
 
     fn scan(&mut self, line: &str) {
-        let (mut letters, mut after_space) = (line.chars(), true);
+        let mut letters = line.chars();
+        let mut after_space = true;
         while let Some(letter) = letters.next() {
             match (self.quote, letter) {
                 (Some('"'), '\\') => drop(letters.next()),

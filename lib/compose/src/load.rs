@@ -91,8 +91,8 @@ fn merged<'a>(input: &Input<'a>, report: Rc<Report>) -> Result<Project<'a>> {
         path: if path == Path::new(STDIN) { path.clone() } else { joined(&input.dir, path) },
         by: None,
     };
-    let (files, env_files): (Vec<_>, Vec<_>) =
-        (input.files.iter().map(named).collect(), input.env_files.iter().map(named).collect());
+    let files: Vec<_> = input.files.iter().map(named).collect();
+    let env_files: Vec<_> = input.env_files.iter().map(named).collect();
     let fill = Interpolation::new(Files::new(input.read), report.clone());
     let mut loader = Loader { input, fill, including: Vec::new(), bases: BTreeMap::new() };
     let mut root = loader.project(&files, None, &env_files, &input.variables)?;
@@ -194,7 +194,8 @@ impl Loader<'_, '_> {
         given: &[Named<'_>],
         outer: &Variables,
     ) -> Result<Variables> {
-        let (usual, mut found) = ([Named { path: dir.join(".env"), by: None }], Variables::new());
+        let usual = [Named { path: dir.join(".env"), by: None }];
+        let mut found = Variables::new();
         for Named { path, by } in if given.is_empty() { &usual[..] } else { given } {
             let checked =
                 if given.is_empty() { (self.input.check_link)(dir, path) } else { Ok(()) };
@@ -261,7 +262,8 @@ impl Loader<'_, '_> {
         let home = other.as_deref().unwrap_or(document);
         if home.get("services").and_then(|services| services.get(wanted)).is_none() {
             let known = home.get("services").and_then(|it| it.entries().ok()).unwrap_or_default();
-            let (file, hint) = (&home.source.name, suggestion(wanted, known.iter().map(|it| it.0)));
+            let file = &home.source.name;
+            let hint = suggestion(wanted, known.iter().map(|it| it.0));
             return Err(extends.error(format!("{file} has no service `{wanted}`{hint}")));
         }
         let mut merged = service.with(self.extended(home, wanted, chain)?.body);
@@ -408,7 +410,8 @@ fn imply_jobs(services: &mut Entries) {
     for name in awaited {
         let Some(service) = services.get_mut(&name) else { continue };
         if service.get("deploy").and_then(|deploy| deploy.get("mode")).is_none() {
-            let (mode, never) = (service.with_text("replicated-job"), service.with_text("no"));
+            let mode = service.with_text("replicated-job");
+            let never = service.with_text("no");
             service.change(|service| {
                 service.section("deploy")?.insert("mode".to_owned(), mode);
                 service.entries_mut()?.entry("restart".to_owned()).or_insert(never);

@@ -249,7 +249,8 @@ type Ports = BTreeMap<(u16, u16, Protocol), PortConfig>;
 
 /// The published ports of a service, in Docker's order.
 pub(crate) fn ports(nodes: &[Node], reach: Reach) -> Vec<PortConfig> {
-    let (mut all, mut total) = (Ports::new(), 0);
+    let mut all = Ports::new();
+    let mut total = 0;
     each(nodes, |node| match within_reach(node, written(node)?, reach)? {
         Some(written) => add_ports(&mut all, &mut total, node, written),
         None => Ok(()),
@@ -259,8 +260,8 @@ pub(crate) fn ports(nodes: &[Node], reach: Reach) -> Vec<PortConfig> {
 
 /// The item in a mode that the service's networks allow; `None` if there is none.
 fn within_reach(node: &Node, mut port: Written, reach: Reach) -> Result<Option<Written>> {
-    let (is_local, has_address) =
-        (port.settings.publish_mode == PublishMode::Host, port.address.is_some());
+    let is_local = port.settings.publish_mode == PublishMode::Host;
+    let has_address = port.address.is_some();
     let mode = match (reach, is_local, has_address) {
         (Reach::Cluster, false, _)
         | (Reach::Cluster | Reach::OwnNode | Reach::HostNetwork, true, false) => {
@@ -320,7 +321,8 @@ fn add_ports(all: &mut Ports, total: &mut usize, node: &Node, written: Written) 
         }
         let mut shoal = all.remove(&key).unwrap_or_default().shoal;
         shoal.addresses.extend(address.map(ipnet::IpNet::from));
-        let (published_port, target_port) = (published, target);
+        let published_port = published;
+        let target_port = target;
         all.insert(key, PortConfig { published_port, target_port, shoal, ..settings.clone() });
     }
     Ok(())
@@ -342,7 +344,8 @@ fn written(node: &Node) -> Result<Written> {
         Some(short) => {
             let (ports, protocol) = short.split_once('/').unwrap_or((short, "tcp"));
             let mut parts = ports.rsplitn(3, ':');
-            let (target, published) = (parts.next().unwrap_or_default(), parts.next());
+            let target = parts.next().unwrap_or_default();
+            let published = parts.next();
             (parts.next(), published, target, protocol)
         }
         None => {

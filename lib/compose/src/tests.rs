@@ -23,7 +23,9 @@ type Disk = BTreeMap<PathBuf, String>;
 fn golden_results_of_compose_files() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden");
     for entry in std::fs::read_dir(dir).unwrap().map(io::Result::unwrap) {
-        let (mut disk, mut file, mut found) = (Disk::new(), None, String::new());
+        let mut disk = Disk::new();
+        let mut file = None;
+        let mut found = String::new();
         let expected = std::fs::read_to_string(entry.path()).unwrap();
         for line in expected.lines() {
             let mut result = String::new();
@@ -126,8 +128,8 @@ fn outcome(disk: &Disk, command: &str) -> String {
 fn run(disk: &Disk, command: &str, with_real_files: bool) -> Result<String> {
     let words: Vec<_> = command.split(' ').collect();
     let after = |flag| words.windows(2).filter(move |pair| pair[0] == flag).map(|pair| pair[1]);
-    let (files, usual): (Vec<_>, _) =
-        (after("-c").map(PathBuf::from).collect(), ["compose.yaml".into()]);
+    let files: Vec<_> = after("-c").map(PathBuf::from).collect();
+    let usual = ["compose.yaml".into()];
     let variables = words.iter().filter_map(|word| word.split_once('='));
     let read = |path: &Path| match disk.get(&Path::new("/app").join(path)) {
         Some(text) => Ok(text.clone().into_bytes()),

@@ -86,7 +86,8 @@ impl<'a> Interpolation<'a> {
     /// Evaluates the text between `${` and `}`.
     fn expression(&mut self, text: &str, lookup: Lookup<'_>, depth: usize) -> Filled {
         let name = name_of(text);
-        let (rest, mut value) = (&text[name.len()..], lookup(name));
+        let rest = &text[name.len()..];
+        let mut value = lookup(name);
         if rest.is_empty() && !name.is_empty() {
             self.unset.extend(value.is_none().then(|| name.to_owned()));
             return Ok(value.unwrap_or_default());

@@ -21,7 +21,8 @@ struct Open {
 /// The documents of a file.
 pub(crate) fn parse(text: &str, source: Source, files: &Files<'_>) -> Result<Vec<Node>> {
     let top = Node { source: source.into(), line: 1, key: "".into(), tag: None, body: Body::Null };
-    let (mut open, mut anchors) = (Vec::<Open>::new(), BTreeMap::<usize, Node>::new());
+    let mut open = Vec::<Open>::new();
+    let mut anchors = BTreeMap::<usize, Node>::new();
     let mut documents = Vec::new();
     let is_valid = Parser::new_from_str(text).all(|event| event.is_ok());
     let repaired = (!is_valid).then(|| indented(text));
@@ -115,7 +116,9 @@ fn tag_of(node: &Node, tag: Option<&saphyr_parser::Tag>) -> Result<Option<Tag>> 
 }
 
 fn mapping(items: Vec<Node>) -> Result<Entries> {
-    let (mut entries, mut merged, mut items) = (Entries::new(), Vec::new(), items.into_iter());
+    let mut entries = Entries::new();
+    let mut merged = Vec::new();
+    let mut items = items.into_iter();
     while let Some((key, value)) = items.next().zip(items.next()) {
         if matches!(&key.body, Body::Plain(text) if text == "<<") {
             match value.body {

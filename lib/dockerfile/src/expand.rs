@@ -63,7 +63,8 @@ impl Scope {
     }
 
     fn reader<'a>(&'a self, text: &'a str) -> Reader<'a> {
-        let (chars, escape) = (text.chars().peekable(), self.escape);
+        let chars = text.chars().peekable();
+        let escape = self.escape;
         Reader { scope: self, chars, escape, has_quotes: true, depth: 0, names: BTreeSet::new() }
     }
 }
@@ -79,7 +80,8 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     fn until(&mut self, stops: &str, mode: Mode) -> Result<String> {
-        let (mut out, escape) = (String::new(), self.escape);
+        let mut out = String::new();
+        let escape = self.escape;
         while let Some(c) = self.chars.next_if(|c| !stops.contains(*c)) {
             match (c, mode) {
                 ('$', _) => out += &self.variable()?,
@@ -194,7 +196,8 @@ impl Reader<'_> {
             _ => self.take('/'),
         };
         let replacement = self.until("}", Mode::Word)?;
-        let (mut out, mut rest) = (String::new(), value);
+        let mut out = String::new();
+        let mut rest = value;
         while let Some(found) = glob.find(rest, meter)? {
             budget.keep(replacement.len())?;
             out.extend([&rest[..found.start], &replacement]);

@@ -68,7 +68,8 @@ impl Finding {
 
     /// The finding with the lines around it, as `--check` prints it.
     pub fn report(&self, file_name: &str, text: &str) -> String {
-        let ((first, last), bar) = (self.lines, "-".repeat(20));
+        let (first, last) = self.lines;
+        let bar = "-".repeat(20);
         let mut out = format!(
             "\nWARNING: {} - {}\n{}\n{file_name}:{first}\n{bar}\n",
             self.rule,
@@ -352,7 +353,8 @@ impl<'a> Linter<'a> {
         }
         self.earlier.extend(self.name.take().map(|name| (name, self.stage.clone())));
         self.last_of_kind.clear();
-        let (written, platform) = (&at.args[0], at.flag("platform"));
+        let written = &at.args[0];
+        let platform = at.flag("platform");
         for word in platform.into_iter().chain([written.as_str()]) {
             for (name, hint) in undefined(&globals, word) {
                 let hint = hint.map(|hint| format!(" (did you mean {hint}?)")).unwrap_or_default();
@@ -416,7 +418,8 @@ impl<'a> Linter<'a> {
         }
         let text = globals.word(written.unwrap_or("$TARGETPLATFORM")).unwrap_or_default();
         let Ok(platform) = text.parse::<Platform>() else { return };
-        let (os, architecture) = (platform.os.as_str(), platform.parts().0);
+        let os = platform.os.as_str();
+        let architecture = platform.parts().0;
         if written == Some(&text) && !stage.contains(os) && !stage.contains(architecture) {
             let text = format!("FROM --platform flag should not use constant value {text:?}");
             self.report(at, "FromPlatformFlagConstDisallowed", text);

@@ -29,7 +29,9 @@ fn changed(text: &str, mut mode: u32, is_dir: bool) -> Option<u32> {
     }
     for clause in text.split(',') {
         let (who, actions) = clause.split_at(clause.find(['+', '-', '='])?);
-        let (mut mask, mut adds, before) = (if who.is_empty() { 0o7777 } else { 0 }, true, mode);
+        let mut mask = if who.is_empty() { 0o7777 } else { 0 };
+        let mut adds = true;
+        let before = mode;
         for class in who.chars() {
             mask |= [0o4700, 0o2070, 0o1007, 0o7777]["ugoa".find(class)?];
         }

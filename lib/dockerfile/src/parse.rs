@@ -177,7 +177,8 @@ impl Dockerfile {
                 return refuse(format!("invalid escape token '{other}' does not match ` or \\"));
             }
         };
-        let (syntax, check) = (found.remove("syntax"), found.remove("check"));
+        let syntax = found.remove("syntax");
+        let check = found.remove("check");
         Ok(Self { escape, syntax, check, instructions: Vec::new() })
     }
 }
@@ -223,7 +224,8 @@ impl Instruction {
         let text = joined.text.trim();
         let (word, mut rest) = first_word(text);
         let keyword = Keyword::parse(word)?;
-        let (mut flags, mut args) = (Vec::new(), Vec::new());
+        let mut flags = Vec::new();
+        let mut args = Vec::new();
         for word in words(rest, escape).into_iter().take_while(|word| word.starts_with("--")) {
             rest = rest[word.len()..].trim_start();
             if word == "--" {
@@ -395,7 +397,8 @@ fn pairs(keyword: Keyword, text: &str, escape: char) -> Result<Vec<&str>> {
 
 /// Splits at blanks that are neither quoted nor escaped.
 fn words(text: &str, escape: char) -> Vec<&str> {
-    let (mut quote, mut escaped) = (None, false);
+    let mut quote = None;
+    let mut escaped = false;
     let is_gap = |c: char| {
         match quote {
             _ if escaped => escaped = false,
@@ -410,7 +413,9 @@ fn words(text: &str, escape: char) -> Vec<&str> {
 }
 
 fn unquote(word: &str, escape: char) -> String {
-    let (mut plain, mut quote, mut chars) = (String::new(), None, word.chars());
+    let mut plain = String::new();
+    let mut quote = None;
+    let mut chars = word.chars();
     while let Some(c) = chars.next() {
         match c {
             _ if c == escape => plain.extend(chars.next()),

@@ -34,7 +34,8 @@ impl Settings {
         let budget = Budget::default();
         for change in changes.iter().filter(|change| !change.trim().is_empty()) {
             for instruction in Dockerfile::parse(change).map_err(|err| err.reason)?.instructions {
-                let (variables, budget) = (self.environment(), budget.clone());
+                let variables = self.environment();
+                let budget = budget.clone();
                 self.apply(&instruction, &Scope { variables, escape: '\\', budget })?;
             }
         }
@@ -49,7 +50,8 @@ impl Settings {
     /// Applies one instruction.
     pub fn apply(&mut self, instruction: &Instruction, scope: &Scope) -> Result<()> {
         scope.budget.copy(self.bytes())?;
-        let (keyword, args) = (instruction.keyword, &instruction.args);
+        let keyword = instruction.keyword;
+        let args = &instruction.args;
         let word = || scope.word(&args.join(" "));
         match keyword {
             Keyword::Cmd => {
@@ -101,7 +103,8 @@ impl Settings {
     fn set_pairs(&mut self, instruction: &Instruction, scope: &Scope) -> Result<()> {
         let mut bytes = Value::from(self.fields.clone()).to_string().len();
         for [name, value] in instruction.args.as_chunks().0 {
-            let (name, value) = (scope.word(name)?, scope.word(value)?);
+            let name = scope.word(name)?;
+            let value = scope.word(value)?;
             bytes += name.len() + value.len();
             if bytes as u64 > DOCUMENT_BYTES_MAX {
                 return refuse(format!("the image's settings exceed {DOCUMENT_BYTES_MAX} bytes"));

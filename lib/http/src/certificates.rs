@@ -30,7 +30,8 @@ impl Certificates {
             match path.extension().and_then(|ending| ending.to_str()) {
                 Some("crt") => found.authorities.extend(chain(&path)?),
                 Some("cert") if found.identity.is_none() => {
-                    let (own, path) = (chain(&path)?, path.with_extension("key"));
+                    let own = chain(&path)?;
+                    let path = path.with_extension("key");
                     let key = PrivateKeyDer::from_pem_file(&path).map_err(failed(&path))?;
                     #[expect(
                         deprecated,

@@ -48,7 +48,8 @@ impl Payload {
         };
         let frames = stream::try_unfold(start, move |at| {
             pieces.fetch_add(1, Ordering::Relaxed);
-            let (file, next) = (Arc::clone(&file), end.min(at + PIECE_BYTES));
+            let file = Arc::clone(&file);
+            let next = end.min(at + PIECE_BYTES);
             on_sent(next);
             async move {
                 if at == end {

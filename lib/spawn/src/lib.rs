@@ -222,7 +222,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_future_that_is_polled_elsewhere_may_wait_and_block() {
-        let ((ask, asked), (answer, answered)) = (oneshot::channel(), std::sync::mpsc::channel());
+        let (ask, asked) = oneshot::channel();
+        let (answer, answered) = std::sync::mpsc::channel();
         // The test's runtime has one thread, so this task runs only if the future leaves that thread free.
         drop(spawn(async move { answer.send(asked.await.unwrap()) }));
         let future = async move {

@@ -303,7 +303,8 @@ fn name(entry: &Entry<'_>) -> String {
 
 /// Whether each of the two may refuse or redirect a request that the other one serves.
 fn have_other_guards(one: &Opening<'_>, other: &Opening<'_>) -> bool {
-    let (one, other) = (&one.options, &other.options);
+    let one = &one.options;
+    let other = &other.options;
     let keeps_back = |options: &RouteOptions| {
         is_guarded(options) || options.redirect.is_some() || !options.labels.redirects.is_empty()
     };

@@ -241,7 +241,8 @@ impl Term {
     }
 
     fn and(&self, other: &Self) -> Self {
-        let (one, two) = (&self.region, &other.region);
+        let one = &self.region;
+        let two = &other.region;
         let narrower = if one.has_paths_of(two) { two } else { one };
         let clients = [one.clients, two.clients].into_iter().flatten();
         let mut both = Self {

@@ -68,7 +68,8 @@ impl Comparison {
     /// are merged here.
     pub fn pack_whole(&self, sink: &mut Sink<'_>) -> io::Result<()> {
         let mut packer = Packer::new(sink);
-        let (mut directories, mut covered) = (BTreeSet::new(), BTreeSet::new());
+        let mut directories = BTreeSet::new();
+        let mut covered = BTreeSet::new();
         self.changes(&mut |path, change, node| {
             if change != Change::Added {
                 let set =

@@ -69,7 +69,8 @@ impl Confined {
         while end < path.len() {
             let start = if end == 0 { 0 } else { end + 1 };
             end = path[start..].iter().position(|b| *b == b'/').map_or(path.len(), |at| start + at);
-            let (prefix, name) = (&path[..end], &path[start..end]);
+            let prefix = &path[..end];
+            let name = &path[start..end];
             dir = match self.open_at(prefix, OFlag::O_PATH) {
                 Ok(dir) => dir,
                 Err(err) => {

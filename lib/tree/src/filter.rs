@@ -37,7 +37,8 @@ impl<R: BufRead> Filter<R> {
             let text = format!("failed to run `{program}`: {err}; install it, or use gzip or zstd");
             io::Error::new(ErrorKind::Unsupported, text)
         })?;
-        let (input, output) = (child.stdin.take(), child.stdout.take());
+        let input = child.stdin.take();
+        let output = child.stdout.take();
         let filter =
             Self { program, source, child, input, output: output.ok_or(ErrorKind::BrokenPipe)? };
         if let Some(input) = &filter.input {

@@ -49,7 +49,8 @@ impl Glob {
                 format!("syntax error in pattern `{pattern}`"),
             )
         };
-        let (mut parts, mut chars) = (Vec::new(), pattern.chars().peekable());
+        let mut parts = Vec::new();
+        let mut chars = pattern.chars().peekable();
         while let Some(c) = chars.next() {
             parts.push(match c {
                 '*' if !for_paths => Part::Anything,
@@ -61,7 +62,8 @@ impl Glob {
                     negated: true,
                 },
                 '[' if for_paths => {
-                    let (mut ranges, negated) = (Vec::new(), chars.next_if_eq(&'^').is_some());
+                    let mut ranges = Vec::new();
+                    let negated = chars.next_if_eq(&'^').is_some();
                     while ranges.is_empty() || chars.next_if_eq(&']').is_none() {
                         chars.next_if_eq(&'\\');
                         let low = chars.next().ok_or_else(bad)?;
@@ -159,7 +161,8 @@ fn after_star(star: &Part, text: &str, starts: &[usize]) -> Vec<usize> {
     let Some(first) = starts.next() else { return Vec::new() };
     let mut ends = vec![first];
     for (at, c) in text[first..].char_indices() {
-        let (start, end) = (first + at, first + at + c.len_utf8());
+        let start = first + at;
+        let end = first + at + c.len_utf8();
         let reached = match star {
             Part::Name => c != '/' && ends.last() == Some(&start),
             Part::Directories => c == '/',

@@ -13,7 +13,8 @@ use std::io::{self, BufRead, BufReader, Cursor, Read};
 pub fn read_archive(source: &mut dyn BufRead, sink: &mut Sink<'_>) -> io::Result<()> {
     let (is_compressed, mut source) = peek(source)?;
     let mut tar = open(&mut source)?;
-    let (mut entries, mut bytes) = (0, 0_u64);
+    let mut entries = 0;
+    let mut bytes = 0_u64;
     while let Some(entry) = tar.next_entry().map_err(|err| malformed(chain(&err)))? {
         entries += 1;
         bytes = bytes.saturating_add(entry.stored_bytes());

@@ -70,7 +70,8 @@ impl Root {
 
     /// The absolute name of `path` without links. It is only a name: the tree may have changed since.
     pub fn real_path(&self, path: &Path) -> io::Result<PathBuf> {
-        let (mut real, mut links) = (PathBuf::from("/"), 0);
+        let mut real = PathBuf::from("/");
+        let mut links = 0;
         let mut ahead: Vec<_> = path.iter().rev().map(OsStr::to_owned).collect();
         while let Some(name) = ahead.pop() {
             let next = normal(&real.join(name));

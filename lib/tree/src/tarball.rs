@@ -287,8 +287,10 @@ impl<R: BufRead> TarReader<R> {
     }
 
     fn finish_entry(&mut self, header: &Header, pending: &Pending) -> Result<Entry, TarError> {
-        let (old, block) = (header.as_old(), header.as_bytes());
-        let (type_byte, (path, link)) = (old.linkflag[0], pending.names(header));
+        let old = header.as_old();
+        let block = header.as_bytes();
+        let type_byte = old.linkflag[0];
+        let (path, link) = pending.names(header);
         for name in [&path, &link] {
             self.check_name(name)?;
         }
@@ -298,7 +300,8 @@ impl<R: BufRead> TarReader<R> {
             value.ok_or_else(|| self.malformed(field))
         };
         // The kernel takes the low 32 bits of what Go passes to it, so -2 is the usual id of `nobody`.
-        let (uid, gid) = (number("uid", &old.uid)? as u32, number("gid", &old.gid)? as u32);
+        let uid = number("uid", &old.uid)? as u32;
+        let gid = number("gid", &old.gid)? as u32;
         // A directory that has the type of a file may also have data, which is skipped.
         let stored = match kind == Kind::File || type_byte == b'0' {
             true => {
@@ -569,7 +572,8 @@ fn until_nul(field: &[u8]) -> &[u8] {
 
 /// The path in a header block, with the prefix that its format has.
 fn header_path(block: &[u8; BLOCK]) -> Vec<u8> {
-    let (name, field) = (until_nul(&block[..100]), &block[PREFIX]);
+    let name = until_nul(&block[..100]);
+    let field = &block[PREFIX];
     let is_time = |time: &[u8]| time[0] == 0 || signed_number(time).is_some();
     let prefix = match &block[MAGIC] {
         // GNU keeps two times in the place of the prefix, but Go before 1.8 wrote a prefix all the same.

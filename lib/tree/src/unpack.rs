@@ -428,13 +428,15 @@ fn set_owner(file: &impl std::os::fd::AsFd, entry: &Entry) -> io::Result<()> {
     if (entry.uid, entry.gid) == (0, 0) && nix::unistd::geteuid().is_root() {
         return Ok(());
     }
-    let (uid, gid) = (Uid::from_raw(entry.uid), Gid::from_raw(entry.gid));
+    let uid = Uid::from_raw(entry.uid);
+    let gid = Gid::from_raw(entry.gid);
     Ok(fchown(file, Some(uid), Some(gid))?)
 }
 
 /// Metadata of files that can't be opened: links, devices, pipes.
 fn set_metadata_at(dir: &OwnedFd, name: &[u8], entry: &Entry) -> io::Result<()> {
-    let (uid, gid) = (Uid::from_raw(entry.uid), Gid::from_raw(entry.gid));
+    let uid = Uid::from_raw(entry.uid);
+    let gid = Gid::from_raw(entry.gid);
     fchownat(dir, name, Some(uid), Some(gid), AtFlags::AT_SYMLINK_NOFOLLOW)?;
     if entry.kind != Kind::Symlink {
         // The name was just created in our own directory and is not a link, so following it is harmless.

@@ -116,7 +116,8 @@ impl Node {
 
     /// Returns the node's metadata and, for a regular file, the open file.
     pub fn entry(&self, path: &[u8]) -> io::Result<(Entry, Option<File>)> {
-        let (stat, kind) = (&self.stat, self.kind().ok_or(Errno::ENXIO)?);
+        let stat = &self.stat;
+        let kind = self.kind().ok_or(Errno::ENXIO)?;
         let mut entry = Entry::new(path, kind, stat.st_mode & 0o7777);
         (entry.uid, entry.gid) = (stat.st_uid, stat.st_gid);
         entry.mtime = (stat.st_mtime, u32::try_from(stat.st_mtime_nsec).unwrap_or(0));
@@ -208,7 +209,8 @@ impl<'a> Packer<'a> {
 
 /// Offset and length of each part of a file that is not a hole.
 fn pieces(file: &File, size: i64) -> io::Result<Vec<(u64, u64)>> {
-    let (mut pieces, mut end) = (Vec::new(), 0);
+    let mut pieces = Vec::new();
+    let mut end = 0;
     while end < size {
         let start = match lseek(file, end, Whence::SeekData) {
             Err(Errno::ENXIO) => break,

@@ -77,8 +77,10 @@ fn is_opaque(dir: &File) -> io::Result<bool> {
 
 /// Makes `path` in `tree` another name of the file that the `lower` layers show at `target`.
 pub fn link_to_lower(tree: &Path, lower: &[PathBuf], path: &[u8], target: &[u8]) -> io::Result<()> {
-    let ((own_dir, own_name), (dir, name)) = (split_last(path), split_last(target));
-    let (mut layers, mut walked): (Vec<_>, _) = (lower.iter().collect(), PathBuf::new());
+    let (own_dir, own_name) = split_last(path);
+    let (dir, name) = split_last(target);
+    let mut layers: Vec<_> = lower.iter().collect();
+    let mut walked = PathBuf::new();
     for part in Path::new(".").join(path_of(dir)).iter() {
         walked.push(part);
         layers = merged(&layers, &walked)?;

@@ -20,7 +20,8 @@ impl<W: Write> TarWriter<W> {
         if entry.kind == Kind::Directory && !entry.path.ends_with(b"/") {
             entry.path.push(b'/');
         }
-        let (mut pax, mut map) = (Vec::new(), Vec::new());
+        let mut pax = Vec::new();
+        let mut map = Vec::new();
         if let Some(pieces) = &entry.sparse {
             record(&mut pax, b"GNU.sparse.major", b"1");
             record(&mut pax, b"GNU.sparse.minor", b"0");

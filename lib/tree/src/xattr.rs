@@ -43,13 +43,15 @@ pub(crate) fn set_portable(file: &dyn AsFd, pairs: &Pairs) -> io::Result<()> {
 }
 
 pub(crate) fn get_xattr(file: &dyn AsFd, name: &[u8]) -> io::Result<Option<Vec<u8>>> {
-    let (fd, name) = (file.as_fd().as_raw_fd(), CString::new(name)?);
+    let fd = file.as_fd().as_raw_fd();
+    let name = CString::new(name)?;
     // SAFETY: the name is a C string, and the buffer has the length passed to the kernel.
     fetch(&|to| unsafe { libc::fgetxattr(fd, name.as_ptr(), to.as_mut_ptr().cast(), to.len()) })
 }
 
 pub(crate) fn set_xattr(file: &dyn AsFd, name: &[u8], value: &[u8]) -> io::Result<()> {
-    let (fd, name) = (file.as_fd().as_raw_fd(), CString::new(name)?);
+    let fd = file.as_fd().as_raw_fd();
+    let name = CString::new(name)?;
     // SAFETY: the name is a C string, and `value` is readable for its length.
     Errno::result(unsafe {
         libc::fsetxattr(fd, name.as_ptr(), value.as_ptr().cast(), value.len(), 0)

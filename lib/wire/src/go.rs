@@ -378,7 +378,9 @@ mod tests {
     fn case_and_null_do_not_matter() {
         let document = json!({"NAME": "a", "Port": null, "order": "Stop_First", "Args": [null]});
         let decoded = decode::<Example>(document).unwrap();
-        let (name, order, args) = ("a".into(), Some(Order::StopFirst), vec![String::new()]);
+        let name = "a".into();
+        let order = Some(Order::StopFirst);
+        let args = vec![String::new()];
         assert_eq!(decoded.value, Example { name, order, args, ..Example::default() });
         assert_eq!(decoded.unknown, [""; 0]);
     }

@@ -62,7 +62,9 @@ where
     let stop = Arc::new(AtomicBool::new(false));
     let mut tasks = Vec::new();
     for client in 0..clients {
-        let (write, counting, stop) = (write.clone(), counting.clone(), stop.clone());
+        let write = write.clone();
+        let counting = counting.clone();
+        let stop = stop.clone();
         tasks.push(shoal_spawn::spawn(async move {
             let filler = "x".repeat(VALUE_BYTES);
             let mut latencies = Vec::new();

@@ -78,7 +78,8 @@ async fn writes(directory: &Path, time: Duration, rounds: u64) -> anyhow::Result
             std::fs::remove_dir_all(&directory)?;
         }
         ratios.sort_by(f64::total_cmp);
-        let (least, most) = (ratios[0], ratios[ratios.len() - 1]);
+        let least = ratios[0];
+        let most = ratios[ratios.len() - 1];
         let median = ratios[ratios.len() / 2];
         summary.push(format!(
             "{clients:>5} clients  shoal is {median:.2} x etcd, median of {rounds}: {least:.2} to {most:.2}"

@@ -35,7 +35,8 @@ pub(super) struct Content {
 
 /// The request for `message`, which is sent `now`. `cluster` is a valid name.
 pub(super) fn content(form: Form, cluster: &str, message: &Message, now: Timestamp) -> Content {
-    let (alerts, title) = (&message.alerts, title(cluster, &message.alerts));
+    let alerts = &message.alerts;
+    let title = title(cluster, &message.alerts);
     let chat = |escape| format!("{title}\n```\n{}```", text(alerts, escape));
     match form {
         Form::Webhook => json(&Webhook {
@@ -104,7 +105,8 @@ fn text(alerts: &[Alert], escape: fn(&str) -> String) -> String {
                 format!("RESOLVED after {lasted}: {}\n", line(reason))
             }
             None => {
-                let (word, since) = (severity.as_str().to_uppercase(), since.format("%F %R UTC"));
+                let word = severity.as_str().to_uppercase();
+                let since = since.format("%F %R UTC");
                 format!("{word} since {since}: {}\n    {}\n", line(reason), line(command))
             }
         };

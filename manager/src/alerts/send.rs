@@ -69,7 +69,8 @@ pub(crate) fn send(
         alert.condition = alert.condition.clone().without_quote();
     }
     let mut content = content(spec.form, &cluster, &message, now);
-    let (id, seconds) = (format!("msg_{}", message.id), now.seconds().to_string());
+    let id = format!("msg_{}", message.id);
+    let seconds = now.seconds().to_string();
     let signature = signature(&spec.key.0, &id, &seconds, &content.body);
     content.headers.extend([
         (HeaderName::from_static("webhook-id"), id),
@@ -100,7 +101,8 @@ async fn request(url: &str, method: Method, content: Content) -> Result<(), Send
     let client = client.await.map_err(|err| SendError::Connection { cause: err.to_string() })?;
     let Content { headers, body } = content;
     let headers: Vec<_> = headers.iter().map(|(name, it)| (name.clone(), it.as_str())).collect();
-    let (payload, login) = (Payload::Bytes(body.into()), shoal_http::login(&url));
+    let payload = Payload::Bytes(body.into());
+    let login = shoal_http::login(&url);
     let request = Request { method: &method, headers: &headers, payload: &payload };
     let response = client.once(&url, request, login.as_deref()).await?;
     if response.status().is_success() {

@@ -58,7 +58,8 @@ fn a_receiver_gets_only_its_severities_but_each_end() {
 fn a_silence_delays_a_beginning_and_never_an_end() {
     let mut run = Run::default();
     let spec = SilenceSpec { subject: Some("b*".to_owned()), ..SilenceSpec::default() };
-    let (id, until) = (SilenceId::from_bits(1), Timestamp::from_seconds(40));
+    let id = SilenceId::from_bits(1);
+    let until = Timestamp::from_seconds(40);
     run.silences.push(Silence { id, meta: Meta::default(), spec, until, author: None });
     assert_eq!(run.play("0:ab"), "30:+a 60:+b");
     run.silences[0].until = Timestamp::from_seconds(100_000);
@@ -126,7 +127,8 @@ fn only_an_old_message_that_is_called_invalid_gives_way_and_is_told_again() {
         let mut run = Run { is_down: true, ..Run::default() };
         run.play("0:a 100:ab");
         let status = StatusCode::from_u16(status).unwrap();
-        let (sent, now) = (Some(run.outbox.queue[0].id), Timestamp::from_seconds(seconds));
+        let sent = Some(run.outbox.queue[0].id);
+        let now = Timestamp::from_seconds(seconds);
         settle(&mut run.outbox, sent, &Err(SendError::Status { status, retry_after: None }), now);
         assert!(run.outbox.trouble.is_some());
         run.is_down = false;
@@ -138,7 +140,8 @@ fn only_an_old_message_that_is_called_invalid_gives_way_and_is_told_again() {
 #[test]
 fn the_signature_is_that_of_the_example_of_standard_webhooks() {
     let key = base64::engine::general_purpose::STANDARD.decode("MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw");
-    let (id, body) = ("msg_p5jXN8AQM9LWM0D4loKWxJek", br#"{"test": 2432232314}"#);
+    let id = "msg_p5jXN8AQM9LWM0D4loKWxJek";
+    let body = br#"{"test": 2432232314}"#;
     let expected = "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE=";
     assert_eq!(signature(&key.unwrap(), id, "1614265330", body), expected);
 }
@@ -170,7 +173,8 @@ fn hostile_text_stays_in_one_block_of_bounded_size_and_mentions_nobody() {
         let mut hostile = condition(&text, 1).quoting(&text);
         hostile.command.clone_from(&text);
         let alerts = vec![Alert { condition: hostile, transition: Transition::Began }; 300];
-        let (slack, discord) = (body(Form::Slack, &alerts), body(Form::Discord, &alerts));
+        let slack = body(Form::Slack, &alerts);
+        let discord = body(Form::Discord, &alerts);
         assert_eq!(discord["allowed_mentions"].to_string(), r#"{"parse":[]}"#);
         assert!(!slack["text"].as_str().unwrap().contains(['<', '>']));
         for text in [&slack["text"], &discord["content"]].map(|it| it.as_str().unwrap()) {

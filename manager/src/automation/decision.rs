@@ -137,10 +137,13 @@ fn demand(
     };
     let most = confirmed.max(target.saturating_mul(UNCONFIRMED_FACTOR_MAX));
     let uses = || round.reports.iter().flat_map(|it| &it.loads).map(read);
-    let (measured, reported) = (uses().count() as u128, uses().map(u128::from).sum::<u128>());
+    let measured = uses().count() as u128;
+    let reported = uses().map(u128::from).sum::<u128>();
     let total: u128 = uses().map(|used| u128::from(used.min(most))).sum();
-    let (present, target) = (u128::from(round.replicas), u128::from(target));
-    let (room, assumed) = (present * target, total + present.saturating_sub(measured) * target);
+    let present = u128::from(round.replicas);
+    let target = u128::from(target);
+    let room = present * target;
+    let assumed = total + present.saturating_sub(measured) * target;
     let replicas = if total * 100 > room * (100 + TOLERANCE_PERCENT) {
         total.div_ceil(target)
     } else if assumed * 100 < room * (100 - TOLERANCE_PERCENT) {
@@ -189,7 +192,8 @@ mod tests {
         let mut resources = ResourceRequirements::default();
         (resources.limits.memory_bytes, resources.reservations.memory_bytes) =
             (100 << 20, 10 << 20);
-        let (at, reports) = (Duration::ZERO, reports(text));
+        let at = Duration::ZERO;
+        let reports = reports(text);
         let round = Round { at, replicas, resources: &resources, reports: &reports, is_updating };
         let mut scaler = Scaler::new(settings);
         scaler.decide(&round);
@@ -282,7 +286,8 @@ mod tests {
             }
             let each = word.parse::<u64>().map(|total| format!("{}|", total / replicas));
             let reports = reports(&each.unwrap_or_default().repeat(replicas as usize));
-            let (at, resources) = (Duration::from_secs(minute * 60), &Default::default());
+            let at = Duration::from_secs(minute * 60);
+            let resources = &Default::default();
             let round = Round { at, replicas, resources, reports: &reports, is_updating: false };
             replicas = scaler.decide(&round).map_or(replicas, |scale| scale.replicas);
             counts.push(replicas.to_string());

@@ -116,8 +116,8 @@ enum FollowError {
 async fn look(registries: &dyn Registries, service: &Service) -> Result<Found, FollowError> {
     let spec = &service.spec;
     let running = Reference::parse(&spec.task.container.image)?;
-    let (name, auth) =
-        (running.without_digest(), spec.registry_auth.as_ref().map(|it| it.0.as_str()));
+    let name = running.without_digest();
+    let auth = spec.registry_auth.as_ref().map(|it| it.0.as_str());
     let tag = name.familiar();
     let digest = registries.tag_digest(&name, auth).await?;
     if running.digest() == Some(&digest) {
@@ -174,7 +174,8 @@ async fn update(
         let same =
             at_rest(state, seen.id).filter(|it| it.history.replaced == seen.history.replaced);
         let Some(stored) = same else { return Ok((Vec::new(), ())) };
-        let (now, mut spec) = (context.clock.now(), stored.spec.clone());
+        let now = context.clock.now();
+        let mut spec = stored.spec.clone();
         (spec.task.container.image, spec.task.placement.platforms) =
             (image.to_owned(), platforms.to_vec());
         let spec = service::pinned(state, &spec, Some(&stored.spec));

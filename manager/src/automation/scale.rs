@@ -38,7 +38,8 @@ pub(super) async fn run(
     id: ServiceId,
     settings: Autoscale,
 ) {
-    let (started, mut scaler) = (Instant::now(), Scaler::new(settings));
+    let started = Instant::now();
+    let mut scaler = Scaler::new(settings);
     let mut measured_at = started;
     loop {
         tokio::time::sleep(PERIOD).await;

@@ -172,7 +172,8 @@ impl CaServer {
         node: Node,
         request: &JoinRequest,
     ) -> Result<(), Failure> {
-        let (id, role) = (node.id, node.spec.role);
+        let id = node.id;
+        let role = node.spec.role;
         let create = StoreAction::Create(Object::Node(Box::new(node)));
         let created = if single_use::find(cluster_of(state)?, &request.secret).is_some() {
             // The update names the cluster's version, so only one of two joins with the same token succeeds.
@@ -269,8 +270,10 @@ impl CaServer {
         subject: &Subject,
         request: &SigningRequest,
     ) -> Result<CertificateResponse, Failure> {
-        let (cluster, own) = (cluster_of(state)?, self.context.identity.current());
-        let (root, now) = (&cluster.root_ca, self.context.clock.now());
+        let cluster = cluster_of(state)?;
+        let own = self.context.identity.current();
+        let root = &cluster.root_ca;
+        let now = self.context.clock.now();
         let issuer = Issuer { cluster, root, caller: own.as_ref(), now };
         let certificate_der = issuer.issue(subject, request).await.map_err(not_issued)?;
         Ok(response(state, cluster, subject, certificate_der))

@@ -43,7 +43,8 @@ fn a_token_gives_its_own_role_while_it_is_good() {
 
 #[test]
 fn a_single_use_token_ends_with_its_use_its_time_or_a_rotation() {
-    let (mut cluster, secret) = (cluster(None, None), |text: &str| Redacted(text.to_owned()));
+    let mut cluster = cluster(None, None);
+    let secret = |text: &str| Redacted(text.to_owned());
     single_use::add(&mut cluster, NodeRole::Worker, &secret("old"), Timestamp(-600_000_000_000));
     single_use::add(&mut cluster, NodeRole::Manager, &secret("one"), Timestamp(0));
     single_use::add(&mut cluster, NodeRole::Worker, &secret("two"), Timestamp(0));

@@ -100,7 +100,8 @@ impl Edit<'_> {
         let url = Url::parse(&format!("{}/{action}", url.trim_end_matches('/')));
         let url = url.map_err(|err| ProviderError::HookUrl { reason: err.to_string() })?;
         let body = serde_json::json!({ "fqdn": self.record(), "value": self.value }).to_string();
-        let (method, payload) = (http::Method::POST, Payload::Bytes(body.into()));
+        let method = http::Method::POST;
+        let payload = Payload::Bytes(body.into());
         let headers = [(http::header::CONTENT_TYPE, "application/json")];
         let request = Request { method: &method, headers: &headers, payload: &payload };
         // The outermost error of a connection names the URL's path, which may be the hook's only secret.
@@ -165,7 +166,8 @@ impl Signer {
 
     /// Appends the signature to a message without additional records.
     fn sign(&self, mut message: Vec<u8>, now: Timestamp) -> io::Result<Vec<u8>> {
-        let (owner, class_and_ttl) = (name(&self.name)?, words(&[CLASS_ANY, 0, 0]));
+        let owner = name(&self.name)?;
+        let class_and_ttl = words(&[CLASS_ANY, 0, 0]);
         let time = now.seconds().to_be_bytes()[2..].to_vec();
         let terms = [name(self.algorithm.as_str())?, time, words(&[FUDGE_SECONDS])].concat();
         let no_error = words(&[0, 0]);

@@ -69,7 +69,8 @@ impl Attempt {
         if matches!(setback, Setback::Refused(_)) {
             self.remove_record().await;
         }
-        let (asked_wait, now) = (self.web.asked_wait(), self.context.clock.now());
+        let asked_wait = self.web.asked_wait();
+        let now = self.context.clock.now();
         let before = self.certificate.trouble.clone();
         let saved = self.save(|it| plan::record(it, &setback, asked_wait, now)).await;
         if saved.is_ok() && before != self.certificate.trouble {
@@ -97,7 +98,8 @@ impl Attempt {
         };
         let [start, end] = [advice.suggested_window.start, advice.suggested_window.end]
             .map(|time| Timestamp::from_seconds(time.unix_timestamp().clamp(0, 1 << 33)));
-        let (moment, now) = (plan::moment_in(&issued, start, end), self.context.clock.now());
+        let moment = plan::moment_in(&issued, start, end);
+        let now = self.context.clock.now();
         // A renewal that is due already, perhaps because the user asked for it, stays due.
         let is_open = |it: &&mut Issued| it.serial == issued.serial && now < it.renew_at;
         let adopt = |it: &mut Certificate| {
@@ -301,8 +303,8 @@ impl Attempt {
     }
 
     async fn await_ingress(&self) -> Result<(), Setback> {
-        let (version, deadline) =
-            (self.certificate.meta.version, Instant::now() + ACKNOWLEDGE_WAIT_MAX);
+        let version = self.certificate.meta.version;
+        let deadline = Instant::now() + ACKNOWLEDGE_WAIT_MAX;
         let Err(late) = self.context.netfeeds.wait_confirmed(version, deadline).await else {
             return Ok(());
         };
@@ -347,7 +349,8 @@ impl Attempt {
         value: &str,
         adds: bool,
     ) -> Result<(), RecordError> {
-        let (state, now) = (self.context.store.view(), self.context.clock.now());
+        let state = self.context.store.view();
+        let now = self.context.clock.now();
         let edit = Edit { host: &self.certificate.name, value, adds };
         edit.apply(&dns.provider, &state, &self.web.client, now).await
     }
@@ -365,7 +368,8 @@ impl Attempt {
     async fn account(&self) -> Result<Account, Setback> {
         let alone = self.registration.lock().await;
         let state = self.context.fresh_view().await.map_err(|_| Setback::Store)?;
-        let (directory, email) = (self.settings.directory().to_owned(), &self.settings.email);
+        let directory = self.settings.directory().to_owned();
+        let email = &self.settings.email;
         let stored = state.issuers().and_then(|it| it.account.clone());
         let contact = email.as_ref().map(|email| format!("mailto:{email}"));
         let contact: Vec<_> = contact.as_deref().into_iter().collect();
@@ -439,8 +443,8 @@ impl Attempt {
         &mut self,
         change: impl Fn(&mut Certificate) + Send + Sync,
     ) -> Result<(), Setback> {
-        let (id, source) =
-            (self.certificate.id, Source::Acme(self.settings.directory().to_owned()));
+        let id = self.certificate.id;
+        let source = Source::Acme(self.settings.directory().to_owned());
         let read = |state: &State| {
             let stored = state.certificate(id).filter(|it| it.source == source);
             stored.map(|it| Certificate::clone(it))

@@ -194,7 +194,8 @@ mod tests {
 
     /// The minutes at which the first orders go out, if `outcome` follows each.
     fn orders(outcome: impl Fn(&mut Certificate, Timestamp)) -> Vec<u64> {
-        let (mut certificate, mut now) = (wanted(), START);
+        let mut certificate = wanted();
+        let mut now = START;
         let order = |_| {
             now = now.max(attempt_at(&certificate, Timestamp(0)));
             certificate.orders =
@@ -231,7 +232,8 @@ mod tests {
 
     #[test]
     fn repeated_check_writes_nothing() {
-        let (mut certificate, elsewhere) = (wanted(), Setback::Unreachable("no".to_owned()));
+        let mut certificate = wanted();
+        let elsewhere = Setback::Unreachable("no".to_owned());
         record(&mut certificate, &elsewhere, Duration::ZERO, START);
         let before = certificate.clone();
         record(&mut certificate, &elsewhere, Duration::ZERO, START.plus(MINUTE));

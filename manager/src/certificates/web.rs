@@ -142,7 +142,9 @@ pub(super) async fn check(host: &str, token: &str, answer: &str) -> Result<(), C
 /// The body of the answer, or an empty one for any answer that can't be a challenge's.
 async fn fetch(client: &Client, ip: IpAddr, host: &str, path: &str) -> Result<Bytes, AnyError> {
     let url = Url::parse(&format!("http://{}{path}", SocketAddr::new(ip, 80)))?;
-    let (method, payload, headers) = (Method::GET, Payload::EMPTY, [(HOST, host)]);
+    let method = Method::GET;
+    let payload = Payload::EMPTY;
+    let headers = [(HOST, host)];
     let request = Request { method: &method, headers: &headers, payload: &payload };
     let mut response = client.once(&url, request, None).await?;
     let location = response.headers().get(LOCATION).and_then(|it| it.to_str().ok());

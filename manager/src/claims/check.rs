@@ -114,7 +114,8 @@ impl Claim for Vec<HeldImage> {
         let count = self.len();
         let kept = holdings::bounded(self);
         if kept.len() < count {
-            let (node_id, kept) = (reporter.node_id, kept.len());
+            let node_id = reporter.node_id;
+            let kept = kept.len();
             tracing::debug!(%node_id, count, kept, "a node's list of images was cut");
         }
         Ok(kept)

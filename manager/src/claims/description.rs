@@ -146,7 +146,8 @@ fn labels(all: &Labels) -> Labels {
 }
 
 fn generic(all: &GenericResources) -> GenericResources {
-    let (mut kept, mut room) = (GenericResources::new(), GENERIC_RESOURCES_MAX);
+    let mut kept = GenericResources::new();
+    let mut room = GENERIC_RESOURCES_MAX;
     for (kind, resource) in all.iter().filter(|(kind, _)| is_generic_kind(kind)) {
         if room == 0 {
             break;

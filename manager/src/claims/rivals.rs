@@ -16,7 +16,8 @@ pub(crate) fn yield_to_rivals(
     now: Timestamp,
 ) -> NodeDescription {
     let holder = |name: &str| name_holder(state, node, (name, addr), now);
-    let (wanted, substitute) = (&description.hostname, substitute(&description.hostname, node.id));
+    let wanted = &description.hostname;
+    let substitute = substitute(&description.hostname, node.id);
     let has_substitute = node.description.as_ref().is_some_and(|it| it.hostname == substitute);
     let correction = if let Some(other) = holder(wanted) {
         Some(format!(
@@ -53,7 +54,8 @@ fn substitute(wanted: &str, node_id: NodeId) -> String {
 
 /// Whether tasks of the service would move, or get other data, if the node called `name` were renamed.
 fn relies_on(service: &Service, name: &str) -> bool {
-    let (task, name) = (&service.spec.task, name.to_ascii_lowercase());
+    let task = &service.spec.task;
+    let name = name.to_ascii_lowercase();
     let mut sources = task.container.mounts.iter().filter_map(|mount| match &mount.kind {
         MountKind::Bind { source, .. } | MountKind::Volume { name: source, .. } => Some(source),
         MountKind::Tmpfs { .. } => None,

@@ -51,7 +51,8 @@ fn the_longest_honest_list_of_images_is_kept_and_a_larger_one_is_cut() {
 
 #[tokio::test(start_paused = true)]
 async fn a_budget_is_spent_for_one_node_and_lane_and_comes_back_with_time() {
-    let (budgets, value) = (Budgets::default(), "x".repeat(4_090));
+    let budgets = Budgets::default();
+    let value = "x".repeat(4_090);
     let writes =
         |node, lane| (0..).take_while(|_| budgets.admit(node, lane, &value).is_ok()).count();
     let burst = usize::try_from(WRITE_BURST_BYTES / 4_096).unwrap();

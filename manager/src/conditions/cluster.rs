@@ -94,7 +94,8 @@ fn is_restarting(inputs: &Inputs<'_>, node: &Node) -> bool {
 
 pub(super) fn of_node(inputs: &Inputs<'_>, node: &Node) -> Vec<Option<Finding>> {
     let about = inputs.about(Subject::Node(node.id), &node.display_name(), None);
-    let (name, argument) = (&about.name, about.argument());
+    let name = &about.name;
+    let argument = about.argument();
     let down = |how: &str, command: &str| {
         let command = format!("shoal node {command} {argument}");
         about.warning(Kind::NodeDown, &format!("node `{name}` {how}"), &command)

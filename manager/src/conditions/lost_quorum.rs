@@ -47,7 +47,8 @@ pub(crate) async fn run(context: Context, connector: Arc<dyn Connector>, own: No
 
 /// Returns as soon as this manager has a leader.
 async fn follow_outage(context: &Context, connector: &dyn Connector, own: NodeId) {
-    let (began, since) = (Instant::now(), context.clock.now());
+    let began = Instant::now();
+    let since = context.clock.now();
     let mut probe_at = began + PROBE_PERIOD;
     while leader(context, own).is_none() {
         if Instant::now() < probe_at {
@@ -60,7 +61,8 @@ async fn follow_outage(context: &Context, connector: &dyn Connector, own: NodeId
         let why = why(&voters, began.elapsed(), |id| state.node_name(id));
         if let Some(why) = why.filter(|_| leader(context, own).is_none()) {
             let reason = format!("manager `{}` has no leader, {why}", state.node_name(own));
-            let (kind, subject) = (ConditionKind::QuorumLost, (Subject::Cluster, "cluster"));
+            let kind = ConditionKind::QuorumLost;
+            let subject = (Subject::Cluster, "cluster");
             let found =
                 Condition::new(kind, subject, Severity::Critical, since, &reason, "shoal doctor");
             context.lost_quorum.send_if_modified(|it| it.replace(found.clone()) != Some(found));
@@ -69,7 +71,8 @@ async fn follow_outage(context: &Context, connector: &dyn Connector, own: NodeId
 }
 
 fn why(voters: &[Member], lasted: Duration, name: impl Fn(NodeId) -> String) -> Option<String> {
-    let (all, reachable) = (voters.len(), voters.iter().filter(|it| it.reachable).count());
+    let all = voters.len();
+    let reachable = voters.iter().filter(|it| it.reachable).count();
     if all == 0 || reachable > all / 2 {
         let text = "although no majority of the managers is missing; see its daemon's log";
         return (lasted >= ELECTION_MAX).then(|| text.to_owned());

@@ -17,8 +17,8 @@ pub(super) fn of(inputs: &Inputs<'_>, service: &Service) -> Vec<Option<Finding>>
     }
     let spec = &service.spec;
     let about = inputs.about(Subject::Service(service.id), &spec.name, Some(&spec.labels));
-    let (places, crashes) =
-        (places(inputs.state, service), Crashes::of(inputs.state, service, inputs.now));
+    let places = places(inputs.state, service);
+    let crashes = Crashes::of(inputs.state, service, inputs.now);
     let mut found = vec![
         crash_loop(inputs, &about, service, &places, &crashes),
         out_of_memory(inputs, &about, service),

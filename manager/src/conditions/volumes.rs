@@ -52,7 +52,8 @@ fn late_copies(
     volume: &Volume,
     (what, command): (&str, &str),
 ) -> Option<Finding> {
-    let (policy, status) = (volume.policy.copies.as_ref()?, &volume.status);
+    let policy = volume.policy.copies.as_ref()?;
+    let status = &volume.status;
     let age_max = policy.every.saturating_mul(COPY_PERIODS_MAX).max(COPY_AGE_MIN);
     let recent = volume.whole_copies().filter(|(_, at)| inputs.now.since(*at) <= age_max).count();
     if recent >= usize::from(policy.count) {

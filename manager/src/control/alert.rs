@@ -48,7 +48,9 @@ impl Handler for AddReceiver {
             if state.receivers().count() >= RECEIVERS_MAX {
                 return Err(full(RECEIVERS_MAX, "receivers", "rm"));
             }
-            let (meta, spec, outbox) = (Meta::default(), (*spec).clone(), Outbox::default());
+            let meta = Meta::default();
+            let spec = (*spec).clone();
+            let outbox = Outbox::default();
             let receiver = Object::Receiver(Box::new(Receiver { id, meta, spec, outbox }));
             Ok((vec![StoreAction::Create(receiver)], ()))
         };
@@ -68,7 +70,8 @@ impl Handler for RemoveReceiver {
 
 impl Handler for TestReceiver {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
-        let (Self(name), at) = (self, call.context.clock.now());
+        let Self(name) = self;
+        let at = call.context.clock.now();
         let found = call.state.receiver_by_name(&name);
         let receiver = found.ok_or_else(|| Failure::not_found("receiver", &name))?;
         let id = MessageId::from_bits(call.context.ids.bits());
@@ -90,7 +93,8 @@ impl Handler for ListSilences {
 
 impl Handler for AddSilence {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
-        let (Self { id, spec, duration }, now) = (self, call.context.clock.now());
+        let Self { id, spec, duration } = self;
+        let now = call.context.clock.now();
         validate::silence(&spec, duration)?;
         let author = call.context.author.as_deref().cloned();
         let silence =

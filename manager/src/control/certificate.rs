@@ -38,7 +38,8 @@ impl Handler for SetAcmeSettings {
 
 impl Handler for RenewCertificate {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
-        let (Self(name), now) = (self, call.context.clock.now());
+        let Self(name) = self;
+        let now = call.context.clock.now();
         let decide = |state: &State| {
             let found = state.certificate_by_name(&name).filter(|it| it.unused_since.is_none());
             let mut certificate =

@@ -80,7 +80,8 @@ fn rotate_tokens(
     context: &Context,
     cluster: &mut Cluster,
 ) -> Result<(), Failure> {
-    let (expires_at, uses_left) = (request.token_expires_at, request.token_uses);
+    let expires_at = request.token_expires_at;
+    let uses_left = request.token_uses;
     let rotates = request.rotate_worker_token || request.rotate_manager_token;
     if !rotates && (expires_at.is_some() || uses_left.is_some()) {
         return Err(Failure::invalid(

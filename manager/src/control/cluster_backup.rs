@@ -17,7 +17,8 @@ const SCHEDULE_BYTES_MAX: usize = 256;
 
 impl Handler for SetClusterBackup {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
-        let (policy, now) = (self.0.map(|it| *it), call.context.clock.now());
+        let policy = self.0.map(|it| *it);
+        let now = call.context.clock.now();
         if let Some(schedule) = policy.as_ref().and_then(|it| it.schedule.as_ref()) {
             let invalid = |why: String| Failure::invalid(format!("`Schedule`: {why}"));
             if schedule.times.len() > SCHEDULE_BYTES_MAX {
@@ -49,7 +50,8 @@ impl Handler for SetClusterBackup {
 
 impl Handler for BackUpCluster {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
-        let (Self(id), now) = (self, call.context.clock.now());
+        let Self(id) = self;
+        let now = call.context.clock.now();
         change(call, |_, cluster| {
             if cluster.backup_policy.is_none() {
                 return Err(Failure::precondition(
@@ -69,7 +71,8 @@ impl Handler for BackUpCluster {
 
 impl Handler for EndClusterBackup {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
-        let (Self { id, outcome }, at) = (self, call.context.clock.now());
+        let Self { id, outcome } = self;
+        let at = call.context.clock.now();
         change(call, |_, Cluster { backups, .. }| {
             if backups.wanted.take_if(|wanted| *wanted == id).is_none() {
                 return Ok(());

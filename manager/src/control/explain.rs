@@ -86,13 +86,15 @@ fn best_copies(state: &State, task: &Task, now: Timestamp) -> Vec<String> {
     let notes = lost.filter_map(|volume| {
         let reachable = volume.whole_copies().filter(|(id, _)| state.ready_node(*id).is_some());
         let (node_id, as_of) = reachable.max_by_key(|(_, as_of)| *as_of)?;
-        let (node, age) = (state.node_name(node_id), now.since(as_of));
+        let node = state.node_name(node_id);
+        let age = now.since(as_of);
         let obstacle =
             volume.failover_within().and_then(|_| failover::automatic(state, volume, now).err());
         let automatic = obstacle
             .map(|why| format!(", and there is no automatic failover: {why}"))
             .unwrap_or_default();
-        let (name, age) = (&volume.name, human_duration(age).to_lowercase());
+        let name = &volume.name;
+        let age = human_duration(age).to_lowercase();
         Some(format!("; the best copy of `{name}`, on node `{node}`, is {age} old{automatic}"))
     });
     notes.collect()

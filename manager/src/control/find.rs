@@ -70,7 +70,8 @@ impl Handler for FindVolume {
 
 impl Handler for FindSecret {
     async fn handle(self, call: Call<'_>) -> Result<SecretId, Failure> {
-        let (Self { kind, text }, state) = (self, call.state);
+        let Self { kind, text } = self;
+        let state = call.state;
         let found = find(kind.as_str(), &text, state.secret_by_name(kind, &text), |bits| {
             let within = state.secrets_within(ids(bits, SecretId::from_bits));
             within.map(|it| &**it).filter(|it| it.spec.kind == kind)

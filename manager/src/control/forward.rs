@@ -128,7 +128,8 @@ impl ControlApi {
         if !matches!(error.code, ErrorCode::Unavailable | ErrorCode::OutcomeUnknown) {
             return error;
         }
-        let (members, state) = (self.context.consensus.members(), self.context.store.view());
+        let members = self.context.consensus.members();
+        let state = self.context.store.view();
         let members = quorum::probe(&*self.connector, members, self.node_id).await;
         let Some(mut message) = quorum::outage(&members, |id| state.node_name(id)) else {
             return error;

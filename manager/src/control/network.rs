@@ -237,7 +237,8 @@ fn own_container(stored: &Attachment, caller: NodeId) -> Result<(), Failure> {
     if stored.node_id == caller {
         return Ok(());
     }
-    let (id, node) = (stored.container_id.short(), stored.node_id);
+    let id = stored.container_id.short();
+    let node = stored.node_id;
     let message = format!("container `{id}` belongs to node `{node}`");
     Err(Failure::new(ErrorCode::PermissionDenied, message))
 }

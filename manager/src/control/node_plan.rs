@@ -60,7 +60,8 @@ impl Handler for PlanNodeLoss {
             ..NodeLoss::default()
         };
         with_forecast(call, move |call, mut copy, goes_on| {
-            let (state, now) = (call.state, call.context.clock.now());
+            let state = call.state;
+            let now = call.context.clock.now();
             running(state.tasks_by_node(id)).for_each(|task| copy.watch(task.service_id));
             let death = StoreAction::SetNodeStatus { node_id: id, status, description: None };
             copy.apply(vec![death]).map_err(refusal)?;

@@ -49,7 +49,9 @@ pub(super) async fn with_forecast<T: Send + 'static>(
     call: Call<'_>,
     work: impl FnOnce(Call<'_>, Forecast, &dyn Fn() -> bool) -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {
-    let (context, before, caller) = (call.context.clone(), call.state.clone(), call.caller);
+    let context = call.context.clone();
+    let before = call.state.clone();
+    let caller = call.caller;
     let cancel = context.cancel.child_token();
     let _cancel_on_drop = cancel.clone().drop_guard();
     compute_aside(move || {
@@ -185,7 +187,8 @@ fn make_changes(
         make(&|state| match state.secret(new.id) {
             None => secret::creation(state, new),
             Some(stored) => {
-                let (spec, data) = (new.spec.clone(), Some(new.data.clone()));
+                let spec = new.spec.clone();
+                let data = Some(new.data.clone());
                 let version = stored.meta.version;
                 let update = UpdateSecret { id: new.id, version, spec, data, new_revision: true };
                 super::secret::update(&update, Call { state, ..call })

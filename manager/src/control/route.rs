@@ -15,7 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 impl Handler for ListRoutes {
     async fn handle(self, call: Call<'_>) -> Result<Vec<RouteView>, Failure> {
-        let (state, traffic) = (call.state, call.context.netfeeds.traffic());
+        let state = call.state;
+        let traffic = call.context.netfeeds.traffic();
         let mut viewer = Viewer {
             state,
             now: call.context.clock.now(),
@@ -43,7 +44,8 @@ struct Viewer<'a> {
 
 impl Viewer<'_> {
     fn listed(&mut self, Route { service, spec, from_labels, closed_by }: Route<'_>) -> RouteView {
-        let (state, name) = (self.state, &service.spec.name);
+        let state = self.state;
+        let name = &service.spec.name;
         let count = || ready_tasks(state, service.id).count() as u64;
         let ready_tasks = *self.ready.entry(service.id).or_insert_with(count);
         let certificate = state
@@ -78,7 +80,8 @@ impl Viewer<'_> {
     }
 
     fn detailed(&mut self, route: Route<'_>) -> RouteView {
-        let (state, service) = (self.state, route.service);
+        let state = self.state;
+        let service = route.service;
         let backends = ready_tasks(state, service.id).map(|task| {
             let node_name = task.node_id.map(|id| state.node_name(id)).unwrap_or_default();
             let place = if task.slot == 0 { node_name.clone() } else { task.slot.to_string() };
@@ -119,7 +122,8 @@ fn leads_to_tasks(route: &RouteSpec) -> bool {
 /// Why the proxies can't reach the route's service, or the one that it asks about each request.
 fn obstacle(state: &State, service: &Service, route: &RouteSpec) -> Option<String> {
     let without_address = |service: &Service| {
-        let (name, spec) = (&service.spec.name, &service.spec);
+        let name = &service.spec.name;
+        let spec = &service.spec;
         (spec.task.networks.is_empty() && !spec.needs_ingress_network()).then(|| {
             format!("service `{name}` is in no overlay network: add one with `--network-add`")
         })

@@ -47,7 +47,8 @@ impl Handler for RemoveSecret {
         };
         let users: Vec<_> = call.state.secret_users(id).map(|it| it.spec.name.as_str()).collect();
         if !users.is_empty() {
-            let (kind, name) = (secret.spec.kind, &secret.spec.name);
+            let kind = secret.spec.kind;
+            let name = &secret.spec.name;
             return Err(Failure::precondition(format!(
                 "{kind} '{name}' is in use by the following service{}: {}; remove it with `--{kind}-rm` first",
                 if users.len() == 1 { "" } else { "s" },

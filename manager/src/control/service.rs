@@ -19,7 +19,8 @@ use std::collections::BTreeSet;
 
 impl Handler for ListServices {
     async fn handle(self, call: Call<'_>) -> Result<Vec<ServiceView>, Failure> {
-        let (state, now) = (call.state, call.context.clock.now());
+        let state = call.state;
+        let now = call.context.clock.now();
         let live = state.services().filter(|service| !service.pending_delete);
         Ok(live.map(|service| listed(state, service, now)).collect())
     }

@@ -114,13 +114,15 @@ impl Handler for RollBackStack {
         let target = to.map_or_else(|| last_good(stack), |number| numbered(stack, number))?;
         let mut items = items_of(call.state, target.deployment_id);
         items.iter_mut().for_each(|item| restore_data(call.state, item));
-        let (mut staged, (pieces, items)) = (0, stack::pieces(items));
+        let mut staged = 0;
+        let (pieces, items) = stack::pieces(items);
         for items in pieces {
             let first = staged;
             staged += u32::try_from(items.len()).unwrap_or(0);
             StageStack { name: name.clone(), id, first, items }.handle(call).await?;
         }
-        let (follows, restores) = (Some(stack.current.deployment_id), Some(target.number));
+        let follows = Some(stack.current.deployment_id);
+        let restores = Some(target.number);
         let request = DeployStack { name, id, follows, staged, items, options, restores, plan };
         let state = call.context.fresh_view().await?;
         request.handle(Call { state: &state, ..call }).await
@@ -143,7 +145,9 @@ impl Handler for RemoveStack {
 
 async fn deploy(request: Arc<DeployStack>, call: Call<'_>) -> Result<Deployed, Failure> {
     check_name(&request.name)?;
-    let (context, state, tried) = (call.context.clone(), call.state.clone(), Arc::clone(&request));
+    let context = call.context.clone();
+    let state = call.state.clone();
+    let tried = Arc::clone(&request);
     let cancel = context.cancel.child_token();
     let _cancel_on_drop = cancel.clone().drop_guard();
     let outcome = plan::compute_aside(move || {
@@ -186,7 +190,8 @@ fn steps<'a>(
         return Err(Failure::precondition("pieces of the stack have expired: deploy again"));
     }
     items.extend(&request.items);
-    let (is_rollback, now) = (request.restores.is_some(), context.clock.now());
+    let is_rollback = request.restores.is_some();
+    let now = context.clock.now();
     Ok(Steps { name: &request.name, items, is_rollback, now, ids: &*context.ids })
 }
 

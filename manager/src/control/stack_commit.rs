@@ -38,7 +38,8 @@ pub(crate) fn next_stack(
     request: &DeployStack,
     author: Option<Arc<Author>>,
 ) -> Result<Stack, Failure> {
-    let (name, before) = (steps.name, state.stack_by_name(steps.name));
+    let name = steps.name;
+    let before = state.stack_by_name(steps.name);
     if before.map(|stack| stack.current.deployment_id) != request.follows {
         let what = before.map_or_else(
             || "was removed".to_owned(),
@@ -176,7 +177,8 @@ pub(crate) fn trial(
         Content::Secret(secret) => try_secret(copy, steps, secret, &mut outcome),
         Content::File(_) | Content::Service(_) | Content::Disabled(_) => Ok(()),
     })?;
-    let (services, obsolete) = (steps.services(), stack.deployment.obsolete.clone());
+    let services = steps.services();
+    let obsolete = stack.deployment.obsolete.clone();
     let prune = |copy: &mut Forecast, before: Option<&ServiceSpec>| {
         let old = obsolete.iter().filter_map(|id| live(&copy.state, *id));
         let due = old.filter(|old| before.is_none_or(|new| is_in_the_way(&copy.state, old, new)));
@@ -188,7 +190,8 @@ pub(crate) fn trial(
     each(steps, |item| {
         let Some(service) = item.service() else { return Ok(()) };
         prune(copy, Some(&service.spec))?;
-        let (name, before) = (&service.spec.name, copy.state.clone());
+        let name = &service.spec.name;
+        let before = copy.state.clone();
         let mut warnings = check_renaming(&before, &left_out, &service.spec)?;
         apply(copy, steps.service(&before, service, is_restart_due(&stack, &before, name)))?;
         warnings.extend(steps.review(&before, service));
@@ -293,7 +296,8 @@ fn try_network(
     item: &Item,
     outcome: &mut Deployed,
 ) -> Result<(), Failure> {
-    let (wanted, name) = (&network.spec, &network.spec.name);
+    let wanted = &network.spec;
+    let name = &network.spec.name;
     let actions = steps.network(&copy.state, network)?;
     let Some(found) = copy.state.network_by_name(name) else {
         outcome.changes.push(StackChange::NewNetwork(name.clone()));
@@ -303,7 +307,8 @@ fn try_network(
         return Ok(());
     }
     let mut warn = |text: String| outcome.warnings.push(placed(item, &text));
-    let (has, is_own) = (&found.spec, is_of(steps.name, &found.spec.labels));
+    let has = &found.spec;
+    let is_own = is_of(steps.name, &found.spec.labels);
     if !is_own {
         warn(format!(
             "network `{name}` does not belong to this stack, and is shared: mark it `external`"
@@ -336,9 +341,11 @@ fn try_secret(
     secret: &StackSecret,
     outcome: &mut Deployed,
 ) -> Result<(), Failure> {
-    let (kind, name) = (secret.spec.kind, secret.spec.name.clone());
+    let kind = secret.spec.kind;
+    let name = secret.spec.name.clone();
     let revision = |state: &State| state.secret_by_name(kind, &name).map(|it| it.newest.number);
-    let (before, actions) = (revision(&copy.state), steps.secret(&copy.state, secret)?);
+    let before = revision(&copy.state);
+    let actions = steps.secret(&copy.state, secret)?;
     if secret.data == SecretData::Unknown && steps.is_rollback {
         outcome.warnings.push(format!(
             "{kind} `{name}` can't be restored, because the cluster no longer has that data: it keeps its present data"

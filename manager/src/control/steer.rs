@@ -18,7 +18,8 @@ type Decision = Result<Vec<StoreAction>, Failure>;
 impl Handler for SteerService {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
         let decide = |state: &State| {
-            let (stored, now) = (live_service(state, self.id)?, call.context.clock.now());
+            let stored = live_service(state, self.id)?;
+            let now = call.context.clock.now();
             let call = Call { state, ..call };
             let actions = match self.steering {
                 Steering::Pause => pause(stored),

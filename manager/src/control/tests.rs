@@ -200,7 +200,8 @@ async fn a_write_that_dials_a_dead_leader_goes_on_as_soon_as_there_is_another() 
     let mut world = World::new();
     world.api =
         ControlApi::new(world.api.context.clone(), Arc::new(BlackHole), NodeId::from_bits(1));
-    let (node_id, addr) = (NodeId::from_bits(2), "192.0.2.2:2377".parse().unwrap());
+    let node_id = NodeId::from_bits(2);
+    let addr = "192.0.2.2:2377".parse().unwrap();
     let leader = Some(shoal_model::session::ManagerPeer { node_id, addr, key: None });
     world.consensus.set_leadership(Leadership::Follower { leader });
     let write =
@@ -319,7 +320,8 @@ async fn an_update_of_an_old_version_is_out_of_sequence() {
     let report = |message: &str| {
         let view = world.store.view();
         let mut service = Service::clone(view.service(ID).unwrap());
-        let (state, time) = (UpdateState::Paused, Timestamp(2));
+        let state = UpdateState::Paused;
+        let time = Timestamp(2);
         service.update_status = Some(UpdateStatus {
             state,
             started_at: time,
@@ -358,7 +360,8 @@ async fn a_removed_service_is_gone_at_once_and_its_tasks_are_told_to_go() {
 
 #[tokio::test(start_paused = true)]
 async fn a_flood_of_requests_to_leave_writes_little() {
-    let (world, id) = (World::new(), NodeId::from_bits(1));
+    let world = World::new();
+    let id = NodeId::from_bits(1);
     let node = Object::Node(Box::new(networks::node(id, NodeRole::Worker)));
     world.consensus.propose(vec![StoreAction::Create(node)]).await.unwrap();
     let writes = async |request: LeaveRequest, count| {

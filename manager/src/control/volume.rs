@@ -20,7 +20,8 @@ use shoal_model::{Timestamp, Volume, VolumeId};
 
 impl Handler for ListVolumes {
     async fn handle(self, call: Call<'_>) -> Result<Vec<Volume>, Failure> {
-        let (state, now) = (call.state, call.context.clock.now());
+        let state = call.state;
+        let now = call.context.clock.now();
         Ok(state.volumes().map(|volume| with_verdict(state, volume, now)).collect())
     }
 }
@@ -79,7 +80,8 @@ pub(crate) fn policy_change(
     is_missing: bool,
     now: Timestamp,
 ) -> Result<Vec<StoreAction>, Failure> {
-    let (stored, policy) = (volume_to_change(state, request)?, &*request.policy);
+    let stored = volume_to_change(state, request)?;
+    let policy = &*request.policy;
     if stored.policy == *policy {
         return Ok(Vec::new());
     }
@@ -262,7 +264,8 @@ pub(super) fn local_volume(state: &State, id: VolumeId) -> Result<&Volume, Failu
 
 pub(super) fn refuse_operation(volume: &Volume) -> Result<(), Failure> {
     let Some(operation) = &volume.status.operation else { return Ok(()) };
-    let (kind, name) = (operation_name(volume, operation), &volume.name);
+    let kind = operation_name(volume, operation);
+    let name = &volume.name;
     let or = if operation.step < Step::Activating {
         format!(", or run `shoal volume cancel {name}`")
     } else {

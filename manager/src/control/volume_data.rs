@@ -229,7 +229,8 @@ pub(super) fn check_holder(
     request: &ReplaceVolumeData,
     is_missing: bool,
 ) -> Result<bool, ReplaceError> {
-    let (node, name) = (state.node_name(volume.node_id), &volume.name);
+    let node = state.node_name(volume.node_id);
+    let name = &volume.name;
     let lacks_data = is_missing || volume.status.awaits_data;
     if let Some(warning) = stamps::warning(state, volume)
         .filter(|_| request.source == Source::Holder && volume.is_closed())

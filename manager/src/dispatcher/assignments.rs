@@ -32,7 +32,8 @@ pub fn node_concerned(change: &Change) -> Option<(NodeId, TaskId)> {
         return None;
     };
     let task = |entity: &Option<Entity>| entity.as_ref().and_then(Entity::as_task).cloned();
-    let (before, after) = (task(&change.before), task(&change.after));
+    let before = task(&change.before);
+    let after = task(&change.after);
     let node_id = after.as_ref().or(before.as_ref())?.node_id?;
     let is_sent =
         |task: &Option<Arc<Task>>| task.as_ref().is_some_and(|task| belongs(task, node_id));

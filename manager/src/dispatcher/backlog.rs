@@ -131,7 +131,8 @@ impl Backlog {
         node: &Node,
     ) -> Option<(StoreAction, bool)> {
         self.hold.take_if(|duration| duration.is_zero() && node.hold_until.is_none());
-        let (node_id, duration) = (self.node_id, self.hold?);
+        let node_id = self.node_id;
+        let duration = self.hold?;
         let until = (!duration.is_zero()).then(|| context.clock.now().plus(duration));
         let action = StoreAction::SetNodeHold { node_id, until };
         context.budgets.admit(node_id, Lane::Node, &action).ok()?;
@@ -150,7 +151,8 @@ impl Backlog {
         state: &State,
         node: &Node,
     ) -> Vec<StoreAction> {
-        let (node_id, now) = (self.node_id, Instant::now());
+        let node_id = self.node_id;
+        let now = Instant::now();
         if self.describe_at.is_none_or(|at| now < at) {
             return Vec::new();
         }

@@ -207,7 +207,8 @@ impl Gate {
 /// Waits until every node with a live lease routes by the stored statuses of the tasks of `node_id`. That node stops
 /// them by itself, because its machine shuts down. Returns false if that was not confirmed.
 pub(super) fn drained(context: &Context, node_id: NodeId) -> BoxFuture<'static, bool> {
-    let (state, feeds) = (context.store.view(), context.netfeeds.clone());
+    let state = context.store.view();
+    let feeds = context.netfeeds.clone();
     let reachable = state.tasks_by_node(node_id).filter(|task| is_reachable(task));
     let newest = reachable.map(|task| task.meta.version).max();
     let deadline = Instant::now() + state.heartbeats().lease + CONFIRMED_FOR;
@@ -259,9 +260,12 @@ mod tests {
 
     #[test]
     fn the_rest_begins_again_when_a_node_returns_with_an_old_version() {
-        let (start, rest) = (Instant::now(), LOOKUP_GRACE);
-        let (node_id, task_id) = (NodeId::from_bits(1), TaskId::from_bits(2));
-        let (gate, version) = (Gate::new(start), Version(7));
+        let start = Instant::now();
+        let rest = LOOKUP_GRACE;
+        let node_id = NodeId::from_bits(1);
+        let task_id = TaskId::from_bits(2);
+        let gate = Gate::new(start);
+        let version = Version(7);
         let held = Held { node_id, version, until: start + 10 * rest, rest, rests_until: None };
         gate.inner.lock().held.insert(task_id, held);
         assert_eq!(gate.open(version, start).tasks, []);

@@ -60,7 +60,8 @@ mod tests {
 
     /// Each step is the second, the silent nodes, all nodes, and whether the leader waits.
     fn check(steps: &[(u64, usize, usize, bool)]) {
-        let (mut watch, start) = (MassSilence::default(), Instant::now());
+        let mut watch = MassSilence::default();
+        let start = Instant::now();
         for &(second, silent, nodes, waits) in steps {
             let now = start + Duration::from_secs(second);
             let reason = watch.observe(Census { nodes, silent }, now, 1);

@@ -88,7 +88,8 @@ impl Dispatcher {
         }));
         let leases = Arc::new(LeaseBook::new(Arc::clone(&live)));
         // Both follow the store from before they look at it, so that they miss nothing.
-        let (watcher, feed_watcher) = (context.store.watch(), context.store.watch());
+        let watcher = context.store.watch();
+        let feed_watcher = context.store.watch();
         let feeds = context.netfeeds.begin(context.store.clone(), leases, cancel.clone());
         let term = Arc::new(Term {
             context: context.clone(),

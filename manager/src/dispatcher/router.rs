@@ -29,7 +29,8 @@ pub(super) async fn run(term: &Term, mut watcher: Watcher) {
 
 fn route(term: &Term, batch: &ChangeBatch, known: &mut Vec<ManagerPeer>) {
     let mut filled: BTreeMap<NodeId, Arc<Outbox>> = BTreeMap::new();
-    let (state, now) = (term.context.store.view(), Instant::now());
+    let state = term.context.store.view();
+    let now = Instant::now();
     let mut drained = Vec::new();
     let mut live = term.live.lock();
     let mut list_may_differ = false;

@@ -168,7 +168,8 @@ fn is_down(state: &State, node_id: NodeId) -> bool {
 
 /// Every message of a node passes here before anything looks at it.
 fn check(term: &Term, node_id: NodeId, it: NodeMessage) -> Result<Checked<NodeMessage>, RpcError> {
-    let (state, now) = (&*term.context.store.view(), term.context.clock.now());
+    let state = &*term.context.store.view();
+    let now = term.context.clock.now();
     Reporter { state, node_id, now }.check(it)
 }
 

@@ -31,7 +31,8 @@ pub(super) async fn run(term: &Term) {
     let mut mass_silence = MassSilence::default();
     let mut pause = TICK_PERIOD;
     loop {
-        let (now, state) = (Instant::now(), term.context.store.view());
+        let now = Instant::now();
+        let state = term.context.store.view();
         {
             let mut live = term.live.lock();
             live.liveness.look(now, pause);
@@ -142,7 +143,8 @@ impl<'a> LivenessCheck<'a> {
     }
 
     fn verdict(&self, node: &Node, most_are_silent: bool) -> Option<Verdict> {
-        let (silence, is_in_contact) = (self.silence(node), self.liveness.is_in_contact(node.id));
+        let silence = self.silence(node);
+        let is_in_contact = self.liveness.is_in_contact(node.id);
         if silence >= self.down_limit && self.is_expected(node) {
             return Some(if most_are_silent { Verdict::Spared } else { Verdict::Down });
         }
@@ -158,7 +160,8 @@ impl<'a> LivenessCheck<'a> {
     }
 
     fn status(&self, node: &Node, verdict: Verdict, outage: Census) -> NodeStatus {
-        let (silence, Census { nodes, silent }) = (self.silence(node), outage);
+        let silence = self.silence(node);
+        let Census { nodes, silent } = outage;
         let (state, message) = match verdict {
             Verdict::Ready => (NodeState::Ready, String::new()),
             Verdict::NoContact => {

@@ -190,7 +190,8 @@ fn of_dockers_object(change: &Change, time: Timestamp) -> Option<Event> {
 
 /// Tells that a move of a task begins or has failed. The failure's own text may quote an error that readers must not see.
 fn move_note(old: &Service, new: &Service) -> Option<String> {
-    let (before, after) = (&old.rebalance, &new.rebalance);
+    let before = &old.rebalance;
+    let after = &new.rebalance;
     match after.current {
         Some(Move { old, new, to }) if before.current.is_none() => Some(format!(
             "task `{old}` is being replaced by `{new}` on node `{to}`, which suits it better"

@@ -105,7 +105,8 @@ impl Tracker {
     }
 
     fn check<T: Claim>(&self, node_id: NodeId, claim: T) -> Result<T, RpcError> {
-        let (state, now) = (&*self.context.store.view(), self.context.clock.now());
+        let state = &*self.context.store.view();
+        let now = self.context.clock.now();
         Reporter { state, node_id, now }.check(claim).map(Checked::into_inner)
     }
 
@@ -222,7 +223,8 @@ impl Tracker {
         };
         let start = leadership.borrow_and_update().clone();
         let mut outcome = put(first);
-        let (mut next, mut earliest) = (Instant::now(), Instant::now());
+        let mut next = Instant::now();
+        let mut earliest = Instant::now();
         let ended = loop {
             if let Err(error) = outcome {
                 break stream.reply::<ImageDirectives>(&Err(error)).await;

@@ -23,7 +23,8 @@ struct Claim<'a> {
 impl Claim<'_> {
     /// Whether this claim of a trusted node puts `other` out of the running.
     fn replaces(&self, other: &Self) -> bool {
-        let (own, theirs) = (self.held, other.held);
+        let own = self.held;
+        let theirs = other.held;
         match other.is_trusted {
             true => self.at > other.at && own.pin.platform == theirs.pin.platform,
             false => {

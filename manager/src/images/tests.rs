@@ -55,8 +55,8 @@ fn cluster(label: &str) -> State {
     };
     let service = Service { previous_spec: Some(Box::new(spec(b'o'))), ..service };
     objects.extend([Object::Service(Box::new(service)), Object::Task(Box::new(task))]);
-    let (mut state, actions) =
-        (State::new(), objects.into_iter().map(StoreAction::Create).collect());
+    let mut state = State::new();
+    let actions = objects.into_iter().map(StoreAction::Create).collect();
     let (outcome, _) = state.apply(1, &Command { time: Timestamp(1), author: None, actions });
     assert!(matches!(outcome, Outcome::Applied { .. }), "{outcome:?}");
     state
@@ -71,7 +71,8 @@ fn catalogue(holdings: &str) -> Catalogue {
         let own =
             holdings.split_whitespace().map(str::as_bytes).filter(|it| it[0] == b'0' + number);
         let list = own.map(|word| {
-            let (digest, borrowed) = (digest(word[1]), word[2].is_ascii_lowercase());
+            let digest = digest(word[1]);
+            let borrowed = word[2].is_ascii_lowercase();
             let how = match word[2].to_ascii_uppercase() {
                 b'M' => Provenance::Made,
                 b'P' => Provenance::Pulled,
@@ -146,7 +147,8 @@ fn a_plain_worker_can_not_put_the_builders_image_out_of_the_running() {
 
 #[test]
 fn a_plain_worker_can_not_pass_a_trusted_image_off_as_pulled_or_as_newer() {
-    let (state, registry) = (cluster(""), RegistryUse::Unable);
+    let state = cluster("");
+    let registry = RegistryUse::Unable;
     let want = DownloadState {
         image: digest(b'p'),
         name: web(),
@@ -186,7 +188,8 @@ fn build_steps_are_shared_among_managers_and_labelled_workers() {
 
 #[test]
 fn worker_may_have_only_what_it_runs_or_what_was_released() {
-    let (state, mut downloads) = (cluster(""), Downloads::default());
+    let state = cluster("");
+    let mut downloads = Downloads::default();
     downloads.release(digest(b'r'), 0);
     for (number, letter, now_ms, expected) in [
         (3, b'p', 0, true),
@@ -206,8 +209,9 @@ fn worker_may_have_only_what_it_runs_or_what_was_released() {
 fn one_node_at_a_time_is_sent_to_the_registry() {
     use RegistryUse::{Able, Fetching, Unable};
     let play = |holdings, steps: &[(u64, u8, RegistryUse, &str, bool)]| {
-        let (state, catalogue, mut downloads) =
-            (cluster(""), catalogue(holdings), Downloads::default());
+        let state = cluster("");
+        let catalogue = catalogue(holdings);
+        let mut downloads = Downloads::default();
         for (now_ms, number, registry, fault, expected) in steps.iter().copied() {
             let dropped = Vec::from_iter((fault == "dropped 1").then(|| node(1)));
             let starved = fault == "starved";
@@ -240,8 +244,9 @@ fn one_node_at_a_time_is_sent_to_the_registry() {
 #[test]
 fn cluster_keeps_two_copies_for_a_service_and_the_last_of_a_home_made_image() {
     let check = |holdings, idle: &[(u8, Need)], spares: &[u8]| {
-        let (state, catalogue, downloads) =
-            (cluster(""), catalogue(holdings), Downloads::default());
+        let state = cluster("");
+        let catalogue = catalogue(holdings);
+        let downloads = Downloads::default();
         let all = [1, 2, 3, 4, 5]
             .map(|it| (it, orders::orders(&state, &catalogue, &downloads, node(it))));
         let found =
@@ -264,7 +269,8 @@ fn cluster_keeps_two_copies_for_a_service_and_the_last_of_a_home_made_image() {
 
 #[test]
 fn a_node_hears_which_of_its_images_services_need_and_of_no_others() {
-    let (state, catalogue) = (cluster(""), catalogue("3pp 4oM 4ap 5aM"));
+    let state = cluster("");
+    let catalogue = catalogue("3pp 4oM 4ap 5aM");
     let needed = |number| {
         let held = catalogue.list(node(number)).iter().map(|held| &**held);
         let images = super::needs::needs(&state, node(number), held).images.into_keys();

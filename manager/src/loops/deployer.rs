@@ -168,7 +168,8 @@ impl Entry {
                     let stored = self.state.secret_by_name(secret.spec.kind, &secret.spec.name);
                     let is_open = matches!(secret.data, SecretData::New(_) | SecretData::Unknown);
                     let Some(stored) = stored.filter(|_| is_open) else { continue };
-                    let (mut part, mut secret) = (StackPart::clone(part), secret.clone());
+                    let mut part = StackPart::clone(part);
+                    let mut secret = secret.clone();
                     secret.data =
                         SecretData::Written { id: stored.id, revision: stored.newest.number };
                     part.item.content = Content::Secret(secret);
@@ -183,7 +184,8 @@ impl Entry {
 
     /// Moves the members on that have converged, failed, run out of time, or were changed by somebody else.
     fn observe(&mut self, order: &Order<'_>, pass: &mut Pass) {
-        let (state, deployment) = (&self.state, &self.stack.deployment);
+        let state = &self.state;
+        let deployment = &self.stack.deployment;
         let passed = self.now.since(deployment.started_at);
         let timeout = deployment.options.timeout_ms.map(Duration::from_millis);
         let left = timeout.map(|timeout| timeout.saturating_sub(passed));
@@ -258,8 +260,10 @@ impl Entry {
     /// Releases one member. If that is refused, the obsolete services that were in its way stay.
     fn release(&mut self, steps: &Steps<'_>, order: &Order<'_>, at: usize) -> Result<(), NotTaken> {
         let Deployment { obsolete, pruned, .. } = &self.stack.deployment;
-        let (state, obsolete) = (self.state.clone(), obsolete.clone());
-        let (actions, pruned) = (self.actions.len(), pruned.len());
+        let state = self.state.clone();
+        let obsolete = obsolete.clone();
+        let actions = self.actions.len();
+        let pruned = pruned.len();
         let outcome = self.replace(steps, order, at);
         if matches!(outcome, Err(NotTaken::Refused(_))) {
             (self.state, self.stack.deployment.obsolete) = (state, obsolete);
@@ -273,7 +277,8 @@ impl Entry {
     fn replace(&mut self, steps: &Steps<'_>, order: &Order<'_>, at: usize) -> Result<(), NotTaken> {
         let Some(service) = order.services.get(at) else { return Ok(()) };
         self.prune_services(Some(&service.spec))?;
-        let (name, before) = (&service.spec.name, self.state.clone());
+        let name = &service.spec.name;
+        let before = self.state.clone();
         self.take(steps.service(&before, service, is_restart_due(&self.stack, &before, name))?)?;
         note_restarts(&mut self.stack, &order.services, name, &before, &self.state);
         Ok(())
@@ -296,7 +301,8 @@ impl Entry {
                     old.spec.name
                 )));
             }
-            let (removal, what) = (service::removal(old), format!("service {}", old.spec.name));
+            let removal = service::removal(old);
+            let what = format!("service {}", old.spec.name);
             self.take(vec![removal])?;
             self.stack.deployment.obsolete.retain(|other| *other != id);
             self.stack.deployment.pruned.push(what);
@@ -352,7 +358,8 @@ impl Entry {
             let is_needed = self.state.backup_secret_user(secret).is_some()
                 || self.state.is_traefik_file(secret);
             if is_of(&self.stack.name, &secret.spec.labels) && !is_needed {
-                let (key, version) = (secret.key(), Some(secret.meta.version));
+                let key = secret.key();
+                let version = Some(secret.meta.version);
                 self.take(vec![StoreAction::Remove { key, version }])?;
                 let what = format!("{} {}", secret.spec.kind, secret.spec.name);
                 self.stack.deployment.pruned.push(what);

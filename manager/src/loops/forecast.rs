@@ -107,7 +107,8 @@ impl Forecast {
         let mut waits = Pass::default();
         let loops = if self.has_leader { 4 } else { 0 };
         for turn in 0..loops {
-            let (state, ids) = (&self.state, &*self.ids);
+            let state = &self.state;
+            let ids = &*self.ids;
             let pass = match turn {
                 0 => self.orchestrator.plan(state, self.now, ids),
                 1 => self.scheduler.plan(state, self.now, ids),
@@ -149,7 +150,8 @@ impl Forecast {
             (TaskState::Running, _) => TaskState::Running,
             _ => TaskState::Shutdown,
         };
-        let (at, ready) = (self.now.wall, state == TaskState::Running);
+        let at = self.now.wall;
+        let ready = state == TaskState::Running;
         let status = Box::new(TaskStatus { state, at, ready, ..task.status.clone() });
         Some(StoreAction::SetTaskStatus { task_id: task.id, status })
     }

@@ -77,7 +77,8 @@ struct Placed {
 
 /// Places the waiting tasks. The loop's cluster is the view of `state`, and holds the placements afterwards.
 fn plan(own: &mut SchedulerLoop, state: &State, moment: Moment, ids: &dyn IdSource) -> Placed {
-    let (mut placed, now) = (Placed::default(), moment.wall);
+    let mut placed = Placed::default();
+    let now = moment.wall;
     let pass = &mut placed.pass;
     let down_for = own.silence.watch(state, moment.elapsed);
     if state.tasks_unassigned().next().is_none() {
@@ -152,7 +153,8 @@ fn due_tasks<'a>(
     now: Timestamp,
     pass: &mut Pass,
 ) -> (Vec<&'a Task>, HeldBack) {
-    let (mut waiting, mut held_back) = (Vec::new(), Vec::new());
+    let mut waiting = Vec::new();
+    let mut held_back = Vec::new();
     for task in state.tasks_unassigned() {
         match task.not_before.filter(|&at| at > now) {
             Some(at) => pass.wake_after(at.since(now)),
@@ -188,7 +190,9 @@ fn awaits_last_writer(state: &State, task: &Task) -> bool {
 
 /// Places the successors of stopped tasks first, so that no other task takes the room that was freed for them.
 fn decide(state: &State, cluster: &mut Cluster, waiting: Vec<&Task>, now: Timestamp) -> Plan {
-    let (mut successors, mut beside, mut others) = (Vec::new(), Vec::new(), Vec::new());
+    let mut successors = Vec::new();
+    let mut beside = Vec::new();
+    let mut others = Vec::new();
     let mut stranded = Vec::new();
     for task in waiting {
         let request = request_of(state, task);

@@ -36,7 +36,8 @@ impl Reconciler for SlowdownLoop {
         let mut pass = Pass::default();
         let Some(cluster) = state.cluster() else { return pass };
         // Records of nodes that never came, or are long gone, must not slow down a small cluster.
-        let (present, nodes) = (state.slowdown(), state.nodes_present_len());
+        let present = state.slowdown();
+        let nodes = state.nodes_present_len();
         let mut next = slowdown_for(nodes);
         if next <= present {
             // The margin of a tenth keeps the factor from flapping when a few nodes come and go.
@@ -98,8 +99,8 @@ mod tests {
                 self.apply(StoreAction::Remove { key: ObjectKey::Node(id(number)), version: None });
             }
             assert_eq!(self.state.nodes_len(), nodes);
-            let (wall, elapsed) =
-                (Timestamp::from_seconds(at.into()), Duration::from_secs(at.into()));
+            let wall = Timestamp::from_seconds(at.into());
+            let elapsed = Duration::from_secs(at.into());
             let pass = self.slowdown.plan(&self.state, Moment { wall, elapsed }, &NoIds);
             pass.actions.into_iter().for_each(|action| self.apply(action));
             self.state.slowdown()

@@ -109,7 +109,8 @@ pub(super) fn on_node(
         if volume.node_id == node_id {
             return Some(kept_closed(state, volume));
         }
-        let (node, holder) = (state.node_name(node_id), state.node_name(volume.node_id));
+        let node = state.node_name(node_id);
+let holder = state.node_name(volume.node_id);
         Some(refusal(
             format!("volume `{name}` of node `{holder}` is coming to node `{node}`, or has old data there"),
             format!("wait, or pause node `{node}` so that the task goes to another"),
@@ -159,7 +160,8 @@ fn kept_closed(state: &State, volume: &Volume) -> Refusal {
         return refusal(reason, way_out());
     };
     let is_stuck = volume.status.problem.is_some() || holder.is_none_or(|it| it.is_down());
-    let (kind, node) = (operation_name(volume, operation), state.node_name(operation.target));
+    let kind = operation_name(volume, operation);
+    let node = state.node_name(operation.target);
     if operation.step == Step::Activating && is_stuck {
         return refusal(
             format!("node `{node}` has not finished the {kind} of volume `{name}`"),
@@ -189,7 +191,8 @@ fn second_writer(state: &State, task: &Task) -> Option<Refusal> {
     if task.spec.named_volumes().any(|name| state.home_of(slot_of(task), name) == old.node_id) {
         return None;
     }
-    let (node, volume) = (state.node_name(old.node_id?), &volume.name);
+    let node = state.node_name(old.node_id?);
+    let volume = &volume.name;
     Some(refusal(
         format!(
             "`{}` may still be running with volume `{volume}` on node `{node}`, which is down",

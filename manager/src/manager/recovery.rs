@@ -82,7 +82,8 @@ pub fn write_backup(state: &State, key: &UnlockKey) -> Result<Vec<u8>, RecoveryE
 /// See [`RecoveryError`].
 pub fn read_backup(backup: &[u8], key: &UnlockKey) -> Result<State, RecoveryError> {
     let plain = BACKUP.open(key, backup)?;
-    let (mut rest, mut importer) = (plain.as_slice(), Importer::new());
+    let mut rest = plain.as_slice();
+    let mut importer = Importer::new();
     while let Some((length, tail)) = rest.split_first_chunk() {
         let length = usize::try_from(u64::from_le_bytes(*length)).unwrap_or(usize::MAX);
         let (page, tail) = tail.split_at_checked(length).ok_or(OpenError::Damaged)?;
@@ -159,7 +160,8 @@ impl Recovery {
         clock: &dyn WallClock,
         ids: &dyn IdSource,
     ) -> Result<Self, RecoveryError> {
-        let (request, now) = (SigningRequest::parse(signing_request_der)?, clock.now());
+        let request = SigningRequest::parse(signing_request_der)?;
+        let now = clock.now();
         let cluster = Arc::clone(state.cluster().ok_or(RecoveryError::NoCluster)?);
         // The lost history has used Raft ids and versions beyond this state's. The clock is ahead of both, so the former
         // managers' messages never reach this log, and no node sees a version twice.
@@ -208,7 +210,8 @@ impl Recovery {
             Some(own) => own.certificate_der().to_vec(),
             None => issuer.issue_in_need(&subject, &request).await?,
         };
-        let (own, trust) = (ManagerPeer { node_id, addr, key: Some(digest) }, cluster.trust());
+        let own = ManagerPeer { node_id, addr, key: Some(digest) };
+        let trust = cluster.trust();
         let certificate = CertificateResponse {
             node_id,
             role,

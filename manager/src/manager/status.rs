@@ -22,8 +22,10 @@ impl ManagerHandle {
     /// Ends once a condition or the leader has changed after this call, or the manager has stopped.
     pub fn conditions_changed(&self) -> BoxFuture<'static, ()> {
         let context = &self.parts.context;
-        let (mut changes, mut lost) = (context.store.watch(), context.lost_quorum.subscribe());
-        let (mut leadership, cancel) = (context.consensus.leadership(), context.cancel.clone());
+        let mut changes = context.store.watch();
+        let mut lost = context.lost_quorum.subscribe();
+        let mut leadership = context.consensus.leadership();
+        let cancel = context.cancel.clone();
         leadership.mark_unchanged();
         Box::pin(async move {
             let stored = async {

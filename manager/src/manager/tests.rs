@@ -164,7 +164,8 @@ impl Host {
     }
 
     async fn rebind(&mut self) {
-        let (addr, identity) = (self.control_addr, self.identity.clone());
+        let addr = self.control_addr;
+        let identity = self.identity.clone();
         let mut bound = None;
         wait_for("the port is free again", || {
             bound = Endpoint::bind(addr, identity.clone(), EndpointOptions::control()).ok();

@@ -319,7 +319,8 @@ impl Catalogue {
                 differences.followers.insert(node);
             }
             NetKey::Routed(_) | NetKey::Routes(_) => {
-                let (before, after) = (before.map(|it| &*it.record), after.map(|it| it.0));
+                let before = before.map(|it| &*it.record);
+                let after = after.map(|it| it.0);
                 if self.targets.replace(state, before, after, dirty) {
                     differences.followers.extend(&self.proxies);
                 }

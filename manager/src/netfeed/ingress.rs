@@ -203,7 +203,8 @@ pub(super) fn dirty(state: &State, change: &Change, dirty: &mut BTreeSet<NetKey>
         (ObjectKey::Node(id), ..) => dirty.extend([NetKey::Proxy(id)]),
         (ObjectKey::Certificate(id), ..) => dirty.extend([NetKey::Site(id)]),
         (_, Some(Entity::Cluster(old)), Some(Entity::Cluster(new))) => {
-            let (old, new) = (&old.spec, &new.spec);
+            let old = &old.spec;
+            let new = &new.spec;
             if old.proxy != new.proxy || old.traefik_labels != new.traefik_labels {
                 dirty_all(state, dirty);
             }

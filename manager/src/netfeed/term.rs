@@ -423,7 +423,8 @@ impl FeedTerm {
         let state = self.store.view();
         let report = proxy_report(&state, report);
         if let Some(feed) = self.lock().feeds.get_mut(&node_id).filter(|feed| feed.id == id) {
-            let (last, exists) = (feed.traffic.take(), |id| state.task(id).is_some());
+            let last = feed.traffic.take();
+            let exists = |id| state.task(id).is_some();
             feed.traffic = Some(NodeTraffic::after(last, report, exists, Instant::now()));
         }
     }

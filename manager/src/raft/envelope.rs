@@ -66,7 +66,8 @@ mod tests {
 
     #[test]
     fn only_the_whole_envelope_opens_and_only_with_its_key() {
-        let (kind, key) = (Envelope(b"SHOALTST"), Redacted([1; 32]));
+        let kind = Envelope(b"SHOALTST");
+        let key = Redacted([1; 32]);
         let sealed = kind.seal(&key, b"plain").unwrap();
         assert_eq!(kind.open(&key, &sealed).unwrap(), b"plain");
         assert_eq!(kind.open(&Redacted([2; 32]), &sealed), Err(OpenError::WrongKey));

@@ -142,8 +142,10 @@ impl RaftHandle {
             open_files(&executor, &files, options.store.clone(), stop.clone()).await?;
         let sync_time = options.disk.simulated_sync_time();
         let (writer, ended) = WriterHandle::start(journal, &executor, sync_time, stop.clone())?;
-        let (syncs, log) = (writer.syncs.clone(), LogStore::new(image, writer));
-        let (book, contacts) = (AddressBook::default(), Contacts::default());
+        let syncs = writer.syncs.clone();
+        let log = LogStore::new(image, writer);
+        let book = AddressBook::default();
+        let contacts = Contacts::default();
         let network = Network {
             own_id: options.raft_id,
             connector: Arc::clone(&options.connector),
@@ -623,7 +625,8 @@ fn start_roster(
     cancel: CancellationToken,
 ) -> Arc<Roster> {
     let roster = Arc::new(Roster::new(raft.clone(), log.shared_image()));
-    let (asking, connector) = (Arc::clone(&roster), Arc::clone(&options.connector));
+    let asking = Arc::clone(&roster);
+    let connector = Arc::clone(&options.connector);
     let own = options.node_id;
     let doubts = async move { asking.resolve_doubts(&*connector, own).await };
     drop(executor.spawn(cancel.run_until_cancelled_owned(doubts)));

@@ -299,7 +299,8 @@ impl Journal {
         let state = encode(&[self.carried.record()])?;
         let number = self.number + 1;
         let size = self.segment_bytes.max(segment::size_for(&[state.len(), body_bytes]));
-        let (disk, directory) = (&*self.disk, &self.directory);
+        let disk = &*self.disk;
+        let directory = &self.directory;
         let writer = SegmentWriter::create(disk, directory, number, size, &self.key, &state)?;
         self.writer = writer;
         self.number = number;

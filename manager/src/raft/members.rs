@@ -121,7 +121,8 @@ impl RaftHandle {
     /// Waits until a learner answers and has the present log. As a voter that does not, it could cost the quorum.
     /// openraft's own wait can't tell: it takes any lag below `replication_lag_threshold` for none.
     async fn caught_up(&self, id: RaftNodeId, peer: &ManagerPeer) -> Result<(), ProposeError> {
-        let (wanted, mut watched) = (self.metrics().last_log_index, self.inner.raft.metrics());
+        let wanted = self.metrics().last_log_index;
+        let mut watched = self.inner.raft.metrics();
         let is_ready = |now: &RaftMetrics<TypeConfig>| {
             let matching = now.replication.as_ref().and_then(|all| *all.get(&id)?);
             matching.map(|log_id| log_id.index) >= wanted && self.is_reachable(now, id)

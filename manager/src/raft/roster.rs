@@ -141,7 +141,8 @@ impl Roster {
     /// Asks the known managers for their members, and returns whether any has answered.
     async fn ask(&self, connector: &dyn Connector, known: &BTreeSet<ManagerPeer>) -> bool {
         let ask = |peer: &ManagerPeer| {
-            let (from, expect) = (peer.node_id, Expect::exactly(peer));
+            let from = peer.node_id;
+            let expect = Expect::exactly(peer);
             call(connector, peer.addr, expect, Method::RaftMembers, &(), ASK_DEADLINE)
                 .map_ok(move |members| (from, members))
         };
@@ -157,7 +158,8 @@ impl Roster {
     }
 
     pub(super) fn hear(&self, from: NodeId, Members { last, members }: Members) {
-        let (last, own_last) = (wire::log_id_from_wire(last), last_entry(&self.log));
+        let last = wire::log_id_from_wire(last);
+        let own_last = last_entry(&self.log);
         let mut outside = self.outside();
         if last > own_last.max(outside.heard.as_ref().map(|heard| heard.last)) {
             outside.heard = last.map(|last| NewerMembership { from, last, members });

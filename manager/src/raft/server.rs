@@ -223,7 +223,8 @@ impl Server {
         meta: SnapshotMeta,
         receiver: &mut RpcReceiver,
     ) -> Result<PathBuf, ServeError> {
-        let (files, executor) = (self.files.clone(), &self.files.executor);
+        let files = self.files.clone();
+        let executor = &self.files.executor;
         let create =
             move || SnapshotWriter::create(&files.disk, &files.directory, &files.key, &meta);
         let mut writer = executor.heavy(create).await.map_err(ServeError::Store)?;

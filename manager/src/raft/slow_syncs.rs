@@ -74,7 +74,8 @@ impl SlowSyncs {
 }
 
 fn log_slow_syncs(times: &Weak<Mutex<Times>>) {
-    let (mut told_of_stall, mut told_of_end) = (None, None);
+    let mut told_of_stall = None;
+    let mut told_of_end = None;
     let is_due = |told: Option<Instant>| told.is_none_or(|at| at.elapsed() >= WARNING_PERIOD);
     while let Some(syncs) = times.upgrade().map(SlowSyncs) {
         let SyncStats { slow, stalled_for } = syncs.stats();

@@ -205,7 +205,8 @@ impl<'a> Parts<'a> {
             return Err(damaged("it has no snapshot header"));
         }
         if bytes[8] != FORMAT || bytes[9] != CIPHER_AES_256_GCM {
-            let (format, cipher) = (bytes[8], bytes[9]);
+            let format = bytes[8];
+            let cipher = bytes[9];
             return Err(LogError::UnknownFormat { path: path.to_owned(), format, cipher });
         }
         let crc = u32::from_le_bytes(std::array::from_fn(|i| bytes[HEAD_BYTES - 4 + i]));

@@ -86,7 +86,8 @@ impl Files {
         if last < *newest {
             return self.disk.remove(finished);
         }
-        let (index, kept) = (newest.map(|id| id.index), self.old_kept.load(Ordering::Relaxed));
+        let index = newest.map(|id| id.index);
+        let kept = self.old_kept.load(Ordering::Relaxed);
         if let Err(err) = snapshot::keep_old(&*self.disk, &self.directory, index, kept) {
             tracing::warn!(%err, "failed to keep the last snapshot");
         }

@@ -90,7 +90,8 @@ fn each_pass_takes_the_next_step() {
 
 #[tokio::test(start_paused = true)]
 async fn a_failed_step_is_retried_while_other_objects_keep_changing() {
-    let (store, clock) = (Store::new(), Arc::new(ManualClock::default()));
+    let store = Store::new();
+    let clock = Arc::new(ManualClock::default());
     let consensus = Arc::new(LocalConsensus::new(store.clone(), clock.clone()));
     let create = async |object| consensus.propose(vec![StoreAction::Create(object)]).await.unwrap();
     create(Object::Node(Box::new(node('M', 1)))).await;

@@ -103,7 +103,8 @@ impl<'a> Crashes<'a> {
     /// `None`: it has not crashed lately, nor has a task that it replaces.
     pub(crate) fn account(&self, task: &Task) -> Option<Account> {
         let series = self.by_place.get(&key(task))?;
-        let (last, is_loop) = (series.crashes.last()?, self.is_looping(task));
+        let last = series.crashes.last()?;
+        let is_loop = self.is_looping(task);
         let how = self.last_cause(task)?;
         let at_least = if series.is_cut { "at least " } else { "" };
         let mark = if is_loop { "crash loop: " } else { "" };

@@ -29,7 +29,8 @@ fn ways(routes: &[&RouteSpec], ports: &[PortConfig]) -> BTreeSet<String> {
     let serving = || routes.iter().filter(|route| route.options.redirect.is_none());
     let mut ways = BTreeSet::new();
     for guarded in serving().filter(|route| is_guarded(route)) {
-        let (key, port) = (&guarded.key, guarded.port);
+        let key = &guarded.key;
+        let port = guarded.port;
         if ports.iter().any(|published| opens(published, port)) {
             ways.insert(format!(
                 "port {port} is also published, so clients reach it without the guard of route \
@@ -58,7 +59,8 @@ fn is_guarded(route: &RouteSpec) -> bool {
 
 /// Whether `route` may admit a client that `guarded` refuses.
 fn is_weaker(route: &RouteSpec, guarded: &RouteSpec) -> bool {
-    let (own, theirs) = (&route.options, &guarded.options);
+    let own = &route.options;
+    let theirs = &guarded.options;
     let has_users = guarded.basic_auth.is_some() || !theirs.users.is_empty();
     let has_same_users = route.basic_auth == guarded.basic_auth && own.users == theirs.users;
     let is_allowed = |block| theirs.allow.iter().any(|allowed| allowed.contains(block));

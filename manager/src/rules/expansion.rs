@@ -56,7 +56,8 @@ pub(crate) fn task_count(state: &State, spec: &ServiceSpec) -> u64 {
 pub(crate) fn own_bytes(state: &State, spec: &ServiceSpec) -> Result<u64, SizeError> {
     let added = template::added_bytes(spec)?;
     let written = codec::encode(&spec.task)?.len();
-    let (each, count) = ((written + added.unwrap_or(0)) as u64, task_count(state, spec));
+    let each = (written + added.unwrap_or(0)) as u64;
+    let count = task_count(state, spec);
     let bytes_max = if added.is_some() { OWN_SPECS_BYTES_MAX } else { SHARED_SPECS_BYTES_MAX };
     match each.saturating_mul(count) {
         all if all > bytes_max => Err(SizeError::Together { count, each, bytes_max }),

@@ -163,7 +163,8 @@ fn final_phase(state: &State, service: &Service, wanted: &[&Task], now: Timestam
     }
     let lost: Vec<_> = wanted.iter().filter(|it| it.status.state > TaskState::Complete).collect();
     if let Some(first) = lost.first() {
-        let (lost, all) = (lost.len(), wanted.len());
+        let lost = lost.len();
+        let all = wanted.len();
         return Phase::Failed(format!("{lost} of {all} tasks failed: {}", first.status.err));
     }
     // A time far ahead is from before the clock was set back, and must not make anybody wait.

@@ -21,7 +21,8 @@ pub(crate) fn creation(state: &State, request: &CreateSecret) -> Result<Vec<Stor
     validate::secret(&spec, &data.0)?;
     let newest = Revision { number: 1, data };
     let secret = Secret { id, meta: Meta::default(), spec: *spec, newest, older: Vec::new() };
-    let (kind, name) = (secret.spec.kind, &request.spec.name);
+    let kind = secret.spec.kind;
+    let name = &request.spec.name;
     match state.secret_by_name(kind, name) {
         None => Ok(vec![StoreAction::Create(Object::Secret(Box::new(secret)))]),
         Some(holder) if holder.id == id => Ok(Vec::new()),

@@ -288,7 +288,8 @@ fn check_change(old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Failure> {
              or suspend it with `--schedule @never`",
         ));
     }
-    let (old, new) = (old.mode_name(), new.mode_name());
+    let old = old.mode_name();
+    let new = new.mode_name();
     if old != new {
         return Err(Failure::invalid(format!(
             "`Mode`: a service can't change between {old} and {new}: create a new one"

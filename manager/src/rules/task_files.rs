@@ -32,7 +32,8 @@ pub(crate) fn of_tasks<'a>(
     state: &State,
     tasks: impl Iterator<Item = &'a Task>,
 ) -> Vec<AssignmentChange> {
-    let (mut groups, mut templated_bytes) = (BTreeMap::new(), BTreeMap::new());
+    let mut groups = BTreeMap::new();
+    let mut templated_bytes = BTreeMap::new();
     let is_live =
         |task: &Task| task.desired <= TaskState::Running && !task.status.state.is_terminal();
     for task in tasks.filter(|task| !task.spec.container.secrets.is_empty() && is_live(task)) {

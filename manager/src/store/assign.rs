@@ -47,7 +47,8 @@ impl Transaction<'_> {
             }
             // The task fails. If the entry were rejected instead, the scheduler would propose it for ever.
             Err(err) => {
-                let (state, err) = (TaskState::Rejected, err.to_string());
+                let state = TaskState::Rejected;
+                let err = err.to_string();
                 task.status = TaskStatus { state, at: self.time, err, ..TaskStatus::default() };
                 self.replace(task);
                 return Ok(());

@@ -59,7 +59,8 @@ pub(super) fn check_endpoint(
     node_id: NodeId,
     holder: EndpointId,
 ) -> Result<(), AddressError> {
-    let (network_id, address) = (endpoint.network_id, endpoint.ipv4);
+    let network_id = endpoint.network_id;
+    let address = endpoint.ipv4;
     let network = state.network(network_id).ok_or(AddressError::NetworkGone { network_id })?;
     if is_reserved(network, address) {
         return Err(AddressError::Unusable { address });

@@ -66,7 +66,8 @@ impl State {
     pub fn credentials_of(&self, repository: &Repository) -> Result<Credentials, RepositoryError> {
         let place = Place::parse(&repository.location);
         let place = place.map_err(|why| RepositoryError::Location { why })?;
-        let (credentials, secret) = (self.credentials_in(&repository.secret)?, &repository.secret);
+        let credentials = self.credentials_in(&repository.secret)?;
+        let secret = &repository.secret;
         let has_ssh =
             credentials.ssh_key.is_some() && credentials.variables.0.contains_key(SSH_KNOWN_HOSTS);
         if matches!(place, Place::Sftp { .. }) && !has_ssh {

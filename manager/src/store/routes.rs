@@ -53,7 +53,8 @@ fn is_routed(service: &Service) -> bool {
 
 /// Whether both versions have the same routes, and mean the same to the labels of other services.
 pub(super) fn is_indexed_alike(service: &Service, before: &Service) -> bool {
-    let (new, old) = (&service.spec, &before.spec);
+    let new = &service.spec;
+    let old = &before.spec;
     service.pending_delete == before.pending_delete
         && new.name == old.name
         && new.routes == old.routes

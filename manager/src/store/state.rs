@@ -247,7 +247,8 @@ impl State {
 
     /// The tasks of one slot: the live one and its history.
     pub fn tasks_by_slot(&self, slot: SlotKey) -> impl Iterator<Item = &Arc<Task>> {
-        let (id, number) = (slot.service_id, slot.slot);
+        let id = slot.service_id;
+        let number = slot.slot;
         self.indexes
             .tasks_by_slot
             .range((id, number, TaskId::MIN)..=(id, number, TaskId::MAX))

@@ -19,7 +19,8 @@ pub(super) struct Transaction<'a> {
 
 impl<'a> Transaction<'a> {
     pub(super) fn new(state: &'a mut State, version: Version, command: &Command) -> Self {
-        let (time, author) = (command.time, command.author.clone());
+        let time = command.time;
+        let author = command.author.clone();
         Self { state, version, time, author, touched: Vec::new() }
     }
 

@@ -143,7 +143,8 @@ impl<const LEVEL: u32, const NUMBER: u32, const CRITICAL: bool> Field<LEVEL, NUM
         if serializer.is_human_readable() {
             return value.serialize(serializer);
         }
-        let (tag, filled) = (Self::TAG, *value != T::default());
+        let tag = Self::TAG;
+        let filled = *value != T::default();
         match with_pass(|pass| pass.enter(tag, CRITICAL && filled)).unwrap_or(Route::Absent) {
             Route::Absent => serializer.serialize_unit(),
             Route::Positional => value.serialize(serializer),

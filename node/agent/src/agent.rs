@@ -135,7 +135,8 @@ impl Agent {
             let tracker = TaskTracker::new();
             if let Some(network) = options.network {
                 let shared = tasks.shared();
-                let (lease, clock) = (shared.lease.clone(), Arc::clone(&shared.clock));
+                let lease = shared.lease.clone();
+                let clock = Arc::clone(&shared.clock);
                 let lease = netfeed::follow_lease(lease, clock, Arc::clone(&network.sink));
                 let feed = FeedLoop {
                     connector: Arc::clone(&options.connector),

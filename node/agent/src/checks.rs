@@ -56,7 +56,8 @@ async fn attempt(
         Check::Http { port, .. } | Check::Tcp { port } | Check::Grpc { port, .. } => *port,
     };
     let late = || Finding::Failed(format!("no answer in {limit:?}"));
-    let (as_client, mut left) = (kind == ProbeKind::Readiness, limit);
+    let as_client = kind == ProbeKind::Readiness;
+    let mut left = limit;
     let mut stream = match engine.connect_within(container, port, as_client, &mut left).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(err)) if err.kind() == std::io::ErrorKind::TimedOut => return late(),

@@ -157,7 +157,8 @@ impl AgentDisk for FileDisk {
     }
 
     async fn save(&self, bytes: Vec<u8>) -> Result<(), DiskError> {
-        let (path, durable) = (self.path.clone(), self.durable);
+        let path = self.path.clone();
+        let durable = self.durable;
         let written = shoal_spawn::spawn_blocking(move || {
             replace(&path, &bytes, durable).map_err(|err| DiskError::Write { path, err })
         });

@@ -59,7 +59,8 @@ impl FileDir {
         self.mount()?;
         // Every file is compared, because a templated file changes when the files that it includes do.
         for (place, file) in files.iter().enumerate() {
-            let (path, data) = (self.file(place), &file.content.data.0);
+            let path = self.file(place);
+            let data = &file.content.data.0;
             if !fs::read(&path).is_ok_and(|old| old == *data) {
                 // A bind mount holds the inode, so a rename would not reach the container.
                 let mut open =

@@ -9,7 +9,8 @@ use shoal_model::spec::NodeNetwork;
 
 /// Adds the task's hardware to the configuration of its container. The managers have validated all texts.
 pub(crate) fn grant(task: &Task, config: &mut ContainerConfig) {
-    let (spec, host) = (&task.spec.container, &mut config.host);
+    let spec = &task.spec.container;
+    let host = &mut config.host;
     host.privileged = spec.privileged;
     host.cloud_metadata = spec.cloud_metadata;
     host.shm_size_bytes = spec.shm_size_bytes;

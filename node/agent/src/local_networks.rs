@@ -68,7 +68,8 @@ impl LocalNetworks {
 
 /// Creates this node's instance of a cluster network. Fails if a network of the user has that name.
 async fn make(engine: &EngineHandle, wanted: &LocalAttachment) -> Result<(), EngineError> {
-    let (id, definition) = (wanted.network_id.to_string(), wanted.definition.clone());
+    let id = wanted.network_id.to_string();
+    let definition = wanted.definition.clone();
     let found = engine.network_find(&wanted.name)?.filter(|it| it.name == wanted.name);
     match found.as_ref().and_then(|it| it.labels.get(CLUSTER_NETWORK_LABEL)) {
         Some(known) if *known == id => return Ok(()),

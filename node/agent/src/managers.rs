@@ -101,13 +101,15 @@ mod tests {
     use shoal_model::NodeId;
 
     fn peer(number: u8, has_key: bool) -> ManagerPeer {
-        let (node_id, key) = (NodeId::from_bits(number.into()), has_key.then_some([number; 32]));
+        let node_id = NodeId::from_bits(number.into());
+        let key = has_key.then_some([number; 32]);
         ManagerPeer { node_id, addr: ([10, 0, 0, number], 2377).into(), key }
     }
 
     #[test]
     fn neither_a_seed_nor_a_lagging_manager_brings_a_former_manager_back() {
-        let (former, present) = (peer(1, false), peer(2, true));
+        let former = peer(1, false);
+        let present = peer(2, true);
         let managers = Managers::new(vec![former.clone()]);
         assert_eq!(managers.expect_at(former.addr), Expect::AnyManager);
         managers.replace(vec![present.clone()], Version(9));

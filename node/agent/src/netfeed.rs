@@ -300,7 +300,8 @@ impl OpenFeed<'_> {
         };
         self.waiting = false;
         let state = Arc::new(state.clone());
-        let (sink, saved) = (self.sink, self.saved);
+        let sink = self.sink;
+        let saved = self.saved;
         self.applying = Some(Box::pin(async move {
             let keep = async {
                 if let Err(err) = saved.save(&state).await {

@@ -44,7 +44,9 @@ impl Probes {
             // The managers have rejected any check that does not parse.
             let check = Check::parse(&probe.check)?;
             let mut judge = Judge::new(kind, probe.schedule(kind), was_ready);
-            let (runtime, sender, start) = (Arc::clone(runtime), sender.clone(), Instant::now());
+            let runtime = Arc::clone(runtime);
+            let sender = sender.clone();
+            let start = Instant::now();
             Some(AbortOnDropHandle::new(shoal_spawn::spawn(async move {
                 loop {
                     let finding = runtime.probe(id, kind, &check, judge.schedule.timeout).await;

@@ -151,7 +151,8 @@ mod tests {
     #[tokio::test]
     async fn every_version_of_a_large_state_comes_back_though_few_are_written_whole() {
         let folder = tempfile::tempdir().unwrap();
-        let (saved, mut state) = (in_folder(folder.path()), NetState::default());
+        let saved = in_folder(folder.path());
+        let mut state = NetState::default();
         (0..900).for_each(|number| state.put(task(number)));
         let mut wholes = std::collections::BTreeSet::new();
         for number in 0..60 {

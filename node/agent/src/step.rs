@@ -194,7 +194,8 @@ mod tests {
     #[test]
     fn a_task_that_ends_between_two_containers_removes_the_earlier_one() {
         for wanted in [Wanted::Gone, Wanted::Forgotten] {
-            let (observed, phase) = (TaskState::Shutdown, Phase::Absent);
+            let observed = TaskState::Shutdown;
+            let phase = Phase::Absent;
             let situation =
                 Situation { observed, wanted, phase, has_previous: true, has_lease: true };
             assert_eq!(next(&situation), Action::Remove);

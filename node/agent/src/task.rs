@@ -315,7 +315,8 @@ impl Driver {
         let received = assignment.files.as_deref();
         let files = received.and_then(|files| files.as_deref().ok()).unwrap_or_default();
         let runtime = &self.shared.runtime;
-        let (task, container) = (&assignment.task, self.held.as_ref().map(|held| held.id));
+        let task = &assignment.task;
+        let container = self.held.as_ref().map(|held| held.id);
         match (action, container) {
             (Action::Prepare | Action::Create | Action::Start, _) => {
                 match (runtime.put_files(task, files, container).await?, received) {
@@ -398,7 +399,8 @@ impl Driver {
         let auth = self.assignment.borrow().registry_auth.clone();
         let prepared = runtime.prepare(&task, auth.as_ref());
         tokio::pin!(prepared);
-        let (began, mut pulled_bytes) = (Instant::now(), runtime.pulled_bytes());
+        let began = Instant::now();
+        let mut pulled_bytes = runtime.pulled_bytes();
         loop {
             let period =
                 (began.elapsed() / 4).clamp(PULL_REPORT_PERIOD_MIN, PULL_REPORT_PERIOD_MAX);
@@ -542,7 +544,8 @@ impl Driver {
         else {
             return Ok(self.assignment.changed().await.is_ok());
         };
-        let (id, shared) = (*id, Arc::clone(&self.shared));
+        let id = *id;
+        let shared = Arc::clone(&self.shared);
         // The liveness probe decides, or else the health check.
         let dead = match task.spec.liveness {
             Some(_) => probes.conclusion().dead.map(|why| format!("liveness probe failed: {why}")),
@@ -676,7 +679,9 @@ impl Driver {
         let Some(Held { id, state: HeldState::Exited { end, restart_at, .. } }) = &self.held else {
             return Ok(true);
         };
-        let (id, end, restart_at) = (*id, *end, *restart_at);
+        let id = *id;
+        let end = *end;
+        let restart_at = *restart_at;
         if Instant::now() < restart_at {
             self.report(self.status.state, "waiting to restart", None);
             return Ok(self.pause(restart_at).await);

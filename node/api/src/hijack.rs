@@ -80,8 +80,8 @@ impl Client {
         let Some(upgrade) = self.upgrade else {
             return plain(api, self.body, streams);
         };
-        let (websocket, on_detach) =
-            (self.accept.is_some().then(WebSocket::default), Some(on_detach));
+        let websocket = self.accept.is_some().then(WebSocket::default);
+        let on_detach = Some(on_detach);
         let session =
             Box::new(Session { streams, keys, unsent: Bytes::new(), websocket, on_detach });
         let mut response = StatusCode::SWITCHING_PROTOCOLS.into_response();

@@ -89,7 +89,8 @@ impl MetricsServer {
             while let Some(accepted) = stop.run_until_cancelled(self.listener.accept()).await {
                 match accepted {
                     Ok((stream, _)) => {
-                        let (router, stop) = (router.clone(), stop.clone());
+                        let router = router.clone();
+                        let stop = stop.clone();
                         let admitted = connections.admit();
                         tracker.spawn(
                             async move {

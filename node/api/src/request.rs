@@ -216,7 +216,9 @@ fn syntax_error(text: &str, err: &serde_json::Error) -> ApiError {
         ("expected `,` or `}`", "after object key:value pair"),
         ("expected `,` or `]`", "after array element"),
     ];
-    let (message, line, column) = (err.to_string(), err.line(), err.column());
+    let message = err.to_string();
+    let line = err.line();
+    let column = err.column();
     let rest = text.lines().nth(line.saturating_sub(1));
     let found = rest.and_then(|rest| rest.get(column.saturating_sub(1)..)?.chars().next());
     let reason = match (found, PLACES.iter().find(|(start, _)| message.starts_with(start))) {

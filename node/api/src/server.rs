@@ -197,9 +197,11 @@ impl Serving {
 
     fn start(&self, (stream, caller): Client) {
         let pool = if caller.is_reader() { &self.reader_connections } else { &self.connections };
-        let (admitted, api) = (pool.admit(), Api { caller, ..self.api.clone() });
+        let admitted = pool.admit();
+        let api = Api { caller, ..self.api.clone() };
         let api = Api { engine: api.engine.on_behalf_of(&api.author()), ..api };
-        let (table, parking) = (self.table.clone(), Arc::clone(&self.parking));
+        let table = self.table.clone();
+        let parking = Arc::clone(&self.parking);
         let serve = async move {
             match is_http2(&stream, &admitted, &api.stopping).await {
                 Some(false) => serve_connection(stream, api, admitted, table, parking).await,
@@ -252,9 +254,12 @@ async fn serve_connection(
     };
     let stopping = parking.stopping.clone();
     let unfinished = &Unfinished::new(parking, Arc::clone(&socket));
-    let (ending, requests) = (stopping.clone(), Arc::clone(&admitted));
+    let ending = stopping.clone();
+    let requests = Arc::clone(&admitted);
     let service = service_fn(move |request: http::Request<Incoming>| {
-        let (table, socket, api) = (table.clone(), Arc::clone(&socket), api.clone());
+        let table = table.clone();
+        let socket = Arc::clone(&socket);
+        let api = api.clone();
         let (rest, version) = (Rest::default(), request.version());
         let request = request.map(|body| rest.watch(body, &ending));
         let is_v1 = request.uri().path().starts_with(shoal_wire::v1::PREFIX);

@@ -47,7 +47,8 @@ impl SocketFile {
         std::os::unix::fs::lchown(&hidden, None, Some(gid))?;
         let inode = hidden.symlink_metadata()?.ino();
         std::fs::rename(&hidden, &path)?;
-        let (file, needed) = (SocketInode { path, inode }, inherited.is_some());
+        let file = SocketInode { path, inode };
+        let needed = inherited.is_some();
         Ok((
             listener.try_clone()?.into(),
             Self { file, listener, inherited, keeping: None, needed },
@@ -56,7 +57,8 @@ impl SocketFile {
 
     /// Has a keeper hold the socket from now on, so that it survives a crash of this daemon. A failure is logged.
     pub fn keep(&mut self) {
-        let (file, inherited) = (self.file.clone(), self.inherited.take());
+        let file = self.file.clone();
+        let inherited = self.inherited.take();
         let keeper = inherited.map_or_else(|| socket_keeper::start(&file, &self.listener), Ok);
         let listener = self.listener.try_clone();
         self.keeping = Some(AbortOnDropHandle::new(shoal_spawn::spawn(async move {

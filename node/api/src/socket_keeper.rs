@@ -114,7 +114,8 @@ pub(crate) fn take(socket: &Path) -> io::Result<Option<(OwnedFd, StdStream)>> {
         return Err(io::Error::other("it belongs to another user"));
     }
     connection.set_read_timeout(Some(ANSWER_WAIT_MAX))?;
-    let (mut byte, mut space) = ([0], nix::cmsg_space!(RawFd));
+    let mut byte = [0];
+    let mut space = nix::cmsg_space!(RawFd);
     let mut data = [IoSliceMut::new(&mut byte)];
     let flags = MsgFlags::MSG_CMSG_CLOEXEC;
     let message = recvmsg::<()>(connection.as_raw_fd(), &mut data, Some(&mut space), flags)?;
@@ -138,7 +139,8 @@ pub(crate) async fn closed(mut connection: UnixStream) {
 /// When these descriptors are not listening sockets.
 pub fn socket_keeper_main(socket: PathBuf, inode: u64) -> io::Result<()> {
     nix::sys::prctl::set_name(c"shoal")?;
-    let (file, control_path) = (SocketInode { path: socket.clone(), inode }, control_path(&socket));
+    let file = SocketInode { path: socket.clone(), inode };
+    let control_path = control_path(&socket);
     let control_inode = inode_of(&control_path);
     let listener = io::stdin().as_fd().try_clone_to_owned()?;
     let control = StdListener::from(io::stdout().as_fd().try_clone_to_owned()?);
@@ -209,7 +211,8 @@ mod tests {
     #[test]
     fn a_mode_is_set_on_a_socket_but_never_through_a_link() {
         let dir = tempfile::tempdir().unwrap();
-        let (socket, link) = (dir.path().join("socket"), dir.path().join("link"));
+        let socket = dir.path().join("socket");
+        let link = dir.path().join("link");
         let _listener = StdListener::bind(&socket).unwrap();
         std::os::unix::fs::symlink(&socket, &link).unwrap();
         set_mode(&socket, 0o600).unwrap();

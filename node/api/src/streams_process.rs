@@ -54,7 +54,8 @@ pub fn streams_main(daemon: &Path) -> io::Result<()> {
     let fd_messages = unsafe { fd_message::receive() }?;
     nix::sys::prctl::set_name(c"shoal")?;
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-        let (mut execs, mut jobs) = (KeptExecs::default(), tokio::task::JoinSet::new());
+        let mut execs = KeptExecs::default();
+        let mut jobs = tokio::task::JoinSet::new();
         for fd_message in fd_messages {
             match fd_message.unpack::<Job>() {
                 Ok(job) => drop(jobs.spawn(job.resume(&mut execs, daemon.to_owned()).boxed())),

@@ -37,7 +37,8 @@ pub(crate) async fn attest(
     stage: &Stage,
     start: &Start,
 ) -> Result<Vec<Attestation>> {
-    let (wanted, mut all) = (&job.options.attest, Vec::new());
+    let wanted = &job.options.attest;
+    let mut all = Vec::new();
     if let Some(fields) = &wanted.sbom {
         let generator = fields.get("generator").map_or(GENERATOR, String::as_str);
         all = Box::pin(scan(job, stage, generator, fields)).await.map_err(|err| match err {
@@ -91,7 +92,8 @@ async fn scan(
     ];
     let _mounted = Mounted::prepare(job, stage, mounts, &mut config.host).await?;
     let scratch = job.workspace.scratch().await?;
-    let (out, dir) = (scratch.0.join("out"), scratch.0.join("out"));
+    let out = scratch.0.join("out");
+    let dir = scratch.0.join("out");
     let make = move || private_dir(&dir).and_then(|()| set_access(&dir, (0, 0), 0o777));
     blocking("create a temporary directory", make).await?;
     config.host.binds.push(format!("{}:{SCAN_DESTINATION}:rw", out.display()));
@@ -111,7 +113,9 @@ async fn scan(
 }
 
 fn read_statements(dir: &Path) -> io::Result<Vec<Attestation>> {
-    let (root, mut all, mut room) = (Root::open(dir)?, Vec::new(), SBOM_BYTES_MAX);
+    let root = Root::open(dir)?;
+    let mut all = Vec::new();
+    let mut room = SBOM_BYTES_MAX;
     let mut names = root.top()?.names()?;
     if !(1..=SBOM_FILES_MAX).contains(&names.len()) {
         return Err(io::Error::other(format!("expected 1 to {SBOM_FILES_MAX} files")));
@@ -175,7 +179,8 @@ pub(crate) async fn with_statements(
     }
     let scratch = job.workspace.scratch().await?;
     let root = job.engine.mount_image(image, Some(&scratch.0)).await?;
-    let (all, time) = (all.to_vec(), now().0 / 1_000_000_000);
+    let all = all.to_vec();
+    let time = now().0 / 1_000_000_000;
     blocking("write the attestations", move || write_statements(&root, &all, time)).await?;
     let changes = job.engine.changes_in(&scratch.0.join("upper"), image).await?;
     job.create(image.machine(), &image.layers, Some(changes), Role::Step).await
@@ -197,8 +202,8 @@ fn write_statements(root: &Root, all: &[Attestation], time: i64) -> io::Result<(
         if root.node(Path::new(name)).is_ok() {
             return Err(io::Error::other(format!("the result has a file `{name}`: rename it")));
         }
-        let (text, entry) =
-            (one.statement(&subjects), Entry::new(name.as_str(), Kind::File, 0o644));
+        let text = one.statement(&subjects);
+        let entry = Entry::new(name.as_str(), Kind::File, 0o644);
         let entry = Entry { size: text.len() as u64, mtime: (time, 0), ..entry };
         extractor.put(entry, &mut text.as_bytes())?;
     }

@@ -56,7 +56,8 @@ impl Build {
         if caches.filter(|to| matches!(to.place, CachePlace::Layout(_))).count() > 1 {
             return Err(invalid("a build can export only one cache of type `local`"));
         }
-        let (first, mut more) = (options.platform.clone(), Vec::new());
+        let first = options.platform.clone();
+        let mut more = Vec::new();
         let mut all = vec![first.clone().unwrap_or_else(Platform::of_this_binary)];
         all.extend_from_slice(&options.more_platforms);
         options.form.check(&all).map_err(invalid)?;
@@ -201,7 +202,8 @@ impl Builder {
         progress: mpsc::Sender<Progress>,
         cancel: &CancellationToken,
     ) -> BoxFuture<'static, Result<Built>> {
-        let (builder, cancel) = (Arc::clone(self), cancel.child_token());
+        let builder = Arc::clone(self);
+        let cancel = cancel.child_token();
         let running = async move { builder.run_here(build, progress, cancel).await };
         Box::pin(shoal_spawn::poll_blocking(Box::pin(running)))
     }
@@ -273,7 +275,8 @@ impl Builder {
 
     async fn cache(&self) -> Result<&Cache> {
         self.recover().await;
-        let (dir, store) = (self.workspace.root.clone(), self.engine.image_store().clone());
+        let dir = self.workspace.root.clone();
+        let store = self.engine.image_store().clone();
         self.cache
             .get_or_try_init(|| {
                 blocking("read the build cache", move || Ok(Cache::open(dir, store)))

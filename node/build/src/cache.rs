@@ -38,7 +38,8 @@ pub(crate) struct Record {
 
 impl Record {
     pub(crate) fn new(description: &str) -> Self {
-        let (created, description) = (now(), format!("{description:.200}"));
+        let created = now();
+        let description = format!("{description:.200}");
         Self {
             description,
             created,
@@ -121,7 +122,8 @@ impl Cache {
 
     /// Removes the directory of a cache mount, if it has one. No step may be using it.
     pub(crate) async fn remove_mount_dir(&self, key: &Digest) -> Result<()> {
-        let (dir, tmp) = (self.mount_dir(key), self.dir.join("tmp").join(key.hex()));
+        let dir = self.mount_dir(key);
+        let tmp = self.dir.join("tmp").join(key.hex());
         blocking("remove a cache mount", move || {
             if dir.exists() {
                 // A crash must not leave half of a cache in place.
@@ -169,7 +171,8 @@ impl Cache {
     /// Returns the removed entries. The layers of a running build stay until it ends.
     pub(crate) async fn prune(&self, options: PruneOptions<'_>) -> Result<Vec<CacheUsage>> {
         let mut records = self.records.lock().await;
-        let (usage, mut removed) = (self.describe(&records), Vec::new());
+        let usage = self.describe(&records);
+        let mut removed = Vec::new();
         let mut bytes = usage.iter().map(CacheUsage::own_bytes).fold(0, u64::saturating_add);
         for entry in usage.into_iter().filter(|entry| !entry.in_use) {
             let too_large = options.keep_bytes.is_none_or(|keep| bytes > keep);
@@ -191,7 +194,8 @@ impl Cache {
     }
 
     async fn save(&self, records: &BTreeMap<Digest, Record>) -> Result<()> {
-        let (dir, list) = (self.dir.clone(), serde_json::to_vec(records));
+        let dir = self.dir.clone();
+        let list = serde_json::to_vec(records);
         blocking("write the list of the build cache", move || {
             private_dir(&dir)?;
             Staged::write(&dir.join(LIST_FILE), &list?, 0o600, Durability::Cached)?.commit()

@@ -62,7 +62,8 @@ pub(crate) async fn check(
 /// The line, the image and the platform of each FROM whose image can be expanded.
 async fn bases(plan: &Plan) -> Result<Vec<(usize, String, Option<Platform>)>> {
     let froms = plan.instructions.iter().filter(|one| one.keyword == Keyword::From);
-    let (froms, globals) = (froms.cloned().collect::<Vec<_>>(), plan.globals.clone());
+    let froms = froms.cloned().collect::<Vec<_>>();
+    let globals = plan.globals.clone();
     blocking("check the Dockerfile", move || {
         let expanded = froms.iter().filter_map(|from| {
             let platform = from.flag("platform").and_then(|it| globals.word(it).ok()?.parse().ok());

@@ -67,7 +67,8 @@ impl Context {
                 if files.origin == Origin::File {
                     name = lone;
                 }
-                let (root, name) = (Arc::clone(&files.root), name.clone());
+                let root = Arc::clone(&files.root);
+                let name = name.clone();
                 blocking("read the Dockerfile", move || read_dockerfile(&root, &name, &budget))
                     .await?
             }
@@ -80,8 +81,10 @@ impl Context {
             return Err(invalid(format!("the Dockerfile ({dockerfile_name}) cannot be empty")));
         }
         if let Place::Here(files) = &place {
-            let (root, rules) = (Arc::clone(&files.root), rules.clone());
-            let (is_git, budget) = (files.origin == Origin::Git, options.budget.clone());
+            let root = Arc::clone(&files.root);
+            let rules = rules.clone();
+            let is_git = files.origin == Origin::Git;
+            let budget = options.budget.clone();
             blocking("read the build context", move || {
                 exclude(&root, &name, rules, is_git, &budget)
             })

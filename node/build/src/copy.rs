@@ -61,7 +61,8 @@ pub(crate) async fn copy(
         .map_err(failed("read --exclude"))?,
         cancel: job.cancel.clone(),
     });
-    let (read, rules) = (sources.clone(), Arc::clone(&to));
+    let read = sources.clone();
+    let rules = Arc::clone(&to);
     let content =
         blocking("read the sources", move || digest(&read, &rules.excluded, &rules.cancel)).await?;
     let unpacked: Vec<_> = sources.iter().map(|source| source.unpack).collect();
@@ -96,7 +97,9 @@ async fn copy_base(
     to: &Arc<Destination>,
 ) -> Result<CopyBase> {
     let root = job.engine.mount_image(&stage.files, None).await?;
-    let (sources, to, has_times) = (sources.to_vec(), Arc::clone(to), job.plan.epoch.is_some());
+    let sources = sources.to_vec();
+    let to = Arc::clone(to);
+    let has_times = job.plan.epoch.is_some();
     let way =
         blocking("look at the destination", move || to.way_if_free(&sources, &root, has_times))
             .await?;
@@ -112,7 +115,8 @@ pub(crate) async fn workdir(job: &Job<'_>, stage: &mut Stage, text: &str) -> Res
         return Ok(());
     };
     let below = stage.files.clone();
-    let (root, dir) = (job.engine.mount_image(&below, None).await?, PathBuf::from(&path));
+    let root = job.engine.mount_image(&below, None).await?;
+    let dir = PathBuf::from(&path);
     if blocking("look for the directory", move || root.follow(&dir))
         .await?
         .is_some_and(|there| there.is_dir())
@@ -160,8 +164,10 @@ async fn gather(
     scope: &Scope,
     parents: bool,
 ) -> Result<(Vec<Source>, Vec<Scratch>)> {
-    let (mut sources, mut fetched) = (Vec::new(), Vec::new());
-    let (mut words, mut paths) = (Vec::new(), Vec::new());
+    let mut sources = Vec::new();
+    let mut fetched = Vec::new();
+    let mut words = Vec::new();
+    let mut paths = Vec::new();
     let heredocs = instruction.heredocs.iter().rev().map(|it| (&it.marker, it));
     let heredocs: std::collections::BTreeMap<_, _> = heredocs.collect();
     for word in &instruction.args {
@@ -221,14 +227,16 @@ async fn remote(
 ) -> Result<Source> {
     let input = if address::is_git(url) { Input::Git(url) } else { Input::Url(url) };
     permit(job.options.client.as_deref(), input).await?;
-    let (checksum, secrets) = (instruction.flag("checksum"), job.options.all_secrets());
+    let checksum = instruction.flag("checksum");
+    let secrets = job.options.all_secrets();
     let mismatch = |found: &str| {
         let url = shoal_http::mask_credentials(url);
         invalid(format!("digest mismatch: `{url}` has {found}, which is not its --checksum"))
     };
     if address::is_git(url) {
         let keeps_git_dir = switch(instruction, "keep-git-dir")? == Some(true);
-        let (named_by, client) = (fetch::NamedBy::Dockerfile, job.options.client.clone());
+        let named_by = fetch::NamedBy::Dockerfile;
+        let client = job.options.client.clone();
         let clone = fetch::Cloning { named_by, keeps_git_dir, secrets, client };
         let checkout = clone.run(url, &scratch.0).await?;
         if checksum.is_some_and(|start| !checkout.commit.starts_with(start)) {
@@ -283,7 +291,8 @@ impl Destination {
             name.contains(&b'/') || name == b".." || taken.binary_search(name).is_ok()
         };
         for source in sources {
-            let (node, own) = (source.node()?, source.name.as_os_str().as_encoded_bytes());
+            let node = source.node()?;
+            let own = source.name.as_os_str().as_encoded_bytes();
             let names = if node.is_dir() { node.names()? } else { vec![own.to_vec()] };
             // An archive or a second tree may write through a link that the same copy has brought.
             let may_stray = (node.is_dir() && sources.len() > 1)
@@ -356,7 +365,8 @@ impl Destination {
 
 /// Creates the missing directories of a path.
 fn make_dirs(root: &Root, path: &Path, owner: Option<(u32, u32)>) -> io::Result<()> {
-    let ((uid, gid), mut dir) = (owner.unwrap_or_default(), PathBuf::new());
+    let (uid, gid) = owner.unwrap_or_default();
+    let mut dir = PathBuf::new();
     for name in &root.real_path(path)? {
         dir.push(name);
         if !root.follow(&dir)?.is_some_and(|there| there.is_dir()) {

@@ -32,7 +32,9 @@ pub(crate) async fn export(
 }
 
 async fn list(job: &Job<'_>, target: &Stage, stages: &[&Stage]) -> Result<Image> {
-    let (mut layers, mut steps, mut is_cut) = (Vec::<Layer>::new(), Steps::new(), false);
+    let mut layers = Vec::<Layer>::new();
+    let mut steps = Steps::new();
+    let mut is_cut = false;
     for stage in stages {
         for (key, ListedStep(time, own_place)) in &stage.steps {
             let mut place = None;

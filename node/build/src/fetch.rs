@@ -60,8 +60,9 @@ pub(crate) async fn download(
             shoal_http::download(&parsed, authorization, &proxies)
                 .await
                 .map_err(io::Error::other)?;
-        let (mut file, mut hasher, mut bytes) =
-            (tokio::fs::File::create_new(to).await?, Hasher::new(algorithm), 0);
+        let mut file = tokio::fs::File::create_new(to).await?;
+        let mut hasher = Hasher::new(algorithm);
+        let mut bytes = 0;
         while let Some(chunk) = body.try_next().await? {
             bytes += chunk.len() as u64;
             if bytes > LAYER_FILE_BYTES_MAX {
@@ -106,7 +107,9 @@ impl Cloning<'_> {
     /// Checks out `URL[#REF[:FOLDER]]` or `URL?ref=…&subdir=…` below `scratch`.
     pub(crate) async fn run(self, address: &str, scratch: &Path) -> Result<Checkout> {
         let address = GitAddress::parse(address)?;
-        let (url, revision, named_by) = (address.url.as_str(), &address.revision, self.named_by);
+        let url = address.url.as_str();
+        let revision = &address.revision;
+        let named_by = self.named_by;
         let mut login = self.login(address.http.as_ref()).await?;
         let _agent = self.lend_agent(url, scratch, &mut login).await?;
         git(scratch, named_by, &[], &["init", "-q", "--template=", "git"]).await?;
@@ -180,7 +183,8 @@ impl Cloning<'_> {
     /// git's settings for BuildKit's secrets `GIT_AUTH_HEADER` and `GIT_AUTH_TOKEN`, which may end in `.HOST`.
     async fn login(&self, url: Option<&Url>) -> Result<Vec<(String, String)>> {
         let Some(url) = url else { return Ok(Vec::new()) };
-        let (scheme, server) = (url.scheme(), &url[Position::BeforeHost..Position::AfterPort]);
+        let scheme = url.scheme();
+        let server = &url[Position::BeforeHost..Position::AfterPort];
         for suffix in [&format!(".{server}"), ""] {
             let mut value = self.secrets.line(&format!("GIT_AUTH_HEADER{suffix}")).await?;
             if value.is_none() {

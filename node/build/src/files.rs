@@ -87,7 +87,8 @@ impl<'a> Fetcher<'a> {
             }
             return Ok(Files { root: checkout.root.into(), origin: Origin::Git, _dir: dir });
         }
-        let (files, name) = (self.download(url, name).await?, name.to_owned());
+        let files = self.download(url, name).await?;
+        let name = name.to_owned();
         let dir = self.workspace.scratch().await?;
         blocking(READING, move || {
             let file = files.root.node(Path::new(&name))?;

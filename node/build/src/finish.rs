@@ -33,7 +33,8 @@ pub(crate) async fn build_all(job: &mut Job<'_>, more: Vec<(Platform, Plan)>) ->
     let start = Start::of(job);
     let first = target(job).await?;
     let mut attested = vec![attest(job, &first, &start).await?];
-    let (mut targets, mut others) = (vec![first], Vec::new());
+    let mut targets = vec![first];
+    let mut others = Vec::new();
     for (platform, plan) in more {
         others.extend(job.slots.iter().filter_map(|slot| slot.result.get().cloned()));
         job.slots.fill_with(Slot::default);
@@ -54,13 +55,15 @@ async fn finish(
     attested: Vec<Vec<Attestation>>,
     cache: Option<Value>,
 ) -> Result<Built> {
-    let (store, options) = (job.engine.image_store(), &job.options);
+    let store = job.engine.image_store();
+    let options = &job.options;
     let role = |parent| match options.unlisted {
         true => Role::Step,
         false => Role::Listed { names: options.names.clone(), parent },
     };
-    let (is_plain, mut platforms, mut leases) =
-        (options.form == Form::default(), Vec::new(), Vec::new());
+    let is_plain = options.form == Form::default();
+    let mut platforms = Vec::new();
+    let mut leases = Vec::new();
     let mut files = Vec::new();
     for (stage, statements) in targets.into_iter().zip(&attested) {
         let role = if is_plain { role(Some(stage.base.id.clone())) } else { Role::Step };
@@ -115,7 +118,9 @@ async fn target(job: &Job<'_>) -> Result<Stage> {
 }
 
 async fn image_of(job: &Job<'_>, stage: Stage, role: Role) -> Result<Image> {
-    let (engine, options, is_listed) = (job.engine, &job.options, !matches!(role, Role::Step));
+    let engine = job.engine;
+    let options = &job.options;
+    let is_listed = !matches!(role, Role::Step);
     if stage.steps.is_empty() && stage.platform.is_none() {
         if is_listed {
             for name in &options.names {
@@ -141,10 +146,8 @@ async fn squash(job: &Job<'_>, stage: Stage, role: Role) -> Result<Image> {
     config.history.push(
         HistoryLine { created: config.created.clone(), comment, ..HistoryLine::default() }.into(),
     );
-    let (old, new) = (
-        job.engine.mount_image(&stage.base, None).await?,
-        job.engine.mount_image(&stage.files, None).await?,
-    );
+    let old = job.engine.mount_image(&stage.base, None).await?;
+    let new = job.engine.mount_image(&stage.files, None).await?;
     let changes = Comparison {
         old,
         upper: None,

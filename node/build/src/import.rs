@@ -91,8 +91,8 @@ pub(crate) async fn open_remote(
     };
     let client = options.client.clone().ok_or(ImportError::NoSession)?;
     let (layout, top) = place.rsplit_once('@').unwrap_or_default();
-    let (layout, top) =
-        (layout.to_owned(), top.parse::<Digest>().map_err(ImportError::unavailable)?);
+    let layout = layout.to_owned();
+    let top = top.parse::<Digest>().map_err(ImportError::unavailable)?;
     let blobs = Box::new(move |digest: &Digest| client.blob(&layout, digest));
     store.layout_image(top, platform, blobs).await.map_err(ImportError::unavailable)
 }

@@ -283,7 +283,8 @@ impl Job<'_> {
         changes: Option<Comparison>,
         role: Role,
     ) -> Result<Image> {
-        let (latest, cancel) = (self.plan.epoch.unwrap_or(i64::MAX), self.cancel.clone());
+        let latest = self.plan.epoch.unwrap_or(i64::MAX);
+        let cancel = self.cancel.clone();
         let layer = changes.map(|changes| {
             tar_stream(move |sink| {
                 let mut sink = cancellable(&cancel, sink);

@@ -127,8 +127,10 @@ mod tests {
 
     #[test]
     fn each_input_of_a_run_changes_its_key() {
-        let (joined, split) = (["a b".to_owned()], ["a".to_owned(), "b".to_owned()]);
-        let (none, some) = (Variables::new(), Variables::from([("A".to_owned(), String::new())]));
+        let joined = ["a b".to_owned()];
+        let split = ["a".to_owned(), "b".to_owned()];
+        let none = Variables::new();
+        let some = Variables::from([("A".to_owned(), String::new())]);
         let mounts =
             [None, Some(sha256("one")), Some(sha256("two"))].map(|it| [("/m".to_owned(), it)]);
         let plain = RunInputs {

@@ -82,7 +82,8 @@ impl Mount {
         }
         let writable =
             spec.writable.unwrap_or(matches!(spec.kind, MountType::Cache | MountType::Tmpfs));
-        let (owner, mode) = (spec.owner, spec.mode.unwrap_or(mode));
+        let owner = spec.owner;
+        let mode = spec.mode.unwrap_or(mode);
         Ok(Some((Self { kind, target, writable, owner, mode }, content)))
     }
 
@@ -227,7 +228,8 @@ impl Mounted {
         let mut mounted = Self::default();
         mounted.lock_caches(job, stage, &mounts).await?;
         for mount in mounts {
-            let (target, access) = (mount.target.clone(), if mount.writable { "rw" } else { "ro" });
+            let target = mount.target.clone();
+            let access = if mount.writable { "rw" } else { "ro" };
             let (scratch, lasting) = match &mount.kind {
                 MountKind::Tmpfs { bytes } => {
                     let size = if *bytes > 0 { format!(",size={bytes}") } else { String::new() };

@@ -55,7 +55,8 @@ pub(crate) fn targets(plan: &Plan) -> Targets<'_> {
 
 fn target(plan: &Plan, index: usize) -> Target<'_> {
     let stage = &plan.stages[index];
-    let (from, name) = (&plan.instructions[stage.steps.start], stage.name.as_deref().unwrap_or(""));
+    let from = &plan.instructions[stage.steps.start];
+    let name = stage.name.as_deref().unwrap_or("");
     Target {
         name,
         default: index + 1 == plan.stages.len(),
@@ -73,7 +74,8 @@ fn description<'a>(instruction: &'a Instruction, name: &str) -> &'a str {
 
 /// The arguments, secrets and agents of the stages that the target needs.
 pub(crate) fn outline<'a>(plan: &'a Plan, options: &BuildOptions) -> Result<Outline<'a>> {
-    let (mut wanted, mut needed) = (BTreeSet::from([plan.target]), Vec::<&Instruction>::new());
+    let mut wanted = BTreeSet::from([plan.target]);
+    let mut needed = Vec::<&Instruction>::new();
     while let Some(index) = wanted.pop_last() {
         let steps = &plan.instructions[plan.stages[index].steps.clone()];
         wanted.extend(plan.named_before(&plan.globals.word(&steps[0].args[0])?, index));
@@ -82,7 +84,9 @@ pub(crate) fn outline<'a>(plan: &'a Plan, options: &BuildOptions) -> Result<Outl
         }
         needed.extend(steps.iter().rev());
     }
-    let (mut args, mut secrets, mut agents) = (Vec::new(), Vec::new(), Vec::new());
+    let mut args = Vec::new();
+    let mut secrets = Vec::new();
+    let mut agents = Vec::new();
     let is_gap = |c: char| !c.is_alphanumeric() && c != '_';
     let words: BTreeSet<&str> = needed.iter().flat_map(|one| one.text.split(is_gap)).collect();
     let mut seen = BTreeSet::new();
@@ -93,7 +97,8 @@ pub(crate) fn outline<'a>(plan: &'a Plan, options: &BuildOptions) -> Result<Outl
             for name in one.args.iter().filter_map(|word| word.split('=').next()) {
                 if words.contains(name) && seen.insert(format!("arg {name}")) {
                     options.budget.spend(one.comments.iter().map(|it| 1 + it.len()).sum())?;
-                    let (value, text) = (values.get(name), description(one, name));
+                    let value = values.get(name);
+                    let text = description(one, name);
                     options.budget.keep(text.len())?;
                     args.push(Argument { name, value: value.cloned(), description: text });
                 }

@@ -130,7 +130,8 @@ impl Plan {
         mut scope: Scope,
         options: &BuildOptions,
     ) -> Result<Variables, InstructionError> {
-        let (mut declared, mut bytes) = (Variables::new(), scope.bytes());
+        let mut declared = Variables::new();
+        let mut bytes = scope.bytes();
         scope.budget.copy(bytes)?;
         for word in &arg.args {
             let (name, default) = word
@@ -224,11 +225,13 @@ fn is_stage_name(name: &str) -> bool {
 
 /// The global arguments that need no ARG. The client's values replace them.
 pub(crate) fn predefined(options: &BuildOptions, instructions: &[Instruction]) -> Variables {
-    let (own, mut variables) = (Platform::of_this_binary(), Variables::new());
+    let own = Platform::of_this_binary();
+    let mut variables = Variables::new();
     for (prefix, platform) in
         [("BUILD", &own), ("TARGET", options.platform.as_ref().unwrap_or(&own))]
     {
-        let ((architecture, variant), name) = (platform.parts(), platform.to_string());
+        let (architecture, variant) = platform.parts();
+        let name = platform.to_string();
         for (suffix, value) in [
             ("PLATFORM", name.as_str()),
             ("OS", platform.os.as_str()),

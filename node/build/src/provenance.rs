@@ -37,7 +37,8 @@ impl Start {
 /// The statement for the job's present platform.
 pub(crate) fn provenance(job: &Job<'_>, fields: &AttestFields, start: &Start) -> Attestation {
     let get = |key: &str| fields.get(key).map_or("", String::as_str);
-    let (is_detailed, has_times) = (get("mode") == "max", job.plan.epoch.is_none());
+    let is_detailed = get("mode") == "max";
+    let has_times = job.plan.epoch.is_none();
     let dockerfile =
         || SourceInfo::dockerfile(&job.context.dockerfile_name, &job.context.dockerfile);
     let request = Request { frontend: "dockerfile.v0", args: arguments(&job.options, is_detailed) };

@@ -196,14 +196,16 @@ async fn execute(job: &Job<'_>, stage: &mut Stage, id: ContainerId, miss: Miss) 
 
 /// Starts a container and passes on its output. Fails unless it ends with 0.
 pub(crate) async fn follow(job: &Job<'_>, stage: &Stage, id: ContainerId) -> Result<()> {
-    let (engine, name) = (job.engine, id.to_string());
+    let engine = job.engine;
+    let name = id.to_string();
     job.emit(stage.step, StepEvent::Running(id)).await?;
     let streams =
         AttachOptions { stdout: true, stderr: true, stream: true, ..AttachOptions::default() };
     let mut output = engine.attach(&name, streams).await?.output;
     let end = engine.wait_begin(&name, WaitCondition::NextExit).await?;
     if let Err(err) = engine.start_container(&name).await {
-        let (platform, reason) = (stage.base.platform(), chain(&err));
+        let platform = stage.base.platform();
+        let reason = chain(&err);
         let has_wrong_format =
             matches!(err, EngineError::Start { errno: Some(nix::libc::ENOEXEC), .. });
         if Platform::of_this_binary().admits(&platform) || !has_wrong_format {

@@ -14,7 +14,8 @@ const INSTRUCTION_STEPS: usize = 1 << 11;
 
 /// Returns the target, or the first error. No step is running any more by then.
 pub(crate) async fn solve(job: &Job<'_>) -> Result<Stage> {
-    let (target, over) = (job.plan.target, &job.cancel.child_token());
+    let target = job.plan.target;
+    let over = &job.cancel.child_token();
     job.slots[target].wanted.notify_one();
     let mut stages = FuturesUnordered::new();
     for index in 0..=target {
@@ -44,7 +45,8 @@ pub(crate) async fn solve(job: &Job<'_>) -> Result<Stage> {
 }
 
 async fn build_stage(job: &Job<'_>, index: usize) -> Result<Stage> {
-    let (plan, mut current) = (&job.plan, None);
+    let plan = &job.plan;
+    let mut current = None;
     let steps = plan.stages[index].steps.clone();
     want_sources(job, index, &plan.instructions[steps.clone()]);
     let is_extra = |other: &usize| {
@@ -56,7 +58,8 @@ async fn build_stage(job: &Job<'_>, index: usize) -> Result<Stage> {
     let extras: Vec<_> = (0..index).filter(is_extra).collect();
     extras.iter().for_each(|extra| job.slots[*extra].wanted.notify_one());
     for at in steps {
-        let (instruction, step) = (&plan.instructions[at], at + 1);
+        let instruction = &plan.instructions[at];
+        let step = at + 1;
         let next = match current {
             None => from(job, index, step).await,
             Some(stage) => {
@@ -100,8 +103,8 @@ pub(crate) fn sources(instruction: &Instruction) -> Vec<String> {
 }
 
 async fn announce(job: &Job<'_>, step: usize) -> Result<()> {
-    let (of, instruction) =
-        (job.plan.stages[job.plan.target].steps.end, job.plan.instructions[step - 1].text.clone());
+    let of = job.plan.stages[job.plan.target].steps.end;
+    let instruction = job.plan.instructions[step - 1].text.clone();
     job.emit(step, StepEvent::Started { of, instruction }).await
 }
 
@@ -115,7 +118,8 @@ fn located(file: &str, line: usize, instruction: &Instruction, err: BuildError) 
 }
 
 async fn from(job: &Job<'_>, index: usize, step: usize) -> Result<Stage> {
-    let (instruction, globals) = (&job.plan.instructions[step - 1], &job.plan.globals);
+    let instruction = &job.plan.instructions[step - 1];
+    let globals = &job.plan.globals;
     let name = globals.word(&instruction.args[0])?;
     if name.is_empty() {
         return Err(invalid(format!("base name ({}) should not be blank", instruction.args[0])));

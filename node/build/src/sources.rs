@@ -63,7 +63,8 @@ impl Source {
         let rest = path.strip_prefix(&start).map_err(io::Error::other)?.to_string_lossy();
         let rest = if parents { rest.into_owned() } else { rest.replace("**", "*") };
         let depth = if rest.contains("**") { usize::MAX } else { rest.split('/').count() };
-        let (glob, mut found) = (Glob::for_paths(&rest, budget)?, Vec::new());
+        let glob = Glob::for_paths(&rest, budget)?;
+        let mut found = Vec::new();
         if let Some(top) = root.follow(&start)? {
             top.walk(&mut |below, _| {
                 // Each pattern walks the files again, so a visit is not free.
@@ -102,7 +103,8 @@ impl Source {
         excluded: &IgnoreRules,
         sink: &mut Sink<'_>,
     ) -> io::Result<()> {
-        let (top, mut packer) = (self.node()?, Packer::new(sink));
+        let top = self.node()?;
+        let mut packer = Packer::new(sink);
         if !top.is_dir() && excluded.excludes(self.name.as_os_str().as_bytes())? {
             return Ok(());
         }

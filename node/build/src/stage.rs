@@ -56,7 +56,8 @@ impl Stage {
         if !settings.environment().contains_key("PATH") {
             settings.set_variable("PATH", DEFAULT_PATH);
         }
-        let (files, history) = (base.clone(), base.history());
+        let files = base.clone();
+        let history = base.history();
         Self {
             index: 0,
             step: 0,
@@ -112,7 +113,8 @@ impl Stage {
     ) {
         let place = files.is_some().then_some(self.files.layers.len());
         self.steps.insert(key.0.hex().to_owned(), ListedStep(created.rfc3339(), place));
-        let (created_by, empty_layer) = (Some(text.to_owned()), files.is_none());
+        let created_by = Some(text.to_owned());
+        let empty_layer = files.is_none();
         let line = HistoryLine {
             created: Some(created.rfc3339()),
             created_by,

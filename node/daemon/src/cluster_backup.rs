@@ -224,10 +224,11 @@ impl ClusterBackups<'_> {
     async fn make(&self, state: Arc<State>, node_id: NodeId) -> Result<MadeBackup, BackupError> {
         let cluster = state.cluster().ok_or(BackupError::NoCluster)?;
         let policy = cluster.backup_policy.as_ref().ok_or(BackupError::TurnedOff)?;
-        let (credentials, at) =
-            (state.credentials_of(&policy.repository)?, SystemTime::now().into());
+        let credentials = state.credentials_of(&policy.repository)?;
+        let at = SystemTime::now().into();
         // The state is worth more than any image, so it is backed up without those that can't be had.
-        let (mut images, mut lacking) = (BTreeMap::<_, BTreeSet<_>>::new(), Vec::new());
+        let mut images = BTreeMap::<_, BTreeSet<_>>::new();
+        let mut lacking = Vec::new();
         let deadline = Instant::now() + GATHERING_MAX;
         for (name, is_present) in image_names(&state) {
             let late = |_| {

@@ -216,14 +216,16 @@ async fn only_stop_containers(options: &DaemonOptions) -> Result<(), DaemonError
 }
 
 async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), DaemonError> {
-    let (data_root, boot) = (&options.engine.data_root, SystemTime::now().into());
+    let data_root = &options.engine.data_root;
+    let boot = SystemTime::now().into();
     if options.engine.cgroup_parent == systemd::CONTAINERS_CGROUP
         && let Err(err) = systemd::vacate_containers_cgroup()
     {
         tracing::error!(%err, "failed to prepare the control group of `shoal-containers.service`");
     }
     let engine = start_engine(options, false).await?;
-    let (node, id) = (node_options(options)?, roots::engine_id(data_root));
+    let node = node_options(options)?;
+    let id = roots::engine_id(data_root);
     let events = crate::linux::events::start(&engine, &id, &node.hostname).await;
     let events = events.map_err(|err| DaemonError::Journal { err })?;
     if !options.live_restore {
@@ -279,7 +281,8 @@ async fn run(
     levels: &Levels,
     inherited: Vec<OwnedFd>,
 ) -> Result<(), DaemonError> {
-    let (options, stop) = (&first.options, CancellationToken::new());
+    let options = &first.options;
+    let stop = CancellationToken::new();
     let mut signals = Signals::new().map_err(|err| DaemonError::Signals { err })?;
     // The sockets are opened before the engine starts, because it restarts containers that have one mounted.
     let (listeners, mut sockets) =
@@ -450,8 +453,10 @@ async fn reload(
 ) -> Result<Config, DaemonError> {
     let mut config = Config::load(invocation)?;
     config.options.experimental = first.options.experimental;
-    let (options, name) = (&config.options, node_options(&first.options)?.hostname);
-    let (filter, new) = (logging::filter(&options.log)?, &options.engine.containers);
+    let options = &config.options;
+    let name = node_options(&first.options)?.hostname;
+    let filter = logging::filter(&options.log)?;
+    let new = &options.engine.containers;
     let defaults = ContainerDefaults {
         shm_size_bytes: new.shm_size_bytes,
         ipc_shareable: new.ipc_shareable,

@@ -29,7 +29,8 @@ pub(crate) enum FormatError {
 /// own: a disk for containers, or the volume of a CI image, whose root can't hold layers.
 pub(crate) fn default_data_root(is_dockerd: bool) -> &'static Path {
     use std::os::unix::fs::MetadataExt as _;
-    let (ours, dockers) = (Path::new("/var/lib/shoal"), Path::new(DOCKER_DEFAULTS[0]));
+    let ours = Path::new("/var/lib/shoal");
+    let dockers = Path::new(DOCKER_DEFAULTS[0]);
     let device = |path: &Path| path.metadata().ok().map(|dir| dir.dev());
     let is_mounted = dockers.exists() && device(dockers) != dockers.parent().and_then(device);
     let is_chosen = dockers.join(BESIDE_DOCKER).exists() || (is_mounted && !ours.exists());
@@ -100,7 +101,8 @@ mod tests {
     #[test]
     fn only_data_of_a_supported_format_is_opened() {
         let dir = tempfile::tempdir().unwrap();
-        let (root, mark) = (dir.path().join("data"), dir.path().join("data/format"));
+        let root = dir.path().join("data");
+        let mark = dir.path().join("data/format");
         check_format(&root).unwrap();
         engine_id(&root);
         check_format(&root).unwrap();

@@ -29,7 +29,8 @@ impl PidFile {
         if !file.metadata()?.is_file() {
             return Err(io::Error::other("it is not a regular file"));
         }
-        let (old, own) = (io::read_to_string(&file)?, std::process::id().to_string());
+        let old = io::read_to_string(&file)?;
+        let own = std::process::id().to_string();
         let old = old.trim();
         // Docker takes no lock. After a reboot the number may be any other program's.
         let name = std::fs::read_to_string(format!("/proc/{old}/comm")).unwrap_or_default();
@@ -84,7 +85,8 @@ pub(crate) fn listen(
     options: &DaemonOptions,
     mut inherited: Vec<OwnedFd>,
 ) -> Result<(Vec<Listener>, Vec<SocketFile>), ListenError> {
-    let (mut all, mut files) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut files = Vec::new();
     for host in &options.hosts {
         match host {
             Host::Unix(path) => {

@@ -104,7 +104,8 @@ impl Reporter {
     }
 
     fn of_machine(&self) -> Vec<Condition> {
-        let (now, name) = (Timestamp::from(SystemTime::now()), &*self.hostname);
+        let now = Timestamp::from(SystemTime::now());
+        let name = &*self.hostname;
         let new = |kind, severity, what: &str, command| {
             let reason = format!("`{name}` {what}");
             Condition::new(kind, (Subject::Engine, name), severity, now, &reason, command)
@@ -167,10 +168,11 @@ struct Absence {
 }
 
 fn of_container(container: &ContainerInfo, now: Timestamp) -> impl Iterator<Item = Condition> {
-    let (name, state) = (&container.name, &container.state);
+    let name = &container.name;
+    let state = &container.state;
     let new = |kind, since: Option<Timestamp>, what: &str, command: &str| {
-        let (reason, command) =
-            (format!("container `{name}` {what}"), format!("shoal {command} {name}"));
+        let reason = format!("container `{name}` {what}");
+        let command = format!("shoal {command} {name}");
         let subject = (Subject::Container(container.id), name.as_str());
         Condition::new(kind, subject, Severity::Warning, since.unwrap_or(now), &reason, &command)
     };
@@ -199,7 +201,8 @@ fn of_container(container: &ContainerInfo, now: Timestamp) -> impl Iterator<Item
 }
 
 fn of_cluster(manager: &ManagerHandle, node_id: NodeId) -> Status {
-    let (state, leader) = (manager.store().view(), manager.leader());
+    let state = manager.store().view();
+    let leader = manager.leader();
     let stored = state.conditions().map(|it| Condition::clone(it));
     let services: Vec<_> = state.services().filter_map(|it| replicas(&state, it)).collect();
     let managers = state.nodes().filter(|it| it.manager.is_some());

@@ -44,7 +44,8 @@ pub(crate) fn has_containers_cgroup() -> bool {
 /// Moves the unit's own process into a group below [`CONTAINERS_CGROUP`]. The kernel lets a group pass controllers on to
 /// its children only if it has no process itself.
 pub(crate) fn vacate_containers_cgroup() -> io::Result<()> {
-    let (unit, leaf) = (Path::new(CONTAINERS_DIR), Path::new(CONTAINERS_DIR).join("unit"));
+    let unit = Path::new(CONTAINERS_DIR);
+    let leaf = Path::new(CONTAINERS_DIR).join("unit");
     fs::create_dir_all(&leaf)?;
     let pids = fs::read_to_string(unit.join("cgroup.procs"))?;
     pids.lines().try_for_each(|pid| fs::write(leaf.join("cgroup.procs"), pid))

@@ -95,7 +95,8 @@ impl Engine {
         });
         let supervisor =
             arbiters.start_shared(Supervisor::new(Arc::clone(&env), Arc::clone(&arbiters)));
-        let (find, forget) = (supervisor.clone().recipient(), supervisor.clone().recipient());
+        let find = supervisor.clone().recipient();
+        let forget = supervisor.clone().recipient();
         if env.directory.set(Directory { find, forget }).is_err() {
             return Err(EngineError::ShuttingDown);
         }

@@ -68,7 +68,8 @@ impl Policy {
     /// Checks a new container, and fills in the defaults that it keeps for life. Returns the warnings.
     pub(crate) fn admit(&self, config: &mut ContainerConfig) -> Result<Vec<String>> {
         let mut warnings = oci::check(config)?;
-        let (host, defaults) = (&mut config.host, &self.defaults);
+        let host = &mut config.host;
+        let defaults = &self.defaults;
         host.resources.pids_limit = host.resources.pids_limit.max(0);
         warnings.extend(limits::admit(host)?);
         if host.shm_size_bytes == 0 {
@@ -95,7 +96,8 @@ impl Policy {
 
     /// The configuration with the defaults that are looked up for each new process.
     pub(crate) fn complete(&self, config: &Arc<ContainerConfig>) -> Arc<ContainerConfig> {
-        let (mut config, defaults) = (Arc::clone(config), &self.defaults);
+        let mut config = Arc::clone(config);
+        let defaults = &self.defaults;
         for ulimit in &defaults.ulimits {
             if config.host.ulimits.iter().all(|own| own.name != ulimit.name) {
                 Arc::make_mut(&mut config).host.ulimits.push(ulimit.clone());

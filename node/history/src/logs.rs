@@ -140,7 +140,8 @@ impl KeptLogs {
             let is_short = shortage.borrow_and_update().is_some();
             self.is_short.store(is_short, Ordering::Relaxed);
             let bytes_max = if is_short { KEPT_BYTES_SHORT_MAX } else { KEPT_BYTES_MAX };
-            let (logs, now) = (self.clone(), SystemTime::now().into());
+            let logs = self.clone();
+            let now = SystemTime::now().into();
             let pruned = shoal_spawn::spawn_blocking(move || logs.prune(bytes_max, now)).await;
             let pause = pruned.unwrap_or(Ok(KEPT_AGE_MAX)).unwrap_or_else(|err| {
                 tracing::warn!(%err, "failed to remove old logs of tasks");
@@ -159,7 +160,8 @@ impl KeptLogs {
     /// the most loses its oldest log first, so that a crash loop does not displace the logs of others.
     fn prune(&self, bytes_max: u64, now: Timestamp) -> io::Result<Duration> {
         let mut services = BTreeMap::<_, (u64, VecDeque<_>)>::new();
-        let (mut surplus, mut pause) = (Vec::new(), KEPT_AGE_MAX);
+        let mut surplus = Vec::new();
+        let mut pause = KEPT_AGE_MAX;
         for log in self.list()? {
             let left = log.removed.plus(KEPT_AGE_MAX).since(now);
             if left.is_zero() {
@@ -167,7 +169,8 @@ impl KeptLogs {
                 continue;
             }
             pause = pause.min(left);
-            let ((total, logs), bytes) = (services.entry(log.service_id).or_default(), log.bytes());
+            let (total, logs) = services.entry(log.service_id).or_default();
+            let bytes = log.bytes();
             *total += bytes;
             logs.push_back((bytes, log));
         }
@@ -185,11 +188,13 @@ impl KeptLogs {
 
 /// The name of the directory for a task's log. The agent sets these labels, whatever the image or the service say.
 fn name(log: &RemovedLog<'_>) -> Option<String> {
-    let (task_id, labels) = (log.config.owner.task()?, &log.config.labels);
+    let task_id = log.config.owner.task()?;
+    let labels = &log.config.labels;
     let service_id: ServiceId = labels.get("com.docker.swarm.service.id")?.parse().ok()?;
     // A global service has the node's id in the place of the slot.
     let place = labels.get("com.docker.swarm.task.name")?.rsplit('.').nth(1)?;
-    let (slot, now) = (place.parse::<u64>().unwrap_or(0), Timestamp::from(SystemTime::now()));
+    let slot = place.parse::<u64>().unwrap_or(0);
+    let now = Timestamp::from(SystemTime::now());
     Some(format!("{service_id}.{slot}.{task_id}.{}.{}.{}", log.id, log.created.0, now.0))
 }
 
@@ -209,7 +214,8 @@ mod tests {
             labels: labels.map(|(key, value)| (key.to_owned(), value)).into(),
             ..ContainerConfig::default()
         };
-        let (path, id) = (&root.join("id-json.log"), "a".repeat(64).parse().unwrap());
+        let path = &root.join("id-json.log");
+        let id = "a".repeat(64).parse().unwrap();
         fs::write(path, text).unwrap();
         logs.keep(RemovedLog { id, created: Timestamp(created), config, path });
     }

@@ -182,7 +182,9 @@ impl ImageStore {
         self.ensure_layers(&mut layers, None, progress)
             .await
             .map_err(|(layer, err)| LoadError::Layer { layer, err: Box::new(err) })?;
-        let (inner, id, names) = (Arc::clone(&self.inner), found.id.clone(), found.names.clone());
+        let inner = Arc::clone(&self.inner);
+        let id = found.id.clone();
+        let names = found.names.clone();
         shoal_spawn::spawn_blocking(move || -> Result<(), ContentError> {
             inner.content.put_document(&found.config_bytes)?;
             let record = ImageRecord {
@@ -307,7 +309,8 @@ impl Spool {
         let text = self.read("manifest.json")?;
         let entries: Vec<DockerEntry> = serde_json::from_slice(&text)
             .map_err(|err| LoadError::Json { path: "manifest.json".to_owned(), err })?;
-        let (mut found, listed) = (Vec::new(), self.listed());
+        let mut found = Vec::new();
+        let listed = self.listed();
         for entry in entries {
             let config_bytes = self.read(&entry.config)?;
             let mut layers = Vec::new();
@@ -359,7 +362,8 @@ impl Spool {
         let entries = |bytes: Option<Vec<u8>>| {
             Some(serde_json::from_slice::<ImageIndex>(&bytes?).ok()?.manifests)
         };
-        let (mut listed, mut left) = (Vec::new(), ARCHIVE_FILES_MAX);
+        let mut listed = Vec::new();
+        let mut left = ARCHIVE_FILES_MAX;
         for entry in entries(self.read("index.json").ok()).unwrap_or_default() {
             let below = entries(self.document(&entry.digest).ok());
             let below = below.unwrap_or_else(|| vec![entry.clone()]);
@@ -378,7 +382,8 @@ impl Spool {
         image: &mut Found,
         listed: &[Listed],
     ) -> Result<(), LoadError> {
-        let (own, manifest) = (Platform::of_this_binary(), sha256(&image.manifest_bytes));
+        let own = Platform::of_this_binary();
+        let manifest = sha256(&image.manifest_bytes);
         let both = listed.iter().find(|one| {
             one.has(&manifest)
                 && one.below.iter().any(|variant| variant.is_for(&own) && self.has(&variant.digest))

@@ -80,7 +80,8 @@ impl Form {
             _ => return Err(wrong()),
         };
         self.has_index |= level != Level::Manifest;
-        let (key, value) = (key.to_owned(), value.to_owned());
+        let key = key.to_owned();
+        let value = value.to_owned();
         self.annotations.push(Annotation { level, platform, key, value });
         Ok(())
     }
@@ -156,7 +157,9 @@ impl Assembly {
         let mark =
             sha256(sorted_json(&(ids, &self.form, statements.collect::<Vec<_>>())).to_string());
         let mut attestations = Vec::new();
-        let (mut entries, mut kept, mut own) = (Vec::new(), Vec::new(), None);
+        let mut entries = Vec::new();
+        let mut kept = Vec::new();
+        let mut own = None;
         let platforms: Vec<_> = images.iter().map(Image::platform).collect();
         let runnable = runnable(&platforms, &Platform::of_this_binary());
         for (at, image) in images.iter().enumerate() {
@@ -178,7 +181,8 @@ impl Assembly {
         }
         entries.extend(attestations);
         let (id, record) = own.ok_or_else(|| ResolveError::NotFound { name: mark.to_string() })?;
-        let (manifest, mut origin) = (record.manifest.clone(), None);
+        let manifest = record.manifest.clone();
+        let mut origin = None;
         if self.form.has_index {
             let kind = if self.form.has_docker_types { DOCKER_INDEX } else { OCI_INDEX };
             let list = ImageIndex {
@@ -205,7 +209,8 @@ impl Assembly {
         image: &Image,
         mark: &Digest,
     ) -> Result<(Digest, ImageRecord, Descriptor), ContentError> {
-        let (mut config, mut layers) = (Value::clone(&image.json), image.layers.to_vec());
+        let mut config = Value::clone(&image.json);
+        let mut layers = image.layers.to_vec();
         config[FORM_FIELD] = mark.to_string().into();
         let (id, size) = self.put(&config)?;
         let (kind, config_kind) = match self.form.has_docker_types {
@@ -223,7 +228,8 @@ impl Assembly {
             };
             blobs.push(descriptor(&layer.media_type, layer.blob.clone(), layer.blob_bytes));
         }
-        let (config, platform) = (descriptor(config_kind, id.clone(), size), image.platform());
+        let config = descriptor(config_kind, id.clone(), size);
+        let platform = image.platform();
         let annotations = self.form.annotations_at(Level::Manifest, Some(&platform));
         let (manifest, size) = self.put(&Manifest {
             schema_version: 2,
@@ -242,7 +248,8 @@ impl Assembly {
 
     fn put(&mut self, document: &impl Serialize) -> Result<(Digest, u64), ContentError> {
         let bytes = sorted_json(document).to_string().into_bytes();
-        let (digest, size) = (sha256(&bytes), bytes.len() as u64);
+        let digest = sha256(&bytes);
+        let size = bytes.len() as u64;
         if size > DOCUMENT_BYTES_MAX {
             return Err(ContentError::DocumentTooLarge { digest, size });
         }

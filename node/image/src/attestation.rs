@@ -101,11 +101,13 @@ pub(crate) fn restate(
     mut variant: Variant,
     subject: Digest,
 ) -> Result<(Variant, Vec<Hold>), ContentError> {
-    let (content, mut holds) = (&inner.content, Vec::new());
+    let content = &inner.content;
+    let mut holds = Vec::new();
     let mut swaps = Vec::from_iter(variant.subject.replace(subject.clone()).zip(Some(subject)));
     // The configuration names the statements, and the manifest names both.
     for blob in variant.blobs.iter_mut().rev().chain([&mut variant.digest]) {
-        let (old, mut text) = (blob.clone(), String::new());
+        let old = blob.clone();
+        let mut text = String::new();
         let read = content.open_blob(&old)?.take(STATEMENT_BYTES_MAX).read_to_string(&mut text);
         read.map_err(|err| ContentError::io("read", content.blob_path(&old), err))?;
         let found = sha256(&text);

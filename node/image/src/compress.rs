@@ -60,7 +60,8 @@ pub(crate) fn compress(
     codec: Codec,
     wanted: &dyn Fn() -> bool,
 ) -> Result<Option<StagedBlob>, ContentError> {
-    let (file, path) = (content.open_blob(blob)?, content.blob_path(blob));
+    let file = content.open_blob(blob)?;
+    let path = content.blob_path(blob);
     let failed = |err| ContentError::io("compress", &path, err);
     let size = file.metadata().map_err(failed)?.len();
     let blocks = size.div_ceil(BLOCK_BYTES).max(1) as usize;
@@ -70,7 +71,8 @@ pub(crate) fn compress(
     std::thread::scope(|scope| {
         let mut results = Vec::new();
         for first in 0..threads {
-            let ((sender, receiver), file) = (mpsc::sync_channel(1), &file);
+            let (sender, receiver) = mpsc::sync_channel(1);
+            let file = &file;
             let work = move || {
                 let mut own = (first..blocks).step_by(threads);
                 own.all(|number| sender.send(block(file, size, number, codec)).is_ok())

@@ -87,7 +87,8 @@ impl ImageStore {
         tar: impl AsyncRead + Send + Unpin + 'static,
         import: Import,
     ) -> Result<Image, CreateError> {
-        let (mut settings, changes) = (Settings::default(), import.changes);
+        let mut settings = Settings::default();
+        let changes = import.changes;
         let change = move || settings.change(&changes).map(|()| settings);
         let settings = shoal_spawn::spawn_blocking(change).await??;
         let now = Timestamp::from(std::time::SystemTime::now()).rfc3339();
@@ -140,7 +141,8 @@ fn create(inner: &Arc<Inner>, new: NewImage, holder: &str) -> Result<ImageLease,
     }
     config["rootfs"] = sorted_json(&RootFs::of(layers.iter().map(|layer| layer.diff_id.clone())));
     let config = config.to_string().into_bytes();
-    let (id, size) = (sha256(&config), config.len() as u64);
+    let id = sha256(&config);
+    let size = config.len() as u64;
     if size > DOCUMENT_BYTES_MAX {
         return Err(ContentError::DocumentTooLarge { digest: id, size }.into());
     }

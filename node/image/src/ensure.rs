@@ -114,7 +114,9 @@ impl ImageStore {
             below_ready.await.map_err(|_| LayerError::Cancelled)?;
         }
         let info = staged.info.clone();
-        let (content, chain, below) = (Arc::clone(content), layer.chain_id.clone(), below.to_vec());
+        let content = Arc::clone(content);
+        let chain = layer.chain_id.clone();
+        let below = below.to_vec();
         let commit = move || content.commit_layer(staged, &chain, &below);
         let committed = shoal_spawn::spawn_blocking(commit).await;
         committed.map_err(LayerError::Thread)??;
@@ -127,7 +129,8 @@ impl ImageStore {
         if self.inner.verified.knows(&self.inner.index(), layer) {
             return true;
         }
-        let (inner, layer) = (Arc::clone(&self.inner), layer.clone());
+        let inner = Arc::clone(&self.inner);
+        let layer = layer.clone();
         let check = move || {
             let bytes_max = inner.options.limits.total_bytes_max;
             inner.verified.check(&inner.content, &inner.index(), &layer, bytes_max)

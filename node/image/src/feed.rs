@@ -47,7 +47,8 @@ pub(crate) async fn feed_archive(
     if !is_foreign {
         return Ok(receiver);
     }
-    let (source, wanted) = (ChunkReader::of(receiver), Arc::downgrade(wanted));
+    let source = ChunkReader::of(receiver);
+    let wanted = Arc::downgrade(wanted);
     let (sender, receiver) = mpsc::channel(DOWNLOAD_CHUNKS_MAX);
     shoal_spawn::spawn_blocking(move || {
         let passed = decompressed(source).and_then(|mut plain| {

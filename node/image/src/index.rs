@@ -201,7 +201,8 @@ impl Index {
         let damaged = |reason: String| IndexError::Damaged { path: path.clone(), reason };
         let end = bytes.iter().position(|b| *b == b'\n');
         let end = end.ok_or_else(|| damaged("its first line is cut off".to_owned()))?;
-        let (first, body) = (&bytes[..end], &bytes[end + 1..]);
+        let first = &bytes[..end];
+        let body = &bytes[end + 1..];
         let first: FirstLine =
             serde_json::from_slice(first).map_err(|err| damaged(format!("first line: {err}")))?;
         if first.version != INDEX_VERSION {

@@ -323,7 +323,8 @@ impl Intake {
         match (self.stage, self.hasher) {
             (Some(stage), _) => {
                 let staged = stage.finish();
-                let (digest, bytes) = (staged.digest.clone(), staged.bytes);
+                let digest = staged.digest.clone();
+                let bytes = staged.bytes;
                 Ok((Some(staged), digest, bytes))
             }
             (None, Some(hasher)) => Ok((None, hasher.finish(), self.bytes)),

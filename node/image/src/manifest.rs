@@ -308,7 +308,8 @@ impl ParsedConfig {
 
 /// Fills in what OCI requires and Docker does not.
 fn with_defaults(config: serde_json::Map<String, Value>) -> Value {
-    let (mut config, host) = (Value::Object(config), Platform::of_this_binary());
+    let mut config = Value::Object(config);
+    let host = Platform::of_this_binary();
     for (key, default) in [("os", host.os), ("architecture", host.architecture)] {
         if config[key].is_null() || config[key] == "" {
             config[key] = default.into();

@@ -160,8 +160,10 @@ impl ProgressSink {
         blob: &Digest,
         state: F,
     ) -> impl Fn(u64) + use<F> {
-        let (progress, id) = (self.clone(), blob.short().to_owned());
-        let (start, next_ms) = (Instant::now(), AtomicU64::new(0));
+        let progress = self.clone();
+        let id = blob.short().to_owned();
+        let start = Instant::now();
+        let next_ms = AtomicU64::new(0);
         move |bytes| {
             let now_ms = start.elapsed().as_millis() as u64;
             if now_ms >= next_ms.load(Ordering::Relaxed) {

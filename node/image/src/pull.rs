@@ -211,7 +211,8 @@ pub(crate) async fn image_manifest(
     reference: &Reference,
 ) -> Result<(Manifest, Fetched, Option<Fetched>), PullError> {
     let manifest_error = |err| PullError::Manifest { reference: reference.familiar(), err };
-    let (mut fetched, mut above) = (top, None);
+    let mut fetched = top;
+    let mut above = None;
     for _ in 0..INDEX_DEPTH_MAX {
         match Document::parse(&fetched.bytes).map_err(manifest_error)? {
             Document::Manifest(manifest) => return Ok((manifest, fetched, above)),

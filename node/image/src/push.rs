@@ -109,7 +109,8 @@ impl ImageStore {
 
     /// Gives a listed image a name with the digest that it has in a registry.
     async fn remember(&self, id: &Digest, name: Reference) -> Result<(), PushError> {
-        let (inner, id) = (Arc::clone(&self.inner), id.clone());
+        let inner = Arc::clone(&self.inner);
+        let id = id.clone();
         if inner.index().digests.get(&name) == Some(&id) {
             return Ok(());
         }
@@ -168,13 +169,15 @@ impl Pusher<'_> {
                 return Ok(None);
             }
         }
-        let (mut top, mut moved) = (variants.top.clone(), BTreeMap::<Digest, Digest>::new());
+        let mut top = variants.top.clone();
+        let mut moved = BTreeMap::<Digest, Digest>::new();
         for variant in here {
             // Compression gives a manifest another digest, which its attestations must name.
             let subject = variant.subject.as_ref().and_then(|old| moved.get(old)).cloned();
             let sent = match subject.clone() {
                 Some(subject) => {
-                    let (inner, old) = (Arc::clone(&self.store.inner), variant.clone());
+                    let inner = Arc::clone(&self.store.inner);
+                    let old = variant.clone();
                     let (new, _holds) =
                         shoal_spawn::spawn_blocking(move || restate(&inner, old, subject))
                             .await??;
@@ -291,7 +294,8 @@ impl Pusher<'_> {
 
     async fn compress(&self, blob: &Digest, codec: Codec) -> Result<StagedBlob, PushError> {
         let alone = Arc::clone(&self.store.inner.compressing).lock_owned().await;
-        let (content, blob) = (Arc::clone(&self.store.inner.content), blob.clone());
+        let content = Arc::clone(&self.store.inner.content);
+        let blob = blob.clone();
         let waiting = Arc::new(());
         let waiter = Arc::downgrade(&waiting);
         let staged = shoal_spawn::spawn_blocking(move || {
@@ -350,7 +354,8 @@ impl Pusher<'_> {
         let total = file.metadata().map_err(|err| ContentError::io("read", path, err))?.len();
         let on_sent = progress.counter(blob, move |current| LayerState::Pushing { current, total });
         let on_retry = &|attempt| progress.layer(blob.short(), LayerState::Retrying { attempt });
-        let (file, on_sent) = (Arc::new(file), Arc::new(on_sent));
+        let file = Arc::new(file);
+        let on_sent = Arc::new(on_sent);
         self.registry.upload(Outgoing { digest, file, size: total, on_sent, on_retry }).await?;
         progress.layer(blob.short(), LayerState::Pushed);
         Ok(())

@@ -53,8 +53,11 @@ impl ImageStore {
             let bytes = registry.document(&manifest.config.digest, manifest.config.size).await?;
             let config = ParsedConfig::parse(&bytes).map_err(malformed)?;
             let layers = layers_of(&manifest, &config).map_err(malformed)?;
-            let (json, store, holds) = (config.json, self.clone(), Mutex::default());
-            let (registry, layout) = (Some(registry), None);
+            let json = config.json;
+            let store = self.clone();
+            let holds = Mutex::default();
+            let registry = Some(registry);
+            let layout = None;
             Ok(RemoteImage { digest, json, layers, store, registry, layout, name, holds })
         })
     }
@@ -67,7 +70,9 @@ impl ImageStore {
         layout: Box<dyn Fn(&Digest) -> Blob + Send + Sync>,
     ) -> BoxFuture<'a, Result<RemoteImage, PullError>> {
         Box::pin(async move {
-            let (name, mut next, digest) = (top.to_string(), top.clone(), top);
+            let name = top.to_string();
+            let mut next = top.clone();
+            let digest = top;
             let malformed = |err| PullError::Manifest { reference: name.clone(), err };
             for _ in 0..INDEX_DEPTH_MAX {
                 let bytes = self.layout_document(&layout, &next).await?;
@@ -81,8 +86,12 @@ impl ImageStore {
                 let bytes = self.layout_document(&layout, &manifest.config.digest).await?;
                 let config = ParsedConfig::parse(&bytes).map_err(malformed)?;
                 let layers = layers_of(&manifest, &config).map_err(malformed)?;
-                let (json, store, holds) = (config.json, self.clone(), Mutex::default());
-                let (registry, layout, name) = (None, Some(layout), name.clone());
+                let json = config.json;
+                let store = self.clone();
+                let holds = Mutex::default();
+                let registry = None;
+                let layout = Some(layout);
+                let name = name.clone();
                 return Ok(RemoteImage {
                     digest,
                     json,
@@ -118,7 +127,8 @@ impl ImageStore {
         if self.inner.content.has_blob(digest) {
             return Ok(());
         }
-        let (content, expected) = (Arc::clone(&self.inner.content), digest.clone());
+        let content = Arc::clone(&self.inner.content);
+        let expected = digest.clone();
         let mut chunks = layout(digest);
         let store = move || -> Result<(), ContentError> {
             let mut stage = content.stage_blob(expected.algorithm())?;

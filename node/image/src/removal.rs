@@ -116,7 +116,8 @@ impl ImageLease {
             return;
         }
         let store = ImageStore { inner: Arc::clone(&self.inner) };
-        let (id, holder) = (self.image.clone(), self.holder.clone());
+        let id = self.image.clone();
+        let holder = self.holder.clone();
         drop(self);
         let edit: Edit = Box::new(move |remover| {
             if let Standing::Retired(holders) = &mut remover.index.notes_mut(&id).standing {

@@ -53,7 +53,8 @@ impl ImageStore {
         names: &[&str],
         platforms: &[Platform],
     ) -> Result<(Vec<Image>, Archive), ResolveError> {
-        let (index, mut selection) = (self.inner.index(), BTreeMap::<_, BTreeSet<_>>::new());
+        let index = self.inner.index();
+        let mut selection = BTreeMap::<_, BTreeSet<_>>::new();
         for text in names {
             let bare = Reference::parse_name(text)
                 .ok()
@@ -104,8 +105,8 @@ impl ImageStore {
         }
         let repacked: Repacked = saved.iter().flat_map(|one| one.repacked.clone()).collect();
         let needed = blobs.iter().chain(repacked.values().map(|(plain, _)| plain));
-        let (hold, content) =
-            (self.inner.hold(needed.cloned().collect()), Arc::clone(&self.inner.content));
+        let hold = self.inner.hold(needed.cloned().collect());
+        let content = Arc::clone(&self.inner.content);
         let archive = tar_stream(move |sink| {
             let _hold = hold;
             write_blobs(&content, &blobs, &repacked, sink)?;
@@ -140,7 +141,8 @@ impl ImageStore {
                 }
             }),
         };
-        let (originals, repacked) = (vec![first, all.top], Repacked::new());
+        let originals = vec![first, all.top];
+        let repacked = Repacked::new();
         let mut saved = Saved { image, names, variants, top, originals, repacked };
         self.take_pushed_form(&mut saved);
         Ok(saved)
@@ -231,12 +233,15 @@ fn write_lists(
     mut written: BTreeSet<Digest>,
     sink: &mut Sink<'_>,
 ) -> io::Result<()> {
-    let (mut oci, mut docker) = (Vec::new(), Vec::new());
+    let mut oci = Vec::new();
+    let mut docker = Vec::new();
     // The top layer of each tag, by repository.
     let mut repositories = BTreeMap::<String, BTreeMap<&str, Option<&str>>>::new();
     for Saved { names, variants, top, originals, .. } in saved {
-        let ([full, short], (config, layers)) = (NAME_ANNOTATIONS, variants[0].blobs.split_at(1));
-        let (mut entries, mut tags) = (Vec::new(), Vec::new());
+        let [full, short] = NAME_ANNOTATIONS;
+        let (config, layers) = variants[0].blobs.split_at(1);
+        let mut entries = Vec::new();
+        let mut tags = Vec::new();
         for name in names {
             if let Some(tag) = name.tag() {
                 entries.push((top, vec![(full, name.to_string()), (short, tag.to_owned())]));

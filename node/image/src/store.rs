@@ -230,7 +230,8 @@ impl ImageStore {
             return Err(TagError::DigestReference);
         }
         let inner = Arc::clone(&self.inner);
-        let (id, name) = (id.clone(), reference.without_digest());
+        let id = id.clone();
+        let name = reference.without_digest();
         shoal_spawn::spawn_blocking(move || {
             inner.change(|index| {
                 if !index.images.contains_key(&id) {
@@ -539,7 +540,8 @@ impl Inner {
             let index = self.index();
             self.configs.lock().retain(|id, _| index.images.contains_key(id));
             let uses = self.uses.lock();
-            let (blobs, chains) = (index.blobs(), index.chains());
+            let blobs = index.blobs();
+            let chains = index.chains();
             for algorithm in [crate::Algorithm::Sha256, crate::Algorithm::Sha512] {
                 for name in file_names(&self.content.blobs_dir(algorithm))? {
                     let digest = format!("{}:{name}", algorithm.name()).parse::<Digest>();

@@ -184,7 +184,8 @@ impl ImageStore {
     }
 
     fn claimed_variant(&self, image: &Image, wanted: &Platform) -> Option<(Value, Vec<Layer>)> {
-        let (content, all) = (&self.inner.content, self.variants(image).ok()?);
+        let content = &self.inner.content;
+        let all = self.variants(image).ok()?;
         let variant = all.select("", wanted).ok()?;
         let manifest = content.read_document(&variant.digest).ok()?;
         let manifest: Manifest = serde_json::from_slice(&manifest).ok()?;
@@ -200,7 +201,8 @@ impl ImageStore {
 
     /// The manifests of an image. Reads small files.
     pub fn variants(&self, image: &Image) -> Result<Variants, ContentError> {
-        let (content, index) = (&self.inner.content, self.inner.index());
+        let content = &self.inner.content;
+        let index = self.inner.index();
         let origin = index.origin(&image.id).filter(|origin| origin.top != image.manifest);
         if let Some(top) = origin.and_then(|origin| Stored::read(content, &origin.top).ok())
             && let Ok(ImageIndex { manifests, .. }) = serde_json::from_slice(&top.bytes)

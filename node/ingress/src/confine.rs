@@ -158,7 +158,8 @@ mod tests {
         use nix::sys::socket::{self, MsgFlags, SockaddrIn, sockopt};
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let confined = std::thread::spawn(move || {
-            let (fd, addr) = (listener.as_raw_fd(), SockaddrIn::new(127, 0, 0, 1, 1));
+            let fd = listener.as_raw_fd();
+            let addr = SockaddrIn::new(127, 0, 0, 1, 1);
             Sandbox::new().filter(protect(fd).unwrap()).filter(filter().unwrap()).enter().unwrap();
             let attempts = [
                 socket::shutdown(fd, socket::Shutdown::Both),

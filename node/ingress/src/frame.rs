@@ -66,7 +66,8 @@ impl Frame {
         from: &mut (impl AsyncRead + Unpin),
         bytes_max: usize,
     ) -> io::Result<Self> {
-        let (length, kind) = (from.read_u32_le().await? as usize, from.read_u8().await?);
+        let length = from.read_u32_le().await? as usize;
+        let kind = from.read_u8().await?;
         if length > bytes_max {
             return Err(io::Error::other(format!("a frame of {length} bytes is too long")));
         }

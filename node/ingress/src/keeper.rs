@@ -101,7 +101,8 @@ impl Daemon {
 
 impl Keeper {
     async fn run(mut self, control: UnixListener) -> io::Result<()> {
-        let (mut terminate, mut watch) = (signal(SignalKind::terminate())?, interval(WATCH_PERIOD));
+        let mut terminate = signal(SignalKind::terminate())?;
+        let mut watch = interval(WATCH_PERIOD);
         let mut daemon: Option<Daemon> = None;
         let mut ping = interval(PING_PERIOD);
         loop {

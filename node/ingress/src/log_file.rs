@@ -20,7 +20,8 @@ pub(crate) fn pipe_to(path: PathBuf, bytes_max: u64) -> io::Result<PipeWriter> {
 }
 
 fn copy(from: impl io::Read, path: &Path, bytes_max: u64) {
-    let (mut from, mut chunk) = (BufReader::with_capacity(CHUNK_BYTES, from), Vec::new());
+    let mut from = BufReader::with_capacity(CHUNK_BYTES, from);
+    let mut chunk = Vec::new();
     while let Ok(bytes @ [_, ..]) = from.fill_buf() {
         chunk.clear();
         chunk.extend_from_slice(bytes);

@@ -45,7 +45,8 @@ impl Orphan {
 
     /// Makes it close its listeners, and exit after its requests. A proxy that still has a keeper ignores this.
     pub(crate) fn dismiss(self) {
-        let (pidfd, no_info) = (self.pidfd.as_raw_fd(), std::ptr::null::<libc::siginfo_t>());
+        let pidfd = self.pidfd.as_raw_fd();
+        let no_info = std::ptr::null::<libc::siginfo_t>();
         // SAFETY: the call takes integers and a pointer that may be null.
         let sent =
             unsafe { libc::syscall(libc::SYS_pidfd_send_signal, pidfd, libc::SIGUSR1, no_info, 0) };

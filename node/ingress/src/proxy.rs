@@ -66,7 +66,8 @@ pub unsafe fn proxy_main(listeners: [RawFd; 2]) -> io::Result<()> {
 
 /// Connections and requests each take a descriptor. Without spare ones, the proxy could not keep its share for others.
 fn limits(files_max: u64) -> Limits {
-    let (usual, half) = (Limits::default(), usize::try_from(files_max / 2).unwrap_or(usize::MAX));
+    let usual = Limits::default();
+    let half = usize::try_from(files_max / 2).unwrap_or(usize::MAX);
     Limits {
         connections: usual.connections.min(half),
         requests: usual.requests.min(half / 2),
@@ -133,7 +134,8 @@ impl Control {
             BUSY => body.push((Arc::strong_count(&self.removals) > 1).into()),
             DRAIN => {
                 self.is_accepting = false;
-                let (stopped, is_drained) = (self.proxy.stop(), self.is_drained.clone());
+                let stopped = self.proxy.stop();
+                let is_drained = self.is_drained.clone();
                 shoal_spawn::spawn(async move {
                     stopped.await;
                     is_drained.send_replace(true);
@@ -147,7 +149,8 @@ impl Control {
     }
 
     fn apply(&mut self, state: &IngressState) -> io::Result<()> {
-        let (applied, removal) = (self.proxy.apply(state), self.removals.clone());
+        let applied = self.proxy.apply(state);
+        let removal = self.removals.clone();
         for problem in applied.problems.iter().filter(|it| !self.problems.contains(it)) {
             tracing::warn!(problem, "a part of the routes can't be used");
         }

@@ -96,7 +96,8 @@ impl Upkeep {
             None => {
                 let Err(err) = self.run(wanted.clone()).await else { return Frame::empty(DONE) };
                 let reason = err.to_string();
-                let (binary, at) = (wanted.binary.clone(), Instant::now());
+                let binary = wanted.binary.clone();
+                let at = Instant::now();
                 self.failed_start = Some(FailedStart { binary, at, reason: reason.clone() });
                 reason
             }
@@ -188,7 +189,8 @@ mod tests {
     fn upkeep() -> (tempfile::TempDir, Upkeep) {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("proxy"), SCRIPT).unwrap();
-        let (root, access_log) = (dir.path().to_owned(), io::pipe().unwrap().1);
+        let root = dir.path().to_owned();
+        let access_log = io::pipe().unwrap().1;
         (dir, Upkeep::new(Launch { root, access_log, listeners: Vec::new() }))
     }
 

@@ -46,7 +46,8 @@ impl Exchange<'_> {
             && matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS);
         let is_login = login::binds_connection(request.headers());
         let binding = self.login.and_then(|login| login.binding(is_login));
-        let (mut tried, mut sendings) = (Vec::new(), 0);
+        let mut tried = Vec::new();
+        let mut sendings = 0;
         loop {
             let (mut lease, mut link, is_reused) =
                 self.reach(&mut tried, binding.as_ref(), is_repeatable, sendings == 0).await?;

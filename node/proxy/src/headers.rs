@@ -214,7 +214,8 @@ mod tests {
         for (name, value) in lines {
             headers.append(*name, HeaderValue::from_static(value));
         }
-        let (host, peer) = (text("a.test:8443".into()), Peer::new(peer.parse().unwrap(), false));
+        let host = text("a.test:8443".into());
+        let peer = Peer::new(peer.parse().unwrap(), false);
         let client = forward(&mut headers, &host, &peer, &["10.0.0.0/8".parse().unwrap()]);
         (headers, client)
     }

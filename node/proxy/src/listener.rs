@@ -50,7 +50,8 @@ pub(crate) async fn accept(
             sleep(Duration::from_millis(50)).await;
             continue;
         };
-        let (address, table) = (from.ip().to_canonical(), shared.table());
+        let address = from.ip().to_canonical();
+        let table = shared.table();
         let is_trusted = is_in(&table.settings.trusted_proxies, address);
         if let Some(place) = shared.connections.take((!is_trusted).then_some(address)) {
             let arrival = Arrival {
@@ -86,8 +87,8 @@ struct Arrival {
 impl Arrival {
     /// Hands the connection to a new task, which is then not as large as a handshake.
     async fn greet(mut self, stream: TcpStream, tls: Option<TlsAcceptor>) {
-        let (deadline, is_tls) =
-            (self.activity.last_move() + self.shared.limits.handshake, tls.is_some());
+        let deadline = self.activity.last_move() + self.shared.limits.handshake;
+        let is_tls = tls.is_some();
         let Ok(Some((stream, is_http2))) = timeout_at(deadline, self.handshake(stream, tls)).await
         else {
             return;
@@ -194,11 +195,14 @@ async fn run<F: Future>(
     mut serving: Pin<&mut F>,
     announce_stop: fn(Pin<&mut F>),
 ) -> End {
-    let (limits, activity) = (&connection.shared.limits, &connection.activity);
-    let (mut is_stopping, mut has_announced) = (connection.is_stopping.clone(), false);
+    let limits = &connection.shared.limits;
+    let activity = &connection.activity;
+    let mut is_stopping = connection.is_stopping.clone();
+    let mut has_announced = false;
     loop {
         let idle = if has_announced { limits.idle.min(IDLE_WHILE_STOPPING) } else { limits.idle };
-        let (now, deadline) = (Instant::now(), activity.deadline(limits, idle));
+        let now = Instant::now();
+        let deadline = activity.deadline(limits, idle);
         if deadline <= now {
             return End::Cut;
         }

@@ -186,7 +186,8 @@ mod tests {
         let text = format!(
             "# users\na:$apr1$H6uskkkW$IgXLP6ewTrSuBkTrqE8wj/\nb:{{SHA}}qUqP5cyxm6YcTAhz05Hph5gvu9M=\nc:{bcrypt}\nplain:test\n"
         );
-        let (mut problems, checker) = (Vec::new(), Checker::default());
+        let mut problems = Vec::new();
+        let checker = Checker::default();
         let users = Users::parse(&text, &mut problems);
         assert!(matches!(&problems[..], [only] if only.starts_with("line 5 ")), "{problems:?}");
         for name in ["a", "b", "c", "plain", "nobody"] {

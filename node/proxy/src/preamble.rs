@@ -94,7 +94,8 @@ mod tests {
         let binary =
             [SIGNATURE, b"\x21\x11\0\x0f\xc0\0\x02\x01\x0a\0\0\x01\0\x01\x01\xbb\x04\0\0"].concat();
         for header in [&b"PROXY TCP4 192.0.2.1 10.0.0.1 1 443\r\n"[..], &binary] {
-            let (length, client) = (header.len(), "192.0.2.1".parse().ok());
+            let length = header.len();
+            let client = "192.0.2.1".parse().ok();
             assert_eq!(
                 parse(&[header, b"GET /\r\n"].concat()),
                 Preamble::Complete { length, client }

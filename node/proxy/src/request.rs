@@ -29,8 +29,8 @@ pub(crate) async fn handle(
     mut ticket: Ticket,
 ) -> Response<Reply> {
     let started = Instant::now();
-    let (is_head, is_http2) =
-        (request.method() == Method::HEAD, request.version() == Version::HTTP_2);
+    let is_head = request.method() == Method::HEAD;
+    let is_http2 = request.version() == Version::HTTP_2;
     let upgrade_request = UpgradeRequest::of(&mut request);
     let mut response = match direct(&connection, &mut request, &mut ticket) {
         Ok(Direction::Route(route, client)) => {
@@ -72,7 +72,8 @@ fn direct(
     request: &mut Request<Incoming>,
     ticket: &mut Ticket,
 ) -> Result<Direction, StatusCode> {
-    let (shared, peer) = (&connection.shared, &connection.peer);
+    let shared = &connection.shared;
+    let peer = &connection.peer;
     let table = shared.table();
     let log = shared.log.as_ref().filter(|_| table.settings.access_log);
     ticket.entry = log.map(|log| Entry::new(request, peer.address, log));
@@ -152,7 +153,8 @@ impl Passage<'_> {
         upgrade_request: Option<UpgradeRequest>,
         ticket: &mut Ticket,
     ) -> Outcome {
-        let (shared, options) = (&self.connection.shared, &self.route.source.options);
+        let shared = &self.connection.shared;
+        let options = &self.route.source.options;
         let (mut head, body) = request.into_parts();
         if !options.allow.is_empty() && !is_in(&options.allow, self.client.address) {
             return Err(StatusCode::FORBIDDEN);
@@ -281,9 +283,10 @@ impl Passage<'_> {
         body: Incoming,
         upgrade_request: Option<&UpgradeRequest>,
     ) -> Result<(Request<Upload>, bool), StatusCode> {
-        let (options, limits) = (&self.route.source.options, &self.connection.shared.limits);
-        let (length, bytes_max) =
-            (body.size_hint().exact(), options.body_bytes_max.unwrap_or(u64::MAX));
+        let options = &self.route.source.options;
+        let limits = &self.connection.shared.limits;
+        let length = body.size_hint().exact();
+        let bytes_max = options.body_bytes_max.unwrap_or(u64::MAX);
         if length.is_some_and(|length| length > bytes_max) {
             return Err(StatusCode::PAYLOAD_TOO_LARGE);
         }

@@ -197,7 +197,8 @@ mod tests {
 
     #[test]
     fn the_most_specific_route_wins_and_no_spelling_passes_a_guard() {
-        let (mut router, open) = (Router::default(), Matching::default());
+        let mut router = Router::default();
+        let open = Matching::default();
         router.insert("shop.test", "/old", Matching { is_partial: true, ..open }, "old");
         router.insert("shop.test", "/", open, "shop");
         router.insert("shop.test", "/admin/", Matching { is_guarded: true, ..open }, "admin");
@@ -231,7 +232,8 @@ mod tests {
 
     #[test]
     fn what_is_left_of_a_partial_segment_passes_no_guard() {
-        let (mut router, open) = (Router::default(), Matching::default());
+        let mut router = Router::default();
+        let open = Matching::default();
         let stripped = Matching { is_partial: true, is_stripped: true, ..open };
         router.insert("shop.test", "/api", stripped, "api");
         router.insert("shop.test", "/api/admin", Matching { is_guarded: true, ..open }, "admin");

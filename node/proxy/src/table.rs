@@ -100,7 +100,8 @@ impl Table {
             next.router.insert(key.host.as_str(), key.path.as_str(), matching, Arc::clone(&route));
             next.routes.insert(key.clone(), route);
         }
-        let (none, mut removed) = (Backends::default(), Vec::new());
+        let none = Backends::default();
+        let mut removed = Vec::new();
         for (id, service) in &next.services {
             removed.extend(service.update(state.services.get(id).unwrap_or(&none)));
         }
@@ -130,7 +131,8 @@ impl Table {
         source: &ProxyRoute,
         counters: Arc<Mutex<RouteCounters>>,
     ) -> Route {
-        let (mut problems, mut response_headers) = (Vec::new(), Vec::new());
+        let mut problems = Vec::new();
+        let mut response_headers = Vec::new();
         for (name, value) in &source.options.response_headers {
             match (name.parse::<HeaderName>(), value.parse::<HeaderValue>()) {
                 (Ok(name), Ok(value)) if !is_framing(&name) => response_headers.push((name, value)),

@@ -41,7 +41,8 @@ struct Flow {
 impl Upload {
     pub(crate) fn new(body: Incoming, rules: Rules, activity: &Arc<Activity>) -> Self {
         Self((!body.is_end_stream()).then(|| {
-            let (progress, activity) = (Arc::default(), Arc::clone(activity));
+            let progress = Arc::default();
+            let activity = Arc::clone(activity);
             Box::new(Flow { body, rules, bytes: 0, timer: None, progress, activity })
         }))
     }

@@ -84,7 +84,8 @@ pub fn send(fd_messages: &[FdMessage], mut command: Command) -> io::Result<()> {
 /// # Safety
 /// [`send`] must have started this process.
 pub unsafe fn receive() -> io::Result<Vec<FdMessage>> {
-    let (mut input, mut fd_messages) = (Vec::new(), Vec::new());
+    let mut input = Vec::new();
+    let mut fd_messages = Vec::new();
     io::stdin().read_to_end(&mut input)?;
     let mut rest = &input[..];
     while !rest.is_empty() {

@@ -33,9 +33,11 @@ pub(crate) async fn copy_folder(
     operation: OperationId,
     folder: &Path,
 ) -> Result<()> {
-    let (given, data_root) = (folder.to_owned(), context.data_root().to_owned());
+    let given = folder.to_owned();
+    let data_root = context.data_root().to_owned();
     let from = blocking(move || check_folder(&given, &data_root)).await?;
-    let (to, limits) = (context.stage(operation).await?.data, Limits::default());
+    let to = context.stage(operation).await?.data;
+    let limits = Limits::default();
     let _cancel = limits.cancel.clone().drop_guard();
     blocking(move || {
         let limits = with_reserve(limits, &to);

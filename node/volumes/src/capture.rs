@@ -330,7 +330,8 @@ impl Capture {
         let room = free_bytes - reserve;
         // Reflinks take no room. If they turn out not to work, the pass stops at the reserve.
         if size > room && !may_share {
-            let (size, room) = (size.div_ceil(1 << 20), room >> 20);
+            let size = size.div_ceil(1 << 20);
+            let room = room >> 20;
             return Err(self.no_room(format!("it needs {size} MiB and {room} MiB can be spared")));
         }
         Ok(reserve)
@@ -383,7 +384,8 @@ impl Capture {
     /// Dropping this cancels the pass.
     async fn pass(&self, mirror: &Arc<Mutex<Local>>, pass: Pass) -> Result<Summary, CaptureError> {
         let limits = Limits { free_bytes_min: self.reserve_bytes, ..Limits::default() };
-        let (mirror, _cancel) = (Arc::clone(mirror), limits.cancel.clone().drop_guard());
+        let mirror = Arc::clone(mirror);
+        let _cancel = limits.cancel.clone().drop_guard();
         let work = move || mirror.lock().pass(pass, &limits);
         match self.blocking(work).await {
             Err(CaptureError::Disk { err, .. }) if err.kind() == io::ErrorKind::StorageFull => {
@@ -416,7 +418,8 @@ impl Scratch {
         // The copy may have programs that run as root, so no user of the host may reach it.
         let mut builder = DirBuilder::new();
         builder.recursive(true).mode(0o700).create(dir)?;
-        let (lock, path) = (File::open(dir)?, dir.join(DATA));
+        let lock = File::open(dir)?;
+        let path = dir.join(DATA);
         lock.lock()?;
         empty(&path)?;
         builder.create(&path)?;

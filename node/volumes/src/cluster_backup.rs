@@ -189,7 +189,8 @@ async fn read_entry(file: &mut ChildStdout, name: &str) -> io::Result<Vec<u8>> {
     if *header.path_bytes() != *name.as_bytes() || size > STATE_BYTES_MAX {
         return Err(io::Error::other("the snapshot is not a backup of a cluster"));
     }
-    let (mut content, padded) = (Vec::new(), size.next_multiple_of(BLOCK_BYTES as u64));
+    let mut content = Vec::new();
+    let padded = size.next_multiple_of(BLOCK_BYTES as u64);
     if (file.take(padded).read_to_end(&mut content).await? as u64) < padded {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }

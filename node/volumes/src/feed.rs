@@ -68,8 +68,8 @@ impl Feed for VolumeFeed {
 impl VolumeFeed {
     /// Sends the reports after each change, and with them what is on the disk if that has changed.
     async fn send(&self, sender: &mut RpcSender) -> StreamError {
-        let (mut reports, mut disk) =
-            (self.reports.subscribe(), self.engine.volume_found_changes());
+        let mut reports = self.reports.subscribe();
+        let mut disk = self.engine.volume_found_changes();
         let mut is_found_due = true;
         loop {
             let list = reports.borrow_and_update().values().filter_map(as_of_now).collect();

@@ -43,7 +43,8 @@ async fn try_activate(context: &Context) -> Result<()> {
     // The operation may have been replaced by another meanwhile, so the stamp decides.
     if let Some(staged) = staged.iter().find(|it| it.is_sealed && it.stamp == Some(context.stamp)) {
         context.engine.volume_activate(staged.operation).await?;
-        let (volume, epoch) = (context.volume().name, context.stamp.epoch);
+        let volume = context.volume().name;
+        let epoch = context.stamp.epoch;
         tracing::info!(volume, epoch, "a volume has new data");
     }
     Ok(())
@@ -51,7 +52,8 @@ async fn try_activate(context: &Context) -> Result<()> {
 
 /// Puts the new data in place, however long that takes. Whatever prevents it is reported to the user.
 pub(crate) async fn activate(context: &Context) {
-    let (mut retries, mut failed) = (Retries::default(), None);
+    let mut retries = Retries::default();
+    let mut failed = None;
     while let Err(err) = try_activate(context).await {
         let volume = context.volume();
         if let Some(operation) = volume.status.operation.filter(|it| it.step == Step::Activating) {
@@ -67,7 +69,8 @@ pub(crate) async fn activate(context: &Context) {
 
 /// Does all that a holder does after [`activate`], whenever it has the data.
 pub(crate) async fn hold(context: &Context, holdings: &Holdings) {
-    let (mut orders, name) = (context.order.clone(), context.volume().name);
+    let mut orders = context.order.clone();
+    let name = context.volume().name;
     loop {
         orders.mark_unchanged();
         let changed = context.engine.volume_changed(&name);
@@ -131,7 +134,8 @@ async fn work_on(context: &Context, holdings: &Holdings, local: LocalVolume) {
 
 /// The local volume, if it has the data of this epoch.
 async fn adopt(context: &Context) -> Result<Option<LocalVolume>> {
-    let (volume, stamp) = (context.volume(), context.stamp);
+    let volume = context.volume();
+    let stamp = context.stamp;
     // A new volume that waits for its restore has nothing to do with a local one of the same name.
     let local = context.engine.volume_local(&volume.name).await?;
     let Some(local) = local.filter(|_| stamp.epoch > 1 || !volume.status.awaits_data) else {
@@ -221,11 +225,13 @@ async fn measure(context: &Context, local: &LocalVolume) {
     if !local.is_on_disk {
         return;
     }
-    let (name, mut period) = (context.volume().name, MEASURE_PERIOD_MIN);
+    let name = context.volume().name;
+    let mut period = MEASURE_PERIOD_MIN;
     loop {
         tokio::time::sleep(period).await;
         let turn = TURN.acquire().await;
-        let (runs, began) = (context.engine.volume_runs(&name), Instant::now());
+        let runs = context.engine.volume_runs(&name);
+        let began = Instant::now();
         let Ok(size) = shoal_engine::tree_bytes(local.data.clone()).await else { return };
         drop(turn);
         context.report_held(|held| {

@@ -141,7 +141,8 @@ pub(crate) async fn receive(
     operation: OperationId,
     streams: &mut mpsc::Receiver<RpcStream>,
 ) {
-    let (receiver, mut attempts) = (Memory::default(), Attempts::default());
+    let receiver = Memory::default();
+    let mut attempts = Attempts::default();
     let mut refusal = None;
     while let Some(stream) = streams.recv().await {
         let served = match serve(context, operation, stream, receiver.clone(), &mut refusal).await {
@@ -317,7 +318,8 @@ impl Sending<'_> {
     }
 
     async fn source(&self) -> Result<PathBuf> {
-        let (engine, name) = (&self.context.engine, self.context.volume().name);
+        let engine = &self.context.engine;
+        let name = self.context.volume().name;
         let local = engine.volume_local(&name).await?.ok_or_else(|| VolumeError::missing(&name))?;
         if !local.is_on_disk {
             let reason =
@@ -330,7 +332,8 @@ impl Sending<'_> {
 
     /// Waits until nothing can write to the volume any more.
     async fn vacate(&self) -> Result<()> {
-        let (engine, name) = (&self.context.engine, self.context.volume().name);
+        let engine = &self.context.engine;
+        let name = self.context.volume().name;
         engine.volume_gate(&name, Gate::Closed).await?;
         loop {
             let runs = engine.volume_runs(&name);
@@ -343,12 +346,14 @@ impl Sending<'_> {
 
     /// Returns what the pass did, if there was one.
     async fn send_files(&self, pass: Pass, data: PathBuf) -> Result<Option<Summary>> {
-        let (context, operation) = (self.context, self.operation);
+        let context = self.context;
+        let operation = self.operation;
         let offer = if pass == Pass::Last { Offer::Last } else { Offer::Early };
         if self.target == context.node_id {
             let Some(staged) = accept(context, operation, offer).await? else { return Ok(None) };
             let to = staged.data;
-            let (local, limits) = (self.local.clone(), Limits::default());
+            let local = self.local.clone();
+            let limits = Limits::default();
             let _cancel = limits.cancel.clone().drop_guard();
             let work = move || {
                 let limits = with_reserve(limits, &to);

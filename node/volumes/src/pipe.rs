@@ -29,7 +29,8 @@ impl Pipe {
         let limits = Limits::default();
         let _cancel = limits.cancel.clone().drop_guard();
         let (read, write) = stream.into_bytes().await?;
-        let (runtime, cancel) = (Handle::current(), limits.cancel.clone());
+        let runtime = Handle::current();
+        let cancel = limits.cancel.clone();
         let mut pipe = Self { read, write, runtime, cancel, is_broken: false };
         blocking(move || match pass(&mut pipe, limits) {
             Err(_) if pipe.is_broken => Err(VolumeError::Stream(StreamError::Truncated)),

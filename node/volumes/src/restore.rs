@@ -141,7 +141,8 @@ fn choose<'a>(
     snapshots: &'a [Snapshot],
     choice: &BackupChoice,
 ) -> Result<&'a Snapshot, ChoiceError> {
-    let (name, id) = (&choice.volume, choice.volume_id.map(|id| id.to_string()));
+    let name = &choice.volume;
+    let id = choice.volume_id.map(|id| id.to_string());
     let fits = |it: &&Snapshot| match &choice.snapshot {
         Some(start) => it.id.starts_with(start),
         None => choice.at.is_none_or(|at| it.at <= at) && (id.is_none() || it.tag(ID) == id),

@@ -84,7 +84,8 @@ impl VolumeSupervisor {
         let supervisor = self.clone();
         Box::pin(async move {
             let Link { node_id, leaders, calls, peers, transfers } = link;
-            let (orders, reports) = (watch::Sender::default(), Reports::default());
+            let orders = watch::Sender::default();
+            let reports = Reports::default();
             let tidying = Tidy::new(supervisor.engine.clone(), node_id, orders.subscribe()).run();
             let engine = supervisor.engine.clone();
             let holdings = Holdings::default();
@@ -171,7 +172,8 @@ struct Crew {
 
 impl Crew {
     async fn run(mut self, mut orders: watch::Receiver<Orders>) {
-        let (mut guarded, mut last) = (None, None::<Arc<Received>>);
+        let mut guarded = None;
+        let mut last = None::<Arc<Received>>;
         while orders.changed().await.is_ok() {
             let Some(newest) = orders.borrow_and_update().clone() else { continue };
             let names = guarded_names(&newest.volumes, self.node_id);
@@ -235,7 +237,8 @@ impl Crew {
     }
 
     fn start(&self, order: &VolumeOrder) -> Worker {
-        let (volume_id, epoch) = (order.volume.id, order.volume.epoch);
+        let volume_id = order.volume.id;
+        let epoch = order.volume.epoch;
         let report = VolumeReport {
             volume_id,
             epoch,

@@ -137,8 +137,11 @@ impl Kernel {
             .map_err(link_error("list", "links"))?;
         let mut devices = Devices { by_name: BTreeMap::new(), names: BTreeMap::new() };
         for link in links {
-            let (mut name, mut mac, mut mtu) = (String::new(), Vec::new(), 0);
-            let (mut group, mut alias) = (0, String::new());
+            let mut name = String::new();
+            let mut mac = Vec::new();
+            let mut mtu = 0;
+            let mut group = 0;
+            let mut alias = String::new();
             for attribute in link.attributes {
                 match attribute {
                     LinkAttribute::IfName(text) => name = text,
@@ -525,7 +528,8 @@ fn neighbour_of(message: &NeighbourMessage, devices: &Devices) -> Option<Neighbo
     if message.header.state != NeighbourState::Permanent {
         return None;
     }
-    let (mut address, mut mac) = (None, None);
+    let mut address = None;
+    let mut mac = None;
     for attribute in &message.attributes {
         match attribute {
             NeighbourAttribute::Destination(NeighbourAddress::Inet(v4)) => {
@@ -542,7 +546,8 @@ fn neighbour_of(message: &NeighbourMessage, devices: &Devices) -> Option<Neighbo
 }
 
 fn fdb_entry_of(message: &NeighbourMessage) -> Option<FdbEntry> {
-    let (mut node, mut mac) = (None, None);
+    let mut node = None;
+    let mut mac = None;
     for attribute in &message.attributes {
         match attribute {
             NeighbourAttribute::Destination(NeighbourAddress::Inet(v4)) => node = Some(*v4),
@@ -563,8 +568,11 @@ fn route_of(message: &RouteMessage, devices: &Devices) -> Option<Route> {
         AddressFamily::Inet => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
         _ => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
     };
-    let (mut destination, mut router, mut device) = (unspecified, None, None);
-    let (mut table, mut metric) = (u32::from(message.header.table), 0);
+    let mut destination = unspecified;
+    let mut router = None;
+    let mut device = None;
+    let mut table = u32::from(message.header.table);
+    let mut metric = 0;
     let mut mtu = None;
     for attribute in &message.attributes {
         match attribute {

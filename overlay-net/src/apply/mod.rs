@@ -335,7 +335,8 @@ impl DataPlane {
 
     /// Writes the whole table. Sticky clients keep their backends, and their timeouts start again.
     async fn rewrite_filter(&self, filter: &Model) -> Result<(), ApplyError> {
-        let (filter, table) = (filter.clone(), self.names.table.clone());
+        let filter = filter.clone();
+        let table = self.names.table.clone();
         let firewall = self.firewall.clone();
         let rewrite = move || {
             firewall.as_ref().map_or(Ok(()), FirewallController::follow)?;
@@ -355,7 +356,8 @@ impl DataPlane {
     }
 
     async fn commit(&self, batch: Batch) -> Result<(), ApplyError> {
-        let (table, session) = (self.names.table.clone(), Arc::clone(&self.session));
+        let table = self.names.table.clone();
+        let session = Arc::clone(&self.session);
         let commit = move || session.lock().commit(&table, batch);
         spawn_blocking(commit).await?.map_err(ApplyError::Filter)
     }

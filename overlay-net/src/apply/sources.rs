@@ -160,7 +160,10 @@ impl Back {
 
     /// The rule, if it is one of ours.
     fn of(message: &RuleMessage) -> Option<Self> {
-        let (mut priority, mut from, mut to, mut table) = (None, None, None, None);
+        let mut priority = None;
+        let mut from = None;
+        let mut to = None;
+        let mut table = None;
         let mut ours = false;
         for attribute in &message.attributes {
             match attribute {

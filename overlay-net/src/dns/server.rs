@@ -126,7 +126,8 @@ impl DnsServer {
             }
             return Ok(());
         };
-        let (upstreams, netns) = (Upstreams::of_container(nameservers, netns), netns.clone());
+        let upstreams = Upstreams::of_container(nameservers, netns);
+        let netns = netns.clone();
         let file = sources.local.as_ref().map(|local| local.host_resolv_conf.clone());
         let host = file.filter(|file| *file != self.core.host.path).map(HostResolvers::new);
         let opened =

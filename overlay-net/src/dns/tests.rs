@@ -508,7 +508,8 @@ fn an_answer_that_does_not_fit_is_cut_and_is_whole_by_tcp() {
     };
     for (payload, limit) in [(None, 512), (Some(100), 512), (Some(1232), 1232)] {
         let bytes = ask(payload, Transport::Udp);
-        let (length, answer) = (bytes.len(), Packet::parse(&bytes).unwrap());
+        let length = bytes.len();
+        let answer = Packet::parse(&bytes).unwrap();
         assert!(answer.has_flags(PacketFlag::TRUNCATION));
         assert!(length <= limit && length + 16 > limit, "{length} of {limit}");
         assert_eq!(answer.opt().is_some(), payload.is_some());

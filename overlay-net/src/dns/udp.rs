@@ -24,7 +24,8 @@ pub(super) async fn serve(core: Arc<Core>, served: Arc<Served>, socket: UdpSocke
             Some(_) = waiting.join_next() => continue,
         }
         if let Some((question, client, failure)) = take(&core, &served, &socket) {
-            let (core, served) = (Arc::clone(&core), Arc::clone(&served));
+            let core = Arc::clone(&core);
+            let served = Arc::clone(&served);
             let socket = Arc::clone(&socket);
             waiting.spawn(
                 async move {

@@ -127,11 +127,13 @@ impl<'p> Query<'p> {
         let mut question = question_of(packet)?;
         let (start, mut rest) = packet.split_at(HEADER_BYTES + question.len());
         let name = name(&mut question)?;
-        let (kind, class) = (number(&mut question)?, number(&mut question)?);
+        let kind = number(&mut question)?;
+        let class = number(&mut question)?;
         let mut edns = None;
         for _ in 0..additional {
             self::name(&mut rest)?;
-            let (kind, payload_bytes) = (number(&mut rest)?, number(&mut rest)?);
+            let kind = number(&mut rest)?;
+            let payload_bytes = number(&mut rest)?;
             let &[_, version, flags, _] = rest.split_off(..4)? else { return None };
             let length = usize::from(number(&mut rest)?);
             rest.split_off(..length)?;
@@ -179,7 +181,8 @@ impl<'p> Query<'p> {
     /// The response, with as many records as fit into `limit` bytes. It is marked as truncated if some do not.
     pub(super) fn response(&self, code: ResponseCode, records: &[Record], limit: usize) -> Vec<u8> {
         let opt = self.edns.map_or_else(Vec::new, |edns| {
-            let (kind, payload) = (TYPE_OPT.to_be_bytes(), (UDP_BYTES_MAX as u16).to_be_bytes());
+            let kind = TYPE_OPT.to_be_bytes();
+            let payload = (UDP_BYTES_MAX as u16).to_be_bytes();
             [&[0][..], &kind, &payload, &[code as u8 >> 4, 0, edns.flags & DO, 0], &[0, 0]].concat()
         });
         let mut packet = self.start.to_vec();

@@ -61,7 +61,8 @@ impl LocalNet {
                 .await
                 .map_err(link_error("name", &spec.interface))?;
         }
-        let (runtime, copy) = (tokio::runtime::Handle::current(), spec.clone());
+        let runtime = tokio::runtime::Handle::current();
+        let copy = spec.clone();
         let prepared = netns::on_own_thread(move || {
             // A bridge's port needs no IPv6. With it, every new one makes the kernel walk the routes of all others.
             write_ipv6_setting(&copy.host_link, "disable_ipv6", "1").map_err(io::Error::other)?;

@@ -86,7 +86,10 @@ pub(super) fn add(model: &mut Model, family: Family, rules: &ContainerRules) {
 pub(super) fn table(family: Family, policy: &HostPolicy, bridges: &[BridgeSpec]) -> Model {
     let filtered =
         !if family == Family::V4 { policy.unfiltered_ipv4 } else { policy.unfiltered_ipv6 };
-    let (mut guard, mut input, mut hide, mut entering) = (vec![], vec![], vec![], vec![]);
+    let mut guard = vec![];
+    let mut input = vec![];
+    let mut hide = vec![];
+    let mut entering = vec![];
     let mut forward = vec![Rule::default().established().ends(Verdict::Accept)];
     for bridge in bridges {
         let from = || Rule::default().input_is(&bridge.name);

@@ -98,7 +98,9 @@ impl KernelDevice {
         let failed = |err| KernelError::Link { action: "set up", name: spec.name.clone(), err };
         // The device is recreated if it was removed.
         Self::open(&self.name).await?;
-        let (name, key, port) = (self.name.clone(), spec.private_key.clone(), spec.port);
+        let name = self.name.clone();
+        let key = spec.private_key.clone();
+        let port = spec.port;
         wireguard_call(name, move |name| set_identity(name, &key, port)).await?;
         let netlink = crate::local::connect().map_err(KernelError::Socket)?;
         let found = netlink.link().get().match_name(spec.name.clone()).execute();
@@ -282,7 +284,8 @@ fn removals<'a>(
     after: &BTreeMap<[u8; 32], KeyPeer>,
 ) -> Vec<([u8; 32], Change)> {
     let wanted: BTreeSet<_> = after.values().flat_map(|peer| &peer.allowed).collect();
-    let (mut changes, mut bin) = (Vec::new(), KeyPeer::default());
+    let mut changes = Vec::new();
+    let mut bin = KeyPeer::default();
     for (key, allowed) in before {
         if after.contains_key(key) {
             bin.allowed.extend(allowed.iter().filter(|network| !wanted.contains(network)));

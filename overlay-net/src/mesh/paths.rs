@@ -73,7 +73,8 @@ impl LastReceived {
     /// Takes the device's counters; returns whether the peer is reachable by its direct path.
     fn follow(&mut self, peer: &DevicePeerStatus, now: Instant) -> bool {
         if peer.rx_bytes != self.rx_bytes || peer.tx_bytes < self.tx_bytes {
-            let (rx_bytes, tx_bytes) = (peer.rx_bytes, peer.tx_bytes);
+            let rx_bytes = peer.rx_bytes;
+            let tx_bytes = peer.tx_bytes;
             *self = Self { at: now, rx_bytes, tx_bytes };
         }
         let age = peer.handshake_age_ms.map(Duration::from_millis);
@@ -250,7 +251,8 @@ mod tests {
 
     #[test]
     fn a_peer_keeps_its_key_against_another_and_is_set_again_when_that_one_goes() {
-        let (mut plan, paths) = (plan(), Paths::resume(BTreeMap::new()));
+        let mut plan = plan();
+        let paths = Paths::resume(BTreeMap::new());
         let victims = plan.peers[&RELAY].public_key;
         plan.peers.get_mut(&FAR).unwrap().next_key = Some(victims);
         assert_eq!(paths.device_peers(&plan)[&FAR].next_key, None);
@@ -270,7 +272,8 @@ mod tests {
 
     /// The direct way broke during a session, the relay took over, and the daemon restarted with `next`.
     fn restarted(next: &MeshPlan) -> (Paths, Instant) {
-        let (mut paths, start) = (Paths::resume(BTreeMap::new()), Instant::now());
+        let mut paths = Paths::resume(BTreeMap::new());
+        let start = Instant::now();
         let now = start + RELAY_GRACE;
         paths.follow(&plan(), start);
         paths.observe(&plan(), &status(500, 500), start);

@@ -157,7 +157,8 @@ pub(super) fn read_device(name: &str) -> io::Result<ReadDevice> {
 }
 
 fn read_peer(entry: WireguardPeer) -> Option<([u8; 32], ReadPeer)> {
-    let (mut key, mut peer) = (None, ReadPeer::default());
+    let mut key = None;
+    let mut peer = ReadPeer::default();
     for attribute in entry.0 {
         match attribute {
             PeerAttribute::PublicKey(found) => key = Some(found),
@@ -180,7 +181,8 @@ fn read_peer(entry: WireguardPeer) -> Option<([u8; 32], ReadPeer)> {
 }
 
 fn read_allowed_ip(allowed: &WireguardAllowedIp) -> Option<IpNet> {
-    let (mut address, mut prefix_len) = (None, None);
+    let mut address = None;
+    let mut prefix_len = None;
     for attribute in &allowed.0 {
         match attribute {
             WireguardAllowedIpAttr::IpAddr(found) => address = Some(*found),

@@ -57,7 +57,8 @@ type Started = (Worker, watch::Receiver<WireGuardDescription>, watch::Receiver<u
 
 impl Worker {
     pub(super) async fn start(options: MeshOptions) -> Result<Started, MeshError> {
-        let (dir, netd) = (options.certs_dir.clone(), options.netd.generation());
+        let dir = options.certs_dir.clone();
+        let netd = options.netd.generation();
         let keys = blocking(move || Keys::load(&dir).map_err(MeshError::from)).await?;
         let mut backend = Backend::choose(&options, &device_name(&options.instance)).await?;
         let port = make_device(&mut backend, &options, &keys, options.forget_spare_port).await?;
@@ -194,7 +195,8 @@ impl Worker {
     /// Nodes that change their keys together take turns. In the kernel, two handshakes that cross both fail, and the
     /// next attempt comes after 5 s.
     fn switch_turn(&self) -> u32 {
-        let (own, peers) = (self.keys.next_public_key(), self.configured.iter().flatten());
+        let own = self.keys.next_public_key();
+        let peers = self.configured.iter().flatten();
         let earlier = peers.filter(|(_, peer)| peer.next_key.is_some() && peer.next_key < own);
         (earlier.count() % SWITCH_TURNS_MAX) as u32
     }
@@ -228,7 +230,8 @@ impl Worker {
     }
 
     fn describe(&self) {
-        let (public_key, next_key) = (self.keys.public_key(), self.keys.next_public_key());
+        let public_key = self.keys.public_key();
+        let next_key = self.keys.next_public_key();
         let port = self.port;
         self.description.send_if_modified(|description| {
             let new = WireGuardDescription { public_key, next_key, port, ..description.clone() };

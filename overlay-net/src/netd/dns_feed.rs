@@ -86,7 +86,8 @@ impl Names {
                 self.open_all().await?;
             }
             if *watch.borrow() == generation {
-                let (suspects, leased) = (outlook.suspects.clone(), outlook.leased);
+                let suspects = outlook.suspects.clone();
+                let leased = outlook.leased;
                 *told =
                     Told { state: state.clone(), suspects, leased, generation: Some(generation) };
                 return Ok(());

@@ -178,7 +178,8 @@ async fn take(
             let Ok(slot) = Arc::clone(&slots).acquire_owned().await else {
                 return Ok(());
             };
-            let (core, answers) = (Arc::clone(&core), answers.clone());
+            let core = Arc::clone(&core);
+            let answers = answers.clone();
             shoal_spawn::spawn(async move {
                 let _slot = slot;
                 let body = core.answer(body).await;

@@ -84,7 +84,8 @@ mod tests {
 
     /// A task of service 1, on the node with its own number.
     fn task(number: u8, in_rotation: bool) -> NetRecord {
-        let (network_id, ipv4) = (NetworkId::from_bits(1), [10, 0, 0, number].into());
+        let network_id = NetworkId::from_bits(1);
+        let ipv4 = [10, 0, 0, number].into();
         NetRecord::Endpoint(NetEndpoint {
             id: EndpointId::Task(TaskId::from_bits(number.into())),
             node_id: NodeId::from_bits(number.into()),
@@ -124,7 +125,8 @@ mod tests {
     #[test]
     fn a_route_asks_the_service_of_its_own_stack_first() {
         let id = ServiceId::from_bits(1);
-        let (service, path) = ("auth".to_owned(), "/".to_owned());
+        let service = "auth".to_owned();
+        let path = "/".to_owned();
         let forward_auth = Some(ForwardAuth { service, port: 80, path, copy_headers: Vec::new() });
         let route = ProxyRoute {
             service_id: id,

@@ -46,7 +46,8 @@ fn alias(options: &OverlayOptions, member_index: MemberIndex) -> String {
 impl Occupant {
     fn of(link: &Link, own_run_root: &Path) -> Option<Self> {
         let tag = InstanceTag::parse(link.name.strip_prefix('s')?.strip_suffix(['w', 'x'])?)?;
-        let (group, member_index) = (link.group, MemberIndex::default());
+        let group = link.group;
+        let member_index = MemberIndex::default();
         let unnamed =
             Self { tag, group, member_index, node_id: None, data_root: None, run_root: None };
         let words: Vec<_> = link.alias.split('|').collect();
@@ -301,8 +302,10 @@ mod tests {
     fn an_overlay_is_cleared_away_only_when_its_daemon_is_surely_gone() {
         let tag = InstanceTag::derive("no daemon has this root");
         let names = LinkNames::of(&tag);
-        let (mesh, container) = (names.mesh.as_str(), format!("{}1", names.container_prefix));
-        let (here, gone) = ("/", "/no/such/root");
+        let mesh = names.mesh.as_str();
+        let container = format!("{}1", names.container_prefix);
+        let here = "/";
+        let gone = "/no/such/root";
         // Each case has the roots if the alias names them, the link, and whether the daemon is in our cluster.
         for (roots, link, is_sibling, expected) in [
             (None, container.as_str(), false, false),

@@ -470,7 +470,8 @@ impl Worker {
 /// A connection to the kernel of the daemon's network namespace.
 pub(super) fn netlink() -> Result<rtnetlink::Handle, OverlayError> {
     connect().map_err(|err| {
-        let (action, path) = ("open netlink in", "/proc/self/ns/net".into());
+        let action = "open netlink in";
+        let path = "/proc/self/ns/net".into();
         OverlayError::Kernel(LocalNetError::Namespace { action, path, err }.into())
     })
 }

@@ -576,7 +576,8 @@ fn add_daemons(input: &PlanInput<'_>, sets: &mut Sets) {
     });
     let known = state.daemons.values().flat_map(|daemon| daemon.sockets.iter().copied());
     for socket in usual.chain(known) {
-        let (address, [high, low]) = (socket.ip().to_canonical(), socket.port().to_be_bytes());
+        let address = socket.ip().to_canonical();
+        let [high, low] = socket.port().to_be_bytes();
         let key = [octets(address), vec![high, low, 0, 0]].concat();
         sets.put(&format!("guarded{}", Family::of(address).suffix()), Range::one(key), None);
     }

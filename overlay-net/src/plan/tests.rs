@@ -176,7 +176,8 @@ fn the_ports_of_daemons_are_closed_to_containers_also_at_nodes_that_are_no_peers
 #[test]
 fn a_claimed_address_and_port_close_neither_a_resolver_nor_a_container() {
     let NetRecord::Node(mut liar) = node(2) else { unreachable!() };
-    let (resolver, container) = ([9, 9, 9, 9], endpoint(1, 18).ipv4.octets());
+    let resolver = [9, 9, 9, 9];
+    let container = endpoint(1, 18).ipv4.octets();
     liar.addrs = vec![SocketAddr::from((resolver, 53))];
     liar.machine_addrs = [resolver, container].map(IpAddr::from).into();
     liar.daemon_ports = BTreeSet::from([53, 8125]);

@@ -206,7 +206,8 @@ impl Detector {
             && self.peers.values().all(is_fine)
         {
             self.rests = true;
-            let (period, turns) = (self.asked.period, self.turns());
+            let period = self.asked.period;
+            let turns = self.turns();
             for (place, peer) in (0u32..).zip(self.peers.values_mut()) {
                 peer.next_at = now + period * (1 + place % turns * u32::from(!peer.suspect));
             }
@@ -373,7 +374,8 @@ impl Detector {
         let lost = self.peers.values().filter(|peer| {
             peer.suspect || peer.silent_for(now) >= peer.allowance(&options, options.doubt_after())
         });
-        let (lost, peers) = (lost.count(), self.peers.len());
+        let lost = lost.count();
+        let peers = self.peers.len();
         self.doubts_itself = peers >= 2 && lost * 2 > peers;
         if self.doubts_itself {
             return;

@@ -211,7 +211,8 @@ impl Rounds {
     }
 
     fn opened(&mut self) -> Option<UdpSocket> {
-        let (address, device) = (self.options.address, &self.options.device);
+        let address = self.options.address;
+        let device = &self.options.device;
         match open(address, device) {
             Ok(socket) => {
                 self.reported = false;
@@ -281,7 +282,8 @@ fn open(address: Ipv4Addr, device: &str) -> io::Result<UdpSocket> {
     let socket = bound(address, 0)?;
     setsockopt(&socket, sockopt::BindToDevice, &OsString::from(device))?;
     // A large probe must arrive in one piece, or not at all, whatever the route says.
-    let (level, option) = (libc::IPPROTO_IP, libc::IP_MTU_DISCOVER);
+    let level = libc::IPPROTO_IP;
+    let option = libc::IP_MTU_DISCOVER;
     set_number(&socket, level, option, libc::IP_PMTUDISC_PROBE)?;
     UdpSocket::from_std(socket)
 }

@@ -42,7 +42,8 @@ impl Story {
     }
 
     fn step(&mut self) {
-        let (now_ms, now) = (self.now_ms, Duration::from_millis(self.now_ms));
+        let now_ms = self.now_ms;
+        let now = Duration::from_millis(self.now_ms);
         self.flying.retain(|(at, from, sequence)| {
             let arrives = *at <= now_ms;
             if arrives {

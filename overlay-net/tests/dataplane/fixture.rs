@@ -40,7 +40,8 @@ impl Space {
             unshare(CloneFlags::CLONE_NEWNET).expect("needs root");
             let runtime =
                 tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-            let (pid, thread) = (std::process::id(), nix::unistd::gettid());
+            let pid = std::process::id();
+            let thread = nix::unistd::gettid();
             ready.send(PathBuf::from(format!("/proc/{pid}/task/{thread}/ns/net"))).unwrap();
             for job in queue {
                 job(&runtime);
@@ -111,13 +112,15 @@ impl Host {
     }
 
     pub(crate) fn apply(&self, view: &View) -> Report {
-        let (plane, view) = (self.plane.clone(), view.clone());
+        let plane = self.plane.clone();
+        let view = view.clone();
         self.space.run(move |runtime| runtime.block_on(plane.apply(&view)).unwrap())
     }
 
     /// Applies only what has changed where that is enough, as a daemon does.
     pub(crate) fn follow(&self, view: &View) -> Report {
-        let (plane, same) = (self.plane.clone(), view.clone());
+        let plane = self.plane.clone();
+        let same = view.clone();
         let part =
             self.space.run(move |runtime| runtime.block_on(plane.apply_part(&same)).unwrap());
         part.unwrap_or_else(|| self.apply(view))
@@ -160,7 +163,8 @@ impl Host {
             })
             .collect();
         let attached = specs.iter().map(InterfaceSpec::attached).collect();
-        let (plane, netns) = (self.plane.clone(), space.netns.clone());
+        let plane = self.plane.clone();
+        let netns = space.netns.clone();
         let silent = self.space.run(move |runtime| {
             runtime.block_on(async {
                 plane.attach(id, &netns, &specs).await.unwrap();
@@ -174,7 +178,8 @@ impl Host {
     }
 
     pub(crate) fn detach(&self, container: &Container) {
-        let (plane, id) = (self.plane.clone(), container.id);
+        let plane = self.plane.clone();
+        let id = container.id;
         self.space.run(move |runtime| runtime.block_on(plane.detach(id)).unwrap());
     }
 }
@@ -294,7 +299,8 @@ impl Wire {
 
     /// Plugs a namespace in as `eth0` with the address number `last`.
     pub(crate) fn plug(&self, space: &Space, last: u8) {
-        let (own, other) = (self.thread(), space);
+        let own = self.thread();
+        let other = space;
         own.sh(&format!(
             "ip link add p{last} type veth peer name eth0 netns {} && ip link set p{last} master br0 up",
             pin(&other.netns)

@@ -238,7 +238,8 @@ fn clone_of(space: &Space) -> Space {
 
 /// Sends a datagram in the name of an address.
 fn send_as(from: &Space, source: &str, to: &str) {
-    let (source, to): (IpAddr, IpAddr) = (source.parse().unwrap(), to.parse().unwrap());
+    let source: IpAddr = source.parse().unwrap();
+    let to: IpAddr = to.parse().unwrap();
     let sent = inside(from.enter(), move || {
         let socket = std::net::UdpSocket::bind((source, 0)).unwrap();
         socket.send_to(b"?", (to, 9)).unwrap();
@@ -531,7 +532,8 @@ fn a_thousand_services_of_ten_tasks_change_one_by_one() {
 #[test]
 fn no_connection_is_refused_while_the_backends_change() {
     let mut web = Web::new();
-    let (outsider, client) = (web.outsider(), web.client(1, 1));
+    let outsider = web.outsider();
+    let client = web.client(1, 1);
     let done = Arc::new(AtomicBool::new(false));
     let ways = [(&outsider, (web.hosts[0].wire().into(), 80)), (&client.space, (vip()[0], 8080))];
     let floods = ways.map(|(from, to)| {

@@ -39,7 +39,9 @@ fn no_datagram_is_lost_while_daemons_restart() {
     let ports = vec![port(Protocol::Udp, 8080, 8080)];
     web.state.put(NetRecord::Service(service(1, 1, ports)));
     web.set_rotation(1, false);
-    let (outsider, client, done) = (web.outsider(), web.client(1, 1), Arc::default());
+    let outsider = web.outsider();
+    let client = web.client(1, 1);
+    let done = Arc::default();
     let floods = [
         flood(&outsider, (web.hosts[0].wire(), 8080).into(), Arc::clone(&done)),
         flood(&client.space, (vip()[0], 8080).into(), Arc::clone(&done)),
@@ -74,7 +76,8 @@ fn sticky_clients_keep_their_backend_across_a_restart() {
 fn datagrams_leave_a_backend_that_went_while_the_daemon_was_down() {
     let mut web = Web::new();
     web.set_rotation(2, false);
-    let (outsider, client) = (web.outsider(), web.client(1, 1));
+    let outsider = web.outsider();
+    let client = web.client(1, 1);
     let entry = (web.hosts[0].wire(), 80).into();
     let sockets = [(&outsider, entry), (&client.space, (vip()[0], 8080).into())]
         .map(|(from, to)| inside(from.enter(), move || connected(to)).join().unwrap());
@@ -97,7 +100,8 @@ fn datagrams_leave_a_backend_that_went_while_the_daemon_was_down() {
 fn datagrams_leave_a_backend_whose_network_the_restarted_node_does_not_know() {
     let mut web = Web::new();
     web.set_rotation(1, false);
-    let (outsider, entry) = (web.outsider(), (web.hosts[0].wire(), 80).into());
+    let outsider = web.outsider();
+    let entry = (web.hosts[0].wire(), 80).into();
     let socket = inside(outsider.enter(), move || connected(entry)).join().unwrap();
     socket.send(b"?").and_then(|_| socket.recv(&mut [0; 100])).unwrap();
     // What a node that only forwards the port is sent while the service has no task.

@@ -57,7 +57,9 @@ impl UpstreamServer {
         let seen = Arc::new(Seen::default());
         let (ready, bound) = std::sync::mpsc::channel();
         let by_udp = {
-            let (seen, netns, ready) = (Arc::clone(&seen), netns.clone(), ready.clone());
+            let seen = Arc::clone(&seen);
+            let netns = netns.clone();
+            let ready = ready.clone();
             std::thread::spawn(move || udp(&seen, netns, at, manner, &ready))
         };
         let by_tcp = {

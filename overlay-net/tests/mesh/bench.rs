@@ -174,7 +174,8 @@ impl WireguardGo {
             (child, name, public)
         });
         for (host, other) in [(0, 1), (1, 0)] {
-            let (name, public) = (&children[host].1, &children[other].2);
+            let name = &children[host].1;
+            let public = &children[other].2;
             let namespace = &fixture.hosts[host].namespace;
             ip(&format!(
                 "netns exec {namespace} wg set {name} peer {public} allowed-ips 10.88.0.0/24 endpoint \

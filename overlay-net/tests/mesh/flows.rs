@@ -45,7 +45,8 @@ impl Flow {
         let bytes = Arc::new(AtomicU64::new(0));
         let longest_gap_us = Arc::new(AtomicU64::new(0));
         let (ready, port) = std::sync::mpsc::channel();
-        let (counted, gap) = (Arc::clone(&bytes), Arc::clone(&longest_gap_us));
+        let counted = Arc::clone(&bytes);
+        let gap = Arc::clone(&longest_gap_us);
         let server = in_namespace(&to.namespace, move || {
             let listener = TcpListener::bind(SocketAddr::new(address, 0)).unwrap();
             ready.send(listener.local_addr().unwrap().port()).unwrap();
@@ -64,7 +65,8 @@ impl Flow {
             }
         });
         let port = port.recv().unwrap();
-        let (stopped, arrived) = (Arc::clone(&stop), Arc::clone(&bytes));
+        let stopped = Arc::clone(&stop);
+        let arrived = Arc::clone(&bytes);
         let client = in_namespace(&from.namespace, move || {
             let target = SocketAddr::new(address, port);
             let mut stream = TcpStream::connect_timeout(&target, Duration::from_secs(10)).unwrap();

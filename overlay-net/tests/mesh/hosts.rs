@@ -210,7 +210,8 @@ impl Host {
 
     /// Whether the device is the kernel's, as the kernel itself says.
     pub(crate) fn is_kernels(&self) -> bool {
-        let (namespace, device) = (&self.namespace, self.mesh.device());
+        let namespace = &self.namespace;
+        let device = self.mesh.device();
         let shown = ip_says(&format!("-d -n {namespace} link show {device}"));
         let kinds = [" wireguard ", " tun "].map(|kind| shown.contains(kind));
         assert!(kinds[0] != kinds[1], "{shown}");
@@ -219,8 +220,10 @@ impl Host {
 
     /// Does the job that the applier does in production.
     pub(crate) fn give_addresses(&self) {
-        let (namespace, device) = (&self.namespace, self.mesh.device());
-        let (ipv4, ipv6) = (self.mesh_ipv4(), self.mesh_ipv6());
+        let namespace = &self.namespace;
+        let device = self.mesh.device();
+        let ipv4 = self.mesh_ipv4();
+        let ipv6 = self.mesh_ipv6();
         ip(&format!("-n {namespace} addr replace {ipv4}/32 dev {device}"));
         ip(&format!("-n {namespace} -6 addr replace {ipv6}/128 dev {device} nodad"));
         ip(&format!("-n {namespace} route replace 10.77.0.0/24 dev {device}"));
@@ -298,7 +301,8 @@ impl Host {
             runtime.shutdown_background();
         }
         if let Some(runtime) = self.runtime.take() {
-            let (mesh, netd) = (self.mesh.clone(), self.netd.clone());
+            let mesh = self.mesh.clone();
+            let netd = self.netd.clone();
             let ended = run_on(&runtime, async move {
                 mesh.leave().await.ok();
                 netd.stop().await

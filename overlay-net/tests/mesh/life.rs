@@ -88,7 +88,8 @@ fn run_root_gone() {
     let mut fixture = Fixture::new(1);
     fixture.hosts[0].abandoned = true;
     let host = &fixture.hosts[0];
-    let (device, namespace) = (host.mesh.device().to_owned(), host.namespace.clone());
+    let device = host.mesh.device().to_owned();
+    let namespace = host.namespace.clone();
     let pid = host.netd_pid();
     // Nothing can reach it any more; the daemon, which would start another one, can't either.
     std::fs::remove_dir_all(host.dir.path()).unwrap();
@@ -114,7 +115,8 @@ fn leave() {
 fn exiting() {
     let mut fixture = Fixture::new(1);
     let host = &mut fixture.hosts[0];
-    let (netd, before) = (host.netd.clone(), host.netd_pid());
+    let netd = host.netd.clone();
+    let before = host.netd_pid();
     // netd gives an open connection some time before it exits.
     let _open = std::os::unix::net::UnixStream::connect(netd.socket()).unwrap();
     host.run(async move { netd.stop().await }).unwrap();

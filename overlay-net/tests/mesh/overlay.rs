@@ -77,7 +77,8 @@ impl Pair {
     }
 
     fn apply(&self, host: usize) {
-        let (overlay, state) = (self.overlays[host].clone(), Arc::clone(&self.state));
+        let overlay = self.overlays[host].clone();
+        let state = Arc::clone(&self.state);
         self.fixture.hosts[host].run(async move { overlay.apply(state).await }).unwrap();
     }
 
@@ -162,7 +163,9 @@ fn state(fixture: &Fixture) -> NetState {
 }
 
 fn records_of(host: &Host) -> [NetRecord; 3] {
-    let (peer, node_id, ipv4) = (host.as_peer(), host.node, task_address(host.number));
+    let peer = host.as_peer();
+    let node_id = host.node;
+    let ipv4 = task_address(host.number);
     let block = ipnet::Ipv4Net::new(ipv4, 28).unwrap().trunc();
     [
         NetRecord::Node(NetNode {

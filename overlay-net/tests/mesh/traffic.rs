@@ -114,7 +114,8 @@ fn replay(fixture: &Fixture) {
     let port = b.outside().port();
     let (ready, begun) = std::sync::mpsc::channel();
     let wire = in_namespace(&fixture.switch, move || {
-        let (from, to) = (packet_socket("h1"), packet_socket("h2"));
+        let from = packet_socket("h1");
+        let to = packet_socket("h2");
         ready.send(()).unwrap();
         let mut frame = vec![0; 2_000];
         loop {

@@ -111,9 +111,11 @@ impl Filter for AffinityFilter<'_> {
     }
 
     fn explain(&self, refused: &[&NodeEntry]) -> (String, String) {
-        let (mut reasons, mut fix) = (Vec::new(), None);
+        let mut reasons = Vec::new();
+        let mut fix = None;
         for presence in self.others.iter().filter(|it| it.relation.is_rule()) {
-            let (relation, other) = (presence.relation, presence.relation.other_name());
+            let relation = presence.relation;
+            let other = presence.relation.other_name();
             let breaks = |entry: &&NodeEntry| {
                 entry.node().is_none_or(|node| (presence.beside(node) > 0) != relation.is_near())
             };

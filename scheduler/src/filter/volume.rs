@@ -50,7 +50,8 @@ impl Filter for VolumeFilter<'_> {
     fn explain(&self, refused: &[&NodeEntry]) -> (String, String) {
         let TaskRequest { service_name: service, slot, .. } = self.request;
         let places = self.homes.iter().map(|(home, nodes)| {
-            let (volume, nodes) = (home.volume, nodes.join(" or "));
+            let volume = home.volume;
+            let nodes = nodes.join(" or ");
             match home.is_own {
                 true => format!("volume `{volume}` of slot `{service}.{slot}` is on node {nodes}"),
                 false => format!("volume `{volume}` already exists on node {nodes}"),

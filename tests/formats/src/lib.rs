@@ -37,7 +37,8 @@ pub const fn message<T: Serialize + DeserializeOwned>(name: &'static str) -> Mes
 /// If a released sample is not read and written unchanged, or a field or variant has moved.
 pub fn check(group: &str, messages: &[Message]) {
     // Variants that several messages share are shown once.
-    let (mut maker, mut today) = (Maker::default(), String::new());
+    let mut maker = Maker::default();
+    let mut today = String::new();
     for message in messages {
         for bytes in (message.samples)(&mut maker) {
             today += &format!("{} {}\n", message.name, hex::encode(bytes));
@@ -62,7 +63,8 @@ pub fn check(group: &str, messages: &[Message]) {
 
 fn is_unchanged(sample: &str, messages: &[Message]) -> Option<bool> {
     let (name, bytes) = sample.split_once(' ')?;
-    let (message, bytes) = (messages.iter().find(|it| it.name == name)?, hex::decode(bytes).ok()?);
+    let message = messages.iter().find(|it| it.name == name)?;
+    let bytes = hex::decode(bytes).ok()?;
     Some((message.again)(&bytes)? == bytes)
 }
 

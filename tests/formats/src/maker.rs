@@ -22,7 +22,8 @@ const DEPTH_MAX: usize = 24;
 
 /// Encoded values that together have every variant which `maker` has not shown yet.
 pub(crate) fn samples<T: Serialize + DeserializeOwned>(maker: &mut Maker) -> Vec<Vec<u8>> {
-    let (mut samples, mut tries) = (Vec::new(), 0);
+    let mut samples = Vec::new();
+    let mut tries = 0;
     while tries < TRIES_MAX {
         tries += 1;
         maker.used.clear();

@@ -38,7 +38,8 @@ fn root_dangerous_system_calls_are_refused() {
 #[test]
 fn root_each_container_has_its_own_session_keyring() {
     with_host(async |test| {
-        let (call, session) = (libc::SYS_keyctl, libc::KEY_SPEC_SESSION_KEYRING);
+        let call = libc::SYS_keyctl;
+        let session = libc::KEY_SPEC_SESSION_KEYRING;
         let line = format!("run --rm --security-opt seccomp=unconfined {WITH_FLOW}");
         let get_id = format!("/flow syscall {call} 0 {session}");
         assert_ne!(sh(test, &line, &get_id).await, sh(test, &line, &get_id).await);

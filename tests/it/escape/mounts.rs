@@ -106,9 +106,11 @@ fn root_swapped_links_lead_no_mount_and_no_copy_to_the_host() {
             bait.display()
         );
         sh(test, "run -d --name box -v shared:/v busybox", &swap).await;
-        let (planted, taken) = (test.dir().join("planted"), test.dir().join("taken"));
+        let planted = test.dir().join("planted");
+        let taken = test.dir().join("taken");
         std::fs::write(&planted, "").unwrap();
-        let (planted, taken) = (planted.to_str().unwrap(), taken.to_str().unwrap());
+        let planted = planted.to_str().unwrap();
+        let taken = taken.to_str().unwrap();
         test.docker(HOST, &["cp", planted, "box:/v/"]).await;
         for _ in 0..12 {
             let output =

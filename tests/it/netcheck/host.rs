@@ -141,7 +141,8 @@ async fn containers(
     addresses: &BTreeSet<IpAddr>,
     differences: &mut Differences,
 ) -> Result<(), String> {
-    let (mut senders, mut links) = (BTreeSet::new(), BTreeSet::new());
+    let mut senders = BTreeSet::new();
+    let mut links = BTreeSet::new();
     for element in ["own4", "own6"].iter().flat_map(|name| filter.elements(name)) {
         let key = joined(element);
         let (link, address) = key.split_once(' ').unwrap_or((&key, ""));
@@ -242,7 +243,8 @@ async fn routes(
     addresses: &BTreeSet<IpAddr>,
     differences: &mut Differences,
 ) -> Result<(), String> {
-    let (mesh, own) = (format!("s{tag}w"), format!("s{tag}o"));
+    let mesh = format!("s{tag}w");
+    let own = format!("s{tag}o");
     let mut wanted: BTreeSet<Route> = BTreeSet::new();
     let single = |address: IpAddr| (address, if address.is_ipv4() { 32 } else { 128 });
     for address in addresses {

@@ -196,7 +196,8 @@ async fn networks(host: &Host, nodes: &[Node]) -> Result<Vec<Network>, String> {
             let blocks = list(&peer["Blocks"]).filter_map(|text| block(text.as_str()?));
             leases.insert(node.id.clone(), blocks.collect());
         }
-        let (mut subnet, mut subnet6) = (None, None);
+        let mut subnet = None;
+        let mut subnet6 = None;
         for (address, bits) in subnets {
             match address {
                 IpAddr::V4(net) => subnet = Some((net, bits)),

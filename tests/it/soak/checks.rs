@@ -96,7 +96,8 @@ async fn services(test: &TestCluster, tasks: &[Value]) -> Result<(), String> {
         let mut places = BTreeSet::new();
         for task in tasks.iter().filter(|task| task["ServiceID"] == service["ID"]) {
             accounted += 1;
-            let (place, state) = (text(&task["Name"]), text(&task["Status"]["State"]));
+            let place = text(&task["Name"]);
+            let state = text(&task["Status"]["State"]);
             if task["DesiredState"] != "running" {
                 let has_ended = matches!(state.as_str(), "shutdown" | "failed");
                 same(&format!("an old task of {place} ({state}) has ended"), has_ended, true)?;

@@ -17,7 +17,8 @@ impl Disks {
     pub(super) async fn install(test: &mut TestCluster) -> Self {
         let mut disks = Self(Vec::new());
         for index in 0..hosts(test).len() {
-            let (name, dir) = (hosts(test)[index].name.clone(), hosts(test)[index].dir.clone());
+            let name = hosts(test)[index].name.clone();
+            let dir = hosts(test)[index].dir.clone();
             let host = test.cluster_mut().host_mut(&name).unwrap();
             host.stop_daemon().await.unwrap();
             host.kill().await.unwrap();

@@ -92,10 +92,8 @@ impl Faults<'_> {
                 format!("svc update -d --force {label} {}", SERVICES[n])
             }
             9..=12 => {
-                let (slot, to) = (
-                    self.random.random_range(1..=4),
-                    self.random.random_range(0..hosts(test).len()),
-                );
+                let slot = self.random.random_range(1..=4);
+                let to = self.random.random_range(0..hosts(test).len());
                 self.witness.moved.insert(format!("{MOVED}.{slot}"));
                 format!("volume move -d {MOVED}-{slot} {}", hosts(test)[to].name)
             }

@@ -50,7 +50,8 @@ fn root_random_faults_lose_no_write_and_leave_nothing_behind() {
     journal.note(&format!("cargo xtask soak {minutes} {seed}"));
     with_cluster(3, 1, async |test| {
         let disks = Disks::install(test).await;
-        let (random, witness) = (StdRng::seed_from_u64(seed), Witness::default());
+        let random = StdRng::seed_from_u64(seed);
+        let witness = Witness::default();
         let faults = Faults { random, journal: &journal, disks: &disks, witness, rounds: 0 };
         let run = soak(test, Duration::from_secs(minutes * 60), faults);
         if let Err(panic) = AssertUnwindSafe(run).catch_unwind().await {
@@ -78,7 +79,8 @@ async fn soak(test: &mut TestCluster, length: Duration, mut faults: Faults<'_>) 
         writers.write_through_every_host(test).await;
         checks::writes(test, &writers).await;
         checks::daemon_logs(test);
-        let (unharmed, rounds) = (faults.witness.judge(test).await, faults.rounds);
+        let unharmed = faults.witness.judge(test).await;
+        let rounds = faults.rounds;
         let verdict =
             format!("all hosts agree after {rounds} rounds; {unharmed} containers ran on");
         faults.journal.note(&format!("{verdict}; {writers}"));

@@ -147,8 +147,9 @@ impl StoreWriter {
 impl LedgerWriter {
     async fn write(&mut self, entry_point: &EntryPoint) -> std::io::Result<()> {
         self.sent += 1;
-        let (line, netns, address) =
-            (format!("{}\n", self.sent), entry_point.netns.clone(), entry_point.address);
+        let line = format!("{}\n", self.sent);
+        let netns = entry_point.netns.clone();
+        let address = entry_point.address;
         let exchange = move || {
             let mut stream = TcpStream::connect_timeout(&address, LEDGER_ANSWER_MAX)?;
             stream.set_read_timeout(Some(LEDGER_ANSWER_MAX))?;

@@ -61,8 +61,8 @@ async fn a_request_is_judged_when_it_arrives_and_lost_rights_end_the_connection(
     let manager = Manager::start();
     let caller = client(Some(manager.cluster.identity(20, NodeRole::Manager)));
     let open = |method| caller.open(manager.addr, Expect::AnyManager, method);
-    let (mut early, mut session) =
-        (open(Method::Control).await.unwrap(), open(Method::Session).await.unwrap());
+    let mut early = open(Method::Control).await.unwrap();
+    let mut session = open(Method::Session).await.unwrap();
     // Receiving sends the header alone.
     assert!(futures_util::poll!(Box::pin(early.recv::<u64>())).is_pending());
     while manager.served() < 2 {
@@ -155,7 +155,8 @@ async fn a_certificate_of_the_future_is_refused() {
 async fn the_expected_peer_must_answer() {
     let manager = Manager::start();
     let caller = client(Some(manager.cluster.identity(20, NodeRole::Worker)));
-    let (id, key) = (manager.identity.node_id(), manager.identity.peer().public_key_digest);
+    let id = manager.identity.node_id();
+    let key = manager.identity.peer().public_key_digest;
     for other in [Expect::Node(NodeId::from_bits(99), None), Expect::Node(id, Some([0; 32]))] {
         let err = caller.open(manager.addr, other, Method::Leave).await.unwrap_err();
         assert!(matches!(err, TransportError::WrongPeer { .. }), "{err}");

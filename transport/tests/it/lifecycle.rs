@@ -145,8 +145,8 @@ async fn only_a_worker_of_a_large_cluster_waits_longer_for_a_silent_manager() {
     for (slowdown, role) in [(1, NodeRole::Worker), (16, NodeRole::Manager), (16, NodeRole::Worker)]
     {
         manager.handler.slowdown.store(slowdown, std::sync::atomic::Ordering::SeqCst);
-        let (caller, relay) =
-            (client(Some(manager.cluster.identity(20, role))), Relay::start(manager.addr).await);
+        let caller = client(Some(manager.cluster.identity(20, role)));
+        let relay = Relay::start(manager.addr).await;
         let mut stream =
             caller.open(relay.addr, Expect::AnyManager, Method::Session).await.unwrap();
         stream.send("hello").await.unwrap();
@@ -177,8 +177,8 @@ async fn a_worker_has_to_connect_anew_once_the_slowdown_has_changed() {
         stream.recv::<String>().await.unwrap();
         (stream, caller)
     };
-    let (mut worker, mut peer) =
-        (session(NodeRole::Worker).await, session(NodeRole::Manager).await);
+    let mut worker = session(NodeRole::Worker).await;
+    let mut peer = session(NodeRole::Manager).await;
     manager.handler.slowdown.store(2, std::sync::atomic::Ordering::SeqCst);
     let mut newer = session(NodeRole::Worker).await;
     let ended = tokio::time::timeout(DEADLINE + Duration::from_secs(20), worker.0.recv::<String>());

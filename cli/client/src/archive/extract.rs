@@ -34,7 +34,8 @@ pub(crate) struct Extraction {
 
 impl Extraction {
     pub(crate) fn run(&self, input: &mut dyn BufRead) -> Result<()> {
-        let (mut files, mut dirs) = (HashSet::new(), Vec::new());
+        let mut files = HashSet::new();
+        let mut dirs = Vec::new();
         let mut remembered = 0;
         let read = read_archive(input, &mut |mut entry, data| {
             let path = self.place(path_of(&entry.path))?;
@@ -141,7 +142,8 @@ impl Extraction {
             }
         }
         if self.owners {
-            let (uid, gid) = (Some(entry.uid.into()), Some(entry.gid.into()));
+            let uid = Some(entry.uid.into());
+            let gid = Some(entry.gid.into());
             fchownat(dir, name, uid, gid, AtFlags::AT_SYMLINK_NOFOLLOW)?;
         }
         Ok(())
@@ -181,7 +183,8 @@ mod tests {
         let victim = dir.path().join("victim");
         std::fs::write(&victim, "mine").unwrap();
         let state = || {
-            let (file, dir) = (victim.metadata().unwrap(), dir.path().metadata().unwrap());
+            let file = victim.metadata().unwrap();
+            let dir = dir.path().metadata().unwrap();
             (file.len(), file.mode(), file.nlink(), dir.mode())
         };
         let before = state();

@@ -78,7 +78,8 @@ async fn add(client: &Client, args: AddArgs) -> Result<()> {
         quotes,
     };
     let added = client.v1(&ADD_RECEIVER, &[]).body(&new).send().await?;
-    let (name, kind) = (added.name, added.r#type);
+    let name = added.name;
+    let kind = added.r#type;
     eprintln!("Added the receiver `{name}` of type {kind}. Try it: shoal alert test {name}");
     if kind != ReceiverType::Webhook {
         return Ok(());

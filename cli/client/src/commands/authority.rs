@@ -110,7 +110,8 @@ pub(crate) async fn unlock_key(client: &Client, rotate: bool, quiet: bool) -> Re
     }
     // The key is in force once the response ends. It is shown first, in case the daemon dies in between.
     let mut chunks = client.get(&["swarm", "unlockkey"]).chunks().await?;
-    let (mut received, mut shown) = (Vec::new(), false);
+    let mut received = Vec::new();
+    let mut shown = false;
     while let Some(chunk) = futures_util::StreamExt::next(&mut chunks).await {
         received.extend(chunk.map_err(CliError::io("put the unlock key in force"))?);
         if !shown && let Ok(answer) = serde_json::from_slice::<UnlockKey>(&received) {

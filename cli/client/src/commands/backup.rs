@@ -63,11 +63,12 @@ pub(super) async fn restore(client: &Client, args: RestoreArgs) -> Result<()> {
         listen_addr,
         advertise_addr,
     } = args;
-    let (query, is_paused) =
-        (RestoreQuery { dry_run, listen_addr, advertise_addr }, from.is_some());
+    let query = RestoreQuery { dry_run, listen_addr, advertise_addr };
+    let is_paused = from.is_some();
     let summary = if let Some((key_file, file)) = key_file.zip(file) {
         let backup = fs::read(&file).map_err(CliError::file("read", &file))?;
-        let (key, backup) = (read_key(&key_file)?, stream::iter([Ok(backup.into())]).boxed());
+        let key = read_key(&key_file)?;
+        let backup = stream::iter([Ok(backup.into())]).boxed();
         let call = client.v1(&RESTORE, &[]).query(&query);
         call.with(|it| it.with_header(BACKUP_KEY_HEADER, &key).archive(backup)).send().await?
     } else {

@@ -65,7 +65,8 @@ pub(crate) async fn build(client: &Client, args: &BuildArgs) -> Result<()> {
         return Err(CliError::Protocol("the build ended without an image".to_owned()));
     };
     for name in args.tag.iter().filter(|_| args.push) {
-        let (image, quiet) = (name.clone(), matches!(progress, Progress::Hidden));
+        let image = name.clone();
+        let quiet = matches!(progress, Progress::Hidden);
         let transfer = TransferArgs {
             disable_content_trust: None,
             all_tags: false,
@@ -134,7 +135,9 @@ fn attestations(args: &BuildArgs) -> Vec<String> {
 
 /// Follows a build on standard error, and returns its result.
 async fn show_steps(call: Call, redraws: bool) -> Result<Option<Aux>> {
-    let (mut steps, start, mut result) = (Steps::default(), Instant::now(), None);
+    let mut steps = Steps::default();
+    let start = Instant::now();
+    let mut result = None;
     let mut messages = call.query(&[("steps", true)]).json_lines::<Message>().await?;
     let mut ticks = tokio::time::interval(REDRAW_PERIOD);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -66,8 +66,9 @@ enum Place {
 
 impl Session {
     pub(crate) async fn open(client: &Client, args: &BuildArgs) -> Result<Self> {
-        let (mut offer, mut query, mut outputs) =
-            (SessionOffer::default(), SessionQuery::default(), Vec::new());
+        let mut offer = SessionOffer::default();
+        let mut query = SessionQuery::default();
+        let mut outputs = Vec::new();
         let mut ssh_agents = Vec::new();
         for text in &args.ssh {
             let (id, socket) = agent(text, &mut ssh_agents).await?;
@@ -116,7 +117,8 @@ impl Session {
         if outputs.is_empty() {
             return build.await;
         }
-        let (mut senders, writes) = (Vec::new(), FuturesUnordered::new());
+        let mut senders = Vec::new();
+        let writes = FuturesUnordered::new();
         for (place, sender, chunks) in outputs {
             senders.push(sender);
             writes.push(place.write(chunks));

@@ -53,8 +53,9 @@ pub(super) async fn back_up(
     .await?;
     if let Some(made) = now.last_backup.filter(|it| it.id == request.id) {
         made.warning.iter().for_each(|text| eprintln!("WARNING: {text}"));
-        let (snapshot, all, new) =
-            (short_id(&made.snapshot), size(made.size_bytes), size(made.added_bytes));
+        let snapshot = short_id(&made.snapshot);
+        let all = size(made.size_bytes);
+        let new = size(made.added_bytes);
         return print(&format!(
             "The cluster's state is backed up as snapshot {snapshot}: {all}, of which {new} is new.\n"
         ));

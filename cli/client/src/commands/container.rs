@@ -34,7 +34,8 @@ pub(crate) async fn ps(client: &Client, args: PsArgs) -> Result<()> {
     );
     let found: Vec<ContainerSummary> =
         client.get(&["containers", "json"]).query(&query).json().await?;
-    let (now, all_fields) = (SystemTime::now().into(), style.format.is_some() || args.size);
+    let now = SystemTime::now().into();
+    let all_fields = style.format.is_some() || args.size;
     let rows = list::rows(
         found.iter().map(|one| containers::row(one, now, args.list.no_trunc, all_fields)),
     );

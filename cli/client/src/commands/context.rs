@@ -103,7 +103,8 @@ fn store(flags: &GlobalFlags, mut context: Context, changes: &ContextFlags) -> R
 }
 
 fn from_options(flags: &GlobalFlags, options: &[String]) -> Result<Context> {
-    let (mut host, mut tls) = (String::new(), TlsFiles { verify: true, ..TlsFiles::default() });
+    let mut host = String::new();
+    let mut tls = TlsFiles { verify: true, ..TlsFiles::default() };
     for (key, value) in parse::pairs(options) {
         match key.as_str() {
             "from" if options.len() == 1 => return load(flags, &value),
@@ -210,7 +211,8 @@ async fn export(context: Context, file: &str) -> Result<()> {
 fn import(file: &str) -> io::Result<Context> {
     let input: Box<dyn Read> =
         if file == "-" { Box::new(io::stdin()) } else { Box::new(File::open(file)?) };
-    let (mut meta, mut files) = (Vec::new(), BTreeMap::new());
+    let mut meta = Vec::new();
+    let mut files = BTreeMap::new();
     read_archive(&mut io::BufReader::new(input.take(IMPORT_BYTES_MAX)), &mut |entry, data| {
         let path = String::from_utf8_lossy(&entry.path);
         let known = tls::FILES.into_iter().find(|name| path == format!("tls/docker/{name}"));

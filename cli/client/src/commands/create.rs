@@ -81,10 +81,11 @@ fn add_proxies(client: &Client, body: &mut ContainerConfig) {
 /// The proxy variables that the user has configured for this daemon.
 pub(super) fn proxies(client: &Client) -> Vec<(String, String)> {
     let all = config::setting("proxies");
-    let (proxies, mut variables) =
-        (all.get(&client.dialer.host).unwrap_or(&all["default"]), Vec::new());
+    let proxies = all.get(&client.dialer.host).unwrap_or(&all["default"]);
+    let mut variables = Vec::new();
     for kind in ["http", "https", "ftp", "no", "all"] {
-        let (lower, value) = (format!("{kind}_proxy"), text(&proxies[format!("{kind}Proxy")]));
+        let lower = format!("{kind}_proxy");
+        let value = text(&proxies[format!("{kind}Proxy")]);
         if !value.is_empty() {
             variables.extend([lower.to_uppercase(), lower].map(|name| (name, value.to_owned())));
         }

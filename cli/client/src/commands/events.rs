@@ -59,7 +59,8 @@ async fn local(client: &Client, query: EventsQuery, format: Option<&Format>) -> 
 
 /// Templates that were written for Docker's events work on this form. Author and node become attributes.
 fn as_dockers(event: v1::Event) -> Event {
-    let (time, mut attributes) = (Timestamp::from_rfc3339(&event.time), event.attributes);
+    let time = Timestamp::from_rfc3339(&event.time);
+    let mut attributes = event.attributes;
     attributes.extend(event.author.map(|author| ("author".to_owned(), author)));
     attributes.extend(event.node.map(|node| ("node".to_owned(), node)));
     Event {

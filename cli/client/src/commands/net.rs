@@ -69,7 +69,8 @@ async fn check(client: &Client, as_json: bool) -> Result<()> {
 fn rows(answer: &MeshCheck) -> (Vec<Row>, bool) {
     let names: BTreeMap<&str, &str> =
         answer.nodes.iter().map(|check| (check.id.as_str(), check.name.as_str())).collect();
-    let (mut rows, mut good) = (Vec::new(), true);
+    let mut rows = Vec::new();
+    let mut good = true;
     for check in &answer.nodes {
         let (applied, late) = applied(check);
         let mut peers: Vec<&Peer> = check.peers.iter().collect();
@@ -248,7 +249,9 @@ mod tests {
 
     #[test]
     fn every_kind_of_fault_is_bad() {
-        let (mut silent, mut suspect, mut old) = (peer("b"), peer("b"), peer("b"));
+        let mut silent = peer("b");
+        let mut suspect = peer("b");
+        let mut old = peer("b");
         silent.path = PeerPath::None;
         silent.handshake_age_ms = None;
         suspect.suspect = true;

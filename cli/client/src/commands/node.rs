@@ -122,7 +122,8 @@ async fn remove(client: &Client, name: &str, force: bool) -> Result<()> {
 }
 
 async fn set_availability(client: &Client, name: &str, to: Availability) -> Result<()> {
-    let (node, availability) = (name.to_owned(), Some(to));
+    let node = name.to_owned();
+    let availability = Some(to);
     update(client, NodeUpdateArgs { node, availability, ..NodeUpdateArgs::default() }).await
 }
 
@@ -162,7 +163,8 @@ async fn ls(client: &Client, args: ListArgs) -> Result<()> {
 }
 
 fn row(node: &Node, swarm: &SwarmInfo) -> Value {
-    let (id, is_self) = (&node.id, swarm.node_id == node.id);
+    let id = &node.id;
+    let is_self = swarm.node_id == node.id;
     let wanted = swarm.cluster.as_ref().map(|cluster| &cluster.tls_info);
     let held = node.description.tls_info.as_ref().filter(|held| !held.trust_root.is_empty());
     let tls = match wanted.zip(held) {

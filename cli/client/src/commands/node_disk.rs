@@ -36,7 +36,8 @@ pub(crate) async fn df(client: &Client, args: DfArgs) -> Result<()> {
     }
     let calls = nodes.iter().map(|(_, id)| client.v1(&NODE_DISK, &[id.as_str()]).send());
     let answers: Vec<_> = stream::iter(calls).buffered(CALLS_AT_ONCE_MAX).collect().await;
-    let (mut rows, mut errors) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut errors = Vec::new();
     for ((name, id), answer) in nodes.iter().zip(answers) {
         match answer {
             Ok(disk) if args.verbose => rows.extend(items(name, &disk)),

@@ -58,7 +58,8 @@ async fn follow(client: &Client, request: &RebalanceRequest, before: &[Service])
             it.shoal.rebalance.requested || versions.get(&it.id) != Some(&it.version.index)
         });
         for service in &services {
-            let (name, moved) = (&service.spec.name, service.shoal.rebalance.moved_tasks);
+            let name = &service.spec.name;
+            let moved = service.shoal.rebalance.moved_tasks;
             if moved > 0 && printed.insert(name.clone(), moved) != Some(moved) {
                 eprintln!("{name}: {moved} moved so far");
             }

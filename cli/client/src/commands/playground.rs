@@ -128,7 +128,8 @@ fn next_steps(dir: &Path, is_up: bool) -> Result<String> {
         false => format!(" --dir {}", quoted(&dir.to_string_lossy())),
     };
     let command = |verb: &str| format!("{program} playground {verb}{place}");
-    let (exec, down) = (command("exec"), command("down"));
+    let exec = command("exec");
+    let down = command("down");
     let (state, first) = match is_up {
         true => ("The cluster is running", format!("{exec} manager1 shoal node ls")),
         false => ("The hosts are gone (--keep keeps them); `up` starts new ones", command("up")),

@@ -47,7 +47,8 @@ impl Progress {
                 id => format!("{clear}{id}: "),
             };
             let detail = message.progress_detail.unwrap_or_default();
-            let (done, total) = (detail.current.unwrap_or(0), detail.total.unwrap_or(0));
+            let done = detail.current.unwrap_or(0);
+            let total = detail.total.unwrap_or(0);
             let line = match (message.status.as_str(), done) {
                 ("", _) => format!("{clear}{}", message.stream),
                 (status, 0) => format!("{about}{status}\n"),

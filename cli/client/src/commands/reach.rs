@@ -34,7 +34,8 @@ pub(crate) async fn port_forward(client: &Client, args: PortForwardArgs) -> Resu
     let pairs = args.ports.iter().map(|text| ports(text)).collect::<Result<Vec<_>>>()?;
     // A wrong name is an error now, and not with the first connection.
     enter(client, &args.task).await?;
-    let (mut listeners, mut told) = (Vec::new(), String::new());
+    let mut listeners = Vec::new();
+    let mut told = String::new();
     for (local, port) in pairs {
         let place = SocketAddr::new(args.address, local);
         let failed = || CliError::io(format!("listen on {place}"));

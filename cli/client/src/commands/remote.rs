@@ -58,7 +58,8 @@ async fn ask<A: DeserializeOwned>(
     endpoint: &Endpoint<A, ImageQuery>,
     name: &str,
 ) -> Result<A> {
-    let (query, auth) = (ImageQuery { name: name.to_owned() }, credentials(name)?);
+    let query = ImageQuery { name: name.to_owned() };
+    let auth = credentials(name)?;
     client.v1(endpoint, &[]).query(&query).with(|call| call.registry_auth(auth)).send().await
 }
 

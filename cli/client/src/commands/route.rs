@@ -39,7 +39,8 @@ pub(super) async fn dispatch(client: &Client, command: RouteCommand) -> Result<(
 
 async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
     let mut wanted = filters(&args.filters)?.unwrap_or_default();
-    let (hosts, services) = (wanted.remove("host"), wanted.remove("service"));
+    let hosts = wanted.remove("host");
+    let services = wanted.remove("service");
     if let Some(other) = wanted.keys().next() {
         return Err(CliError::Usage(format!("invalid filter '{other}': use host or service")));
     }

@@ -155,7 +155,8 @@ struct Session {
 impl Session {
     /// A session with a container that already exists.
     fn of(info: &ContainerInspect, stdin: bool, detach_keys: Option<String>) -> Result<Self> {
-        let (stdin, tty) = (stdin && info.config.open_stdin, info.config.tty);
+        let stdin = stdin && info.config.open_stdin;
+        let tty = info.config.tty;
         require_terminal(stdin && tty)?;
         Ok(Self {
             attach: Attach { stdin, stdout: true, stderr: true },
@@ -301,7 +302,8 @@ fn catch_signals() -> Result<Caught> {
 /// Passes the caught signals on to the container, as docker's `--sig-proxy` does.
 async fn forward_signals(client: Client, id: String, caught: Caught) {
     let loops = caught.into_iter().map(|(mut stream, name)| {
-        let (client, id) = (client.clone(), id.clone());
+        let client = client.clone();
+        let id = id.clone();
         async move {
             while stream.recv().await.is_some() {
                 let options = [("signal", name)];

@@ -146,7 +146,8 @@ pub(super) async fn ls(client: &Client, args: ListArgs) -> Result<()> {
 
 /// Shows the tasks of the services that are found, and then reports the others.
 async fn ps(client: &Client, mut args: PsArgs) -> Result<()> {
-    let (mut ids, mut paused) = (Vec::new(), Vec::new());
+    let mut ids = Vec::new();
+    let mut paused = Vec::new();
     let found = for_each(&args.services, async |name| {
         let service = inspect_one(client, name).await?;
         if service.update_status.is_some_and(|status| status.state == UpdateState::Paused) {
@@ -168,7 +169,9 @@ async fn ps(client: &Client, mut args: PsArgs) -> Result<()> {
 }
 
 fn row(service: &Service, no_trunc: bool) -> serde_json::Value {
-    let (id, spec, own) = (service.id.clone(), &service.spec, &service.shoal);
+    let id = service.id.clone();
+    let spec = &service.spec;
+    let own = &service.shoal;
     let (mode, total) = spec::mode::of(spec);
     let status = service.service_status.clone().unwrap_or_default();
     let max = spec.task_template.placement.as_ref().map_or(0, |placement| placement.max_replicas);

@@ -41,7 +41,8 @@ pub(super) async fn status(client: &Client, all: bool, format: FormatArgs) -> Re
 
 fn screen(status: &Status, shown_max: usize, now: Timestamp) -> String {
     let of = |Count { ready, total }: &Count| format!("{ready} of {total}");
-    let (node, containers) = (&status.node, of(&status.containers));
+    let node = &status.node;
+    let containers = of(&status.containers);
     let mut text = match (status.scope, &status.leader) {
         (Scope::Engine, _) => {
             format!("Machine:     {node}, in no cluster\nContainers:  {containers} running\n")

@@ -126,7 +126,8 @@ fn row(task: &Task, name: String, nodes: &BTreeMap<String, String>, style: &RowS
     let no_trunc = style.no_trunc;
     let image = &task.spec.container_spec.image;
     let image = if no_trunc { image.clone() } else { without_digest(image) };
-    let (id, status) = (task.id.clone(), &task.status);
+    let id = task.id.clone();
+    let status = &task.status;
     let node = nodes.get(&task.node_id).unwrap_or(&task.node_id);
     let desired = capitalised(task.desired_state.as_str());
     let error = crate::program::with_own_hints(&status.err);

@@ -46,7 +46,8 @@ pub(super) fn quorum(nodes: &[Node]) -> Finding {
 
 pub(super) fn nodes(nodes: &[Node]) -> Vec<Finding> {
     let away = nodes.iter().filter(|node| node.status.state != NodeState::Ready).map(|node| {
-        let (name, state) = (name(node), node.status.state);
+        let name = name(node);
+        let state = node.status.state;
         // A drained node has no tasks, and the state is unknown for a moment after each election.
         let is_harmless =
             node.spec.availability == Some(Availability::Drain) || state == NodeState::Unknown;
@@ -122,7 +123,8 @@ pub(super) fn root_certificate(cluster: &Swarm, now: Timestamp) -> Option<Findin
 }
 
 fn root_validity(end: Timestamp, now: Timestamp) -> Finding {
-    let (date, fix) = (local_time::absolute(end), "replace it with `shoal swarm ca --rotate`");
+    let date = local_time::absolute(end);
+    let fix = "replace it with `shoal swarm ca --rotate`";
     if end <= now {
         Check::Certificates.error(format!("the cluster's root expired on {date}"), fix)
     } else if end.since(now) < ROOT_NOTICE {

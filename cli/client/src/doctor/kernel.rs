@@ -55,7 +55,8 @@ fn version(root: &Path, release: &str) -> Finding {
 }
 
 fn modules(root: &Path, release: &str) -> Finding {
-    let (listed, config) = (listed_modules(root, release), kernel_config(root));
+    let listed = listed_modules(root, release);
+    let config = kernel_config(root);
     if listed.is_none() && config.is_none() {
         return Check::Modules
             .skipped(format!("neither `/lib/modules/{release}` nor `/proc/config.gz` exists"));

@@ -139,7 +139,8 @@ pub(super) fn certificate(setup: &DaemonSetup, now: Timestamp) -> Option<Finding
 }
 
 fn validity(identity: &Identity, now: Timestamp) -> Finding {
-    let (issued, end) = (identity.issued_at(), local_time::absolute(identity.not_after()));
+    let issued = identity.issued_at();
+    let end = local_time::absolute(identity.not_after());
     let renew = "start the daemon, let it reach a manager at UDP 2377, and check the clock: it then \
                  renews the certificate by itself";
     if issued.since(now) > CLOCK_SKEW_MAX {

@@ -60,7 +60,8 @@ async fn through_ssh(mut ssh: tokio::process::Command, host: &str) -> Result<Rep
 }
 
 async fn everything(client: &Client, read: ReadSetup) -> Vec<Finding> {
-    let (info, now) = (daemon::info(client).await, Timestamp::from(SystemTime::now()));
+    let info = daemon::info(client).await;
+    let now = Timestamp::from(SystemTime::now());
     let data_root = info.as_ref().ok().map(|info| Path::new(&info.docker_root_dir));
     let setup = client.dialer.is_local().then(|| read(data_root));
     let mut found = match &setup {

@@ -17,7 +17,8 @@ pub(super) fn paths(check: &MeshCheck) -> Vec<Finding> {
         found.push(Check::Paths.error(message, open_ports(node, &others)));
     }
     for (node, others) in culprits(&ready, |peer| peer.path == PeerPath::Relay && !is_cut(peer)) {
-        let (name, peers) = (&node.name, names(&others));
+        let name = &node.name;
+        let peers = names(&others);
         let message =
             format!("traffic between `{name}` and {peers} takes a detour by another node");
         found.push(Check::Paths.warning(message, open_ports(node, &others)));

@@ -139,8 +139,8 @@ impl Layout {
 
     fn add_manuals(&self, command: &clap::Command, files: &mut Vec<File>) -> Result<()> {
         let source = concat!("Shoal ", env!("CARGO_PKG_VERSION"));
-        let (page, mut content) =
-            (clap_mangen::Man::new(command.clone()).source(source), Vec::new());
+        let page = clap_mangen::Man::new(command.clone()).source(source);
+        let mut content = Vec::new();
         page.render(&mut content).map_err(CliError::io("render a manual page"))?;
         files.push(File { path: self.manuals().join(page.get_filename()), content });
         let mut visible = command.get_subcommands().filter(|it| !it.is_hide_set());

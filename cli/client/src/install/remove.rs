@@ -25,7 +25,8 @@ pub(crate) async fn uninstall(args: &UninstallArgs, setup: &DaemonSetup) -> Resu
              out with `shoal machine rm` or `shoal leave` first, or add --force",
         ));
     }
-    let (mut changes, layout) = (Changes::new(args.dry_run), Layout::local());
+    let mut changes = Changes::new(args.dry_run);
+    let layout = Layout::local();
     stop(&mut changes, &setup.data_root).await?;
     for step in crate::firewall::plan_uninstall()? {
         changes.make(&step, || step.run())?;

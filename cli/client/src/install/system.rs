@@ -103,7 +103,8 @@ pub(super) fn output(words: &[&str]) -> Result<String> {
     let output = command.args(words.iter().skip(1)).stdin(Stdio::null()).output();
     let output = output.map_err(CliError::io(format!("run `{line}`")))?;
     if !output.status.success() {
-        let (status, stderr) = (output.status, String::from_utf8_lossy(&output.stderr));
+        let status = output.status;
+        let stderr = String::from_utf8_lossy(&output.stderr);
         return Err(CliError::Refused(format!("`{line}` failed ({status}): {}", stderr.trim())));
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())

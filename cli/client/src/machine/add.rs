@@ -36,8 +36,10 @@ const MESH_MAX: Duration = Duration::from_secs(15);
 const LABEL_VALUE: &str = "machine-add";
 
 pub(super) async fn add(flags: &GlobalFlags, args: &AddArgs) -> Result<()> {
-    let (binaries, cluster) = (Binaries::load(&args.binaries)?, Cluster::open(flags).await?);
-    let (mut machines, mut errors) = (Vec::<Machine>::new(), Vec::new());
+    let binaries = Binaries::load(&args.binaries)?;
+    let cluster = Cluster::open(flags).await?;
+    let mut machines = Vec::<Machine>::new();
+    let mut errors = Vec::new();
     // One login at a time, because ssh may ask questions.
     for destination in &args.destinations {
         match Machine::connect(destination, &destination.host).await {
@@ -209,7 +211,8 @@ fn blocked_paths(check: &MeshCheck, added: &[Node]) -> Vec<String> {
             let peer = node.peers.iter().find(|peer| peer.id == other.id);
             if peer.is_none_or(|peer| peer.path == PeerPath::None || peer.suspect) {
                 let port = other.wire_guard.as_ref().map_or(0, |device| device.port);
-                let (from, to) = (&node.name, &other.name);
+                let from = &node.name;
+                let to = &other.name;
                 blocked.push(format!("UDP port {port} is blocked between `{from}` and `{to}`"));
             }
         }

@@ -52,7 +52,8 @@ impl Cluster {
     /// Talks to the manager at `destination`, with the other settings of `client`.
     pub(super) async fn through(client: &Client, destination: &Destination) -> Result<Self> {
         let opened = async {
-            let (ssh, mut client) = (Ssh::connect(destination).await?, client.clone());
+            let ssh = Ssh::connect(destination).await?;
+            let mut client = client.clone();
             client.dialer = Arc::new(ssh.dialer(RELAY));
             Self::at(client, Some(ssh)).await
         };

@@ -17,7 +17,8 @@ const FOUND_MAX: Duration = Duration::from_secs(120);
 
 pub(super) async fn init(args: MachineInitArgs) -> Result<()> {
     let MachineInitArgs { name, binaries, founding, destination } = args;
-    let (request, binaries) = (swarm::init_request(founding)?, Binaries::load(&binaries)?);
+    let request = swarm::init_request(founding)?;
+    let binaries = Binaries::load(&binaries)?;
     let name = name.unwrap_or_else(|| destination.host.replace(':', "-"));
     let is_saved =
         context::exists(&name) && Context::load(&name)?.endpoint().host == destination.url();

@@ -20,7 +20,8 @@ const RECOVERY_MAX: Duration = Duration::from_secs(600);
 const LOGIN_PAUSE: Duration = Duration::from_secs(6);
 
 pub(super) async fn reboot(flags: &GlobalFlags, args: &RebootArgs) -> Result<()> {
-    let (mut cluster, mut turns) = (Cluster::open(flags).await?, Vec::<(Node, Machine)>::new());
+    let mut cluster = Cluster::open(flags).await?;
+    let mut turns = Vec::<(Node, Machine)>::new();
     for given in &args.nodes {
         let node = cluster.node(given).await?;
         if turns.iter().all(|(other, _)| other.id != node.id) {

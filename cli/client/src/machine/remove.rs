@@ -25,7 +25,8 @@ const DRAIN_MAX: Duration = Duration::from_secs(600);
 const RECOVERY_MAX: Duration = Duration::from_secs(120);
 
 pub(super) async fn remove(flags: &GlobalFlags, args: &RemoveArgs) -> Result<()> {
-    let (mut cluster, mut nodes) = (Cluster::open(flags).await?, Vec::<Node>::new());
+    let mut cluster = Cluster::open(flags).await?;
+    let mut nodes = Vec::<Node>::new();
     for given in &args.nodes {
         let node = cluster.node(given).await?;
         if nodes.iter().all(|other| other.id != node.id) {
@@ -44,7 +45,8 @@ pub(super) async fn remove(flags: &GlobalFlags, args: &RemoveArgs) -> Result<()>
 }
 
 async fn remove_one(cluster: &mut Cluster, id: &str, args: &RemoveArgs) -> Result<()> {
-    let (node, mut others) = (cluster.node(id).await?, cluster.nodes().await?);
+    let node = cluster.node(id).await?;
+    let mut others = cluster.nodes().await?;
     others.retain(|other| other.id != id);
     if !args.force {
         check_removal(cluster, id, args.purge).await?;

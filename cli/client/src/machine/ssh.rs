@@ -76,7 +76,8 @@ impl Ssh {
         let greeting = String::from_utf8_lossy(&greeting);
         match greeting.trim_end().strip_prefix("shoal:") {
             Some(uid) => {
-                let (destination, is_root) = (destination.clone(), uid == "0");
+                let destination = destination.clone();
+                let is_root = uid == "0";
                 Ok(Self { destination, is_root, _master: master, dir })
             }
             None if greeting.is_empty() => {
@@ -97,7 +98,9 @@ impl Ssh {
     /// Runs a command line of the user's login shell, with `input` on its standard input.
     pub(super) async fn run(&self, command: &str, input: &[u8]) -> Result<Output> {
         let mut ssh = spawn(&arguments(&self.destination, &self.dir, "no", command))?;
-        let (stdin, stdout, stderr) = (ssh.stdin.take(), ssh.stdout.take(), ssh.stderr.take());
+        let stdin = ssh.stdin.take();
+        let stdout = ssh.stdout.take();
+        let stderr = ssh.stderr.take();
         let feed = async move {
             if let Some(mut stdin) = stdin {
                 // A command that stops reading has failed, and says why.
@@ -106,8 +109,8 @@ impl Ssh {
         };
         let all = async { Ok(tokio::join!(feed, tail(stdout), tail(stderr), ssh.wait())) };
         let ((), stdout, stderr, status) = within(COMMAND_MAX, all).await?;
-        let (status, stderr) =
-            (status.map_err(CliError::io("wait for `ssh`"))?, last_lines(&stderr));
+        let status = status.map_err(CliError::io("wait for `ssh`"))?;
+        let stderr = last_lines(&stderr);
         if status.code().is_none_or(|code| code == EXIT_SSH) {
             return Err(CliError::Refused(format!(
                 "the connection broke: run the same command again to finish the job\n{stderr}"

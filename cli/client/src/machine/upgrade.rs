@@ -28,7 +28,8 @@ const ROLL_BACK: &str = "if [ $shoal.previous -ef $shoal ]; then rm $shoal.previ
 pub(super) async fn upgrade(flags: &GlobalFlags, args: &UpgradeArgs) -> Result<()> {
     let monitor = parse::duration("--monitor", &args.monitor)?;
     let monitor = Duration::from_nanos(monitor.try_into().unwrap_or_default());
-    let (binaries, cluster) = (Binaries::load(&args.binaries)?, Cluster::open(flags).await?);
+    let binaries = Binaries::load(&args.binaries)?;
+    let cluster = Cluster::open(flags).await?;
     let mut turns = Vec::new();
     for node in cluster.nodes().await? {
         let name = name(&node);

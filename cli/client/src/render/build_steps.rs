@@ -91,7 +91,8 @@ impl Steps {
         }
         // The cursor can't go back to a line that has left the screen.
         lines.truncate(rows.saturating_sub(2));
-        let (done, all) = (self.finished, self.finished + self.running.len());
+        let done = self.finished;
+        let all = self.finished + self.running.len();
         lines.push(
             self.fitted(&format!("[+] Building {:.1}s ({done}/{all})", now.as_secs_f64()), 1),
         );
@@ -119,8 +120,8 @@ impl Steps {
             let Some(step) = self.running.get_mut(&id) else { return };
             step.partial += piece.trim_end_matches('\n');
             if piece.ends_with('\n') || step.partial.len() > LINE_BYTES_MAX {
-                let (line, time) =
-                    (std::mem::take(&mut step.partial), now.saturating_sub(step.start));
+                let line = std::mem::take(&mut step.partial);
+                let time = now.saturating_sub(step.start);
                 let timed = format!("{:.3} {line}", time.as_secs_f64());
                 step.transfer.clear();
                 step.tail.push_back(line);
@@ -132,8 +133,8 @@ impl Steps {
 
     fn finish(&mut self, id: usize, now: Duration, mark: Option<&str>) {
         let Some(step) = self.running.get(&id) else { return };
-        let (time, mark) =
-            (now.saturating_sub(step.start), mark.or(step.is_cached.then_some("CACHED")));
+        let time = now.saturating_sub(step.start);
+        let mark = mark.or(step.is_cached.then_some("CACHED"));
         if self.terminal.is_some() {
             let title = mark.map_or(step.title.clone(), |mark| format!("{mark} {}", step.title));
             self.lasting += &(self.timed(&title, time) + "\n");
@@ -186,7 +187,8 @@ mod tests {
     use super::*;
 
     fn shown(terminal: Option<(usize, usize)>) -> [String; 2] {
-        let (mut steps, at) = (Steps { terminal, ..Steps::default() }, Duration::from_secs);
+        let mut steps = Steps { terminal, ..Steps::default() };
+        let at = Duration::from_secs;
         let started = |text: &str| StepEvent::Started { of: 2, instruction: text.into() };
         for (second, step, event) in [
             (0, 1, started("COPY a b")),
@@ -204,7 +206,8 @@ mod tests {
 
     #[test]
     fn plain_lines_name_their_step() {
-        let (copy, run) = ("#1 [1/2] COPY a b\n", "\n#2 [2/2] RUN make everything there is\n");
+        let copy = "#1 [1/2] COPY a b\n";
+        let run = "\n#2 [2/2] RUN make everything there is\n";
         assert_eq!(
             shown(None).concat(),
             format!(

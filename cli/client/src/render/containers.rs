@@ -40,7 +40,8 @@ pub(crate) fn raw_format(quiet: bool, with_size: bool) -> String {
 /// With every field that a template may name, or with those of [`COLUMNS`] only.
 pub(crate) fn row(one: &ContainerSummary, now: Timestamp, whole: bool, all_fields: bool) -> Value {
     let cut = |text: &str, width| human::ellipsis(text, if whole { usize::MAX } else { width });
-    let (id, image) = (one.id.as_str(), one.image.as_str());
+    let id = one.id.as_str();
+    let image = one.image.as_str();
     let image = match whole {
         true => image.to_owned(),
         false if short_id(image) == short_id(&one.image_id) => short_id(image),
@@ -104,10 +105,12 @@ fn ports(ports: &[PortSummary]) -> String {
         let ip = port.ip.parse::<IpAddr>().ok();
         (port.private_port, ip, port.public_port, port.protocol.as_str())
     });
-    let (mut closed, mut open, mut mapped) = (Vec::new(), Vec::new(), Vec::new());
+    let mut closed = Vec::new();
+    let mut open = Vec::new();
+    let mut mapped = Vec::new();
     for port in ports {
-        let (inside, outside) =
-            (u32::from(port.private_port), u32::from(port.public_port.unwrap_or(0)));
+        let inside = u32::from(port.private_port);
+        let outside = u32::from(port.public_port.unwrap_or(0));
         let place @ (ip, protocol) = (port.ip.as_str(), port.protocol.as_str());
         if !ip.is_empty() && inside != outside {
             mapped.push(format!("{}:{outside}->{inside}/{protocol}", host(ip)));

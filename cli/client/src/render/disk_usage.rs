@@ -150,7 +150,8 @@ pub(crate) fn volume_row(volume: &Volume) -> Value {
 }
 
 fn cache_row(record: &CacheRecord, now: Timestamp, whole: bool) -> Value {
-    let (id, time) = (record.id.as_str(), human::parse);
+    let id = record.id.as_str();
+    let time = human::parse;
     let ago = |field: &str| time(field).map(|at| human::since(at, now) + " ago");
     json!({
         "ID": if whole { id.to_owned() } else { human::short_id(id) },

@@ -21,7 +21,8 @@ pub(crate) fn binary_size(bytes: i64) -> String {
 }
 
 fn scaled(bytes: i64, step: f64, units: [&str; 6], digits: usize) -> String {
-    let (mut value, mut unit) = (bytes as f64, 0);
+    let mut value = bytes as f64;
+    let mut unit = 0;
     while value.abs() >= step && unit + 1 < units.len() {
         value /= step;
         unit += 1;

@@ -41,7 +41,9 @@ pub(crate) fn rows(image: &ImageSummary, now: Timestamp, whole: bool) -> Vec<Val
     if names.is_empty() {
         names.push((digests.clone().next().map_or(NONE, |(repository, _)| repository), None));
     }
-    let (id, size, shared) = (image.id.as_str(), image.size, image.shared_size);
+    let id = image.id.as_str();
+    let size = image.size;
+    let shared = image.shared_size;
     let containers = image.containers;
     let row = |(repository, tag): (&str, Option<&str>)| {
         let digest = digests.clone().find(|(of, _)| *of == repository);
@@ -86,8 +88,8 @@ pub(crate) fn tree(images: &[ImageSummary], all: bool) -> String {
         let platforms = manifests.iter().filter_map(|one| Some((one, one.image_data.as_ref()?)));
         let mut platforms = platforms.peekable();
         while let Some((one, data)) = platforms.next() {
-            let (branch, platform) =
-                (if platforms.peek().is_some() { '├' } else { '└' }, &data.platform);
+            let branch = if platforms.peek().is_some() { '├' } else { '└' };
+            let platform = &data.platform;
             let parts = [&platform.os, &platform.architecture, &platform.variant]
                 .map(|it| one_line(it, false));
             let name = format!("{branch}─ {}", parts.join("/").trim_end_matches('/'));
@@ -101,7 +103,8 @@ pub(crate) fn tree(images: &[ImageSummary], all: bool) -> String {
 /// Without `now`, sizes and times are exact.
 pub(crate) fn history_row(step: &HistoryItem, now: Option<Timestamp>, whole: bool) -> Value {
     let created = Timestamp::from_seconds(step.created);
-    let (id, size) = (step.id.as_str(), step.size);
+    let id = step.id.as_str();
+    let size = step.size;
     let at = local_time::rfc3339(created, false);
     let since = match now {
         None => at.clone(),

@@ -94,7 +94,8 @@ fn table_of_template(
 ) -> Result<String> {
     let named = columns.iter().chain(headers);
     let named = named.map(|(header, field)| ((*field).to_owned(), Value::from(*header)));
-    let (titles, format) = (Format::for_headers(template)?, Format::parse(template)?);
+    let titles = Format::for_headers(template)?;
+    let format = Format::parse(template)?;
     let head = titles.fields().iter().map(|field| (field.clone(), header_of(field).into()));
     let mut lines = vec![titles.render(&Value::Object(head.chain(named).collect()))?];
     for row in rows {

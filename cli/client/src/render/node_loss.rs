@@ -9,7 +9,8 @@ use shoal_wire::v1::plan::{ServicePlan, TaskStep};
 
 /// The verdicts first, and then the plan of each service.
 pub(crate) fn text(loss: &NodeLoss, now: Timestamp) -> String {
-    let (left, all) = (loss.managers_left, loss.managers);
+    let left = loss.managers_left;
+    let all = loss.managers;
     let quorum = match loss.keeps_quorum {
         true => format!("the quorum holds, with {left} of {all} managers"),
         false => format!(

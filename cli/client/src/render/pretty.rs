@@ -51,7 +51,8 @@ impl Sheet {
 }
 
 pub(crate) fn secret(secret: &Secret) -> String {
-    let (mut sheet, spec) = (Sheet::default(), &secret.spec);
+    let mut sheet = Sheet::default();
+    let spec = &secret.spec;
     sheet.line("ID:              ", &secret.id);
     sheet.line("Name:              ", &spec.name);
     sheet.pairs("Labels:", &spec.labels, " - ", "=");
@@ -62,7 +63,8 @@ pub(crate) fn secret(secret: &Secret) -> String {
 }
 
 pub(crate) fn config(config: &Secret) -> String {
-    let (mut sheet, spec) = (Sheet::default(), &config.spec);
+    let mut sheet = Sheet::default();
+    let spec = &config.spec;
     sheet.line("ID:\t\t\t", &config.id);
     sheet.line("Name:\t\t\t", &spec.name);
     sheet.pairs("Labels:", &spec.labels, " - ", "=");
@@ -73,7 +75,9 @@ pub(crate) fn config(config: &Secret) -> String {
 }
 
 pub(crate) fn node(node: &Node) -> String {
-    let (mut sheet, spec, about) = (Sheet::default(), &node.spec, &node.description);
+    let mut sheet = Sheet::default();
+    let spec = &node.spec;
+    let about = &node.description;
     let word = human::capitalised;
     sheet.line("ID:\t\t\t", &node.id);
     sheet.some("Name:\t\t\t", &spec.name);
@@ -109,7 +113,8 @@ pub(crate) fn node(node: &Node) -> String {
 }
 
 pub(crate) fn service(service: &Service, now: Timestamp) -> String {
-    let (mut sheet, spec) = (Sheet::default(), &service.spec);
+    let mut sheet = Sheet::default();
+    let spec = &service.spec;
     let task = &spec.task_template;
     sheet.line("\nID:\t\t", &service.id);
     sheet.line("Name:\t\t", &spec.name);
@@ -248,7 +253,8 @@ fn go_time(at: &str) -> String {
 
 /// `1m30s`, `500ms`
 pub(super) fn go_duration(ns: i64) -> String {
-    let (minutes, seconds) = (ns / (60 * NS_PER_S), (ns % (60 * NS_PER_S)) as f64 / 1e9);
+    let minutes = ns / (60 * NS_PER_S);
+    let seconds = (ns % (60 * NS_PER_S)) as f64 / 1e9;
     match ns {
         1..1_000 => format!("{ns}ns"),
         1_000..1_000_000 => format!("{}µs", ns as f64 / 1e3),

@@ -229,8 +229,11 @@ fn number_of(value: &Value) -> usize {
 }
 
 fn pad(args: &[Value]) -> gotmpl::Result<Value> {
-    let (text, before, after) = (argument(args, 0)?, argument(args, 1)?, argument(args, 2)?);
-    let (before, after) = (" ".repeat(number_of(before)), " ".repeat(number_of(after)));
+    let text = argument(args, 0)?;
+    let before = argument(args, 1)?;
+    let after = argument(args, 2)?;
+    let before = " ".repeat(number_of(before));
+    let after = " ".repeat(number_of(after));
     Ok(Value::from(format!("{before}{}{after}", text_of(text))))
 }
 
@@ -248,7 +251,8 @@ fn join(args: &[Value]) -> gotmpl::Result<Value> {
 }
 
 fn split(args: &[Value]) -> gotmpl::Result<Value> {
-    let (text, separator) = (text_of(argument(args, 0)?), text_of(argument(args, 1)?));
+    let text = text_of(argument(args, 0)?);
+    let separator = text_of(argument(args, 1)?);
     Ok(Value::List(text.split(&separator).map(Value::from).collect()))
 }
 

@@ -108,7 +108,8 @@ impl From<wire::NodeUsage> for NodeUsage {
 impl Sample {
     /// From the answer of Docker's API.
     pub(crate) fn from_stats(asked: &str, stats: &Stats) -> Self {
-        let (memory, signed) = (&stats.memory_stats, |n: u64| i64::try_from(n).unwrap_or(i64::MAX));
+        let memory = &stats.memory_stats;
+        let signed = |n: u64| i64::try_from(n).unwrap_or(i64::MAX);
         let counter = |name: &str| memory.stats.as_ref()?.get(name).copied();
         let cache = counter("total_inactive_file").or(counter("inactive_file")).unwrap_or(0);
         let net =

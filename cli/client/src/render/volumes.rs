@@ -187,7 +187,8 @@ pub(crate) fn not_armed(volume: &Volume) -> Option<String> {
 
 /// Where the data of an earlier epoch is.
 pub(crate) fn set_aside(volume: &Volume, former: &FormerData) -> String {
-    let (name, node) = (&volume.name, &former.node);
+    let name = &volume.name;
+    let node = &former.node;
     match &former.name {
         Some(aside) => format!(
             "The earlier data of `{name}` is kept on {node} as the local volume `{aside}`, until \
@@ -272,7 +273,8 @@ mod tests {
 
     #[test]
     fn the_table_shows_what_protects_a_volume_and_what_is_wrong() {
-        let (node, node_state) = ("a".to_owned(), Some(HolderState::Ready));
+        let node = "a".to_owned();
+        let node_state = Some(HolderState::Ready);
         let idle = Volume { name: "idle".into(), node, node_state, ..Volume::default() };
         let copies = CopyPolicy { count: 2, failover_within_ms: 1, ..CopyPolicy::default() };
         let at = Timestamp::from_seconds(0).rfc3339();

@@ -255,7 +255,8 @@ fn protocol_of(text: &str) -> Option<(&str, &str)> {
 
 fn range(text: &str) -> Option<Vec<u16>> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
-    let (first, last) = (first.parse().ok()?, last.parse().ok()?);
+    let first = first.parse().ok()?;
+    let last = last.parse().ok()?;
     (first > 0 && first <= last).then(|| (first..=last).collect())
 }
 

@@ -15,7 +15,8 @@ pub(super) fn first(mode: Mode, flags: &SpecFlags) -> Result<ServiceMode> {
         (Mode::Global, Some(_)) => Mode::GlobalJob,
         _ => mode,
     };
-    let (mut out, wanted) = (ServiceMode::default(), flags.replicas.unwrap_or(1));
+    let mut out = ServiceMode::default();
+    let wanted = flags.replicas.unwrap_or(1);
     match mode {
         Mode::Global | Mode::GlobalJob if flags.replicas.is_some() => {
             let text = "--replicas can only be used with replicated or replicated-job mode";

@@ -107,7 +107,8 @@ fn subnet_of<'a>(
 /// `NETWORK`, or `name=NETWORK,alias=NAME,…`: a network of a service.
 pub(crate) fn attachment(flag: &str, text: &str) -> Result<NetworkAttachmentConfig> {
     let (name, mut settings) = named_network(flag, text)?;
-    let (aliases, driver_opts) = (settings.aliases.take(), settings.driver_opts.take());
+    let aliases = settings.aliases.take();
+    let driver_opts = settings.driver_opts.take();
     if settings != EndpointSettings::default() {
         let reason = "a service has no fixed addresses: give only `name`, `alias` and `driver-opt`";
         return Err(parse::invalid(flag, text, reason));
@@ -121,7 +122,8 @@ pub(crate) fn attachment(flag: &str, text: &str) -> Result<NetworkAttachmentConf
 
 /// A network as `run` and services name it.
 fn named_network(flag: &str, text: &str) -> Result<(String, EndpointSettings)> {
-    let (mut name, mut settings) = (None, EndpointSettings::default());
+    let mut name = None;
+    let mut settings = EndpointSettings::default();
     if text.is_empty() {
         return Err(parse::invalid(flag, text, "no network specified"));
     }
@@ -138,7 +140,8 @@ fn named_network(flag: &str, text: &str) -> Result<(String, EndpointSettings)> {
 }
 
 fn set(settings: &mut EndpointSettings, flag: &str, key: &str, value: &str) -> Result<()> {
-    let (own, ipam) = (value.to_owned(), &mut settings.ipam_config);
+    let own = value.to_owned();
+    let ipam = &mut settings.ipam_config;
     match key {
         "alias" => settings.aliases.get_or_insert_default().push(own),
         "ip" => {

@@ -193,7 +193,8 @@ fn port_number(text: &str, number: &str) -> Result<u16> {
 /// `80` or `80-90`.
 fn port_range(text: &str, range: &str) -> Result<std::ops::RangeInclusive<u16>> {
     let (first, last) = range.split_once('-').unwrap_or((range, range));
-    let (first, last) = (port_number(text, first)?, port_number(text, last)?);
+    let first = port_number(text, first)?;
+    let last = port_number(text, last)?;
     if last < first {
         return Err(invalid(FLAG_PUBLISH, text, "a range must begin with its lowest port"));
     }

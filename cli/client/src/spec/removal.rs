@@ -151,7 +151,8 @@ fn placement(task: &mut TaskSpec, args: &UpdateArgs) -> Result<()> {
     let mut none = Vec::new();
     let generic = reserved.map_or(&mut none, |it| &mut it.generic_resources);
     Flag("--generic-resource-rm", &args.generic_resource_rm).remove(generic, |it| {
-        let (discrete, named) = (it.discrete_resource_spec.clone(), it.named_resource_spec.clone());
+        let discrete = it.discrete_resource_spec.clone();
+        let named = it.named_resource_spec.clone();
         let discrete = discrete.map(|it| format!("{}={}", it.kind, it.value));
         let named = named.map(|it| format!("{}={}", it.kind, it.value));
         key_and_whole(&discrete.or(named).unwrap_or_default(), '=')
@@ -180,7 +181,8 @@ fn files(container: &mut ContainerSpec, args: &UpdateArgs) -> Result<()> {
             Ok(if text.contains("target=") { format!("{source} {target}") } else { source })
         };
         flag.remove_as(references, spelled, |it| {
-            let (name, path) = (&it.name, kind.path_of(&it.file.name));
+            let name = &it.name;
+            let path = kind.path_of(&it.file.name);
             vec![name.clone(), it.id.clone(), format!("{name} {path}"), it.file.name.clone(), path]
         })?;
     }

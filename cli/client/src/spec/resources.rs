@@ -41,7 +41,8 @@ pub(crate) fn limits(flags: &LimitFlags) -> Result<HostConfig> {
 }
 
 pub(crate) fn with_devices(host: HostConfig, flags: &DeviceFlags) -> Result<HostConfig> {
-    let (mut cdi, mut nodes) = (Vec::new(), Vec::new());
+    let mut cdi = Vec::new();
+    let mut nodes = Vec::new();
     for text in &flags.devices {
         let expected = "expected /HOST[:/CONTAINER][:rwm], or VENDOR/CLASS=NAME";
         match Device::parse(text).ok_or_else(|| parse::invalid("--device", text, expected))? {
@@ -55,7 +56,8 @@ pub(crate) fn with_devices(host: HostConfig, flags: &DeviceFlags) -> Result<Host
     }
     let mut requests = parse::each(&flags.gpus, gpus)?;
     if !cdi.is_empty() {
-        let (driver, device_ids) = ("cdi".to_owned(), Some(cdi));
+        let driver = "cdi".to_owned();
+        let device_ids = Some(cdi);
         requests.push(DeviceRequest { driver, device_ids, ..DeviceRequest::default() });
     }
     let rates = |flag, texts: &[String]| parse::each(texts, |text| rate(flag, text)).map(non_empty);
@@ -85,7 +87,8 @@ fn rate(flag: &str, text: &str) -> Result<ThrottleDevice> {
 /// `all`, `2`, or `"device=0,1",driver=nvidia,capabilities=compute`.
 fn gpus(text: &str) -> Result<DeviceRequest> {
     let mut request = DeviceRequest::default();
-    let (mut capabilities, mut wanted) = (Vec::new(), None);
+    let mut capabilities = Vec::new();
+    let mut wanted = None;
     for field in parse::fields(text) {
         match field.split_once('=').unwrap_or(("count", &field)) {
             ("count", "all") => wanted = Some(-1),

@@ -8,7 +8,9 @@ use shoal_wire::docker::task_spec::{FileReference, FileTarget};
 /// `NAME` or `source=NAME,target=PATH,uid=N,gid=N,mode=OCTAL`: the source, and the file.
 pub(crate) fn file(kind: SecretKind, flag: &str) -> Result<(String, FileTarget)> {
     let invalid = |why| parse::invalid(&format!("--{kind}"), flag, why);
-    let (mut source, mut target, mut file) = (None, None, FileTarget::named(""));
+    let mut source = None;
+    let mut target = None;
+    let mut file = FileTarget::named("");
     for field in parse::fields(flag) {
         let (key, value) = field.split_once('=').unwrap_or(("source", &field));
         match key.to_lowercase().as_str() {

@@ -165,7 +165,8 @@ fn capabilities(names: &[String]) -> BTreeSet<String> {
 
 /// Adding a dropped capability only takes it off that list, and vice versa. `RESET` empties a list.
 fn change_capabilities(container: &mut ContainerSpec, args: &UpdateArgs) {
-    let (mut to_add, mut to_drop) = (capabilities(&args.cap_add), capabilities(&args.cap_drop));
+    let mut to_add = capabilities(&args.cap_add);
+    let mut to_drop = capabilities(&args.cap_drop);
     let mut added = capabilities(&container.capability_add);
     let mut dropped = capabilities(&container.capability_drop);
     if to_add.remove("RESET") {
@@ -322,7 +323,8 @@ pub(crate) fn health(check: &mut Option<HealthConfig>, flags: &HealthFlags) -> R
 
 fn apply_resources(task: &mut TaskSpec, flags: &SpecFlags) -> Result<()> {
     let mut resources = task.resources.clone().unwrap_or_default();
-    let (limits, reserved) = (&mut resources.limits, &mut resources.reservations);
+    let limits = &mut resources.limits;
+    let reserved = &mut resources.reservations;
     set(&mut limits.nano_cpus, given("--limit-cpu", &flags.limit_cpu, parse::nano_cpus)?);
     set(&mut limits.memory_bytes, given("--limit-memory", &flags.limit_memory, parse::bytes)?);
     set(&mut limits.pids, flags.limit_pids);

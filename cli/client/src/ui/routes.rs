@@ -68,7 +68,8 @@ impl Server {
     }
 
     async fn route(&self, request: Request<Incoming>) -> Result<Answer, Failure> {
-        let (method, uri) = (request.method().clone(), request.uri().clone());
+        let method = request.method().clone();
+        let uri = request.uri().clone();
         self.access.check_origin(&method, request.headers())?;
         let only_reads = matches!(method, Method::GET | Method::HEAD);
         if let Some(file) = files::find(self.files, uri.path()).filter(|_| only_reads) {
@@ -111,7 +112,8 @@ impl Server {
     }
 
     fn session(&self) -> Session<'_> {
-        let (context, host) = (self.client.context.as_str(), self.client.dialer.host.as_str());
+        let context = self.client.context.as_str();
+        let host = self.client.dialer.host.as_str();
         let flag: &[&str] = match context {
             context::DEFAULT if host.strip_prefix("unix://") == Some(SHOAL_SOCKET) => &[],
             context::DEFAULT => &["--host", host],

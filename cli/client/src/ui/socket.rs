@@ -119,7 +119,8 @@ impl Socket {
         };
         self.notify(&Notice::Open);
         pass_on(input.as_ref(), early)?;
-        let (mut gathered, mut due) = (Vec::new(), Instant::now());
+        let mut gathered = Vec::new();
+        let mut due = Instant::now();
         let ended = loop {
             tokio::select! {
                 chunk = output.next(), if gathered.len() < MESSAGE_BYTES_MAX => match chunk {

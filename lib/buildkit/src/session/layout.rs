@@ -145,7 +145,8 @@ async fn receive(
     digest: &Digest,
     to: &Path,
 ) -> Result<u64> {
-    let (mut file, mut hasher) = (File::create_new(to).await?, Hasher::new(digest.algorithm()));
+    let mut file = File::create_new(to).await?;
+    let mut hasher = Hasher::new(digest.algorithm());
     loop {
         hasher.update(&next.data);
         file.write_all(&next.data).await?;
@@ -169,7 +170,8 @@ mod tests {
 
     #[test]
     fn exports_at_the_same_time_leave_a_whole_index() {
-        let (dir, digest) = (tempfile::tempdir().unwrap(), Digest::from_sha256([1; 32]));
+        let dir = tempfile::tempdir().unwrap();
+        let digest = Digest::from_sha256([1; 32]);
         std::fs::create_dir_all(dir.path().join("blobs/sha256")).unwrap();
         std::thread::scope(|scope| {
             for _ in 0..4 {

@@ -40,7 +40,8 @@ impl Attributes {
     /// ACL changes the mode.
     pub(super) fn apply(&self, node: &Node) -> io::Result<()> {
         if (node.stat.st_uid, node.stat.st_gid) != (self.uid, self.gid) {
-            let (uid, gid) = (Some(self.uid.into()), Some(self.gid.into()));
+            let uid = Some(self.uid.into());
+            let gid = Some(self.gid.into());
             fchownat(&node.fd, "", uid, gid, AtFlags::AT_EMPTY_PATH)?;
         }
         let path = c_path(node)?;
@@ -71,7 +72,8 @@ impl Attributes {
             if !travels(name) {
                 return Err(invalid("an extended attribute is not of a kind that is copied"));
             }
-            let (name, data) = (CString::new(name.as_slice())?, value.as_ptr().cast());
+            let name = CString::new(name.as_slice())?;
+            let data = value.as_ptr().cast();
             // SAFETY: path and name are C strings, and `value` is readable for its length.
             Errno::result(unsafe {
                 libc::setxattr(path.as_ptr(), name.as_ptr(), data, value.len(), 0)
@@ -99,7 +101,8 @@ fn xattrs(path: &CStr) -> io::Result<Pairs> {
     let path = path.as_ptr();
     // SAFETY: the path is a C string, and the buffer has the length passed to the kernel.
     let names = fetch(&|to| unsafe { libc::listxattr(path, to.as_mut_ptr().cast(), to.len()) })?;
-    let (mut pairs, mut bytes) = (Pairs::new(), 0);
+    let mut pairs = Pairs::new();
+    let mut bytes = 0;
     for name in names.unwrap_or_default().split(|byte| *byte == 0).filter(|name| travels(name)) {
         let key = CString::new(name)?;
         // SAFETY: path and name are C strings, and the buffer has the length passed to the kernel.

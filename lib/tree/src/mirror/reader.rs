@@ -106,14 +106,16 @@ impl Reader<'_> {
         if depth > DEPTH_MAX {
             return Err(unsupported("directories are nested too deeply"));
         }
-        let (mut after, path_length) = (Directory::new(), self.path.len());
+        let mut after = Directory::new();
+        let path_length = self.path.len();
         for name in files::names(dir, &mut names_room)? {
             self.path.extend((depth > 0).then_some(b'/'));
             self.path.extend_from_slice(&name);
             self.limits.check()?;
             if let Some(node) = files::child(dir, &name)? {
                 self.summary.entries += 1;
-                let (old, has_room) = (before.remove(&name), self.room.take_name(&name));
+                let old = before.remove(&name);
+                let has_room = self.room.take_name(&name);
                 let new = if node.is_dir() {
                     self.target.step(Step::Enter(name.clone()))?;
                     let old =
@@ -160,7 +162,8 @@ impl Reader<'_> {
         let attributes = Attributes::of(node)?;
         let mut pieces = Vec::new();
         if node.is_file() {
-            let (file, size) = (self.open(node)?, node.stat.st_size.cast_unsigned());
+            let file = self.open(node)?;
+            let size = node.stat.st_size.cast_unsigned();
             if is_trusted {
                 write_back(&file)?;
             }
@@ -207,7 +210,9 @@ impl Reader<'_> {
     /// Reads up to `size`, however the file grows or shrinks meanwhile.
     fn content(&mut self, file: &File, size: u64, known: &[Digest]) -> io::Result<Vec<Digest>> {
         const PIECE: u64 = PIECE_BYTES_MAX as u64;
-        let (mut pieces, mut offset, mut hole) = (Vec::new(), 0, 0);
+        let mut pieces = Vec::new();
+        let mut offset = 0;
+        let mut hole = 0;
         while offset < size {
             self.limits.check()?;
             if offset >= hole {

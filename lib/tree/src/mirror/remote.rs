@@ -101,7 +101,8 @@ impl Receiver {
             reader::read(&self.root, Directory::new(), &mut wire, Pass::Last, limits)?;
         }
         wire.flush()?;
-        let (mut writer, mut data) = (Writer::new(&self.root, true, limits)?, Vec::new());
+        let mut writer = Writer::new(&self.root, true, limits)?;
+        let mut data = Vec::new();
         while !writer.is_complete() {
             let step = wire.receive_step(&mut data)?;
             writer.step(step, &data).map_err(|err| files::about(&writer.path(), &err))?;
@@ -120,7 +121,9 @@ fn read_listing(
     depth: usize,
     limits: &Limits,
 ) -> io::Result<Directory> {
-    let (mut directory, mut file, mut pieces) = (Directory::new(), None, Vec::new());
+    let mut directory = Directory::new();
+    let mut file = None;
+    let mut pieces = Vec::new();
     loop {
         limits.check()?;
         match wire.receive()? {

@@ -56,7 +56,8 @@ impl Site {
             ["from", "near", "far", "outside"].map(|name| dir.path().join(name));
         [&from, &near, &far, &outside].iter().for_each(|dir| fs::create_dir(dir).unwrap());
         fs::write(outside.join("canary"), "secret").unwrap();
-        let (local, sender) = (Local::scratch(from.clone(), near), Sender::new(from.clone()));
+        let local = Local::scratch(from.clone(), near);
+        let sender = Sender::new(from.clone());
         Self { dir, from, local, sender, receiver: Receiver::new(far) }
     }
 
@@ -69,7 +70,9 @@ impl Site {
         let limits = Limits::default();
         self.local.pass(pass, &limits).unwrap();
         let (mut near, mut far) = UnixStream::pair().unwrap();
-        let (sender, receiver, limits) = (&mut self.sender, &mut self.receiver, &limits);
+        let sender = &mut self.sender;
+        let receiver = &mut self.receiver;
+        let limits = &limits;
         std::thread::scope(move |scope| {
             scope.spawn(move || assert_eq!(receiver.pass(&mut far, limits).unwrap(), pass));
             sender.pass(&mut near, pass, limits).unwrap()
@@ -130,8 +133,8 @@ impl Write for Replay<'_> {
 #[test]
 fn random_trees_arrive_through_random_changes_and_restarts() {
     for seed in 1..=24 {
-        let (mut site, mut random) =
-            (if seed > 2 { Site::in_memory() } else { Site::new() }, Random(seed));
+        let mut site = if seed > 2 { Site::in_memory() } else { Site::new() };
+        let mut random = Random(seed);
         for round in 0..6 {
             (0..30).for_each(|_| drop(random.change(&site.from)));
             if round == 3 {
@@ -171,8 +174,8 @@ fn a_write_through_a_page_that_was_dirty_already_arrives() {
     for (mut site, has_stamps) in [(Site::new(), true), (Site::in_memory(), false)] {
         let file = File::create_new(site.from.join("mapped")).unwrap();
         file.set_len(4_096).unwrap();
-        let (length, access) =
-            (4_096.try_into().unwrap(), ProtFlags::PROT_READ | ProtFlags::PROT_WRITE);
+        let length = 4_096.try_into().unwrap();
+        let access = ProtFlags::PROT_READ | ProtFlags::PROT_WRITE;
         // SAFETY: the mapping is new, and the file is as long.
         let page = unsafe { mmap(None, length, access, MapFlags::MAP_SHARED, &file, 0) }.unwrap();
         // SAFETY: the page is mapped for writing.
@@ -197,17 +200,19 @@ fn a_write_through_a_page_that_was_dirty_already_arrives() {
 #[test]
 fn a_task_that_swaps_links_gets_nothing_from_outside() {
     let mut site = Site::in_memory();
-    let (from, outside) = (site.from.clone(), site.path("outside"));
+    let from = site.from.clone();
+    let outside = site.path("outside");
     fs::create_dir(from.join("dir")).unwrap();
     ["dir/canary", "file"].iter().for_each(|name| fs::write(from.join(name), "own").unwrap());
     symlink(&outside, from.join("dir.other")).unwrap();
     symlink(outside.join("canary"), from.join("file.other")).unwrap();
     nix::unistd::mkfifo(&from.join("pipe"), Mode::S_IRWXU).unwrap();
-    let (is_over, start) = (AtomicBool::new(false), Instant::now());
+    let is_over = AtomicBool::new(false);
+    let start = Instant::now();
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            let (dir, flags) =
-                (File::open(&from).unwrap(), nix::fcntl::RenameFlags::RENAME_EXCHANGE);
+            let dir = File::open(&from).unwrap();
+            let flags = nix::fcntl::RenameFlags::RENAME_EXCHANGE;
             // The time ends this thread if an assertion below fails.
             while !is_over.load(Ordering::Relaxed) && start.elapsed() < Duration::from_secs(30) {
                 for (one, other) in [("dir", "dir.other"), ("file", "file.other"), ("file", "pipe")]
@@ -231,7 +236,8 @@ fn a_task_that_swaps_links_gets_nothing_from_outside() {
 
 #[test]
 fn a_hostile_sender_is_refused_and_reaches_nothing_outside() {
-    let (uid, gid) = (nix::unistd::geteuid().as_raw(), nix::unistd::getegid().as_raw());
+    let uid = nix::unistd::geteuid().as_raw();
+    let gid = nix::unistd::getegid().as_raw();
     let own = |mode| Attributes { mode, uid, gid, ..Attributes::default() };
     let open = |name: &str| Step::Open { name: name.into(), is_new: false };
     let link = |first: &str| Step::Link { name: "z".into(), first: first.into() };
@@ -330,7 +336,8 @@ fn a_huge_file_of_holes_costs_nothing() {
     file.set_len(1 << 40).unwrap();
     assert!(site.pass(Pass::Last).read_bytes <= 2 << 20);
     for copy in ["near/sparse", "far/sparse"] {
-        let (copy, mut middle) = (File::open(site.path(copy)).unwrap(), [0; 6]);
+        let copy = File::open(site.path(copy)).unwrap();
+        let mut middle = [0; 6];
         copy.read_exact_at(&mut middle, 1 << 39).unwrap();
         let meta = copy.metadata().unwrap();
         assert_eq!((&middle, meta.len(), meta.blocks() <= 4_096), (b"middle", 1 << 40, true));
@@ -339,12 +346,14 @@ fn a_huge_file_of_holes_costs_nothing() {
 
 /// Describes every name below `root` by paths alone, and shares no code with the mirror.
 fn witness(root: &Path) -> BTreeMap<PathBuf, (String, Vec<u8>)> {
-    let (mut found, mut waiting, mut first_names) =
-        (BTreeMap::new(), vec![PathBuf::new()], BTreeMap::new());
+    let mut found = BTreeMap::new();
+    let mut waiting = vec![PathBuf::new()];
+    let mut first_names = BTreeMap::new();
     while let Some(name) = waiting.pop() {
         let path = root.join(&name);
         let meta = fs::symlink_metadata(&path).unwrap();
-        let (mut content, mut holes) = (Vec::new(), Vec::new());
+        let mut content = Vec::new();
+        let mut holes = Vec::new();
         if meta.is_dir() {
             let start = waiting.len();
             waiting
@@ -364,7 +373,9 @@ fn witness(root: &Path) -> BTreeMap<PathBuf, (String, Vec<u8>)> {
             content = fs::read_link(&path).unwrap().as_os_str().as_bytes().to_vec();
         }
         let xattrs = XATTRS.map(|(name, _)| {
-            let (path, name, mut value) = (c_string(&path), c_string(Path::new(name)), [0_u8; 64]);
+            let path = c_string(&path);
+            let name = c_string(Path::new(name));
+            let mut value = [0_u8; 64];
             // SAFETY: both are C strings, and the buffer has the length passed to the kernel.
             let length = unsafe {
                 libc::lgetxattr(path.as_ptr(), name.as_ptr(), value.as_mut_ptr().cast(), 64)
@@ -405,7 +416,8 @@ impl Random {
 
     /// Many changes don't fit the file that they meet, and fail.
     fn change(&mut self, root: &Path) -> io::Result<()> {
-        let (path, other) = (self.path(root), self.path(root));
+        let path = self.path(root);
+        let other = self.path(root);
         let any = if self.below(8) == 0 { root } else { &path };
         let file = || match fs::symlink_metadata(&path) {
             Ok(meta) if !meta.is_file() => Err(io::Error::from(ErrorKind::InvalidInput)),
@@ -436,7 +448,8 @@ impl Random {
                 let (name, hex) = XATTRS[self.below(5) as usize];
                 let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
                 let value: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect();
-                let (path, name) = (c_string(any), c_string(Path::new(name)));
+                let path = c_string(any);
+                let name = c_string(Path::new(name));
                 // SAFETY: both are C strings, and `value` is readable for its length.
                 unsafe {
                     libc::lsetxattr(

@@ -324,7 +324,8 @@ impl<'a> Writer<'a> {
         if let (Some(open), Some(_)) = (&self.open, &self.to_sync) {
             start_write_back(&open.file);
         }
-        let (space, reserve) = (fstatvfs(&self.dir()?.fd)?, self.limits.free_bytes_min);
+        let space = fstatvfs(&self.dir()?.fd)?;
+        let reserve = self.limits.free_bytes_min;
         let reason = if space.blocks_available().saturating_mul(space.fragment_size()) < reserve {
             format!("less than {} MiB would stay free on the disk", reserve >> 20)
         } else if reserve > 0 && space.files() > 0 && space.files_available() < FREE_INODES_MIN {

@@ -219,7 +219,9 @@ pub fn parse_list(text: &str) -> Result<Vec<Route>, RouteError> {
 
 /// Splits at the separators that are not between double quotes, and trims the parts.
 fn split<'a>(text: &'a str, separators: &[char]) -> Result<Vec<&'a str>, RouteError> {
-    let (mut parts, mut start, mut is_quoted) = (Vec::new(), 0, false);
+    let mut parts = Vec::new();
+    let mut start = 0;
+    let mut is_quoted = false;
     for (at, character) in text.char_indices() {
         is_quoted ^= character == '"';
         if !is_quoted && separators.contains(&character) {

@@ -369,7 +369,8 @@ mod tests {
 
     #[test]
     fn the_settings_of_a_volume_with_dots_in_its_name_go_to_labels_and_back() {
-        let (mut backup, mut copies) = (BackupPolicy::default(), CopyPolicy::default());
+        let mut backup = BackupPolicy::default();
+        let mut copies = CopyPolicy::default();
         for (key, text) in [
             ("to", "/b"),
             ("keep-daily", "7"),
@@ -386,7 +387,8 @@ mod tests {
         let policy =
             VolumePolicy { backup: Some(backup), copies: Some(copies), ..VolumePolicy::default() };
         let given = BTreeMap::from([("db.{{.Task.Slot}}".to_owned(), policy)]);
-        let (mut all, mut labels) = (given.clone(), Labels::new());
+        let mut all = given.clone();
+        let mut labels = Labels::new();
         let mut to = Transfer { labels: &mut labels, direction: Direction::ToLabels };
         transfer(&mut all, &mut to).unwrap();
         assert!(all.is_empty());

@@ -79,14 +79,16 @@ struct Setup {
 
 impl Setup {
     async fn new(spec: ServiceSpec) -> Self {
-        let (world, scripted) = (World::new(), Arc::<Scripted>::default());
+        let world = World::new();
+        let scripted = Arc::<Scripted>::default();
         let cluster = Object::Cluster(Box::new(testing::cluster(ClusterSpec::default())));
         let node = Object::Node(Box::new(testing::ready_node(NodeId::from_bits(1))));
         world.consensus.propose([cluster, node].map(StoreAction::Create).into()).await.unwrap();
         world.create(spec).await.unwrap();
         // For the loops an hour has passed, so that every task has warmed up.
         let clock = Arc::new(ManualClock::new(Timestamp::from_seconds(3_600)));
-        let (store, consensus) = (world.store.clone(), world.consensus.clone());
+        let store = world.store.clone();
+        let consensus = world.consensus.clone();
         let context = Context::new(store, consensus, clock, Arc::new(CountingIds::default()));
         let nodes =
             Nodes { own_id: Some(NodeId::from_bits(1)), own: scripted.clone(), others: None };
@@ -108,11 +110,13 @@ impl Setup {
 
     async fn run_tasks(&self, count: u64) {
         for slot in 1..=count {
-            let (task_id, node_id) = (TaskId::from_bits(slot.into()), NodeId::from_bits(1));
+            let task_id = TaskId::from_bits(slot.into());
+            let node_id = NodeId::from_bits(1);
             let task = Task { slot, ..testing::task_of(task_id, &self.service()) };
             let create = StoreAction::Create(Object::Task(Box::new(task)));
             let version = self.world.consensus.propose(vec![create]).await.unwrap();
-            let (new_volumes, endpoints) = (Vec::new(), Vec::new());
+            let new_volumes = Vec::new();
+            let endpoints = Vec::new();
             let assign = StoreAction::Assign { task_id, version, node_id, new_volumes, endpoints };
             let status =
                 Box::new(TaskStatus { ready: true, ..testing::status(TaskState::Running) });
@@ -183,7 +187,8 @@ async fn the_autoscalers_count_makes_no_version_and_outlasts_updates_and_rollbac
     assert_note(scaled.automation.scaling, false, "from 2 to 4: CPU is at 100%");
 
     // This user has read the service before it was scaled.
-    let (version, spec) = (read.meta.version, Box::new(second));
+    let version = read.meta.version;
+    let spec = Box::new(second);
     setup
         .world
         .ask(UpdateService { id: ID, version, spec, rollback: false, canary: None })
@@ -241,7 +246,8 @@ async fn a_service_that_is_stopped_or_whose_update_is_paused_is_not_scaled() {
 async fn a_version_with_local_data_returns_with_its_own_count() {
     let mut first = spec("web");
     let kind = MountKind::Bind { source: "/srv".to_owned(), propagation: String::new() };
-    let (target, options) = ("/data".to_owned(), Default::default());
+    let target = "/data".to_owned();
+    let options = Default::default();
     first.task.container.mounts.push(Mount { kind, target, read_only: false, options });
     let setup = Setup::new(first.clone()).await;
     setup.world.update(autoscaled(2, 10), false).await.unwrap();
@@ -256,7 +262,8 @@ async fn a_version_with_local_data_returns_with_its_own_count() {
 async fn what_can_not_be_scaled_or_followed_is_refused() {
     let mounting = |kind, read_only| {
         let mut spec = autoscaled(1, 3);
-        let (target, options) = ("/data".to_owned(), Default::default());
+        let target = "/data".to_owned();
+        let options = Default::default();
         spec.task.container.mounts.push(Mount { kind, target, read_only, options });
         spec
     };

@@ -20,7 +20,8 @@ fn shop(version: u32) -> ServiceSpec {
 }
 
 async fn try_out(world: &World, spec: ServiceSpec, percent: u8) -> Result<(), RpcError> {
-    let (version, spec) = (world.service().await.service.meta.version, Box::new(spec));
+    let version = world.service().await.service.meta.version;
+    let spec = Box::new(spec);
     world.ask(UpdateService { id: ID, version, spec, rollback: false, canary: Some(percent) }).await
 }
 
@@ -59,7 +60,8 @@ async fn a_canary_is_refused_if_either_version_can_not_run_beside_the_other() {
                     labels: Default::default(),
                     no_copy: false,
                 };
-                let (options, target) = (Default::default(), "/data".to_owned());
+                let options = Default::default();
+                let target = "/data".to_owned();
                 spec.task.container.mounts.push(Mount { kind, target, read_only: false, options });
             },
             "it has a volume",

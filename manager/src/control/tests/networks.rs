@@ -136,7 +136,8 @@ impl World {
 #[tokio::test(start_paused = true)]
 async fn a_workers_attachments_are_bounded_in_text_rate_and_size() {
     let world = World::with_network().await;
-    let (name, attachments) = ("\x1b[2J".to_owned(), vec![joining("backend", None)]);
+    let name = "\x1b[2J".to_owned();
+    let attachments = vec![joining("backend", None)];
     let escape =
         world.ask_as(WORKER, AttachContainer { container_id: CONTAINER, name, attachments });
     refused(escape.await, ErrorCode::InvalidArgument, "control characters");

@@ -18,7 +18,8 @@ async fn only_needed_revisions_are_kept_and_none_is_shown() {
     for byte in 2..=4 {
         world.ask(update(&world, byte)).await.unwrap();
     }
-    let (secret, service) = (stored(&world), world.service().await.service);
+    let secret = stored(&world);
+    let service = world.service().await.service;
     let data =
         service.specs().map(|it| secret.revision(it.task.revision_of(ID).unwrap()).data.0[0]);
     assert_eq!((data.collect(), secret.older.len()), (vec![4, 3, 1], 2));
@@ -64,7 +65,8 @@ fn creation() -> CreateSecret {
 }
 
 fn update(world: &World, byte: u8) -> UpdateSecret {
-    let (version, data) = (stored(world).meta.version, Some(Redacted(vec![byte])));
+    let version = stored(world).meta.version;
+    let data = Some(Redacted(vec![byte]));
     UpdateSecret { id: ID, version, spec: creation().spec, data, new_revision: true }
 }
 

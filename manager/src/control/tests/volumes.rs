@@ -65,7 +65,8 @@ async fn a_shared_volume_gets_no_policy() {
 
 #[tokio::test]
 async fn a_secret_stays_while_a_backup_needs_it() {
-    let (world, policy) = (with_volume(|_| {}).await, backup("/b", "backup"));
+    let world = with_volume(|_| {}).await;
+    let policy = backup("/b", "backup");
     world.ask(change(VolumePolicy::default(), policy.clone())).await.unwrap();
     let refusal = world.ask(RemoveSecret(SECRET)).await.unwrap_err();
     assert!(refusal.message.contains("`shoal volume backup data --off`"), "{refusal}");
@@ -108,7 +109,9 @@ async fn a_task_without_its_holder_is_offered_the_best_copy_with_its_age() {
 
 async fn with_volume(adjust: fn(&mut Volume)) -> World {
     let world = World::new();
-    let (kind, name, labels) = (SecretKind::Secret, "backup".to_owned(), Labels::new());
+    let kind = SecretKind::Secret;
+    let name = "backup".to_owned();
+    let labels = Labels::new();
     let spec =
         Box::new(SecretSpec { kind, name, labels, templated: false, on_change: OnChange::Restart });
     world
@@ -131,7 +134,8 @@ fn change(before: VolumePolicy, policy: VolumePolicy) -> UpdateVolume {
 
 fn backup(location: &str, secret: &str) -> VolumePolicy {
     let repository = Repository { location: location.to_owned(), secret: secret.to_owned() };
-    let (keep, pause_max) = (Retention::default(), Duration::ZERO);
+    let keep = Retention::default();
+    let pause_max = Duration::ZERO;
     let backup = BackupPolicy {
         repository,
         schedule: None,
@@ -148,8 +152,10 @@ fn backup(location: &str, secret: &str) -> VolumePolicy {
 }
 
 fn mounting() -> ServiceSpec {
-    let (name, driver, options, labels) =
-        ("data".to_owned(), String::new(), Labels::new(), Labels::new());
+    let name = "data".to_owned();
+    let driver = String::new();
+    let options = Labels::new();
+    let labels = Labels::new();
     let kind = MountKind::Volume { name, driver, options, labels, no_copy: false };
     let mut spec = spec("db");
     spec.task.container.mounts.push(Mount {

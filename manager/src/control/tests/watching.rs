@@ -29,7 +29,8 @@ async fn round(events: &mut Events) -> (String, Version) {
 }
 
 async fn create(world: &World, bits: u128, name: &str) {
-    let (id, spec) = (ServiceId::from_bits(bits), Box::new(spec(name)));
+    let id = ServiceId::from_bits(bits);
+    let spec = Box::new(spec(name));
     world.ask(CreateService { id, spec }).await.unwrap();
 }
 

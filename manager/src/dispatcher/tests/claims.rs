@@ -60,7 +60,8 @@ impl Fixture {
     }
 
     async fn greet(&self, node_id: NodeId, description: NodeDescription) -> RpcStream {
-        let (mut stream, volumes) = (self.connect(node_id), NodeVolumes::default());
+        let mut stream = self.connect(node_id);
+        let volumes = NodeVolumes::default();
         stream
             .send(&NodeMessage::Hello { description: description.into(), volumes })
             .await
@@ -154,7 +155,8 @@ async fn a_wireguard_key_stays_with_its_node() {
 #[tokio::test(start_paused = true)]
 async fn the_store_takes_no_stolen_key_or_name() {
     let fixture = Fixture::new(3).await;
-    let (victim, third) = (described("victim", 1, None), NodeId::from_bits(3));
+    let victim = described("victim", 1, None);
+    let third = NodeId::from_bits(3);
     fixture.store(NODE, victim, "").await;
     for stolen in [described("third", 4, Some(1)), described("Victim", 4, None)] {
         fixture.store(third, stolen, "elsewhere").await;
@@ -167,7 +169,8 @@ async fn a_host_name_stays_with_its_node_until_that_is_removed() {
     let fixture = Fixture::new(2).await;
     fixture.store(NODE, described("kiosk", 1, None), "192.0.2.1").await;
     let mut stream = fixture.greet(OTHER, described("worker", 2, None)).await;
-    let (id, suffix) = (NODE.to_string(), format!("{:.8}", OTHER.to_string()));
+    let id = NODE.to_string();
+    let suffix = format!("{:.8}", OTHER.to_string());
     // The first letter of the fourth name is the Kelvin sign, which is `k` in lower case.
     for name in [id.as_str(), &id[..4], "KIOSK", "\u{212a}iosk", " kiosk", "kiosk"] {
         stream.send(&describe(described(name, 2, None))).await.unwrap();
@@ -213,7 +216,9 @@ async fn a_status_is_clipped_and_made_printable() {
     fixture.create([task(1, NODE)]).await;
     let (mut stream, _) = fixture.session(NODE).await;
     let text = format!("a\r\n\x1b[2J{}", "x".repeat(10_000));
-    let (at, cause, reason) = (Timestamp(i64::MIN), ExitCause::Program, text.clone());
+    let at = Timestamp(i64::MIN);
+    let cause = ExitCause::Program;
+    let reason = text.clone();
     let port = PortConfig {
         name: text.clone(),
         protocol: Protocol::Tcp,

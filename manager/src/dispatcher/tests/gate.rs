@@ -377,7 +377,8 @@ async fn what_is_found_by_name_alone_waits_as_long_as_an_answer_lives() {
     }
     let begun = Instant::now();
     assert_eq!(setup.told_within(LONG).await, Some(TaskState::Shutdown));
-    let (waited, rest) = (begun.elapsed(), Duration::from_millis(300));
+    let waited = begun.elapsed();
+    let rest = Duration::from_millis(300);
     assert!(waited >= rest && waited < rest + SOON, "{waited:?}");
 }
 

@@ -56,7 +56,8 @@ pub(super) fn advance(
     pass: &mut Pass,
 ) {
     let Some(current) = service.rebalance.current else { return };
-    let (old, new) = (state.task(current.old), state.task(current.new));
+    let old = state.task(current.old);
+    let new = state.task(current.new);
     let new = new.filter(|it| it.desired == TaskState::Running);
     let stop = |task_id| StoreAction::SetDesired { task_id, desired: TaskState::Shutdown };
     let ended = |moved| {
@@ -77,7 +78,8 @@ pub(super) fn advance(
         Ok(Duration::ZERO) => pass.actions.push(stop(current.old)),
         Ok(left) => pass.wake_after(left),
         Err(why) => {
-            let (task, node) = (new.name(), state.node_name(current.to));
+            let task = new.name();
+            let node = state.node_name(current.to);
             let reason = format!("the move of `{task}` to node `{node}` was given up: {why}");
             pass.actions.extend([failed(service, reason, now.wall), stop(new.id)]);
         }

@@ -95,7 +95,8 @@ fn a_promotion_keeps_the_tasks_of_the_canary_and_replaces_the_rest() {
         let mut world = shop(mode);
         start(&mut world, "new", 50);
         play(&mut world, "wait 6");
-        let (tried, status) = (running(&world, "new"), UpdateStatus::updating(world.wall()));
+        let tried = running(&world, "new");
+        let status = UpdateStatus::updating(world.wall());
         world.change_service("web", |service| service.update_status = Some(status));
         play(&mut world, "wait 30; state web completed");
         assert_eq!((counts(&world), behind_address(&world)), ((0, stable), stable));

@@ -21,7 +21,8 @@ use std::time::Duration;
 /// jumps, `managers NODE…` names the voters (with `-` before one that is silent), `suspects NODE PEER…`, `oom SERVICE`,
 /// `hostname NODE NAME`, `starved NODE`, and `refusing HOST` for an authority that gives no certificate.
 fn check(script: &str) -> World {
-    let (mut world, memory) = (World::new(), Arc::new(Mutex::new(Memory::default())));
+    let mut world = World::new();
+    let memory = Arc::new(Mutex::new(Memory::default()));
     let new_loop = |world: &mut World| {
         let memory = Arc::clone(&memory);
         let new = ConditionLoop::new(move || memory.lock().clone());
@@ -101,13 +102,16 @@ fn own_step(world: &mut World, memory: &mut Memory, words: &[&str]) -> bool {
         }
         ["oom", name] => {
             let task = world.state.tasks_by_service(world.service(name).id).next().unwrap();
-            let (at, cause, reason) = (world.wall(), ExitCause::OutOfMemory, String::new());
+            let at = world.wall();
+            let cause = ExitCause::OutOfMemory;
+            let reason = String::new();
             let exits = vec![ExitRecord { container_id: None, at, exit_code: 137, reason, cause }];
             let status = Box::new(TaskStatus { exits, restarts: 1, ..task.status.clone() });
             world.apply(vec![StoreAction::SetTaskStatus { task_id: task.id, status }]);
         }
         ["refusing", host] => {
-            let (now, message) = (world.wall(), "no such host".to_owned());
+            let now = world.wall();
+            let message = "no such host".to_owned();
             let certificate = Certificate {
                 id: CertificateId::from_bits(1),
                 meta: Meta::default(),

@@ -126,7 +126,8 @@ impl Connector for NoNetwork {
 fn ask<R: Request>(world: &World, managers: &[&str], request: R) -> Result<R::Response, RpcError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
-        let (store, clock) = (Store::new(), Arc::new(ManualClock::new(world.wall())));
+        let store = Store::new();
+        let clock = Arc::new(ManualClock::new(world.wall()));
         store.install(world.state.clone());
         let consensus = Arc::new(LocalConsensus::new(store.clone(), clock.clone()));
         for (name, number) in managers.iter().zip(1..) {
@@ -455,7 +456,8 @@ fn wrong_settings_are_refused_with_the_way_out() {
         let mut spec = Box::new(service.spec.clone());
         spec.task.container.image = "busybox".to_owned();
         set(&mut spec, &[option]);
-        let (id, version) = (service.id, service.meta.version);
+        let id = service.id;
+        let version = service.meta.version;
         let request = UpdateService { id, version, spec, rollback: false, canary: None };
         let refused = ask(&world, &[], request).unwrap_err();
         assert!(refused.message.contains(text), "{refused}");

@@ -151,7 +151,8 @@ fn a_service_is_not_pruned_for_a_successor_that_is_refused() {
     let with_data = |mut item: Item| {
         let Content::Service(it) = &mut item.content else { unreachable!() };
         let kind = MountKind::Bind { source: "/data".to_owned(), propagation: String::new() };
-        let (target, options) = ("/data".to_owned(), MountOptions::default());
+        let target = "/data".to_owned();
+        let options = MountOptions::default();
         it.spec.task.container.mounts.push(Mount { kind, target, read_only: false, options });
         item
     };
@@ -221,10 +222,12 @@ fn hold_db(world: &mut World, version: &str) {
 fn deploy(world: &mut World, items: Vec<Item>, options: DeployOptions) {
     let follows = world.state.stack_by_name("shop").map(|it| it.current.deployment_id);
     let id = DeploymentId::from_bits(world.state.version().0.into());
-    let (name, ids) = ("shop".to_owned(), Arc::new(CountingIds::after(1 << 40)));
+    let name = "shop".to_owned();
+    let ids = Arc::new(CountingIds::after(1 << 40));
     let request =
         DeployStack { name, id, follows, staged: 0, items, options, restores: None, plan: false };
-    let (items, now) = (request.items.iter().collect(), world.wall());
+    let items = request.items.iter().collect();
+    let now = world.wall();
     let steps = Steps { name: "shop", items, is_rollback: false, now, ids: &*ids };
     let stack = next_stack(&world.state, &steps, &request, None).unwrap();
     trial(&mut Forecast::new(world.state.clone(), now, ids.clone()), &steps, stack.clone())
@@ -237,20 +240,25 @@ fn deploy(world: &mut World, items: Vec<Item>, options: DeployOptions) {
 
 fn parts(deployment_id: DeploymentId, items: &[Item]) -> Vec<StoreAction> {
     let part = |(index, item): (u32, &Item)| {
-        let (meta, stack, item) = (Meta::default(), "shop".to_owned(), item.clone());
+        let meta = Meta::default();
+        let stack = "shop".to_owned();
+        let item = item.clone();
         StackPart { deployment_id, index, meta, stack, bytes: 0, item }
     };
     (0..).zip(items).map(|it| StoreAction::Create(Object::StackPart(Box::new(part(it))))).collect()
 }
 
 fn shop(version: &str) -> Vec<Item> {
-    let (kind, name, on_change) = (SecretKind::Secret, "key".to_owned(), OnChange::Restart);
+    let kind = SecretKind::Secret;
+    let name = "key".to_owned();
+    let on_change = OnChange::Restart;
     let spec =
         SecretSpec { kind, name: name.clone(), labels: labels(), templated: false, on_change };
     let secret = StackSecret { spec, data: SecretData::New(Redacted(version.into())) };
     let mut web = service("web", version, &["db"]);
     let Content::Service(user) = &mut web.content else { unreachable!() };
-    let (id, target) = (SecretId::MIN, name.clone());
+    let id = SecretId::MIN;
+    let target = name.clone();
     let used = SecretRef { kind, id, name, target, uid: 0, gid: 0, mode: 0o400, revision: 0 };
     user.spec.task.container.secrets.push(used);
     let secret = Item { place: String::new(), content: Content::Secret(Box::new(secret)) };
@@ -281,7 +289,8 @@ fn labels() -> Labels {
 fn web(world: &World) -> Vec<String> {
     let tasks = world.running().filter(|task| task.service_name == "web");
     let shown = tasks.map(|task| {
-        let (container, used) = (&task.spec.container, &task.spec.container.secrets[0]);
+        let container = &task.spec.container;
+        let used = &task.spec.container.secrets[0];
         let data = &world.state.secret(used.id).unwrap().revision(used.revision).data.0;
         format!("{} {}", container.args[0], String::from_utf8_lossy(data))
     });

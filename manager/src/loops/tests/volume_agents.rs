@@ -119,7 +119,8 @@ impl World {
             .map(|(_, row)| self.hold(&mut disk, volume, row));
         let copy_age = disk.copy.map(|(at, _)| self.wall().since(at));
         self.volume_agents.disks.insert((node_id, volume.id), disk);
-        let (volume_id, epoch) = (volume.id, volume.epoch);
+        let volume_id = volume.id;
+        let epoch = volume.epoch;
         VolumeReport {
             volume_id,
             epoch,

@@ -57,7 +57,8 @@ fn operations_survive_random_faults_and_end_after_healing() {
 }
 
 fn simulate(seed: u64, seen: &mut BTreeSet<&'static str>) {
-    let (mut random, mut world) = (StdRng::seed_from_u64(seed), World::new());
+    let mut random = StdRng::seed_from_u64(seed);
+    let mut world = World::new();
     for node in NODES {
         play(&mut world, &format!("node {node};btrfs {node}"));
     }

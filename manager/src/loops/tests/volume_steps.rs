@@ -82,7 +82,9 @@ pub(super) fn volume_step(world: &mut World, words: &[&str], line: &str) -> bool
 /// `cancel NAME`; `apart NAME`; `acknowledge NAME`;
 /// `copies NAME N [FAILOVER_SECONDS]`; `secret`; `schedule NAME SECONDS`; `backup NAME`; `restore-new NAME NODE`.
 pub(super) fn command(world: &World, words: &[&str]) -> Option<Result<Vec<StoreAction>, Failure>> {
-    let (state, now, bits) = (&world.state, world.wall(), world.ids.bits());
+    let state = &world.state;
+    let now = world.wall();
+    let bits = world.ids.bits();
     let id = OperationId::from_bits(bits);
     Some(match words {
         [word @ ("move" | "failover" | "restore" | "reset"), name, node @ ..] => {
@@ -121,7 +123,9 @@ pub(super) fn command(world: &World, words: &[&str]) -> Option<Result<Vec<StoreA
             volume::backup(state, &BackUpVolume { volume_id: find(world, name).id, id }, now)
         }
         ["secret"] => {
-            let (kind, name, labels) = (SecretKind::Secret, "backup".to_owned(), Labels::new());
+            let kind = SecretKind::Secret;
+            let name = "backup".to_owned();
+            let labels = Labels::new();
             let spec = Box::new(SecretSpec {
                 kind,
                 name,
@@ -133,8 +137,9 @@ pub(super) fn command(world: &World, words: &[&str]) -> Option<Result<Vec<StoreA
             secret::creation(state, &CreateSecret { id: SecretId::from_bits(bits), spec, data })
         }
         ["restore-new", name, node] => {
-            let (volume_id, name, node_id) =
-                (VolumeId::from_bits(bits), (*name).to_owned(), Some(world.node(node)));
+            let volume_id = VolumeId::from_bits(bits);
+            let name = (*name).to_owned();
+            let node_id = Some(world.node(node));
             let request = RestoreNewVolume {
                 volume_id,
                 id,
@@ -162,7 +167,8 @@ pub(super) fn find(world: &World, text: &str) -> Volume {
 /// Holder and epoch, the step, `+NODE` for a copy and `-NODE:FATE` for former data, each with `?` while unfinished.
 pub(super) fn show(world: &World, name: &str) -> String {
     let Volume { node_id, epoch, status, .. } = find(world, name);
-    let (node, open) = (|id| world.state.node_name(id), |is_done| if is_done { "" } else { "?" });
+    let node = |id| world.state.node_name(id);
+    let open = |is_done| if is_done { "" } else { "?" };
     let mut words = vec![format!("{}/{epoch}", node(node_id))];
     words.extend(status.operation.map(|it| format!("{:?}", it.step)));
     words.extend(
@@ -206,7 +212,9 @@ fn backup_policy(seconds: &str) -> BackupPolicy {
         zone: Zone::named(""),
         overlap: Overlap::Skip,
     };
-    let (repository, keep, pause_max) = (repository(), Retention::default(), Duration::ZERO);
+    let repository = repository();
+    let keep = Retention::default();
+    let pause_max = Duration::ZERO;
     BackupPolicy {
         repository,
         schedule: Some(schedule),
@@ -230,7 +238,9 @@ fn choice() -> BackupChoice {
 }
 
 pub(super) fn mount(name: &str) -> Mount {
-    let (driver, options, labels) = (String::new(), Labels::new(), Labels::new());
+    let driver = String::new();
+    let options = Labels::new();
+    let labels = Labels::new();
     let kind = MountKind::Volume { name: name.to_owned(), driver, options, labels, no_copy: false };
     Mount { options: Default::default(), kind, target: "/data".to_owned(), read_only: false }
 }

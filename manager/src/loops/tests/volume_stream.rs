@@ -83,7 +83,8 @@ async fn a_manager_that_leads_no_more_ends_its_feeds_and_opens_none() {
 
 /// A leader with three nodes, and a volume whose move has just begun.
 async fn leader() -> Context {
-    let (store, clock) = (Store::new(), Arc::new(ManualClock::new(Timestamp(1))));
+    let store = Store::new();
+    let clock = Arc::new(ManualClock::new(Timestamp(1)));
     let consensus = Arc::new(LocalConsensus::new(store.clone(), clock.clone()));
     let mut volume =
         Volume { materialized: true, ..Volume::new(VOLUME, "data".to_owned(), HOLDER) };

@@ -40,7 +40,8 @@ enum CopiesProblem {
 /// Acts only while the holder says that it has the data: without a holder, the copies are all that there is.
 pub(super) fn plan(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass) {
     if inputs.is_missing(volume) {
-        let (name, holder) = (&volume.name, inputs.state.node_name(volume.node_id));
+        let name = &volume.name;
+        let holder = inputs.state.node_name(volume.node_id);
         volume.status.problem = Some(format!(
             "node `{holder}` does not have its data: use `shoal volume adopt`, `failover`, `restore` or `reset`, or have \
              the managers forget it with `shoal volume rm --cluster {name}@{holder}`"

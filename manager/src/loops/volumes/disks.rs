@@ -36,7 +36,8 @@ impl Disks {
             let former = status.former.iter().map(|former| (former.node_id, former.epoch));
             former.chain([(*node_id, *epoch)]).collect()
         };
-        let (before, after) = (places(&change.before), places(&change.after));
+        let before = places(&change.before);
+        let after = places(&change.after);
         if before != after {
             self.dirty.extend(before.into_iter().chain(after).map(|(node_id, _)| node_id));
         }

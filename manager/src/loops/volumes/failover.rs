@@ -19,7 +19,8 @@ const RETRY: Duration = Duration::from_secs(5);
 /// the task for ever, and a holder that has not learnt that failover was turned off still stops it.
 pub(super) fn refenced(inputs: &Inputs<'_>, task: &Task) -> Option<Task> {
     let state = inputs.state;
-    let (node, service) = (state.node(task.node_id?)?, state.service(task.service_id)?);
+    let node = state.node(task.node_id?)?;
+    let service = state.service(task.service_id)?;
     let local = || state.volumes_of(task).filter(|volume| volume.has_local_data());
     let on_partition = if local().any(|volume| volume.status.is_failover_armed) {
         OnPartition::Stop

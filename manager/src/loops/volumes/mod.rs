@@ -94,7 +94,8 @@ impl VolumeLoop {
 
 /// Decides about one volume. `failover` is its part in a failover that begins in this pass.
 fn plan_volume(inputs: &Inputs<'_>, stored: &Volume, failover: Option<Operation>) -> Pass {
-    let (mut volume, mut pass) = (stored.clone(), Pass::default());
+    let mut volume = stored.clone();
+    let mut pass = Pass::default();
     status::take_reports(inputs, &mut volume);
     status::settle_doubt(inputs, &mut volume);
     status::note_group(inputs, &mut volume);
@@ -145,7 +146,9 @@ fn log_operation(before: &Volume, after: &Volume) {
     if step(before) != step(after) {
         let outcome = after.status.last_operation.as_ref().filter(|_| step(after).is_none());
         let err = outcome.and_then(|it| it.error.as_deref());
-        let (volume, node_id, epoch) = (after.name.as_str(), after.node_id, after.epoch);
+        let volume = after.name.as_str();
+        let node_id = after.node_id;
+        let epoch = after.epoch;
         tracing::info!(volume, %node_id, epoch, step = ?step(after), quote = err, "an operation on a volume goes on");
     }
 }
@@ -204,7 +207,8 @@ impl Reconciler for VolumeLoop {
             set_alarm(&mut self.alarms, volume.id, now, own.wake_after);
         }
         due.extend(failovers.keys());
-        let (mut refenced, mut actions) = (BTreeMap::new(), Vec::new());
+        let mut refenced = BTreeMap::new();
+        let mut actions = Vec::new();
         for volume in due.iter().filter_map(|id| state.volume(*id)) {
             if !volume.has_local_data() {
                 actions.extend(plan_foreign(&inputs, volume));

@@ -166,7 +166,8 @@ fn check_nodes(
     volume: &Volume,
     operation: &Operation,
 ) -> Result<(), OperationError> {
-    let (state, holder) = (inputs.state, volume.node_id);
+    let state = inputs.state;
+    let holder = volume.node_id;
     if let Some(reason) =
         failure(inputs, volume, operation.target).or_else(|| failure(inputs, volume, holder))
     {
@@ -285,7 +286,8 @@ fn switch(inputs: &Inputs<'_>, volume: &mut Volume, operation: Operation, pass: 
     if !matches!(operation.source, Source::Holder | Source::Copy) {
         forget_history(volume, inputs.now);
     }
-    let (next_epoch, rivals) = (volume.next_epoch(), rivals(inputs, volume, &operation));
+    let next_epoch = volume.next_epoch();
+    let rivals = rivals(inputs, volume, &operation);
     let status = &mut volume.status;
     let is_same_data = operation.source == Source::Holder;
     let fate = if is_same_data { Fate::KeepUntilRun } else { Fate::Keep };

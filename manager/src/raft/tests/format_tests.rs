@@ -91,7 +91,8 @@ fn records() -> Vec<Record> {
 
 #[test]
 fn log_segment_of_the_baseline_is_read() {
-    let (disk, key) = (RealDisk, RaftKey::from_bytes(KEY));
+    let disk = RealDisk;
+    let key = RaftKey::from_bytes(KEY);
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join(segment::file_name(3));
     // A segment is filled up with zeros, which the fixture leaves out.
@@ -154,7 +155,8 @@ impl Messages {
 #[test]
 fn messages_of_the_baseline_are_read_and_written_byte_by_byte() {
     let mut messages = Messages::open();
-    let (from, to) = (RaftNodeId(1), RaftNodeId(2));
+    let from = RaftNodeId(1);
+    let to = RaftNodeId(2);
     messages.check("hello", &Hello { from, to });
     let append = AppendRequest {
         vote: (&vote()).into(),

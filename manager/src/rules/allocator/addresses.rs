@@ -285,7 +285,8 @@ impl Book<'_> {
     }
 
     fn draft(&mut self, node: NodeId) -> &mut Draft {
-        let (state, network) = (self.state, self.network.id);
+        let state = self.state;
+        let network = self.network.id;
         self.leases.entry(node).or_insert_with(|| {
             let stored = state.lease(network, node);
             Draft {
@@ -298,7 +299,8 @@ impl Book<'_> {
 
     /// The node's leased but unused addresses, lowest first unless some were put back.
     fn free_of(&mut self, node: NodeId) -> &mut Vec<Ipv4Addr> {
-        let (state, network) = (self.state, self.network);
+        let state = self.state;
+        let network = self.network;
         self.free.entry(node).or_insert_with(|| {
             let lease = state.lease(network.id, node);
             let blocks = lease.iter().flat_map(|lease| &lease.blocks);
@@ -351,7 +353,9 @@ impl Book<'_> {
 
     /// The leased and virtual addresses.
     fn occupied(&mut self) -> &mut Occupied {
-        let (state, network, leases) = (self.state, self.network, &self.leases);
+        let state = self.state;
+        let network = self.network;
+        let leases = &self.leases;
         self.occupied.get_or_insert_with(|| {
             let mut occupied = Occupied::default();
             let stored = state.blocks_in(network.id);
@@ -368,7 +372,8 @@ impl Book<'_> {
     }
 
     fn lease_more(&mut self, node: NodeId, block: Ipv4Net) -> Result<(), AllocationError> {
-        let (state, network) = (self.state, self.network);
+        let state = self.state;
+        let network = self.network;
         let moving = self.moving();
         let draft = self.draft(node);
         if draft.change == Change::Shrunk {
@@ -499,7 +504,8 @@ impl Book<'_> {
     }
 
     fn exhausted(&self) -> AllocationError {
-        let (state, id) = (self.state, self.network.id);
+        let state = self.state;
+        let id = self.network.id;
         let range = self.network.subnets.range;
         let reserved = addresses_reserved(self.network);
         let vips = state.vips_in(id, range).count();

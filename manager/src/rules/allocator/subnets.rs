@@ -99,7 +99,8 @@ type Ipv6Request<'a> = Option<(Ipv6Net, &'a IpamConfig)>;
 fn requested_subnets(
     spec: &NetworkSpec,
 ) -> Result<(Ipv4Request<'_>, Ipv6Request<'_>), AllocationError> {
-    let (mut ipv4, mut ipv6) = (None, None);
+    let mut ipv4 = None;
+    let mut ipv6 = None;
     for (place, config) in spec.ipam.iter().enumerate() {
         let field = format!("IPAM.Config[{place}].Subnet");
         let subnet = config.subnet;
@@ -162,12 +163,14 @@ fn taken_by_host(node: &Node, cluster: &Cluster) -> Vec<UsedRange> {
     let local = local.filter(|net| net.prefix_len() > 0).take(MACHINE_NETWORKS_MAX);
     let mut local: Vec<IpNet> = local.copied().collect();
     local.sort_by_key(|net| std::cmp::Reverse(net.prefix_len()));
-    let (pools, size) = (&cluster.spec.address_pools, cluster.spec.subnet_prefix_len);
+    let pools = &cluster.spec.address_pools;
+    let size = cluster.spec.subnet_prefix_len;
     let subnets_in = |prefix_len: u8| 1_u64 << size.saturating_sub(prefix_len).min(32);
     let room: u64 = pools.iter().map(|pool| subnets_in(pool.prefix_len())).sum();
     let holder = format!("a host network of node `{}`", node.display_name());
     let is_worker = role_now(node) == NodeRole::Worker;
-    let (mut all, mut blocked) = (Vec::new(), 0);
+    let mut all = Vec::new();
+    let mut blocked = 0;
     for net in local {
         let met = pools.iter().filter(|pool| overlap(net, (**pool).into()));
         let more: u64 = met.map(|pool| subnets_in(pool.prefix_len().max(net.prefix_len()))).sum();
@@ -209,7 +212,8 @@ fn user_ipv4(
         AllocationError::invalid(format!("IPAM.Config.{field}"), problem)
     };
     if !IPV4_PREFIX_LEN.contains(&subnet.prefix_len()) {
-        let (first, last) = (IPV4_PREFIX_LEN.start(), IPV4_PREFIX_LEN.end());
+        let first = IPV4_PREFIX_LEN.start();
+        let last = IPV4_PREFIX_LEN.end();
         return Err(invalid(
             "Subnet",
             format!("{subnet}: prefixes from /{first} to /{last} are allowed"),

@@ -63,12 +63,14 @@ impl<'a> Steps<'a> {
     /// New data does not roll the stack's own services: each gets it with its other changes, when it is released.
     pub(crate) fn secret(&self, state: &State, wanted: &StackSecret) -> Decision {
         let StackSecret { spec, data } = wanted;
-        let (kind, name) = (spec.kind, &spec.name);
+        let kind = spec.kind;
+        let name = &spec.name;
         let (stored, data) = match (state.secret_by_name(kind, name), data) {
             (None, SecretData::External) => return Err(absent(kind.as_str(), name)),
             (Some(_), SecretData::External | SecretData::Written { .. }) => return Ok(Vec::new()),
             (None, SecretData::New(data)) => {
-                let (id, spec) = (SecretId::from_bits(self.ids.bits()), Box::new(spec.clone()));
+                let id = SecretId::from_bits(self.ids.bits());
+                let spec = Box::new(spec.clone());
                 return secret::creation(state, &CreateSecret { id, spec, data: data.clone() });
             }
             (None, SecretData::Unknown) if !self.is_rollback => {

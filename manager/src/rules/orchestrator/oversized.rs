@@ -40,7 +40,8 @@ pub(super) fn plan(inputs: &Inputs<'_>) -> Option<Pass> {
 fn rejected_task(inputs: &Inputs<'_>, err: String) -> [StoreAction; 2] {
     let slot = u64::from(inputs.service.spec.mode != ServiceMode::Global);
     let task = TaskFactory::new(inputs).unfilled(Place::Slot(slot), TaskState::Shutdown, None);
-    let (task_id, at) = (task.id, inputs.now.wall);
+    let task_id = task.id;
+    let at = inputs.now.wall;
     let status = TaskStatus { state: TaskState::Rejected, at, err, ..TaskStatus::default() };
     [
         StoreAction::Create(Object::Task(Box::new(task))),

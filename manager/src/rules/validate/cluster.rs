@@ -110,7 +110,8 @@ fn pools(spec: &ClusterSpec) -> Result<(), Invalid> {
     const POOLS: &str = "DefaultAddrPool";
     let length = spec.subnet_prefix_len;
     ensure(IPV4_PREFIX_LEN.contains(&length), "SubnetSize", || {
-        let (first, last) = (IPV4_PREFIX_LEN.start(), IPV4_PREFIX_LEN.end());
+        let first = IPV4_PREFIX_LEN.start();
+        let last = IPV4_PREFIX_LEN.end();
         format!("{length}: must be between {first} and {last}")
     })?;
     list_bound(POOLS, &spec.address_pools)?;
@@ -134,7 +135,8 @@ fn pools(spec: &ClusterSpec) -> Result<(), Invalid> {
     let mesh = spec.mesh_pool;
     let well_formed = mesh == mesh.trunc() && MESH_PREFIX_LEN.contains(&mesh.prefix_len());
     ensure(well_formed, "MeshPool", || {
-        let (first, last) = (MESH_PREFIX_LEN.start(), MESH_PREFIX_LEN.end());
+        let first = MESH_PREFIX_LEN.start();
+        let last = MESH_PREFIX_LEN.end();
         format!("{mesh}: use a network from /{first} to /{last} without host bits")
     })
 }

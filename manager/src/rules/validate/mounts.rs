@@ -65,7 +65,8 @@ fn kind(field: &str, kind: &MountKind) -> Result<(), Invalid> {
             if !driver.is_empty() {
                 names::volume_name(&format!("{field}.VolumeOptions.DriverConfig.Name"), driver)?;
             }
-            let (label, values) = (sharing::LABEL, sharing::LABEL_VALUES);
+            let label = sharing::LABEL;
+            let values = sharing::LABEL_VALUES;
             let is_known = set.get(label).is_none_or(|value| values.contains(&value.as_str()));
             ensure(is_known, &format!("{field}.VolumeOptions.Labels"), || {
                 format!("`{label}` must be one of {}", values.join(", "))

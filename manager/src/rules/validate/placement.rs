@@ -23,7 +23,8 @@ pub(super) fn settings(spec: &ServiceSpec) -> Result<(), Invalid> {
     let mut seen = BTreeSet::new();
     for affinity in &spec.affinities {
         let is_near = affinity.kind == AffinityKind::Near;
-        let (field, other) = (if is_near { NEAR } else { "Labels.shoal.apart" }, &affinity.service);
+        let field = if is_near { NEAR } else { "Labels.shoal.apart" };
+        let other = &affinity.service;
         ensure(spec.mode != ServiceMode::Global, field, || {
             "a global service has a task on every node: use `--constraint`".to_owned()
         })?;
@@ -49,7 +50,8 @@ pub(super) fn settings(spec: &ServiceSpec) -> Result<(), Invalid> {
 /// Checks that the rules of `--near` form no circle, in which each service would wait for the next one's first task.
 pub(crate) fn near_rules(state: &State, spec: &ServiceSpec) -> Result<(), Invalid> {
     let is_near_rule = |it: &&Affinity| it.kind == AffinityKind::Near && !it.is_preference;
-    let (mut open, mut seen) = (vec![spec], BTreeSet::new());
+    let mut open = vec![spec];
+    let mut seen = BTreeSet::new();
     while let Some(next) = open.pop() {
         for rule in next.affinities.iter().filter(is_near_rule) {
             ensure(rule.service != spec.name, NEAR, || {

@@ -40,7 +40,8 @@ pub(super) fn endpoint(spec: &EndpointSpec) -> Result<(), Invalid> {
     }
     match spec.sticky_s {
         Some(seconds) => ensure(STICKY_S.contains(&seconds), "EndpointSpec.Sticky", || {
-            let (least, most) = (STICKY_S.start(), STICKY_S.end());
+            let least = STICKY_S.start();
+            let most = STICKY_S.end();
             format!("{seconds} s: must be between {least} and {most}")
         }),
         None => Ok(()),

@@ -89,14 +89,17 @@ pub(crate) fn task_files(
         let problem = format!("{} not found: {} (id {})", used.kind, used.name, used.id);
         return Err(Invalid::new(format!("{FIELD}.{}s", used.kind.field()), problem));
     }
-    let (container, name) = (&spec.task.container, &spec.name);
+    let container = &spec.task.container;
+    let name = &spec.name;
     let data_of = |used: &shoal_model::secret::SecretRef| {
         let newer = changed.filter(|it| it.id == used.id).map(|it| &it.newest);
         Some(newer.unwrap_or(state.secret(used.id)?.revision(used.revision)).data.0.as_slice())
     };
     let values = FileValues::new(container, data_of);
     let longest = |it: template::Placeholder<'_>| Some(it.longest(spec));
-    let (count, mut bytes, mut templated_bytes) = (task_count(state, spec), 0, 0);
+    let count = task_count(state, spec);
+    let mut bytes = 0;
+    let mut templated_bytes = 0;
     for used in &container.secrets {
         let Some((secret, data)) = state.secret(used.id).zip(data_of(used)) else { continue };
         let mut size = data.len();

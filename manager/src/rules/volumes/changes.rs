@@ -126,7 +126,8 @@ pub(crate) fn backed_up_with<'a>(state: &'a State, volume: &Volume) -> Vec<&'a V
 /// Gives the volume a policy, and takes from its status what was true only of the old one.
 pub(crate) fn set_policy(volume: &mut Volume, policy: VolumePolicy, now: Timestamp) {
     let old = std::mem::replace(&mut volume.policy, policy);
-    let (new, status) = (&volume.policy, &mut volume.status);
+    let new = &volume.policy;
+    let status = &mut volume.status;
     let [before, after] = [&old, new].map(|it| it.backup.as_ref());
     if before.map(|it| &it.repository.location) != after.map(|it| &it.repository.location) {
         let wanted = status.backups.wanted;

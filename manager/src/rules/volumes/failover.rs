@@ -208,7 +208,8 @@ pub(crate) fn automatic<'a>(
         check_quorum(state, holder)?;
         due = now.plus(wait);
     }
-    let (mut usable, mut reasons) = (Vec::new(), Vec::new());
+    let mut usable = Vec::new();
+    let mut reasons = Vec::new();
     for (node_id, _) in volume.whole_copies() {
         match unattended(state, volume, node_id, due) {
             Ok(failover) => usable.push(failover),
@@ -259,7 +260,8 @@ fn unattended<'a>(
 }
 
 fn check_part(state: &State, part: &Part<'_>, due: Timestamp) -> Result<(), NoFailover> {
-    let (volume, name) = (part.volume, &part.volume.name);
+    let volume = part.volume;
+    let name = &part.volume.name;
     if volume.status.operation.is_some() {
         return Err(NoFailover::Busy { name: name.clone() });
     }

@@ -124,7 +124,9 @@ pub(crate) fn companions<'a>(state: &'a State, volume: &Volume) -> Vec<&'a Volum
         });
         mounted.map(|it| &**it).collect::<Vec<&'a Volume>>()
     };
-    let (mut found, mut seen, mut open) = (Vec::new(), BTreeSet::from([volume.id]), beside(volume));
+    let mut found = Vec::new();
+    let mut seen = BTreeSet::from([volume.id]);
+    let mut open = beside(volume);
     while let Some(next) = open.pop().filter(|_| found.len() < COMPANIONS_MAX) {
         if seen.insert(next.id) {
             found.push(next);
@@ -168,7 +170,8 @@ pub(crate) fn lacks_programs(volume: &Volume, source: &Source, node: &Node) -> b
 
 /// Orders nodes by how well they suit more data: the least is the best.
 pub(crate) fn rank(state: &State, companions: &[&Volume], node: &Node) -> impl Ord + use<> {
-    let (company, load) = (company(companions, node.id), state.volumes_concerning(node.id).count());
+    let company = company(companions, node.id);
+    let load = state.volumes_concerning(node.id).count();
     (std::cmp::Reverse(company), node.disk_shortage().is_some(), load, node.id)
 }
 

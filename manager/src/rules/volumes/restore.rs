@@ -350,7 +350,8 @@ impl<'a> Planner<'a> {
         fellows: &[Fellow<'a>],
         why: &str,
     ) -> Result<Plan<'a>, Obstacle> {
-        let (mut parts, mut left_out) = (Vec::new(), Vec::new());
+        let mut parts = Vec::new();
+        let mut left_out = Vec::new();
         for fellow in fellows {
             match fellow.beside(entry, &self.criteria()) {
                 Some(part) => parts.push(part),
@@ -418,7 +419,9 @@ impl<'a> Planner<'a> {
         let earlier = earlier.filter(|_| volume.status.history.origin.is_none());
         let newer = candidates.newest_foreign(&self.criteria()).filter(|other| other.at > entry.at);
         let note = |what: &str, other: Judged<'_>| {
-            let (name, id, at) = (member.name, short(&other.backup.snapshot), time(other.at));
+            let name = member.name;
+            let id = short(&other.backup.snapshot);
+            let at = time(other.at);
             format!(
                 "WARNING: the repository also has {what} volume named `{name}`. The last is of {at}; if you want that \
                  data, run `shoal volume restore {name} --snapshot {id}`."

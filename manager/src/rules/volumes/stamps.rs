@@ -97,7 +97,8 @@ pub(crate) struct Warning {
 
 /// Why the volume's record can't be trusted, and the way out.
 pub(crate) fn warning(state: &State, volume: &Volume) -> Option<Warning> {
-    let (name, holder) = (&volume.name, state.node_name(volume.node_id));
+    let name = &volume.name;
+    let holder = state.node_name(volume.node_id);
     let is_ambiguous = || state.volumes().any(|other| other.name == *name && other.id != volume.id);
     let argument = || if is_ambiguous() { volume.id.to_string() } else { name.clone() };
     let is_own = |(node, found): &(&Node, &FoundData)| {
@@ -108,7 +109,8 @@ pub(crate) fn warning(state: &State, volume: &Volume) -> Option<Warning> {
     if let Some((node, found)) =
         conflicts(state, volume).into_iter().find(|conflict| !is_own(conflict))
     {
-        let (place, argument) = (node.display_name(), argument());
+        let place = node.display_name();
+        let argument = argument();
         let from =
             if found.name == *name { String::new() } else { format!(" --from {}", found.name) };
         let epoch = epoch_of(volume, found)
@@ -137,8 +139,8 @@ pub(crate) fn warning(state: &State, volume: &Volume) -> Option<Warning> {
         ),
         Doubt::Recovered => {
             let nodes: Vec<&Node> = awaited(state).collect();
-            let (names, first) =
-                (level::names(&nodes, |_| true)?, node_argument(state, nodes.first()?));
+            let names = level::names(&nodes, |_| true)?;
+            let first = node_argument(state, nodes.first()?);
             (
                 format!(
                     "the cluster was recovered, and {names} may have newer data of volume `{name}`"
@@ -197,7 +199,8 @@ pub(crate) fn take_report(
     // What is in use matters most, and then what is newest.
     strays.sort_by_key(|found| (found.is_aside, Reverse(found.stamp.map(|(_, epoch)| epoch))));
     strays.truncate(STRAYS_MAX);
-    let (mut actions, mut names) = (Vec::new(), BTreeSet::new());
+    let mut actions = Vec::new();
+    let mut names = BTreeSet::new();
     for found in strays.iter().filter(|found| node.data.owes_report && !found.is_aside) {
         let Some((id, epoch)) = found.stamp.filter(|(id, _)| state.volume(*id).is_none()) else {
             continue;

@@ -152,7 +152,8 @@ fn check_service_addresses(state: &State, service: &Service) -> Result<(), Rejec
 }
 
 fn check_vip(state: &State, service: &Service, vip: &ServiceVip) -> Result<(), AddressError> {
-    let (network_id, address) = (vip.network_id, vip.ipv4);
+    let network_id = vip.network_id;
+    let address = vip.ipv4;
     match state.vip_at(network_id, address) {
         Some(holder) if holder == service.id => return Ok(()),
         Some(holder) => {

@@ -38,13 +38,16 @@ fn a_network_does_not_become_internal() {
 
 #[test]
 fn a_service_names_a_secret_by_its_real_name() {
-    let (id, kind) = (SecretId::from_bits(1), SecretKind::Secret);
-    let (name, labels) = ("pw".to_owned(), Labels::new());
+    let id = SecretId::from_bits(1);
+    let kind = SecretKind::Secret;
+    let name = "pw".to_owned();
+    let labels = Labels::new();
     let spec = SecretSpec { kind, name, labels, templated: false, on_change: OnChange::Restart };
     let newest = Revision { number: 1, data: Redacted(vec![1]) };
     let secret = Secret { id, meta: Meta::default(), spec, newest, older: Vec::new() };
     let user = |name: &str| {
-        let (name, target) = (name.to_owned(), String::new());
+        let name = name.to_owned();
+        let target = String::new();
         let used = SecretRef { kind, id, name, target, uid: 0, gid: 0, mode: 0, revision: 1 };
         let mut service = service(2, "db");
         service.spec.task.container.secrets.push(used);

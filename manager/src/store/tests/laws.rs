@@ -33,7 +33,8 @@ fn drafts() -> impl Strategy<Value = Vec<Vec<Draft>>> {
 }
 
 fn action(state: &State, draft: &Draft) -> StoreAction {
-    let (a, b) = (u128::from(draft.a), u128::from(draft.b));
+    let a = u128::from(draft.a);
+    let b = u128::from(draft.b);
     let task_id = TaskId::from_bits(a);
     let node_id = NodeId::from_bits(b % 4);
     let task_state = TaskState::ALL[usize::from(draft.b)];
@@ -72,10 +73,11 @@ fn action(state: &State, draft: &Draft) -> StoreAction {
 
 /// Stages a part, commits a version or removes either.
 fn stack_action(state: &State, draft: &Draft) -> StoreAction {
-    let (deployment_id, index) =
-        (DeploymentId::from_bits((draft.a % 2).into()), u32::from(draft.b % 2));
-    let (id, name, meta) =
-        (StackId::from_bits((draft.b % 2).into()), "shop".to_owned(), Meta::default());
+    let deployment_id = DeploymentId::from_bits((draft.a % 2).into());
+    let index = u32::from(draft.b % 2);
+    let id = StackId::from_bits((draft.b % 2).into());
+    let name = "shop".to_owned();
+    let meta = Meta::default();
     match draft.kind {
         32 | 33 => {
             let item = Item { place: String::new(), content: Content::Disabled(name.clone()) };
@@ -94,8 +96,8 @@ fn stack_action(state: &State, draft: &Draft) -> StoreAction {
                 state: DeploymentState::Preparing,
             };
             let stored = state.stack(id).map(|stack| stack.meta);
-            let (meta, (earlier, deployment, due_restarts)) =
-                (stored.unwrap_or(meta), Default::default());
+            let meta = stored.unwrap_or(meta);
+            let (earlier, deployment, due_restarts) = Default::default();
             let stack = Stack { id, meta, name, current, earlier, deployment, due_restarts };
             let write = if stored.is_some() { StoreAction::Update } else { StoreAction::Create };
             write(Object::Stack(Box::new(stack)))
@@ -107,7 +109,8 @@ fn stack_action(state: &State, draft: &Draft) -> StoreAction {
 
 /// An action on networks.
 fn network_action(state: &State, draft: &Draft) -> StoreAction {
-    let (a, b) = (u128::from(draft.a), u128::from(draft.b));
+    let a = u128::from(draft.a);
+    let b = u128::from(draft.b);
     let node_id = NodeId::from_bits(b % 4);
     match draft.kind {
         19 => {

@@ -79,7 +79,8 @@ fn networks_have_names_and_subnets_of_their_own() {
 
 #[test]
 fn a_local_network_is_there_for_as_long_as_a_service_names_it() {
-    let (mut log, id) = (Log::with_nodes(), NetworkId::from_bits(2));
+    let mut log = Log::with_nodes();
+    let id = NetworkId::from_bits(2);
     let definition = LocalDefinition {
         driver: LocalDriver::Bridge,
         config_from: String::new(),
@@ -88,7 +89,9 @@ fn a_local_network_is_there_for_as_long_as_a_service_names_it() {
         internal: false,
         ipv6: None,
     };
-    let (name, aliases, options) = ("local".to_owned(), Vec::new(), Default::default());
+    let name = "local".to_owned();
+    let aliases = Vec::new();
+    let options = Default::default();
     let local = LocalAttachment { network_id: id, name, definition, aliases, options };
     let naming = |log: &Log, networks: &[&LocalAttachment]| {
         let mut web = Service::clone(log.state.service(ServiceId::from_bits(1)).unwrap());

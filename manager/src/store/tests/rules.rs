@@ -42,7 +42,8 @@ fn a_route_has_one_holder_and_a_spec_wins_over_labels() {
         service.spec.routes = vec![shoal_model::route::RouteSpec::new(key(), 80)];
         service
     };
-    let (mut log, mut labelled) = (Log::with_nodes(), service(2, "labelled"));
+    let mut log = Log::with_nodes();
+    let mut labelled = service(2, "labelled");
     for (name, value) in [
         ("traefik.http.routers.a.rule", "Host(`a.test`) && PathPrefix(`/api`)"),
         ("traefik.http.services.a.loadbalancer.server.port", "80"),
@@ -306,7 +307,8 @@ fn a_volume_changes_its_holder_only_by_a_switch_after_its_tasks_have_ended() {
         create_task(with_volume(task(2, 2), "data")),
     ]);
     log.ok(vec![log.assign(1, 1)]);
-    let (old, new) = (NodeId::from_bits(1), NodeId::from_bits(2));
+    let old = NodeId::from_bits(1);
+    let new = NodeId::from_bits(2);
     let at = |log: &Log, step, node_id, epoch| {
         let mut volume = shoal_model::Volume::clone(log.state.volumes().next().unwrap());
         let id = shoal_model::OperationId::from_bits(1);

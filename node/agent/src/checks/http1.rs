@@ -75,7 +75,8 @@ async fn read_head(answer: &mut (impl AsyncBufRead + Unpin)) -> Result<(u16, Fra
         let first = read_line(answer).await?.ok_or(Failure::NoResponse)?;
         let digits = first.strip_prefix("http/1.").and_then(|rest| rest.get(2..5));
         let status = digits.and_then(|digits| digits.parse().ok()).ok_or(Failure::NotHttp)?;
-        let (mut length, mut is_chunked) = (None, false);
+        let mut length = None;
+        let mut is_chunked = false;
         loop {
             let line = read_line(answer).await?;
             let missing = if status < 200 { Failure::NoResponse } else { Failure::Incomplete };
@@ -152,8 +153,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_a_whole_response_passes() {
-        let (unfinished, incomplete) = (Failure::Unfinished, Failure::Incomplete);
-        let (unfinished, incomplete) = (&*unfinished.to_string(), &*incomplete.to_string());
+        let unfinished = Failure::Unfinished;
+        let incomplete = Failure::Incomplete;
+        let unfinished = &*unfinished.to_string();
+        let incomplete = &*incomplete.to_string();
         let huge = format!("200 OK\n\n{}", "x".repeat(17 << 20));
         for (answer, expected) in [
             ("200 OK\r\nContent-Length: 2\r\n\r\nok", "passed"),

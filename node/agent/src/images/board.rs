@@ -181,7 +181,8 @@ impl Board {
 
     /// The least busy node to ask for a piece. Origins are spared while a relay can do it.
     fn best(&self, piece: Piece, slot: &Slot, hash: PieceHash, now_ms: u64) -> Option<Ask> {
-        let (mut relayed_ms, mut least) = (u64::MAX, None);
+        let mut relayed_ms = u64::MAX;
+        let mut least = None;
         for bid in slot.bids.iter().filter(|bid| bid.hash == hash) {
             let Some(peer) = self.peers.get(&bid.peer) else { continue };
             if !peer.origin {

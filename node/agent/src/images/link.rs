@@ -37,13 +37,15 @@ impl Link {
         &self,
         request: ImageRequest,
     ) -> Result<T, RpcError> {
-        let (calls, managers) = (Arc::clone(&self.calls), (self.managers)());
+        let calls = Arc::clone(&self.calls);
+        let managers = (self.managers)();
         let mut asking = tokio::task::JoinSet::new();
         let ask = async move {
             let mut failure = unavailable("no manager is known");
             for manager in managers {
-                let (addr, expect, method) =
-                    (manager.addr, Expect::listed(&manager), Method::Images);
+                let addr = manager.addr;
+                let expect = Expect::listed(&manager);
+                let method = Method::Images;
                 failure = match call(&*calls, addr, expect, method, &request, ANSWER_WAIT_MAX).await
                 {
                     Ok(answer) => return Ok(answer),

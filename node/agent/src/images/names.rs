@@ -20,7 +20,8 @@ pub(super) async fn made_here(
     store: &ImageStore,
     name: &Reference,
 ) -> Result<Option<HeldImage>, RpcError> {
-    let (store, name) = (store.clone(), name.clone());
+    let store = store.clone();
+    let name = name.clone();
     blocking(move || store.made_here(&name)).await
 }
 

@@ -34,7 +34,8 @@ impl NeedsFile {
 
     /// Saves the needs in each order that changes them. A failed write is tried again with the next order.
     pub(super) async fn follow(&self, mut orders: watch::Receiver<ImageDirectives>) {
-        let (mut saved, mut is_failing) = (None, false);
+        let mut saved = None;
+        let mut is_failing = false;
         while orders.changed().await.is_ok() {
             let needs = orders.borrow_and_update().needs.clone();
             let Some(needs) = needs.filter(|it| saved.as_ref() != Some(it)) else { continue };

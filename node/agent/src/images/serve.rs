@@ -132,7 +132,8 @@ impl PieceServer {
         let piece_store = match self.offered(&image) {
             Some(piece_store) => piece_store,
             None => {
-                let (store, digest) = (self.store.clone(), image.clone());
+                let store = self.store.clone();
+                let digest = image.clone();
                 let inventory = blocking(move || store.inventory(&digest)).await?;
                 let inventory =
                     inventory.map_err(|err| unavailable(chain(&err)))?.ok_or_else(refusal)?;
@@ -145,7 +146,8 @@ impl PieceServer {
         };
         let tags = piece_store.inventory.tags.clone();
         let _turn = self.permits.acquire().await;
-        let (peer, key) = (caller.node_id, caller.public_key_digest);
+        let peer = caller.node_id;
+        let key = caller.public_key_digest;
         if !link.ask::<bool>(ImageRequest::Permit { peer, image, tags, key: Some(key) }).await? {
             return Err(refusal());
         }
@@ -163,14 +165,16 @@ impl PieceServer {
         let wanted =
             blobs.iter().zip(0_u8..).filter_map(|(it, at)| Some((piece_store.position(it)?, at)));
         let wanted: BTreeMap<_, _> = wanted.collect();
-        let (weak, store) = (Arc::downgrade(piece_store), self.store.clone());
+        let weak = Arc::downgrade(piece_store);
+        let store = self.store.clone();
         shoal_spawn::spawn_blocking(move || {
             if let Err(err) = PieceStore::hash(&weak, &store, &blobs) {
                 tracing::debug!(%err, "a blob can't be offered");
             }
         });
         let (mut sender, mut receiver) = stream.split();
-        let (mut log, mut sent) = (piece_store.log.subscribe(), 0);
+        let mut log = piece_store.log.subscribe();
+        let mut sent = 0;
         let announce = async {
             while log.wait_for(|log| log.len() > sent).await.is_ok() {
                 let news: Vec<_> =

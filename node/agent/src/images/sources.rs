@@ -95,7 +95,9 @@ pub(super) async fn send_for(
     node: Source,
     order: &TakeImage,
 ) -> Result<u64, RpcError> {
-    let (own, mut places, order) = (link.clone(), addresses(engine, &node), order.clone());
+    let own = link.clone();
+    let mut places = addresses(engine, &node);
+    let order = order.clone();
     let call = async move {
         let mut stream = dial(&own, &mut places, Method::TakeImage).await?;
         stream.send(&order).await.ok()?;
@@ -162,7 +164,8 @@ impl FetchContext {
     ) -> Option<Result<Vec<u8>, PieceReply>> {
         let Ask { piece: Piece { blob, index }, hash, scarce, .. } = ask;
         let part = self.parts.get(usize::from(blob))?;
-        let (image, blob) = (self.image.clone(), part.blob.clone());
+        let image = self.image.clone();
+        let blob = part.blob.clone();
         let request = PeerRequest::Piece { image, blob, index, hash, scarce };
         let mut stream = open(&self.link, &mut vec![place?], &request).await?;
         match answer(&mut stream).await? {
@@ -217,13 +220,15 @@ impl FetchContext {
             ended.map_err(|err| News::RegistryFailed(registry_error(&err.into())))
         };
         let cut = async {
-            let (mut index, mut buffer) = (pieces(offset), Vec::new());
+            let mut index = pieces(offset);
+            let mut buffer = Vec::new();
             while let Some(Ok(chunk)) = chunks.recv().await {
                 buffer.extend_from_slice(&chunk);
                 while let length @ 1.. = piece_bytes(part.bytes, index)
                     && buffer.len() >= length
                 {
-                    let (piece, rest) = (Piece { blob, index }, buffer.split_off(length));
+                    let piece = Piece { blob, index };
+                    let rest = buffer.split_off(length);
                     let bytes = std::mem::replace(&mut buffer, rest);
                     self.keep(piece, bytes, None).await.map_err(News::DiskFailed)?;
                     self.emit(News::Fetched(piece)).await;

@@ -82,7 +82,9 @@ impl Spread {
 
     /// Takes part in a cluster until [`Self::detach`].
     pub fn attach(&self, link: Link) {
-        let (this, own, mut work) = (self.clone(), link.clone(), JoinSet::new());
+        let this = self.clone();
+        let own = link.clone();
+        let mut work = JoinSet::new();
         work.spawn_on(async move { this.follow_leader(&own).await }.boxed(), &link.ordinary);
         self.0.piece_server.reset();
         *self.0.link.lock() = Some((link, work));
@@ -99,9 +101,10 @@ impl Spread {
     }
 
     async fn follow_leader(&self, link: &Link) {
-        let (controller, orders) =
-            (&self.0.controller, watch::Sender::new(ImageDirectives::default()));
-        let (mut for_cleaning, mut for_spares) = (orders.subscribe(), orders.subscribe());
+        let controller = &self.0.controller;
+        let orders = watch::Sender::new(ImageDirectives::default());
+        let mut for_cleaning = orders.subscribe();
+        let mut for_spares = orders.subscribe();
         let clean = async {
             while for_cleaning.changed().await.is_ok() {
                 let idle = for_cleaning.borrow_and_update().idle.clone();
@@ -212,7 +215,8 @@ impl Spread {
 
     /// Fetches an image from other nodes. The transfer outlives its caller for as long as the leader sees a need.
     async fn transfer(&self, order: Order) -> Result<u64, Failure> {
-        let (inner, link) = (self.0.clone(), self.link()?);
+        let inner = self.0.clone();
+        let link = self.link()?;
         let turn = {
             let mut turns = inner.turns.lock();
             turns.retain(|_, turn| turn.strong_count() > 0);
@@ -375,8 +379,9 @@ impl Spread {
     ) -> BoxFuture<'_, Result<Option<Step>, RpcError>> {
         Box::pin(async move {
             let Ok(link) = self.link() else { return Ok(None) };
-            let (engine, transfers, mut work) =
-                (self.0.engine.clone(), link.transfers.clone(), JoinSet::new());
+            let engine = self.0.engine.clone();
+            let transfers = link.transfers.clone();
+            let mut work = JoinSet::new();
             work.spawn_on(
                 async move { super::steps::find(&engine, &link, key, &below).await }.boxed(),
                 &transfers,

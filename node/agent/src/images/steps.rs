@@ -33,7 +33,8 @@ pub(super) async fn find(
     key: Digest,
     below: &[Layer],
 ) -> Result<Option<Step>, RpcError> {
-    let (request, mut calls) = (&PeerRequest::Step(key), FuturesUnordered::new());
+    let request = &PeerRequest::Step(key);
+    let mut calls = FuturesUnordered::new();
     for builder in builders(link).await {
         calls.push(timeout(SEARCH_MAX, async move {
             let mut stream = open(link, &mut addresses(engine, &builder), request).await?;

@@ -121,8 +121,8 @@ fn registry_is_the_last_resort() {
         Source { node_id: node('A'), addr: ([127, 0, 0, 1], 1).into(), origin: true, key: None };
     let alone = DownloadPlan { settled: true, ..DownloadPlan::default() };
     let served = DownloadPlan { sources: vec![source], ..alone.clone() };
-    let (sent, unsettled) =
-        (DownloadPlan { fetch: true, ..alone.clone() }, DownloadPlan::default());
+    let sent = DownloadPlan { fetch: true, ..alone.clone() };
+    let unsettled = DownloadPlan::default();
     for (guide, registry, idle_ms, expected) in [
         (Some(&sent), Able, 0, Course::Fetch),
         (Some(&sent), Fetching, 99_000, Course::Stay),

@@ -197,7 +197,8 @@ impl Transfer {
     }
 
     async fn bring(self: &Arc<Self>, piece_server: &PieceServer) -> Result<(), Failure> {
-        let (store, image) = (self.engine.image_store().clone(), self.order.image.clone());
+        let store = self.engine.image_store().clone();
+        let image = self.order.image.clone();
         // An image that is here may still lack its tag.
         let own = move || Outline::read(&image, &store.inventory(&image).ok()??.documents).ok()?;
         let outline = match blocking(own).await? {
@@ -251,7 +252,8 @@ impl Transfer {
     }
 
     async fn outline_of_peers(&self) -> Result<Option<Outline>, RpcError> {
-        let (image, mut calls) = (&self.order.image, FuturesUnordered::new());
+        let image = &self.order.image;
+        let mut calls = FuturesUnordered::new();
         let sources = self.state.lock().guide.clone().unwrap_or_default().sources;
         for source in sources.iter().filter(|source| source.origin) {
             let call = sources::documents(&self.link, addresses(&self.engine, source), image);
@@ -310,7 +312,8 @@ impl Transfer {
     ) -> Result<Option<(Option<NodeId>, RpcError)>, Failure> {
         let own = Arc::clone(intake);
         let parts = blocking(move || own.parts()).await?.map_err(|err| unavailable(chain(&err)))?;
-        let (outline, image) = (intake.outline(), self.order.image.clone());
+        let outline = intake.outline();
+        let image = self.order.image.clone();
         let inventory = Inventory {
             documents: outline.documents(),
             blobs: outline.layers().iter().map(|layer| layer.blob.clone()).collect(),
@@ -324,7 +327,9 @@ impl Transfer {
         let link = self.link.clone();
         let context =
             Arc::new(FetchContext { link, image, parts: parts.clone(), piece_store, news: sender });
-        let (watches, calls, began) = (BTreeMap::new(), JoinSet::new(), Instant::now());
+        let watches = BTreeMap::new();
+        let calls = JoinSet::new();
+        let began = Instant::now();
         let mut gathering = Gathering { transfer: self, context, board, watches, calls, began };
         let naming =
             Naming { name: self.order.name.clone(), home_made: self.state.lock().home_made };
@@ -506,8 +511,8 @@ impl Gathering<'_> {
             match self.watches.get(&peer) {
                 Some(Watch::Open(..)) => {}
                 None if source.origin || self.watches.len() < WATCHED_MAX => {
-                    let (places, found) =
-                        (addresses(&self.transfer.engine, source), Arc::default());
+                    let places = addresses(&self.transfer.engine, source);
+                    let found = Arc::default();
                     let watch = Arc::clone(&self.context).watch(peer, places, Arc::clone(&found));
                     self.watches.insert(peer, Watch::Open(self.calls.spawn(watch.boxed()), found));
                 }

@@ -76,7 +76,8 @@ impl Search {
         let mut attempts = FuturesUnordered::new();
         let mut unanswered = BTreeSet::new();
         let mut state = self.state.subscribe();
-        let (mut round, mut has_warned) = (ROUND_MIN, false);
+        let mut round = ROUND_MIN;
+        let mut has_warned = false;
         loop {
             let mut next_round = Instant::now() + jittered(self.slowed(round), &mut random);
             let mut refused = BTreeSet::new();

@@ -152,7 +152,8 @@ fn late_plugin() {
             labels: Default::default(),
             no_copy: false,
         };
-        let (target, options) = ("/data".to_owned(), Default::default());
+        let target = "/data".to_owned();
+        let options = Default::default();
         let mount = Mount { kind, target, read_only: false, options };
         let waiting = task(&["sleep", "1"], |spec| spec.container.mounts.push(mount));
         let made = async {

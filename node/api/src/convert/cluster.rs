@@ -42,7 +42,8 @@ pub(crate) fn read_spec(
     }
     let why = "the node's own log driver is the default";
     at.refuse("TaskDefaults", !is_default(&body.task_defaults), why)?;
-    let (own, raft) = (body.shoal, body.raft);
+    let own = body.shoal;
+    let raft = body.raft;
     let history = body.orchestration.task_history_retention_limit;
     let history = history.map(|limit| u64::try_from(limit).unwrap_or(TASK_HISTORY_ALL));
     let mesh_pool =
@@ -97,7 +98,8 @@ fn authority(
     non_zero(config.force_rotate, &mut spec.force_rotate);
     // Go leaves an empty list out, so an absent one removes them all.
     spec.external_cas = at.each("ExternalCAs", config.external_cas, external_ca)?;
-    let (certificate, key) = (config.signing_ca_cert, config.signing_ca_key.0);
+    let certificate = config.signing_ca_cert;
+    let key = config.signing_ca_key.0;
     let own = (!certificate.is_empty() || !key.is_empty())
         .then(|| import::authority(&certificate, &key, crate::time::now()));
     own.transpose().map_err(|err| match err {
@@ -121,7 +123,8 @@ pub(crate) fn address_pools(
     spec: &mut ClusterSpec,
     at: &Place,
 ) -> ApiResult<()> {
-    let (pools, size) = (&body.default_addr_pool, body.subnet_size);
+    let pools = &body.default_addr_pool;
+    let size = body.subnet_size;
     if size != 0 {
         if !(SUBNET_SIZE_MIN..=SUBNET_SIZE_MAX).contains(&size) {
             let reason =

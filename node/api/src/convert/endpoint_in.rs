@@ -15,7 +15,8 @@ pub(crate) fn endpoints(config: NetworkingConfig, at: &Place) -> ApiResult<Vec<N
             "Container cannot be created with multiple network endpoints before API 1.44: connect the others afterwards",
         ));
     }
-    let (all, at) = (config.endpoints_config.into_iter(), at.field("EndpointsConfig"));
+    let all = config.endpoints_config.into_iter();
+    let at = at.field("EndpointsConfig");
     all.map(|(name, settings)| endpoint(&name, settings, &at.field(&name))).collect()
 }
 
@@ -25,7 +26,8 @@ pub(crate) fn endpoint(
     settings: EndpointSettings,
     at: &Place,
 ) -> ApiResult<NetworkRequest> {
-    let (ipam, at_ipam) = (settings.ipam_config.unwrap_or_default(), at.field("IPAMConfig"));
+    let ipam = settings.ipam_config.unwrap_or_default();
+    let at_ipam = at.field("IPAMConfig");
     let mut preferred = Vec::<IpAddr>::new();
     preferred.extend(parsed::<IpAddr>(&settings.ip_address, at, "IPAddress", "an address")?);
     let ipv6 = &settings.global_ipv6_address;

@@ -11,7 +11,8 @@ use shoal_wire::go::non_empty;
 use std::collections::BTreeMap;
 
 pub(crate) fn settings(info: &ContainerInfo, version: ApiVersion) -> NetworkSettings {
-    let (networks, sandbox) = (networks(info, version), info.network.sandbox.as_ref());
+    let networks = networks(info, version);
+    let sandbox = info.network.sandbox.as_ref();
     let legacy = version.before(52).then(|| {
         let bridge = networks.get("bridge").cloned().unwrap_or_default();
         LegacyNetworkSettings {
@@ -76,7 +77,8 @@ fn ports(info: &ContainerInfo) -> BTreeMap<String, Option<Vec<PortBinding>>> {
     let mut ports: BTreeMap<_, Option<Vec<_>>> =
         exposed.map(|port| (port.to_string(), None)).collect();
     for port in &info.network.ports {
-        let (host_ip, host_port) = (port.host_ip.to_string(), text(non_empty(port.host_port)));
+        let host_ip = port.host_ip.to_string();
+        let host_port = text(non_empty(port.host_port));
         let bindings = ports.entry(port.container.to_string()).or_default();
         bindings.get_or_insert_default().push(PortBinding { host_ip, host_port });
     }

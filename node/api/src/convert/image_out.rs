@@ -68,7 +68,8 @@ pub(crate) fn labels(image: &Image) -> std::collections::BTreeMap<String, String
 
 /// Writes `GET /images/{name}/json`.
 pub(crate) fn inspect(image: &Image, version: ApiVersion) -> wire::ImageInspect {
-    let (stored, history) = (&image.json, image.history());
+    let stored = &image.json;
+    let history = image.history();
     let field = |key: &str| text(&stored[key]).to_owned();
     let optional = |text: String| (version.before(52) || !text.is_empty()).then_some(text);
     let layers = image.layers.iter().map(|layer| layer.diff_id.to_string()).collect();
@@ -135,7 +136,8 @@ fn config(stored: &Value, version: ApiVersion) -> Map<String, Value> {
 /// Writes `GET /images/{name}/history`: newest first. `line` is the image, followed by its ancestors.
 pub(crate) fn history(line: &[Image]) -> Vec<wire::HistoryItem> {
     let Some(image) = line.first() else { return Vec::new() };
-    let (mut layers, mut rows) = (image.layers.iter(), Vec::new());
+    let mut layers = image.layers.iter();
+    let mut rows = Vec::new();
     for entry in image.history() {
         let layer = if entry["empty_layer"] == true { None } else { layers.next() };
         rows.push(wire::HistoryItem {
@@ -179,7 +181,8 @@ pub(crate) fn manifests(
     let rows = all.list.iter().map(|variant| {
         let is_own = variant.digest == image.manifest;
         let (unpacked, containers) = if is_own { (image.size, containers) } else { (0, &[][..]) };
-        let (unpacked, content) = (unpacked.cast_signed(), variant.content_bytes.cast_signed());
+        let unpacked = unpacked.cast_signed();
+        let content = variant.content_bytes.cast_signed();
         let mut row = wire::Manifest {
             id: variant.digest.to_string(),
             descriptor: descriptor(variant.descriptor.clone()),
@@ -192,7 +195,8 @@ pub(crate) fn manifests(
             row.kind = "attestation".into();
             row.attestation_data = Some(wire::AttestationData { subject: subject.to_string() });
         } else if let Some(platform) = row.descriptor.platform.clone() {
-            let (size, containers) = (wire::UnpackedSize { unpacked }, containers.to_vec());
+            let size = wire::UnpackedSize { unpacked };
+            let containers = containers.to_vec();
             row.kind = "image".into();
             row.image_data = Some(wire::ImageData { platform, size, containers });
         }

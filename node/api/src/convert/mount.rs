@@ -19,7 +19,8 @@ pub(super) fn of_service(
     given: Vec<wire::Mount>,
     at: &Place,
 ) -> ApiResult<(Vec<Mount>, Vec<ImageMount>)> {
-    let (mut mounts, mut images) = (Vec::new(), Vec::new());
+    let mut mounts = Vec::new();
+    let mut images = Vec::new();
     at.each("Mounts", given, |mount, at| {
         let ContainerMount { kind, target, read_only, options } = read(mount, at)?;
         match kind {
@@ -110,7 +111,8 @@ fn bind(
     options: &mut MountOptions,
 ) -> ApiResult<MountKind> {
     options.create_source = given.create_mountpoint;
-    let (writable, forced) = (given.read_only_non_recursive, given.read_only_force_recursive);
+    let writable = given.read_only_non_recursive;
+    let forced = given.read_only_force_recursive;
     options.submounts = match (given.non_recursive, writable, forced) {
         (_, true, true) => {
             return Err(ApiError::bad_request(

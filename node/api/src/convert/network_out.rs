@@ -100,7 +100,8 @@ pub(crate) fn status(view: &NetworkView) -> wire::NetworkStatus {
 /// The networks that a worker has containers or addresses in, as far as its own state tells.
 pub(crate) fn views_of(state: &NetState) -> Vec<NetworkView> {
     let view = |network: &NetNetwork| {
-        let (id, name) = (network.id, network.name.clone());
+        let id = network.id;
+        let name = network.name.clone();
         let spec = NetworkSpec {
             name,
             internal: network.internal,
@@ -126,7 +127,8 @@ pub(crate) fn views_of(state: &NetState) -> Vec<NetworkView> {
 
 /// The subnets as they were given out.
 pub(super) fn ipam(subnets: &Subnets) -> Vec<wire::IpamConfig> {
-    let (range, none) = ((subnets.range != subnets.ipv4).then_some(subnets.range), BTreeMap::new());
+    let range = (subnets.range != subnets.ipv4).then_some(subnets.range);
+    let none = BTreeMap::new();
     let ipv4 = pool(subnets.ipv4.into(), range.map(IpNet::V4), Some(subnets.gateway.into()), &none);
     let ipv6 = subnets.ipv6.zip(subnets.gateway_ipv6);
     let ipv6 = ipv6.map(|(subnet, gateway)| pool(subnet.into(), None, Some(gateway.into()), &none));

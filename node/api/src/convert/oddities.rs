@@ -52,7 +52,9 @@ fn task(spec: &mut TaskSpec, warn: &mut dyn FnMut(&str)) {
         }
     }
     for used in spec.container.secrets.iter_mut().filter(|it| it.mode > PERMISSION_BITS) {
-        let (kind, name, given) = (used.kind, used.name.escape_debug(), used.mode);
+        let kind = used.kind;
+        let name = used.name.escape_debug();
+        let given = used.mode;
         used.mode &= PERMISSION_BITS;
         warn(&format!(
             "{kind} `{name}` gets the mode 0{:o}, the permission bits of the decimal number {given}: \
@@ -88,7 +90,8 @@ mod tests {
 
     #[test]
     fn what_swarm_runs_is_kept_or_replaced_with_a_warning() {
-        let (mut spec, mut networks) = (ServiceSpec::default(), Vec::new());
+        let mut spec = ServiceSpec::default();
+        let mut networks = Vec::new();
         assert_eq!(settle(&mut spec, &mut networks), [""; 0]);
         spec.mode = ServiceMode::Global;
         spec.task.placement.max_replicas_per_node = 2;

@@ -84,14 +84,16 @@ pub(super) fn read_references(
                 text.parse().map_err(|_| at.error(field, format!("`{text}`: expected a number")))
             }
         };
-        let (uid, gid) = (owner("File.UID", &file.uid)?, owner("File.GID", &file.gid)?);
+        let uid = owner("File.UID", &file.uid)?;
+        let gid = owner("File.GID", &file.gid)?;
         Ok(SecretRef { kind, id, name, uid, gid, target: file.name, mode: file.mode, revision: 0 })
     })
 }
 
 pub(super) fn write_references(kind: SecretKind, references: &[SecretRef]) -> Vec<FileReference> {
     let written = references.iter().filter(|used| used.kind == kind).map(|used| {
-        let (uid, gid) = (used.uid.to_string(), used.gid.to_string());
+        let uid = used.uid.to_string();
+        let gid = used.gid.to_string();
         let file = FileTarget { name: used.target.clone(), uid, gid, mode: used.mode };
         FileReference { id: used.id.to_string(), name: used.name.clone(), file, runtime: None }
     });

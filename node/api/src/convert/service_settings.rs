@@ -45,7 +45,8 @@ pub(super) fn read(settings: ServiceSettings, spec: &mut ServiceSpec, at: &Place
 }
 
 pub(super) fn write(spec: &ServiceSpec) -> ServiceSettings {
-    let (schedule, container) = (spec.schedule.as_ref(), &spec.task.container);
+    let schedule = spec.schedule.as_ref();
+    let container = &spec.task.container;
     ServiceSettings {
         schedule: schedule.map(|it| it.times.clone()),
         time_zone: schedule.map(|it| it.zone.name.clone()).filter(|name| !name.is_empty()),
@@ -129,7 +130,8 @@ fn read_probe(probe: wire::Probe, kind: ProbeKind, at: &Place) -> ApiResult<Opti
     }
     let wire::Probe { check, interval_ms, timeout_ms, retries, start_period_ms } = probe;
     let Some(check) = check else {
-        let (flag, label) = (kind.as_str(), kind.label());
+        let flag = kind.as_str();
+        let label = kind.label();
         let reason = format!("there is no such probe: use `--{flag}`, or set `{label}` too");
         return Err(at.error("Check", reason));
     };

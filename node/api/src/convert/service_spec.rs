@@ -143,7 +143,8 @@ fn write_mode(spec: &ServiceSpec) -> wire::ServiceMode {
             out.replicated = Some(wire::Replicated { replicas: Some(replicas) });
         }
         (&ServiceMode::Replicated { replicas }, Some(job)) => {
-            let (max_concurrent, total_completions) = (Some(job.max_concurrent), Some(replicas));
+            let max_concurrent = Some(job.max_concurrent);
+            let total_completions = Some(replicas);
             out.replicated_job = Some(wire::ReplicatedJob { max_concurrent, total_completions });
         }
         (ServiceMode::Global, None) => out.global = Some(wire::Global {}),
@@ -207,7 +208,9 @@ fn read_port(port: wire::PortConfig, at: &Place) -> ApiResult<PortConfig> {
         return Err(at.error("Shoal", reason));
     }
     let PortSettings { addresses: addrs, allow } = port.shoal;
-    let (name, target, published) = (port.name, port.target_port, port.published_port);
+    let name = port.name;
+    let target = port.target_port;
+    let published = port.published_port;
     Ok(PortConfig { name, protocol, target, published, mode, addrs, allow })
 }
 

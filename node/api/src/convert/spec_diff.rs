@@ -20,10 +20,12 @@ pub(crate) fn changes(
 ) -> Vec<Change> {
     let mut plain = ServiceSpec { name: new.name.clone(), ..ServiceSpec::default() };
     plain.update.monitor_ns = 0;
-    let (before, after) = (leaves(old.unwrap_or(&plain), networks), leaves(new, networks));
+    let before = leaves(old.unwrap_or(&plain), networks);
+    let after = leaves(new, networks);
     let fields: BTreeSet<_> = before.keys().chain(after.keys()).collect();
     let changed = fields.into_iter().filter_map(|field| {
-        let (was, is) = (before.get(field), after.get(field));
+        let was = before.get(field);
+        let is = after.get(field);
         let shown = was.filter(|_| old.is_some());
         let [old, new] = [shown, is].map(|value| value.cloned().unwrap_or_default());
         (was != is && shown != is).then(|| Change { field: field.clone(), old, new })
@@ -31,7 +33,8 @@ pub(crate) fn changes(
     let mut changes: Vec<_> = changed.collect();
     // Even a new order replaces the tasks.
     if changes.is_empty() && old.is_some_and(|old| old.task != new.task) {
-        let (field, new) = ("TaskTemplate".to_owned(), "in another order".into());
+        let field = "TaskTemplate".to_owned();
+        let new = "in another order".into();
         changes.push(Change { field, old: Value::Null, new });
     }
     changes
@@ -65,7 +68,8 @@ fn leaves(spec: &ServiceSpec, networks: &[(NetworkId, NetworkSpec)]) -> Leaves {
         all.insert(format!("{CONTAINER}.Env.{name}"), value.into());
     }
     for used in &spec.task.container.secrets {
-        let (name, revision) = (&used.name, used.revision);
+        let name = &used.name;
+        let revision = used.revision;
         let text =
             format!("{name} version {revision}, {}:{} {:04o}", used.uid, used.gid, used.mode);
         all.insert(format!("{CONTAINER}.{}s.{}", used.kind.field(), used.path()), text.into());

@@ -48,7 +48,8 @@ fn failure(failure: TaskFailure) -> progress::TaskFailure {
     let TaskFailure { task_id, container_id, name, error, at, is_recent, tty } = failure;
     let row =
         container_id.map_or(task_id, |container_id| Origin { task_id, container_id }.row_id());
-    let (task_id, at) = (row.to_string(), at.rfc3339());
+    let task_id = row.to_string();
+    let at = at.rfc3339();
     progress::TaskFailure { task_id, name, error, at, recent: is_recent, tty }
 }
 

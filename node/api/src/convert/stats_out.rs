@@ -58,7 +58,8 @@ fn block_devices(sample: Option<&ContainerStats>) -> wire::BlkioStats {
     // Only cgroup v1 counts time by CPU. It also spells the operations with a capital.
     let is_v1 = sample.is_some_and(|it| !it.per_cpu_ns.is_empty());
     let (read, write) = if is_v1 { ("Read", "Write") } else { ("read", "write") };
-    let (mut bytes, mut operations) = (Vec::new(), Vec::new());
+    let mut bytes = Vec::new();
+    let mut operations = Vec::new();
     for device in sample.iter().flat_map(|it| &it.block_devices) {
         let row = |op: &str, value: u64| wire::BlkioEntry {
             major: device.major,

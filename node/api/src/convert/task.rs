@@ -116,7 +116,8 @@ pub(super) fn attachment(end: &Endpoint, network: Option<&Network>) -> wire::Net
 
 fn swarm_network(network: &Network) -> wire::SwarmNetwork {
     let driver = |name: &str| Driver { name: name.to_owned(), options: Labels::new() };
-    let (spec, (version, created_at, updated_at)) = (&network.spec, common::meta(&network.meta));
+    let spec = &network.spec;
+    let (version, created_at, updated_at) = common::meta(&network.meta);
     wire::SwarmNetwork {
         id: network.id.to_string(),
         version: Some(version),

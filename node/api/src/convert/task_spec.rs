@@ -163,7 +163,8 @@ fn write_container(spec: &ContainerSpec) -> wire::ContainerSpec {
 
 /// The privileges, other than `NoNewPrivileges`, as values of `--security-opt`.
 fn read_security_options(privileges: wire::Privileges, at: &Place) -> ApiResult<Vec<String>> {
-    let (mut options, seccomp) = (Vec::new(), privileges.seccomp.unwrap_or_default());
+    let mut options = Vec::new();
+    let seccomp = privileges.seccomp.unwrap_or_default();
     let profile = seccomp.profile.0;
     if seccomp.mode == SeccompMode::Custom {
         if !serde_json::from_slice::<serde_json::Value>(&profile).is_ok_and(|it| it.is_object()) {

@@ -168,7 +168,8 @@ impl Listener {
 
     /// Passes on the clients that may use the API. Never returns.
     pub(crate) async fn admit(&self, clients: &mpsc::Sender<Client>) {
-        let (mut handshakes, mut failing) = (VecDeque::new(), false);
+        let mut handshakes = VecDeque::new();
+        let mut failing = false;
         let mut refusals = Refusals::default();
         loop {
             let accepted = self.admit_one(clients, &mut handshakes, &mut refusals).await;

@@ -76,7 +76,9 @@ fn operation(
 
 fn parameters(description: &Description, requests: &mut SchemaGenerator) -> Vec<Value> {
     let parameter = |name: &str, place: &str, is_required: bool, schema: Value| {
-        let (name, place, required) = (name.into(), place.into(), is_required.into());
+        let name = name.into();
+        let place = place.into();
+        let required = is_required.into();
         object([("name", name), ("in", place), ("required", required), ("schema", schema)])
     };
     let text = |about: &str| object([("type", "string".into()), ("description", about.into())]);

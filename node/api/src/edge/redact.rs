@@ -387,7 +387,8 @@ impl Redact for Refusal {
 
 impl Redact for Volume {
     fn redacted(self) -> Self {
-        let (policy, status) = (self.policy.redacted(), self.status.redacted());
+        let policy = self.policy.redacted();
+        let status = self.status.redacted();
         Self { options: Labels::new(), policy, declared: VolumePolicy::default(), status, ..self }
     }
 }

@@ -89,7 +89,8 @@ pub(crate) fn delete<T>(
 
 /// The row for all gRPC calls on a connection that speaks HTTP/2 from its first byte.
 pub(crate) fn grpc(permission: Permission, serve: ServeGrpc) -> Route {
-    let (path, target) = ("gRPC".to_owned(), Target::Grpc(serve));
+    let path = "gRPC".to_owned();
+    let target = Target::Grpc(serve);
     Route { method: None, path, permission, is_secret: false, description: None, target }
 }
 
@@ -102,7 +103,8 @@ pub(crate) struct Table {
 
 impl Table {
     pub(crate) fn new(routes: Vec<Route>) -> Self {
-        let (mut router, mut grpc) = (Router::new(), None);
+        let mut router = Router::new();
+        let mut grpc = None;
         for Route { method, path, permission, is_secret, target, .. } in routes {
             let answer = match target {
                 Target::Http(answer) => answer,

@@ -55,7 +55,8 @@ pub(crate) fn rows(
 /// Children after their parents, each with its depth.
 fn as_tree(processes: &[Process]) -> Vec<(&Process, usize)> {
     let known: BTreeSet<i64> = processes.iter().map(|process| process.pid).collect();
-    let (mut children, mut stack) = (BTreeMap::<i64, Vec<&Process>>::new(), Vec::new());
+    let mut children = BTreeMap::<i64, Vec<&Process>>::new();
+    let mut stack = Vec::new();
     for process in processes.iter().rev() {
         match known.contains(&process.parent) {
             true => children.entry(process.parent).or_default().push(process),

@@ -78,7 +78,8 @@ impl Options {
     /// Takes the options that have a value, and returns the others.
     fn read(&mut self, args: &str) -> Result<Vec<String>, OptionsError> {
         let is_switch = |name: &str| SWITCHES.split(' ').any(|known| known == name);
-        let (mut words, mut switches) = (args.split_whitespace(), Vec::new());
+        let mut words = args.split_whitespace();
+        let mut switches = Vec::new();
         while let Some(word) = words.next() {
             if word.starts_with("--") {
                 match word.split_once('=') {

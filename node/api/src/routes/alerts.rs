@@ -166,7 +166,8 @@ const fn form_out(form: Form) -> ReceiverType {
 }
 
 fn receiver_out(Receiver { spec, outbox, .. }: Receiver) -> wire::Receiver {
-    let (has_alerts, seconds) = (spec.form != Form::Heartbeat, spec.period.as_secs());
+    let has_alerts = spec.form != Form::Heartbeat;
+    let seconds = spec.period.as_secs();
     let severity = match spec.severity {
         Severity::Notice => status::Severity::Notice,
         Severity::Warning => status::Severity::Warning,

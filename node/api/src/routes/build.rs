@@ -75,7 +75,8 @@ async fn build(State(api): State<Api>, params: Params, request: Request) -> ApiR
     let source = source(&api, &job, &params, request).await?;
     options.dockerfile_directory =
         matches!(source, ContextSource::Directory(_)).then(|| "dockerfile".to_owned());
-    let (names, quiet) = (options.names.clone(), params.flag("q"));
+    let names = options.names.clone();
+    let quiet = params.flag("q");
     let is_upload = matches!(source, ContextSource::Archive(_));
     let builder = Arc::clone(&api.builder);
     let mut receiving =
@@ -252,7 +253,8 @@ async fn cancel(State(api): State<Api>, params: Params) -> ApiResult<()> {
 }
 
 async fn check_lines(api: &Api, build: &Build) -> Result<Vec<Message>, BuildError> {
-    let (findings, (name, text)) = (api.builder.check(build, true).await?, build.dockerfile());
+    let findings = api.builder.check(build, true).await?;
+    let (name, text) = build.dockerfile();
     let verdict = match findings.len() {
         0 => "no warnings found.".to_owned(),
         1 => "1 warning has been found!".to_owned(),
@@ -384,7 +386,8 @@ async fn prune(State(api): State<Api>, params: Params) -> ApiResult {
 
 /// Returns the removed entries.
 pub(super) async fn prune_cache(api: &Api, params: &Params) -> ApiResult<Vec<CacheUsage>> {
-    let (select, keep_bytes) = (selection(params)?, bytes_to_keep(api, params).await?);
+    let select = selection(params)?;
+    let keep_bytes = bytes_to_keep(api, params).await?;
     let removed = api.builder.prune(PruneOptions { select: &select, keep_bytes }).await?;
     api.engine.emit_prune_event(EventType::Builder, own_bytes(&removed)).await;
     Ok(removed)

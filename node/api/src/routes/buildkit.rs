@@ -85,8 +85,8 @@ async fn answer(api: Api, mut call: Call) -> grpc::Result<()> {
                 keep_duration: age_limit,
                 ..PruneRequest::default()
             });
-            let (select, all) =
-                (selection(&params)?, api.builder.usage().await.map_err(ApiError::from)?);
+            let select = selection(&params)?;
+            let all = api.builder.usage().await.map_err(ApiError::from)?;
             let record = all.iter().filter(|entry| select(entry)).map(usage).collect();
             call.output.send(DiskUsageResponse { record }).await
         }
@@ -111,7 +111,8 @@ async fn answer(api: Api, mut call: Call) -> grpc::Result<()> {
 
 /// The request as the parameters of `POST /build/prune`.
 fn cache_params(request: &PruneRequest) -> Params {
-    let (mut filters, conditions) = (Map::new(), request.filter.join(","));
+    let mut filters = Map::new();
+    let conditions = request.filter.join(",");
     for condition in conditions.split(',').filter(|condition| !condition.is_empty()) {
         let (key, value) = condition
             .split_once("==")

@@ -100,7 +100,8 @@ async fn check(api: Api, call: V1<(), NewBackup>) -> ApiResult<()> {
 }
 
 async fn restore(api: Api, call: V1<RestoreQuery, wire::StateSource>) -> ApiResult<StateSummary> {
-    let (RestoreQuery { dry_run, listen_addr, advertise_addr }, body) = (call.query, call.body);
+    let RestoreQuery { dry_run, listen_addr, advertise_addr } = call.query;
+    let body = call.body;
     let credentials = Credentials::parse(body.credentials.0.as_bytes());
     let credentials = credentials.map_err(|why| ApiError::field("Credentials", why))?;
     let options = (!dry_run).then(|| InitOptions {

@@ -51,13 +51,15 @@ async fn surroundings(api: &Api) -> ApiResult<Surroundings> {
 }
 
 async fn list(api: Api, _: V1) -> ApiResult<Vec<wire::Volume>> {
-    let (around, volumes) = (surroundings(&api).await?, cluster::volumes(&api).await?);
+    let around = surroundings(&api).await?;
+    let volumes = cluster::volumes(&api).await?;
     let now = time::now();
     Ok(volumes.into_iter().map(|it| volume::write(it, Some(&around), now)).collect())
 }
 
 async fn inspect(api: Api, call: V1) -> ApiResult<wire::Volume> {
-    let (around, found) = (surroundings(&api).await?, find(&api, &call.name).await?);
+    let around = surroundings(&api).await?;
+    let found = find(&api, &call.name).await?;
     Ok(volume::write(found, Some(&around), time::now()))
 }
 

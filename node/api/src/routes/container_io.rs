@@ -51,7 +51,8 @@ async fn attach(
         stream: params.flag("stream"),
     };
     let streams = api.engine.attach(&id, options).await?;
-    let (engine, keys) = (api.engine.clone(), keys.if_terminal(streams.tty));
+    let engine = api.engine.clone();
+    let keys = keys.if_terminal(streams.tty);
     let on_detach = async move { engine.note_detach(&id, None).await };
     Ok(client.join(&api, streams, keys, on_detach.boxed()))
 }
@@ -78,7 +79,8 @@ pub(super) fn log_options(params: &Params) -> ApiResult<LogOptions> {
 
 async fn logs(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
     let options = log_options(&params)?;
-    let (timestamps, details) = (params.flag("timestamps"), params.flag("details"));
+    let timestamps = params.flag("timestamps");
+    let details = params.flag("details");
     let tty = api.engine.inspect(&id).await?.config.tty;
     let log = Box::new(api.engine.open_log(&id, options).await?);
     Ok(Feed::Log { log, tty, timestamps, details }.respond(output_type(tty)))
@@ -104,7 +106,8 @@ async fn exec_start(
         .contains_key(http::header::UPGRADE)
         .then(|| hyper::upgrade::on(&mut request));
     let Typed(body, at) = Typed::<ExecStart>::from_request(request, &()).await?;
-    let (detach, raw) = (body.detach, body.tty);
+    let detach = body.detach;
+    let raw = body.tty;
     let size = host_in::console_size(body.console_size, &at)?;
     let exec = api.engine.exec_inspect(&id).await?;
     let keys = Some(exec.config.detach_keys.as_str()).filter(|keys| !keys.is_empty());
@@ -118,7 +121,8 @@ async fn exec_start(
         Err(EngineError::Start { reason, .. }) if !detach => failure_streams(&reason, raw),
         Err(err) => return Err(err.into()),
     };
-    let (engine, container) = (api.engine.clone(), exec.container_id);
+    let engine = api.engine.clone();
+    let container = exec.container_id;
     let on_detach = async move { engine.note_detach(&container.to_string(), Some(&id)).await };
     Ok(Client::with_upgrade(upgrade).join(&api, streams, keys, on_detach.boxed()))
 }

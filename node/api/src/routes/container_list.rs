@@ -24,10 +24,12 @@ async fn list(State(api): State<Api>, params: Params) -> ApiResult {
             .map_or(0, |limit| usize::try_from(limit).unwrap_or(0)),
         filters: params.filters(LIST_FILTER_KEYS)?,
     };
-    let (with_size, now) = (params.flag("size"), crate::time::now());
+    let with_size = params.flag("size");
+    let now = crate::time::now();
     let infos = api.caller.visible(api.engine.list_shared(filter).await?);
     let links = api.engine.link_names().await?;
-    let (mut rows, mut image_ids) = (Vec::with_capacity(infos.len()), BTreeMap::new());
+    let mut rows = Vec::with_capacity(infos.len());
+    let mut image_ids = BTreeMap::new();
     for info in &infos {
         let name = &info.config.image;
         let image_id = image_ids.entry(name).or_insert_with(|| {

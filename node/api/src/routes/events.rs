@@ -35,13 +35,15 @@ async fn own_events(State(api): State<Api>, params: Params, headers: http::Heade
         filters: params.known_filters(&EVENT_FILTER_KEYS)?,
     };
     if filter.until.is_some() && filter.since > filter.until {
-        let (since, until) = (params.text("since"), params.text("until"));
+        let since = params.text("since");
+        let until = params.text("until");
         let text = format!("`since` time ({since}) cannot be after `until` time ({until})");
         return Err(ApiError::bad_request(text));
     }
     let events = api.events.listen(filter.clone()).await?;
     // A reader's filters are applied again after the redaction. Otherwise they would confirm a guess of a hidden text.
-    let (caller, version) = (api.caller.clone(), params.version);
+    let caller = api.caller.clone();
+    let version = params.version;
     let visible = events.map_ok(move |event| caller.visible(event));
     let lines = visible.try_filter_map(move |event| {
         let line = event.matches(&filter.filters).then(|| local_out::event(&event, version));

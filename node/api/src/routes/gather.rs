@@ -57,7 +57,8 @@ struct Call {
 impl Gathering {
     /// The lines of the answer. Dropping them ends all calls.
     pub(super) fn start(api: Api, query: Query) -> BoxStream<'static, EventLine> {
-        let ((out, lines), peers) = (mpsc::channel(WAITING_LINES_MAX), peers::all(&api));
+        let (out, lines) = mpsc::channel(WAITING_LINES_MAX);
+        let peers = peers::all(&api);
         let (calls, seen) = Default::default();
         let gathering = Self { api, query, out, peers, calls, seen, is_following: false };
         let task = AbortOnDropHandle::new(shoal_spawn::spawn(gathering.run()));
@@ -83,8 +84,8 @@ impl Gathering {
         let query = Query { follow: false, ..self.query.clone() };
         let answers = self.peers.iter().filter_map(|peer| {
             let answer = self.ask(peer, query.clone())?.take(PAST_FRAMES_MAX).boxed();
-            let (answer, peer) =
-                (peers::within(answer, PAST_WAIT_MAX, PAST_WAIT_PER_EVENT), Arc::clone(peer));
+            let answer = peers::within(answer, PAST_WAIT_MAX, PAST_WAIT_PER_EVENT);
+            let peer = Arc::clone(peer);
             Some(answer.map(move |frame| (Arc::clone(&peer), frame)).boxed())
         });
         let mut past = by_time(answers.collect(), |(_, frame): &Report| match frame {
@@ -111,7 +112,8 @@ impl Gathering {
     /// A node that has not answered before is asked for what has happened since `begun`.
     async fn follow(&mut self, begun: Timestamp) -> Option<()> {
         self.is_following = true;
-        let (mut answers, mut period) = (SelectAll::new(), tokio::time::interval(CALL_PERIOD));
+        let mut answers = SelectAll::new();
+        let mut period = tokio::time::interval(CALL_PERIOD);
         period.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             let report = tokio::select! {

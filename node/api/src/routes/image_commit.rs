@@ -41,7 +41,8 @@ async fn commit(
             .map_err(|err| ApiError::internal(format!("the commit was aborted: {err}")))?
             .map_err(|err| ApiError::bad_request(err.0))?;
     settings.fields.retain(|key, value| SETTINGS.contains(&key.as_str()) && is_set(value));
-    let (author, comment) = (params.text("author"), params.text("comment"));
+    let author = params.text("author");
+    let comment = params.text("comment");
     let commit = Commit { name, author, comment, settings, pause: params.flag_or("pause", true) };
     // The commit continues if the client disconnects, because the container must be unpaused.
     let work =

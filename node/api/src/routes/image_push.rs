@@ -39,12 +39,14 @@ pub(super) fn push(api: &Api, name: &str, params: &Params, headers: &HeaderMap) 
     let platform = image_in::selected_platform(params, "platform")?;
     let how = Push { auth: registry_auth(headers), platform, codec };
     let first = format!("The push refers to repository [{}]", name.repository());
-    let (engine, tagged) = (api.engine.clone(), tagged(api, &name));
+    let engine = api.engine.clone();
+    let tagged = tagged(api, &name);
     let (tagged, failure) =
         tagged.map_or_else(|err| (Vec::new(), Some(Err(err))), |all| (all, None));
     // The response owns the work, so a client that leaves ends the push.
     let pushes = stream::iter(tagged).flat_map(move |(image, target)| {
-        let (engine, how) = (engine.clone(), how.clone());
+        let engine = engine.clone();
+        let how = how.clone();
         let (sink, progress) = ProgressSink::channel();
         let (tell, result) = tokio::sync::oneshot::channel();
         let work = async move {
@@ -89,7 +91,8 @@ fn tagged(api: &Api, name: &Reference) -> ApiResult<Vec<(Image, Reference)>> {
 }
 
 fn last_lines(target: &Reference, pushed: &Pushed) -> Vec<Message> {
-    let (tag, digest) = (target.tag().unwrap_or_default().to_owned(), pushed.digest.to_string());
+    let tag = target.tag().unwrap_or_default().to_owned();
+    let digest = pushed.digest.to_string();
     let manifest = image_out::descriptor(pushed.descriptor.clone());
     let size = manifest.size;
     let status = Message::status(format!("{tag}: digest: {digest} size: {size}"));
@@ -109,14 +112,16 @@ fn name(call: &V1<ImageQuery>) -> ApiResult<Reference> {
 }
 
 async fn repositories(api: Api, call: V1<ImageQuery>) -> ApiResult<Vec<String>> {
-    let (name, auth) = (name(&call)?, registry_auth(&call.headers));
+    let name = name(&call)?;
+    let auth = registry_auth(&call.headers);
     let found = api.engine.image_store().catalogue(&name, auth.as_ref()).await;
     let action = format!("list the repositories of `{}`", name.registry());
     found.map_err(|err| failure(&action, &err))
 }
 
 async fn tags(api: Api, call: V1<ImageQuery>) -> ApiResult<Vec<String>> {
-    let (name, auth) = (name(&call)?, registry_auth(&call.headers));
+    let name = name(&call)?;
+    let auth = registry_auth(&call.headers);
     let found = api.engine.image_store().tags(&name, auth.as_ref()).await;
     let action = format!("list the tags of `{}`", name.familiar_name());
     found.map_err(|err| failure(&action, &err))

@@ -87,7 +87,8 @@ async fn resolve(
 async fn search(State(api): State<Api>, params: Params, headers: HeaderMap) -> ApiResult {
     let filters = params.filters(&["is-automated", "is-official", "stars"])?;
     let switch = |key| image_in::switch(&filters, key);
-    let (automated, official) = (switch("is-automated")?, switch("is-official")?);
+    let automated = switch("is-automated")?;
+    let official = switch("is-official")?;
     let mut stars = 0;
     for text in filters.get("stars").into_iter().flatten() {
         stars = text

@@ -84,7 +84,8 @@ async fn list(State(api): State<Api>, params: Params) -> ApiResult {
     }
     let filters =
         params.filters(&["before", "dangling", "label", "reference", "since", "until"])?;
-    let (dangling, (since, before)) = (switch(&filters, "dangling")?, period(&api, &filters)?);
+    let dangling = switch(&filters, "dangling")?;
+    let (since, before) = period(&api, &filters)?;
     let old_filter = params.get("filter").filter(|_| params.version.before(41));
     let patterns =
         filters.get("reference").into_iter().flatten().map(String::as_str).chain(old_filter);
@@ -142,7 +143,8 @@ fn manifests(
 
 /// The times between which the filters want an image to be created.
 fn period(api: &Api, filters: &Filters) -> ApiResult<(Timestamp, Timestamp)> {
-    let (mut since, mut before) = (Timestamp(i64::MIN), Timestamp(i64::MAX));
+    let mut since = Timestamp(i64::MIN);
+    let mut before = Timestamp(i64::MAX);
     let values = |key| filters.get(key).into_iter().flatten();
     for name in values("since") {
         since = since.max(api.engine.image_inspect(name)?.created);

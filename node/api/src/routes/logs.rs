@@ -34,7 +34,8 @@ async fn task_logs(State(api): State<Api>, Path(id): Path<String>, params: Param
             "task {name} has no node yet, so it has no log"
         )));
     }
-    let (subject, tty) = (Subject::Task(task.id), task.spec.container.tty);
+    let subject = Subject::Task(task.id);
+    let tty = task.spec.container.tty;
     logs(&api, subject, tty, vec![task], origin, &params).await
 }
 

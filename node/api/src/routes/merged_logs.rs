@@ -79,8 +79,8 @@ async fn of_services(api: &Api, services: BTreeMap<ServiceId, String>, uri: &Uri
 }
 
 async fn task_logs(State(api): State<Api>, Path(name): Path<String>, uri: Uri) -> ApiResult {
-    let (mut request, Row { task, origin }) =
-        (request(&uri)?, cluster::task_row(&api, &name).await?);
+    let mut request = request(&uri)?;
+    let Row { task, origin } = cluster::task_row(&api, &name).await?;
     if task.node_id.is_none() {
         let text = format!("task {} has no node yet, so it has no log", task.name());
         return Err(ApiError::bad_request(text));
@@ -102,7 +102,8 @@ fn request(uri: &Uri) -> ApiResult<LogsRequest> {
     }
     let grep = grep.filter(|pattern| !pattern.is_empty());
     grep.as_deref().map(Grep::new).transpose()?;
-    let (stdout, stderr) = (true, true);
+    let stdout = true;
+    let stderr = true;
     Ok(LogsRequest { follow, stdout, stderr, since, until, tail, grep, ..LogsRequest::default() })
 }
 
@@ -119,7 +120,8 @@ async fn answer(api: &Api, sources: Sources, request: LogsRequest) -> ApiResult 
             followed.push(follow::lines(api, subject, request.clone(), tasks).boxed());
         }
     }
-    let (own, mut known) = (api.clone(), BTreeMap::new());
+    let own = api.clone();
+    let mut known = BTreeMap::new();
     let lines = past.chain(stream::select_all(followed)).map(move |task_line| {
         let node = known.entry(task_line.node_id).or_insert_with(|| {
             if !peers.iter().any(|peer| peer.id == Some(task_line.node_id)) {

@@ -255,7 +255,8 @@ async fn create_in_cluster(api: &Api, spec: NetworkSpec) -> ApiResult<(String, S
     if local.is_some_and(|local| local.name == spec.name && cluster_id(&local).is_none()) {
         return Err(taken(&spec.name));
     }
-    let (id, spec) = (NetworkId::from_bits(rand::random()), Box::new(spec));
+    let id = NetworkId::from_bits(rand::random());
+    let spec = Box::new(spec);
     Ok((ask(api, CreateNetwork { id, spec }).await?.to_string(), String::new()))
 }
 

@@ -50,7 +50,8 @@ async fn list(State(api): State<Api>, params: Params, headers: HeaderMap) -> Api
 
 fn matches(view: &NodeView, filters: &Filters) -> bool {
     let node = &view.node;
-    let (id, name) = (node.id.to_string(), node.display_name());
+    let id = node.id.to_string();
+    let name = node.display_name();
     let none = Labels::new();
     let engine_labels =
         node.description.as_ref().map_or(&none, |description| &description.engine_labels);

@@ -59,7 +59,8 @@ pub(super) fn within<T: Send + 'static>(
     per_item: Duration,
 ) -> Answer<T> {
     let next = move |state: Option<(Answer<T>, Duration)>| async move {
-        let ((mut answer, left), begun) = (state?, Instant::now());
+        let (mut answer, left) = state?;
+        let begun = Instant::now();
         let item = timeout(left, answer.next()).await;
         let item = item.unwrap_or_else(|_| Some(Err(no_answer("it answers too slowly"))))?;
         let left = most.min(left.saturating_sub(begun.elapsed()) + per_item);

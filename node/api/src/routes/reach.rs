@@ -33,7 +33,8 @@ pub(super) fn routes() -> Vec<Route> {
 
 async fn choose(api: Api, call: V1) -> ApiResult<ChosenTask> {
     let (task, container_id) = find(&api, &call.name).await?;
-    let (id, container_id) = (task.id.to_string(), container_id.to_string());
+    let id = task.id.to_string();
+    let container_id = container_id.to_string();
     Ok(ChosenTask { id, name: task.name(), container_id })
 }
 
@@ -100,8 +101,8 @@ async fn find(api: &Api, text: &str) -> ApiResult<(Task, ContainerId)> {
     });
     // An ended task still has files. Among those, the one that ended last is meant.
     let best = started.max_by_key(|(task, _)| {
-        let (runs, stays) =
-            (task.status.state == TaskState::Running, task.desired == TaskState::Running);
+        let runs = task.status.state == TaskState::Running;
+        let stays = task.desired == TaskState::Running;
         let ended_at = task.status.state.is_terminal().then_some(task.status.at);
         (
             runs && stays,

@@ -39,7 +39,8 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 async fn plan(api: Api, call: V1<(), PlanRequest>) -> ApiResult<planned::Plan> {
-    let (body, at) = (call.body, Place::root(Dialect::Shoal));
+    let body = call.body;
+    let at = Place::root(Dialect::Shoal);
     let mut request = PlanChanges::default();
     let mut networks = network_names(&api).await?;
     for spec in at.each("Networks", body.networks, local_network::cluster_network)? {
@@ -95,7 +96,8 @@ async fn plan(api: Api, call: V1<(), PlanRequest>) -> ApiResult<planned::Plan> {
 }
 
 pub(super) fn write_plan(plan: ServicePlan, networks: &NetworkNames) -> planned::ServicePlan {
-    let (before, after) = (plan.before.as_ref(), plan.after.as_ref());
+    let before = plan.before.as_ref();
+    let after = plan.after.as_ref();
     let name = after.or(before).map(|spec| spec.name.clone()).unwrap_or_default();
     let mut changes =
         after.map(|after| spec_diff::changes(before, after, networks)).unwrap_or_default();
@@ -215,7 +217,8 @@ async fn runs(api: Api, call: V1) -> ApiResult<wire::Runs> {
 }
 
 async fn run(api: Api, call: V1) -> ApiResult<wire::NewRun> {
-    let (id, request) = (cluster::service(&api, &call.name).await?.service.id, rand::random());
+    let id = cluster::service(&api, &call.name).await?.service.id;
+    let request = rand::random();
     ask(&api, SteerService { id, steering: Steering::Run { request } }).await?;
     let log = ask(&api, GetService(id)).await?.service.runs.log;
     let run = log.iter().find(|run| run.request == Some(request)).map(|run| run.number);

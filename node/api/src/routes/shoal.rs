@@ -109,7 +109,8 @@ async fn tokens(api: Api, _: V1) -> ApiResult<wire::TokenStates> {
         (_, Some(0)) => wire::TokenState::UsedUp,
         _ => wire::TokenState::Valid,
     };
-    let (worker, manager) = (state(&cluster.worker_secret), state(&cluster.manager_secret));
+    let worker = state(&cluster.worker_secret);
+    let manager = state(&cluster.manager_secret);
     Ok(wire::TokenStates { worker, manager })
 }
 

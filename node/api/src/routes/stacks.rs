@@ -61,8 +61,10 @@ async fn forget(api: Api, call: V1) -> ApiResult<()> {
 }
 
 async fn roll_back(api: Api, call: V1<(), wire::RollbackRequest>) -> ApiResult<wire::Deployed> {
-    let (wire::RollbackRequest { to, options }, name) = (call.body, call.name);
-    let (id, plan) = (DeploymentId::from_bits(rand::random()), options.plan);
+    let wire::RollbackRequest { to, options } = call.body;
+    let name = call.name;
+    let id = DeploymentId::from_bits(rand::random());
+    let plan = options.plan;
     let networks = network_names(&api).await?;
     let request = RollBackStack { name, id, to, options: read_options(&options), plan };
     Ok(answer(id, ask(&api, request).await?, Vec::new(), &networks))
@@ -79,7 +81,8 @@ async fn deploy(State(api): State<Api>, Path(name): Path<String>, body: Body) ->
     let Typed(body, _) = Typed::<wire::DeployRequest>::of(value, Dialect::Shoal)?;
     let follows = Some(&body.follows).filter(|id| !id.is_empty()).map(|id| id.parse());
     let follows = follows.transpose().map_err(|err| ApiError::field("Follows", err))?;
-    let (options, plan) = (read_options(&body.options), body.options.plan);
+    let options = read_options(&body.options);
+    let plan = body.options.plan;
     let mut reader = Reader {
         api: &api,
         networks: network_names(&api).await?,
@@ -89,7 +92,8 @@ async fn deploy(State(api): State<Api>, Path(name): Path<String>, body: Body) ->
     let items = reader.items(body).await?;
     reader.warnings.extend(review(&api, &items).await?);
     let (pieces, items) = stack::pieces(items);
-    let (id, mut staged) = (DeploymentId::from_bits(rand::random()), 0);
+    let id = DeploymentId::from_bits(rand::random());
+    let mut staged = 0;
     for items in pieces {
         let first = staged;
         staged += u32::try_from(items.len()).unwrap_or(0);
@@ -238,7 +242,9 @@ fn read_secret(kind: SecretKind, secret: wire::StackSecret) -> ApiResult<Content
             (*spec, if has_data { SecretData::New(data) } else { SecretData::Unknown })
         }
         None => {
-            let (name, labels, on_change) = (secret.name, Labels::new(), OnChange::Restart);
+            let name = secret.name;
+            let labels = Labels::new();
+            let on_change = OnChange::Restart;
             (SecretSpec { kind, name, labels, templated: false, on_change }, SecretData::External)
         }
     };

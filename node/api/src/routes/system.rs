@@ -164,7 +164,8 @@ fn add_nodes(info: &mut wire::Info, views: &[NodeView], cluster: &shoal_model::C
     let unheard = level::names(&nodes, is_unheard).zip(nodes.iter().find(|node| is_unheard(node)));
     let unheard =
         unheard.map(|(names, node)| format!("no contact with {names}: {}", node.status.message));
-    let (failure, success) = (&cluster.backups.last_failure, cluster.backups.last_success.as_ref());
+    let failure = &cluster.backups.last_failure;
+    let success = cluster.backups.last_success.as_ref();
     info.swarm.last_backup = success.map(|it| crate::time::rfc3339(it.at));
     info.swarm.last_rehearsal = cluster.rehearsals.proved_at.map(crate::time::rfc3339);
     let failed = failure.as_ref().map(|it| format!("has failed: {}", it.reason));
@@ -187,7 +188,8 @@ fn add_nodes(info: &mut wire::Info, views: &[NodeView], cluster: &shoal_model::C
 /// Asks the registry that the body names whether it takes the body's credentials.
 async fn login(State(api): State<Api>, Typed(body, _): Typed<wire::AuthConfig>) -> ApiResult {
     let wire::AuthConfig { username, password, serveraddress: server, .. } = body;
-    let (identity, bearer) = (body.identitytoken, body.registrytoken);
+    let identity = body.identitytoken;
+    let bearer = body.registrytoken;
     let auth = match (bearer.is_empty(), identity.is_empty()) {
         (false, _) => RegistryAuth::Bearer(bearer),
         (true, false) => RegistryAuth::Identity(identity.clone()),

@@ -129,7 +129,8 @@ async fn named_nodes(api: &Api, filters: &Filters) -> ApiResult<Option<BTreeSet<
 }
 
 fn matches(task: &Task, filters: &Filters) -> bool {
-    let (id, name) = (task.id.to_string(), task.name());
+    let id = task.id.to_string();
+    let name = task.name();
     let desired = |value: &str| match value.to_ascii_lowercase().as_str() {
         "accepted" => task.desired == TaskState::Ready,
         state => convert::desired_state(task).as_str() == state,

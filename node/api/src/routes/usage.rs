@@ -106,7 +106,8 @@ async fn containers(
     all: &[ContainerInfo],
     version: ApiVersion,
 ) -> ApiResult<Usage<ContainerSummary>> {
-    let (mut usage, now) = (Usage::default(), crate::time::now());
+    let mut usage = Usage::default();
+    let now = crate::time::now();
     for info in all {
         let mut row = container_out::summary(info, now, version);
         let is_active = info.state.status.is_active();
@@ -130,7 +131,8 @@ async fn build_cache(api: &Api) -> ApiResult<Usage<CacheRecord>> {
 async fn volumes(api: &Api) -> ApiResult<Usage<Volume>> {
     let mut usage = Usage::default();
     for volume in api.engine.volume_list(Filters::new()).await? {
-        let (mut row, users) = (local_out::volume(&volume), volume.used_by.len());
+        let mut row = local_out::volume(&volume);
+        let users = volume.used_by.len();
         let data = row.usage_data.insert(VolumeUsage { size: -1, ref_count: users as i64 });
         // A mounted device takes no space here, and may be a server that does not answer.
         if !volume.is_elsewhere() {

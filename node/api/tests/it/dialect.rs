@@ -65,8 +65,8 @@ async fn dockers_files_are_there_from_create_on() {
         "Image": "busybox", "Cmd": ["sh", "-c", script], "Env": ["HOME=", "BARE"], "WorkingDir": "/w/x/",
     });
     let id = send(&server, "POST /containers/create?name=box", body).await["Id"].take();
-    let (id, config) =
-        (id.as_str().unwrap(), &ask(&server, "GET /containers/box/json").await["Config"]);
+    let id = id.as_str().unwrap();
+    let config = &ask(&server, "GET /containers/box/json").await["Config"];
     assert_eq!(
         [&config["Hostname"], &config["Env"][1], &config["WorkingDir"]],
         [&id[..12], "BARE", "/w/x"]
@@ -158,7 +158,8 @@ async fn a_web_socket_carries_both_ways() {
 
 async fn texts_may_be_long_and_in_any_script() {
     let server = with_busybox().await;
-    let (name, text) = ("n".repeat(4096), "魚群/рыба/سمك/🐟");
+    let name = "n".repeat(4096);
+    let text = "魚群/рыба/سمك/🐟";
     let labels = json!({ text: text, "": "\0\"\n", "long": text.repeat(20_000) });
     let body = json!({
         "Image": "busybox", "Labels": labels, "WorkingDir": format!("/{text}"), "Env": [format!("A={text}")],

@@ -55,7 +55,8 @@ impl Export {
                 )));
             }
         };
-        let (names, form) = (Vec::new(), Form::default());
+        let names = Vec::new();
+        let form = Form::default();
         let mut export = Self { kind, names, push: false, codec: Codec::Gzip, form, splits: None };
         for (key, value) in attributes {
             match (key.as_str(), value.as_str()) {
@@ -140,8 +141,9 @@ pub async fn export(
     session: Option<&Session>,
     built: &Built,
 ) -> Result<Attributes> {
-    let (image, platforms, mut response) =
-        (&built.image, built.files.as_slice(), Attributes::new());
+    let image = &built.image;
+    let platforms = built.files.as_slice();
+    let mut response = Attributes::new();
     response.extend(built.cache.as_ref().map(|top| ("cache.manifest".to_owned(), top.to_string())));
     for (number, export) in Export::all(&job.request)?.iter().enumerate() {
         let title = match export.kind {
@@ -169,7 +171,8 @@ struct Exporting<'a> {
 
 impl Exporting<'_> {
     async fn run(&self, export: &Export) -> Result<Attributes> {
-        let (image, names) = (self.image, &export.names);
+        let image = self.image;
+        let names = &export.names;
         let session = self.session.ok_or_else(|| Status::invalid("this output needs a session"));
         let store = self.engine.image_store();
         let (top, tar) = match export.kind {
@@ -204,7 +207,8 @@ impl Exporting<'_> {
 
     async fn trees(&self, export: &Export) -> Result<Trees> {
         let has_several = self.platforms.len() > 1;
-        let (splits, mut trees) = (export.splits.unwrap_or(has_several), Trees::new());
+        let splits = export.splits.unwrap_or(has_several);
+        let mut trees = Trees::new();
         if has_several && !splits {
             return Err(Status::unsupported("`platform-split=false` needs a single platform"));
         }

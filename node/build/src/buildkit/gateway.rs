@@ -42,8 +42,8 @@ pub fn answer<'a>(
     Box::pin(async move {
         if method == "Ping" {
             call.input.one::<()>().await?;
-            let (frontend_api_caps, llb_caps) =
-                (enabled(GATEWAY_ABILITIES), enabled(LLB_ABILITIES));
+            let frontend_api_caps = enabled(GATEWAY_ABILITIES);
+            let llb_caps = enabled(LLB_ABILITIES);
             return call
                 .output
                 .send(PongResponse { frontend_api_caps, llb_caps, workers: Vec::new() })
@@ -210,7 +210,8 @@ async fn with_file<T: Send + 'static>(
 }
 
 fn read_file(node: &Node, range: Option<gateway::FileRange>) -> io::Result<ReadFileResponse> {
-    let (mut file, mut data) = (node.open()?, Vec::new());
+    let mut file = node.open()?;
+    let mut data = Vec::new();
     let (offset, length) =
         range.map_or((0, u64::MAX), |it| (it.offset.cast_unsigned(), it.length.cast_unsigned()));
     file.seek(io::SeekFrom::Start(offset))?;
@@ -221,7 +222,8 @@ fn read_file(node: &Node, range: Option<gateway::FileRange>) -> io::Result<ReadF
 }
 
 fn stat_file(node: &Node, path: &str) -> io::Result<StatFileResponse> {
-    let (kind, stat) = (node.kind().ok_or(io::ErrorKind::Unsupported)?, &node.stat);
+    let kind = node.kind().ok_or(io::ErrorKind::Unsupported)?;
+    let stat = &node.stat;
     let entry = Entry {
         size: stat.st_size.cast_unsigned(),
         mtime: (stat.st_mtime, 0),

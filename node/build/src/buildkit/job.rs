@@ -83,7 +83,8 @@ pub(crate) struct Steps {
 impl Job {
     /// The job ends early when `cancel` is cancelled.
     pub fn new(id: String, request: BuildRequest, cancel: CancellationToken) -> Arc<Self> {
-        let (returned, state) = (SetOnce::new(), watch::Sender::default());
+        let returned = SetOnce::new();
+        let state = watch::Sender::default();
         Arc::new(Self { id, created: now(), request, cancel, returned, state })
     }
 
@@ -130,7 +131,8 @@ impl Job {
 
     /// Keeps a result until the job ends, and returns its id.
     pub(crate) fn keep(&self, result: Solved) -> Result<String> {
-        let (id, mut kept) = (random_id(), false);
+        let id = random_id();
+        let mut kept = false;
         self.state.send_modify(|state| {
             kept = state.end.is_none() && state.results.len() < RESULTS_MAX;
             state.results.extend(kept.then(|| (id.clone(), Arc::new(result))));

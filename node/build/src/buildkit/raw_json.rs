@@ -75,7 +75,8 @@ fn convert(mut update: StatusResponse) -> Option<Update> {
         })
     };
     Some(if let Some(it) = update.vertexes.pop() {
-        let (started, completed) = (time(it.started), time(it.completed));
+        let started = time(it.started);
+        let completed = time(it.completed);
         Update::Vertexes([Vertex {
             digest: it.digest,
             name: it.name,
@@ -95,7 +96,8 @@ fn convert(mut update: StatusResponse) -> Option<Update> {
             completed: time(it.completed),
         }])
     } else if let Some(it) = update.logs.pop() {
-        let (timestamp, data) = (time(it.timestamp), STANDARD.encode(it.msg));
+        let timestamp = time(it.timestamp);
+        let data = STANDARD.encode(it.msg);
         Update::Logs([Log { vertex: it.vertex, timestamp, stream: it.stream, data }])
     } else {
         let it = update.warnings.pop()?;

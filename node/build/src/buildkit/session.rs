@@ -52,7 +52,8 @@ impl Session {
         exporter: usize,
         mut chunks: mpsc::Receiver<io::Result<Bytes>>,
     ) -> Result<u64> {
-        let ((output, mut input), mut bytes) = (self.exporter(exporter).await?, 0);
+        let (output, mut input) = self.exporter(exporter).await?;
+        let mut bytes = 0;
         // If the client ends the call before all data is sent, that is always a failure.
         let mut end = std::pin::pin!(input.end());
         let sending = async move {
@@ -133,8 +134,9 @@ impl Client for Session {
             "context" => "[internal] load build context".to_owned(),
             _ => format!("[context {name}] load from client"),
         };
-        let (session, runtime, id) =
-            (self.clone(), Handle::current(), format!("transferring {name}:"));
+        let session = self.clone();
+        let runtime = Handle::current();
+        let id = format!("transferring {name}:");
         let mut tar = tar_stream(move |sink| {
             let vertex = Vertex::start(&session.job, title);
             let call = session.job.unless_cancelled(session.channel.call(SYNC_FILES, &headers));
@@ -167,7 +169,9 @@ impl Client for Session {
 
     fn blob(&self, id: &str, digest: &Digest) -> Blob {
         let (sender, chunks) = mpsc::channel(1);
-        let (session, id, digest) = (self.clone(), id.to_owned(), digest.clone());
+        let session = self.clone();
+        let id = id.to_owned();
+        let digest = digest.clone();
         shoal_spawn::spawn(async move {
             let reading = layout::read(&session.channel, id, &digest, &sender);
             if let Err(status) = session.job.unless_cancelled(reading).await {
@@ -236,7 +240,8 @@ impl Client for Session {
         id: &str,
         connection: UnixStream,
     ) -> BoxFuture<'static, io::Result<()>> {
-        let (channel, headers) = (self.channel.clone(), [(AGENT_HEADER, id.to_owned())]);
+        let channel = self.channel.clone();
+        let headers = [(AGENT_HEADER, id.to_owned())];
         Box::pin(async move {
             let (output, input) = channel.call(FORWARD_AGENT, &headers).await?;
             Ok(bridge(Box::new(connection), output, input).await?)

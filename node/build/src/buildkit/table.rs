@@ -25,7 +25,8 @@ impl<T> Table<T> {
 
     /// Fails if the id is invalid or taken, or the table is full.
     pub fn insert(&self, id: &str, entry: Arc<T>) -> Result<()> {
-        let (noun, mut outcome) = (self.noun, Ok(()));
+        let noun = self.noun;
+        let mut outcome = Ok(());
         self.entries.send_modify(|entries| {
             if id.is_empty() || id.len() > ID_BYTES_MAX || entries.contains_key(id) {
                 outcome = Err(Status::invalid(format!(

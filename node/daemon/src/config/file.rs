@@ -33,7 +33,9 @@ pub(super) fn entries(text: &str) -> Result<Vec<Entry>, serde_json::Error> {
 
 /// The line of the last `key` that is `depth` objects deep in valid JSON.
 fn line_of(text: &str, key: &str, depth: usize) -> usize {
-    let (mut level, mut line, mut found) = (0, 1, 1);
+    let mut level = 0;
+    let mut line = 1;
+    let mut found = 1;
     let mut string = String::new();
     let mut chars = text.chars();
     while let Some(c) = chars.next() {

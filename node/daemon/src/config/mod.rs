@@ -115,7 +115,8 @@ impl Config {
     }
 
     fn take_file(&mut self, entries: &[file::Entry]) -> Result<(), EntryError> {
-        let (mut conflicts, mut lines) = (Vec::new(), Vec::new());
+        let mut conflicts = Vec::new();
+        let mut lines = Vec::new();
         for file::Entry { key, value, line } in entries {
             let setting = settings().find(|setting| setting.key == key);
             let setting =
@@ -126,7 +127,8 @@ impl Config {
                 why,
             })?;
             if let Some(flag) = self.given.get(setting.key) {
-                let (flag, file) = (shown(setting, flag), shown(setting, &values));
+                let flag = shown(setting, flag);
+                let file = shown(setting, &values);
                 conflicts.push(format!("{key}: (from flag: {flag}, from file: {file})"));
                 lines.push(line.to_string());
                 continue;

@@ -90,7 +90,8 @@ fn pools(value: &Value) -> Result<Vec<String>, ValueError> {
 }
 
 fn pool(options: &mut DaemonOptions, text: &str) -> Outcome {
-    let (mut base, mut size) = (None, None);
+    let mut base = None;
+    let mut size = None;
     for field in text.to_lowercase().split(',') {
         match pair(field)? {
             ("base", value) => some(&mut base, value)?,

@@ -88,7 +88,8 @@ pub(super) const fn switch(flag: &'static str) -> Setting {
 }
 
 pub(super) const fn one(flag: &'static str) -> Setting {
-    let (shape, effect) = (Shape::One, Effect::None);
+    let shape = Shape::One;
+    let effect = Effect::None;
     Setting { flag, key: flag, short: None, shape, help: "", effect, spell: scalar, reloads: false }
 }
 

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 
 #[test]
 fn no_flag_or_key_is_in_the_table_twice() {
-    let (mut flags, mut keys) = (BTreeSet::new(), BTreeSet::new());
+    let mut flags = BTreeSet::new();
+    let mut keys = BTreeSet::new();
     for Setting { flag, key, .. } in settings() {
         assert!((flag.is_empty() || flags.insert(flag)) && keys.insert(key), "{key}");
     }

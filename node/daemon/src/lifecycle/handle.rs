@@ -165,7 +165,8 @@ impl Lifecycle {
         options: Option<InitOptions>,
     ) -> Result<StateSummary, RpcError> {
         let state = aside(move || read_backup(&backup, &key)).await?;
-        let (summary, node) = (recovery::summary(&self.node, &state), self.node.clone());
+        let summary = recovery::summary(&self.node, &state);
+        let node = self.node.clone();
         if let Some(options) = options {
             self.run(Box::pin(async move { transitions::restore(&node, state, &options).await }))
                 .await?;
@@ -238,7 +239,8 @@ impl Lifecycle {
         &self,
         transition: BoxFuture<'static, Result<T, RpcError>>,
     ) -> BoxFuture<'static, Result<T, RpcError>> {
-        let (turn, stopping) = (self.turn.clone(), self.stopping.clone());
+        let turn = self.turn.clone();
+        let stopping = self.stopping.clone();
         Box::pin(async move {
             let turn = turn.lock_owned().await;
             let running = shoal_spawn::spawn(async move {

@@ -96,10 +96,12 @@ impl Keys {
         if self.are_sealed_with(key) {
             return Ok(());
         }
-        let (mut held, path) = (self.held(), self.sealed_path());
+        let mut held = self.held();
+        let path = self.sealed_path();
         held.settled = None;
         if let Some(key) = key {
-            let (raft, node) = (self.raft_of(&held)?, self.identity.load_or_make_key()?);
+            let raft = self.raft_of(&held)?;
+            let node = self.identity.load_or_make_key()?;
             let sealed = SEALED.seal(key, &[raft.as_bytes(), node.pkcs8_der()].concat())?;
             shoal_atomic_file::replace(&path, &sealed, 0o600, Durability::Synced)
                 .map_err(failed("write", &path))?;
@@ -133,7 +135,8 @@ impl Keys {
     fn hold(&self, held: &mut Held, raft: RaftKey, node: NodeKey) -> Result<(), SealError> {
         held.raft = Some(raft);
         self.identity.hold_key(node)?;
-        let (disk, path) = (&self.raft_disk, self.raft_path());
+        let disk = &self.raft_disk;
+        let path = self.raft_path();
         // If `node.key` came back after a power cut and `raft.key` did not, the log would seem to have no key.
         disk.sync_dir(&self.folder).map_err(failed("sync", &self.folder))?;
         match disk.remove(&path).and_then(|()| disk.sync_dir(&self.folder)) {

@@ -64,7 +64,9 @@ pub(super) async fn start(
     identity: &Identity,
     record: NodeRecord,
 ) -> Result<(), LifecycleError> {
-    let (machine, node_id, advertise) = (&node.machine, identity.node_id(), record.advertise);
+    let machine = &node.machine;
+    let node_id = identity.node_id();
+    let advertise = record.advertise;
     let bulk_port = ports.bulk_port().map(|port| *port.borrow());
     let mut description = describe(node, &record, identity).await;
     description.bulk_addr = Some(record.bulk_addr(bulk_port));
@@ -111,7 +113,8 @@ pub(super) async fn start(
 
 fn spawn_loops(node: &Arc<Context>, member: &Arc<Member>, description: NodeDescription) {
     let renewal = RenewalHandle::new();
-    let (overlay, agent) = (member.overlay.clone(), member.agent.clone());
+    let overlay = member.overlay.clone();
+    let agent = member.agent.clone();
     let loops: [BoxFuture<'static, ()>; 10] = [
         node.machine.keep_volumes(member.node_id, &*member.ports, &member.agent),
         Box::pin(follow_btrfs(node.clone(), member.clone())),

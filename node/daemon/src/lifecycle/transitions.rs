@@ -159,7 +159,8 @@ async fn reconnect(member: &Member, options: &JoinOptions) -> Result<(), RpcErro
     let is_searching = *member.agent.session_state().borrow() == SessionState::Searching;
     let own = member.ports.identity().current().filter(|_| is_searching);
     let own = own.ok_or_else(already_a_member)?;
-    let (calls, known) = (member.ports.calls(), member.managers());
+    let calls = member.ports.calls();
+    let known = member.managers();
     for remote in &options.remote_addrs {
         for addr in address::look_up(remote, CONTROL_PORT).await.map_err(LifecycleError::from)? {
             // The user vouches for this address, as in a first join.
@@ -244,7 +245,8 @@ async fn try_join(
 
 /// The addresses to join through. A name that can't be looked up is an error only if no other address is left.
 async fn look_up_managers(options: &JoinOptions) -> Result<Vec<SocketAddr>, LifecycleError> {
-    let (mut managers, mut failure) = (Vec::new(), LifecycleError::NoRemote);
+    let mut managers = Vec::new();
+    let mut failure = LifecycleError::NoRemote;
     for remote in &options.remote_addrs {
         match address::look_up(remote, CONTROL_PORT).await {
             Ok(found) => managers.extend(found),
@@ -276,7 +278,8 @@ async fn ask_to_join(
     managers: &[SocketAddr],
     options: &JoinOptions,
 ) -> Result<(Identity, CertificateResponse), LifecycleError> {
-    let (calls, availability) = (ports.calls(), options.availability);
+    let calls = ports.calls();
+    let availability = options.availability;
     // A follower whose leader has just died answers `Unavailable`.
     let is_election = |error: &RpcError| {
         use ErrorCode::{NotLeader, OutcomeUnknown, Unavailable};
@@ -284,7 +287,8 @@ async fn ask_to_join(
     };
     let start = Instant::now();
     loop {
-        let (mut failure, mut is_electing) = (LifecycleError::NoRemote, false);
+        let mut failure = LifecycleError::NoRemote;
+        let mut is_electing = false;
         for &addr in managers {
             let err =
                 match shoal_transport::join(&*calls, addr, token, key, availability, JOIN_DEADLINE)

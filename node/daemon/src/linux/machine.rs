@@ -48,7 +48,8 @@ impl Machine for LinuxMachine {
     }
 
     fn spare_caller(&self, peer: SocketAddr) -> Option<Arc<dyn AnonymousConnector>> {
-        let (nobody, options) = (IdentityHandle::new(None), EndpointOptions::control());
+        let nobody = IdentityHandle::new(None);
+        let options = EndpointOptions::control();
         Some(Arc::new(Endpoint::bind(any_port(peer), nobody, options).ok()?))
     }
 

@@ -49,7 +49,8 @@ mod tests {
 
     #[test]
     fn a_shortage_begins_with_three_low_readings_and_ends_at_twice_the_minimum() {
-        let (watch, off) = (MemoryWatch::new(5), MemoryWatch::new(0));
+        let watch = MemoryWatch::new(5);
+        let off = MemoryWatch::new(0);
         let readings = [49, 49, 50, 49, 49, 49, 99, 100, 50].map(|available| {
             let meminfo =
                 format!("MemTotal:   1000 kB\nMemFree: 1 kB\nMemAvailable:  {available} kB\n");

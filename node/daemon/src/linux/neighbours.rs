@@ -39,7 +39,8 @@ pub(super) async fn give_way(bulk: Endpoint, port: watch::Sender<u16>) -> io::Re
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(DIRECTORY)?;
     let path = name(bulk.local_addr().port())?;
     drop(SocketFile(path.clone()));
-    let (listener, _file) = (tokio::net::UnixListener::bind(&path)?, SocketFile(path));
+    let listener = tokio::net::UnixListener::bind(&path)?;
+    let _file = SocketFile(path);
     let _client = listener.accept().await?;
     port.send_replace(bulk.move_away()?);
     tracing::info!(port = *port.borrow(), "the bulk port made way for another daemon");

@@ -25,7 +25,8 @@ async fn a_crash_during_leave_keeps_the_whole_membership_or_none() {
 
 #[tokio::test]
 async fn a_crash_during_join_never_makes_a_second_node() {
-    let (manager, host) = (Host::founded().await, Host::new());
+    let manager = Host::founded().await;
+    let host = Host::new();
     let invitation = manager.invitation(NodeRole::Worker);
     let join = async { host.node.join(invitation.clone()).await.unwrap() };
     let mut crashes = crashes_during(&host, join).await;
@@ -117,7 +118,8 @@ async fn assert_all_or_nothing(crashed: &Host, crashes: Vec<TempDir>) {
 /// Copies the data root at each step that has other files than the step before. Then stops the node.
 async fn crashes_during(host: &Host, transition: impl Future<Output = ()>) -> Vec<TempDir> {
     let (copies, received) = std::sync::mpsc::channel();
-    let (root, mut before) = (host.root.path().to_owned(), BTreeSet::new());
+    let root = host.root.path().to_owned();
+    let mut before = BTreeSet::new();
     host.machine.on_step(Some(Box::new(move || {
         let now = files(&root);
         if now != before {

@@ -24,7 +24,8 @@ async fn a_node_keeps_its_identity_until_it_leaves() {
 async fn a_node_that_leaves_before_its_first_session_notifies_the_managers() {
     let manager = Host::founded().await;
     let host = Host::joined(&manager).await;
-    let (id, agent) = (host.id(), host.node.agent().unwrap());
+    let id = host.id();
+    let agent = host.node.agent().unwrap();
     agent.shutdown().await;
     assert_eq!(agent.managers(), []);
     host.node.leave(false).await.unwrap();
@@ -48,7 +49,8 @@ async fn the_manager_follows_the_role_even_if_an_outdated_certificate_arrives() 
 
 #[tokio::test]
 async fn only_one_of_several_concurrent_requests_takes_effect() {
-    let (manager, host) = (Host::founded().await, Host::new());
+    let manager = Host::founded().await;
+    let host = Host::new();
     let init = || host.node.init(InitOptions::default());
     let (first, second, join) =
         tokio::join!(init(), init(), host.node.join(manager.invitation(Worker)));
@@ -64,7 +66,8 @@ async fn only_one_of_several_concurrent_requests_takes_effect() {
 
 #[tokio::test]
 async fn a_transition_finishes_although_its_caller_hangs_up() {
-    let (manager, host) = (Host::founded().await, Host::new());
+    let manager = Host::founded().await;
+    let host = Host::new();
     assert!(host.node.join(manager.invitation(Worker)).now_or_never().is_none());
     host.wait("the join", || host.state() == LocalState::Active).await;
     assert!(host.node.leave(false).now_or_never().is_none());
@@ -74,7 +77,8 @@ async fn a_transition_finishes_although_its_caller_hangs_up() {
 
 #[tokio::test]
 async fn shutdown_interrupts_a_join_and_refuses_later_requests() {
-    let (manager, host) = (Host::founded().await, Host::new());
+    let manager = Host::founded().await;
+    let host = Host::new();
     let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
     let remote_addrs = vec![silent.local_addr().unwrap().to_string(); 30];
     let join = shoal_spawn::spawn(
@@ -91,7 +95,8 @@ async fn shutdown_interrupts_a_join_and_refuses_later_requests() {
 
 #[tokio::test]
 async fn a_failed_init_or_join_frees_its_ports_and_leaves_no_membership() {
-    let (manager, host) = (Host::founded().await, Host::new());
+    let manager = Host::founded().await;
+    let host = Host::new();
     // The agent starts last, and can't read a folder.
     std::fs::create_dir_all(host.path("agent/assignments")).unwrap();
     let init = host.node.init(InitOptions::default()).await.unwrap_err();

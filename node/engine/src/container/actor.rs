@@ -129,7 +129,8 @@ impl ContainerActor {
 
     /// Returns the work of writing the present state to disk.
     pub(super) fn save(&self, durability: Durability) -> impl Future<Output = Result<()>> + use<> {
-        let (dir, state) = (self.dir.clone(), self.state_record());
+        let dir = self.dir.clone();
+        let state = self.state_record();
         blocking("state record", move || dir.write_state(&state, durability))
     }
 
@@ -299,11 +300,14 @@ impl ContainerActor {
         let again = !was_stopped
             && !self.env.is_closing()
             && restart::wanted(self.record.restart_policy(), ended.code, self.stored.restart_count);
-        let (env, id) = (Arc::clone(&self.env), self.record.id);
-        let (dir, state) = (self.dir.clone(), self.state_record());
+        let env = Arc::clone(&self.env);
+        let id = self.record.id;
+        let dir = self.dir.clone();
+        let state = self.state_record();
         let stays = run.stop == StopRequest::Restart || again;
         let auto_remove = self.record.config.host.auto_remove && !stays;
-        let (events, record) = (self.end_events(&ended), Arc::clone(&self.record));
+        let events = self.end_events(&ended);
+        let record = Arc::clone(&self.record);
         let has_finished = !was_stopped && (ended.code == 0 || record.config.fencing.is_some());
         let work = shoal_spawn::spawn_on(&self.env.runtime, async move {
             let durability = if again { Durability::Cached } else { Durability::Synced };
@@ -343,7 +347,8 @@ impl ContainerActor {
         if pause.is_zero() || awaited.notified().now_or_never().is_some() {
             return self.remove_self(ctx);
         }
-        let (runs, seen) = (self.runs, async move { awaited.notified().await });
+        let runs = self.runs;
+        let seen = async move { awaited.notified().await };
         ctx.spawn(tokio::time::timeout(pause, seen).into_actor(self).map(move |_, actor, ctx| {
             if actor.runs == runs && !matches!(actor.state, State::Removing) {
                 actor.remove_self(ctx);
@@ -379,7 +384,8 @@ impl ContainerActor {
         self.state = State::Removing;
         self.publish();
         self.attachers.clear();
-        let (env, record) = (Arc::clone(&self.env), Arc::clone(&self.record));
+        let env = Arc::clone(&self.env);
+        let record = Arc::clone(&self.record);
         let work =
             removal::remove(env, record, self.dir.clone(), self.lease.take(), volumes, author);
         let work = shoal_spawn::spawn_on(&self.env.runtime, work);
@@ -539,8 +545,9 @@ impl Handler<GetProbeSite> for ContainerActor {
         if let Some(site) = self.state.run().and_then(|run| run.probe_site.clone()) {
             return Box::pin(actix::fut::ready(Ok(Some(site))));
         }
-        let (env, record, dir) =
-            (Arc::clone(&self.env), Arc::clone(&self.record), self.dir.clone());
+        let env = Arc::clone(&self.env);
+        let record = Arc::clone(&self.record);
+        let dir = self.dir.clone();
         let identity = async move { env.identity(&record, &dir, "").await };
         Box::pin(identity.into_actor(self).map(|identity, actor, _| {
             let identity = identity?;

@@ -374,7 +374,8 @@ async fn mount_points(
                     point.name = crate::clock::hex_id();
                     note_volume(env, id, &point.name).await?;
                 }
-                let (name, anonymous) = (point.name.clone(), point.anonymous);
+                let name = point.name.clone();
+                let anonymous = point.anonymous;
                 let before = crate::clock::now();
                 let info = env
                     .drivers
@@ -449,7 +450,8 @@ async fn copy_up(env: &Arc<Env>, image: &Image, points: &[MountPoint]) -> Result
 
 /// Settings that Docker takes, although they have no effect without networks of the container's own.
 fn warnings(config: &ContainerConfig) -> Vec<String> {
-    let (mut warnings, mode) = (Vec::new(), &config.host.network_mode);
+    let mut warnings = Vec::new();
+    let mode = &config.host.network_mode;
     if matches!(mode, NetworkMode::Bridge | NetworkMode::Named(_)) {
         return warnings;
     }

@@ -38,9 +38,11 @@ impl Handler<By<CreateExec>> for ContainerActor {
         By(message, author): By<CreateExec>,
         _: &mut Self::Context,
     ) -> Self::Result {
-        let (config, shim) = (message.0, self.shim_for_exec());
-        let (env, record, dir) =
-            (Arc::clone(&self.env), Arc::clone(&self.record), self.dir.clone());
+        let config = message.0;
+        let shim = self.shim_for_exec();
+        let env = Arc::clone(&self.env);
+        let record = Arc::clone(&self.record);
+        let dir = self.dir.clone();
         let checked = async move {
             if config.cmd.is_empty() {
                 return Err(EngineError::invalid("Cmd", "No exec command specified"));
@@ -100,8 +102,9 @@ impl Handler<By<StartExec>> for ContainerActor {
             ctx,
         );
         self.publish();
-        let (env, record, dir) =
-            (Arc::clone(&self.env), Arc::clone(&self.record), self.dir.clone());
+        let env = Arc::clone(&self.env);
+        let record = Arc::clone(&self.record);
+        let dir = self.dir.clone();
         let record = ContainerRecord {
             config: self.stored.lease.with_link_environment(&record.config),
             ..(*record).clone()
@@ -174,7 +177,8 @@ async fn follow(
         Some(ExecStdio::Terminal(master)) => Some(master.try_clone().map_err(pty_error)?),
         Some(ExecStdio::Pipes { .. }) | None => None,
     };
-    let (pid, handle) = (handle.pid(), Arc::new(Mutex::new(Some(handle))));
+    let pid = handle.pid();
+    let handle = Arc::new(Mutex::new(Some(handle)));
     let (release, released) = oneshot::channel();
     let process = Process { handle: Arc::clone(&handle), release, terminal, detached: detach };
     address.send(ExecStarted { id: id.clone(), pid, process }).await?;
@@ -218,7 +222,8 @@ fn streams(
         }
         Some(ExecStdio::Pipes { stdin, stdout, stderr }) => (stdin, stdout, stderr),
     };
-    let (stdout, stderr) = (ExecPipe::new(stdout), ExecPipe::new(stderr));
+    let stdout = ExecPipe::new(stdout);
+    let stderr = ExecPipe::new(stderr);
     let exec = (!detach).then_some(ExecOutput { id, stdout, stderr, exited });
     let output = Output { exec, ..Output::default() };
     Ok(AttachStreams { stdin: stdin.map(Input::of_exec), output, tty: config.tty })

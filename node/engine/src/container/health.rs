@@ -145,7 +145,8 @@ pub(crate) async fn run_probe(
     limit: Duration,
 ) -> Option<HealthProbe> {
     let start = crate::clock::now();
-    let (fault, began) = (site.shim.fault(), Instant::now());
+    let fault = site.shim.fault();
+    let began = Instant::now();
     let timeout = async move {
         tokio::time::sleep(limit).await;
         format!("Health check exceeded timeout ({limit:?})")
@@ -220,7 +221,8 @@ async fn read_both(stdio: Option<ExecStdio>, exited: &Exited, output: &mut Vec<u
     let Some(ExecStdio::Pipes { stdout, stderr, .. }) = stdio else {
         return;
     };
-    let (mut stdout, mut stderr) = (ExecPipe::new(stdout), ExecPipe::new(stderr));
+    let mut stdout = ExecPipe::new(stdout);
+    let mut stderr = ExecPipe::new(stderr);
     loop {
         let chunk = tokio::select! {
             biased;

@@ -162,7 +162,8 @@ async fn serve(listener: Option<Listener>, terminal: Arc<Option<StreamFd>>) -> i
         let terminal = Arc::clone(&terminal);
         connections.spawn(
             async move {
-                let (width, height) = (socket.read_u16_le().await?, socket.read_u16_le().await?);
+                let width = socket.read_u16_le().await?;
+                let height = socket.read_u16_le().await?;
                 terminal.iter().try_for_each(|terminal| terminal.resize(width, height))
             }
             .boxed(),

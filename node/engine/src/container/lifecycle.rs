@@ -323,7 +323,8 @@ impl Handler<By<Update>> for ContainerActor {
             );
             return now(self, Err(err));
         }
-        let (env, path) = (Arc::clone(&self.env), self.dir.record_path());
+        let env = Arc::clone(&self.env);
+        let path = self.dir.record_path();
         let shim = self.state.run().map(|run| run.shim.clone());
         let work = shoal_spawn::spawn_on(&self.env.runtime, async move {
             let host = &mut Arc::make_mut(&mut record.config).host;
@@ -371,7 +372,9 @@ impl Handler<Renew> for ContainerActor {
         let Some(run) = self.state.run() else {
             return Box::pin(std::future::ready(Ok(())));
         };
-        let (shim, id, env) = (run.shim.clone(), self.record.id, Arc::clone(&self.env));
+        let shim = run.shim.clone();
+        let id = self.record.id;
+        let env = Arc::clone(&self.env);
         Box::pin(async move {
             shim.renew_deadline(message.0.map(|fencing| fencing.deadline_boottime_ns))
                 .await
@@ -466,7 +469,8 @@ impl Handler<Halt> for ContainerActor {
     type Result = Atomic<Result<ShimHandle>>;
 
     fn handle(&mut self, _: Halt, _: &mut Self::Context) -> Self::Result {
-        let (shim, id) = (self.shim("stop"), self.record.id);
+        let shim = self.shim("stop");
+        let id = self.record.id;
         // This is saved before the signal, because it may be the next engine that sees the exit.
         let saving = (shim.is_ok() && self.stored.halted_at.is_none()).then(|| {
             self.stored.halted_at = Some(crate::clock::now());
@@ -507,7 +511,8 @@ impl Handler<By<Remove>> for ContainerActor {
     type Result = Atomic<Result<()>>;
 
     fn handle(&mut self, By(message, author): By<Remove>, _: &mut Self::Context) -> Self::Result {
-        let (name, status) = (&self.record.name, self.state.status());
+        let name = &self.record.name;
+        let status = self.state.status();
         let is_active = |advice| {
             format!(
                 "cannot remove container \"/{name}\": container is {status}: {advice} the container \

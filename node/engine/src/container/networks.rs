@@ -220,7 +220,8 @@ impl Change {
             self.save(&self.state.lease).await?;
             return Ok((self.record, self.state.lease));
         };
-        let (old, back) = (&self.state.lease, wiring(&self.env, &self.before));
+        let old = &self.state.lease;
+        let back = wiring(&self.env, &self.before);
         back.set_changing(true);
         if let Err(err) = self.rewire(&mut new).await {
             back.log_failure(back.apply(&new, &mut old.clone()).await);
@@ -239,7 +240,8 @@ impl Change {
     }
 
     async fn rewire(&self, new: &mut Lease) -> Result<()> {
-        let (old, wiring) = (&self.state.lease, wiring(&self.env, &self.record));
+        let old = &self.state.lease;
+        let wiring = wiring(&self.env, &self.record);
         new.links = connect::links(&self.env, &self.record, false).await?;
         if new.netns.is_some() {
             wiring.allocate(new).await?;
@@ -306,7 +308,8 @@ impl Change {
         let wiring = wiring(&self.env, &self.record);
         let [was, is] = [&self.state.lease, new]
             .map(|lease| (wiring.host_lines(lease), wiring.resolv_conf(lease)));
-        let (hosts, resolv_conf) = (self.dir.hosts(), self.dir.resolv_conf());
+        let hosts = self.dir.hosts();
+        let resolv_conf = self.dir.resolv_conf();
         blocking("files in /etc", move || {
             if was.0 != is.0 {
                 etc_files::edit(&hosts, &|text| etc_files::changed_hosts(text, &was.0, &is.0))

@@ -46,7 +46,8 @@ struct Attempt {
 
 /// Warnings for `info` about state that could not be recovered. They persist until an operator deals with them.
 pub(crate) async fn warnings(data_root: &Path, images: &ImageStore) -> Result<Vec<String>> {
-    let (data_root, images) = (data_root.to_owned(), images.clone());
+    let data_root = data_root.to_owned();
+    let images = images.clone();
     disk::blocking("check for damaged files", move || Ok(read_warnings(&data_root, &images))).await
 }
 

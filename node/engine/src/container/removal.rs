@@ -26,7 +26,8 @@ pub(super) async fn remove(
     // The name records, for an engine that finds it later, whether to remove the anonymous volumes too.
     let prefix = if volumes { REMOVING_WITH_VOLUMES } else { ".removing-" };
     let hidden = env.containers_dir.join(format!("{prefix}{}", record.id));
-    let (from, to) = (dir.path().to_owned(), hidden.clone());
+    let from = dir.path().to_owned();
+    let to = hidden.clone();
     blocking("container removal", move || {
         std::fs::rename(&from, &to).map_err(EngineError::disk("remove", from))
     })
@@ -49,10 +50,12 @@ pub(super) async fn remove(
     }
     env.forget_container(record.id).await?;
     env.publish(destroyed).await;
-    let (runtime, id) = (env.runtime.clone(), record.id);
+    let runtime = env.runtime.clone();
+    let id = record.id;
     let delete = move || {
         if let Some((sink, name)) = env.removed_log_sink.get().zip(dir.log(&id).file_name()) {
-            let (config, path) = (&record.config, &hidden.join(name));
+            let config = &record.config;
+            let path = &hidden.join(name);
             sink(RemovedLog { id, created: record.created, config, path });
         }
         disk::remove_dir_all(&hidden)

@@ -154,7 +154,8 @@ async fn make_bundle(input: &StartInput, state: &StateRecord, made: &mut Made) -
     let Made { lease, joined: held, .. } = made;
     write_state(input, state).await?;
     let (prepared, network) = tokio::join!(prepare(input), make_network(env, record, lease, held));
-    let (prepared, network) = (prepared?, network?);
+    let prepared = prepared?;
+    let network = network?;
     let joined = joined_namespaces(env, record, held).await?;
     let spec = spec(input, &prepared, lease, network, joined)?;
     write_bundle(input, env.root_layers(prepared.lower), lease, spec).await
@@ -190,7 +191,8 @@ pub(crate) fn runtime_error(
 }
 
 async fn write_state(input: &StartInput, state: &StateRecord) -> Result<()> {
-    let (dir, state) = (input.dir.clone(), state.clone());
+    let dir = input.dir.clone();
+    let state = state.clone();
     let auto_remove = input.record.config.host.auto_remove;
     let durability = if auto_remove { Durability::Volatile } else { Durability::Cached };
     blocking("state record", move || dir.write_state(&state, durability)).await
@@ -301,7 +303,8 @@ async fn joined_namespaces(
     ] {
         let NamespaceMode::Container(name) = mode else { continue };
         let other = env.find_container(name).await?.info();
-        let (id, theirs) = (other.id, &other.config.host);
+        let id = other.id;
+        let theirs = &other.config.host;
         let refuse = |kind, why: &str| {
             let message =
                 format!("failed to join {} namespace: container {id} {why}", file.to_uppercase());
@@ -335,7 +338,8 @@ fn spec(
 ) -> Result<Spec> {
     let StartInput { env, record, dir, .. } = input;
     let names = &prepared.names;
-    let (policy, host) = (env.policy(), &record.config.host);
+    let policy = env.policy();
+    let host = &record.config.host;
     oci::build(&oci::Inputs {
         config: &policy.complete(&lease.with_link_environment(&record.config)),
         devices: crate::oci::cdi::edits(&host.device_requests, &policy.cdi_spec_dirs())?,
@@ -363,7 +367,9 @@ async fn write_bundle(
     spec: Spec,
 ) -> Result<()> {
     let StartInput { env, record, dir, .. } = input;
-    let (env, record, dir) = (Arc::clone(env), Arc::clone(record), dir.clone());
+    let env = Arc::clone(env);
+    let record = Arc::clone(record);
+    let dir = dir.clone();
     let lease = lease.clone();
     let mut shim = ShimSpec::new(
         record.id.to_string(),
@@ -382,7 +388,8 @@ async fn write_bundle(
         shim.log = super::logs::prepare(&env.options, &record, &dir)?;
         let hostname = record.hostname();
         let wiring = wiring(&env, &record);
-        let (hosts, resolv) = (wiring.hosts(&lease)?, wiring.resolv_conf(&lease));
+        let hosts = wiring.hosts(&lease)?;
+        let resolv = wiring.resolv_conf(&lease);
         crate::network::etc_files::update_resolv_conf(&dir.resolv_conf(), &resolv)
             .map_err(EngineError::disk("write", dir.resolv_conf()))?;
         for (path, text) in [(dir.hosts(), hosts), (dir.hostname(), format!("{hostname}\n"))] {

@@ -66,7 +66,8 @@ pub(crate) async fn attach(
 
 /// Attaches to a container that is not started yet: the streams come alive with its start.
 pub(crate) fn attach_later(options: AttachOptions, tty: bool) -> (PendingAttach, AttachStreams) {
-    let ((input_reply, input), (output_reply, output)) = (oneshot::channel(), oneshot::channel());
+    let (input_reply, input) = oneshot::channel();
+    let (output_reply, output) = oneshot::channel();
     let pending = PendingAttach { options, replies: Mutex::new(Some((input_reply, output_reply))) };
     let stdin = options.stdin.then(|| Input::of_container(input));
     let output = Output { pending: Some(output), ..Output::default() };

@@ -196,7 +196,9 @@ impl Handler<By<Create>> for Supervisor {
             Ok(name) => name,
             Err(err) => return Box::pin(std::future::ready(Err(err)).into_actor(self)),
         };
-        let (env, config, reserved) = (Arc::clone(&self.env), message.config, name.clone());
+        let env = Arc::clone(&self.env);
+        let config = message.config;
+        let reserved = name.clone();
         let work = shoal_spawn::spawn_on(&self.env.runtime, async move {
             create::create(&env, id, name, config).await
         });

@@ -69,10 +69,12 @@ impl EngineHandle {
         tar: impl AsyncRead + Send + Unpin + 'static,
         options: ArchivePutOptions,
     ) -> Result<()> {
-        let (env, entry) = (&self.engine.env, self.controllable(name, "copy into").await?);
+        let env = &self.engine.env;
+        let entry = self.controllable(name, "copy into").await?;
         let lock = Arc::clone(&entry.snapshots.borrow().layer_lock);
         let lock = lock.lock_owned().await;
-        let ((info, root), path) = (place::current(env, &entry).await?, path.to_owned());
+        let (info, root) = place::current(env, &entry).await?;
+        let path = path.to_owned();
         if info.state.pid == 0 {
             // What is written to a volume after the last pass of its move would be lost.
             env.gates.check(&info.mounts, true)?;
@@ -98,7 +100,8 @@ impl EngineHandle {
         root: Option<Root>,
         path: &str,
     ) -> Result<(Place, Node, PathStat)> {
-        let (env, path) = (&self.engine.env, path.to_owned());
+        let env = &self.engine.env;
+        let path = path.to_owned();
         let lower = env.root_layers(env.lower(&env.image(&info.image_id)?).await?);
         self.with_mounts(Arc::clone(&info), move || {
             let place = Place::open(&info, root, lower, &path, Access::Read)?;

@@ -46,7 +46,8 @@ impl EngineHandle {
         let info = self.controllable(name, "read files of").await?.info();
         let changes = self.changes_of(&info, &self.engine.env.image(&info.image_id)?).await?;
         blocking("container changes", move || {
-            let (mut found, mut budget) = (Vec::new(), PathBudget::default());
+            let mut found = Vec::new();
+            let mut budget = PathBudget::default();
             let listed = changes.changes(&mut |path, change, _| {
                 budget.spend(path)?;
                 found.push((format!("/{}", String::from_utf8_lossy(path)), change));
@@ -70,7 +71,8 @@ impl EngineHandle {
     /// Makes an image of a container's files. The future must not be dropped, or the container may stay frozen.
     pub async fn commit(&self, name: &str, commit: Commit) -> Result<Image> {
         let entry = self.controllable(name, "commit").await?;
-        let (info, id) = (entry.info(), entry.id.to_string());
+        let info = entry.info();
+        let id = entry.id.to_string();
         let parent = self.engine.env.image(&info.image_id)?;
         let _lease = self
             .image_store()
@@ -225,7 +227,8 @@ struct HistoryEntry<'a> {
 }
 
 fn configuration(parent: &Image, info: &ContainerInfo, commit: &Commit) -> Value {
-    let (created, author) = (&*crate::clock::now().rfc3339(), &*commit.author);
+    let created = &*crate::clock::now().rfc3339();
+    let author = &*commit.author;
     let created_by = info.config.cmd.as_deref().unwrap_or_default().join(" ");
     let mut history = parent.history();
     history.extend(serde_json::to_value(HistoryEntry {
@@ -234,7 +237,8 @@ fn configuration(parent: &Image, info: &ContainerInfo, commit: &Commit) -> Value
         author,
         comment: &commit.comment,
     }));
-    let (container, config) = (info.id.to_string(), &commit.settings.fields);
+    let container = info.id.to_string();
+    let config = &commit.settings.fields;
     // Texts and JSON values always encode.
     serde_json::to_value(Configuration {
         platform: parent.machine(),

@@ -83,12 +83,15 @@ impl EngineHandle {
         &self,
         volumes: &[&str],
     ) -> Result<(HeldStarts<'_>, Vec<(String, ShimHandle)>), FreezeError> {
-        let (gates, start) = (&self.engine.env.gates, Instant::now());
+        let gates = &self.engine.env.gates;
+        let start = Instant::now();
         'look: loop {
-            let (held, mut shims) = (gates.hold_starts(volumes).await, Vec::new());
+            let held = gates.hold_starts(volumes).await;
+            let mut shims = Vec::new();
             let runs = volumes.iter().flat_map(|volume| gates.runs(volume));
             for container in runs.map(|run| run.container).collect::<BTreeSet<_>>() {
-                let (id, is_late) = (container.to_string(), start.elapsed() > STEADY_WAIT_MAX);
+                let id = container.to_string();
+                let is_late = start.elapsed() > STEADY_WAIT_MAX;
                 let asking = async {
                     let entry = self.entry(&id).await.ok()?;
                     let shim = entry

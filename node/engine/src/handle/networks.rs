@@ -65,7 +65,8 @@ impl EngineHandle {
     /// # Errors
     /// A name, a subnet or a link that is taken; a bad option.
     pub async fn network_create(&self, request: NetworkCreate) -> Result<(String, String)> {
-        let (env, author) = (Arc::clone(&self.engine.env), self.author.clone());
+        let env = Arc::clone(&self.engine.env);
+        let author = self.author.clone();
         // A client that goes away does not stop it half-way.
         let work = shoal_spawn::spawn_on(&self.engine.env.runtime, async move {
             let (network, warning) = env.networks.create(request).await?;
@@ -80,7 +81,8 @@ impl EngineHandle {
     /// # Errors
     /// The network is predefined, or a container runs in it.
     pub async fn network_remove(&self, name: &str) -> Result<()> {
-        let (env, name) = (Arc::clone(&self.engine.env), name.to_owned());
+        let env = Arc::clone(&self.engine.env);
+        let name = name.to_owned();
         let author = self.author.clone();
         let work = shoal_spawn::spawn_on(&self.engine.env.runtime, async move {
             let network = env.networks.remove(&name).await?;

@@ -36,7 +36,8 @@ fn reference(text: &str) -> Result<Reference> {
 
 /// The name was given to an image here, and none came from its repository.
 fn is_home_made(images: &[Image], reference: &Reference) -> bool {
-    let (name, repository) = (reference.familiar(), reference.familiar_name() + "@");
+    let name = reference.familiar();
+    let repository = reference.familiar_name() + "@";
     let named = images.iter().find(|image| image.repo_tags.contains(&name));
     named.is_some_and(|image| {
         !image.repo_digests.iter().any(|digest| digest.starts_with(&repository))

@@ -69,7 +69,8 @@ impl EngineHandle {
     /// There is no such volume, or a container runs on one that would be renamed.
     pub async fn volume_adopt(&self, from: &str, name: &str, stamp: Stamp) -> Result<()> {
         crate::volume::mounts::check_volume_name(name)?;
-        let (from, name) = (from.to_owned(), name.to_owned());
+        let from = from.to_owned();
+        let name = name.to_owned();
         self.rearrange(move |env, dir, records| {
             let is_there = records.contains_key(&name);
             if is_there && (from == name || Stamp::read(&dir.path(&name))? == Some(stamp)) {
@@ -156,7 +157,8 @@ impl EngineHandle {
         };
         self.on_volumes(move |dir| {
             // A look at the data of a device could hang on its server.
-            let (home, is_on_disk) = (dir.path(&info.name), !info.is_elsewhere());
+            let home = dir.path(&info.name);
+            let is_on_disk = !info.is_elsewhere();
             let is_readable =
                 !is_on_disk || (btrfs::mount(&home).is_ok() && info.mountpoint.exists());
             let (layout, data) = match is_on_disk {
@@ -177,7 +179,8 @@ impl EngineHandle {
 
     /// Ends when a volume with this name may have been created or removed since this call.
     pub fn volume_changed(&self, name: &str) -> BoxFuture<'static, ()> {
-        let (name, mut changes) = (name.to_owned(), self.engine.env.volume_dir.1.subscribe());
+        let name = name.to_owned();
+        let mut changes = self.engine.env.volume_dir.1.subscribe();
         Box::pin(async move { while changes.recv().await.is_ok_and(|changed| changed != name) {} })
     }
 

@@ -57,7 +57,8 @@ pub(crate) fn check_propagation(source: &Path, propagation: &str) -> Result<()> 
     if enough.iter().any(|tag| tags.contains(tag)) {
         return Ok(());
     }
-    let (source, point) = (source.display(), point.display());
+    let source = source.display();
+    let point = point.display();
     Err(EngineError::bad_setting(format!(
         "path {source} is mounted on {point} but it is not a {wanted} mount; run `mount --make-rshared {point}`"
     )))

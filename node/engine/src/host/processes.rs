@@ -47,7 +47,8 @@ pub(crate) fn list(cgroup: &Path, threads: bool) -> Vec<Process> {
     let uptime = read(Path::new("/proc/uptime"));
     let uptime_s: f64 = uptime.split(' ').next().and_then(|it| it.parse().ok()).unwrap_or(0.0);
     let boot = Timestamp(crate::clock::now().0 - (uptime_s * 1e9) as i64);
-    let (mut groups, mut pids) = (vec![cgroup.to_owned()], BTreeSet::new());
+    let mut groups = vec![cgroup.to_owned()];
+    let mut pids = BTreeSet::new();
     while let Some(group) = groups.pop() {
         let members = fs::read_to_string(group.join("cgroup.procs")).unwrap_or_default();
         pids.extend(members.lines().filter_map(|line| line.parse::<u32>().ok()));
@@ -67,7 +68,8 @@ fn subdirectories(dir: &Path) -> Vec<PathBuf> {
 
 /// `None` if the process has ended meanwhile.
 fn describe(dir: &Path, boot: Timestamp) -> Option<Process> {
-    let (stat, status) = (read(&dir.join("stat")), read(&dir.join("status")));
+    let stat = read(&dir.join("stat"));
+    let status = read(&dir.join("status"));
     let (head, tail) = stat.rsplit_once(')')?;
     let words: Vec<&str> = tail.split_whitespace().collect();
     // Fields are numbered as in proc_pid_stat(5).

@@ -105,7 +105,8 @@ fn new_project(dir: &File, bytes: u64) -> io::Result<u32> {
 fn mark(dir: &Path, project: u32) -> io::Result<()> {
     let get = nix::request_code_read!(b'X', 31, size_of::<Attributes>());
     let set = nix::request_code_write!(b'X', 32, size_of::<Attributes>());
-    let (dir, mut attributes) = (File::open(dir)?, Attributes::default());
+    let dir = File::open(dir)?;
+    let mut attributes = Attributes::default();
     // SAFETY: the request fills an `fsxattr`.
     Errno::result(unsafe { libc::ioctl(dir.as_raw_fd(), get, &raw mut attributes) })?;
     attributes.project = project;

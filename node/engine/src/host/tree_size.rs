@@ -17,7 +17,9 @@ pub async fn tree_bytes(root: PathBuf) -> Result<u64> {
         if let Some(file) = root.symlink_metadata().ok().filter(|it| it.is_file()) {
             return Ok(file.len());
         }
-        let (mut total, mut linked, mut directories) = (0_u64, BTreeSet::new(), vec![root]);
+        let mut total = 0_u64;
+        let mut linked = BTreeSet::new();
+        let mut directories = vec![root];
         while let Some(directory) = directories.pop() {
             for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
                 let Ok(file) = entry.metadata() else { continue };

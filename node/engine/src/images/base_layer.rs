@@ -17,7 +17,8 @@ pub(crate) fn ensure(data_root: &Path) -> Option<PathBuf> {
     match fill(&layer).and_then(|()| link_layer_database(data_root)) {
         Ok(()) => Some(layer),
         Err(err) => {
-            let (path, err) = (layer.display(), chain(&err));
+            let path = layer.display();
+            let err = chain(&err);
             tracing::warn!(%path, err, "containers get no /.dockerenv until the next start");
             None
         }

@@ -144,9 +144,11 @@ impl Actor for PullActor {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         ctx.set_mailbox_capacity(MAILBOX_CAPACITY);
-        let (store, request, listeners) =
-            (self.store.clone(), self.request.clone(), self.listeners.clone());
-        let (events, author) = (self.events.clone(), self.author.clone());
+        let store = self.store.clone();
+        let request = self.request.clone();
+        let listeners = self.listeners.clone();
+        let events = self.events.clone();
+        let author = self.author.clone();
         let work = shoal_spawn::spawn_on(&self.runtime, async move {
             let sink = ProgressSink::new(move |event| {
                 // With no listeners, the event can be dropped.
@@ -180,7 +182,8 @@ impl Actor for PullActor {
                 drop(client.send(answer.clone()));
             }
             actor.answer = Some(answer);
-            let (parent, key) = (actor.parent.clone(), actor.key.clone());
+            let parent = actor.parent.clone();
+            let key = actor.key.clone();
             async move { parent.send(PullEnded(key)).await }
                 .into_actor(actor)
                 .map(|_, _, ctx: &mut Context<Self>| ctx.stop())

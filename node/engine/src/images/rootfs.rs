@@ -130,7 +130,8 @@ fn mount_in_namespace(layers: &Layers) -> io::Result<OwnedFd> {
 fn mount_and_take(layers: &Layers) -> io::Result<OwnedFd> {
     // From here on this thread has its own mounts and its own directory.
     unshare(CloneFlags::CLONE_NEWNS)?;
-    let (none, private) = (None::<&str>, MsFlags::MS_PRIVATE | MsFlags::MS_REC);
+    let none = None::<&str>;
+    let private = MsFlags::MS_PRIVATE | MsFlags::MS_REC;
     mount(none, "/", none, private, none)?;
     // Opened now: overlayfs takes no layers out of another namespace.
     let flags = OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
@@ -163,7 +164,9 @@ pub(crate) fn mount_at(layers: &Layers, path: &Path) -> io::Result<()> {
 }
 
 pub(crate) fn attach(tree: &OwnedFd, point: &OwnedFd) -> io::Result<()> {
-    let (from, to, path) = (tree.as_raw_fd(), point.as_raw_fd(), c"".as_ptr());
+    let from = tree.as_raw_fd();
+    let to = point.as_raw_fd();
+    let path = c"".as_ptr();
     let flags = libc::MOVE_MOUNT_F_EMPTY_PATH | libc::MOVE_MOUNT_T_EMPTY_PATH;
     // SAFETY: the path is a static C string.
     Errno::result(unsafe { libc::syscall(libc::SYS_move_mount, from, path, to, path, flags) })?;
@@ -217,7 +220,8 @@ mod tests {
         };
         check(mount_overlay(&layers).unwrap());
         check(mount_in_namespace(&layers).unwrap());
-        let (upper, work) = (make("upper"), make("work"));
+        let upper = make("upper");
+        let work = make("work");
         layers.upper = Some((upper.clone(), work));
         let root = mount_in_namespace(&layers).unwrap();
         let written = Root::from_fd(root.try_clone().unwrap());

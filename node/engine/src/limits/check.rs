@@ -32,7 +32,8 @@ fn first_broken(rules: &[(bool, &str)]) -> Result<()> {
 }
 
 fn check_memory(limits: &ResourceLimits) -> Result<()> {
-    let (memory, swap) = (limits.memory_bytes, limits.memory_swap_bytes);
+    let memory = limits.memory_bytes;
+    let swap = limits.memory_swap_bytes;
     if let Some(value) = limits.memory_swappiness.filter(|value| !(0..=100).contains(value)) {
         let message = format!("Invalid value: {value}, valid memory swappiness range is 0-100");
         return Err(EngineError::bad_setting(message));
@@ -66,7 +67,8 @@ fn check_cpu(limits: &ResourceLimits) -> Result<()> {
             )));
         }
     }
-    let (period, runtime) = (limits.cpu_rt_period_us, limits.cpu_rt_runtime_us);
+    let period = limits.cpu_rt_period_us;
+    let runtime = limits.cpu_rt_runtime_us;
     first_broken(&[
         (
             nano_cpus > 0 && cpu_period > 0,

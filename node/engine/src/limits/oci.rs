@@ -81,7 +81,8 @@ fn throttle(path: &str, rate: u64) -> Result<LinuxThrottleDevice> {
     if !meta.file_type().is_block_device() {
         return Err(refuse("name a whole disk, such as /dev/sda".to_owned()));
     }
-    let (major, minor) = (libc::major(meta.rdev()), libc::minor(meta.rdev()));
+    let major = libc::major(meta.rdev());
+    let minor = libc::minor(meta.rdev());
     let device = LinuxThrottleDeviceBuilder::default().major(major).minor(minor).rate(rate);
     device.build().map_err(|err| refuse(err.to_string()))
 }

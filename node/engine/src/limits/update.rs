@@ -63,7 +63,8 @@ pub(crate) async fn change(
 /// `to`, with an explicit "no limit" where only `from` has one: the kernel keeps what is not written.
 fn lifting(from: &HostConfig, to: &HostConfig) -> HostConfig {
     let mut host = to.clone();
-    let (from, to) = (&from.resources, &mut host.resources);
+    let from = &from.resources;
+    let to = &mut host.resources;
     to.memory_swap_bytes = to.swap_bytes();
     for (from, to, none) in [
         (from.memory_bytes, &mut to.memory_bytes, -1),

@@ -54,7 +54,8 @@ impl LogConfig {
 
     /// `None` for the driver `none`, which takes any option.
     pub(crate) fn parse(&self) -> Result<Option<Driver>> {
-        let (name, options) = (self.driver.as_str(), &mut Options(self.options.clone()));
+        let name = self.driver.as_str();
+        let options = &mut Options(self.options.clone());
         if name == "none" {
             return Ok(None);
         }

@@ -142,8 +142,11 @@ fn syslog(
     subject: &Subject,
     message: &Message<'_>,
 ) -> String {
-    let (priority, pid) = (facility * 8 + message.severity(), std::process::id());
-    let (time, text, host) = (message.entry.time, message.text, &subject.host);
+    let priority = facility * 8 + message.severity();
+    let pid = std::process::id();
+    let time = message.entry.time;
+    let text = message.text;
+    let host = &subject.host;
     // A tag may come from an image's label.
     let tag = subject.tag.replace(char::is_control, "_");
     let stamp = time.format("%b %e %H:%M:%S");
@@ -219,7 +222,8 @@ fn chunks(message: Vec<u8>) -> Vec<Vec<u8>> {
         return vec![message];
     }
     let pieces = message.chunks(CHUNK_BYTES.max(message.len().div_ceil(CHUNKS_MAX)));
-    let (id, count) = (rand::random::<[u8; 8]>(), pieces.len() as u8);
+    let id = rand::random::<[u8; 8]>();
+    let count = pieces.len() as u8;
     pieces
         .zip(0..)
         .map(|(piece, at)| [&[0x1e, 0x0f], &id[..], &[at, count], piece].concat())

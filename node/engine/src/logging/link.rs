@@ -76,7 +76,8 @@ impl Link {
             Address::Tcp(peer, None) => Self::Stream(Box::new(TcpStream::connect(peer).await?)),
             Address::Tcp(peer, Some(tls)) => {
                 let name = ServerName::try_from(peer.0.clone()).map_err(io::Error::other)?;
-                let (tcp, tls) = (TcpStream::connect(peer).await?, tls.clone());
+                let tcp = TcpStream::connect(peer).await?;
+                let tls = tls.clone();
                 let connector = shoal_spawn::spawn_blocking(move || tls.connector()).await??;
                 Self::Stream(Box::new(connector.connect(name, tcp).await?))
             }

@@ -182,7 +182,8 @@ impl Wiring<'_> {
         request: &NetworkRequest,
         ipv6: bool,
     ) -> Result<(IpAddr, &'n Pool)> {
-        let (ipam, name) = (&catalogue.ipam, &network.name);
+        let ipam = &catalogue.ipam;
+        let name = &network.name;
         let mut pools = network.pools.iter().filter(|pool| pool.is_ipv6() == ipv6);
         let fixed = if ipv6 { request.ipv6.map(IpAddr::V6) } else { request.ipv4.map(IpAddr::V4) };
         let refused = |kind, reason: String| {

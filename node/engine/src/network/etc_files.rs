@@ -62,7 +62,8 @@ pub(crate) fn update_resolv_conf(path: &Path, text: &str) -> io::Result<()> {
         }
     };
     let note = path.with_added_extension("hash");
-    let (present, ours) = (read(path)?, String::from_utf8(read(&note)?).unwrap_or_default());
+    let present = read(path)?;
+    let ours = String::from_utf8(read(&note)?).unwrap_or_default();
     let [old, new] = [&present, text.as_bytes()].map(|bytes| sha256(bytes).to_string());
     // There is no note before the first write, and a loss of power may empty either file.
     let is_edited = !ours.is_empty() && !present.is_empty() && !ours.contains(&old);

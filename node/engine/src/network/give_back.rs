@@ -94,7 +94,8 @@ impl Returns {
     }
 
     async fn write(&self, pending: &Pending) -> Result<()> {
-        let (path, record) = (self.path.clone(), Record(pending.containers.clone()));
+        let path = self.path.clone();
+        let record = Record(pending.containers.clone());
         // After a power cut no container runs, and recovery finds those that did.
         blocking("addresses to release", move || {
             disk::write_record(&path, &record, Durability::Cached)

@@ -102,7 +102,8 @@ impl Wiring<'_> {
         fn or<T: Clone>(own: &[T], daemons: &[T]) -> Vec<T> {
             if own.is_empty() { daemons } else { own }.to_vec()
         }
-        let (host, daemon) = (&self.config.host, &self.networks.options);
+        let host = &self.config.host;
+        let daemon = &self.networks.options;
         let servers: Vec<_> = host.dns.iter().filter_map(|text| text.parse().ok()).collect();
         DnsOptions {
             nameservers: or(&servers, &daemon.dns),

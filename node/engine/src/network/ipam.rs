@@ -91,8 +91,8 @@ mod tests {
 
     #[test]
     fn a_freed_address_rests_unless_its_holder_returns_or_it_is_the_last() {
-        let (id, at) =
-            (|byte| ContainerId::from_bytes([byte; 32]), |last| IpAddr::from([10, 0, 0, last]));
+        let id = |byte| ContainerId::from_bytes([byte; 32]);
+        let at = |last| IpAddr::from([10, 0, 0, last]);
         let pool = Pool::of("10.0.0.0/30".parse().unwrap());
         let mut ipam = Ipam { reserved: pool.reserved().into_iter().collect(), ..Ipam::default() };
         let now = Instant::now();

@@ -56,7 +56,8 @@ impl Networks {
             manage_firewall: own.manage_firewall && own.iptables,
             open_published_ports: own.open_published_ports,
         };
-        let (dir, netns_dir) = (options.data_root.join("networks"), options.run_root.join("netns"));
+        let dir = options.data_root.join("networks");
+        let netns_dir = options.run_root.join("netns");
         disk::create_dir_all(&dir, 0o700)?;
         disk::create_dir_all(&netns_dir, 0o700)?;
         Ok(Self {
@@ -104,7 +105,8 @@ impl Networks {
         let free = self.free_subnets(&turn).await?;
         let (network, warning) = define(request, &self.options, &self.catalogue(), free)?;
         let network = Arc::new(network);
-        let (path, record) = (self.record_path(&network), Arc::clone(&network));
+        let path = self.record_path(&network);
+        let record = Arc::clone(&network);
         let made = async {
             self.ensure_link(&network).await?;
             drop(turn);
@@ -124,7 +126,8 @@ impl Networks {
     pub(crate) async fn remove(&self, text: &str) -> Result<Arc<Network>> {
         let _changing = self.changing.lock().await;
         let network = self.withdraw(text)?;
-        let (path, dir) = (self.record_path(&network), self.dir.clone());
+        let path = self.record_path(&network);
+        let dir = self.dir.clone();
         let removed = blocking("network record", move || {
             std::fs::remove_file(&path).map_err(EngineError::disk("remove", &path))?;
             disk::sync_dir(&dir)
@@ -141,7 +144,8 @@ impl Networks {
     /// writes its rules before any manager can tell it.
     pub(crate) async fn close_cloud_metadata(&self, closed: bool) -> Result<()> {
         let applied = self.local.close_metadata(closed).await;
-        let (dir, path) = (self.dir.clone(), self.dir.join(METADATA_CLOSED));
+        let dir = self.dir.clone();
+        let path = self.dir.join(METADATA_CLOSED);
         let noted = blocking("cloud metadata", move || match (closed, path.exists()) {
             (true, false) => disk::write_file(&path, &[], 0o600, Durability::Synced),
             (false, true) => {

@@ -61,7 +61,8 @@ impl Wiring<'_> {
     /// Reserves the host ports that `new` needs. Numbers that `old` has chosen stay.
     pub(super) fn choose_ports(&self, old: &Lease, new: &mut Lease) -> Result<()> {
         new.ports.clear();
-        let (targets, id) = (self.targets(new), self.id.to_string());
+        let targets = self.targets(new);
+        let id = self.id.to_string();
         let mut earlier = old.ports.clone();
         for (container, binding) in self.config.port_requests() {
             let target = |host: &IpAddr| targets[usize::from(host.is_ipv6())];

@@ -30,7 +30,8 @@ impl Networks {
         self.load()?;
         let endpoints = || running.iter().flat_map(|(_, lease)| lease.local());
         self.predefine(&turn, endpoints().find(|end| end.network == DEFAULT_NETWORK)).await?;
-        let (mut rules, mut needs) = (BTreeMap::new(), BTreeMap::new());
+        let mut rules = BTreeMap::new();
+        let mut needs = BTreeMap::new();
         for (wiring, lease) in running {
             wiring.adopt(lease);
             rules.insert(wiring.id.to_string(), wiring.rules(lease));

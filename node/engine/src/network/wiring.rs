@@ -108,7 +108,8 @@ impl Wiring<'_> {
 
     /// Frees the addresses and host ports that `held` has and `kept` has not.
     pub(crate) fn release_unused(&self, held: &Lease, kept: &Lease) {
-        let (id, ports): (_, BTreeSet<_>) = (self.id.to_string(), kept.ports.iter().collect());
+        let id = self.id.to_string();
+        let ports: BTreeSet<_> = kept.ports.iter().collect();
         for port in held.ports.iter().filter(|port| !ports.contains(port)) {
             self.networks.host_ports().release(
                 &id,
@@ -285,7 +286,8 @@ impl Wiring<'_> {
         new: &Lease,
     ) -> Result<(), LocalNetError> {
         for ipv6 in [false, true] {
-            let (before, after) = (old.way_out(ipv6), new.way_out(ipv6));
+            let before = old.way_out(ipv6);
+            let after = new.way_out(ipv6);
             let local = after.filter(|end| end.driver != Driver::Overlay);
             if before.map(|end| &end.network_id) == after.map(|end| &end.network_id)
                 || before.or(local).is_none()

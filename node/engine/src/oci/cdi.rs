@@ -127,7 +127,8 @@ pub(crate) fn edits(requests: &[DeviceRequest], dirs: &[&Path]) -> Result<Edits>
     if requests.is_empty() {
         return Ok(edits);
     }
-    let (registry, mut files) = (Registry::read(dirs), BTreeSet::new());
+    let registry = Registry::read(dirs);
+    let mut files = BTreeSet::new();
     for request in requests {
         for name in registry.select(request)? {
             let unknown = || {

@@ -83,7 +83,8 @@ fn cgroup_rule(text: &str) -> Option<Vec<LinuxDeviceCgroup>> {
         }
     };
     let (major, minor) = numbers.split_once(':').filter(|_| is_access(access))?;
-    let (major, minor) = (number(major)?, number(minor)?);
+    let major = number(major)?;
+    let minor = number(minor)?;
     let kinds: &[_] = match kind {
         // For `a`, cgroup v1 would ignore the numbers and the access, and allow everything.
         "a" => &[LinuxDeviceType::B, LinuxDeviceType::C],
@@ -100,7 +101,8 @@ fn host_devices(dir: &Path, depth: usize, nodes: &mut Vec<LinuxDevice>) {
         return;
     };
     for entry in entries.flatten() {
-        let (name, path) = (entry.file_name(), entry.path());
+        let name = entry.file_name();
+        let path = entry.path();
         let is_own = |own: &[&str]| depth == 0 && own.iter().any(|own| name == *own);
         // Links are not followed: their targets are found as well.
         let Ok(meta) = entry.metadata() else {

@@ -65,7 +65,8 @@ pub(crate) fn build(inputs: &Inputs<'_>) -> Result<Spec> {
     let mut spec = base::default_spec(&inputs.rootfs, words, &inputs.cgroup);
     let capabilities = capability_set(config)?;
     spec.set_process(Some(process(inputs, &capabilities, spec.process().clone())?));
-    let (host, devices) = (&config.host, &inputs.devices);
+    let host = &config.host;
+    let devices = &inputs.devices;
     let security = Security::of(host)?;
     let mut mounts = crate::oci::mounts::system(host, &security, inputs.joined.memory.as_deref());
     crate::oci::mounts::add_own(
@@ -261,7 +262,8 @@ fn capability_set(config: &ContainerConfig) -> Result<Vec<Capability>> {
 
 /// Whether the list contains `ALL`, and its other entries.
 fn capability_list(field: &str, names: &[String]) -> Result<(bool, Vec<Capability>)> {
-    let (mut all, mut named) = (false, Vec::new());
+    let mut all = false;
+    let mut named = Vec::new();
     for name in names {
         match name.parse() {
             Ok(container::Capability::All) => all = true,

@@ -63,7 +63,8 @@ fn reserve_default(table: &str) -> io::Result<()> {
     let text = fs::read_to_string(table)?;
     if !is_reserved(&text) {
         let ends = rows(&text).map(|(_, (first, count))| first.saturating_add(count));
-        let (first, count) = (ends.fold(DEFAULT_RANGE.0, u32::max), DEFAULT_RANGE.1);
+        let first = ends.fold(DEFAULT_RANGE.0, u32::max);
+        let count = DEFAULT_RANGE.1;
         let gap = if text.is_empty() || text.ends_with('\n') { "" } else { "\n" };
         file.write_all(format!("{gap}{DEFAULT_NAME}:{first}:{count}\n").as_bytes())?;
     }

@@ -23,7 +23,8 @@ pub(crate) enum YamlError {
 pub(crate) fn parse(text: &str) -> Result<Value, YamlError> {
     // The unfinished lists and maps, each with its anchor. A map's keys and values alternate.
     let mut open: Vec<(usize, Vec<Value>)> = Vec::new();
-    let (mut anchors, mut copied) = (BTreeMap::<usize, Value>::new(), 0);
+    let mut anchors = BTreeMap::<usize, Value>::new();
+    let mut copied = 0;
     for event in Parser::new_from_str(text) {
         if open.len() > DEPTH_MAX || copied > ALIAS_BYTES_MAX {
             return Err(YamlError::TooComplex);
@@ -80,7 +81,8 @@ fn plain(text: &str) -> Value {
 }
 
 fn mapping(items: Vec<Value>) -> Value {
-    let (mut map, mut items) = (Map::new(), items.into_iter());
+    let mut map = Map::new();
+    let mut items = items.into_iter();
     while let Some((key, value)) = items.next().zip(items.next()) {
         if key != "<<" {
             map.insert(text(&key), value);

@@ -93,7 +93,8 @@ impl Handler<By<EnsureVolume>> for VolumeActor {
             anonymous: anonymous || unnamed,
             plugin: Some(request.driver).filter(|driver| !is_local_driver(driver)),
         };
-        let (dir, events) = (self.dir.clone(), self.events.clone());
+        let dir = self.dir.clone();
+        let events = self.events.clone();
         let work = async move {
             let made = record.clone();
             blocking("volume creation", move || dir.create(&made)).await?;
@@ -204,7 +205,8 @@ impl Handler<By<RemoveVolume>> for VolumeActor {
         if let Some(err) = refused {
             return AtomicResponse::new(Box::pin(std::future::ready(Err(err)).into_actor(self)));
         }
-        let (dir, events) = (self.dir.clone(), self.events.clone());
+        let dir = self.dir.clone();
+        let events = self.events.clone();
         let driver = self.get(&name).map_or("", VolumeRecord::driver).to_owned();
         let work = async move {
             let gone = name.clone();

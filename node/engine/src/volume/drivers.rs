@@ -32,7 +32,9 @@ impl Drivers {
     ) -> Result<VolumeInfo> {
         let is_named = !wanted.anonymous && !wanted.name.is_empty();
         if is_named && let Ok(known) = self.volumes.send(GetVolume(wanted.name.clone())).await? {
-            let (name, has, asked) = (&known.name, &known.driver, &wanted.request.driver);
+            let name = &known.name;
+            let has = &known.driver;
+            let asked = &wanted.request.driver;
             if !asked.is_empty() && asked != has {
                 return Err(EngineError::conflict(format!(
                     "volume `{name}` exists with the driver `{has}`, not `{asked}`: choose another name"
@@ -96,7 +98,8 @@ impl Drivers {
             return blocking("volume mount", move || super::mount_device(&options, &path)).await;
         }
         let plugin = self.plugins.find_soon(&driver).await?;
-        let (note, id) = (path.with_file_name(MOUNT_ID_FILE), crate::clock::hex_id());
+        let note = path.with_file_name(MOUNT_ID_FILE);
+        let id = crate::clock::hex_id();
         if let Ok(earlier) = std::fs::read_to_string(&note) {
             // After a reboot the plugin may have forgotten that mount, and refuses.
             drop(plugin.unmount(name, &earlier).await);
@@ -104,7 +107,8 @@ impl Drivers {
         std::fs::write(&note, &id).map_err(EngineError::disk("write", &note))?;
         let source = plugin.mount(name, &id).await?;
         blocking("volume mount", move || {
-            let (none, flags) = (None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REC);
+            let none = None::<&str>;
+            let flags = MsFlags::MS_BIND | MsFlags::MS_REC;
             let bound = mount(Some(&source), &path, none, flags, none);
             bound.map_err(|errno| EngineError::disk("mount", source)(errno.into()))
         })

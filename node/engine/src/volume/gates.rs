@@ -65,7 +65,8 @@ impl Gates {
     pub(crate) fn new(data_root: &Path, run_root: &Path) -> Result<Self> {
         // A run root may be on a disk, and so outlive a reboot.
         let boot = shoal_runtime::boot_name().map_err(EngineError::disk("read", "/proc"))?;
-        let (volumes, confirmed) = (data_root.join("volumes"), run_root.join("volumes").join(boot));
+        let volumes = data_root.join("volumes");
+        let confirmed = run_root.join("volumes").join(boot);
         Ok(Self {
             volumes,
             confirmed,

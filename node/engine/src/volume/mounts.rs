@@ -259,7 +259,8 @@ fn from_mount(mount: &ContainerMount) -> Result<MountRequest> {
     };
     let field = format!("mount config for type {:?}", kind.as_str());
     check_mount(mount).map_err(|reason| EngineError::invalid(&field, reason))?;
-    let (options, mut volume) = (&mount.options, VolumeRequest::default());
+    let options = &mount.options;
+    let mut volume = VolumeRequest::default();
     let mut point = MountPoint {
         writable: !mount.read_only && kind != MountPointKind::Image,
         create_source: options.create_source,

@@ -53,7 +53,8 @@ pub(crate) fn mount_device(options: &Options, target: &Path) -> Result<()> {
         ["type", "device", "o"].map(|key| options.get(key).map_or("", String::as_str));
     let mounted = arguments(kind, device, words).and_then(|(flags, data)| {
         mount(Some(device), target, Some(kind), flags, Some(data.as_str()))?;
-        let (none, bind) = (None::<&str>, MsFlags::MS_BIND);
+        let none = None::<&str>;
+        let bind = MsFlags::MS_BIND;
         // A new bind ignores all other flags.
         if flags.contains(bind) && !flags.difference(bind | MsFlags::MS_REC).is_empty() {
             let source = nix::sys::statvfs::statvfs(target)?.flags().bits();
@@ -76,7 +77,8 @@ pub(crate) fn mount_device(options: &Options, target: &Path) -> Result<()> {
 
 /// Flags and data for mount(2). The kernel looks up no names, so servers get their address here.
 fn arguments(kind: &str, device: &str, words: &str) -> io::Result<(MsFlags, String)> {
-    let (mut flags, mut data) = (MsFlags::empty(), Vec::new());
+    let mut flags = MsFlags::empty();
+    let mut data = Vec::new();
     let mut server = match kind {
         "nfs" | "nfs4" => Some(device.split_once(":/").map_or("", |(host, _)| host)),
         "cifs" | "smb3" => device.trim_start_matches('/').split('/').next(),

@@ -138,7 +138,8 @@ impl VolumeDir {
     fn find_staged(&self, operation: OperationId) -> Result<StagedVolume> {
         let place = place(operation);
         let volume = self.path(&place);
-        let (stamp, is_sealed) = (Stamp::read(&volume)?, Mark::Sealed.is_on(&volume)?);
+        let stamp = Stamp::read(&volume)?;
+        let is_sealed = Mark::Sealed.is_on(&volume)?;
         Ok(StagedVolume { operation, stamp, is_sealed, data: self.real_data(&place), home: volume })
     }
 
@@ -203,7 +204,8 @@ impl VolumeDir {
         let missing = || EngineError::NoSuch { object: "volume", name: from.to_owned() };
         let record = records.get(from).ok_or_else(missing)?;
         let record = VolumeRecord { name: name.to_owned(), anonymous: false, ..record.clone() };
-        let (old, new) = (self.path(from), self.path(name));
+        let old = self.path(from);
+        let new = self.path(name);
         if new.exists() {
             self.set_aside(records, name, Stamp::read(&new)?.map_or(0, |present| present.epoch))?;
         }
@@ -233,7 +235,8 @@ impl VolumeDir {
         epoch: u64,
     ) -> Result<String> {
         let aside = self.aside_name(name, epoch);
-        let (from, to) = (self.path(name), self.path(&aside));
+        let from = self.path(name);
+        let to = self.path(&aside);
         Mark::Aside.set(&from, true)?;
         fs::rename(&from, &to).map_err(EngineError::disk("rename", from))?;
         if let Some(record) = records.remove(name) {
@@ -268,7 +271,8 @@ impl VolumeDir {
 
     fn aside_name(&self, name: &str, epoch: u64) -> String {
         let stem: String = name.chars().take(ASIDE_STEM_CHARS_MAX).collect();
-        let (mut aside, mut number) = (format!("{stem}{ASIDE}{epoch}"), 1);
+        let mut aside = format!("{stem}{ASIDE}{epoch}");
+        let mut number = 1;
         while self.path(&aside).exists() {
             number += 1;
             aside = format!("{stem}{ASIDE}{epoch}-{number}");
@@ -290,7 +294,8 @@ impl VolumeDir {
     /// The volume that has the name must be closed, and have no runs.
     pub(crate) fn activate(&self, records: &mut Records, operation: OperationId) -> Result<()> {
         let (record, stamp) = self.sealed(operation)?;
-        let (from, to) = (self.path(&place(operation)), self.path(&record.name));
+        let from = self.path(&place(operation));
+        let to = self.path(&record.name);
         if to.exists() {
             let epoch = Stamp::read(&to)?.map_or(0, |old| old.epoch);
             self.set_aside(records, &record.name, epoch)?;
@@ -325,7 +330,8 @@ impl Handler<Rearrange> for VolumeActor {
     type Result = AtomicResponse<Self, Result<()>>;
 
     fn handle(&mut self, message: Rearrange, _: &mut Self::Context) -> Self::Result {
-        let (dir, mut records) = (self.dir.clone(), self.volumes.clone());
+        let dir = self.dir.clone();
+        let mut records = self.volumes.clone();
         let work = blocking("volume change", move || {
             message.0(&dir, &mut records);
             Ok(records)

@@ -61,7 +61,8 @@ fn stops_writers() {
         launch_writer(&site, &engine, "one").await;
         launch_writer(&site, &engine, "two").await;
         engine.create(Some("late".to_owned()), writer("late")).await.unwrap();
-        let (engine_ref, site_ref) = (&engine, &site);
+        let engine_ref = &engine;
+        let site_ref = &site;
         let work = async move {
             let [for_start, for_exec] = [engine_ref.clone(), engine_ref.clone()];
             let start = shoal_spawn::spawn(async move { for_start.start_container("late").await });
@@ -177,7 +178,8 @@ fn engine_dies() {
 /// An engine that freezes the volume, and never finishes its work.
 pub(crate) fn engine_process() -> ExitCode {
     let mut args = std::env::args().skip(2);
-    let (dir, subnet) = (PathBuf::from(args.next().unwrap()), args.next().unwrap());
+    let dir = PathBuf::from(args.next().unwrap());
+    let subnet = args.next().unwrap();
     let limit_s = std::fs::read_to_string(dir.join("limit")).unwrap().parse().unwrap();
     block_on(async {
         let options = support::options(&dir, subnet.parse().unwrap());

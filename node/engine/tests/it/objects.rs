@@ -113,7 +113,8 @@ async fn slow_registry(
     let address = listener.local_addr().unwrap();
     shoal_spawn::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
-            let (asked, answer) = (Arc::clone(&asked), Arc::clone(&answer));
+            let asked = Arc::clone(&asked);
+            let answer = Arc::clone(&answer);
             shoal_spawn::spawn(async move {
                 let mut request = vec![0; 4096];
                 let count = stream.read(&mut request).await.unwrap_or(0);
@@ -144,7 +145,8 @@ fn pulls() {
         let address = slow_registry(Arc::clone(&asked), Arc::clone(&answer)).await;
         let name = format!("{address}/nope:1");
         let pull = || {
-            let (engine, name) = (engine.clone(), name.clone());
+            let engine = engine.clone();
+            let name = name.clone();
             shoal_spawn::spawn(async move {
                 let platform =
                     Platform { os: "linux".to_owned(), architecture: "amd64".to_owned() };

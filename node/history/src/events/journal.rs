@@ -62,7 +62,8 @@ impl Journal {
 
     fn with_lanes(data_root: &Path, lanes: [(&str, u64); 2]) -> io::Result<Self> {
         let directory: Arc<Path> = data_root.join(crate::DIRECTORY).into();
-        let ((queue, messages), lost) = (mpsc::channel(QUEUE_RECORDS_MAX), Arc::default());
+        let (queue, messages) = mpsc::channel(QUEUE_RECORDS_MAX);
+        let lost = Arc::default();
         let writer = Writer {
             lanes: lanes.map(|(name, bytes_max)| Lane::new(directory.join(name), bytes_max)),
             quota: Quota::default(),
@@ -105,7 +106,8 @@ impl Journal {
     /// The disk hangs.
     pub fn read(&self, query: Query) -> BoxFuture<'_, Result<Frames, RpcError>> {
         Box::pin(async move {
-            let ((newest, followed), query) = (self.subscribe().await?, Arc::new(query));
+            let (newest, followed) = self.subscribe().await?;
+            let query = Arc::new(query);
             let lanes = LANES.map(|(name, _)| {
                 let past = self.clone().past(self.directory.join(name), Arc::clone(&query));
                 stream::once(past).try_flatten().boxed()
@@ -134,7 +136,8 @@ impl Journal {
         let mut segments = self.blocking(move || lane::segments(&lane)).await?;
         let tail = query.tail.map(|count| count.min(TAIL_EVENTS_MAX));
         let read = move |(_, segment): (u64, PathBuf)| {
-            let (journal, query) = (self.clone(), Arc::clone(&query));
+            let journal = self.clone();
+            let query = Arc::clone(&query);
             async move { journal.blocking(move || lane::read(&segment, &query)).await }
         };
         let each = |records: Vec<Record>| stream::iter(records).map(Ok::<_, RpcError>);

@@ -86,7 +86,8 @@ mod tests {
 
     #[test]
     fn a_crash_loop_gets_a_small_share_and_does_not_hide_other_actions() {
-        let (quota, end) = (&mut Quota::default(), Timestamp::from_seconds(86_399));
+        let quota = &mut Quota::default();
+        let end = Timestamp::from_seconds(86_399);
         let events = day(quota, 1, 5) / BYTES as u64;
         assert!((47..=49).contains(&events), "{events}");
         assert!(quota.admits(&event("oom", "0"), BYTES, end));
@@ -94,7 +95,8 @@ mod tests {
 
     #[test]
     fn many_noisy_sources_stay_within_a_day_and_leave_room_for_a_quiet_one() {
-        let (quota, end) = (&mut Quota::default(), Timestamp::from_seconds(86_399));
+        let quota = &mut Quota::default();
+        let end = Timestamp::from_seconds(86_399);
         let bytes = day(quota, 400, 300);
         assert!(bytes < DAY_BYTES_MAX / 2, "{bytes}");
         assert!((0..20).all(|_| quota.admits(&event("die", "database"), BYTES, end)));

@@ -67,9 +67,11 @@ fn attributes(event: &Event) -> BTreeMap<String, String> {
     ranked.sort_by_key(|(key, _)| {
         (!FIRST_ATTRIBUTES.contains(&key.as_str()), !key.starts_with("com.docker."))
     });
-    let (mut kept, mut bytes_left) = (BTreeMap::new(), ATTRIBUTES_BYTES_MAX);
+    let mut kept = BTreeMap::new();
+    let mut bytes_left = ATTRIBUTES_BYTES_MAX;
     for (key, value) in ranked {
-        let (key, value) = (text(key), text(value));
+        let key = text(key);
+        let value = text(value);
         let lowercase = key.to_ascii_lowercase();
         // The event of a reload lists the daemon's settings, which are not kept. Nor is an attribute `author`: the record
         // has a field for the author, which no label can forge.

@@ -90,7 +90,8 @@ impl Writer {
 
 impl OpenFile {
     fn append(&mut self, sample: &Sample) -> io::Result<()> {
-        let (mut new_subjects, mut containers) = (Vec::new(), Vec::new());
+        let mut new_subjects = Vec::new();
+        let mut containers = Vec::new();
         for (subject, values) in &sample.containers {
             let next = self.subjects.len();
             let place = *self.subjects.entry(Arc::clone(subject)).or_insert(next);

@@ -53,8 +53,8 @@ fn reading(stat: &str, meminfo: &str) -> Reading {
     let ticks @ [_user, _nice, _system, idle, iowait, _irq, _softirq, _steal] =
         numbers(stat, "cpu ");
     let ticks: u64 = ticks.iter().sum();
-    let ([total_kib], [free_kib]) =
-        (numbers(meminfo, "MemTotal:"), numbers(meminfo, "MemAvailable:"));
+    let [total_kib] = numbers(meminfo, "MemTotal:");
+    let [free_kib] = numbers(meminfo, "MemAvailable:");
     Reading {
         cpus: stat.lines().skip(1).filter(|line| line.starts_with("cpu")).count() as u64,
         cpu_busy_ticks: ticks - idle - iowait,

@@ -53,7 +53,8 @@ impl Recorder {
     /// Takes a sample every `period`, which is from one second to [`PERIOD_MAX`], until the future is dropped.
     pub fn run(&self, engine: EngineHandle, period: Duration) -> BoxFuture<'static, ()> {
         let sampler = Sampler::new(engine.options().data_root.clone());
-        let (writer, latest) = (Writer::new(self.dir.clone()), self.latest.clone());
+        let writer = Writer::new(self.dir.clone());
+        let latest = self.latest.clone();
         Box::pin(async move {
             let mut recording = Recording { sampler, writer, latest, is_failing: false };
             loop {
@@ -74,9 +75,11 @@ impl Recorder {
     /// This node's share of an answer, for [`merge`]. `None` if the daemon is stopping.
     pub fn query(&self, query: Query) -> BoxFuture<'_, Option<UsageHistory>> {
         Box::pin(async move {
-            let (turn, dir) = (Arc::clone(&self.reads).acquire_owned().await, self.dir.clone());
+            let turn = Arc::clone(&self.reads).acquire_owned().await;
+            let dir = self.dir.clone();
             let reading = shoal_spawn::spawn_blocking(move || {
-                let ((from_s, to_s), mut fold) = (query.span.bounds(), Fold::new(&query));
+                let (from_s, to_s) = query.span.bounds();
+                let mut fold = Fold::new(&query);
                 // A sample that was taken after the end may have begun before it.
                 let to_s = to_s.saturating_add(PERIOD_MAX.as_secs());
                 files::read(&dir, from_s, to_s, &mut |sample| fold.add(sample));

@@ -42,11 +42,13 @@ impl Sampler {
 
     /// The usage since the last call, or `None` at the first. This call blocks.
     pub(super) fn sample(&mut self, running: &[Arc<ContainerInfo>], at_s: u64) -> Option<Sample> {
-        let (instant, time) = (Instant::now(), SystemTime::now().into());
+        let instant = Instant::now();
+        let time = SystemTime::now().into();
         let now = Round { instant, time, machine: machine::counters() };
         let last = self.last.replace(now);
         let elapsed = last.map_or(Duration::ZERO, |last| instant - last.instant);
-        let (mut known, mut containers) = (std::mem::take(&mut self.runs), Vec::new());
+        let mut known = std::mem::take(&mut self.runs);
+        let mut containers = Vec::new();
         for info in running {
             let key = (info.id, info.state.started_at);
             let is_new = last.is_some_and(|last| key.1 > Some(last.time));

@@ -68,7 +68,8 @@ impl Span {
 
     /// The steps that a sample reaches into, each with the seconds that they share.
     fn shares(self, sample: &Sample) -> impl Iterator<Item = (usize, u64)> + use<> {
-        let (from_s, to_s) = (sample.at_s.saturating_sub(sample.period_s.into()), sample.at_s);
+        let from_s = sample.at_s.saturating_sub(sample.period_s.into());
+        let to_s = sample.at_s;
         let first = from_s.saturating_sub(self.start_s) / u64::from(self.step_s.max(1));
         let share = move |step| {
             (step, to_s.min(self.after(step + 1)).saturating_sub(from_s.max(self.after(step))))
@@ -122,7 +123,8 @@ impl<'a> Fold<'a> {
             return;
         }
         shares.iter().for_each(|(step, seconds)| self.recorded_s[*step] += seconds);
-        let (mut total, mut parts) = (None::<Row>, BTreeMap::<&str, Row>::new());
+        let mut total = None::<Row>;
+        let mut parts = BTreeMap::<&str, Row>::new();
         for (subject, values) in &sample.containers {
             let Some(name) = self.query.select.part(subject) else { continue };
             for sum in [total.get_or_insert_default(), parts.entry(name).or_default()] {
@@ -193,9 +195,11 @@ fn largest<T>(parts: Vec<T>, weight: impl Fn(&T) -> [u128; 2]) -> Vec<T> {
 /// Adds up the answers of nodes, each with the node's name. They are not trusted: whatever they hold, the result has
 /// columns of the right length, a bounded number of parts, and printable names.
 pub fn merge(query: &Query, answers: Vec<(String, UsageHistory)>) -> UsageHistory {
-    let (span, is_cluster) = (query.span, query.select == Select::Cluster);
+    let span = query.span;
+    let is_cluster = query.select == Select::Cluster;
     let empty = |name| series(name, &Steps::new(), &vec![0; span.points()]);
-    let (mut total, mut parts) = (empty(String::new()), BTreeMap::new());
+    let mut total = empty(String::new());
+    let mut parts = BTreeMap::new();
     for (node, mut answer) in answers {
         add(&mut total, &mut answer.total);
         if is_cluster {
@@ -273,7 +277,8 @@ mod tests {
     fn each_selection_has_its_containers_and_its_parts() {
         let running = [("shop_db.1.a", 1), ("shop_web.1.b", 2), ("shop_web.2.c", 4), ("db", 8)];
         let first = Subject::named("shop_db.1.a");
-        let (id, task) = (first.id.to_string(), first.task.unwrap().to_string());
+        let id = first.id.to_string();
+        let task = first.task.unwrap().to_string();
         for (select, total, parts) in [
             (Select::Cluster, Some(1_000), ""),
             (Select::Node, Some(1_000), "db shop_db shop_web"),

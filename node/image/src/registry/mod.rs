@@ -198,7 +198,8 @@ impl Registry {
         auth: Option<RegistryAuth>,
         pushes: bool,
     ) -> Result<Self, RegistryError> {
-        let (host, mut first_error) = (reference.registry(), None);
+        let host = reference.registry();
+        let mut first_error = None;
         for protocol in protocols(options, host).await {
             let mut registry =
                 Self::open(options, host, protocol, reference, auth.as_ref()).await?;
@@ -226,7 +227,8 @@ impl Registry {
         headers: &[(header::HeaderName, &str)],
         body: Bytes,
     ) -> Result<Response<Incoming>, RequestError> {
-        let (payload, mut attempt) = (Payload::Bytes(body), 0);
+        let payload = Payload::Bytes(body);
+        let mut attempt = 0;
         loop {
             attempt += 1;
             match self.session.write(method.clone(), self.url(path)?, headers, &payload).await {
@@ -296,7 +298,8 @@ impl Registry {
 
     /// The digest that the registry gives for the tag in answer to a `HEAD`, if it does.
     pub(crate) async fn announced(&self) -> Option<Digest> {
-        let (path, accept) = (format!("manifests/{}", self.reference.tag()?), accepted());
+        let path = format!("manifests/{}", self.reference.tag()?);
+        let accept = accepted();
         let headers = [(header::ACCEPT, accept.as_str())];
         announced_digest(&self.request(Method::HEAD, &path, &headers, Bytes::new()).await.ok()?)
     }

@@ -85,7 +85,8 @@ impl Registry {
     /// Sends a blob. A broken upload goes on where the registry says it is, or else starts again.
     pub(crate) async fn upload(&self, blob: Outgoing<'_>) -> Result<(), RegistryError> {
         let mut upload = Upload { location: None, offset: 0, chunk_bytes: u64::MAX };
-        let (mut attempt, mut reset_at) = (0, RETRY_RESET_BYTES);
+        let mut attempt = 0;
+        let mut reset_at = RETRY_RESET_BYTES;
         loop {
             let err = match self.go_on(&mut upload, &blob).await {
                 Ok(response) => return self.check_stored(&response, blob.digest),
@@ -112,7 +113,8 @@ impl Registry {
             }
             attempt += 1;
             if attempt > self.retries_max {
-                let (registry, err) = (self.host.clone(), std::io::Error::other(err));
+                let registry = self.host.clone();
+                let err = std::io::Error::other(err);
                 return Err(RegistryError::Broken { registry, retries: self.retries_max, err });
             }
             (blob.on_retry)(attempt);

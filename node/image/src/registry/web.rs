@@ -86,7 +86,8 @@ impl ImageStore {
         let (registry, found) =
             Registry::connect_host(&self.inner.options, name.registry(), name, auth.as_ref())
                 .await?;
-        let (session, digest) = (&registry.session, found.digest);
+        let session = &registry.session;
+        let digest = found.digest;
         let path = format!("/v2/{}/referrers/{digest}", name.path());
         match list(session, &session.origin, &path, "manifests")
             .await
@@ -129,7 +130,8 @@ impl ImageStore {
         path: &str,
         field: &str,
     ) -> Result<Vec<Value>, RegistryError> {
-        let (options, host) = (&self.inner.options, place.registry());
+        let options = &self.inner.options;
+        let host = place.registry();
         let mut failure = RegistryError::Stopped;
         for protocol in protocols(options, host).await {
             let registry = Registry::open(options, host, protocol, place, auth).await?;
@@ -159,8 +161,9 @@ async fn list(
     path: &str,
     field: &str,
 ) -> Result<Vec<Value>, RequestError> {
-    let (mut url, mut items, mut bytes_left) =
-        (format!("{origin}{path}"), Vec::new(), DOCUMENT_BYTES_MAX);
+    let mut url = format!("{origin}{path}");
+    let mut items = Vec::new();
+    let mut bytes_left = DOCUMENT_BYTES_MAX;
     for _ in 0..PAGES_MAX {
         let response = session.get_url(parse_url(&url)?, &[]).await?;
         // Only the query of the next page is used, so that credentials stay with the registry.

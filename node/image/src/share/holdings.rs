@@ -95,7 +95,8 @@ impl ImageStore {
 
 impl Inner {
     fn holding(&self, index: &Index, id: &Digest, names: &[&Reference]) -> Option<HeldImage> {
-        let (record, config) = (index.images.get(id)?, self.config(id)?);
+        let record = index.images.get(id)?;
+        let config = self.config(id)?;
         let shared = index.notes.get(id).map(|notes| notes.shared.clone()).unwrap_or_default();
         let (digests, tags): (Vec<&Reference>, Vec<&Reference>) =
             names.iter().partition(|name| name.digest().is_some());

@@ -56,7 +56,9 @@ impl Outline {
 fn read(top: &Digest, documents: &[Vec<u8>]) -> Result<Reading, ManifestError> {
     let at_hand: Vec<_> = documents.iter().map(|bytes| (sha256(bytes), bytes)).collect();
     let find = |digest: &Digest| at_hand.iter().find(|(own, _)| own == digest).map(|it| it.1);
-    let (machine, mut next, mut chain) = (Platform::of_this_binary(), top.clone(), Vec::new());
+    let machine = Platform::of_this_binary();
+    let mut next = top.clone();
+    let mut chain = Vec::new();
     for _ in 0..INDEX_DEPTH_MAX {
         let Some(bytes) = find(&next) else { return Ok(Reading::LacksManifest(next)) };
         chain.push((next.clone(), bytes.clone()));

@@ -33,7 +33,8 @@ impl ImageStore {
         below: &[Layer],
         blob: impl AsyncRead + Send + Unpin + 'static,
     ) -> Result<Step, CreateError> {
-        let (config, layer) = (serde_json::Map::new().into(), Some(feed(blob)));
+        let config = serde_json::Map::new().into();
+        let layer = Some(feed(blob));
         let new = NewImage { config, below: below.to_vec(), layer, role: Role::Step };
         let (image, lease) = self.create(new, "a build").await?;
         Ok(Step { created, layer: image.layers.get(below.len()).cloned(), lease: Some(lease) })

@@ -118,7 +118,8 @@ impl Part {
 
     /// Sends the bytes in order, as they become whole.
     async fn feed(self: Arc<Self>, sender: mpsc::Sender<io::Result<Bytes>>) {
-        let (mut whole, mut offset) = (self.whole.subscribe(), 0);
+        let mut whole = self.whole.subscribe();
+        let mut offset = 0;
         while offset < self.bytes {
             let more = async { whole.wait_for(|whole| *whole > offset).await.map(|it| *it) };
             let end = tokio::select! {
@@ -165,7 +166,8 @@ impl Intake {
     /// # Errors
     /// The disk has no room for them, or fails.
     pub fn parts(&self) -> Result<Vec<Arc<Part>>, ContentError> {
-        let (content, mut parts) = (&self.store.inner.content, Vec::<Arc<Part>>::new());
+        let content = &self.store.inner.content;
+        let mut parts = Vec::<Arc<Part>>::new();
         let disk = nix::sys::statvfs::statvfs(content.root());
         let disk = disk.map_err(|err| ContentError::io("measure", content.root(), err.into()))?;
         let (mut free, known) = (disk.blocks_free() * disk.fragment_size(), self.is_known());
@@ -178,7 +180,8 @@ impl Intake {
             let path = TmpPath(content.tmp_path());
             let file = File::create_new(&path.0);
             let file = file.map_err(|err| ContentError::io("create", &path.0, err))?;
-            let (blob, bytes) = (layer.blob.clone(), layer.blob_bytes);
+            let blob = layer.blob.clone();
+            let bytes = layer.blob_bytes;
             parts.push(Arc::new(Part { blob, bytes, file, path, whole: watch::Sender::new(0) }));
         }
         Ok(parts)
@@ -196,7 +199,8 @@ impl Intake {
         Box::pin(async move {
             let known = parts.is_empty() && self.is_known();
             let layers = if known { None } else { Some(self.layers(parts).await?) };
-            let (inner, outline) = (Arc::clone(&self.store.inner), self.outline.clone());
+            let inner = Arc::clone(&self.store.inner);
+            let outline = self.outline.clone();
             let naming = naming.clone();
             let listed = shoal_spawn::spawn_blocking(move || {
                 for (_, bytes) in &outline.documents {
@@ -214,14 +218,16 @@ impl Intake {
             stages.push(Box::pin(self.stage(layer, parts)));
         }
         let mut staged = futures_util::stream::iter(stages).buffered(LAYERS_AT_ONCE_MAX);
-        let (mut layers, mut below) = (self.outline.layers.clone(), Vec::new());
+        let mut layers = self.outline.layers.clone();
+        let mut below = Vec::new();
         for layer in &mut layers {
             let info = match staged.next().await.transpose()?.flatten() {
                 None => self.store.unpack_again(layer, &below).await?,
                 Some((staged, part)) => {
                     let info = staged.info.clone();
                     let inner = Arc::clone(&self.store.inner);
-                    let (chain, below) = (layer.chain_id.clone(), below.clone());
+                    let chain = layer.chain_id.clone();
+                    let below = below.clone();
                     let alone = inner.layer_lock(&chain).lock_owned().await;
                     let commit = shoal_spawn::spawn_blocking(move || {
                         let _alone = alone;

@@ -13,7 +13,8 @@ struct Layout(BTreeMap<Digest, Vec<u8>>);
 
 impl Layout {
     fn blob(&mut self, kind: &str, bytes: Vec<u8>) -> Value {
-        let (kind, digest) = (format!("application/vnd.oci.image.{kind}"), sha256(&bytes));
+        let kind = format!("application/vnd.oci.image.{kind}");
+        let digest = sha256(&bytes);
         let entry = json!({ "mediaType": kind, "digest": digest, "size": bytes.len() });
         self.0.insert(digest, bytes);
         entry
@@ -84,7 +85,8 @@ async fn a_snapshot_does_not_vouch_for_another_blob() {
 async fn other_platforms_are_verified_before_they_become_images() {
     let Fixture { dir, store } = Fixture::new();
     let platform = |text: &str| text.parse::<Platform>().unwrap();
-    let (forged, honest) = (platform("linux/s390x"), platform("linux/arm/v6"));
+    let forged = platform("linux/s390x");
+    let honest = platform("linux/arm/v6");
     let mut layout = Layout::default();
     let own = layout.image(&Platform::of_this_binary(), b"honest");
     let all = [own, layout.image(&forged, b"forged"), layout.image(&honest, b"honest")];

@@ -81,7 +81,8 @@ impl Meddler {
     ) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let this = Self { host: listener.local_addr().unwrap().to_string(), seen: Arc::default() };
-        let (registry, seen) = (registry.to_owned(), Arc::clone(&this.seen));
+        let registry = registry.to_owned();
+        let seen = Arc::clone(&this.seen);
         let serve = Arc::new(move |client: TcpStream| {
             let request = Message::read(&client)?;
             seen.lock().push(request.clone());

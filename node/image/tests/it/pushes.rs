@@ -34,8 +34,8 @@ async fn load(fixture: &Fixture, archive: Vec<u8>) -> Image {
 }
 
 async fn save(fixture: &Fixture, name: &str, platforms: &[Platform]) -> Vec<u8> {
-    let (mut archive, mut bytes) =
-        (fixture.store.save_platforms(&[name], platforms).unwrap().1, Vec::new());
+    let mut archive = fixture.store.save_platforms(&[name], platforms).unwrap().1;
+    let mut bytes = Vec::new();
     while let Some(chunk) = archive.recv().await {
         bytes.extend_from_slice(&chunk.unwrap());
     }
@@ -119,7 +119,8 @@ async fn a_push_has_the_same_digest_each_time_and_sends_each_layer_once() {
 
 #[tokio::test]
 async fn an_image_that_was_made_and_pushed_here_is_saved_under_its_digest() {
-    let (registry, (fixture, image)) = (Registry::start(false).await, home_made().await);
+    let registry = Registry::start(false).await;
+    let (fixture, image) = home_made().await;
     let name = reference(&registry.host, "web");
     for codec in [Codec::Gzip, Codec::Zstd] {
         let how = Push { codec, ..Push::default() };
@@ -134,8 +135,9 @@ async fn an_image_that_was_made_and_pushed_here_is_saved_under_its_digest() {
 
 #[tokio::test]
 async fn zstd_layers_are_made_and_passed_on() {
-    let (registry, (fixture, image), other) =
-        (Registry::start(false).await, home_made().await, Fixture::new());
+    let registry = Registry::start(false).await;
+    let (fixture, image) = home_made().await;
+    let other = Fixture::new();
     let name = reference(&registry.host, "web");
     let gzipped = pushed(&fixture, &image, &name).await;
     let how = Push { codec: Codec::Zstd, ..Push::default() };
@@ -148,8 +150,9 @@ async fn zstd_layers_are_made_and_passed_on() {
 
 #[tokio::test]
 async fn what_was_pulled_keeps_its_index_wherever_all_platforms_can_be_had() {
-    let (first, second, fixture) =
-        (Registry::start(false).await, Registry::start(false).await, Fixture::new());
+    let first = Registry::start(false).await;
+    let second = Registry::start(false).await;
+    let fixture = Fixture::new();
     let docker = first.push("docker", &[Tar::new().file("f", b"x").finish()], None);
     let image = pull(&fixture, &reference(&first.host, "docker")).await.unwrap();
     assert_eq!(pushed(&fixture, &image, &reference(&second.host, "docker")).await, docker);
@@ -178,7 +181,8 @@ async fn what_was_pulled_keeps_its_index_wherever_all_platforms_can_be_had() {
 
 #[tokio::test]
 async fn archives_carry_all_platforms_and_the_digests_that_they_prove() {
-    let (registry, fixture) = (Registry::start(false).await, Fixture::new());
+    let registry = Registry::start(false).await;
+    let fixture = Fixture::new();
     let (index, _) = three_platforms(&registry, "web");
     let name = reference(&registry.host, "web");
     let image = pull(&fixture, &name).await.unwrap();
@@ -192,13 +196,15 @@ async fn archives_carry_all_platforms_and_the_digests_that_they_prove() {
             .await
             .unwrap();
     }
-    let (other, text) = (Fixture::new(), name.familiar());
+    let other = Fixture::new();
+    let text = name.familiar();
     let loaded = load(&other, save(&fixture, &text, &[]).await).await;
     assert_eq!(loaded.id, image.id, "this machine's platform is the one that runs");
     other.store.collect_garbage().await.unwrap();
     assert_eq!(pushed(&other, &loaded, &reference(&registry.host, "carried")).await, index);
 
-    let (third, two) = (Fixture::new(), [platform("s390x"), platform("riscv64")]);
+    let third = Fixture::new();
+    let two = [platform("s390x"), platform("riscv64")];
     let loaded = load(&third, save(&other, &text, &two).await).await;
     let variants = third.store.variants(&loaded).unwrap().list;
     assert!(variants.len() == 2 && variants.iter().all(|one| one.is_available()));
@@ -208,8 +214,10 @@ async fn archives_carry_all_platforms_and_the_digests_that_they_prove() {
 
 #[tokio::test]
 async fn a_broken_upload_goes_on_where_the_registry_says() {
-    let (registry, (fixture, image)) = (Registry::start(false).await, home_made().await);
-    let (is_first, arrived) = (once(), Mutex::new(None));
+    let registry = Registry::start(false).await;
+    let (fixture, image) = home_made().await;
+    let is_first = once();
+    let arrived = Mutex::new(None);
     let front = Meddler::start(&registry.host, move |request, forward| {
         if request.body.len() > 2 << 20 && is_first() {
             *arrived.lock() = Some(forward(request.clone().with_body(&request.body[..1_500_000])));
@@ -235,7 +243,8 @@ async fn a_broken_upload_goes_on_where_the_registry_says() {
 
 #[tokio::test]
 async fn lost_answers_and_a_limit_on_requests_do_not_end_a_push() {
-    let (registry, (fixture, image)) = (Registry::start(false).await, home_made().await);
+    let registry = Registry::start(false).await;
+    let (fixture, image) = home_made().await;
     let firsts = ["HEAD", "POST", "PATCH", "PUT"].map(|method| (method, once()));
     let front = Meddler::start(&registry.host, move |request, forward| {
         if request.body.len() > 1 << 20 {
@@ -253,7 +262,8 @@ async fn lost_answers_and_a_limit_on_requests_do_not_end_a_push() {
 
 #[tokio::test]
 async fn a_busy_registry_is_left_alone_as_long_as_it_asks() {
-    let (registry, (fixture, image)) = (Registry::start(false).await, home_made().await);
+    let registry = Registry::start(false).await;
+    let (fixture, image) = home_made().await;
     let refused = Mutex::new(std::collections::BTreeMap::<String, Instant>::new());
     let front = Meddler::start(&registry.host, move |request, forward| {
         if !request.line.contains("/manifests/") {
@@ -293,8 +303,8 @@ fn faulty(
 
 #[tokio::test]
 async fn a_push_to_a_registry_that_lies_or_resets_fails_with_the_reason() {
-    let (registry, (fixture, image)) =
-        (Registry::start(false).await, with_image(Fixture::impatient()).await);
+    let registry = Registry::start(false).await;
+    let (fixture, image) = with_image(Fixture::impatient()).await;
     let cases: [(_, Fault, _); 7] = [
         (("PATCH", ""), circle, "too many redirects"),
         (("PATCH", ""), |_, _| None, "broke off 1 times"),
@@ -330,10 +340,12 @@ fn edited(response: Message, pointer: &str, value: Value) -> Option<Message> {
 
 #[tokio::test]
 async fn a_pull_from_a_registry_that_lies_or_resets_leaves_nothing() {
-    let (registry, (source, image), fixture) =
-        (Registry::start(false).await, home_made().await, Fixture::impatient());
+    let registry = Registry::start(false).await;
+    let (source, image) = home_made().await;
+    let fixture = Fixture::impatient();
     pushed(&source, &image, &reference(&registry.host, "web")).await;
-    let (manifest, blob) = (("GET", "/manifests/"), ("GET", "/blobs/"));
+    let manifest = ("GET", "/manifests/");
+    let blob = ("GET", "/blobs/");
     let cases: [(_, Fault, _); 10] = [
         (manifest, circle, "too many redirects"),
         (blob, circle, "too many redirects"),
@@ -375,9 +387,11 @@ async fn with_stall<T>(
     request: (&'static str, &'static str),
     work: impl AsyncFnOnce(Reference) -> T,
 ) -> T {
-    let (is_first, stalled) = (once(), Arc::new(tokio::sync::Notify::new()));
+    let is_first = once();
+    let stalled = Arc::new(tokio::sync::Notify::new());
     let (_awake, asleep) = std::sync::mpsc::channel::<()>();
-    let (tell, asleep) = (Arc::clone(&stalled), Mutex::new(asleep));
+    let tell = Arc::clone(&stalled);
+    let asleep = Mutex::new(asleep);
     let front = Meddler::start(&registry.host, move |got, forward| {
         if got.is(request.0, request.1) && is_first() {
             tell.notify_one();
@@ -399,7 +413,8 @@ async fn with_stall<T>(
 
 #[tokio::test]
 async fn a_stalled_transfer_is_given_up_and_tried_again() {
-    let (registry, (fixture, image)) = (Registry::start(false).await, home_made().await);
+    let registry = Registry::start(false).await;
+    let (fixture, image) = home_made().await;
     with_stall(&registry, ("PATCH", ""), async |name| pushed(&fixture, &image, &name).await).await;
     let other = Fixture::new();
     with_stall(&registry, ("GET", "/blobs/"), async |name| pull(&other, &name).await.unwrap())
@@ -443,9 +458,11 @@ fn with_tokens(request: Message, forward: Forward<'_>) -> Option<Message> {
 
 #[tokio::test]
 async fn tokens_are_asked_for_pushing_mounting_and_deleting() {
-    let (registry, (fixture, image)) = (Registry::start(false).await, home_made().await);
+    let registry = Registry::start(false).await;
+    let (fixture, image) = home_made().await;
     let front = Meddler::start(&registry.host, with_tokens);
-    let (name, second) = (reference(&front.host, "web"), reference(&front.host, "second"));
+    let name = reference(&front.host, "web");
+    let second = reference(&front.host, "second");
     let message = chain(&push(&fixture, &image, &name, Push::default()).await.unwrap_err());
     assert!(message.contains("push access denied"), "{message}");
     let with = |auth: &RegistryAuth| Push { auth: Some(auth.clone()), ..Push::default() };
@@ -462,7 +479,8 @@ async fn tokens_are_asked_for_pushing_mounting_and_deleting() {
 
 #[tokio::test]
 async fn an_upload_location_on_another_server_gets_no_credentials() {
-    let (registry, (fixture, image)) = (Registry::start(true).await, home_made().await);
+    let registry = Registry::start(true).await;
+    let (fixture, image) = home_made().await;
     let storage = Meddler::start(&registry.host, |request, forward| {
         Some(forward(request.with("authorization", crate::registry::BASIC)))
     });
@@ -482,7 +500,8 @@ async fn an_upload_location_on_another_server_gets_no_credentials() {
 
 #[tokio::test]
 async fn referrers_come_from_the_registry_or_from_their_tag() {
-    let (registry, fixture) = (Registry::start(false).await, Fixture::new());
+    let registry = Registry::start(false).await;
+    let fixture = Fixture::new();
     let subject = registry.push("web", &[gzip(b"")], None);
     let name = reference(&registry.host, "web");
     assert_eq!(fixture.store.referrers(&name, None).await.unwrap().len(), 0);

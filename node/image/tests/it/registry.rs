@@ -122,10 +122,13 @@ impl Proxy {
             cuts: Arc::new(AtomicI64::new(cuts)),
             bytes: Arc::new(AtomicUsize::new(0)),
         };
-        let (cuts, bytes) = (Arc::clone(&proxy.cuts), Arc::clone(&proxy.bytes));
+        let cuts = Arc::clone(&proxy.cuts);
+        let bytes = Arc::clone(&proxy.bytes);
         shoal_spawn::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
-                let (target, cuts, bytes) = (target.clone(), Arc::clone(&cuts), Arc::clone(&bytes));
+                let target = target.clone();
+                let cuts = Arc::clone(&cuts);
+                let bytes = Arc::clone(&bytes);
                 shoal_spawn::spawn(async move {
                     let server = TcpStream::connect(target).await.unwrap();
                     let (mut from_client, mut to_client) = client.into_split();
@@ -349,7 +352,9 @@ async fn token_server(target: String, tokens: Arc<AtomicUsize>) -> String {
     let own = host.clone();
     shoal_spawn::spawn(async move {
         while let Ok((client, _)) = listener.accept().await {
-            let (target, own, tokens) = (target.clone(), own.clone(), Arc::clone(&tokens));
+            let target = target.clone();
+            let own = own.clone();
+            let tokens = Arc::clone(&tokens);
             shoal_spawn::spawn(
                 async move { serve_with_tokens(client, &target, &own, &tokens).await },
             );

@@ -204,7 +204,8 @@ async fn a_layer_with_an_opaque_root_hides_all_below() {
 
 #[tokio::test]
 async fn whiteouts_stay_only_in_merged_directories() {
-    let (mut base, mut top) = (Tar::new(), Tar::new().dir("new/").file("new/.wh.x", b""));
+    let mut base = Tar::new();
+    let mut top = Tar::new().dir("new/").file("new/.wh.x", b"");
     let hidden = ["removed", "file", "cleared/sub", "opaque", "opaque/sub"];
     for dir in hidden.iter().chain(&["kept/sub"]) {
         base = base.file(&format!("{dir}/x"), b"");
@@ -225,8 +226,8 @@ async fn whiteouts_stay_only_in_merged_directories() {
 #[tokio::test]
 async fn a_hard_link_reaches_only_visible_files_of_lower_layers() {
     let fixture = Fixture::new();
-    let (base, top) =
-        (Tar::new().file("d/f", b"x").finish(), Tar::new().hard_link("l", "d/f").finish());
+    let base = Tar::new().file("d/f", b"x").finish();
+    let top = Tar::new().hard_link("l", "d/f").finish();
     let root = top_layer(&fixture, &[base.clone(), top.clone()]).await;
     assert_eq!(root.join("l").metadata().unwrap().nlink(), 2);
     for hiding in [".wh.d", "d/.wh.f", "d/.wh..wh..opq"] {

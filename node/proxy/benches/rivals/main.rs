@@ -70,13 +70,16 @@ fn cpu(of: &Contender) -> f64 {
 
 /// Returns the CPU time for a request, the requests a second, and the 99th percentile in milliseconds.
 fn load(one: &Contender, flags: &str, count: u32, dir: &Path) -> Vec<f64> {
-    let (log, port) = (dir.join("requests.log"), one.port);
+    let log = dir.join("requests.log");
+    let port = one.port;
     std::fs::write(&log, "").unwrap();
     let words =
         format!("{flags} -n {count} --connect-to 127.0.0.1:{port} https://shop.test:{port}/");
-    let (before, start) = (cpu(one), Instant::now());
+    let before = cpu(one);
+    let start = Instant::now();
     let output = Command::new("h2load").args(words.split(' ')).arg("--log-file").arg(&log).output();
-    let (used, seconds) = (cpu(one) - before, start.elapsed().as_secs_f64());
+    let used = cpu(one) - before;
+    let seconds = start.elapsed().as_secs_f64();
     let text = String::from_utf8(output.unwrap().stdout).unwrap();
     assert!(text.contains(&format!("status codes: {count} 2xx")), "{}: {text}", one.name);
     assert_eq!(text.contains("Application protocol: h2"), !flags.contains("--h1"), "{text}");
@@ -119,13 +122,16 @@ fn hold_connections(one: &Contender, config: &Arc<ClientConfig>) {
         assert_eq!(&start, b"HTTP/1.1 200", "{}", one.name);
         stream.sock
     };
-    let (memory, before, start) = (one.process.mebibytes("VmRSS"), cpu(one), Instant::now());
+    let memory = one.process.mebibytes("VmRSS");
+    let before = cpu(one);
+    let start = Instant::now();
     let _held = std::thread::scope(|scope| {
         let open_all = || (0..IDLE_CONNECTIONS / 4).map(open).collect::<Vec<_>>();
         [(); 4].map(|()| scope.spawn(open_all)).map(|thread| thread.join().unwrap())
     });
     let count = f64::from(IDLE_CONNECTIONS);
-    let (each, rate) = ((cpu(one) - before) / count, count / start.elapsed().as_secs_f64());
+    let each = (cpu(one) - before) / count;
+    let rate = count / start.elapsed().as_secs_f64();
     let after = one.process.mebibytes("VmRSS");
     let files = std::fs::read_dir(format!("/proc/{}/fd", one.process.0.id())).unwrap().count();
     assert!(files > IDLE_CONNECTIONS as usize, "{} has closed connections", one.name);

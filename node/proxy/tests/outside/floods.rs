@@ -23,7 +23,8 @@ fn open(stream: u32, flags: u8) -> Vec<u8> {
 fn assert_is_cut_off(start: &[u8], step: impl Fn(u32) -> Vec<u8>) {
     let tasks = waiting();
     let site = Site::new(tasks.port);
-    let (before, mut frames) = (site.process.mebibytes("VmHWM"), Frames::open(&site, 1));
+    let before = site.process.mebibytes("VmHWM");
+    let mut frames = Frames::open(&site, 1);
     frames.0.send(start);
     // The answer to a ping shows that the proxy has read all before it. Small batches stay below h2's own limit on
     // streams that are reset before they were accepted.
@@ -37,7 +38,8 @@ fn assert_is_cut_off(start: &[u8], step: impl Fn(u32) -> Vec<u8>) {
     };
     assert!(!(0..2_000).all(&mut survives), "the flood goes on");
     site.assert_serves_others();
-    let (growth, reached) = (site.process.mebibytes("VmHWM") - before, tasks.heads().len());
+    let growth = site.process.mebibytes("VmHWM") - before;
+    let reached = tasks.heads().len();
     assert!(growth < 48.0 && reached < 2_500, "{growth} MiB, {reached} requests reached the task");
 }
 
@@ -89,7 +91,8 @@ fn a_small_block_does_not_unpack_to_a_large_head() {
 fn answers_to_pings_and_settings_that_nobody_reads_take_no_memory() {
     let tasks = Tasks::start(echo);
     let site = Site::impatient(tasks.port);
-    let (before, mut frames) = (site.process.mebibytes("VmHWM"), Frames::open(&site, 1));
+    let before = site.process.mebibytes("VmHWM");
+    let mut frames = Frames::open(&site, 1);
     let batch = [frame(PING, 0, 0, &[0; 8]), frame(SETTINGS, 0, 0, &[])].concat().repeat(1_000);
     until("the proxy closes", || !frames.0.send(&batch));
     let growth = site.process.mebibytes("VmHWM") - before;

@@ -90,10 +90,12 @@ fn a_task_that_is_slow_to_read_is_not_taken_for_dead() {
 
 #[test]
 fn an_authority_that_answers_with_a_body_keeps_its_connection() {
-    let ((listener, port), (mut site, tasks)) = (listen(), Site::echoing());
+    let (listener, port) = listen();
+    let (mut site, tasks) = Site::echoing();
     site.state.services.insert(service(port), backends(port, &[1]));
     site.route("shop.test", tasks.port, |route| {
-        let (path, copy_headers) = ("/".into(), Vec::new());
+        let path = "/".into();
+        let copy_headers = Vec::new();
         route.options.forward_auth =
             Some(ForwardAuth { service: "guard".into(), port, path, copy_headers });
         route.auth_service_id = Some(service(port));

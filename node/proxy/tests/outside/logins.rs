@@ -8,7 +8,9 @@ use shoal_model::route::ForwardAuth;
 /// Tasks that log a connection in with two steps, as NTLM does, and then answer every request on it with the user's name.
 fn binding_tasks() -> Tasks {
     Tasks::start(|head, wire| {
-        let (mut head, mut is_challenged, mut user) = (head.clone(), false, None);
+        let mut head = head.clone();
+        let mut is_challenged = false;
+        let mut user = None;
         loop {
             match head.get("authorization").and_then(|value| value.rsplit_once(' ')) {
                 Some((_, "hello")) => is_challenged = true,
@@ -69,7 +71,8 @@ fn the_headers_of_a_login_are_removed_on_all_routes_of_its_service() {
     site.route("other.test", others.port, |_| {});
     site.route("shop.test/admin", tasks.port, |route| {
         let copied = ["Remote-User", "Authorization", "Cookie", "X-Forwarded-For"];
-        let (path, copy_headers) = ("/".into(), copied.map(String::from).into());
+        let path = "/".into();
+        let copy_headers = copied.map(String::from).into();
         route.options.forward_auth =
             Some(ForwardAuth { service: "guard".into(), port: others.port, path, copy_headers });
         route.auth_service_id = Some(service(others.port));

@@ -10,7 +10,8 @@ use std::io::Write;
 
 /// How many of these requests each of the three tasks answers, on one connection.
 fn spread(site: &Site, count: usize, request: &str) -> [usize; 3] {
-    let (mut wire, mut counts) = (site.connect(), [0; 3]);
+    let mut wire = site.connect();
+    let mut counts = [0; 3];
     for _ in 0..count {
         let answer = wire.ask(request);
         assert_eq!(answer.status(), 200);
@@ -171,7 +172,8 @@ fn forward_authentication_decides_and_its_headers_cannot_be_forged() {
     let (mut site, tasks) = Site::echoing();
     site.state.services.insert(service(guard.port), backends(guard.port, &[1]));
     site.route("shop.test", tasks.port, |route| {
-        let (path, copy_headers) = ("/verify?a".into(), vec!["Remote-User".into()]);
+        let path = "/verify?a".into();
+        let copy_headers = vec!["Remote-User".into()];
         route.options.forward_auth =
             Some(ForwardAuth { service: "guard".into(), port: guard.port, path, copy_headers });
         route.auth_service_id = Some(service(guard.port));
@@ -302,7 +304,8 @@ fn a_request_is_held_until_a_task_is_ready_but_not_for_ever() {
 
 #[test]
 fn a_held_request_follows_its_route_unless_the_guards_change() {
-    let (old, new) = (Tasks::start(echo), Tasks::start(echo));
+    let old = Tasks::start(echo);
+    let new = Tasks::start(echo);
     let mut site = Site::impatient(old.port);
     site.route("shop.test/closed", old.port, |_| {});
     site.route("shop.test/other", new.port, |_| {});

@@ -30,7 +30,8 @@ impl Tasks {
             std::iter::repeat_with(listeners).take(99).flatten().next().unwrap();
         let tasks = Self { port, heads: Arc::default() };
         for (number, listener) in (1..).zip(listeners) {
-            let (heads, handle) = (tasks.heads.clone(), handle.clone());
+            let heads = tasks.heads.clone();
+            let handle = handle.clone();
             let converse = move |stream: TcpStream| {
                 stream.set_nodelay(true).unwrap();
                 let mut wire = Wire::new(stream);
@@ -115,7 +116,8 @@ impl Site {
     pub(crate) fn with_args(port: u16, args: &[&str]) -> Self {
         let program = std::env::current_exe().unwrap().with_file_name("../examples/serve");
         let (process, http, https) = Process::proxy(&program, args);
-        let (dir, mut state) = (tempfile::tempdir().unwrap(), IngressState::default());
+        let dir = tempfile::tempdir().unwrap();
+        let mut state = IngressState::default();
         let hosts = ["shop.test", "other.test", "*.any.test"];
         let certificate = process::certificate(dir.path(), "site", &hosts);
         state.certificates = hosts.map(|host| (host.parse().unwrap(), certificate.clone())).into();

@@ -21,7 +21,8 @@ fn drip(what: &str, mut wire: Wire, start: &[u8], piece: &[u8]) {
 #[test]
 fn a_hello_or_a_head_that_never_ends_loses_its_connection() {
     let site = Site::impatient(Tasks::start(echo).port);
-    let (site, head) = (&site, b"GET / HTTP/1.1\r\nHost: shop.test\r\nA: ");
+    let site = &site;
+    let head = b"GET / HTTP/1.1\r\nHost: shop.test\r\nA: ";
     let raw = |port| Wire::new(tcp(1, port));
     std::thread::scope(|scope| {
         scope.spawn(|| raw(site.http).rest());
@@ -107,7 +108,8 @@ fn silence_of_either_end_frees_the_other() {
 fn a_client_that_leaves_frees_its_task_at_once() {
     let (tasks, released) = endless();
     let site = Site::new(tasks.port);
-    let (mut wire, mut frames) = (site.connect(), Frames::open(&site, 1));
+    let mut wire = site.connect();
+    let mut frames = Frames::open(&site, 1);
     wire.send(get("/begun"));
     frames.0.send(frame(HEADERS, 5, 1, &block(&pseudo("GET", "/mute"))));
     let socket = open_web_socket(&site);
@@ -129,7 +131,8 @@ fn what_keeps_moving_outlasts_every_limit() {
         }
         _ => echo(head, wire),
     });
-    let (site, whole) = (Site::impatient(tasks.port), "a".repeat(STEPS));
+    let site = Site::impatient(tasks.port);
+    let whole = "a".repeat(STEPS);
     std::thread::scope(|scope| {
         scope.spawn(|| assert_eq!(site.ask(get("/events")).body, whole));
         scope.spawn(|| {

@@ -55,9 +55,10 @@ fn a_body_whose_length_is_in_doubt_is_refused() {
 #[test]
 fn a_task_is_told_one_length_and_gets_the_body_written_anew() {
     let tasks = Tasks::start(echo);
-    let (site, hidden) = (guarded(&tasks), get("/admin"));
-    let (length, chunks) =
-        (hidden.len(), format!("{:x};a=b\r\n{hidden}\r\n0\r\n\r\n", hidden.len()));
+    let site = guarded(&tasks);
+    let hidden = get("/admin");
+    let length = hidden.len();
+    let chunks = format!("{:x};a=b\r\n{hidden}\r\n0\r\n\r\n", hidden.len());
     for (method, headers, body) in [
         ("POST", "Content-Length: 4\r\nTransfer-Encoding: chunked\r\n".to_owned(), &chunks),
         ("POST", "Transfer-Encoding: chunked\r\nContent-Length: 4\r\n".to_owned(), &chunks),
@@ -90,7 +91,8 @@ fn a_body_that_nobody_has_read_is_no_request() {
         let tasks = Tasks::start(echo);
         (guarded(&tasks), tasks)
     };
-    let (hidden, mut wire) = (get("/hidden"), site.connect());
+    let hidden = get("/hidden");
+    let mut wire = site.connect();
     let length = format!("Content-Length: {}\r\n", hidden.len());
     assert_eq!(wire.ask(request("POST", "/admin", &length)).status(), 403);
     wire.send(hidden + &request("GET", "/next", "Connection: close\r\n"));
@@ -243,7 +245,8 @@ fn a_client_neither_forges_nor_removes_forwarded_headers() {
 #[test]
 fn http2_hides_no_request_in_a_header_or_a_body() {
     let tasks = Tasks::start(echo);
-    let (site, hidden) = (guarded(&tasks), get("/admin"));
+    let site = guarded(&tasks);
+    let hidden = get("/admin");
     let split = format!("b\r\n\r\n{hidden}");
     for (method, path, header) in [
         ("POST", "/", ("content-length", "0")),

@@ -23,7 +23,9 @@ pub(crate) fn web_socket(head: &Message, wire: &mut Wire) -> Option<()> {
     ));
     loop {
         let start = wire.bytes(6)?;
-        let (kind, length, mask) = (start[0], start[1] & 0x7f, &start[2..]);
+        let kind = start[0];
+        let length = start[1] & 0x7f;
+        let mask = &start[2..];
         let text = wire.bytes(length.into())?.into_iter().zip(mask.iter().cycle());
         wire.send([kind, length].into_iter().chain(text.map(|(a, b)| a ^ b)).collect::<Vec<_>>());
     }
@@ -46,8 +48,9 @@ fn a_change_of_routes_and_certificates_closes_no_connection() {
         _ => echo(head, wire),
     });
     let mut site = Site::new(tasks.port);
-    let (mut socket, mut first, mut second) =
-        (open_web_socket(&site), site.connect(), Frames::open(&site, 1));
+    let mut socket = open_web_socket(&site);
+    let mut first = site.connect();
+    let mut second = Frames::open(&site, 1);
     first.ask(get("/"));
     let renewed = crate::process::certificate(site.dir.path(), "site", &["shop.test"]);
     site.state.certificates.insert("shop.test".parse().unwrap(), renewed);
@@ -92,7 +95,8 @@ fn a_body_that_is_cut_off_does_not_look_whole() {
         None
     });
     let site = Site::new(tasks.port);
-    let (mut wire, mut frames) = (site.connect(), Frames::open(&site, 1));
+    let mut wire = site.connect();
+    let mut frames = Frames::open(&site, 1);
     wire.send(get("/"));
     assert!(wire.message().is_none_or(|answer| answer.status() == 502));
     frames.request(1, "GET", "/", &[], true);
@@ -136,7 +140,8 @@ fn a_large_body_takes_no_memory() {
         Some(())
     });
     let site = Site::new(tasks.port);
-    let (before, mut wire) = (site.process.mebibytes("VmHWM"), site.connect());
+    let before = site.process.mebibytes("VmHWM");
+    let mut wire = site.connect();
     wire.send(request("PUT", "/", &format!("Content-Length: {}\r\n", MEBIBYTES << 20)));
     pour(&mut wire);
     assert_eq!(wire.head().unwrap().status(), 200);

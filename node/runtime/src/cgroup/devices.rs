@@ -205,7 +205,8 @@ mod tests {
         loop {
             let step = code[at];
             at += 1;
-            let (to, from) = (usize::from(step.registers & 15), usize::from(step.registers >> 4));
+            let to = usize::from(step.registers & 15);
+            let from = usize::from(step.registers >> 4);
             let immediate = i64::from(step.immediate);
             match step.code {
                 LOAD_WORD => registers[to] = context[step.offset as usize / 4],

@@ -46,7 +46,8 @@ impl Frozen {
     }
 
     async fn ask(&mut self, request: &Request) -> Result<(), ShimError> {
-        let (shim, conn) = (&self.shim, &mut self.conn);
+        let shim = &self.shim;
+        let conn = &mut self.conn;
         let bundle = shim.bundle();
         let exchange = async {
             match conn.send(request).await {

@@ -91,7 +91,8 @@ pub(super) fn set_limits(process: &Process) -> Result<(), Failure> {
 pub(super) fn raise_limits(process: &Process) -> Result<(), Failure> {
     for limit in process.rlimits().iter().flatten() {
         let failed = |errno| failed(format_args!("raise the limit `{}`", limit.typ()), errno);
-        let (kind, mut value) = (resource(limit.typ()), libc::rlimit { rlim_cur: 0, rlim_max: 0 });
+        let kind = resource(limit.typ());
+        let mut value = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
         // SAFETY: the structure outlives the call.
         Errno::result(unsafe { libc::getrlimit(kind, &raw mut value) }).map_err(failed)?;
         value.rlim_max = value.rlim_max.max(limit.hard());

@@ -129,7 +129,8 @@ fn make_node(path: &Path, node: &Node) -> Result<(), Failure> {
     };
     made.map_err(failed)?;
     if node.owner != (0, 0) {
-        let (user, group) = (Some(node.owner.0.into()), Some(node.owner.1.into()));
+        let user = Some(node.owner.0.into());
+        let group = Some(node.owner.1.into());
         fchownat(&dir, name, user, group, AtFlags::AT_SYMLINK_NOFOLLOW).map_err(failed)?;
     }
     Ok(())

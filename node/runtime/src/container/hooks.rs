@@ -83,7 +83,8 @@ struct HookState<'a> {
 /// The hook runs in the host's `/` with only its own variables: the image must not choose its libraries.
 fn run_one(hook: &Hook, state: &str) -> io::Result<()> {
     let file = || memfd_create(c"hook", MFdFlags::MFD_CLOEXEC).map(File::from);
-    let (input, output) = (file()?, file()?);
+    let input = file()?;
+    let output = file()?;
     input.write_all_at(state.as_bytes(), 0)?;
     let mut command = Command::new(hook.path());
     if let Some([name, args @ ..]) = hook.args().as_deref() {

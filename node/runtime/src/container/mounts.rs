@@ -236,7 +236,8 @@ pub fn open_subpath(base: &Path, subpath: &Path) -> Result<OwnedFd, Failure> {
         let mut attempts = std::iter::repeat_with(open).take(ATTEMPTS_MAX);
         attempts.find(|found| !matches!(found, Err(Errno::EAGAIN))).unwrap_or(Err(Errno::EAGAIN))
     });
-    let (base, subpath) = (base.display(), subpath.display());
+    let base = base.display();
+    let subpath = subpath.display();
     opened.map_err(|errno| match errno {
         Errno::EXDEV => Failure::new(
             Stage::Mounts,

@@ -160,7 +160,9 @@ fn configure(context: &OwnedFd, command: u32, key: &str, value: Option<&str>) ->
 
 pub(super) fn move_mount(tree: BorrowedFd<'_>, target: BorrowedFd<'_>) -> SysResult<()> {
     let flags = libc::MOVE_MOUNT_F_EMPTY_PATH | libc::MOVE_MOUNT_T_EMPTY_PATH;
-    let (tree, target, empty) = (tree.as_raw_fd(), target.as_raw_fd(), c"".as_ptr());
+    let tree = tree.as_raw_fd();
+    let target = target.as_raw_fd();
+    let empty = c"".as_ptr();
     // SAFETY: both paths end with a zero byte and outlive the call.
     Errno::result(unsafe { libc::syscall(libc::SYS_move_mount, tree, empty, target, empty, flags) })
         .map(drop)
@@ -186,7 +188,8 @@ pub(super) fn set_propagation(tree: BorrowedFd<'_>, flags: MsFlags) -> SysResult
 
 /// Shows the owners in a detached mount as the user namespace `users` maps them.
 pub(super) fn set_id_map(tree: BorrowedFd<'_>, users: BorrowedFd<'_>) -> SysResult<()> {
-    let (attr_set, userns_fd) = (libc::MOUNT_ATTR_IDMAP, users.as_raw_fd().unsigned_abs().into());
+    let attr_set = libc::MOUNT_ATTR_IDMAP;
+    let userns_fd = users.as_raw_fd().unsigned_abs().into();
     change_mount(tree, false, libc::mount_attr { attr_set, attr_clr: 0, propagation: 0, userns_fd })
 }
 

@@ -87,7 +87,9 @@ impl SystemMounts {
     /// Covers each path with an empty read-only directory or with `null`, a detached mount of the null device.
     pub(super) fn mask(&self, list: &[String], null: OwnedFd) -> Result<(), Failure> {
         // Cloning a cover costs less than a new mount. Older kernels clone only attached mounts.
-        let (mut directory, mut file, mut null) = (None::<OwnedFd>, None, Some(null));
+        let mut directory = None::<OwnedFd>;
+        let mut file = None;
+        let mut null = Some(null);
         self.protect(list, "mask", |target| {
             let kind = paths::kind_of(target)?;
             let last = if kind == Kind::Directory { &mut directory } else { &mut file };
@@ -147,6 +149,7 @@ impl SystemMounts {
 }
 
 fn is_root(target: &OwnedFd) -> SysResult<bool> {
-    let (root, target) = (nix::sys::stat::stat("/")?, fstat(target)?);
+    let root = nix::sys::stat::stat("/")?;
+    let target = fstat(target)?;
     Ok((root.st_dev, root.st_ino) == (target.st_dev, target.st_ino))
 }

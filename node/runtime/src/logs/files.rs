@@ -28,7 +28,8 @@ pub(super) fn identity(file: &File) -> io::Result<FileId> {
     if is_packed(file) && file.read_exact_at(&mut id, ID_OFFSET).is_ok() {
         return Ok(id);
     }
-    let (meta, mut generation) = (file.metadata()?, 0_u64);
+    let meta = file.metadata()?;
+    let mut generation = 0_u64;
     // SAFETY: the kernel writes at most a long to the pointer.
     if unsafe { libc::ioctl(file.as_raw_fd(), libc::FS_IOC_GETVERSION, &raw mut generation) } != 0 {
         generation = meta.created().map_or(0, |at| shoal_model::Timestamp::from(at).0 as u64);
@@ -62,7 +63,9 @@ pub(super) fn after(
     log: &Path,
     known: Option<FileId>,
 ) -> io::Result<(VecDeque<File>, Option<File>)> {
-    let (mut files, mut ids, mut gap) = (VecDeque::new(), Vec::new(), false);
+    let mut files = VecDeque::new();
+    let mut ids = Vec::new();
+    let mut gap = false;
     for index in 0..OLDER_FILES_MAX {
         let open = |suffix| found(File::open(name(log, index, suffix))).transpose();
         let file = SUFFIXES.into_iter().find_map(open).transpose()?;
@@ -89,7 +92,8 @@ pub(super) fn shift(log: &Path, count: u32) -> io::Result<()> {
     let oldest = count.min(OLDER_FILES_MAX) - 1;
     for index in (0..=oldest).rev() {
         for suffix in SUFFIXES {
-            let (old, new) = (name(log, index, suffix), name(log, index + 1, suffix));
+            let old = name(log, index, suffix);
+            let new = name(log, index + 1, suffix);
             found(if index == oldest { fs::remove_file(old) } else { fs::rename(old, new) })?;
         }
     }

@@ -31,7 +31,9 @@ pub(super) fn seek(
     let mut start = if lines == 0 { (files.len() - 1, newest.metadata()?.len()) } else { (0, 0) };
     // Per stream, the time of the earliest line taken, as long as it may have earlier pieces.
     let mut open: [Option<Timestamp>; 2] = [None; 2];
-    let (mut passed, mut surplus, mut gap) = ([0; 2], [0; 2], 0);
+    let mut passed = [0; 2];
+    let mut surplus = [0; 2];
+    let mut gap = 0;
     'search: for (index, file) in files.iter_mut().enumerate().rev() {
         super::files::unpack(file, log)?;
         let mut records = Backwards { file, offset: file.metadata()?.len(), buffer: Vec::new() };

@@ -94,7 +94,8 @@ fn readers_keep_their_place_through_rotation_and_compression() {
         batches.take_while(|batch| !batch.is_empty()).flatten().collect()
     };
     let lines: Vec<_> = (0..500).map(|number| format!("{number}\n")).collect();
-    let (mut follower, mut position) = (Cursor::resume(&path, None).unwrap(), None);
+    let mut follower = Cursor::resume(&path, None).unwrap();
+    let mut position = None;
     for round in lines.chunks(50) {
         write(round);
         let mut resumed = Cursor::resume(&path, position).unwrap();

@@ -151,7 +151,8 @@ fn lookup(table: &'static [(&str, u32)]) -> impl FnMut(&str) -> Option<u32> {
 }
 
 fn lookup_x32() -> impl FnMut(&str) -> Option<u32> {
-    let (mut own, mut shared) = (lookup(x32::SYSCALLS), lookup(x86_64::SYSCALLS));
+    let mut own = lookup(x32::SYSCALLS);
+    let mut shared = lookup(x86_64::SYSCALLS);
     move |name| Some(own(name).or(shared(name))? | X32_BIT)
 }
 
@@ -200,7 +201,8 @@ fn intervals(first: u32, rules: &[(u32, &Rule)], default: u32) -> Vec<(u32, Verd
         return bounds;
     }
     for rules in rules.chunk_by(|a, b| a.0 == b.0) {
-        let (number, rules) = (rules[0].0, rules.iter().map(|(_, rule)| *rule));
+        let number = rules[0].0;
+        let rules = rules.iter().map(|(_, rule)| *rule);
         let verdict = match rules.clone().find(|rule| rule.args.is_empty()) {
             Some(unconditional) => Verdict::Always(unconditional.action),
             None => {
@@ -317,11 +319,13 @@ impl Step {
 fn steps(comparison: &Comparison) -> Vec<Step> {
     use Target::{Fail, Next, Pass};
     let low_offset = OFFSET_ARGS + 8 * comparison.index;
-    let (low, high) = (comparison.value as u32, (comparison.value >> 32) as u32);
+    let low = comparison.value as u32;
+    let high = (comparison.value >> 32) as u32;
     let load = |offset| Step::Plain(statement(LOAD, offset));
     let mask = |bits: u64| Step::Plain(statement(AND, bits as u32));
     let test = |code, value, yes, no| Step::Jump { code, value, yes, no };
-    let (load_high, load_low) = (load(low_offset + 4), load(low_offset));
+    let load_high = load(low_offset + 4);
+    let load_low = load(low_offset);
     match comparison.op {
         LinuxSeccompOperator::ScmpCmpEq => vec![
             load_high,

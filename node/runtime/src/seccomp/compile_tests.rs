@@ -17,7 +17,8 @@ fn run(program: &Program, arch: u32, number: u32, args: [u64; 6]) -> u32 {
             (args[index] >> shift) as u32
         }
     };
-    let (mut at, mut value) = (0usize, 0u32);
+    let mut at = 0usize;
+    let mut value = 0u32;
     loop {
         let step = &program.code[at];
         at += 1;

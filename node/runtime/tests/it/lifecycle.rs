@@ -243,10 +243,13 @@ async fn exec_runs_beside_the_program() {
     let exec = ExecSpec { process, stdin: true, stdout: true, stderr: true };
     let mut exec = handle.exec(exec).await.unwrap();
     let Some(ExecStdio::Pipes { stdin, stdout, stderr }) = exec.stdio.take() else { panic!() };
-    let (mut stdin, mut stdout, mut stderr) = (stdin.unwrap(), stdout.unwrap(), stderr.unwrap());
+    let mut stdin = stdin.unwrap();
+    let mut stdout = stdout.unwrap();
+    let mut stderr = stderr.unwrap();
     stdin.write_all(b"hello").await.unwrap();
     drop(stdin);
-    let (mut out, mut err) = (String::new(), String::new());
+    let mut out = String::new();
+    let mut err = String::new();
     within(stdout.read_to_string(&mut out)).await.unwrap();
     within(stderr.read_to_string(&mut err)).await.unwrap();
     assert_eq!(out, "hello");

@@ -149,7 +149,8 @@ async fn mounts_go_where_links_of_the_image_lead() {
         std::fs::create_dir_all(link.parent().unwrap()).unwrap();
         std::os::unix::fs::symlink(target, link).unwrap();
     }
-    let (file, volume) = (fixture.path("resolv"), fixture.path("volume"));
+    let file = fixture.path("resolv");
+    let volume = fixture.path("volume");
     std::fs::write(&file, "resolv ").unwrap();
     std::fs::create_dir(&volume).unwrap();
     std::fs::write(volume.join("f"), "volume").unwrap();

@@ -12,7 +12,8 @@ const ROOT: &str = "/sys/fs/cgroup";
 
 /// Shows this thread and its children only the unified hierarchy; `None` on hosts without one.
 fn unified() -> Option<&'static Path> {
-    let (root, both) = (Path::new(ROOT), Path::new(ROOT).join("unified"));
+    let root = Path::new(ROOT);
+    let both = Path::new(ROOT).join("unified");
     if both.join("cgroup.procs").exists() {
         let none = None::<&str>;
         unshare(CloneFlags::CLONE_NEWNS).unwrap();

@@ -75,7 +75,8 @@ impl CopyStore {
     pub(super) fn open(&self) -> Result<Option<(Store, Record)>> {
         let Some(mut record) = self.record()? else { return Ok(None) };
         let store = Store::open(&self.dir.join(&record.home))?;
-        let (present, newest) = (store.snapshots(), record.snapshots.first().cloned());
+        let present = store.snapshots();
+        let newest = record.snapshots.first().cloned();
         record.snapshots.retain(|name| present.contains(name));
         Ok(newest.is_some_and(|it| present.contains(&it)).then_some((store, record)))
     }

@@ -17,7 +17,8 @@ struct Job {
 
 /// Keeps the copies of all held volumes up to date, until it is dropped.
 pub(crate) async fn send(holdings: Holdings) {
-    let (mut held, mut jobs) = (holdings.watch(), Vec::<Job>::new());
+    let mut held = holdings.watch();
+    let mut jobs = Vec::<Job>::new();
     loop {
         let mut wanted = groups(held.borrow_and_update().values());
         let mut kept = Vec::new();

@@ -70,7 +70,8 @@ struct Holder {
 impl Holder {
     /// Does what is due, and returns the time until the next step.
     async fn step(&mut self) -> Duration {
-        let (mut active, mut periods) = (Vec::new(), Vec::new());
+        let mut active = Vec::new();
+        let mut periods = Vec::new();
         for (place, member) in self.members.iter_mut().enumerate() {
             if let Some(every) = member.tend().await {
                 active.push(place);

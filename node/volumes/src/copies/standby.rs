@@ -108,7 +108,8 @@ async fn exchange(ctx: &Context, stream: &mut RpcStream) -> Result<()> {
     let clocks = Clocks::now();
     stream.send(&Offer(offered.clone())).await?;
     let Plan { snapshot, parent, age } = next(stream).await?;
-    let (name, as_of) = (wire::name(snapshot), Moment { clocks, age });
+    let name = wire::name(snapshot);
+    let as_of = Moment { clocks, age };
     if offered.first() != Some(&name) {
         if offered.contains(&name) || parent.as_ref().is_some_and(|it| !offered.contains(it)) {
             return Err(VolumeError::Unavailable("the holder has ignored the offer".to_owned()));
@@ -162,8 +163,9 @@ pub(super) async fn unpack(stream: &mut RpcStream, store: &Store) -> Result<()> 
 }
 
 async fn feed(stream: &mut RpcStream, store: &Store, mut input: Option<ChildStdin>) -> Result<()> {
-    let (mut checksum, mut unsynced_bytes, mut synced_at) =
-        (Checksum::default(), 0, Instant::now());
+    let mut checksum = Checksum::default();
+    let mut unsynced_bytes = 0;
+    let mut synced_at = Instant::now();
     loop {
         let data = match next(stream).await? {
             Piece::Data(data) => data,
@@ -201,6 +203,7 @@ async fn with_copy_store<T: Send + 'static>(
     ctx: &Context,
     work: impl FnOnce(CopyStore) -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    let (data_root, volume_id) = (ctx.data_root().to_owned(), ctx.stamp.volume_id);
+    let data_root = ctx.data_root().to_owned();
+    let volume_id = ctx.stamp.volume_id;
     blocking(move || work(CopyStore::lock(&data_root, volume_id)?)).await
 }

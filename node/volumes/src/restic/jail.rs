@@ -89,8 +89,8 @@ type Started = (Process, ChildStdin, ChildStdout);
 
 impl Jail {
     pub(super) async fn start(self) -> io::Result<Started> {
-        let ((started, starting), runtime) =
-            (oneshot::channel(), tokio::runtime::Handle::current());
+        let (started, starting) = oneshot::channel();
+        let runtime = tokio::runtime::Handle::current();
         // Namespaces and priorities belong to a thread. The kernel kills the program when this thread ends.
         std::thread::Builder::new().name("shoal-restic".to_owned()).spawn(move || {
             let _context = runtime.enter();
@@ -138,7 +138,8 @@ impl Jail {
 /// Hands the program over, reports its end, and reaps it.
 fn attend(mut child: Child, started: oneshot::Sender<io::Result<Started>>) {
     let pid = Pid::from_raw(child.id().cast_signed());
-    let ((exited, exit), (_reaper, dropped)) = (oneshot::channel(), mpsc::channel());
+    let (exited, exit) = oneshot::channel();
+    let (_reaper, dropped) = mpsc::channel();
     let handles = || {
         let missing = || io::Error::other("a pipe is missing");
         let stderr = ChildStderr::from_std(child.stderr.take().ok_or_else(missing)?)?;
@@ -212,7 +213,8 @@ impl Drop for Process {
 /// Returns once the process has hardly read or written for `limit`. Its output would not tell: some commands print
 /// nothing while they work, and others print their progress while they make none.
 async fn silence(pid: Pid, limit: Duration) {
-    let (mut since, mut mark) = (Instant::now(), 0);
+    let mut since = Instant::now();
+    let mut mark = 0;
     while since.elapsed() < limit {
         tokio::time::sleep(ACTIVITY_PERIOD).await;
         let counters = fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();

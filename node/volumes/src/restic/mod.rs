@@ -161,7 +161,8 @@ impl Restic {
             if !dir.canonicalize().is_ok_and(|dir| real.starts_with(dir)) {
                 return Ok(());
             }
-            let (folder, dir) = (folder.display(), dir.display());
+            let folder = folder.display();
+            let dir = dir.display();
             Err(VolumeError::Failed(format!(
                 "repository `{folder}` lies inside `{dir}`: use a folder on another disk"
             )))
@@ -226,7 +227,8 @@ impl Restic {
         at: Timestamp,
     ) -> Result<MadeBackup> {
         let host = nix::unistd::gethostname().unwrap_or_default();
-        let (host, time) = (host.to_string_lossy(), at.format("%Y-%m-%d %H:%M:%S%.6f"));
+        let host = host.to_string_lossy();
+        let time = at.format("%Y-%m-%d %H:%M:%S%.6f");
         // Without `--force`, restic would skip the files whose times and sizes are unchanged.
         let mut call =
             Call::writing(&["backup", "--json", "--force", "--host", &host, "--time", &time]);
@@ -265,7 +267,8 @@ impl Restic {
 
     /// Removes a snapshot that lacks files, because a restore would take it for a whole one.
     async fn withdraw(&self, summary: &Summary, ended: &Ended) -> VolumeError {
-        let (id, why) = (&summary.snapshot_id, gist(&ended.error_output));
+        let id = &summary.snapshot_id;
+        let why = gist(&ended.error_output);
         match self.run_locking(&Call::writing(&["forget", id]), BACKUP_LOCK_WAIT_MAX).await {
             Ok((Ended { code: Some(0), .. }, _)) => self.failure("back up to", &why),
             _ => self.failure(
@@ -451,8 +454,8 @@ pub fn installed_programs() -> Programs {
 
 /// Finds the program that is to be `inside` a jail.
 fn program(inside: &'static str, package: &str) -> Result<Bind> {
-    let (name, path) =
-        (inside.trim_start_matches('/'), std::env::var_os("PATH").unwrap_or_default());
+    let name = inside.trim_start_matches('/');
+    let path = std::env::var_os("PATH").unwrap_or_default();
     let dirs = std::env::split_paths(&path).filter(|dir| dir.is_absolute());
     let from = dirs.map(|dir| dir.join(name)).find(|path| path.is_file()).ok_or_else(|| {
         VolumeError::Failed(format!(

@@ -44,8 +44,8 @@ impl Accepts<'_> {
                 true => self.rules(table, base.hook),
                 false => Vec::new(),
             };
-            let (present, mut batch) =
-                (table.rules(&base.name), Batch::new(table.family, &table.name));
+            let present = table.rules(&base.name);
+            let mut batch = Batch::new(table.family, &table.name);
             for rule in present.iter().filter(|rule| rule.comment.starts_with(&self.mark)) {
                 if !wanted.iter().any(|(comment, _)| *comment == rule.comment) {
                     batch.delete_rule(&base.name, rule.handle);

@@ -51,7 +51,8 @@ impl fmt::Debug for FirewallController {
 
 impl FirewallController {
     pub(crate) fn new(tag: InstanceTag, policy: &HostPolicy) -> Self {
-        let (manage, open_published_ports) = (policy.manage_firewall, policy.open_published_ports);
+        let manage = policy.manage_firewall;
+        let open_published_ports = policy.open_published_ports;
         Self(Arc::new(Shared { tag, manage, open_published_ports, state: Mutex::default() }))
     }
 

@@ -117,7 +117,8 @@ impl Machine<'_> {
             "bitwise" if at(6) == 0 => self.mask(data),
             "cmp" => self.compare(at(1), at(2), field(data, &[3, 1])),
             "range" => {
-                let (first, last) = (field(data, &[3, 1]), field(data, &[4, 1]));
+                let first = field(data, &[3, 1]);
+                let last = field(data, &[4, 1]);
                 let inside = between(self.load(at(1), first.len())?, first, last)?;
                 self.require(&inside, at(2) != 0)
             }
@@ -153,7 +154,8 @@ impl Machine<'_> {
     }
 
     fn mask(&mut self, data: &[u8]) -> Option<()> {
-        let (masks, flips) = (field(data, &[4, 1]), field(data, &[5, 1]));
+        let masks = field(data, &[4, 1]);
+        let flips = field(data, &[5, 1]);
         let bytes = self.load(number(data, &[1]), masks.len())?.iter().zip(masks.iter().zip(flips));
         let bytes = bytes.map(|(byte, (keep, flip))| match *byte {
             Byte::Known(value) => Byte::Known((value & keep) ^ flip),

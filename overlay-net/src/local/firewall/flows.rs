@@ -56,7 +56,8 @@ impl Ranges {
     }
 
     pub(super) fn inverted(&self) -> Self {
-        let (mut gaps, mut next) = (Vec::new(), Some(0));
+        let mut gaps = Vec::new();
+        let mut next = Some(0);
         for (first, last) in &self.0 {
             gaps.extend(next.zip(first.checked_sub(1)));
             next = last.checked_add(1);
@@ -125,7 +126,8 @@ impl Condition {
 
     /// Sets that limit only the same one field become one, so a long list of addresses stays one set.
     pub(super) fn any_of(all: impl IntoIterator<Item = Flows>) -> Self {
-        let (mut single, mut rest) = (Field::ALL.map(|_| Vec::new()), Vec::new());
+        let mut single = Field::ALL.map(|_| Vec::new());
+        let mut rest = Vec::new();
         for flows in all {
             let limited: Vec<Field> = flows.limited().collect();
             match limited[..] {

@@ -114,7 +114,8 @@ fn read(family: &'static Family) -> Option<FilterTable> {
     let socket = socket(family.domain, SockType::Datagram, SockFlag::SOCK_CLOEXEC, None).ok()?;
     let get = |option, mut buffer: Vec<u8>| {
         buffer[..TABLE.len()].copy_from_slice(TABLE.as_bytes());
-        let (at, mut length) = (buffer.as_mut_ptr().cast(), u32::try_from(buffer.len()).ok()?);
+        let at = buffer.as_mut_ptr().cast();
+        let mut length = u32::try_from(buffer.len()).ok()?;
         // SAFETY: the pointer and the length are those of one buffer.
         let result =
             unsafe { libc::getsockopt(socket.as_raw_fd(), family.level, option, at, &mut length) };

@@ -105,11 +105,13 @@ pub(super) fn between(operand: &[Byte], first: &[u8], last: &[u8]) -> Option<Con
         (Byte::Open { .. }, Byte::Open { index, .. }) => *index != 0,
         _ => matches!((a, b), (Byte::Known(_), Byte::Known(_))),
     };
-    let (mut condition, mut start) = (Condition::constant(true), 0);
+    let mut condition = Condition::constant(true);
+    let mut start = 0;
     for part in operand.chunk_by(same_field) {
         let place = start..start + part.len();
         start = place.end;
-        let (first, last) = (first.get(place.clone())?, last.get(place)?);
+        let first = first.get(place.clone())?;
+        let last = last.get(place)?;
         let bytes = part.iter().map(|byte| match byte {
             Byte::Known(bits) | Byte::Open { mask: bits, .. } => *bits,
             Byte::Unknown => 0,

@@ -81,7 +81,8 @@ impl Program {
 
     /// The shell command that opens these ports. With ufw, firewalld and [`NFTABLES_CONF`] it outlasts a reboot.
     pub fn open_command(&self, transport: Transport, ports: &RangeInclusive<u16>) -> String {
-        let (dash, colon) = (spell(ports, '-'), spell(ports, ':'));
+        let dash = spell(ports, '-');
+        let colon = spell(ports, ':');
         let rule = |chain| format!("insert rule {chain} {transport} dport {dash} accept");
         match self {
             Self::Ufw => format!("ufw allow {colon}/{transport}"),

@@ -78,7 +78,8 @@ impl Firewall {
     /// A sentence for each run of consecutive ports that are closed, with the command that opens it. At most 16.
     pub fn closed_ports(&self, ports: impl IntoIterator<Item = ListenPort>) -> Vec<String> {
         let ports: BTreeSet<_> = ports.into_iter().filter(|it| !it.address.is_loopback()).collect();
-        let (ports, mut warnings) = (Vec::from_iter(ports), Vec::new());
+        let ports = Vec::from_iter(ports);
+        let mut warnings = Vec::new();
         for group in ports.chunk_by(|a, b| (a.address, a.transport) == (b.address, b.transport)) {
             let ListenPort { address, transport, .. } = group[0];
             let inbound = self.inbound(address, transport);
@@ -241,7 +242,8 @@ fn closed_warning(programs: &[Program], transport: Transport, first: u16, last: 
 /// Says where a rule is, with the command that shows it, and what can't be read in it.
 fn rule_name(table: &Table, skipped: &Skipped) -> String {
     let Skipped { chain, index, expression, .. } = skipped;
-    let (family, name) = (table.family_word(), &table.name);
+    let family = table.family_word();
+    let name = &table.name;
     let place = if table.is_of_iptables() {
         let number = index + 1;
         format!(

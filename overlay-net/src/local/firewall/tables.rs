@@ -108,12 +108,14 @@ pub(super) fn read() -> Result<Vec<Table>, NftError> {
 fn base_chain(chain: &[u8]) -> Option<BaseChain> {
     let is_its = |hook: &Hook| number(chain, &[4, 1]) == *hook as u32;
     let hook = [Hook::Input, Hook::Forward].into_iter().find(is_its)?;
-    let (name, policy_accepts) = (text(field(chain, &[3])), number(chain, &[5]) != 0);
+    let name = text(field(chain, &[3]));
+    let policy_accepts = number(chain, &[5]) != 0;
     (text(field(chain, &[7])) == "filter").then_some(BaseChain { name, hook, policy_accepts })
 }
 
 fn read_table(family: u8, name: String, bases: Vec<BaseChain>) -> Result<Table, NftError> {
-    let (mut chains, mut sets) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
+    let mut chains = BTreeMap::<_, Vec<_>>::new();
+    let mut sets = BTreeMap::new();
     for rule in dump(GET_RULE, family, &Attrs::default().text(1, &name))? {
         let expressions = field(&rule, &[4]).to_vec();
         for (_, lookup) in attributes(&expressions) {

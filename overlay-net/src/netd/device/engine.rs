@@ -347,7 +347,8 @@ impl Engine {
             }
             begin = end;
         }
-        let (tun, drops) = (&self.tun, &mut self.drops);
+        let tun = &self.tun;
+        let drops = &mut self.drops;
         self.merger.flush(&mut |packet| deliver(tun, drops, packet));
     }
 
@@ -361,7 +362,8 @@ impl Engine {
         let Some(tunnel) = self.peers.tunnel(number) else {
             return self.drops.count(DropReason::Unauthentic);
         };
-        let (tun, drops) = (&self.tun, &mut self.drops);
+        let tun = &self.tun;
+        let drops = &mut self.drops;
         let emit = &mut |packet: &[u8]| deliver(tun, drops, packet);
         let room = self.merger.slot(datagram.len(), emit);
         let opened = tunnel.tunn.decapsulate(Some(from.ip()), datagram, room);
@@ -547,7 +549,8 @@ impl Sender<'_> {
             return;
         };
         group.tx_bytes += load.bytes.len() as u64;
-        let (to, size) = (load.to.endpoint, load.datagram_bytes);
+        let to = load.to.endpoint;
+        let size = load.datagram_bytes;
         if let Err(errno) = self.udp.send(to, load.bytes, size, &mut group.segmented) {
             tracing::trace!(%errno, %to, "datagrams could not be sent");
             self.drops.count(DropReason::Kernel);

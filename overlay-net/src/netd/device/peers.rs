@@ -277,7 +277,8 @@ impl Peers {
         let Some(group) = self.groups[number].as_ref() else {
             return false;
         };
-        let (before, active): (Vec<usize>, usize) = (group.each().collect(), group.active);
+        let before: Vec<usize> = group.each().collect();
+        let active: usize = group.active;
         let changed_keepalive = group.told.keepalive_s != peer.keepalive_s;
         let keys = [Some(peer.public_key), peer.next_key];
         let mut fresh = false;
@@ -382,7 +383,8 @@ impl Peers {
         let Some(group) = self.groups[number].as_ref() else {
             return;
         };
-        let (before, active) = (group.tunnels, group.active);
+        let before = group.tunnels;
+        let active = group.active;
         let keepalive_s = group.told.keepalive_s;
         let retires = self.has_session(active);
         let mut places = [None, None];
@@ -493,7 +495,8 @@ mod tests {
             allowed: Default::default(),
             keepalive_s: None,
         };
-        let (mut peers, now) = (Peers::new(), Instant::now());
+        let mut peers = Peers::new();
+        let now = Instant::now();
         let set = BTreeMap::from([(NodeId::from_bits(1), peer)]);
         peers.update(PeerUpdate { set, ..PeerUpdate::default() }, &ours, now);
         let number = peers.with_key(their_next.public.as_bytes()).unwrap();

@@ -65,7 +65,8 @@ impl Train {
     pub(super) fn push(&mut self, bytes: usize, emit: &mut impl FnMut(Load<'_>)) {
         if self.count > 0 && bytes > self.datagram_bytes {
             // Only the last datagram may differ in size, and it must be smaller.
-            let (begin, to) = (self.end, self.to);
+            let begin = self.end;
+            let to = self.to;
             self.send(emit);
             self.buffer.copy_within(begin..begin + bytes, 0);
             self.to = to;

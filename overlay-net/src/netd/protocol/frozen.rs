@@ -35,9 +35,11 @@ fn the_greeting_keeps_its_bytes() {
 #[test]
 fn device_and_port_messages_keep_their_bytes() {
     assert_eq!(PROTOCOL_VERSION, 2);
-    let (node, endpoint) = (NodeId::default(), Some((ADDRESS, 80).into()));
+    let node = NodeId::default();
+    let endpoint = Some((ADDRESS, 80).into());
     let allowed = BTreeSet::from(["10.0.0.0/8".parse().unwrap()]);
-    let (endpoint_bytes, allowed_bytes) = (&[1, 0, 10, 0, 0, 1, 80], &[1, 0, 10, 0, 0, 0, 8]);
+    let endpoint_bytes = &[1, 0, 10, 0, 0, 1, 80];
+    let allowed_bytes = &[1, 0, 10, 0, 0, 0, 8];
     let port = HostPort { protocol: Protocol::Udp, port: 53 };
     check(NetdRequest::Ports([(port, allowed.clone())].into()), &[&[10, 1, 1, 53], allowed_bytes]);
     check(NetdReply::TakenPorts([port].into()), &[&[4, 1, 1, 53]]);
@@ -136,7 +138,8 @@ fn name_tables_keep_their_bytes() {
     };
     let names =
         DnsNames { name: "n".into(), aliases: vec!["a".into()], vip: None, members: vec![member] };
-    let (head, tail) = ([1, 1, b'n', 1, 1, b'a', 0, 1, 0], [2, 1, b'm', 0, 10, 0, 0, 1, 0, 1]);
+    let head = [1, 1, b'n', 1, 1, b'a', 0, 1, 0];
+    let tail = [2, 1, b'm', 0, 10, 0, 0, 1, 0, 1];
     check(
         update(DnsChange::Names(key, Some(names))),
         &[&[4, 1, 1, 1], ZERO_ID, &[0], ZERO_ID, &head, ZERO_ID, &tail],

@@ -15,7 +15,8 @@ static START: LazyLock<State> =
     LazyLock::new(|| imported(hex_lines("manager/src/store/tests", "snapshot.hex")));
 
 fn run(input: &[u8]) {
-    let (mut state, mut has_changed) = (START.clone(), false);
+    let mut state = START.clone();
+    let mut has_changed = false;
     for command in parts(input).into_iter().filter_map(|part| decode::<Command>(part).ok()) {
         let before = state.clone();
         let (outcome, changes) = state.apply(before.version().0 + 1, &command);
@@ -69,7 +70,8 @@ fn seeds() -> Vec<Vec<u8>> {
 /// Ends a task, and puts a copy of it on a node.
 fn replacement(old: &Task) -> Vec<StoreAction> {
     let task_id = TaskId::from_bits(9);
-    let (spec, ports) = (old.spec.clone(), old.ports.clone());
+    let spec = old.spec.clone();
+    let ports = old.ports.clone();
     let new = Task { slot: old.slot, spec, ports, ..testing::task(task_id) };
     let status = Box::new(testing::status(TaskState::Shutdown));
     let node_id = NodeId::from_bits(1);

@@ -39,7 +39,8 @@ fn run(input: &[u8]) {
 /// The service `web` in the network `back`, with more tasks than fit into a small answer.
 fn table() -> DnsTable {
     let ipv4 = "10.0.0.0/24".parse().expect("a subnet");
-    let (gateway, ipv6) = ([10, 0, 0, 1].into(), "fd00::/64".parse().ok());
+    let gateway = [10, 0, 0, 1].into();
+    let ipv6 = "fd00::/64".parse().ok();
     let subnets = Subnets { ipv4, gateway, range: ipv4, ipv6, gateway_ipv6: None };
     let at = |host: u8| {
         let ipv4 = [10, 0, 0, host].into();

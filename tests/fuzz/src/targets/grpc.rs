@@ -73,7 +73,8 @@ async fn send(pieces: &[&[u8]]) -> Result<(usize, String), h2::Error> {
         stream.send_data(piece.to_vec().into(), false)?;
     }
     stream.send_data(Vec::new().into(), true)?;
-    let (mut body, mut bytes) = (response.await?.into_body(), 0);
+    let mut body = response.await?.into_body();
+    let mut bytes = 0;
     while let Some(chunk) = body.data().await.transpose()? {
         bytes += chunk.len();
         body.flow_control().release_capacity(chunk.len())?;

@@ -21,7 +21,8 @@ fn run(input: &[u8]) {
     let sent: HeaderMap = input.split(|byte| *byte == b'\n').filter_map(header).take(100).collect();
     let trusted = ["10.0.0.0/8".parse().expect("a network")];
     for peer in [[192, 0, 2, 1], [10, 0, 0, 1]] {
-        let (mut headers, host) = (sent.clone(), HeaderValue::from_static("shop.test"));
+        let mut headers = sent.clone();
+        let host = HeaderValue::from_static("shop.test");
         let client = forward(&mut headers, &host, &Peer::new(peer.into(), false), &trusted);
         if peer[0] != 10 {
             assert_eq!((client.address, client.is_secure), (peer.into(), false));

@@ -87,7 +87,8 @@ fn seeds() -> Vec<Vec<u8>> {
     fill(&to, b"old");
     fs::create_dir(from.join("host")).expect("a folder");
     fs::write(from.join("host/canary"), "dead").expect("a file");
-    let ((near, far), limits) = (UnixStream::pair().expect("sockets"), Limits::default());
+    let (near, far) = UnixStream::pair().expect("sockets");
+    let limits = Limits::default();
     let [mut sending, mut receiving] =
         [&near, &far].map(|end| Halves(Recorder(end, Vec::new()), end));
     std::thread::scope(|scope| {

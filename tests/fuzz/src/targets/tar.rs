@@ -112,7 +112,8 @@ fn seeds() -> Vec<Vec<u8>> {
     let file =
         |path: &str| (Entry { size: 2, ..Entry::new(path, Kind::File, 0o644) }, b"hi".into());
     let empty = |path: &str, kind| (Entry::new(path, kind, 0o755), Vec::new());
-    let (mut sparse, mut marked) = (file("sparse"), file(&"long/".repeat(30)[..149]));
+    let mut sparse = file("sparse");
+    let mut marked = file(&"long/".repeat(30)[..149]);
     (sparse.0.size, sparse.0.sparse) = (9_000, Some(vec![(10, 1), (5_000, 1)]));
     marked.0.xattrs.push((b"user.a".into(), b"b".into()));
     let up = link("up", Kind::Symlink, b"../outside");

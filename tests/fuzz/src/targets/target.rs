@@ -41,7 +41,8 @@ pub(super) fn files(folder: &str, suffix: &str) -> Vec<String> {
     // Two packages at different depths compile this file.
     let mut above = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
     let root = above.find(|dir| dir.join("rust-toolchain.toml").exists()).expect("the repository");
-    let (mut waiting, mut found) = (vec![root.join(folder)], Vec::<PathBuf>::new());
+    let mut waiting = vec![root.join(folder)];
+    let mut found = Vec::<PathBuf>::new();
     while let Some(path) = waiting.pop() {
         match std::fs::read_dir(&path) {
             Ok(entries) => waiting.extend(entries.flatten().map(|entry| entry.path())),

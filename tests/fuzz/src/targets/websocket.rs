@@ -13,7 +13,8 @@ fn run(input: &[u8]) {
     assert!(data.len() + whole.unsent.len() <= input.len() + 4, "more came out than went in");
 
     // The result depends neither on the reads, nor on a handover to another process between them.
-    let (mut socket, mut found) = (WebSocket::default(), Vec::new());
+    let mut socket = WebSocket::default();
+    let mut found = Vec::new();
     for piece in pieces {
         found.extend(socket.receive(piece));
         socket = decode(&encode(&socket).expect("it can be packed")).expect("it can be unpacked");

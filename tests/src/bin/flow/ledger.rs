@@ -13,7 +13,8 @@ const REQUEST_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) fn run(port: u16, dir: &Path) -> Result<()> {
     let open = |name| File::options().create(true).append(true).open(dir.join(name));
-    let (mut ledger, mut overlaps) = (open("ledger")?, open("overlaps")?);
+    let mut ledger = open("ledger")?;
+    let mut overlaps = open("overlaps")?;
     // SAFETY: setuid takes no pointers.
     ensure!(unsafe { libc::setuid(USER) } == 0, "failed to change the user");
     match ledger.try_lock() {

@@ -51,7 +51,8 @@ fn run(words: &[&str]) -> Result<()> {
         ["tcp", to, port] => tcp::run(place(to, port)?, &until_input_ends()),
         ["udp", to, port] => udp::run(place(to, port)?, &until_input_ends()),
         ["connect", to, port, count, parallel] => {
-            let (count, parallel) = (count.parse()?, parallel.parse()?);
+            let count = count.parse()?;
+            let parallel = parallel.parse()?;
             connect::run(place(to, port)?, count, parallel, &until_input_ends())
         }
         ["syscall", numbers @ ..] => syscall(numbers),

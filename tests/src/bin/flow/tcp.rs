@@ -35,7 +35,8 @@ pub(crate) fn run(to: SocketAddr, ended: &AtomicBool) -> Result<()> {
     let reading = stream.try_clone()?;
     let reader = std::thread::spawn(move || listen(reading));
     println!("connected");
-    let (mut sent, mut send_error) = (0, String::new());
+    let mut sent = 0;
+    let mut send_error = String::new();
     while !ended.load(Ordering::Relaxed) {
         let burst: Vec<u8> = (sent..sent + BURST).flat_map(u64::to_le_bytes).collect();
         if let Err(error) = stream.write_all(&burst) {
@@ -61,7 +62,8 @@ pub(crate) fn run(to: SocketAddr, ended: &AtomicBool) -> Result<()> {
 }
 
 fn listen(mut stream: TcpStream) -> Received {
-    let (mut replies, mut silence) = (Received::default(), Silence::new());
+    let mut replies = Received::default();
+    let mut silence = Silence::new();
     let (mut buffer, mut rest) = (vec![0; 64 << 10], Vec::new());
     loop {
         let count = match stream.read(&mut buffer) {

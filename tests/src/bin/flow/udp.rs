@@ -38,7 +38,8 @@ pub(crate) fn run(to: SocketAddr, ended: &AtomicBool) -> Result<()> {
     println!("connected");
     let (sent, refused, replies) = std::thread::scope(|scope| {
         let reader = scope.spawn(|| listen(&socket, &done));
-        let (mut sent, mut refused) = (0_u64, 0_u64);
+        let mut sent = 0_u64;
+        let mut refused = 0_u64;
         let start = Instant::now();
         while !ended.load(Ordering::Relaxed) {
             let mut datagram = [0; BYTES];
@@ -74,7 +75,8 @@ pub(crate) fn run(to: SocketAddr, ended: &AtomicBool) -> Result<()> {
 }
 
 fn listen(socket: &UdpSocket, done: &AtomicBool) -> Received {
-    let (mut replies, mut silence) = (Received::default(), Silence::new());
+    let mut replies = Received::default();
+    let mut silence = Silence::new();
     let mut buffer = [0; 2048];
     while !done.load(Ordering::Relaxed) {
         match socket.recv(&mut buffer) {

@@ -110,6 +110,7 @@ fn service(service: Service) -> StackService {
         optional: !it.required,
         restart: it.restart,
     });
-    let (place, spec) = (service.place, service.spec);
+    let place = service.place;
+    let spec = service.spec;
     StackService { place, spec, depends_on: depends_on.collect(), registry_auth: None }
 }

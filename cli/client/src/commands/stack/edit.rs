@@ -24,7 +24,8 @@ pub(crate) struct Edit {
 /// Commits the version, or only plans it.
 pub(crate) async fn deploy_edit(client: &Client, name: &str, edit: Edit) -> Result<Deployed> {
     objects::check_name(name)?;
-    let (Edit { file, follows, options }, own_name) = (edit, name.to_owned());
+    let Edit { file, follows, options } = edit;
+    let own_name = name.to_owned();
     // A large file takes seconds, and this thread also carries the page's streams.
     let converted =
         shoal_spawn::spawn_blocking(move || shoal_compose::standalone(&file, &own_name));
@@ -34,7 +35,8 @@ pub(crate) async fn deploy_edit(client: &Client, name: &str, edit: Edit) -> Resu
     let present: Vec<docker::Service> = client.get(&["services"]).json().await?;
     let warnings = std::mem::take(&mut stack.warnings);
     // Whoever changes one line does not expect a newer image in every other service.
-    let (services, built) = (&mut stack.services, BTreeSet::new());
+    let services = &mut stack.services;
+    let built = BTreeSet::new();
     images::pin_all(client, Resolve::Changed, services, &present, &built, |_| None).await?;
     let request = DeployRequest { follows, file, options, ..deploy::request(stack, false)? };
     let mut deployed: Deployed = client.v1(&DEPLOY, &[name]).body(&request).send().await?;

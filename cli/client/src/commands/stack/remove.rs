@@ -20,7 +20,8 @@ pub(super) async fn remove(client: &Client, stack: &str, detach: bool) -> Result
     check_name(stack)?;
     // First, or a deployment in progress would create what is being removed.
     client.v1(&FORGET, &[stack]).raw().send().await?;
-    let (mut errors, mut is_empty) = (Vec::new(), true);
+    let mut errors = Vec::new();
+    let mut is_empty = true;
     for kind in ["service", "secret", "config", "network"] {
         let all = of_stack(client, &format!("{kind}s"), stack).await?;
         is_empty &= all.is_empty();

@@ -45,7 +45,8 @@ pub(super) fn of_stack(stack: &Stack, foreign_files: &BTreeSet<PathBuf>) -> Stri
 }
 
 fn of_service(spec: ServiceSpec) -> Vec<String> {
-    let (settings, task) = (spec.shoal, spec.task_template);
+    let settings = spec.shoal;
+    let task = spec.task_template;
     let ContainerSpec { capability_add, privileges, mounts, .. } = task.container_spec;
     let mut rights = Vec::new();
     if settings.privileged {

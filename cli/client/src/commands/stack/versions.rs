@@ -77,9 +77,11 @@ pub(super) async fn diff(
             "stack `{stack}` has no version before {to}: `shoal stack history --show {to} {stack}` prints that one"
         ))
     })?;
-    let (old, new) = (text(client, stack, from).await?, text(client, stack, to).await?);
+    let old = text(client, stack, from).await?;
+    let new = text(client, stack, to).await?;
     let diff = TextDiff::configure().timeout(DIFF_TIME_MAX).diff_lines(old.as_str(), new.as_str());
-    let (from, to) = (format!("{stack} version {from}"), format!("{stack} version {to}"));
+    let from = format!("{stack} version {from}");
+    let to = format!("{stack} version {to}");
     print(&diff.unified_diff().header(&from, &to).to_string())
 }
 

@@ -175,7 +175,8 @@ impl Watcher<'_> {
     }
 
     async fn show_service(&mut self, service: &ServiceStatus) -> Result<()> {
-        let (name, id) = (&service.name, service.id.as_deref().unwrap_or_default());
+        let name = &service.name;
+        let id = service.id.as_deref().unwrap_or_default();
         if !self.seen.contains_key(name) {
             self.board.clear();
             let update = service.existed.then(|| format!("Updating service {name} (id: {id})\n"));

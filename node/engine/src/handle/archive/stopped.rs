@@ -111,7 +111,8 @@ fn mount_layers(
         Access::Read => {
             cover()?;
             // Missing mount points go into a throwaway layer, which also gives `/` its owner and mode.
-            let (top, own) = (work.join("upper"), upper.metadata()?);
+            let top = work.join("upper");
+            let own = upper.metadata()?;
             std::os::unix::fs::chown(&top, Some(own.uid()), Some(own.gid()))?;
             fs::set_permissions(&top, own.permissions())?;
             lower.insert(0, upper.into());
@@ -135,7 +136,8 @@ fn binds(info: &ContainerInfo, access: Access) -> Result<Vec<Bind<'_>>> {
         }
     }
     for point in info.mounts.iter() {
-        let (source, target) = (Path::new(&point.source), Path::new(&point.target));
+        let source = Path::new(&point.source);
+        let target = Path::new(&point.target);
         if point.kind == MountPointKind::Tmpfs {
             binds.push(Bind::whole(None, target, true));
         } else if access == Access::Write || source.exists() {
@@ -197,7 +199,9 @@ fn set_read_only(tree: &OwnedFd, flags: libc::c_int) -> io::Result<()> {
         propagation: 0,
         userns_fd: 0,
     };
-    let (fd, flags, size) = (tree.as_raw_fd(), flags | libc::AT_EMPTY_PATH, size_of_val(&attr));
+    let fd = tree.as_raw_fd();
+    let flags = flags | libc::AT_EMPTY_PATH;
+    let size = size_of_val(&attr);
     // SAFETY: the path is a static C string, and `attr` is readable for `size` bytes.
     Errno::result(unsafe {
         libc::syscall(libc::SYS_mount_setattr, fd, c"".as_ptr(), flags, &raw const attr, size)

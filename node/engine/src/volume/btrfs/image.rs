@@ -184,7 +184,8 @@ fn allocate(path: &Path, file: &File, bytes: u64, leave: Leave) -> io::Result<()
     )?;
     let spare = room.free_bytes.saturating_sub(room.reserve_bytes);
     if needed > spare {
-        let (needed, spare) = (needed.div_ceil(MIB), spare / MIB);
+        let needed = needed.div_ceil(MIB);
+        let spare = spare / MIB;
         let text = format!(
             "it needs {needed} MiB, and the disk can spare {spare} MiB; free some, or lower `--size`"
         );
@@ -229,7 +230,8 @@ fn find(image: &fs::Metadata) -> io::Result<Option<Device>> {
     let attached =
         fs::read_dir("/sys/block")?.flatten().filter(|it| it.path().join("loop").exists());
     Ok(attached.map(|it| Path::new("/dev").join(it.file_name())).find_map(|path| {
-        let (file, mut status) = (File::open(&path).ok()?, Status::default());
+        let file = File::open(&path).ok()?;
+        let mut status = Status::default();
         // SAFETY: the request fills a `loop_info64`.
         Errno::result(unsafe { libc::ioctl(file.as_raw_fd(), GET_STATUS, &raw mut status) })
             .ok()?;

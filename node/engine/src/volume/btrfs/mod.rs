@@ -141,7 +141,8 @@ impl Store {
     /// # Errors
     /// When it can't be mounted.
     pub fn open(home: &Path) -> Result<Self> {
-        let (image, mut top) = (home.join(IMAGE), home.to_owned());
+        let image = home.join(IMAGE);
+        let mut top = home.to_owned();
         if image.exists() {
             top.push(MOUNT_POINT);
             image::mount(&image, &top).map_err(EngineError::disk("mount", &image))?;
@@ -239,7 +240,8 @@ impl Store {
     /// # Errors
     /// When the disk fails.
     pub fn is_unchanged_since(&self, name: &str) -> Result<bool> {
-        let (data, snapshot) = (self.home.join(DATA), self.path(name));
+        let data = self.home.join(DATA);
+        let snapshot = self.path(name);
         let is_same = || -> io::Result<bool> {
             Ok(subvolume::changed_in(&data)? == subvolume::changed_in(&snapshot)?)
         };
@@ -261,7 +263,8 @@ impl Store {
     /// # Errors
     /// When the program is missing.
     pub fn sender(&self, name: &str, parent: Option<&str>) -> Result<Command> {
-        let (path, parent) = (self.path(name), parent.map(|it| self.path(it)));
+        let path = self.path(name);
+        let parent = parent.map(|it| self.path(it));
         programs::send(&path, parent.as_deref()).map_err(EngineError::disk("send", &path))
     }
 
@@ -390,8 +393,8 @@ impl Snapshot {
         if layout(home) == Layout::Directory {
             return Ok(None);
         }
-        let (backup_snapshots, data) =
-            (Store::open(home)?.top.join(BACKUP_SNAPSHOTS), home.join(DATA));
+        let backup_snapshots = Store::open(home)?.top.join(BACKUP_SNAPSHOTS);
+        let data = home.join(DATA);
         disk::create_dir_all(&backup_snapshots, 0o700)?;
         let snapshot = Self(backup_snapshots.join(crate::clock::hex_id()));
         let has_children = subvolume::snapshot(&data, &snapshot.0, Access::ReadOnly)

@@ -114,7 +114,8 @@ pub(super) fn fill_device(top: &Path) -> io::Result<()> {
 
 /// Writes out the dirty pages of `source`, and returns once the snapshot is on the disk.
 pub(super) fn snapshot(source: &Path, target: &Path, access: Access) -> io::Result<()> {
-    let (source, (parent, name)) = (open(source)?, split(target)?);
+    let source = open(source)?;
+    let (parent, name) = split(target)?;
     let mut argument = Snapshot {
         source: source.as_raw_fd().into(),
         transaction: 0,
